@@ -17,6 +17,7 @@ pub mod name;
 pub mod openmetrics;
 pub mod performance;
 pub mod run;
+pub mod service;
 pub mod task;
 pub mod unique;
 pub mod worker;

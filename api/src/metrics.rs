@@ -169,6 +169,9 @@ metrics! {
     MONITOR_SCRAPE_FAILURES = Counter "holdfast.monitor.scrape.failures" "{scrape}" ["node", "kind"] "Failed scrapes by node and kind of failure.";
     MONITOR_EVIDENCE = Gauge "holdfast.monitor.evidence" "{anomaly}" ["kind", "node", "evidence"] "1 for each finding, with what was seen when it began.";
     MONITOR_ANOMALIES = Gauge "holdfast.monitor.anomalies" "{anomaly}" ["kind", "node", "severity"] "Findings: how many there are now; 0 for an hour after one ended or got another severity.";
+    MONITOR_SERVICE = Gauge "holdfast.monitor.service" "{state}" ["state"] "1 for the state that clients experience: serving, serving_without_spare, not_serving, maintenance, unknown.";
+    MONITOR_INCIDENT = Gauge "holdfast.monitor.incident" "{incident}" ["kind", "node", "cause", "instruction"] "1 for each incident, with its cause and what an operator should do.";
+    MONITOR_REPAIRING = Gauge "holdfast.monitor.repairing" "{incident}" ["kind", "node"] "1 for each incident that a recovery daemon is repairing, so that it needs no operator.";
     MONITOR_ROUND_DURATION = Histogram "holdfast.monitor.round.duration" "s" [] "Time of one round over all nodes.", LATENCY;
     MONITOR_NODES = Gauge "holdfast.monitor.nodes" "{node}" ["state"] "Nodes by what the monitor knows of them: reporting, unknown, down.";
     MONITOR_DETECTION_DELAY = Histogram "holdfast.monitor.detection.delay" "s" ["kind"] "From the first round that showed a fault to its finding.", DURATION;
