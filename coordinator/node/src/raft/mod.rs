@@ -23,6 +23,8 @@ pub mod dial;
 pub mod driver;
 pub mod election_lines;
 mod frames;
+#[cfg(test)]
+mod golden;
 pub mod handover;
 pub mod handshake;
 pub mod identity;
