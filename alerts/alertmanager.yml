@@ -1,5 +1,5 @@
-# Alertmanager for Holdfast: every alert goes to people, and those that the recovery daemon may be
-# able to repair (label `wakes: recovery`) wake it as well, first.
+# Alertmanager for Holdfast: the first sign of trouble wakes the recovery daemon, and people get one notification for
+# each incident that needs them.
 #
 # Put the addresses of your own daemon, of your own people and of your dead man's switch in. The
 # daemon's bearer token is the one in its webhook_token_file.
@@ -20,6 +20,17 @@ route:
       group_wait: 0s
       group_interval: 1m
       repeat_interval: 1m
+    # For the daemon only. The short interval lets a second fault through right after the first.
+    - receiver: recovery
+      matchers:
+        - alertname="HoldfastWakeUp"
+      group_wait: 0s
+      group_interval: 1s
+      repeat_interval: 5m
+    # It only inhibits.
+    - receiver: nobody
+      matchers:
+        - alertname="HoldfastDiagnosed"
     # Automation: woken at once; the alert is also sent to the operators (continue).
     - receiver: recovery
       matchers:
@@ -29,21 +40,33 @@ route:
       group_interval: 30s
       repeat_interval: 5m
       continue: true
-    # The daemon sees a fault before the rules do. Their alert says more: it gets the time to fire and to suppress this one.
-    - receiver: people
-      matchers:
-        - alertname="HoldfastNeedsOperator"
-      group_wait: 1m
-      routes:
+    # Incidents, from the rules or from the daemon. One of these kinds can span several nodes.
+    - matchers:
+        - kind=~"network_partition|split_brain|state_divergence|term_divergence|service_outage"
+      group_by: [cluster, alertname, kind]
+      routes: &by-urgency
+        # The daemon may see an incident before Prometheus does: HoldfastDiagnosed needs the time to arrive.
         - receiver: people-urgent
           matchers:
+            - alertname="HoldfastNeedsOperator"
             - severity="critical"
+          group_wait: 20s
+          group_interval: 1m
           repeat_interval: 1h
-    - receiver: people-urgent
-      matchers:
-        - severity="critical"
-      group_wait: 10s
-      repeat_interval: 1h
+        - &urgent
+          receiver: people-urgent
+          matchers:
+            - severity="critical"
+          group_wait: 10s
+          # Also the longest that an alert waits after its inhibition has ended.
+          group_interval: 1m
+          repeat_interval: 1h
+    # With the other kinds, each node is an incident.
+    - matchers:
+        - kind!=""
+      group_by: [cluster, alertname, kind, node]
+      routes: *by-urgency
+    - *urgent
     - receiver: people
       matchers:
         - severity="info"
@@ -53,6 +76,7 @@ route:
     - receiver: people
 
 receivers:
+  - name: nobody
   - name: dead-mans-switch
     webhook_configs:
       - url: http://127.0.0.1:9095/alive
@@ -74,61 +98,56 @@ receivers:
     webhook_configs:
       - url: http://127.0.0.1:9095/people-urgent
 
-# What another alert explains is no second fault. A suppressed alert does not wake the recovery daemon
-# either; the one that suppresses it does.
+# The monitor folds symptoms into causes, so no incident inhibits another. These rules keep one incident from being
+# reported by several sources. None of them may match HoldfastWakeUp.
 inhibit_rules:
-  # Without a leader, that writes fail and tasks wait is the consequence; which nodes are gone, it says itself.
-  - source_matchers: [alertname="HoldfastNoLeader"]
-    target_matchers: [alertname=~"HoldfastInsufficientMembers|HoldfastProcessCrash|HoldfastNetworkPartition|HoldfastTermDivergence|HoldfastNeedsOperator|HoldfastMembersDown|HoldfastPeersCutOff|HoldfastWrite.*|HoldfastNoWorkers|HoldfastTooManyLeaderChanges"]
-    equal: [cluster]
-  # What the recovery daemon says of a fault that it can't repair is the same fault again.
-  - source_matchers: [alertname!="HoldfastNeedsOperator", kind!=""]
+  # The daemon's own alert is for incidents that the monitor does not report, and has not reported before it died.
+  - source_matchers: [alertname="HoldfastDiagnosed"]
     target_matchers: [alertname="HoldfastNeedsOperator"]
     equal: [cluster, kind, node]
+  - source_matchers: [alertname!="HoldfastNeedsOperator", kind!=""]
+    target_matchers: [alertname="HoldfastNeedsOperator"]
+    equal: [cluster, kind, node, severity]
   - source_matchers: [kind!="", severity="critical"]
     target_matchers: [kind!="", severity="warning"]
-    equal: [cluster, alertname, node]
-  # One that was started again and again, and then stays down, is no second fault.
-  - source_matchers: [alertname="HoldfastCrashLoop"]
-    target_matchers: [alertname=~"HoldfastProcessCrash|HoldfastNeedsOperator", severity="warning"]
-    equal: [cluster, node]
-  # Which fault explains which: on all nodes of a cluster, and on its own node. The recovery daemon goes by the same.
-  - source_matchers: [alertname="HoldfastProcessCrash"]
-    target_matchers: [alertname=~"HoldfastTermDivergence|HoldfastMembersDown|HoldfastPeersCutOff|HoldfastFollowerLags|HoldfastTooManyLeaderChanges"]
+    equal: [cluster, alertname, kind, node]
+  # An incident inhibits the fallback rules. Its own alert is not the source: that is silent during a repair, and
+  # outlives the monitor.
+  - source_matchers: [alertname="HoldfastDiagnosed", incident_severity="critical", kind!~"recovery_.*|bad_report"]
+    target_matchers: &outage [alertname=~"Holdfast(NoLeader|InsufficientMembers|Write.*|NoWorkers)"]
     equal: [cluster]
-  - source_matchers: [alertname="HoldfastProcessCrash"]
-    target_matchers: [alertname=~"HoldfastNetworkPartition|HoldfastDeadlock|HoldfastSlowFollower|HoldfastResourceExhaustion"]
-    equal: [cluster, node]
-  - source_matchers: [alertname="HoldfastSplitBrain"]
-    target_matchers: [alertname=~"HoldfastTermDivergence|HoldfastStateDivergence|HoldfastNetworkPartition|HoldfastSlowFollower"]
+  - source_matchers: [alertname="HoldfastNeedsOperator", severity="critical", kind!~"recovery_.*|bad_report"]
+    target_matchers: *outage
     equal: [cluster]
-  - source_matchers: [alertname="HoldfastLogCorruption"]
-    target_matchers: [alertname=~"HoldfastStateDivergence|HoldfastDatabaseCorruption|HoldfastSlowFollower|HoldfastDeadlock|HoldfastIntegrityDamaged|HoldfastNodeNotServing"]
+  - source_matchers: [&incident alertname=~"HoldfastDiagnosed|HoldfastNeedsOperator", kind!~"recovery_.*|bad_report"]
+    target_matchers: [alertname=~"Holdfast(NodeNotServing|NodeStuck|IntegrityDamaged|Store.*|FollowerLags|LogSync.*)"]
     equal: [cluster, node]
-  - source_matchers: [alertname="HoldfastNetworkPartition"]
-    target_matchers: [alertname=~"HoldfastTermDivergence|HoldfastSlowFollower|HoldfastDeadlock|HoldfastMembersDown|HoldfastPeersCutOff|HoldfastFollowerLags"]
+  - source_matchers: [*incident, kind="resource_exhaustion"]
+    target_matchers: [alertname=~"Holdfast(Disk.*|MemoryHigh|DescriptorsHigh|ConnectionsRefused|SnapshotsFail|LogLinesLost)"]
+    equal: [cluster, node]
+  - source_matchers: [*incident, kind="log_corruption"]
+    target_matchers: [alertname=~"Holdfast(DiskAtFloor|SnapshotsFail)"]
+    equal: [cluster, node]
+  # These are reported by the other nodes, or name no node.
+  - source_matchers: [*incident, kind=~"process_crash|deadlock|network_partition|split_brain|term_divergence|log_corruption|resource_exhaustion"]
+    target_matchers: [alertname=~"Holdfast(MembersDown|PeersCutOff|TooManyLeaderChanges)"]
     equal: [cluster]
-  - source_matchers: [alertname="HoldfastStateDivergence"]
-    target_matchers: [alertname=~"HoldfastDatabaseCorruption|HoldfastIntegrityDamaged"]
-    equal: [cluster, node]
-  - source_matchers: [alertname="HoldfastResourceExhaustion"]
-    target_matchers: [alertname=~"HoldfastDeadlock|HoldfastSlowFollower|HoldfastTermDivergence"]
-    equal: [cluster, node]
-  - source_matchers: [alertname="HoldfastResourceExhaustion", severity="critical"]
-    target_matchers: [alertname="HoldfastDiskAtFloor"]
-    equal: [cluster, node]
-  - source_matchers: [alertname="HoldfastDatabaseCorruption"]
-    target_matchers: [alertname=~"HoldfastDeadlock|HoldfastSlowFollower|HoldfastIntegrityDamaged|HoldfastStoreUnhealthy|HoldfastStoreLags"]
-    equal: [cluster, node]
-  - source_matchers: [alertname="HoldfastDeadlock"]
-    target_matchers: [alertname=~"HoldfastSlowFollower|HoldfastNodeStuck|HoldfastFollowerLags"]
-    equal: [cluster, node]
-  # Who answers late seems to have another time.
-  - source_matchers: [alertname="HoldfastDeadlock"]
-    target_matchers: [alertname=~"HoldfastTermDivergence|HoldfastMembersDown|HoldfastPeersCutOff|HoldfastClockOffset"]
+  # A node that answers late also seems to have a wrong clock.
+  - source_matchers: [*incident, kind=~"deadlock|slow_follower"]
+    target_matchers: [alertname=~"Holdfast(PeerRttHigh|ClockOffset|WriteLatency.*)"]
     equal: [cluster]
-  - source_matchers: [alertname="HoldfastTermDivergence"]
-    target_matchers: [alertname=~"HoldfastSlowFollower|HoldfastTooManyLeaderChanges"]
+  - source_matchers: [*incident, kind="recovery_down"]
+    target_matchers: [alertname=~"HoldfastRecovery(Gone|Stalled)"]
+    equal: [cluster]
+  - source_matchers: [*incident, kind="recovery_halted"]
+    target_matchers: [alertname="HoldfastRecoveryHalted"]
+    equal: [cluster]
+  - source_matchers: [*incident, kind="forgotten_voter"]
+    target_matchers: [alertname="HoldfastMemberForgotten"]
+    equal: [cluster]
+  # Among the fallback rules: without a leader, writes fail and tasks wait.
+  - source_matchers: [alertname="HoldfastNoLeader"]
+    target_matchers: [alertname=~"Holdfast(InsufficientMembers|MembersDown|PeersCutOff|Write.*|NoWorkers|TooManyLeaderChanges)"]
     equal: [cluster]
   # The worse one says it all.
   - source_matchers: [alertname="HoldfastDiskAtFloor"]

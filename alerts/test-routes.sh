@@ -28,6 +28,13 @@ expect people-urgent alertname=HoldfastNeedsOperator severity=critical
 expect people-urgent alertname=SomethingElse severity=critical
 expect people alertname=HoldfastVersionsDiffer severity=info
 expect people alertname=SomethingElse
+# Incidents go by their severity, whether they span nodes or not.
+for kind in process_crash network_partition; do
+    expect people alertname=HoldfastNeedsOperator severity=warning "kind=$kind"
+    expect people-urgent alertname=HoldfastNeedsOperator severity=critical "kind=$kind"
+    expect recovery,people alertname=AnIncident severity=warning wakes=recovery "kind=$kind"
+    expect recovery,people-urgent alertname=AnIncident severity=critical wakes=recovery "kind=$kind"
+done
 # The dead man's switch bothers nobody.
 expect dead-mans-switch alertname=HoldfastWatchdog severity=info
 
@@ -37,6 +44,8 @@ routed() { # the alert read last
     [ -n "$alert" ] || return 0
     case "$alert:$severity:$wakes" in
         HoldfastWatchdog:*) expect dead-mans-switch "alertname=$alert" "severity=$severity" ;;
+        HoldfastWakeUp:*) expect recovery "alertname=$alert" "severity=$severity" "wakes=$wakes" ;;
+        HoldfastDiagnosed:*) expect nobody "alertname=$alert" "severity=$severity" kind=deadlock ;;
         *:"'{{"*:recovery) # takes the finding's own
             expect recovery,people "alertname=$alert" severity=warning wakes=recovery
             expect recovery,people-urgent "alertname=$alert" severity=critical wakes=recovery

@@ -32,8 +32,6 @@ groups:
           unless
           min by (cluster, job) (holdfast_raft_role{state="uninitialised"}) == 1
         for: 30s
-        # Longer than the alerts that it explains: else one of them would speak when all is well again.
-        keep_firing_for: 3m
         labels:
           severity: critical
           wakes: recovery
@@ -63,8 +61,10 @@ groups:
         # goes counts too.
         expr: |
           avg_over_time(instance:holdfast_coordinator_up[5m]) < 0.5
+            and
+          min_over_time(instance:holdfast_coordinator_up[45s]) == 0
             unless on (cluster)
-          last_over_time(ALERTS{alertname=~"HoldfastProcessCrash|HoldfastNoLeader|HoldfastNetworkPartition|HoldfastDeadlock", alertstate="firing"}[5m])
+          last_over_time(ALERTS{alertname="HoldfastNoLeader", alertstate="firing"}[1m])
         for: 30s
         labels:
           severity: warning
@@ -82,6 +82,10 @@ groups:
           resets(holdfast_uptime_seconds[10m]) >= 3
             and on (cluster)
           sum by (cluster) (increase(holdfast_monitor_detection_delay_seconds_count{kind="process_crash"}[10m])) > 0
+            unless on (cluster, node)
+          last_over_time(ALERTS{alertname="HoldfastProcessCrash", alertstate="firing"}[10m])
+        # If the daemon gives up meanwhile, the incident's alert says more.
+        for: 1m
         labels:
           severity: warning
         annotations:
@@ -143,7 +147,9 @@ groups:
             and
           sum by (cluster, job) (increase(holdfast_raft_elections_total[15m])) >= 4
             unless on (cluster)
-          last_over_time(ALERTS{alertname=~"HoldfastProcessCrash|HoldfastNoLeader|HoldfastDeadlock|HoldfastNetworkPartition|HoldfastTermDivergence", alertstate="firing"}[15m])
+          last_over_time(ALERTS{alertname="HoldfastNoLeader", alertstate="firing"}[15m])
+            unless on (cluster)
+          (last_over_time(ALERTS{alertname="HoldfastDiagnosed", kind!~"recovery_down|bad_report"}[15m]) and on (cluster) cluster:holdfast_monitors_watching)
         for: 1m
         labels:
           severity: warning

@@ -1,42 +1,106 @@
-# The ten failures as the monitor names them, and what nodes say of themselves without it.
+# The monitor's incidents, the alert that wakes the recovery daemon, and the fallback for a dead monitor.
 #
-# A finding has waited for its confirmations in the monitor already; the further wait here lets a
-# restart on purpose pass. Findings of severity info raise nothing.
+# The monitor makes the diagnosis: an incident's alert has its severity, cause and instruction. It fires only if no
+# recovery daemon has the incident in hand; `for` gives a daemon the time to wake up and say so.
 #
-# A monitor that died says nothing, and silence is not health: what it said last counts for an hour. An
-# alert ends when a monitor that looked exports 0. Rules on what a node says of itself are built alike: a
-# node that died with a damaged log still has a damaged log.
+# Silence is not health: a dead monitor's last word keeps an alert firing for an hour, or until a monitor exports 0.
+# Likewise, a node that died with a damaged log still has a damaged log.
 groups:
   - name: holdfast-faults
     rules:
-      # How bad a finding is depends on what the cluster can still do, and only the monitor sees that.
+      # Severity info is news. The kinds that are left out have alerts on the nodes' own metrics.
+      - record: incident:holdfast_open
+        expr: |
+          max by (cluster, job, node, kind, severity) (
+            holdfast_monitor_anomalies{severity!="info", kind!~"clock_offset|forgotten_voter|unplaceable_tasks|worker_held"}
+          )
+
+      # 0 during a repair, unless the incident has been critical for 5 minutes.
+      - record: incident:holdfast_unattended
+        expr: |
+          (incident:holdfast_open unless on (cluster, kind, node) holdfast_monitor_repairing == 1)
+            or
+          (incident:holdfast_open{severity="critical"} and min_over_time(incident:holdfast_open[5m]) > 0 and incident:holdfast_open offset 5m)
+            or
+          0 * incident:holdfast_open
+
+      # An incident that comes and goes, or keeps changing its severity, would never outlast `for`: its gaps are bridged.
       - record: cluster_job_severity:holdfast_monitor_anomalies:last1h
         expr: |
-          max by (cluster, job, node, kind, severity) (holdfast_monitor_anomalies{severity!="info"})
+          (
+            max_over_time(incident:holdfast_unattended[1m]) and resets(incident:holdfast_unattended[5m]) >= 3
+              unless on (cluster, kind, node)
+            last_over_time(holdfast_monitor_repairing[5m])
+          )
             or
-          max by (cluster, job, node, kind, severity) (last_over_time(holdfast_monitor_anomalies{severity!="info"}[1h]))
+          last_over_time(incident:holdfast_unattended[1h])
 
-      - alert: HoldfastProcessCrash
-        # Who is stopped on purpose says goodbye, and is named only when it stays away. The monitor says how bad it
-        # is: with a majority left it can wait for the morning.
+      # The rule reads its own last result, so that the latest texts outlive the monitor.
+      - record: incident:holdfast_text
         expr: |
-          cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="process_crash"} > 0
-        for: 30s
-        # When the severity changes, the old alert keeps firing until the new one does, so that no "resolved" is sent.
-        keep_firing_for: 1m
+          max by (cluster, kind, node, cause, instruction, evidence) (holdfast_monitor_incident > 0 or holdfast_monitor_evidence)
+            or on (cluster, kind, node)
+          (incident:holdfast_text and on (cluster, kind, node) cluster_job_severity:holdfast_monitor_anomalies:last1h > 0)
+
+      # Monitors that answer and have not stalled.
+      - record: cluster:holdfast_monitors_watching
+        expr: |
+          count by (cluster) (
+            holdfast_monitor_round_duration_seconds_count unless rate(holdfast_monitor_round_duration_seconds_count[2m]) == 0
+          )
+
+      # It reads no rule of another group, which would cost an evaluation interval.
+      - record: sign:holdfast_trouble
+        expr: |
+          group by (cluster, instance, node, peer, sign) (
+            label_replace(incident:holdfast_open{kind!~"recovery_down|bad_report"} > 0, "sign", "$1", "kind", "(.+)")
+              or label_replace(up == 0 and on (cluster, job, instance) last_over_time(holdfast_raft_term[1h]), "sign", "down", "", "")
+              or label_replace(holdfast_raft_has_leader == 0, "sign", "no_leader", "", "")
+              or label_replace(holdfast_peer_reachable == 0, "sign", "peer_unreachable", "", "")
+              or label_replace(holdfast_raft_role{state=~"failed|suspect"} == 1, "sign", "$1", "state", "(.+)")
+              or label_replace(holdfast_health_check{state="failing"} == 1, "sign", "${1}_failing", "check", "(.+)")
+              or label_replace(holdfast_integrity_damaged == 1, "sign", "${1}_damaged", "part", "(.+)")
+              or label_replace(holdfast_store_healthy == 0, "sign", "store_unhealthy", "", "")
+              or label_replace(process_resident_memory_bytes > (holdfast_memory_limit_bytes > 0), "sign", "memory", "", "")
+          )
+
+      - alert: HoldfastWakeUp
+        # A node that is repaired and fails again between two scrapes shows no new sign. So while any sign lasts, the
+        # sign `reminder` begins and ends in turn, and either wakes the daemon.
+        expr: |
+          sign:holdfast_trouble
+            or
+          (
+            label_replace(group by (cluster) (sign:holdfast_trouble), "sign", "reminder", "", "")
+              unless on (cluster, sign)
+            ALERTS{alertname="HoldfastWakeUp"}
+          )
         labels:
-          severity: '{{ $labels.severity }}'
+          severity: info
           wakes: recovery
         annotations:
-          summary: 'A coordinator''s process is gone: {{ $labels.node }}.'
-          description: 'For 30 seconds the monitor has found that {{ $labels.node }} refuses connections and that its peers have lost it too. The recovery daemon starts it again where it may.{{ range query (printf "max by (evidence) (last_over_time(holdfast_monitor_evidence{kind=''%s'', node=''%s'', cluster=''%s''}[1h]))" $labels.kind $labels.node $labels.cluster) }} Seen: {{ .Labels.evidence }}.{{ end }}'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastprocesscrash'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
+          summary: 'The recovery daemon should look at the cluster.'
+          description: 'This alert is for the recovery daemon only. It also fires during a planned restart.'
+          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastwakeup'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-recovery?var-cluster={{ $labels.cluster }}'
 
-      - alert: HoldfastNetworkPartition
-        # The connections of a node that is restarted come back within seconds. A host that is gone is cut off as well.
+      - alert: HoldfastDiagnosed
+        # It outlasts the incident by a minute, as symptoms may, but it ends with the monitor.
         expr: |
-          cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="network_partition"} > 0
+          label_replace(max_over_time(incident:holdfast_open[1m]) > 0, "incident_severity", "$1", "severity", "(.+)")
+            and on (cluster)
+          cluster:holdfast_monitors_watching
+        labels:
+          severity: info
+        annotations:
+          summary: 'A working monitor has named an incident.'
+          description: 'This alert is sent to no one. It inhibits the alerts that would report the same incident again.'
+          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastdiagnosed'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-recovery?var-cluster={{ $labels.cluster }}'
+
+      - alert: HoldfastProcessCrash
+        expr: |
+          cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="process_crash"} > 0
         for: 15s
         # When the severity changes, the old alert keeps firing until the new one does, so that no "resolved" is sent.
         keep_firing_for: 1m
@@ -44,44 +108,64 @@ groups:
           severity: '{{ $labels.severity }}'
           wakes: recovery
         annotations:
-          summary: 'Coordinators do not reach each other{{ with $labels.node }}: {{ . }}{{ end }}.'
-          description: 'The monitor sees connections down between nodes{{ with $labels.node }}, {{ . }} among them{{ end }}. Nothing is restarted for it; a side without a majority takes no writes.{{ range query (printf "max by (evidence) (last_over_time(holdfast_monitor_evidence{kind=''%s'', node=''%s'', cluster=''%s''}[1h]))" $labels.kind $labels.node $labels.cluster) }} Seen: {{ .Labels.evidence }}.{{ end }}'
+          summary: &cause '{{ $labels.kind | reReplaceAll "_" " " | title }}{{ with $labels.node }} on {{ . }}{{ end }}{{ range query (printf "incident:holdfast_text{cluster=%q, kind=%q, node=%q, cause!=''''}" $labels.cluster $labels.kind $labels.node) | sortByLabel "cause" }}: {{ .Labels.cause | reReplaceAll "_" " " }}{{ end }}.'
+          description: &instruction '{{ range query (printf "incident:holdfast_text{cluster=%q, kind=%q, node=%q, cause!=''''}" $labels.cluster $labels.kind $labels.node) | sortByLabel "cause" }}{{ .Labels.instruction }}{{ "\n" }}{{ end }}{{ range query (printf "incident:holdfast_text{cluster=%q, kind=%q, node=%q, evidence!=''''}" $labels.cluster $labels.kind $labels.node) | sortByLabel "evidence" }}Seen: {{ .Labels.evidence }}.{{ end }}'
+          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastprocesscrash'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
+
+      - alert: HoldfastNetworkPartition
+        expr: |
+          cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="network_partition"} > 0
+        for: 15s
+        keep_firing_for: 1m
+        labels:
+          severity: '{{ $labels.severity }}'
+          wakes: recovery
+        annotations:
+          summary: *cause
+          description: *instruction
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastnetworkpartition'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster }}'
 
       - alert: HoldfastDatabaseCorruption
         expr: |
           cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="database_corruption"} > 0
+        for: 15s
+        keep_firing_for: 1m
         labels:
           severity: '{{ $labels.severity }}'
           wakes: recovery
         annotations:
-          summary: 'The database of {{ $labels.node }} is damaged.'
-          description: 'The monitor finds the DuckDB file of {{ $labels.node }} damaged, or different from the memory of its node. The node serves; its history is incomplete until the database is rebuilt.{{ range query (printf "max by (evidence) (last_over_time(holdfast_monitor_evidence{kind=''%s'', node=''%s'', cluster=''%s''}[1h]))" $labels.kind $labels.node $labels.cluster) }} Seen: {{ .Labels.evidence }}.{{ end }}'
+          summary: *cause
+          description: *instruction
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastdatabasecorruption'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster }}'
 
       - alert: HoldfastLogCorruption
         expr: |
           cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="log_corruption"} > 0
+        for: 15s
+        keep_firing_for: 1m
         labels:
           severity: '{{ $labels.severity }}'
           wakes: recovery
         annotations:
-          summary: 'The log of {{ $labels.node }} is damaged.'
-          description: 'The monitor finds records of the log of {{ $labels.node }} that are damaged, or a log that differs from the quorum''s. That node must not vote on it.{{ range query (printf "max by (evidence) (last_over_time(holdfast_monitor_evidence{kind=''%s'', node=''%s'', cluster=''%s''}[1h]))" $labels.kind $labels.node $labels.cluster) }} Seen: {{ .Labels.evidence }}.{{ end }}'
+          summary: *cause
+          description: *instruction
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastlogcorruption'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster }}'
 
       - alert: HoldfastSplitBrain
         expr: |
           cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="split_brain"} > 0
+        for: 15s
+        keep_firing_for: 1m
         labels:
           severity: '{{ $labels.severity }}'
           wakes: recovery
         annotations:
-          summary: 'Two leaders in one term, two clusters, or another cluster in place of the known one.'
-          description: 'The monitor sees more than one leader or cluster, or nodes that lost their data and founded a new cluster{{ with $labels.node }}, {{ . }} among them{{ end }}. Nothing is repaired by itself: do not restart or delete anything before the evidence is safe.{{ range query (printf "max by (evidence) (last_over_time(holdfast_monitor_evidence{kind=''%s'', node=''%s'', cluster=''%s''}[1h]))" $labels.kind $labels.node $labels.cluster) }} Seen: {{ .Labels.evidence }}.{{ end }}'
+          summary: *cause
+          description: *instruction
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastsplitbrain'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster }}'
 
@@ -89,81 +173,116 @@ groups:
         expr: |
           cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="term_divergence"} > 0
         for: 15s
-        # A machine that starves has elections now and then for as long as it does: that is one page, not one each time.
+        # A starved host causes elections now and then: that is one page.
         keep_firing_for: 10m
         labels:
           severity: '{{ $labels.severity }}'
           wakes: recovery
         annotations:
-          summary: 'Elections repeat, or a term runs ahead{{ with $labels.node }}: {{ . }}{{ end }}.'
-          description: 'The monitor sees terms that do not settle{{ with $labels.node }}, disturbed by {{ . }}{{ end }}. A cut-off candidate, a stalled disk or timers below the round trips are the usual causes.{{ range query (printf "max by (evidence) (last_over_time(holdfast_monitor_evidence{kind=''%s'', node=''%s'', cluster=''%s''}[1h]))" $labels.kind $labels.node $labels.cluster) }} Seen: {{ .Labels.evidence }}.{{ end }}'
+          summary: *cause
+          description: *instruction
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfasttermdivergence'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster }}'
 
       - alert: HoldfastStateDivergence
         expr: |
           cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="state_divergence"} > 0
+        for: 15s
+        keep_firing_for: 1m
         labels:
           severity: '{{ $labels.severity }}'
           wakes: recovery
         annotations:
-          summary: 'Replicas have diverged{{ with $labels.node }}: {{ . }}{{ end }}.'
-          description: 'At an index that all have passed the checksums differ though the logs are equal{{ with $labels.node }}; {{ . }} is in the minority{{ end }}. Keep every data directory.{{ range query (printf "max by (evidence) (last_over_time(holdfast_monitor_evidence{kind=''%s'', node=''%s'', cluster=''%s''}[1h]))" $labels.kind $labels.node $labels.cluster) }} Seen: {{ .Labels.evidence }}.{{ end }}'
+          summary: *cause
+          description: *instruction
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfaststatedivergence'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster }}'
 
       - alert: HoldfastDeadlock
         expr: |
           cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="deadlock"} > 0
+        for: 15s
         # A sick node comes and goes: that is one page.
         keep_firing_for: 5m
         labels:
           severity: '{{ $labels.severity }}'
           wakes: recovery
         annotations:
-          summary: '{{ $labels.node }} is not responding or makes no progress.'
-          description: '{{ $labels.node }} accepts connections and does not answer, or one of its threads makes no progress though there is work, or an operation is far over its limit; the finding says which.{{ range query (printf "max by (evidence) (last_over_time(holdfast_monitor_evidence{kind=''%s'', node=''%s'', cluster=''%s''}[1h]))" $labels.kind $labels.node $labels.cluster) }} Seen: {{ .Labels.evidence }}.{{ end }}'
+          summary: *cause
+          description: *instruction
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastdeadlock'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
 
       - alert: HoldfastResourceExhaustion
         expr: |
           cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="resource_exhaustion"} > 0
+        for: 15s
+        keep_firing_for: 1m
         labels:
           severity: '{{ $labels.severity }}'
           wakes: recovery
         annotations:
-          summary: '{{ $labels.node }} runs out of a resource{{ range query (printf "max by (evidence) (holdfast_monitor_evidence{kind=''%s'', node=''%s'', cluster=''%s''})" $labels.kind $labels.node $labels.cluster) }}: {{ .Labels.evidence }}{{ end }}.'
-          description: 'Disk, memory, descriptors or processor of {{ $labels.node }} are above their limits, or will be soon.{{ range query (printf "max by (evidence) (last_over_time(holdfast_monitor_evidence{kind=''%s'', node=''%s'', cluster=''%s''}[1h]))" $labels.kind $labels.node $labels.cluster) }} Seen: {{ .Labels.evidence }}.{{ end }}'
+          summary: *cause
+          description: *instruction
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastresourceexhaustion'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
 
       - alert: HoldfastSlowFollower
         expr: |
           cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="slow_follower"} > 0
+        for: 15s
         # A sick node comes and goes: that is one page.
         keep_firing_for: 5m
         labels:
           severity: '{{ $labels.severity }}'
           wakes: recovery
         annotations:
-          summary: '{{ $labels.node }} stays behind though its link is up.'
-          description: 'The lag or the acknowledgements of {{ $labels.node }} have been over the limits for the hold time. While it lags, the cluster has one spare less.{{ range query (printf "max by (evidence) (last_over_time(holdfast_monitor_evidence{kind=''%s'', node=''%s'', cluster=''%s''}[1h]))" $labels.kind $labels.node $labels.cluster) }} Seen: {{ .Labels.evidence }}.{{ end }}'
+          summary: *cause
+          description: *instruction
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastslowfollower'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster }}'
+
+      - alert: HoldfastServiceOutage
+        expr: |
+          cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="service_outage"} > 0
+        for: 15s
+        keep_firing_for: 1m
+        labels:
+          severity: '{{ $labels.severity }}'
+          wakes: recovery
+        annotations:
+          summary: 'The cluster is not serving; the cause is unknown.'
+          description: *instruction
+          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastserviceoutage'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster }}'
+
+      - alert: HoldfastRecoveryDown
+        expr: |
+          cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="recovery_down"} > 0
+        for: 1m
+        keep_firing_for: 1m
+        labels:
+          severity: '{{ $labels.severity }}'
+        annotations:
+          summary: 'Nothing repairs this cluster.'
+          description: *instruction
+          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastrecoverydown'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-recovery?var-cluster={{ $labels.cluster }}'
 
       - alert: HoldfastBadReport
         expr: |
           cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="bad_report"} > 0
         for: 1m
+        keep_firing_for: 1m
         labels:
           severity: '{{ $labels.severity }}'
         annotations:
-          summary: '{{ $labels.node }} answers the monitor badly.'
-          description: 'The monitor can''t read what {{ $labels.node }} reports, or it contradicts itself; other findings about this node may be missing.{{ range query (printf "max by (evidence) (last_over_time(holdfast_monitor_evidence{kind=''%s'', node=''%s'', cluster=''%s''}[1h]))" $labels.kind $labels.node $labels.cluster) }} Seen: {{ .Labels.evidence }}.{{ end }}'
+          summary: 'The monitor cannot read the report of {{ $labels.node }}.'
+          description: *instruction
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastbadreport'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
 
+      # The fallback: what the nodes report of themselves.
       - alert: HoldfastNodeStuck
         expr: |
           max by (cluster, job, instance, node, check) (
@@ -182,12 +301,13 @@ groups:
       - alert: HoldfastIntegrityDamaged
         expr: |
           max by (cluster, job, instance, node, part) (last_over_time(holdfast_integrity_damaged[1h])) == 1
+        for: 30s
         labels:
           severity: critical
           wakes: recovery
         annotations:
           summary: '{{ $labels.node }} has found damage in its {{ $labels.part }}.'
-          description: 'The last check of the {{ $labels.part }} of {{ $labels.node }} found damage. Seen without the monitor; it is not repaired automatically.'
+          description: 'The last check of the {{ $labels.part }} of {{ $labels.node }} found damage. Seen without the monitor.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastintegritydamaged'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster }}'
 

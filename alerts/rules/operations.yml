@@ -96,6 +96,8 @@ groups:
       - alert: HoldfastSnapshotsFail
         expr: |
           increase(holdfast_snapshot_failures_total[30m]) > 0
+            unless on (cluster, node)
+          (last_over_time(ALERTS{alertname="HoldfastDiagnosed", kind=~"resource_exhaustion|log_corruption"}[30m]) and on (cluster) cluster:holdfast_monitors_watching)
         labels:
           severity: warning
         annotations:
@@ -131,6 +133,8 @@ groups:
       - alert: HoldfastLogLinesLost
         expr: |
           increase(holdfast_log_lines_lost_total[15m]) > 0
+            unless on (cluster, node)
+          (last_over_time(ALERTS{alertname="HoldfastDiagnosed", kind="resource_exhaustion"}[15m]) and on (cluster) cluster:holdfast_monitors_watching)
         labels:
           severity: info
         annotations:

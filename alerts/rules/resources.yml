@@ -80,7 +80,7 @@ groups:
       - alert: HoldfastDiskAtFloor
         expr: |
           max by (cluster, job, instance, node) (last_over_time(holdfast_health_check{check="disk", state="failing"}[1h])) == 1
-        for: 15s
+        for: 30s
         labels:
           severity: critical
           wakes: recovery
@@ -123,6 +123,8 @@ groups:
       - alert: HoldfastConnectionsRefused
         expr: |
           increase(holdfast_http_connections_refused_total[10m]) > 0
+            unless on (cluster, node)
+          (last_over_time(ALERTS{alertname="HoldfastDiagnosed", kind="resource_exhaustion"}[10m]) and on (cluster) cluster:holdfast_monitors_watching)
         labels:
           severity: warning
         annotations:

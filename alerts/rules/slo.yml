@@ -151,6 +151,8 @@ groups:
           max by (cluster, job) (holdfast_maintenance) == 1
             unless on (cluster)
           last_over_time(ALERTS{alertname="HoldfastNoLeader", alertstate="firing"}[30m])
+            unless on (cluster)
+          (last_over_time(ALERTS{alertname="HoldfastDiagnosed", incident_severity="critical"}[30m]) and on (cluster) cluster:holdfast_monitors_watching)
         for: 2m
         labels:
           severity: critical
@@ -181,6 +183,8 @@ groups:
           max by (cluster, job) (holdfast_maintenance) == 1
             unless on (cluster)
           last_over_time(ALERTS{alertname="HoldfastNoLeader", alertstate="firing"}[6h])
+            unless on (cluster)
+          (last_over_time(ALERTS{alertname="HoldfastDiagnosed", incident_severity="critical"}[6h]) and on (cluster) cluster:holdfast_monitors_watching)
         for: 15m
         labels:
           severity: warning
@@ -212,6 +216,8 @@ groups:
           max by (cluster, job) (holdfast_maintenance) == 1
             unless on (cluster)
           last_over_time(ALERTS{alertname="HoldfastNoLeader", alertstate="firing"}[30m])
+            unless on (cluster)
+          (last_over_time(ALERTS{alertname="HoldfastDiagnosed", incident_severity="critical"}[30m]) and on (cluster) cluster:holdfast_monitors_watching)
         for: 2m
         labels:
           severity: critical
@@ -243,6 +249,8 @@ groups:
           max by (cluster, job) (holdfast_maintenance) == 1
             unless on (cluster)
           last_over_time(ALERTS{alertname="HoldfastNoLeader", alertstate="firing"}[6h])
+            unless on (cluster)
+          (last_over_time(ALERTS{alertname="HoldfastDiagnosed", incident_severity="critical"}[6h]) and on (cluster) cluster:holdfast_monitors_watching)
         for: 15m
         labels:
           severity: warning

@@ -298,7 +298,7 @@ tests:
               runbook_url: 'docs/runbooks.md#holdfastmembersdown'
               summary: 'Coordinator b:9090 is down, or comes and goes.'
 
-  - name: 'HoldfastMembersDown: a restart, and a crash while its own alert fires'
+  - name: 'HoldfastMembersDown: not for a restart, but in spite of a dead monitor''s last word'
     interval: 15s
     input_series:
       - series: 'holdfast_raft_term{cluster="c1", job="coordinator", instance="a:9090", node="node-1"}'
@@ -319,25 +319,8 @@ tests:
         values: '1x200'
       - series: 'ALERTS{alertname="HoldfastProcessCrash", alertstate="firing", cluster="c2", node="node-4", severity="warning"}'
         values: '_x22 1x58 stale'
-      # A host that is gone is cut off, and its own alert says so.
-      - series: 'holdfast_raft_term{cluster="c3", job="coordinator", instance="f:9090", node="node-6"}'
-        values: '0x2000'
-      - series: 'up{cluster="c3", job="coordinator", instance="f:9090"}'
-        values: '1x20 0x200'
-      - series: 'ALERTS{alertname="HoldfastNetworkPartition", alertstate="firing", cluster="c3", node="node-6", severity="warning"}'
-        values: '_x22 1x200'
     alert_rule_test:
       - eval_time: 12m
-        alertname: HoldfastMembersDown
-        exp_alerts: []
-      - eval_time: 18m
-        alertname: HoldfastMembersDown
-        exp_alerts: []
-      # Nobody says it any more, and the node is still down.
-      - eval_time: 22m
-        alertname: HoldfastMembersDown
-        exp_alerts: []
-      - eval_time: 27m
         alertname: HoldfastMembersDown
         exp_alerts:
           - exp_labels:

@@ -5,18 +5,577 @@ rule_files:
 evaluation_interval: 5s
 
 tests:
-  - name: 'HoldfastProcessCrash: the monitor finds it, and it holds'
-    interval: 15s
+  - name: 'HoldfastProcessCrash: news raises nothing, an incident carries its instruction'
+    interval: 5s
     input_series:
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="process_crash", node="node-2", severity="critical"}'
-        values: '_x8 1x40'
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="process_crash", node="node-2", severity="info"}'
+        values: '1x23 0x20'
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="process_crash", node="node-2", severity="warning"}'
+        values: '_x24 1x20'
+      - series: 'holdfast_monitor_incident{cluster="c1", kind="process_crash", node="node-2", cause="crashed", instruction="Do this."}'
+        values: '1x44'
     alert_rule_test:
-      - eval_time: 105s
+      - eval_time: 130s
+        alertname: HoldfastProcessCrash
+        exp_alerts: []
+      - eval_time: 135s
+        alertname: HoldfastProcessCrash
+        exp_alerts:
+          - exp_labels: {cluster: c1, job: monitor, kind: process_crash, node: node-2, severity: warning, wakes: recovery}
+            exp_annotations:
+              summary: 'Process Crash on node-2: crashed.'
+              description: "Do this.\n"
+              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
+              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+
+  - name: 'HoldfastNetworkPartition: news raises nothing, an incident carries its instruction'
+    interval: 5s
+    input_series:
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="network_partition", node="node-2", severity="info"}'
+        values: '1x23 0x20'
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="network_partition", node="node-2", severity="warning"}'
+        values: '_x24 1x20'
+      - series: 'holdfast_monitor_incident{cluster="c1", kind="network_partition", node="node-2", cause="partition", instruction="Do this."}'
+        values: '1x44'
+    alert_rule_test:
+      - eval_time: 130s
+        alertname: HoldfastNetworkPartition
+        exp_alerts: []
+      - eval_time: 135s
+        alertname: HoldfastNetworkPartition
+        exp_alerts:
+          - exp_labels: {cluster: c1, job: monitor, kind: network_partition, node: node-2, severity: warning, wakes: recovery}
+            exp_annotations:
+              summary: 'Network Partition on node-2: partition.'
+              description: "Do this.\n"
+              runbook_url: 'docs/runbooks.md#holdfastnetworkpartition'
+              dashboard_url: '/d/holdfast-raft?var-cluster=c1'
+
+  - name: 'HoldfastDatabaseCorruption: news raises nothing, an incident carries its instruction'
+    interval: 5s
+    input_series:
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="database_corruption", node="node-2", severity="info"}'
+        values: '1x23 0x20'
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="database_corruption", node="node-2", severity="warning"}'
+        values: '_x24 1x20'
+      - series: 'holdfast_monitor_incident{cluster="c1", kind="database_corruption", node="node-2", cause="database_damaged", instruction="Do this."}'
+        values: '1x44'
+    alert_rule_test:
+      - eval_time: 130s
+        alertname: HoldfastDatabaseCorruption
+        exp_alerts: []
+      - eval_time: 135s
+        alertname: HoldfastDatabaseCorruption
+        exp_alerts:
+          - exp_labels: {cluster: c1, job: monitor, kind: database_corruption, node: node-2, severity: warning, wakes: recovery}
+            exp_annotations:
+              summary: 'Database Corruption on node-2: database damaged.'
+              description: "Do this.\n"
+              runbook_url: 'docs/runbooks.md#holdfastdatabasecorruption'
+              dashboard_url: '/d/holdfast-storage?var-cluster=c1'
+
+  - name: 'HoldfastLogCorruption: news raises nothing, an incident carries its instruction'
+    interval: 5s
+    input_series:
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="log_corruption", node="node-2", severity="info"}'
+        values: '1x23 0x20'
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="log_corruption", node="node-2", severity="warning"}'
+        values: '_x24 1x20'
+      - series: 'holdfast_monitor_incident{cluster="c1", kind="log_corruption", node="node-2", cause="data_removed", instruction="Do this."}'
+        values: '1x44'
+    alert_rule_test:
+      - eval_time: 130s
+        alertname: HoldfastLogCorruption
+        exp_alerts: []
+      - eval_time: 135s
+        alertname: HoldfastLogCorruption
+        exp_alerts:
+          - exp_labels: {cluster: c1, job: monitor, kind: log_corruption, node: node-2, severity: warning, wakes: recovery}
+            exp_annotations:
+              summary: 'Log Corruption on node-2: data removed.'
+              description: "Do this.\n"
+              runbook_url: 'docs/runbooks.md#holdfastlogcorruption'
+              dashboard_url: '/d/holdfast-storage?var-cluster=c1'
+
+  - name: 'HoldfastSplitBrain: news raises nothing, an incident carries its instruction'
+    interval: 5s
+    input_series:
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="split_brain", severity="info"}'
+        values: '1x23 0x20'
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="split_brain", severity="critical"}'
+        values: '_x24 1x20'
+      - series: 'holdfast_monitor_incident{cluster="c1", kind="split_brain", cause="two_clusters", instruction="Do this."}'
+        values: '1x44'
+    alert_rule_test:
+      - eval_time: 130s
+        alertname: HoldfastSplitBrain
+        exp_alerts: []
+      - eval_time: 135s
+        alertname: HoldfastSplitBrain
+        exp_alerts:
+          - exp_labels: {cluster: c1, job: monitor, kind: split_brain, severity: critical, wakes: recovery}
+            exp_annotations:
+              summary: 'Split Brain: two clusters.'
+              description: "Do this.\n"
+              runbook_url: 'docs/runbooks.md#holdfastsplitbrain'
+              dashboard_url: '/d/holdfast-raft?var-cluster=c1'
+
+  - name: 'HoldfastTermDivergence: news raises nothing, an incident carries its instruction'
+    interval: 5s
+    input_series:
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="term_divergence", severity="info"}'
+        values: '1x23 0x20'
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="term_divergence", severity="critical"}'
+        values: '_x24 1x20'
+      - series: 'holdfast_monitor_incident{cluster="c1", kind="term_divergence", cause="no_leader", instruction="Do this."}'
+        values: '1x44'
+    alert_rule_test:
+      - eval_time: 130s
+        alertname: HoldfastTermDivergence
+        exp_alerts: []
+      - eval_time: 135s
+        alertname: HoldfastTermDivergence
+        exp_alerts:
+          - exp_labels: {cluster: c1, job: monitor, kind: term_divergence, severity: critical, wakes: recovery}
+            exp_annotations:
+              summary: 'Term Divergence: no leader.'
+              description: "Do this.\n"
+              runbook_url: 'docs/runbooks.md#holdfasttermdivergence'
+              dashboard_url: '/d/holdfast-raft?var-cluster=c1'
+
+  - name: 'HoldfastStateDivergence: news raises nothing, an incident carries its instruction'
+    interval: 5s
+    input_series:
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="state_divergence", node="node-2", severity="info"}'
+        values: '1x23 0x20'
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="state_divergence", node="node-2", severity="warning"}'
+        values: '_x24 1x20'
+      - series: 'holdfast_monitor_incident{cluster="c1", kind="state_divergence", node="node-2", cause="state_differs", instruction="Do this."}'
+        values: '1x44'
+    alert_rule_test:
+      - eval_time: 130s
+        alertname: HoldfastStateDivergence
+        exp_alerts: []
+      - eval_time: 135s
+        alertname: HoldfastStateDivergence
+        exp_alerts:
+          - exp_labels: {cluster: c1, job: monitor, kind: state_divergence, node: node-2, severity: warning, wakes: recovery}
+            exp_annotations:
+              summary: 'State Divergence on node-2: state differs.'
+              description: "Do this.\n"
+              runbook_url: 'docs/runbooks.md#holdfaststatedivergence'
+              dashboard_url: '/d/holdfast-storage?var-cluster=c1'
+
+  - name: 'HoldfastDeadlock: news raises nothing, an incident carries its instruction'
+    interval: 5s
+    input_series:
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="deadlock", node="node-2", severity="info"}'
+        values: '1x23 0x20'
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="deadlock", node="node-2", severity="warning"}'
+        values: '_x24 1x20'
+      - series: 'holdfast_monitor_incident{cluster="c1", kind="deadlock", node="node-2", cause="hung", instruction="Do this."}'
+        values: '1x44'
+    alert_rule_test:
+      - eval_time: 130s
+        alertname: HoldfastDeadlock
+        exp_alerts: []
+      - eval_time: 135s
+        alertname: HoldfastDeadlock
+        exp_alerts:
+          - exp_labels: {cluster: c1, job: monitor, kind: deadlock, node: node-2, severity: warning, wakes: recovery}
+            exp_annotations:
+              summary: 'Deadlock on node-2: hung.'
+              description: "Do this.\n"
+              runbook_url: 'docs/runbooks.md#holdfastdeadlock'
+              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+
+  - name: 'HoldfastResourceExhaustion: news raises nothing, an incident carries its instruction'
+    interval: 5s
+    input_series:
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="resource_exhaustion", node="node-2", severity="info"}'
+        values: '1x23 0x20'
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="resource_exhaustion", node="node-2", severity="warning"}'
+        values: '_x24 1x20'
+      - series: 'holdfast_monitor_incident{cluster="c1", kind="resource_exhaustion", node="node-2", cause="disk_full", instruction="Do this."}'
+        values: '1x44'
+    alert_rule_test:
+      - eval_time: 130s
+        alertname: HoldfastResourceExhaustion
+        exp_alerts: []
+      - eval_time: 135s
+        alertname: HoldfastResourceExhaustion
+        exp_alerts:
+          - exp_labels: {cluster: c1, job: monitor, kind: resource_exhaustion, node: node-2, severity: warning, wakes: recovery}
+            exp_annotations:
+              summary: 'Resource Exhaustion on node-2: disk full.'
+              description: "Do this.\n"
+              runbook_url: 'docs/runbooks.md#holdfastresourceexhaustion'
+              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+
+  - name: 'HoldfastSlowFollower: news raises nothing, an incident carries its instruction'
+    interval: 5s
+    input_series:
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="slow_follower", node="node-2", severity="info"}'
+        values: '1x23 0x20'
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="slow_follower", node="node-2", severity="warning"}'
+        values: '_x24 1x20'
+      - series: 'holdfast_monitor_incident{cluster="c1", kind="slow_follower", node="node-2", cause="slow_link", instruction="Do this."}'
+        values: '1x44'
+    alert_rule_test:
+      - eval_time: 130s
+        alertname: HoldfastSlowFollower
+        exp_alerts: []
+      - eval_time: 135s
+        alertname: HoldfastSlowFollower
+        exp_alerts:
+          - exp_labels: {cluster: c1, job: monitor, kind: slow_follower, node: node-2, severity: warning, wakes: recovery}
+            exp_annotations:
+              summary: 'Slow Follower on node-2: slow link.'
+              description: "Do this.\n"
+              runbook_url: 'docs/runbooks.md#holdfastslowfollower'
+              dashboard_url: '/d/holdfast-raft?var-cluster=c1'
+
+  - name: 'HoldfastServiceOutage: news raises nothing, an incident carries its instruction'
+    interval: 5s
+    input_series:
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="service_outage", severity="info"}'
+        values: '1x23 0x20'
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="service_outage", severity="critical"}'
+        values: '_x24 1x20'
+      - series: 'holdfast_monitor_incident{cluster="c1", kind="service_outage", cause="unknown", instruction="Do this."}'
+        values: '1x44'
+    alert_rule_test:
+      - eval_time: 130s
+        alertname: HoldfastServiceOutage
+        exp_alerts: []
+      - eval_time: 135s
+        alertname: HoldfastServiceOutage
+        exp_alerts:
+          - exp_labels: {cluster: c1, job: monitor, kind: service_outage, severity: critical, wakes: recovery}
+            exp_annotations:
+              summary: 'The cluster is not serving; the cause is unknown.'
+              description: "Do this.\n"
+              runbook_url: 'docs/runbooks.md#holdfastserviceoutage'
+              dashboard_url: '/d/holdfast-overview?var-cluster=c1'
+
+  - name: 'HoldfastRecoveryDown: news raises nothing, an incident carries its instruction'
+    interval: 5s
+    input_series:
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="recovery_down", severity="info"}'
+        values: '1x23 0x20'
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="recovery_down", severity="warning"}'
+        values: '_x24 1x20'
+      - series: 'holdfast_monitor_incident{cluster="c1", kind="recovery_down", cause="recovery_down", instruction="Do this."}'
+        values: '1x44'
+    alert_rule_test:
+      - eval_time: 130s
+        alertname: HoldfastRecoveryDown
+        exp_alerts: []
+      - eval_time: 3m
+        alertname: HoldfastRecoveryDown
+        exp_alerts:
+          - exp_labels: {cluster: c1, job: monitor, kind: recovery_down, severity: warning}
+            exp_annotations:
+              summary: 'Nothing repairs this cluster.'
+              description: "Do this.\n"
+              runbook_url: 'docs/runbooks.md#holdfastrecoverydown'
+              dashboard_url: '/d/holdfast-recovery?var-cluster=c1'
+
+  - name: 'HoldfastBadReport: news raises nothing, an incident carries its instruction'
+    interval: 5s
+    input_series:
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="bad_report", node="node-2", severity="info"}'
+        values: '1x23 0x20'
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="bad_report", node="node-2", severity="warning"}'
+        values: '_x24 1x20'
+      - series: 'holdfast_monitor_incident{cluster="c1", kind="bad_report", node="node-2", cause="bad_report", instruction="Do this."}'
+        values: '1x44'
+    alert_rule_test:
+      - eval_time: 130s
+        alertname: HoldfastBadReport
+        exp_alerts: []
+      - eval_time: 3m
+        alertname: HoldfastBadReport
+        exp_alerts:
+          - exp_labels: {cluster: c1, job: monitor, kind: bad_report, node: node-2, severity: warning}
+            exp_annotations:
+              summary: 'The monitor cannot read the report of node-2.'
+              description: "Do this.\n"
+              runbook_url: 'docs/runbooks.md#holdfastbadreport'
+              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+
+  - name: 'Silent until the daemon gives up; the latest instruction outlives the monitor'
+    interval: 5s
+    input_series:
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="process_crash", node="node-2", severity="warning"}'
+        values: '1x35 stale'
+      - series: 'holdfast_monitor_repairing{cluster="c1", kind="process_crash", node="node-2"}'
+        values: '_x2 1x21 stale'
+      - series: 'holdfast_monitor_incident{cluster="c1", kind="process_crash", node="node-2", cause="crashed", instruction="Do this."}'
+        values: '1x23 stale'
+      - series: 'holdfast_monitor_incident{cluster="c1", kind="process_crash", node="node-2", cause="crash_loop", instruction="holdfast repair retry node-2"}'
+        values: '_x24 1x11 stale'
+      - series: 'holdfast_monitor_evidence{cluster="c1", kind="process_crash", node="node-2", evidence="invalid config"}'
+        values: '1x35 stale'
+    alert_rule_test:
+      - eval_time: 30s
         alertname: HoldfastProcessCrash
         exp_alerts: []
       - eval_time: 2m
         alertname: HoldfastProcessCrash
         exp_alerts: []
+      - eval_time: 135s
+        alertname: HoldfastProcessCrash
+        exp_alerts:
+          - exp_labels: {cluster: c1, job: monitor, kind: process_crash, node: node-2, severity: warning, wakes: recovery}
+            exp_annotations:
+              summary: 'Process Crash on node-2: crash loop.'
+              description: "holdfast repair retry node-2\nSeen: invalid config."
+              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
+              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+      - eval_time: 20m
+        alertname: HoldfastProcessCrash
+        exp_alerts:
+          - exp_labels: {cluster: c1, job: monitor, kind: process_crash, node: node-2, severity: warning, wakes: recovery}
+            exp_annotations:
+              summary: 'Process Crash on node-2: crash loop.'
+              description: "holdfast repair retry node-2\nSeen: invalid config."
+              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
+              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+
+  - name: 'The repair of one node does not cover another'
+    interval: 5s
+    input_series:
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="process_crash", node="node-2", severity="warning"}'
+        values: '1x20'
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="process_crash", node="node-3", severity="warning"}'
+        values: '1x20'
+      - series: 'holdfast_monitor_repairing{cluster="c1", kind="process_crash", node="node-3"}'
+        values: '1x20'
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: HoldfastProcessCrash
+        exp_alerts:
+          - exp_labels: {cluster: c1, job: monitor, kind: process_crash, node: node-2, severity: warning, wakes: recovery}
+            exp_annotations:
+              summary: 'Process Crash on node-2.'
+              description: ""
+              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
+              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+
+  - name: 'A monitor that dies during a repair raises nothing'
+    interval: 5s
+    input_series:
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="process_crash", node="node-2", severity="warning"}'
+        values: '1x3 stale'
+      - series: 'holdfast_monitor_repairing{cluster="c1", kind="process_crash", node="node-2"}'
+        values: '1x3 stale'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: HoldfastProcessCrash
+        exp_alerts: []
+
+  - name: 'A repair excuses a critical incident for 5 minutes'
+    interval: 5s
+    input_series:
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="process_crash", node="node-2", severity="critical"}'
+        values: '1x80'
+      - series: 'holdfast_monitor_repairing{cluster="c1", kind="process_crash", node="node-2"}'
+        values: '1x80'
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: HoldfastProcessCrash
+        exp_alerts: []
+      - eval_time: 315s
+        alertname: HoldfastProcessCrash
+        exp_alerts:
+          - exp_labels: {cluster: c1, job: monitor, kind: process_crash, node: node-2, severity: critical, wakes: recovery}
+            exp_annotations:
+              summary: 'Process Crash on node-2.'
+              description: ""
+              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
+              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+
+  - name: 'An incident that comes and goes fires, unless it is repaired each time'
+    interval: 5s
+    input_series:
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="process_crash", node="node-2", severity="warning"}'
+        values: '1 0x3 1 0x3 1 0x3 1 0x3 1 0x3'
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="process_crash", node="node-3", severity="warning"}'
+        values: '1 1 0x2 1 1 0x2 1 1 0x2 1 1 0x2 1 1 0x2'
+      - series: 'holdfast_monitor_repairing{cluster="c1", kind="process_crash", node="node-3"}'
+        values: '_ 1 stale _x2 _ 1 stale _x2 _ 1 stale _x2 _ 1 stale _x2 _ 1 stale _x2'
+    alert_rule_test:
+      - eval_time: 50s
+        alertname: HoldfastProcessCrash
+        exp_alerts: []
+      - eval_time: 90s
+        alertname: HoldfastProcessCrash
+        exp_alerts:
+          - exp_labels: {cluster: c1, job: monitor, kind: process_crash, node: node-2, severity: warning, wakes: recovery}
+            exp_annotations:
+              summary: 'Process Crash on node-2.'
+              description: ""
+              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
+              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+
+  - name: 'HoldfastWakeUp: at once without a monitor, and with news at every evaluation'
+    interval: 5s
+    input_series:
+      - series: 'up{cluster="c1", instance="a"}'
+        values: '1 1 0 0 0 1'
+      - series: 'holdfast_raft_term{cluster="c1", instance="a"}'
+        values: '1 1 stale'
+      - series: 'up{cluster="c1", instance="foreign"}'
+        values: '0x5'
+    alert_rule_test:
+      - eval_time: 5s
+        alertname: HoldfastWakeUp
+        exp_alerts: []
+      - eval_time: 10s
+        alertname: HoldfastWakeUp
+        exp_alerts:
+          - exp_labels: {cluster: c1, sign: down, instance: a, severity: info, wakes: recovery}
+            exp_annotations: &wake
+              summary: 'The recovery daemon should look at the cluster.'
+              description: "This alert is for the recovery daemon only. It also fires during a planned restart."
+              runbook_url: 'docs/runbooks.md#holdfastwakeup'
+              dashboard_url: '/d/holdfast-recovery?var-cluster=c1'
+          - exp_labels: {cluster: c1, sign: reminder, severity: info, wakes: recovery}
+            exp_annotations: *wake
+      - eval_time: 15s
+        alertname: HoldfastWakeUp
+        exp_alerts:
+          - exp_labels: {cluster: c1, sign: down, instance: a, severity: info, wakes: recovery}
+            exp_annotations: *wake
+      - eval_time: 20s
+        alertname: HoldfastWakeUp
+        exp_alerts:
+          - exp_labels: {cluster: c1, sign: down, instance: a, severity: info, wakes: recovery}
+            exp_annotations: *wake
+          - exp_labels: {cluster: c1, sign: reminder, severity: info, wakes: recovery}
+            exp_annotations: *wake
+      - eval_time: 25s
+        alertname: HoldfastWakeUp
+        exp_alerts: []
+
+  - name: 'HoldfastWakeUp: each sign is an alert'
+    interval: 5s
+    input_series:
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="slow_follower", node="node-2", severity="warning"}'
+        values: '0 1'
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="unplaceable_tasks", severity="warning"}'
+        values: '1 1'
+      - series: 'holdfast_raft_has_leader{cluster="c1", node="node-2"}'
+        values: '1 0'
+      - series: 'holdfast_peer_reachable{cluster="c1", node="node-2", peer="node-1"}'
+        values: '1 0'
+      - series: 'holdfast_raft_role{cluster="c1", node="node-2", state="failed"}'
+        values: '0 1'
+      - series: 'holdfast_health_check{cluster="c1", node="node-2", check="disk", state="failing"}'
+        values: '0 1'
+      - series: 'holdfast_integrity_damaged{cluster="c1", node="node-2", part="db"}'
+        values: '0 1'
+      - series: 'holdfast_store_healthy{cluster="c1", node="node-2"}'
+        values: '1 0'
+      - series: 'process_resident_memory_bytes{cluster="c1", node="node-2"}'
+        values: '1 3'
+      - series: 'holdfast_memory_limit_bytes{cluster="c1", node="node-2"}'
+        values: '2 2'
+    alert_rule_test:
+      - eval_time: 0s
+        alertname: HoldfastWakeUp
+        exp_alerts: []
+      - eval_time: 5s
+        alertname: HoldfastWakeUp
+        exp_alerts:
+          - exp_labels: {cluster: c1, sign: slow_follower, node: node-2, severity: info, wakes: recovery}
+            exp_annotations: *wake
+          - exp_labels: {cluster: c1, sign: no_leader, node: node-2, severity: info, wakes: recovery}
+            exp_annotations: *wake
+          - exp_labels: {cluster: c1, sign: failed, node: node-2, severity: info, wakes: recovery}
+            exp_annotations: *wake
+          - exp_labels: {cluster: c1, sign: disk_failing, node: node-2, severity: info, wakes: recovery}
+            exp_annotations: *wake
+          - exp_labels: {cluster: c1, sign: db_damaged, node: node-2, severity: info, wakes: recovery}
+            exp_annotations: *wake
+          - exp_labels: {cluster: c1, sign: store_unhealthy, node: node-2, severity: info, wakes: recovery}
+            exp_annotations: *wake
+          - exp_labels: {cluster: c1, sign: memory, node: node-2, severity: info, wakes: recovery}
+            exp_annotations: *wake
+          - exp_labels: {cluster: c1, sign: peer_unreachable, node: node-2, peer: node-1, severity: info, wakes: recovery}
+            exp_annotations: *wake
+          - exp_labels: {cluster: c1, sign: reminder, severity: info, wakes: recovery}
+            exp_annotations: *wake
+
+  - name: 'HoldfastDiagnosed: also during a repair, and for a minute after it'
+    interval: 5s
+    input_series:
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="process_crash", node="node-2", severity="warning"}'
+        values: '1 1 0x20'
+      - series: 'holdfast_monitor_repairing{cluster="c1", kind="process_crash", node="node-2"}'
+        values: '1 1 stale'
+      - series: 'holdfast_monitor_round_duration_seconds_count{cluster="c1"}'
+        values: '1+5x22'
+    alert_rule_test:
+      - eval_time: 0s
+        alertname: HoldfastDiagnosed
+        exp_alerts:
+          - exp_labels: {cluster: c1, job: monitor, kind: process_crash, node: node-2, severity: info, incident_severity: warning}
+            exp_annotations: &diagnosed
+              summary: 'A working monitor has named an incident.'
+              description: "This alert is sent to no one. It inhibits the alerts that would report the same incident again."
+              runbook_url: 'docs/runbooks.md#holdfastdiagnosed'
+              dashboard_url: '/d/holdfast-recovery?var-cluster=c1'
+      - eval_time: 1m
+        alertname: HoldfastDiagnosed
+        exp_alerts:
+          - exp_labels: {cluster: c1, job: monitor, kind: process_crash, node: node-2, severity: info, incident_severity: warning}
+            exp_annotations: *diagnosed
+      - eval_time: 70s
+        alertname: HoldfastDiagnosed
+        exp_alerts: []
+
+  - name: 'HoldfastDiagnosed: it ends when the monitor dies'
+    interval: 5s
+    input_series:
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="process_crash", node="node-2", severity="warning"}'
+        values: '1 1 stale'
+      - series: 'holdfast_monitor_round_duration_seconds_count{cluster="c1"}'
+        values: '1 6 stale'
+    alert_rule_test:
+      - eval_time: 5s
+        alertname: HoldfastDiagnosed
+        exp_alerts:
+          - exp_labels: {cluster: c1, job: monitor, kind: process_crash, node: node-2, severity: info, incident_severity: warning}
+            exp_annotations: *diagnosed
+      - eval_time: 10s
+        alertname: HoldfastDiagnosed
+        exp_alerts: []
+
+  - name: 'HoldfastDiagnosed: it ends when the monitor stalls'
+    interval: 5s
+    input_series:
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="process_crash", node="node-2", severity="warning"}'
+        values: '1x40'
+      - series: 'holdfast_monitor_round_duration_seconds_count{cluster="c1"}'
+        values: '1 6x39'
+    alert_rule_test:
+      - eval_time: 5s
+        alertname: HoldfastDiagnosed
+        exp_alerts:
+          - exp_labels: {cluster: c1, job: monitor, kind: process_crash, node: node-2, severity: info, incident_severity: warning}
+            exp_annotations: *diagnosed
+      - eval_time: 130s
+        alertname: HoldfastDiagnosed
+        exp_alerts: []
+
+  - name: 'HoldfastProcessCrash: the monitor dies while a node is dead, and nobody knows that the node is back'
+    interval: 15s
+    input_series:
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="process_crash", node="node-2", severity="critical"}'
+        values: '1x20 stale _x300'
+    alert_rule_test:
       - eval_time: 4m
         alertname: HoldfastProcessCrash
         exp_alerts:
@@ -29,21 +588,129 @@ tests:
               wakes: 'recovery'
             exp_annotations:
               dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
-              description: 'For 30 seconds the monitor has found that node-2 refuses connections and that its peers have lost it too. The recovery daemon starts it again where it may.'
+              description: ''
               runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
-              summary: 'A coordinator''s process is gone: node-2.'
+              summary: 'Process Crash on node-2.'
+      - eval_time: 6m
+        alertname: HoldfastProcessCrash
+        exp_alerts:
+          - exp_labels:
+              cluster: 'c1'
+              job: 'monitor'
+              kind: 'process_crash'
+              node: 'node-2'
+              severity: 'critical'
+              wakes: 'recovery'
+            exp_annotations:
+              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              description: ''
+              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
+              summary: 'Process Crash on node-2.'
+      - eval_time: 50m
+        alertname: HoldfastProcessCrash
+        exp_alerts:
+          - exp_labels:
+              cluster: 'c1'
+              job: 'monitor'
+              kind: 'process_crash'
+              node: 'node-2'
+              severity: 'critical'
+              wakes: 'recovery'
+            exp_annotations:
+              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              description: ''
+              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
+              summary: 'Process Crash on node-2.'
+      - eval_time: 70m
+        alertname: HoldfastProcessCrash
+        exp_alerts: []
 
-  - name: 'HoldfastProcessCrash: it says what the monitor saw, and turns critical with the finding'
+  - name: 'HoldfastProcessCrash: a node that is back ends it within a minute'
+    interval: 15s
+    input_series:
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="process_crash", node="node-2", severity="critical"}'
+        values: '1x20 0x60'
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: HoldfastProcessCrash
+        exp_alerts:
+          - exp_labels:
+              cluster: 'c1'
+              job: 'monitor'
+              kind: 'process_crash'
+              node: 'node-2'
+              severity: 'critical'
+              wakes: 'recovery'
+            exp_annotations:
+              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              description: ''
+              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
+              summary: 'Process Crash on node-2.'
+      - eval_time: 6m15s
+        alertname: HoldfastProcessCrash
+        exp_alerts: []
+
+  - name: 'HoldfastProcessCrash: a monitor that was started again after the node was back ends it'
+    interval: 15s
+    input_series:
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="process_crash", node="node-2", severity="critical"}'
+        values: '1x20 stale _x20 0x60'
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: HoldfastProcessCrash
+        exp_alerts:
+          - exp_labels:
+              cluster: 'c1'
+              job: 'monitor'
+              kind: 'process_crash'
+              node: 'node-2'
+              severity: 'critical'
+              wakes: 'recovery'
+            exp_annotations:
+              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              description: ''
+              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
+              summary: 'Process Crash on node-2.'
+      - eval_time: 12m
+        alertname: HoldfastProcessCrash
+        exp_alerts: []
+
+  - name: 'HoldfastProcessCrash: so does a monitor that was started elsewhere'
+    interval: 15s
+    input_series:
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="process_crash", node="node-2", severity="critical"}'
+        values: '1x20 stale _x100'
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="elsewhere:9090", kind="process_crash", node="node-2", severity="critical"}'
+        values: '_x40 0x60'
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: HoldfastProcessCrash
+        exp_alerts:
+          - exp_labels:
+              cluster: 'c1'
+              job: 'monitor'
+              kind: 'process_crash'
+              node: 'node-2'
+              severity: 'critical'
+              wakes: 'recovery'
+            exp_annotations:
+              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              description: ''
+              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
+              summary: 'Process Crash on node-2.'
+      - eval_time: 11m
+        alertname: HoldfastProcessCrash
+        exp_alerts: []
+
+  - name: 'HoldfastProcessCrash: the finding gets another severity, and ends'
     interval: 15s
     input_series:
       - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="process_crash", node="node-2", severity="warning"}'
-        values: '1x12 0x40'
+        values: '1x20 0x80'
       - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="process_crash", node="node-2", severity="critical"}'
-        values: '_x12 1x40'
-      - series: 'holdfast_monitor_evidence{cluster="c1", job="monitor", instance="m:9090", kind="process_crash", node="node-2", evidence="node-2 refuses connections"}'
-        values: '1x60'
+        values: '_x20 1x20 0x60'
     alert_rule_test:
-      - eval_time: 2m
+      - eval_time: 5m10s
         alertname: HoldfastProcessCrash
         exp_alerts:
           - exp_labels:
@@ -53,12 +720,12 @@ tests:
               node: 'node-2'
               severity: 'warning'
               wakes: 'recovery'
-            exp_annotations: &crash
+            exp_annotations:
               dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
-              description: 'For 30 seconds the monitor has found that node-2 refuses connections and that its peers have lost it too. The recovery daemon starts it again where it may. Seen: node-2 refuses connections.'
+              description: ''
               runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
-              summary: 'A coordinator''s process is gone: node-2.'
-      - eval_time: 5m
+              summary: 'Process Crash on node-2.'
+      - eval_time: 9m
         alertname: HoldfastProcessCrash
         exp_alerts:
           - exp_labels:
@@ -68,582 +735,38 @@ tests:
               node: 'node-2'
               severity: 'critical'
               wakes: 'recovery'
-            exp_annotations: *crash
-
-  - name: 'HoldfastProcessCrash: a finding of severity info, or of another kind, raises nothing'
-    interval: 15s
-    input_series:
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="process_crash", node="node-2", severity="info"}'
-        values: '1x40'
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="bad_report", node="node-1", severity="critical"}'
-        values: '1x40'
-    alert_rule_test:
-      - eval_time: 4m
-        alertname: HoldfastProcessCrash
-        exp_alerts: []
-      - eval_time: 9m
+            exp_annotations:
+              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              description: ''
+              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
+              summary: 'Process Crash on node-2.'
+      - eval_time: 11m30s
         alertname: HoldfastProcessCrash
         exp_alerts: []
 
-  - name: 'HoldfastNetworkPartition: the monitor finds it, and it holds'
+  - name: 'HoldfastProcessCrash: of two clusters one loses its monitor, the other is well'
     interval: 15s
-    input_series:
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="network_partition", node="node-2", severity="critical"}'
-        values: '_x8 1x40'
-    alert_rule_test:
-      - eval_time: 105s
-        alertname: HoldfastNetworkPartition
-        exp_alerts: []
-      - eval_time: 2m
-        alertname: HoldfastNetworkPartition
-        exp_alerts: []
-      - eval_time: 4m
-        alertname: HoldfastNetworkPartition
-        exp_alerts:
-          - exp_labels:
-              cluster: 'c1'
-              job: 'monitor'
-              kind: 'network_partition'
-              node: 'node-2'
-              severity: 'critical'
-              wakes: 'recovery'
-            exp_annotations:
-              dashboard_url: '/d/holdfast-raft?var-cluster=c1'
-              description: 'The monitor sees connections down between nodes, node-2 among them. Nothing is restarted for it; a side without a majority takes no writes.'
-              runbook_url: 'docs/runbooks.md#holdfastnetworkpartition'
-              summary: 'Coordinators do not reach each other: node-2.'
-
-  - name: 'HoldfastNetworkPartition: a finding of severity info, or of another kind, raises nothing'
-    interval: 15s
-    input_series:
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="network_partition", node="node-2", severity="info"}'
-        values: '1x40'
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="bad_report", node="node-1", severity="critical"}'
-        values: '1x40'
-    alert_rule_test:
-      - eval_time: 4m
-        alertname: HoldfastNetworkPartition
-        exp_alerts: []
-      - eval_time: 9m
-        alertname: HoldfastNetworkPartition
-        exp_alerts: []
-
-  - name: 'HoldfastNetworkPartition: while the others have a leader, it can wait'
-    interval: 15s
-    input_series:
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="network_partition", node="node-2", severity="warning"}'
-        values: '1x8 0x40'
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="network_partition", node="node-2", severity="critical"}'
-        values: '0x8 1x40'
-    alert_rule_test:
-      - eval_time: 1m
-        alertname: HoldfastNetworkPartition
-        exp_alerts:
-          - exp_labels:
-              cluster: 'c1'
-              job: 'monitor'
-              kind: 'network_partition'
-              node: 'node-2'
-              severity: 'warning'
-              wakes: 'recovery'
-            exp_annotations: &partitioned
-              dashboard_url: '/d/holdfast-raft?var-cluster=c1'
-              description: 'The monitor sees connections down between nodes, node-2 among them. Nothing is restarted for it; a side without a majority takes no writes.'
-              runbook_url: 'docs/runbooks.md#holdfastnetworkpartition'
-              summary: 'Coordinators do not reach each other: node-2.'
-      - eval_time: 5m
-        alertname: HoldfastNetworkPartition
-        exp_alerts:
-          - exp_labels:
-              cluster: 'c1'
-              job: 'monitor'
-              kind: 'network_partition'
-              node: 'node-2'
-              severity: 'critical'
-              wakes: 'recovery'
-            exp_annotations: *partitioned
-
-  - name: 'HoldfastNetworkPartition: nobody can say which node'
-    interval: 15s
-    input_series:
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="network_partition", node="", severity="critical"}'
-        values: '_x8 1x40'
-    alert_rule_test:
-      - eval_time: 105s
-        alertname: HoldfastNetworkPartition
-        exp_alerts: []
-      - eval_time: 4m
-        alertname: HoldfastNetworkPartition
-        exp_alerts:
-          - exp_labels:
-              cluster: 'c1'
-              job: 'monitor'
-              kind: 'network_partition'
-              severity: 'critical'
-              wakes: 'recovery'
-            exp_annotations:
-              dashboard_url: '/d/holdfast-raft?var-cluster=c1'
-              description: 'The monitor sees connections down between nodes. Nothing is restarted for it; a side without a majority takes no writes.'
-              runbook_url: 'docs/runbooks.md#holdfastnetworkpartition'
-              summary: 'Coordinators do not reach each other.'
-
-  - name: 'HoldfastDatabaseCorruption: the monitor finds it, and it holds'
-    interval: 15s
-    input_series:
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="database_corruption", node="node-2", severity="warning"}'
-        values: '_x8 1x40'
-    alert_rule_test:
-      - eval_time: 105s
-        alertname: HoldfastDatabaseCorruption
-        exp_alerts: []
-      - eval_time: 4m
-        alertname: HoldfastDatabaseCorruption
-        exp_alerts:
-          - exp_labels:
-              cluster: 'c1'
-              job: 'monitor'
-              kind: 'database_corruption'
-              node: 'node-2'
-              severity: 'warning'
-              wakes: 'recovery'
-            exp_annotations:
-              dashboard_url: '/d/holdfast-storage?var-cluster=c1'
-              description: 'The monitor finds the DuckDB file of node-2 damaged, or different from the memory of its node. The node serves; its history is incomplete until the database is rebuilt.'
-              runbook_url: 'docs/runbooks.md#holdfastdatabasecorruption'
-              summary: 'The database of node-2 is damaged.'
-
-  - name: 'HoldfastDatabaseCorruption: a finding of severity info, or of another kind, raises nothing'
-    interval: 15s
-    input_series:
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="database_corruption", node="node-2", severity="info"}'
-        values: '1x40'
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="bad_report", node="node-1", severity="critical"}'
-        values: '1x40'
-    alert_rule_test:
-      - eval_time: 4m
-        alertname: HoldfastDatabaseCorruption
-        exp_alerts: []
-      - eval_time: 9m
-        alertname: HoldfastDatabaseCorruption
-        exp_alerts: []
-
-  - name: 'HoldfastLogCorruption: the monitor finds it, and it holds'
-    interval: 15s
-    input_series:
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="log_corruption", node="node-2", severity="critical"}'
-        values: '_x8 1x40'
-    alert_rule_test:
-      - eval_time: 105s
-        alertname: HoldfastLogCorruption
-        exp_alerts: []
-      - eval_time: 4m
-        alertname: HoldfastLogCorruption
-        exp_alerts:
-          - exp_labels:
-              cluster: 'c1'
-              job: 'monitor'
-              kind: 'log_corruption'
-              node: 'node-2'
-              severity: 'critical'
-              wakes: 'recovery'
-            exp_annotations:
-              dashboard_url: '/d/holdfast-storage?var-cluster=c1'
-              description: 'The monitor finds records of the log of node-2 that are damaged, or a log that differs from the quorum''s. That node must not vote on it.'
-              runbook_url: 'docs/runbooks.md#holdfastlogcorruption'
-              summary: 'The log of node-2 is damaged.'
-
-  - name: 'HoldfastLogCorruption: a finding of severity info, or of another kind, raises nothing'
-    interval: 15s
-    input_series:
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="log_corruption", node="node-2", severity="info"}'
-        values: '1x40'
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="bad_report", node="node-1", severity="critical"}'
-        values: '1x40'
-    alert_rule_test:
-      - eval_time: 4m
-        alertname: HoldfastLogCorruption
-        exp_alerts: []
-      - eval_time: 9m
-        alertname: HoldfastLogCorruption
-        exp_alerts: []
-
-  - name: 'HoldfastSplitBrain: the monitor finds it, and it holds'
-    interval: 15s
-    input_series:
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="split_brain", node="node-2", severity="critical"}'
-        values: '_x8 1x40'
-    alert_rule_test:
-      - eval_time: 105s
-        alertname: HoldfastSplitBrain
-        exp_alerts: []
-      - eval_time: 4m
-        alertname: HoldfastSplitBrain
-        exp_alerts:
-          - exp_labels:
-              cluster: 'c1'
-              job: 'monitor'
-              kind: 'split_brain'
-              node: 'node-2'
-              severity: 'critical'
-              wakes: 'recovery'
-            exp_annotations:
-              dashboard_url: '/d/holdfast-raft?var-cluster=c1'
-              description: 'The monitor sees more than one leader or cluster, or nodes that lost their data and founded a new cluster, node-2 among them. Nothing is repaired by itself: do not restart or delete anything before the evidence is safe.'
-              runbook_url: 'docs/runbooks.md#holdfastsplitbrain'
-              summary: 'Two leaders in one term, two clusters, or another cluster in place of the known one.'
-
-  - name: 'HoldfastSplitBrain: a finding of severity info, or of another kind, raises nothing'
-    interval: 15s
-    input_series:
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="split_brain", node="node-2", severity="info"}'
-        values: '1x40'
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="bad_report", node="node-1", severity="critical"}'
-        values: '1x40'
-    alert_rule_test:
-      - eval_time: 4m
-        alertname: HoldfastSplitBrain
-        exp_alerts: []
-      - eval_time: 9m
-        alertname: HoldfastSplitBrain
-        exp_alerts: []
-
-  - name: 'HoldfastSplitBrain: nobody can say which node'
-    interval: 15s
-    input_series:
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="split_brain", node="", severity="critical"}'
-        values: '_x8 1x40'
-    alert_rule_test:
-      - eval_time: 105s
-        alertname: HoldfastSplitBrain
-        exp_alerts: []
-      - eval_time: 4m
-        alertname: HoldfastSplitBrain
-        exp_alerts:
-          - exp_labels:
-              cluster: 'c1'
-              job: 'monitor'
-              kind: 'split_brain'
-              severity: 'critical'
-              wakes: 'recovery'
-            exp_annotations:
-              dashboard_url: '/d/holdfast-raft?var-cluster=c1'
-              description: 'The monitor sees more than one leader or cluster, or nodes that lost their data and founded a new cluster. Nothing is repaired by itself: do not restart or delete anything before the evidence is safe.'
-              runbook_url: 'docs/runbooks.md#holdfastsplitbrain'
-              summary: 'Two leaders in one term, two clusters, or another cluster in place of the known one.'
-
-  - name: 'HoldfastTermDivergence: the monitor finds it, and it holds'
-    interval: 15s
-    input_series:
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="term_divergence", node="node-2", severity="warning"}'
-        values: '_x8 1x40'
-    alert_rule_test:
-      - eval_time: 105s
-        alertname: HoldfastTermDivergence
-        exp_alerts: []
-      - eval_time: 2m
-        alertname: HoldfastTermDivergence
-        exp_alerts: []
-      - eval_time: 4m
-        alertname: HoldfastTermDivergence
-        exp_alerts:
-          - exp_labels:
-              cluster: 'c1'
-              job: 'monitor'
-              kind: 'term_divergence'
-              node: 'node-2'
-              severity: 'warning'
-              wakes: 'recovery'
-            exp_annotations:
-              dashboard_url: '/d/holdfast-raft?var-cluster=c1'
-              description: 'The monitor sees terms that do not settle, disturbed by node-2. A cut-off candidate, a stalled disk or timers below the round trips are the usual causes.'
-              runbook_url: 'docs/runbooks.md#holdfasttermdivergence'
-              summary: 'Elections repeat, or a term runs ahead: node-2.'
-
-  - name: 'HoldfastTermDivergence: a finding of severity info, or of another kind, raises nothing'
-    interval: 15s
-    input_series:
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="term_divergence", node="node-2", severity="info"}'
-        values: '1x40'
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="bad_report", node="node-1", severity="critical"}'
-        values: '1x40'
-    alert_rule_test:
-      - eval_time: 4m
-        alertname: HoldfastTermDivergence
-        exp_alerts: []
-      - eval_time: 9m
-        alertname: HoldfastTermDivergence
-        exp_alerts: []
-
-  - name: 'HoldfastTermDivergence: nobody can say which node'
-    interval: 15s
-    input_series:
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="term_divergence", node="", severity="warning"}'
-        values: '_x8 1x40'
-    alert_rule_test:
-      - eval_time: 105s
-        alertname: HoldfastTermDivergence
-        exp_alerts: []
-      - eval_time: 4m
-        alertname: HoldfastTermDivergence
-        exp_alerts:
-          - exp_labels:
-              cluster: 'c1'
-              job: 'monitor'
-              kind: 'term_divergence'
-              severity: 'warning'
-              wakes: 'recovery'
-            exp_annotations:
-              dashboard_url: '/d/holdfast-raft?var-cluster=c1'
-              description: 'The monitor sees terms that do not settle. A cut-off candidate, a stalled disk or timers below the round trips are the usual causes.'
-              runbook_url: 'docs/runbooks.md#holdfasttermdivergence'
-              summary: 'Elections repeat, or a term runs ahead.'
-
-  - name: 'HoldfastStateDivergence: the monitor finds it, and it holds'
-    interval: 15s
-    input_series:
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="state_divergence", node="node-2", severity="critical"}'
-        values: '_x8 1x40'
-    alert_rule_test:
-      - eval_time: 105s
-        alertname: HoldfastStateDivergence
-        exp_alerts: []
-      - eval_time: 4m
-        alertname: HoldfastStateDivergence
-        exp_alerts:
-          - exp_labels:
-              cluster: 'c1'
-              job: 'monitor'
-              kind: 'state_divergence'
-              node: 'node-2'
-              severity: 'critical'
-              wakes: 'recovery'
-            exp_annotations:
-              dashboard_url: '/d/holdfast-storage?var-cluster=c1'
-              description: 'At an index that all have passed the checksums differ though the logs are equal; node-2 is in the minority. Keep every data directory.'
-              runbook_url: 'docs/runbooks.md#holdfaststatedivergence'
-              summary: 'Replicas have diverged: node-2.'
-
-  - name: 'HoldfastStateDivergence: a finding of severity info, or of another kind, raises nothing'
-    interval: 15s
-    input_series:
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="state_divergence", node="node-2", severity="info"}'
-        values: '1x40'
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="bad_report", node="node-1", severity="critical"}'
-        values: '1x40'
-    alert_rule_test:
-      - eval_time: 4m
-        alertname: HoldfastStateDivergence
-        exp_alerts: []
-      - eval_time: 9m
-        alertname: HoldfastStateDivergence
-        exp_alerts: []
-
-  - name: 'HoldfastStateDivergence: nobody can say which node'
-    interval: 15s
-    input_series:
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="state_divergence", node="", severity="critical"}'
-        values: '_x8 1x40'
-    alert_rule_test:
-      - eval_time: 105s
-        alertname: HoldfastStateDivergence
-        exp_alerts: []
-      - eval_time: 4m
-        alertname: HoldfastStateDivergence
-        exp_alerts:
-          - exp_labels:
-              cluster: 'c1'
-              job: 'monitor'
-              kind: 'state_divergence'
-              severity: 'critical'
-              wakes: 'recovery'
-            exp_annotations:
-              dashboard_url: '/d/holdfast-storage?var-cluster=c1'
-              description: 'At an index that all have passed the checksums differ though the logs are equal. Keep every data directory.'
-              runbook_url: 'docs/runbooks.md#holdfaststatedivergence'
-              summary: 'Replicas have diverged.'
-
-  - name: 'HoldfastDeadlock: the monitor finds it, and it holds'
-    interval: 15s
-    input_series:
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="deadlock", node="node-2", severity="critical"}'
-        values: '_x8 1x40'
-    alert_rule_test:
-      - eval_time: 105s
-        alertname: HoldfastDeadlock
-        exp_alerts: []
-      - eval_time: 4m
-        alertname: HoldfastDeadlock
-        exp_alerts:
-          - exp_labels:
-              cluster: 'c1'
-              job: 'monitor'
-              kind: 'deadlock'
-              node: 'node-2'
-              severity: 'critical'
-              wakes: 'recovery'
-            exp_annotations:
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
-              description: 'node-2 accepts connections and does not answer, or one of its threads makes no progress though there is work, or an operation is far over its limit; the finding says which.'
-              runbook_url: 'docs/runbooks.md#holdfastdeadlock'
-              summary: 'node-2 is not responding or makes no progress.'
-
-  - name: 'HoldfastDeadlock: a finding of severity info, or of another kind, raises nothing'
-    interval: 15s
-    input_series:
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="deadlock", node="node-2", severity="info"}'
-        values: '1x40'
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="bad_report", node="node-1", severity="critical"}'
-        values: '1x40'
-    alert_rule_test:
-      - eval_time: 4m
-        alertname: HoldfastDeadlock
-        exp_alerts: []
-      - eval_time: 9m
-        alertname: HoldfastDeadlock
-        exp_alerts: []
-
-  - name: 'HoldfastResourceExhaustion: the monitor finds it, and it holds'
-    interval: 15s
-    input_series:
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="resource_exhaustion", node="node-2", severity="warning"}'
-        values: '_x8 1x40'
-      - series: 'holdfast_monitor_evidence{cluster="c1", job="monitor", instance="m:9090", kind="resource_exhaustion", node="node-2", evidence="disk 87.6 % used"}'
-        values: '_x8 1x40'
-    alert_rule_test:
-      - eval_time: 105s
-        alertname: HoldfastResourceExhaustion
-        exp_alerts: []
-      - eval_time: 4m
-        alertname: HoldfastResourceExhaustion
-        exp_alerts:
-          - exp_labels:
-              cluster: 'c1'
-              job: 'monitor'
-              kind: 'resource_exhaustion'
-              node: 'node-2'
-              severity: 'warning'
-              wakes: 'recovery'
-            exp_annotations:
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
-              description: 'Disk, memory, descriptors or processor of node-2 are above their limits, or will be soon. Seen: disk 87.6 % used.'
-              runbook_url: 'docs/runbooks.md#holdfastresourceexhaustion'
-              summary: 'node-2 runs out of a resource: disk 87.6 % used.'
-
-  - name: 'HoldfastResourceExhaustion: a finding of severity info, or of another kind, raises nothing'
-    interval: 15s
-    input_series:
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="resource_exhaustion", node="node-2", severity="info"}'
-        values: '1x40'
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="bad_report", node="node-1", severity="critical"}'
-        values: '1x40'
-    alert_rule_test:
-      - eval_time: 4m
-        alertname: HoldfastResourceExhaustion
-        exp_alerts: []
-      - eval_time: 9m
-        alertname: HoldfastResourceExhaustion
-        exp_alerts: []
-
-  - name: 'HoldfastSlowFollower: the monitor finds it, and it holds'
-    interval: 15s
-    input_series:
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="slow_follower", node="node-2", severity="warning"}'
-        values: '_x8 1x40'
-    alert_rule_test:
-      - eval_time: 105s
-        alertname: HoldfastSlowFollower
-        exp_alerts: []
-      - eval_time: 4m
-        alertname: HoldfastSlowFollower
-        exp_alerts:
-          - exp_labels:
-              cluster: 'c1'
-              job: 'monitor'
-              kind: 'slow_follower'
-              node: 'node-2'
-              severity: 'warning'
-              wakes: 'recovery'
-            exp_annotations:
-              dashboard_url: '/d/holdfast-raft?var-cluster=c1'
-              description: 'The lag or the acknowledgements of node-2 have been over the limits for the hold time. While it lags, the cluster has one spare less.'
-              runbook_url: 'docs/runbooks.md#holdfastslowfollower'
-              summary: 'node-2 stays behind though its link is up.'
-
-  - name: 'HoldfastSlowFollower: a finding of severity info, or of another kind, raises nothing'
-    interval: 15s
-    input_series:
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="slow_follower", node="node-2", severity="info"}'
-        values: '1x40'
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="bad_report", node="node-1", severity="critical"}'
-        values: '1x40'
-    alert_rule_test:
-      - eval_time: 4m
-        alertname: HoldfastSlowFollower
-        exp_alerts: []
-      - eval_time: 9m
-        alertname: HoldfastSlowFollower
-        exp_alerts: []
-
-  - name: 'HoldfastBadReport: the monitor finds it, and it holds'
-    interval: 15s
-    input_series:
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="bad_report", node="node-2", severity="warning"}'
-        values: '_x8 1x40'
-    alert_rule_test:
-      - eval_time: 105s
-        alertname: HoldfastBadReport
-        exp_alerts: []
-      - eval_time: 2m
-        alertname: HoldfastBadReport
-        exp_alerts: []
-      - eval_time: 4m
-        alertname: HoldfastBadReport
-        exp_alerts:
-          - exp_labels:
-              cluster: 'c1'
-              job: 'monitor'
-              kind: 'bad_report'
-              node: 'node-2'
-              severity: 'warning'
-            exp_annotations:
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
-              description: 'The monitor can''t read what node-2 reports, or it contradicts itself; other findings about this node may be missing.'
-              runbook_url: 'docs/runbooks.md#holdfastbadreport'
-              summary: 'node-2 answers the monitor badly.'
-
-  - name: 'HoldfastBadReport: a finding of severity info, or of another kind, raises nothing'
-    interval: 15s
-    input_series:
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="bad_report", node="node-2", severity="info"}'
-        values: '1x40'
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="deadlock", node="node-1", severity="critical"}'
-        values: '1x40'
-    alert_rule_test:
-      - eval_time: 4m
-        alertname: HoldfastBadReport
-        exp_alerts: []
-      - eval_time: 9m
-        alertname: HoldfastBadReport
-        exp_alerts: []
-
-  - name: 'HoldfastProcessCrash: a restart is over within seconds'
-    interval: 5s
     input_series:
       - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="process_crash", node="node-2", severity="critical"}'
-        values: '_x4 1x4 0x20'
+        values: '1x20 stale _x100'
+      - series: 'holdfast_monitor_anomalies{cluster="c2", job="monitor", instance="n:9090", kind="process_crash", node="node-2", severity="critical"}'
+        values: '1x20 0x100'
     alert_rule_test:
-      - eval_time: 20s
+      - eval_time: 10m
         alertname: HoldfastProcessCrash
-        exp_alerts: []
-      - eval_time: 25s
-        alertname: HoldfastProcessCrash
-        exp_alerts: []
-      - eval_time: 40s
-        alertname: HoldfastProcessCrash
-        exp_alerts: []
-      - eval_time: 60s
-        alertname: HoldfastProcessCrash
-        exp_alerts: []
+        exp_alerts:
+          - exp_labels:
+              cluster: 'c1'
+              job: 'monitor'
+              kind: 'process_crash'
+              node: 'node-2'
+              severity: 'critical'
+              wakes: 'recovery'
+            exp_annotations:
+              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              description: ''
+              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
+              summary: 'Process Crash on node-2.'
 
   - name: 'HoldfastNodeStuck: the log thread hangs'
     interval: 15s
@@ -699,7 +822,7 @@ tests:
       - eval_time: 60s
         alertname: HoldfastIntegrityDamaged
         exp_alerts: []
-      - eval_time: 75s
+      - eval_time: 105s
         alertname: HoldfastIntegrityDamaged
         exp_alerts:
           - exp_labels:
@@ -712,7 +835,7 @@ tests:
               wakes: 'recovery'
             exp_annotations:
               dashboard_url: '/d/holdfast-storage?var-cluster=c1'
-              description: 'The last check of the db of node-1 found damage. Seen without the monitor; it is not repaired automatically.'
+              description: 'The last check of the db of node-1 found damage. Seen without the monitor.'
               runbook_url: 'docs/runbooks.md#holdfastintegritydamaged'
               summary: 'node-1 has found damage in its db.'
       - eval_time: 2m
@@ -728,7 +851,7 @@ tests:
               wakes: 'recovery'
             exp_annotations:
               dashboard_url: '/d/holdfast-storage?var-cluster=c1'
-              description: 'The last check of the db of node-1 found damage. Seen without the monitor; it is not repaired automatically.'
+              description: 'The last check of the db of node-1 found damage. Seen without the monitor.'
               runbook_url: 'docs/runbooks.md#holdfastintegritydamaged'
               summary: 'node-1 has found damage in its db.'
 
@@ -939,204 +1062,6 @@ tests:
               runbook_url: 'docs/runbooks.md#holdfastclockoffset'
               summary: 'The clocks of node-1 and node-2 are 0.70 s apart.'
 
-  - name: 'HoldfastProcessCrash: the monitor dies while a node is dead, and nobody knows that the node is back'
-    interval: 15s
-    input_series:
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="process_crash", node="node-2", severity="critical"}'
-        values: '1x20 stale _x300'
-    alert_rule_test:
-      - eval_time: 4m
-        alertname: HoldfastProcessCrash
-        exp_alerts:
-          - exp_labels:
-              cluster: 'c1'
-              job: 'monitor'
-              kind: 'process_crash'
-              node: 'node-2'
-              severity: 'critical'
-              wakes: 'recovery'
-            exp_annotations:
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
-              description: 'For 30 seconds the monitor has found that node-2 refuses connections and that its peers have lost it too. The recovery daemon starts it again where it may.'
-              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
-              summary: 'A coordinator''s process is gone: node-2.'
-      - eval_time: 6m
-        alertname: HoldfastProcessCrash
-        exp_alerts:
-          - exp_labels:
-              cluster: 'c1'
-              job: 'monitor'
-              kind: 'process_crash'
-              node: 'node-2'
-              severity: 'critical'
-              wakes: 'recovery'
-            exp_annotations:
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
-              description: 'For 30 seconds the monitor has found that node-2 refuses connections and that its peers have lost it too. The recovery daemon starts it again where it may.'
-              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
-              summary: 'A coordinator''s process is gone: node-2.'
-      - eval_time: 50m
-        alertname: HoldfastProcessCrash
-        exp_alerts:
-          - exp_labels:
-              cluster: 'c1'
-              job: 'monitor'
-              kind: 'process_crash'
-              node: 'node-2'
-              severity: 'critical'
-              wakes: 'recovery'
-            exp_annotations:
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
-              description: 'For 30 seconds the monitor has found that node-2 refuses connections and that its peers have lost it too. The recovery daemon starts it again where it may.'
-              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
-              summary: 'A coordinator''s process is gone: node-2.'
-      - eval_time: 70m
-        alertname: HoldfastProcessCrash
-        exp_alerts: []
-
-  - name: 'HoldfastProcessCrash: a node that is back ends it within a minute'
-    interval: 15s
-    input_series:
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="process_crash", node="node-2", severity="critical"}'
-        values: '1x20 0x60'
-    alert_rule_test:
-      - eval_time: 5m
-        alertname: HoldfastProcessCrash
-        exp_alerts:
-          - exp_labels:
-              cluster: 'c1'
-              job: 'monitor'
-              kind: 'process_crash'
-              node: 'node-2'
-              severity: 'critical'
-              wakes: 'recovery'
-            exp_annotations:
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
-              description: 'For 30 seconds the monitor has found that node-2 refuses connections and that its peers have lost it too. The recovery daemon starts it again where it may.'
-              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
-              summary: 'A coordinator''s process is gone: node-2.'
-      - eval_time: 6m15s
-        alertname: HoldfastProcessCrash
-        exp_alerts: []
-
-  - name: 'HoldfastProcessCrash: a monitor that was started again after the node was back ends it'
-    interval: 15s
-    input_series:
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="process_crash", node="node-2", severity="critical"}'
-        values: '1x20 stale _x20 0x60'
-    alert_rule_test:
-      - eval_time: 10m
-        alertname: HoldfastProcessCrash
-        exp_alerts:
-          - exp_labels:
-              cluster: 'c1'
-              job: 'monitor'
-              kind: 'process_crash'
-              node: 'node-2'
-              severity: 'critical'
-              wakes: 'recovery'
-            exp_annotations:
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
-              description: 'For 30 seconds the monitor has found that node-2 refuses connections and that its peers have lost it too. The recovery daemon starts it again where it may.'
-              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
-              summary: 'A coordinator''s process is gone: node-2.'
-      - eval_time: 12m
-        alertname: HoldfastProcessCrash
-        exp_alerts: []
-
-  - name: 'HoldfastProcessCrash: so does a monitor that was started elsewhere'
-    interval: 15s
-    input_series:
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="process_crash", node="node-2", severity="critical"}'
-        values: '1x20 stale _x100'
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="elsewhere:9090", kind="process_crash", node="node-2", severity="critical"}'
-        values: '_x40 0x60'
-    alert_rule_test:
-      - eval_time: 9m
-        alertname: HoldfastProcessCrash
-        exp_alerts:
-          - exp_labels:
-              cluster: 'c1'
-              job: 'monitor'
-              kind: 'process_crash'
-              node: 'node-2'
-              severity: 'critical'
-              wakes: 'recovery'
-            exp_annotations:
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
-              description: 'For 30 seconds the monitor has found that node-2 refuses connections and that its peers have lost it too. The recovery daemon starts it again where it may.'
-              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
-              summary: 'A coordinator''s process is gone: node-2.'
-      - eval_time: 11m
-        alertname: HoldfastProcessCrash
-        exp_alerts: []
-
-  - name: 'HoldfastProcessCrash: the finding gets another severity, and ends'
-    interval: 15s
-    input_series:
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="process_crash", node="node-2", severity="warning"}'
-        values: '1x20 0x80'
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="process_crash", node="node-2", severity="critical"}'
-        values: '_x20 1x20 0x60'
-    alert_rule_test:
-      - eval_time: 5m15s
-        alertname: HoldfastProcessCrash
-        exp_alerts:
-          - exp_labels:
-              cluster: 'c1'
-              job: 'monitor'
-              kind: 'process_crash'
-              node: 'node-2'
-              severity: 'warning'
-              wakes: 'recovery'
-            exp_annotations:
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
-              description: 'For 30 seconds the monitor has found that node-2 refuses connections and that its peers have lost it too. The recovery daemon starts it again where it may.'
-              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
-              summary: 'A coordinator''s process is gone: node-2.'
-      - eval_time: 9m
-        alertname: HoldfastProcessCrash
-        exp_alerts:
-          - exp_labels:
-              cluster: 'c1'
-              job: 'monitor'
-              kind: 'process_crash'
-              node: 'node-2'
-              severity: 'critical'
-              wakes: 'recovery'
-            exp_annotations:
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
-              description: 'For 30 seconds the monitor has found that node-2 refuses connections and that its peers have lost it too. The recovery daemon starts it again where it may.'
-              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
-              summary: 'A coordinator''s process is gone: node-2.'
-      - eval_time: 11m30s
-        alertname: HoldfastProcessCrash
-        exp_alerts: []
-
-  - name: 'HoldfastProcessCrash: of two clusters one loses its monitor, the other is well'
-    interval: 15s
-    input_series:
-      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:9090", kind="process_crash", node="node-2", severity="critical"}'
-        values: '1x20 stale _x100'
-      - series: 'holdfast_monitor_anomalies{cluster="c2", job="monitor", instance="n:9090", kind="process_crash", node="node-2", severity="critical"}'
-        values: '1x20 0x100'
-    alert_rule_test:
-      - eval_time: 10m
-        alertname: HoldfastProcessCrash
-        exp_alerts:
-          - exp_labels:
-              cluster: 'c1'
-              job: 'monitor'
-              kind: 'process_crash'
-              node: 'node-2'
-              severity: 'critical'
-              wakes: 'recovery'
-            exp_annotations:
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
-              description: 'For 30 seconds the monitor has found that node-2 refuses connections and that its peers have lost it too. The recovery daemon starts it again where it may.'
-              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
-              summary: 'A coordinator''s process is gone: node-2.'
-
   - name: 'HoldfastIntegrityDamaged: a node that died with damage is not well'
     interval: 15s
     input_series:
@@ -1156,7 +1081,7 @@ tests:
               wakes: 'recovery'
             exp_annotations:
               dashboard_url: '/d/holdfast-storage?var-cluster=c1'
-              description: 'The last check of the log of node-1 found damage. Seen without the monitor; it is not repaired automatically.'
+              description: 'The last check of the log of node-1 found damage. Seen without the monitor.'
               runbook_url: 'docs/runbooks.md#holdfastintegritydamaged'
               summary: 'node-1 has found damage in its log.'
       - eval_time: 18m

@@ -194,3 +194,21 @@ tests:
       - eval_time: 90m
         alertname: HoldfastWriteErrorsBurnFast
         exp_alerts: []
+
+  - name: 'HoldfastWriteErrorsBurnFast: an outage that the monitor has named is not reported again'
+    interval: 1m
+    input_series:
+      - series: 'holdfast_raft_term{cluster="c1", job="coordinator", instance="a:9090", node="node-1"}'
+        values: '0x2000'
+      - series: 'http_server_request_duration_seconds_count{cluster="c1", job="coordinator", instance="a:9090", node="node-1", http_request_method="POST", http_route="/api/tasks", http_response_status_code="201"}'
+        values: '0+980x200'
+      - series: 'http_server_request_duration_seconds_count{cluster="c1", job="coordinator", instance="a:9090", node="node-1", http_request_method="POST", http_route="/api/tasks", http_response_status_code="503"}'
+        values: '0+20x200'
+      - series: 'ALERTS{alertname="HoldfastDiagnosed", cluster="c1", incident_severity="critical"}'
+        values: '1x80 stale'
+      - series: 'cluster:holdfast_monitors_watching{cluster="c1"}'
+        values: '1x90'
+    alert_rule_test:
+      - eval_time: 90m
+        alertname: HoldfastWriteErrorsBurnFast
+        exp_alerts: []

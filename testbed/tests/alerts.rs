@@ -17,6 +17,7 @@ fn alerts() -> BTreeMap<String, BTreeMap<String, String>> {
     let mut alerts: BTreeMap<String, BTreeMap<String, String>> = BTreeMap::new();
     for (_, text) in RULES {
         let mut last = None;
+        let mut anchors = BTreeMap::new();
         for line in text.lines().map(str::trim).filter(|line| !line.starts_with('#')) {
             if let Some(name) = line.strip_prefix("- alert: ") {
                 assert!(!alerts.contains_key(name), "{name} is there twice");
@@ -25,6 +26,10 @@ fn alerts() -> BTreeMap<String, BTreeMap<String, String>> {
             } else if line.starts_with("- record: ") {
                 last = None;
             } else if let (Some(alert), Some((key, value))) = (&last, line.split_once(": ")) {
+                let value = match value.strip_prefix('&').and_then(|rest| rest.split_once(' ')) {
+                    Some((anchor, value)) => *anchors.entry(anchor).or_insert(value),
+                    None => value.strip_prefix('*').map_or(value, |anchor| anchors[anchor]),
+                };
                 alerts.get_mut(alert).unwrap().insert(key.to_owned(), value.trim_matches('\'').to_owned());
             }
         }
@@ -94,7 +99,7 @@ fn no_rule_or_dashboard_knows_a_scrape_job_by_name() {
     }
 }
 
-/// The ten failures of the monitor, each with an alert of its own.
+/// Each kind of incident has its own alert.
 #[test]
 fn every_failure_that_the_monitor_names_has_an_alert() {
     let faults = RULES.iter().find(|(file, _)| *file == "faults.yml").unwrap().1;
@@ -110,6 +115,8 @@ fn every_failure_that_the_monitor_names_has_an_alert() {
         "resource_exhaustion",
         "slow_follower",
         "bad_report",
+        "service_outage",
+        "recovery_down",
     ] {
         assert_eq!(faults.matches(&format!("kind=\"{kind}\"")).count(), 1, "{kind}");
     }

@@ -4,11 +4,12 @@
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use testbed::incidents::hurry::hurried;
-use testbed::incidents::pager::Pager;
+use testbed::incidents::pager::{Page, Pager, Told};
 use testbed::incidents::recording::Recording;
-use testbed::incidents::{ALL, replay};
+use testbed::incidents::scene::Scene;
+use testbed::incidents::{ALL, Incident, replay};
 use testbed::layout::Layout;
 use testbed::observability::{self, Tools};
 use testbed::ports::Ports;
@@ -45,64 +46,64 @@ fn tools_are_here() -> bool {
     }
 }
 
-/// Alerts that fire together for one cause: name, severity, node, and the kind of fault that monitor and daemon name. The
-/// first is the one that people are sent.
-const CAUSES: [&[[&str; 4]]; 9] = [
+/// Alerts that fire together: name, severity, node and kind. People get one notification for each that is marked `!`.
+const CAUSES: &[&[&str]] = &[
     &[
-        ["LogCorruption", "critical", "n", "log_corruption"],
-        ["IntegrityDamaged", "critical", "n", ""],
-        ["NodeNotServing", "warning", "n", ""],
-        ["NeedsOperator", "critical", "n", "log_corruption"],
+        "!ResourceExhaustion warning a resource_exhaustion",
+        "Diagnosed warning a resource_exhaustion",
+        "NeedsOperator critical a resource_exhaustion",
+        "DiskAtFloor critical a",
+        "DiskNearlyFull warning a",
+        "StoreUnhealthy warning a",
+        "IntegrityDamaged critical a",
+        "NodeStuck warning a",
+        "SnapshotsFail warning a",
     ],
-    // A host that is gone.
+    // One incident on two nodes.
     &[
-        ["NetworkPartition", "warning", "n", "network_partition"],
-        ["MembersDown", "warning", "", ""],
-        ["PeersCutOff", "warning", "other", ""],
-        ["NeedsOperator", "warning", "n", "network_partition"],
+        "!NetworkPartition critical a network_partition",
+        "NetworkPartition critical b network_partition",
+        "Diagnosed critical a network_partition",
+        "NoLeader critical",
+        "MembersDown warning",
+        "PeersCutOff warning c",
+        "WriteErrorsBurnFast critical",
     ],
+    // Independent incidents.
     &[
-        ["Deadlock", "warning", "n", "deadlock"],
-        ["NodeStuck", "warning", "n", ""],
-        ["MembersDown", "warning", "", ""],
-        ["TermDivergence", "warning", "other", "term_divergence"],
-        ["ClockOffset", "warning", "other", ""],
-        ["NeedsOperator", "warning", "n", "deadlock"],
+        "!ResourceExhaustion warning a resource_exhaustion",
+        "!ResourceExhaustion warning b resource_exhaustion",
     ],
+    &["!NetworkPartition warning a network_partition", "!Deadlock warning b deadlock"],
+    &["!NeedsOperator critical a log_corruption", "!NeedsOperator warning a resource_exhaustion"],
+    // The daemon is repairing it.
+    &["Diagnosed critical a deadlock", "NoLeader critical", "NodeStuck warning a", "ClockOffset warning b"],
+    // An incident explains neither another node's disk nor, as a warning, an outage.
+    &["Diagnosed warning a resource_exhaustion", "!DiskAtFloor critical b", "!NoLeader critical"],
+    // A dead monitor's last word.
+    &["!ProcessCrash critical a process_crash", "!NoLeader critical", "InsufficientMembers critical"],
     &[
-        ["DatabaseCorruption", "warning", "n", "database_corruption"],
-        ["StoreUnhealthy", "warning", "n", ""],
-        ["IntegrityDamaged", "critical", "n", ""],
-        ["NeedsOperator", "warning", "n", "database_corruption"],
+        "!ProcessCrash warning a process_crash",
+        "NeedsOperator warning a process_crash",
+        "MembersDown warning",
     ],
-    &[
-        ["ResourceExhaustion", "critical", "n", "resource_exhaustion"],
-        ["DiskAtFloor", "critical", "n", ""],
-        ["DiskNearlyFull", "warning", "n", ""],
-        ["NeedsOperator", "warning", "n", "resource_exhaustion"],
-    ],
-    &[
-        ["SplitBrain", "critical", "n", "split_brain"],
-        ["StateDivergence", "critical", "n", "state_divergence"],
-        ["TermDivergence", "warning", "other", "term_divergence"],
-        ["NeedsOperator", "critical", "n", "split_brain"],
-    ],
-    &[
-        ["NoLeader", "critical", "", ""],
-        ["ProcessCrash", "critical", "n", "process_crash"],
-        ["ProcessCrash", "critical", "other", "process_crash"],
-        ["InsufficientMembers", "critical", "", ""],
-        ["NeedsOperator", "critical", "n", "process_crash"],
-        ["WriteErrorsBurnFast", "critical", "", ""],
-    ],
+    // No monitor.
+    &["!NeedsOperator critical a log_corruption", "IntegrityDamaged critical a", "NoLeader critical"],
     // It got worse.
-    &[["ProcessCrash", "critical", "n", "process_crash"], ["ProcessCrash", "warning", "n", "process_crash"]],
-    &[
-        ["CrashLoop", "warning", "n", ""],
-        ["ProcessCrash", "warning", "n", "process_crash"],
-        ["NeedsOperator", "warning", "n", "process_crash"],
-    ],
+    &["!ProcessCrash critical a process_crash", "ProcessCrash warning a process_crash"],
+    &["!RecoveryDown warning - recovery_down", "Diagnosed warning - recovery_down", "RecoveryGone warning"],
+    &["!NeedsOperator critical - recovery_halted", "RecoveryHalted critical"],
 ];
+
+fn labels(cause: usize, alert: &str) -> Value {
+    let mut words = alert.trim_start_matches('!').split(' ').map(|word| word.trim_matches('-'));
+    let [name, severity, node, kind] = std::array::from_fn(|_| words.next().unwrap_or_default());
+    let (severity, incident_severity) = if name == "Diagnosed" { ("info", severity) } else { (severity, "") };
+    // Alertmanager drops empty labels.
+    json!({"alertname": format!("Holdfast{name}"), "severity": severity, "incident_severity": incident_severity,
+        "node": node, "kind": kind, "cluster": cause.to_string()})
+}
+
 /// How many times as fast as shipped a group of alerts gathers.
 const SPEED: u32 = 20;
 /// The longest that one gathers, as shipped, and some.
@@ -114,9 +115,14 @@ fn what_fires_together_for_one_cause_is_one_page() {
         return;
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime");
-    let told = runtime.block_on(told_of_causes()).unwrap();
+    let mut told = runtime.block_on(told_of_causes()).unwrap();
     for (number, alerts) in CAUSES.iter().enumerate() {
-        assert_eq!(told[&number.to_string()], [format!("Holdfast{}", alerts[0][0])], "{alerts:?}");
+        let marked = alerts.iter().filter_map(|alert| alert.strip_prefix('!')?.split(' ').next());
+        let mut expected: Vec<_> = marked.map(|name| format!("Holdfast{name}")).collect();
+        let mut sent = told.remove(&number.to_string()).unwrap_or_default();
+        expected.sort();
+        sent.sort();
+        assert_eq!(sent, expected, "{alerts:?}");
     }
 }
 
@@ -136,16 +142,15 @@ async fn told_of_causes() -> Result<BTreeMap<String, Vec<String>>, Error> {
     let http = wait::http();
     wait::until("Alertmanager", Duration::from_secs(60), || wait::answers(&http, &start.ready_url)).await?;
     let alerts = CAUSES.iter().enumerate().flat_map(|(cause, alerts)| {
-        alerts.iter().map(move |[name, severity, node, kind]| {
-            // An empty label is none.
-            json!({"labels": {"alertname": format!("Holdfast{name}"), "severity": severity, "node": node,
-                "kind": kind, "cluster": cause.to_string()}})
-        })
+        alerts.iter().chain(&["WakeUp info a"]).map(move |alert| json!({"labels": labels(cause, alert)}))
     });
     let url = format!("http://127.0.0.1:{}/api/v2/alerts", layout.alertmanager_port());
     let sent = http.post(&url).json(&alerts.collect::<Vec<Value>>()).send().await;
     assert!(sent.unwrap().status().is_success());
     tokio::time::sleep(GATHERS / SPEED).await;
+    let active: Vec<Value> =
+        wait::get(&http, &format!("{url}?inhibited=false&receiver=recovery")).await.unwrap();
+    assert_eq!(active.len(), CAUSES.len(), "a wake-up was inhibited: {active:?}");
     alertmanager.kill9();
     let mut told: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for message in pager.messages().iter().filter(|message| message.notice.status == "firing") {
@@ -182,8 +187,139 @@ fn play(chosen: impl Fn(&str) -> bool, speed: u64) {
     assert!(wrong.is_empty(), "{wrong}");
 }
 
+/// Runs an incident on real processes at the shipped pace. Only Alertmanager and `--interval 30` wake the daemon.
+struct Drill {
+    scene: Scene,
+    incident: Incident,
+    pager: Pager,
+}
+
+impl Drill {
+    const LIMIT: Duration = Duration::from_secs(400);
+    /// Longer than the daemon's alert, or a fallback rule with `for: 1m`, takes to reach people.
+    const LISTEN: Duration = Duration::from_secs(110);
+
+    async fn prepare(name: &str) -> Option<Drill> {
+        if !tools_are_here() {
+            return None;
+        }
+        let incident = ALL.into_iter().find(|incident| incident.name == name).unwrap();
+        let pager = Pager::start().await.unwrap();
+        let scene = Scene::prepare(incident).await.unwrap();
+        observability::write_files(scene.cluster.whole.layout(), true, Some(pager.port)).unwrap();
+        for process in scene.cluster.whole.record().unwrap().observability {
+            assert!(process.signal(rustix::process::Signal::HUP));
+        }
+        scene.restart_daemon(30).await.unwrap();
+        let drill = Drill { scene, incident, pager };
+        drill.await_calm().await;
+        Some(drill)
+    }
+
+    /// Waits until no earlier alert can wake the daemon.
+    async fn await_calm(&self) {
+        let query =
+            r#"last_over_time(ALERTS{alertname="HoldfastWakeUp"}[12s]) or count_over_time(up[10s]) != 2"#;
+        let calm = wait::until("no wake-up, and scrapes at the shipped pace", Self::LIMIT, || async {
+            let left = self.scene.cluster.prometheus.query(query).await?;
+            if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
+        });
+        calm.await.unwrap();
+    }
+
+    /// Kills the leader, waits for its repair, and prints when that began.
+    async fn crash(&self, label: &str) {
+        let killed_at = jiff::Timestamp::now();
+        self.scene.happen(self.incident).await.unwrap();
+        let repair = wait::until("the repair", Self::LIMIT, || async {
+            let records = self.scene.cluster.audit("process_crash", killed_at).await?;
+            let repaired = records.iter().any(|record| record["outcome"] == "repaired");
+            let intent = records.iter().find(|record| repaired && record["phase"] == "intent");
+            intent.cloned().ok_or_else(|| format!("{records:?}"))
+        });
+        let began_at: jiff::Timestamp = repair.await.unwrap()["at"].as_str().unwrap().parse().unwrap();
+        println!("{label}: the repair began after {:.1} s", began_at.duration_since(killed_at).as_secs_f64());
+    }
+
+    /// Makes the incident happen, and returns the first notification and those that follow it.
+    async fn notifications(&self) -> Vec<Told> {
+        let began = Instant::now();
+        self.scene.happen(self.incident).await.unwrap();
+        let first = || async { self.pager.messages().pop().ok_or_else(|| "none".to_owned()) };
+        wait::until("a notification", Self::LIMIT, first).await.unwrap();
+        self.listen(began).await
+    }
+
+    /// Returns the first alert of each notification.
+    async fn listen(&self, began: Instant) -> Vec<Told> {
+        tokio::time::sleep(Self::LISTEN).await;
+        let messages = self.pager.messages();
+        println!("{}: {} notifications", self.incident.name, messages.len());
+        for message in &messages {
+            let page = Page::of(message, message.at.saturating_duration_since(began).as_secs());
+            println!("  {page}\n{}", message.notice.alerts[0].text("description"));
+        }
+        messages.iter().map(|message| message.notice.alerts[0].clone()).collect()
+    }
+}
+
 mod slow {
     use super::*;
+
+    #[tokio::test]
+    async fn a_repaired_crash_notifies_no_one() {
+        let Some(drill) = Drill::prepare("leader-repaired").await else { return };
+        let began = Instant::now();
+        drill.crash("--interval 30").await;
+        drill.crash("--interval 30, right after a repair").await;
+        assert_eq!(drill.listen(began).await, []);
+    }
+
+    #[tokio::test]
+    async fn the_webhook_alone_starts_a_repair_even_without_a_monitor() {
+        let Some(drill) = Drill::prepare("leader-repaired").await else { return };
+        drill.scene.restart_daemon(3_600).await.unwrap();
+        drill.crash("--interval 3600").await;
+        let monitor = drill.scene.cluster.whole.record().unwrap().monitor.unwrap();
+        assert!(monitor.signal(rustix::process::Signal::KILL));
+        drill.await_calm().await;
+        drill.crash("--interval 3600, no monitor").await;
+        drill.crash("--interval 3600, no monitor, right after a repair").await;
+    }
+
+    #[tokio::test]
+    async fn a_full_disk_is_one_notification() {
+        if !rustix::process::geteuid().is_root() {
+            println!("SKIPPED: mounting a small disk needs root");
+            return;
+        }
+        let Some(drill) = Drill::prepare("disk-full").await else { return };
+        let sent = drill.notifications().await;
+        let summaries: Vec<_> = sent.iter().map(|alert| alert.text("summary")).collect();
+        assert_eq!(summaries, ["Resource Exhaustion on node-2: disk full."]);
+    }
+
+    #[tokio::test]
+    async fn a_crash_loop_is_one_notification_with_the_error_and_the_command() {
+        let Some(drill) = Drill::prepare("invalid-config").await else { return };
+        let sent = drill.notifications().await;
+        assert_eq!(sent.len(), 1);
+        let text = sent[0].text("description");
+        assert!(text.contains("max_memory_mb") && text.contains("holdfast repair retry"), "{text}");
+    }
+
+    #[tokio::test]
+    async fn pausing_repairs_pauses_no_alert() {
+        let Some(drill) = Drill::prepare("all-dead").await else { return };
+        let sent = drill.notifications().await;
+        assert!(sent.len() <= 3, "more notifications than dead nodes");
+        for alert in sent {
+            assert_eq!(
+                (alert.label("alertname"), alert.label("severity")),
+                ("HoldfastProcessCrash", "critical")
+            );
+        }
+    }
 
     #[test]
     fn a_label_that_no_worker_has_is_one_page_that_names_it() {

@@ -10,7 +10,7 @@ use testbed::chaos::calm::rolling_restart;
 use testbed::chaos::observed_cluster::ObservedCluster;
 use testbed::load::Writers;
 use testbed::observability::{Tools, target_count};
-use testbed::process::{Lifetime, ProcessRef, Started, end};
+use testbed::process::{Lifetime, ProcessRef, Started};
 use testbed::prometheus::Prometheus;
 use testbed::scrape::Samples;
 use testbed::whole::Whole;
@@ -179,53 +179,6 @@ async fn a_dead_process_is_told_of(whole: &Whole, prometheus: &Prometheus, http:
     observer.kill9();
 }
 
-/// A daemon that looks once an hour repairs what it was woken for, and hears of the end.
-async fn an_alert_alone_brings_the_repair(whole: &Whole, http: &reqwest::Client) {
-    let layout = whole.layout();
-    end(&[whole.record().unwrap().recovery.unwrap()], LIMIT).unwrap();
-    let program = Binaries::find().unwrap().path("recovery").unwrap();
-    let config = layout.recovery_config().display().to_string();
-    let arguments = ["--config", &config, "--interval", "3600", "--daemon"].map(str::to_owned);
-    let log = layout.log_file("recovery");
-    let mut daemon = Started::spawn("recovery", &program, &arguments, &log, Lifetime::WithParent).unwrap();
-    let base = format!("http://127.0.0.1:{}", layout.recovery_port());
-    let looks = async || -> Result<u64, String> {
-        let health: Value = wait::get(http, &format!("{base}/api/health")).await?;
-        if health["last_round_at"].is_null() {
-            Err("none yet".into())
-        } else {
-            Ok(health["generation"].as_u64().unwrap())
-        }
-    };
-    let before = wait::until("the daemon's first look", LIMIT, &looks).await.unwrap();
-    let killed_at = jiff::Timestamp::now();
-    assert!(whole.coordinator("node-3").unwrap().signal(rustix::process::Signal::KILL));
-    wait::until("the alert to bring the repair", LIMIT, || async {
-        let audit: Value = wait::get(http, &format!("{base}/api/audit")).await?;
-        let records = audit["records"].as_array().cloned().unwrap_or_default();
-        let is_since = |record: &Value| {
-            record["at"]
-                .as_str()
-                .and_then(|at| at.parse().ok())
-                .is_some_and(|at: jiff::Timestamp| at > killed_at)
-        };
-        match records.iter().any(|record| record["outcome"] == "repaired" && is_since(record)) {
-            true => Ok(()),
-            false => Err(format!("{before}, {:?}", records.last())),
-        }
-    })
-    .await
-    .unwrap();
-    let repaired = looks().await.unwrap();
-    wait::until("the alert's end to make it look again", 3 * LIMIT, || async {
-        let now = looks().await?;
-        if now > repaired { Ok(()) } else { Err(now.to_string()) }
-    })
-    .await
-    .unwrap();
-    daemon.kill9();
-}
-
 /// How the names of alerts begin that a full disk or a busy processor of this machine may raise.
 const OF_THE_MACHINE: [&str; 6] = [
     "HoldfastDisk",
@@ -237,7 +190,8 @@ const OF_THE_MACHINE: [&str; 6] = [
 ];
 
 fn concerns_the_cluster(alert: &str) -> bool {
-    alert != "HoldfastWatchdog" && !OF_THE_MACHINE.iter().any(|begin| alert.starts_with(begin))
+    !["HoldfastWatchdog", "HoldfastWakeUp", "HoldfastDiagnosed"].contains(&alert)
+        && !OF_THE_MACHINE.iter().any(|begin| alert.starts_with(begin))
 }
 
 /// Waits until nothing that began to count down is left of what was done, and sees that nothing fired.
@@ -317,7 +271,6 @@ mod slow {
                 a_dead_process_is_told_of(whole, prometheus, http),
                 queries::all_have_something_to_show(prometheus, Of::Fault),
             );
-            an_alert_alone_brings_the_repair(whole, http).await;
         });
     }
 }

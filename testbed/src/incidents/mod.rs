@@ -25,7 +25,7 @@ const fn incident(name: &'static str, what: &'static str) -> Incident {
 }
 
 /// All of them.
-pub const ALL: [Incident; 11] = [
+pub const ALL: [Incident; 14] = [
     incident("leader-dead", "the leader's process is killed and stays down"),
     incident("leader-repaired", "the leader's process is killed, and the recovery daemon starts it again"),
     incident("no-workers", "both workers are killed while tasks wait"),
@@ -37,4 +37,7 @@ pub const ALL: [Incident; 11] = [
     incident("failing-worker", "one of three workers fails every task"),
     incident("quorum-lost", "two of three coordinators are killed and stay down"),
     incident("crash-loop", "a node is killed every 45 s and started again each time"),
+    incident("disk-full", "the disk of a node is full of foreign files"),
+    incident("invalid-config", "a node is killed, and its config is invalid"),
+    incident("all-dead", "repairs are paused, and all coordinators are killed"),
 ];

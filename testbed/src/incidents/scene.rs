@@ -36,6 +36,9 @@ pub struct Scene {
     /// Killed processes that somebody has to start again: their names and command lines.
     killed: RefCell<Vec<(String, Vec<String>)>>,
     disk: RefCell<Option<std::path::PathBuf>>,
+    /// The config of node-2 before it was broken.
+    valid_config: RefCell<Option<String>>,
+    daemon: RefCell<Option<Started>>,
 }
 
 impl Scene {
@@ -49,8 +52,10 @@ impl Scene {
             started: RefCell::default(),
             killed: RefCell::default(),
             disk: RefCell::default(),
+            valid_config: RefCell::default(),
+            daemon: RefCell::default(),
         };
-        if incident.name == "disk-filling" {
+        if matches!(incident.name, "disk-filling" | "disk-full") {
             scene.give_small_disk().await?;
         }
         Ok(scene)
@@ -70,6 +75,15 @@ impl Scene {
             }
             "missing-label" => self.submit_many(8, "true", json!({"gpu": "a100"})).await,
             "disk-filling" => self.fill_disk(),
+            "disk-full" => self.overfill_disk().await,
+            "invalid-config" => {
+                self.break_config()?;
+                self.kill_coordinator("node-2")
+            }
+            "all-dead" => {
+                self.cluster.brake(true).await?;
+                self.cluster.whole.places().iter().try_for_each(|place| self.kill_coordinator(&place.id))
+            }
             "stuttering" => self.stutter().await,
             "monitor-dead" => {
                 self.cluster.brake(true).await?;
@@ -106,6 +120,11 @@ impl Scene {
             node.signal(Signal::CONT);
         }
         self.empty_disk();
+        if let Some(config) = self.valid_config.take() {
+            let place = &self.cluster.whole.places()[1];
+            std::fs::write(&place.config, config).map_err(Error::io("restore a config"))?;
+            self.cluster.start_coordinator(place)?;
+        }
         for (name, command) in self.killed.take() {
             let Some((program, arguments)) = command.split_first() else { continue };
             let log = self.cluster.whole.layout().log_file(&name);
@@ -115,6 +134,55 @@ impl Scene {
         // Coordinators are started by the daemon.
         self.cluster.brake(false).await?;
         self.cancel_pending().await
+    }
+
+    /// Replaces the recovery daemon with one that only its interval and the webhook wake.
+    pub async fn restart_daemon(&self, interval_seconds: u32) -> Result<(), Error> {
+        let layout = self.cluster.whole.layout();
+        let own = self.daemon.take().map(|daemon| daemon.process);
+        process::end(own.or(self.cluster.whole.record()?.recovery).as_slice(), LIMIT)?;
+        let program = crate::binaries::Binaries::find()?.path("recovery")?;
+        let (config, interval) =
+            (layout.recovery_config().display().to_string(), interval_seconds.to_string());
+        let arguments =
+            ["--config", &config, "--interval", &interval, "--no-probes", "--daemon"].map(str::to_owned);
+        let log = layout.log_file("recovery");
+        self.daemon.replace(Some(Started::spawn(
+            "recovery",
+            &program,
+            &arguments,
+            &log,
+            Lifetime::WithParent,
+        )?));
+        let url = format!("http://127.0.0.1:{}/api/health", layout.recovery_port());
+        wait::until("the daemon's first round", LIMIT, || async {
+            let health: Value = wait::get(&self.cluster.http, &url).await?;
+            if health["last_round_at"].is_null() { Err(health.to_string()) } else { Ok(()) }
+        })
+        .await
+    }
+
+    fn break_config(&self) -> Result<(), Error> {
+        let path = &self.cluster.whole.places()[1].config;
+        let valid = std::fs::read_to_string(path).map_err(Error::io("read a config"))?;
+        let invalid = valid.replacen('{', r#"{"max_memory_mb": "plenty","#, 1);
+        self.valid_config.replace(Some(valid));
+        std::fs::write(path, invalid).map_err(Error::io("break a config"))
+    }
+
+    /// Fills the disk under load, and takes the space that the node frees as well.
+    async fn overfill_disk(&self) -> Result<(), Error> {
+        let Some(disk) = self.disk.borrow().clone() else { return Ok(()) };
+        let mut filler =
+            std::fs::File::create(disk.join("filler")).map_err(Error::io("fill the small disk"))?;
+        for number in 0..20 {
+            // It ends with the error that the disk is full.
+            let _ = std::io::copy(&mut std::io::repeat(7), &mut filler);
+            // A leader with a full disk refuses it.
+            let _ = self.submit(&format!("incident-{number}"), "true", json!({})).await;
+            tokio::time::sleep(TASK_EVERY).await;
+        }
+        Ok(())
     }
 
     fn kill(&self, process: &ProcessRef) {
@@ -245,6 +313,7 @@ impl Scene {
 
 impl Drop for Scene {
     fn drop(&mut self) {
+        self.daemon.borrow_mut().iter_mut().for_each(Started::kill9);
         self.started.borrow_mut().iter_mut().for_each(Started::kill9);
         if let Some(disk) = self.disk.borrow().as_ref() {
             // The node may still have it open: it goes when that ends.
