@@ -81,7 +81,7 @@ pub fn write_node_configs(nodes: &[NodePlace]) -> Result<(), Error> {
     nodes.iter().try_for_each(|node| node.write_config(nodes))
 }
 
-fn write_json(path: &Path, value: &serde_json::Value) -> Result<(), Error> {
+pub(crate) fn write_json(path: &Path, value: &serde_json::Value) -> Result<(), Error> {
     std::fs::write(path, format!("{value:#}\n")).map_err(Error::io(format!("write {}", path.display())))
 }
 

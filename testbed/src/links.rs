@@ -73,6 +73,13 @@ impl Links {
         self.set_way(other, one, state);
     }
 
+    /// Changes every way from and to a node.
+    pub fn set_node(&self, node: usize, state: State) {
+        for (_, to) in self.ways.keys().filter(|(from, _)| *from == node) {
+            self.set(node, *to, state);
+        }
+    }
+
     /// Changes the way on which one node sends to another.
     pub fn set_way(&self, from: usize, to: usize, state: State) {
         if let Some(way) = self.ways.get(&(from, to)) {
@@ -129,7 +136,9 @@ async fn carry(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, state: watch::Re
     };
     let give = async move {
         while let Some((due, piece)) = on_the_way.recv().await {
-            tokio::time::sleep_until(due).await;
+            if due > Instant::now() {
+                tokio::time::sleep_until(due).await;
+            }
             if seen.wait_for(|state| *state != State::Cut).await.is_err()
                 || to.write_all(&piece).await.is_err()
             {

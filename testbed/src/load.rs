@@ -115,7 +115,7 @@ impl Writers {
 
 impl Told {
     /// Sorts an answer in; true where it was an acknowledgement.
-    fn hear(&mut self, id: String, answer: Result<Submitted, ClientError>) -> bool {
+    pub(crate) fn hear(&mut self, id: String, answer: Result<Submitted, ClientError>) -> bool {
         match answer {
             Ok(submitted) => {
                 self.acknowledged.push((id, submitted.index));

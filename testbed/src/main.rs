@@ -35,7 +35,8 @@ enum Command {
     HttpLimit,
 }
 
-const CHAOS: &str = "`./dev chaos simulate [--seeds N] [--seed N]` runs the simulation instead of real processes.\n`histories` comes later.";
+const CHAOS: &str =
+    "`./dev chaos simulate [--seeds N] [--seed N]` runs the simulation instead of real processes.";
 
 #[derive(Clone, Copy, ValueEnum)]
 enum Profile {

@@ -236,6 +236,11 @@ impl Started {
         })
     }
 
+    /// Lets it run on, and reaps it when it exits, as init would.
+    pub fn detach(mut self) {
+        std::thread::spawn(move || self.child.wait());
+    }
+
     /// Kills it at once and waits until it is gone.
     pub fn kill9(&mut self) {
         let _ = self.child.kill();

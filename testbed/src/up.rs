@@ -112,14 +112,14 @@ impl Programs {
 }
 
 /// The user's wish to stop.
-struct Stop {
+pub(crate) struct Stop {
     interrupt: tokio::signal::unix::Signal,
     terminate: tokio::signal::unix::Signal,
     hang_up: tokio::signal::unix::Signal,
 }
 
 impl Stop {
-    fn listen() -> Result<Stop, Error> {
+    pub(crate) fn listen() -> Result<Stop, Error> {
         let on = |kind| signal(kind).map_err(Error::io("listen for signals"));
         Ok(Stop {
             interrupt: on(SignalKind::interrupt())?,
@@ -128,7 +128,7 @@ impl Stop {
         })
     }
 
-    async fn recv(&mut self) -> &'static str {
+    pub(crate) async fn recv(&mut self) -> &'static str {
         tokio::select! {
             _ = self.interrupt.recv() => "Ctrl-C",
             _ = self.terminate.recv() => "SIGTERM",

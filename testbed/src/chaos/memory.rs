@@ -54,6 +54,10 @@ fn writable(line: &str) -> Option<(u64, u64)> {
 
 fn occurrences(bytes: &[u8], wanted: &[u8]) -> Vec<usize> {
     let first = wanted[0];
+    // Most pieces were never touched, and this search is fast in every build.
+    if !bytes.contains(&first) {
+        return Vec::new();
+    }
     let starts = bytes.iter().enumerate().filter(|(_, byte)| **byte == first).map(|(at, _)| at);
     starts.filter(|at| bytes[*at..].starts_with(wanted)).collect()
 }

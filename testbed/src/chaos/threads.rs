@@ -9,10 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Sender, channel};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Between two looks at the thread.
 const POLL: Duration = Duration::from_millis(20);
+/// The same while it runs from one system call to the next.
+const POLL_RUNNING: Duration = Duration::from_millis(1);
 
 /// A thread that is held until this is dropped, or its process ends.
 #[derive(Debug)]
@@ -24,6 +26,15 @@ pub struct HeldThread {
 impl HeldThread {
     /// Stops the thread of this name.
     pub fn of(process: &ProcessRef, name: &str) -> Result<HeldThread, Error> {
+        HeldThread::trace(process, name, None)
+    }
+
+    /// Holds the thread of this name for `delay` in each `fsync` and `fdatasync`, as a slow disk does.
+    pub fn in_syncs(process: &ProcessRef, name: &str, delay: Duration) -> Result<HeldThread, Error> {
+        HeldThread::trace(process, name, Some(delay))
+    }
+
+    fn trace(process: &ProcessRef, name: &str, sync_delay: Option<Duration>) -> Result<HeldThread, Error> {
         let folder = format!("/proc/{}/task", process.pid);
         let threads = std::fs::read_dir(&folder).map_err(Error::io(format!("read {folder}")))?.flatten();
         let is_meant = |tid: &i32| {
@@ -36,7 +47,7 @@ impl HeldThread {
         let (told, answer) = channel();
         let flag = let_go.clone();
         // To the system the holder is a thread, too: when it ends, the other one goes on.
-        let holder = std::thread::spawn(move || hold(tid, &flag, &told));
+        let holder = std::thread::spawn(move || hold(tid, sync_delay, &flag, &told));
         let began = answer.recv().unwrap_or_else(|e| Err(std::io::Error::other(e)));
         began.map_err(Error::io(format!("stop thread `{name}` of {}", process.name)))?;
         Ok(HeldThread { let_go, holder: Some(holder) })
@@ -51,28 +62,46 @@ impl Drop for HeldThread {
 }
 
 #[allow(unsafe_code)] // There are no safe calls for it.
-fn hold(tid: i32, let_go: &AtomicBool, told: &Sender<std::io::Result<()>>) {
-    let nothing = std::ptr::null_mut::<libc::c_void>();
-    let ask = |request| {
+fn hold(tid: i32, sync_delay: Option<Duration>, let_go: &AtomicBool, told: &Sender<std::io::Result<()>>) {
+    let ask = |request, number: i32| {
         // SAFETY: these requests read and write no memory; they change what the thread does.
-        match unsafe { libc::ptrace(request, tid, nothing, nothing) } {
+        match unsafe { libc::ptrace(request, tid, 0_usize, number as usize) } {
             -1 => Err(std::io::Error::last_os_error()),
             _ => Ok(()),
         }
     };
-    let began = ask(libc::PTRACE_SEIZE).and_then(|()| ask(libc::PTRACE_INTERRUPT));
+    let began =
+        ask(libc::PTRACE_SEIZE, libc::PTRACE_O_TRACESYSGOOD).and_then(|()| ask(libc::PTRACE_INTERRUPT, 0));
     let mut holds = began.is_ok();
     let _ = told.send(began);
+    // When the thread goes on, and with which signal.
+    let mut resume: Option<(Instant, i32)> = None;
     while holds && !let_go.load(Ordering::Relaxed) {
-        std::thread::sleep(POLL);
+        std::thread::sleep(if sync_delay.is_some() && resume.is_none() { POLL_RUNNING } else { POLL });
         let mut status = 0;
         // SAFETY: it writes one number. Without this look, a killed process would stay as a zombie.
         let found = unsafe { libc::waitpid(tid, &raw mut status, libc::__WALL | libc::WNOHANG) };
-        holds = found == 0 || (found == tid && libc::WIFSTOPPED(status));
+        let stopped = found == tid && libc::WIFSTOPPED(status);
+        holds = found == 0 || stopped;
+        if stopped && let Some(delay) = sync_delay {
+            // It stops twice for each call: on the way in and on the way out.
+            let delay = if is_in_sync(tid) { delay / 2 } else { Duration::ZERO };
+            let is_signal = status >> 8 < 0x80;
+            resume = Some((Instant::now() + delay, if is_signal { libc::WSTOPSIG(status) } else { 0 }));
+        }
+        if let Some((_, signal)) = resume.take_if(|(at, _)| *at <= Instant::now()) {
+            let _ = ask(libc::PTRACE_SYSCALL, signal);
+        }
     }
     if holds {
-        let _ = ask(libc::PTRACE_DETACH);
+        let _ = ask(libc::PTRACE_DETACH, 0);
     }
+}
+
+fn is_in_sync(tid: i32) -> bool {
+    let call = std::fs::read_to_string(format!("/proc/{tid}/syscall")).unwrap_or_default();
+    let number = call.split(' ').next().and_then(|number| number.parse().ok());
+    matches!(number, Some(libc::SYS_fdatasync | libc::SYS_fsync))
 }
 
 #[cfg(test)]

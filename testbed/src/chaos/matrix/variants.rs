@@ -1,0 +1,299 @@
+//! Every variant of every failure, with what must come of it. The expectations come from the requirements, and
+//! are never adjusted to what the programs do.
+
+use crate::Error;
+use crate::chaos::faults::{Damage, Way};
+use serde::{Deserialize, Serialize};
+
+/// From this many trials of a failure on, each of its variants runs at least once.
+const FULL_TRIALS: usize = 10;
+/// One way on links that are too slow for election timeouts of 150 to 300 ms.
+const TOO_SLOW_MS: u64 = 200;
+/// A sync that outlasts the trial.
+const STALL: Way = Way::SlowSyncs(3_600_000);
+
+/// How a trial ends.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Ending {
+    /// The cause is gone, and redundancy is whole.
+    Repaired,
+    /// The cause lasts, but clients no longer notice it.
+    Contained,
+    /// A person ended it.
+    Operator,
+    /// None of these.
+    #[default]
+    Open,
+}
+
+/// Which nodes an incident must name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Blame {
+    /// The victim, and no healthy node.
+    Victim,
+    /// The victim, and perhaps the nodes on the other side.
+    VictimAndPeers,
+    /// It concerns the whole cluster.
+    Cluster,
+}
+
+/// One independent cause.
+#[derive(Debug, Clone, Copy)]
+pub struct Fault {
+    pub way: Way,
+    /// The victim's index.
+    pub node: usize,
+    pub kind: &'static str,
+    /// Its right names. An operator must be told the first.
+    pub causes: &'static [&'static str],
+    pub blame: Blame,
+    /// How many new processes and new identities the victim may get, those of the injection included.
+    pub restarts: usize,
+    pub identities: usize,
+}
+
+impl Fault {
+    fn of(way: Way, node: usize) -> Fault {
+        use Blame::*;
+        let (kind, causes, blame, restarts, identities): (_, &[_], _, _, _) = match way {
+            Way::Kill | Way::KillInSnapshot | Way::FailWrite => ("process_crash", &["crashed"], Victim, 1, 0),
+            Way::KillWithInvalidConfig => ("process_crash", &["crash_loop", "crashed"], Victim, 0, 0),
+            Way::Pause => ("deadlock", &["hung"], Victim, 1, 0),
+            // It may be caught in a write or between two.
+            Way::HoldThread("log-writer") => ("deadlock", &["thread_stuck", "disk_stalled"], Victim, 1, 0),
+            Way::HoldThread(_) => ("deadlock", &["thread_stuck"], Victim, 1, 0),
+            STALL => ("deadlock", &["disk_stalled"], Victim, 1, 0),
+            Way::CutOneLink | Way::CutOff | Way::CutOneWay => {
+                ("network_partition", &["partition"], VictimAndPeers, 0, 0)
+            }
+            Way::Stutter | Way::Flap => ("term_divergence", &["repeated_elections"], Victim, 0, 0),
+            Way::PauseLeaders | Way::CutLeaders => {
+                ("term_divergence", &["repeated_elections"], Cluster, 0, 0)
+            }
+            Way::SlowLinks(TOO_SLOW_MS) => {
+                ("term_divergence", &["no_leader", "repeated_elections"], Cluster, 0, 0)
+            }
+            Way::SlowLinks(_) => ("slow_follower", &["slow_link"], Victim, 0, 0),
+            Way::SlowSyncs(_) => ("slow_follower", &["slow_disk"], Victim, 0, 0),
+            Way::FewDescriptors => ("resource_exhaustion", &["descriptors"], Victim, 0, 0),
+            Way::FewDescriptorsForGood => ("resource_exhaustion", &["descriptors"], Victim, 1, 0),
+            Way::LittleMemory => ("resource_exhaustion", &["memory"], Victim, 1, 0),
+            Way::LittleCpu => ("resource_exhaustion", &["cpu"], Victim, 0, 0),
+            Way::Crowd => ("resource_exhaustion", &["connections"], Victim, 0, 0),
+            Way::FullDisk | Way::NoInodes => ("resource_exhaustion", &["disk_full"], Victim, 0, 0),
+            Way::ReadOnlyDisk => ("resource_exhaustion", &["disk_failing"], Victim, 0, 0),
+            Way::TaskLimit(_) => ("resource_exhaustion", &["task_limit"], Cluster, 0, 0),
+            Way::Database(_) => ("database_corruption", &["database_damaged"], Victim, 0, 0),
+            Way::ChangedRecord => ("state_divergence", &["state_differs"], Victim, 1, 0),
+            Way::Log(_) => ("log_corruption", &["log_damaged"], Victim, 1, 1),
+            Way::RemoveData | Way::MoveData => ("log_corruption", &["data_removed"], Victim, 1, 1),
+            Way::FoundAnother => ("split_brain", &["stray_cluster"], Victim, 2, 2),
+            Way::FoundAnotherAndWrite | Way::RestoreOne => {
+                ("split_brain", &["two_clusters"], VictimAndPeers, 1, 1)
+            }
+            // Writes are refused on purpose: there must be no incident.
+            Way::Maintenance => ("maintenance", &[], Cluster, 0, 0),
+        };
+        Fault { way, node, kind, causes, blame, restarts, identities }
+    }
+
+    /// The victim's id.
+    pub fn victim(&self) -> String {
+        format!("node-{}", self.node + 1)
+    }
+
+    /// How often it is injected in one trial.
+    pub fn occurrences(&self) -> usize {
+        if matches!(self.way, Way::Database(_)) { 2 } else { 1 }
+    }
+
+    /// True if a restart ends it, even in a trial whose other fault lasts.
+    pub fn ends_with_restart(&self) -> bool {
+        matches!(self.way, Way::Kill | Way::Pause)
+    }
+}
+
+/// One way to make a failure.
+#[derive(Debug, Clone)]
+pub struct Variant {
+    pub name: &'static str,
+    /// Injected at once. node-1 leads at that moment.
+    pub faults: Vec<Fault>,
+    pub ending: Ending,
+}
+
+const LEADER: &[usize] = &[0];
+const FOLLOWER: &[usize] = &[1];
+const FOLLOWERS: &[usize] = &[1, 2];
+const ALL: &[usize] = &[0, 1, 2];
+
+const SINGLE: &[(&str, Way, &[usize], Ending)] = &[
+    ("kill", Way::Kill, FOLLOWER, Ending::Repaired),
+    ("kill-leader", Way::Kill, LEADER, Ending::Repaired),
+    ("kill-in-snapshot", Way::KillInSnapshot, FOLLOWER, Ending::Repaired),
+    ("kill-in-snapshot-leader", Way::KillInSnapshot, LEADER, Ending::Repaired),
+    ("kill-all", Way::Kill, ALL, Ending::Repaired),
+    ("write-error", Way::FailWrite, LEADER, Ending::Repaired),
+    ("crash-loop", Way::KillWithInvalidConfig, FOLLOWER, Ending::Operator),
+    ("hang", Way::Pause, FOLLOWER, Ending::Repaired),
+    ("hang-leader", Way::Pause, LEADER, Ending::Repaired),
+    ("hang-majority", Way::Pause, FOLLOWERS, Ending::Repaired),
+    ("stuck-applier", Way::HoldThread("applier"), FOLLOWER, Ending::Repaired),
+    ("stuck-applier-leader", Way::HoldThread("applier"), LEADER, Ending::Repaired),
+    ("stuck-raft", Way::HoldThread("raft"), FOLLOWER, Ending::Repaired),
+    ("stuck-raft-leader", Way::HoldThread("raft"), LEADER, Ending::Repaired),
+    ("stuck-writer", Way::HoldThread("log-writer"), FOLLOWER, Ending::Repaired),
+    ("stalled-disk", STALL, FOLLOWER, Ending::Repaired),
+    ("stalled-disk-leader", STALL, LEADER, Ending::Repaired),
+    ("stalled-disk-majority", STALL, FOLLOWERS, Ending::Operator),
+    ("cut-link", Way::CutOneLink, FOLLOWER, Ending::Contained),
+    ("cut-link-leader", Way::CutOneLink, LEADER, Ending::Contained),
+    ("cut-off", Way::CutOff, FOLLOWER, Ending::Contained),
+    ("cut-off-leader", Way::CutOff, LEADER, Ending::Contained),
+    ("cut-one-way", Way::CutOneWay, FOLLOWER, Ending::Contained),
+    ("cut-one-way-leader", Way::CutOneWay, LEADER, Ending::Contained),
+    ("cut-off-for-long", Way::CutOff, FOLLOWER, Ending::Operator),
+    ("slow-link", Way::SlowLinks(350), FOLLOWER, Ending::Contained),
+    ("slow-disk", Way::SlowSyncs(700), FOLLOWER, Ending::Contained),
+    ("slow-disk-leader", Way::SlowSyncs(700), LEADER, Ending::Contained),
+    ("descriptors", Way::FewDescriptors, FOLLOWER, Ending::Repaired),
+    ("memory-leader", Way::LittleMemory, LEADER, Ending::Contained),
+    ("memory-all", Way::LittleMemory, ALL, Ending::Operator),
+    ("descriptors-hard", Way::FewDescriptorsForGood, FOLLOWER, Ending::Repaired),
+    ("cpu-leader", Way::LittleCpu, LEADER, Ending::Contained),
+    ("connections-leader", Way::Crowd, LEADER, Ending::Contained),
+    ("full-disk", Way::FullDisk, FOLLOWER, Ending::Operator),
+    ("full-disk-leader", Way::FullDisk, LEADER, Ending::Operator),
+    ("full-disk-majority", Way::FullDisk, FOLLOWERS, Ending::Operator),
+    ("no-inodes", Way::NoInodes, FOLLOWER, Ending::Operator),
+    ("read-only-leader", Way::ReadOnlyDisk, LEADER, Ending::Operator),
+    ("task-limit", Way::TaskLimit("unfinished_tasks"), LEADER, Ending::Operator),
+    ("key-limit", Way::TaskLimit("request_keys"), LEADER, Ending::Operator),
+    ("stutter-leader", Way::Stutter, LEADER, Ending::Contained),
+    ("flap-leader", Way::Flap, LEADER, Ending::Contained),
+    ("slow-network", Way::SlowLinks(TOO_SLOW_MS), ALL, Ending::Contained),
+    ("pause-leaders", Way::PauseLeaders, LEADER, Ending::Repaired),
+    ("cut-leaders", Way::CutLeaders, LEADER, Ending::Repaired),
+    ("db-deleted", Way::Database(Damage::Deleted), FOLLOWER, Ending::Repaired),
+    ("db-deleted-leader", Way::Database(Damage::Deleted), LEADER, Ending::Repaired),
+    ("db-flipped", Way::Database(Damage::Flipped), FOLLOWER, Ending::Repaired),
+    ("db-flipped-leader", Way::Database(Damage::Flipped), LEADER, Ending::Repaired),
+    ("db-truncated", Way::Database(Damage::Cut), FOLLOWER, Ending::Repaired),
+    ("db-truncated-leader", Way::Database(Damage::Cut), LEADER, Ending::Repaired),
+    ("changed-record", Way::ChangedRecord, FOLLOWER, Ending::Repaired),
+    ("changed-record-leader", Way::ChangedRecord, LEADER, Ending::Repaired),
+    ("log-flipped", Way::Log(Damage::Flipped), FOLLOWER, Ending::Repaired),
+    ("log-flipped-leader", Way::Log(Damage::Flipped), LEADER, Ending::Repaired),
+    ("log-truncated", Way::Log(Damage::Cut), FOLLOWER, Ending::Repaired),
+    ("log-truncated-leader", Way::Log(Damage::Cut), LEADER, Ending::Repaired),
+    ("data-removed", Way::RemoveData, FOLLOWER, Ending::Repaired),
+    ("data-removed-leader", Way::RemoveData, LEADER, Ending::Repaired),
+    ("data-moved", Way::MoveData, FOLLOWER, Ending::Repaired),
+    ("stray", Way::FoundAnother, FOLLOWER, Ending::Repaired),
+    ("stray-with-data", Way::FoundAnotherAndWrite, FOLLOWER, Ending::Operator),
+    ("restored-backup", Way::RestoreOne, FOLLOWER, Ending::Operator),
+    ("maintenance", Way::Maintenance, LEADER, Ending::Operator),
+];
+
+/// Two independent faults, one on each follower.
+const DOUBLE: &[(&str, Way, Way, Ending)] = &[
+    ("kill-and-hang", Way::Kill, Way::Pause, Ending::Repaired),
+    ("kill-and-memory", Way::Kill, Way::LittleMemory, Ending::Contained),
+];
+
+impl Variant {
+    pub fn all() -> Vec<Variant> {
+        let single = SINGLE.iter().map(|&(name, way, nodes, ending)| {
+            let mut faults: Vec<Fault> = nodes.iter().map(|node| Fault::of(way, *node)).collect();
+            if way == STALL && nodes.len() > 1 {
+                // A voter whose disk blocks would not come back, and the quorum needs these.
+                faults.iter_mut().for_each(|fault| fault.restarts = 0);
+            }
+            Variant { name, faults, ending }
+        });
+        let double = DOUBLE.iter().map(|&(name, one, other, ending)| Variant {
+            name,
+            faults: vec![Fault::of(one, 1), Fault::of(other, 2)],
+            ending,
+        });
+        single.chain(double).collect()
+    }
+
+    /// The failure under which it is counted.
+    pub fn kind(&self) -> &'static str {
+        self.faults[0].kind
+    }
+
+    pub fn has(&self, is_meant: impl Fn(Way) -> bool) -> bool {
+        self.faults.iter().any(|fault| is_meant(fault.way))
+    }
+
+    pub fn is_maintenance(&self) -> bool {
+        self.has(|way| way == Way::Maintenance)
+    }
+
+    /// The injected round trip, if every quorum needs it.
+    pub fn unavoidable_s(&self) -> f64 {
+        if self.has(|way| way == Way::SlowLinks(TOO_SLOW_MS)) { 2.0 * TOO_SLOW_MS as f64 / 1e3 } else { 0.0 }
+    }
+}
+
+/// The trials for these failures and variants, or for all: each with its number among those of its variant.
+pub fn schedule(only: &[String], trials: usize) -> Result<Vec<(Variant, usize)>, Error> {
+    let all = Variant::all();
+    let mut kinds: Vec<&str> = all.iter().map(Variant::kind).collect();
+    kinds.sort_unstable();
+    kinds.dedup();
+    let chosen = if only.is_empty() { kinds.clone() } else { only.iter().map(String::as_str).collect() };
+    let mut scheduled: Vec<(usize, &Variant, usize)> = Vec::new();
+    for name in chosen {
+        let variants: Vec<&Variant> = all.iter().filter(|v| v.name == name || v.kind() == name).collect();
+        let count = match variants.as_slice() {
+            [] => {
+                let (kinds, names) =
+                    (kinds.join(", "), all.iter().map(|v| v.name).collect::<Vec<_>>().join(", "));
+                return Err(Error::Setting(format!(
+                    "--only {name}: failures are {kinds}; variants are {names}"
+                )));
+            }
+            [variant] if variant.is_maintenance() => 1,
+            _ if trials >= FULL_TRIALS => trials.max(variants.len()),
+            _ => trials,
+        };
+        for turn in 0..count {
+            let (variant, number) = (variants[turn % variants.len()], turn / variants.len() + 1);
+            if !scheduled.iter().any(|(_, other, n)| (other.name, *n) == (variant.name, number)) {
+                scheduled.push((turn, variant, number));
+            }
+        }
+    }
+    // A run that is cut short has then tried as many variants as it could.
+    scheduled.sort_by_key(|(turn, _, number)| (*number, *turn));
+    Ok(scheduled.into_iter().map(|(_, variant, number)| (variant.clone(), number)).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::chaos::faults::FAILURES;
+
+    #[test]
+    fn ten_trials_cover_every_variant_and_each_failure_can_end_without_a_person() {
+        let trials = schedule(&[], 10).unwrap();
+        assert_eq!(trials.iter().filter(|(_, number)| *number == 1).count(), Variant::all().len());
+        for failure in FAILURES {
+            let mut of_it = trials.iter().filter(|(variant, _)| variant.kind() == failure.kind);
+            assert!(of_it.clone().count() >= 10, "{}", failure.kind);
+            assert!(of_it.any(|(variant, _)| variant.ending != Ending::Operator), "{}", failure.kind);
+        }
+    }
+
+    #[test]
+    fn only_takes_failures_and_variants() {
+        let trials = schedule(&["deadlock".into(), "hang".into()], 2).unwrap();
+        let trials: Vec<_> = trials.iter().map(|(variant, number)| (variant.name, *number)).collect();
+        assert_eq!(trials, [("hang", 1), ("hang-leader", 1), ("hang", 2)]);
+        assert!(schedule(&["hnag".into()], 1).unwrap_err().to_string().contains("hang-majority"));
+    }
+}
