@@ -181,9 +181,6 @@ impl Figures {
                 values.len()
             )
         });
-        let rows = self.table().to_string();
-        let rows: Vec<String> =
-            rows.lines().map(|row| format!("{} |", row.trim_end_matches([' ', '|']))).collect();
         format!(
             "**{} of {} trials passed.** Repaired: {repaired}. Contained: {contained}. Ended by an operator: {operator}. Open: {open}.\n\
             Wrong headlines: {}. False findings: {}. Wrong actions: {}. Acknowledged writes lost: {} of {}.\n\n\
@@ -196,7 +193,7 @@ impl Figures {
             sum(|trial| trial.lost.len()),
             sum(|trial| trial.acknowledged),
             targets.concat(),
-            rows.join("\n"),
+            self.table(),
         )
     }
 

@@ -12,6 +12,7 @@ use client::Repeat;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use tempfile::TempDir;
 
 const NODE_CONFIG: &str = include_str!("../../../tests/guide/json/node1_config.json");
 const RECOVERY_CONFIG: &str = include_str!("../../../tests/guide/json/recovery_config.json");
@@ -27,7 +28,8 @@ pub struct Site {
     pub daemon: Option<String>,
     folder: PathBuf,
     programs: Vec<Started>,
-    disks: Vec<SmallDisk>,
+    _disks: Vec<SmallDisk>,
+    _storage: TempDir,
     ports: Ports,
 }
 
@@ -36,9 +38,10 @@ impl Site {
     pub async fn start(folder: &Path, small_disks: &[usize]) -> Result<Site, Error> {
         let ports = Ports::take(9)?;
         let port = ports.as_slice();
+        let storage = storage(folder)?;
         let (mut places, mut disks) = (Vec::new(), Vec::new());
         for node in 0..3 {
-            let disk = folder.join(format!("disks/{}", node + 1));
+            let disk = storage.path().join(format!("disk-{}", node + 1));
             let created =
                 std::fs::create_dir_all(&disk).and_then(|()| std::fs::create_dir_all(folder.join("logs")));
             created.map_err(Error::io(format!("create folders in {}", folder.display())))?;
@@ -64,7 +67,8 @@ impl Site {
             daemon: None,
             folder: folder.to_owned(),
             programs: Vec::new(),
-            disks,
+            _disks: disks,
+            _storage: storage,
             ports,
         };
         site.start_dead_nodes()?;
@@ -101,6 +105,20 @@ impl Site {
             if known >= 3 { Ok(()) } else { Err(format!("{known} of 3")) }
         })
         .await
+    }
+
+    /// Starts a worker and keeps its only slot busy. The client's tasks then wait, which costs nothing and is no fault.
+    pub async fn start_worker(&mut self) -> Result<(), Error> {
+        let task = json!({"type": "command", "config": {"command": "sleep 600"}, "timeout_seconds": 600});
+        let submitted = self.injector.client.post_keyed::<_, Value>("/api/tasks", &task, "long").await;
+        submitted.map_err(Error::client("submit a task"))?;
+        let arguments = ["worker", "--slots", "1", "--coordinators", &self.home_addresses().join(",")];
+        self.spawn("holdfast", &arguments.map(str::to_owned))
+    }
+
+    /// The nodes that no variant puts into another cluster.
+    pub fn home_addresses(&self) -> Vec<String> {
+        [0, 2].map(|node| self.places()[node].address()).to_vec()
     }
 
     pub fn start_monitor(&mut self) -> Result<(), Error> {
@@ -196,6 +214,8 @@ impl Site {
 impl Drop for Site {
     fn drop(&mut self) {
         // The daemon goes first, or it would start the nodes again.
+        let programs: Vec<_> = self.programs.iter().map(|started| started.process.clone()).collect();
+        let _ = process::end(&programs, Duration::ZERO);
         self.programs.iter_mut().for_each(Started::kill9);
         let nodes = self
             .places()
@@ -204,9 +224,16 @@ impl Drop for Site {
         if let Err(error) = process::end(&nodes.collect::<Vec<_>>(), Duration::ZERO) {
             eprintln!("{error}");
         }
-        self.disks.clear();
-        let _ = std::fs::remove_dir_all(self.folder.join("disks"));
     }
+}
+
+/// A folder for the data directories, in memory if there is room: the syncs of dozens of nodes on one disk would be a
+/// fault of their own.
+fn storage(otherwise: &Path) -> Result<TempDir, Error> {
+    let memory = Path::new("/dev/shm");
+    let has_room = rustix::fs::statvfs(memory).is_ok_and(|space| space.f_bavail * space.f_frsize > 2 << 30);
+    TempDir::with_prefix_in("holdfast-", if has_room { memory } else { otherwise })
+        .map_err(Error::io("create a temporary folder"))
 }
 
 fn parse(config: &str) -> Result<Value, Error> {

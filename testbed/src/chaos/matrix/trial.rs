@@ -28,7 +28,7 @@ const CONTAIN_S: f64 = 10.0;
 const WINDOW_S: (f64, f64) = (13.0, 39.0);
 /// How long an operator takes to arrive, and how long a trial is watched after its end.
 const ARRIVAL: Duration = Duration::from_secs(8);
-const AFTERMATH: Duration = Duration::from_secs(3);
+const AFTERMATH_S: f64 = 4.0;
 
 /// Clusters start one at a time, so that the trials beside them keep their share of the CPU.
 static STARTING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
@@ -56,10 +56,11 @@ pub async fn run(
 ) -> Result<(), Error> {
     let site = start(variant, folder, daemon).await?;
     let (recorder, mut tasks) = (Recorder::default(), JoinSet::new());
-    let mut addresses = site.injector.client.addresses().to_vec();
-    if let Some(stray) = variant.faults.iter().find(|fault| fault.way.splits()) {
-        addresses.remove(stray.node);
-    }
+    let addresses = if variant.has(Way::splits) {
+        site.home_addresses()
+    } else {
+        site.injector.client.addresses().to_vec()
+    };
     recorder.write(addresses, &mut tasks)?;
     recorder.watch(&site, &mut tasks);
     let mut trial = Trial {
@@ -90,6 +91,7 @@ async fn start(variant: &Variant, folder: &Path, daemon: bool) -> Result<Site, E
     let turn = STARTING.lock().await;
     let small = variant.faults.iter().filter(|fault| fault.way.needs_small_disk());
     let mut site = Site::start(folder, &small.map(|fault| fault.node).collect::<Vec<_>>()).await?;
+    site.start_worker().await?;
     drop(turn);
     for fault in &variant.faults {
         site.injector.preload(fault.way, fault.node).await?;
@@ -151,19 +153,15 @@ impl Trial<'_> {
         let ended_s = match self.variant.ending {
             Ending::Contained => self.await_containment().await,
             Ending::Operator => self.act_as_operator().await,
-            _ => until("the repair", ENDED_S - self.age_s(), async || self.is_well().await)
-                .await
-                .map(|()| self.age_s()),
+            _ => self.await_health("the repair", ENDED_S - self.age_s()).await,
         };
         if ended_s.is_err() || self.variant.ending == Ending::Contained {
             self.lift().await?;
         }
         let ended_s = ended_s?;
-        until("the incident to end", SETTLED_S, async || self.is_well().await).await?;
-        sleep(AFTERMATH).await;
-        self.is_well()
-            .await
-            .map_err(|why| Error::Setting(format!("the cluster did not stay healthy: {why}")))?;
+        if self.variant.ending != Ending::Repaired {
+            self.await_health("the incident to end", SETTLED_S).await?;
+        }
         // Of a fault that nobody saw, a calm monitor proves nothing.
         named?;
         (self.outcome.ending, self.outcome.ended_s) = (self.variant.ending, Some(ended_s));
@@ -228,6 +226,20 @@ impl Trial<'_> {
         let failed = self.recorder.timeline().writes.last().and_then(|write| write.error.clone());
         failed.map_or(Ok(()), Err)?;
         self.site.is_whole().await
+    }
+
+    /// Waits until all is well and stays so. Returns how long after the fault that began.
+    async fn await_health(&self, what: &str, limit_s: f64) -> Result<f64, Error> {
+        until(what, limit_s, async || {
+            self.is_well().await?;
+            let since_s = self.age_s();
+            while self.age_s() < since_s + AFTERMATH_S {
+                sleep(SAMPLE_EVERY * 2).await;
+                self.is_well().await?;
+            }
+            Ok(since_s)
+        })
+        .await
     }
 
     /// Returns how long after the fault the clean window began.
@@ -370,7 +382,7 @@ impl Trial<'_> {
     async fn verify_data(&mut self) -> Result<(), Error> {
         self.site.start_dead_nodes()?;
         let told = std::mem::take(&mut self.recorder.timeline().told);
-        let home = [0, 2].map(|node| self.site.places()[node].address());
+        let home = self.site.home_addresses();
         let client = client::Client::new(home).map_err(Error::client("make a client"))?;
         self.outcome.lost = judge::lost(&client, &told).await?;
         if self.outcome.ended_s.is_some() || self.outcome.ending == Ending::Repaired {
