@@ -102,6 +102,7 @@ pub struct Plan {
     pub transfers: bool,
     pub members: bool,
     pub logs: bool,
+    pub timers: bool,
 }
 
 impl Plan {
@@ -123,6 +124,7 @@ impl Plan {
             members: on(400),
             // Not drawn, so that a seed without it runs as if there were no such kind.
             logs: seed % 5 == 1,
+            timers: seed % 4 == 2,
         }
     }
 }
@@ -255,6 +257,13 @@ impl World {
             let hour_ms = 3_600_000;
             self.nodes[at].clock.wall_offset_ms += if self.random.chance(500) { hour_ms } else { -hour_ms };
             self.faults.count("clock stepped by an hour");
+        }
+        if self.plan.timers
+            && self.random.chance(20)
+            && let Some(running) = &mut self.nodes[at].running
+        {
+            running.replica.contain(1 << self.random.below(4), self.random.chance(400));
+            self.faults.count("timers stretched");
         }
         if self.plan.transfers && self.random.chance(5) {
             self.transfer(at);

@@ -13,7 +13,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// What many seeds together must have injected, beside a crash at every boundary.
-const KINDS: [&str; 35] = [
+const KINDS: [&str; 36] = [
     "crash: anywhere",
     "power loss everywhere",
     "unsynced record lost",
@@ -40,6 +40,7 @@ const KINDS: [&str; 35] = [
     "clock rate changed",
     "clock stepped by an hour",
     "leadership handed over",
+    "timers stretched",
     "member added as a learner",
     "learner given a vote",
     "member removed",

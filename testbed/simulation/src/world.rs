@@ -186,6 +186,9 @@ impl World {
     /// From now on nothing new breaks. What is broken stays so where daemons look after it.
     pub fn end_faults(&mut self) {
         self.healed = true;
+        for running in self.nodes.iter_mut().filter_map(|node| node.running.as_mut()) {
+            running.replica.contain(1, false);
+        }
         self.trace.tell(self.now, || "nothing new breaks".into());
         self.network.cut.clear();
         self.network.slow.clear();

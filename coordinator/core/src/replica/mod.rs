@@ -30,6 +30,7 @@ mod reads;
 mod release;
 mod snapshots;
 mod suspicion;
+mod timers;
 mod transfer;
 
 pub use changes::ConfOutcome;
@@ -236,6 +237,10 @@ pub struct Replica<O: OlderEntries> {
     /// State of the generator of election timeouts, and the (term, role) it last drew for.
     random: u64,
     drawn_for: (u64, StateRole),
+    /// The election timeout before it is stretched.
+    drawn_ticks: usize,
+    timer_factor: usize,
+    avoids_leadership: bool,
 }
 
 impl<O: OlderEntries> Replica<O> {
@@ -267,28 +272,9 @@ impl<O: OlderEntries> Replica<O> {
         }
         recovered.hard_state.commit = recovered.hard_state.commit.max(config.applied);
         let last_log_ms = last_log_ms(&older, recovered.last.index).max(config.applied_log_ms);
-        let raft_config = Config {
-            id: config.raft_id,
-            election_tick: config.election_ticks_min,
-            min_election_tick: config.election_ticks_min,
-            max_election_tick: config.election_ticks_max,
-            heartbeat_tick: config.heartbeat_ticks,
-            applied: config.applied,
-            max_size_per_msg: 1024 * 1024,
-            max_inflight_msgs: 256,
-            check_quorum: true,
-            pre_vote: true,
-            read_only_option: ReadOnlyOption::Safe,
-            // raft-rs 0.7 joins entries to an unsent empty append of another index, which the
-            // peer then takes for entries at that index; the simulation found it. Commands are
-            // packed into entries here, so there is little for it to batch.
-            batch_append: false,
-            max_uncommitted_size: config.max_uncommitted_bytes,
-            max_committed_size_per_ready: 8 * 1024 * 1024,
-            ..Default::default()
-        };
         let view = LogView::new(recovered, older, config.cache_limit_bytes);
-        let raw = RawNode::new(&raft_config, view, logger).map_err(|e| format!("can't start Raft: {e}"))?;
+        let raw = RawNode::new(&raft_config(&config), view, logger)
+            .map_err(|e| format!("can't start Raft: {e}"))?;
         let suspect = config.suspect.then(|| Suspicion::in_term(raw.raft.term));
         let mut replica = Replica {
             raw,
@@ -319,31 +305,13 @@ impl<O: OlderEntries> Replica<O> {
             releases: Releases::default(),
             random: config.seed,
             drawn_for: (u64::MAX, StateRole::Follower),
+            drawn_ticks: 0,
+            timer_factor: 1,
+            avoids_leadership: false,
             config,
         };
         replica.draw_timeout();
         Ok(replica)
-    }
-
-    /// raft-rs draws its election timeout from the thread's generator when term or role change;
-    /// drawing it again from the replica's own makes a run repeatable.
-    fn draw_timeout(&mut self) {
-        let now = (self.raw.raft.term, self.raw.raft.state);
-        if now == self.drawn_for {
-            return;
-        }
-        self.drawn_for = now;
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.random;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^= mixed >> 31;
-        let span = (self.config.election_ticks_max - self.config.election_ticks_min).max(1);
-        // With a damaged log it goes last; two of them must not meet every time.
-        let earliest = if self.is_damaged() { span / 2 } else { 0 };
-        let drawn = earliest + (mixed % (span - earliest) as u64) as usize;
-        let ticks = self.config.election_ticks_min + drawn;
-        self.raw.raft.set_randomized_election_timeout(ticks);
     }
 
     /// One tick of the timers.
@@ -352,7 +320,7 @@ impl<O: OlderEntries> Replica<O> {
         let term_before = self.raw.raft.term;
         // A follower's tick only drives its election.
         if self.may_campaign() {
-            self.raw.tick();
+            self.tick_raft();
         } else {
             self.forget_silent_leader();
         }
@@ -592,6 +560,29 @@ impl<O: OlderEntries> Replica<O> {
             self.unsynced.iter_mut().for_each(|w| w.last = w.last.min(first.index - 1));
         }
         self.hand_out(write, turn);
+    }
+}
+
+fn raft_config(config: &ReplicaConfig) -> Config {
+    Config {
+        id: config.raft_id,
+        election_tick: config.election_ticks_min,
+        min_election_tick: config.election_ticks_min,
+        max_election_tick: config.election_ticks_max * timers::MAX_STRETCH,
+        heartbeat_tick: config.heartbeat_ticks,
+        applied: config.applied,
+        max_size_per_msg: 1024 * 1024,
+        max_inflight_msgs: 256,
+        check_quorum: true,
+        pre_vote: true,
+        read_only_option: ReadOnlyOption::Safe,
+        // raft-rs 0.7 joins entries to an unsent empty append of another index, which the
+        // peer then takes for entries at that index; the simulation found it. Commands are
+        // packed into entries here, so there is little for it to batch.
+        batch_append: false,
+        max_uncommitted_size: config.max_uncommitted_bytes,
+        max_committed_size_per_ready: 8 * 1024 * 1024,
+        ..Default::default()
     }
 }
 

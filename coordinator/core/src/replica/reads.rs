@@ -56,7 +56,7 @@ impl<O: OlderEntries> Replica<O> {
 
     pub(super) fn age_reads(&mut self) {
         let repeat = READ_REPEAT_HEARTBEATS * self.config.heartbeat_ticks as u32;
-        let expiry = READ_EXPIRY_ELECTIONS * self.config.election_ticks_max as u32;
+        let expiry = READ_EXPIRY_ELECTIONS * self.longest_timeout_ticks() as u32;
         let mut again = Vec::new();
         for (counter, read) in &mut self.reads {
             read.age_ticks += 1;

@@ -150,7 +150,7 @@ impl<O: OlderEntries> Replica<O> {
             && let Some(to) = self.best_transferee(sound)
             && self.transfer_to(to).is_ok()
         {
-            self.releases.handing_over_until = self.ticks + 4 * self.config.election_ticks_max as u64;
+            self.releases.handing_over_until = self.ticks + 4 * self.longest_timeout_ticks() as u64;
         }
     }
 

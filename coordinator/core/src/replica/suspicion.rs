@@ -114,7 +114,7 @@ impl<O: OlderEntries> Replica<O> {
     /// refuses every vote as if that leader were at work.
     pub(super) fn forget_silent_leader(&mut self) {
         self.silent_ticks += 1;
-        if self.silent_ticks > self.config.election_ticks_max {
+        if self.silent_ticks > self.longest_timeout_ticks() {
             self.silent_ticks = 0;
             self.raw.raft.leader_id = raft::INVALID_ID;
         }

@@ -31,8 +31,8 @@ impl<O: OlderEntries> Replica<O> {
     }
 
     /// True where the member was heard within the shortest election timeout.
-    fn heard_lately(&self, raft_id: u64) -> bool {
-        let limit = self.config.election_ticks_min as u64;
+    pub fn heard_lately(&self, raft_id: u64) -> bool {
+        let limit = self.shortest_timeout_ticks() as u64;
         self.heard.get(&raft_id).is_some_and(|at| self.ticks - at <= limit)
     }
 
@@ -82,7 +82,7 @@ impl<O: OlderEntries> Replica<O> {
 
     /// True while a member that was told to lead may still campaign: nothing may be appended.
     pub(super) fn successor_may_come(&self) -> bool {
-        let limit = self.config.election_ticks_max as u64;
+        let limit = self.longest_timeout_ticks() as u64;
         self.told_to_lead.is_some_and(|(term, at)| term == self.raw.raft.term && self.ticks - at <= limit)
     }
 

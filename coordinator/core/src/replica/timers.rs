@@ -1,0 +1,171 @@
+//! Election timeouts, and how a containment stretches them.
+//!
+//! Stretching delays a replica's own campaigns and a leader's quorum check. Heartbeats keep their pace, and so
+//! does the lease during which a follower ignores candidates: a contained voter votes as promptly as any other.
+//!
+//! Invariant: only time is changed, never the rules of a vote, so a replica that alone can win still does.
+//! With raft-rs' priorities, two voters can refuse each other for ever.
+
+use super::{OlderEntries, Replica};
+use api::service::MAX_TIMER_FACTOR;
+use raft::StateRole;
+
+/// Every election timeout is below this multiple of the configured maximum.
+pub(super) const MAX_STRETCH: usize = 2 * MAX_TIMER_FACTOR as usize;
+
+impl<O: OlderEntries> Replica<O> {
+    /// Stretches the timers by `timer_factor`. With `avoid_leadership`, the replica campaigns later than every
+    /// voter with the same factor or a lower one. `contain(1, false)` undoes both.
+    pub fn contain(&mut self, timer_factor: u32, avoid_leadership: bool) {
+        self.timer_factor = timer_factor.clamp(1, MAX_TIMER_FACTOR) as usize;
+        self.avoids_leadership = avoid_leadership;
+    }
+
+    pub(super) fn shortest_timeout_ticks(&self) -> usize {
+        self.config.election_ticks_min * self.timer_factor
+    }
+
+    pub(super) fn longest_timeout_ticks(&self) -> usize {
+        self.config.election_ticks_max * self.timer_factor
+    }
+
+    /// One tick of raft-rs' timers.
+    pub(super) fn tick_raft(&mut self) {
+        let longest = self.longest_timeout_ticks();
+        let head_start = if self.avoids_leadership { longest } else { 0 };
+        let raft = &mut self.raw.raft;
+        raft.set_randomized_election_timeout(head_start + self.drawn_ticks * self.timer_factor);
+        match raft.state {
+            // On a leader, this counter times the quorum check and the end of a transfer.
+            StateRole::Leader if !self.ticks.is_multiple_of(self.timer_factor as u64) => {
+                raft.election_elapsed = raft.election_elapsed.saturating_sub(1);
+            }
+            // raft-rs forgets a leader only when it campaigns, which a learner never does.
+            StateRole::Follower if raft.election_elapsed >= longest => raft.leader_id = raft::INVALID_ID,
+            _ => {}
+        }
+        self.raw.tick();
+    }
+
+    /// raft-rs draws its election timeout from the thread's generator when term or role change;
+    /// drawing it again from the replica's own makes a run repeatable.
+    pub(super) fn draw_timeout(&mut self) {
+        let now = (self.raw.raft.term, self.raw.raft.state);
+        if now == self.drawn_for {
+            return;
+        }
+        self.drawn_for = now;
+        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mut mixed = self.random;
+        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        mixed ^= mixed >> 31;
+        let span = (self.config.election_ticks_max - self.config.election_ticks_min).max(1);
+        // With a damaged log it goes last; two of them must not meet every time.
+        let earliest = if self.is_damaged() { span / 2 } else { 0 };
+        let drawn = earliest + (mixed % (span - earliest) as u64) as usize;
+        self.drawn_ticks = self.config.election_ticks_min + drawn;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::fixture::{Disk, config, replica, settle, voters};
+    use super::super::{Recovered, ReplicaConfig};
+    use super::*;
+    use raft::eraftpb::{ConfState, Message};
+
+    /// Voters 1 to 3 and learner 4; messages take `delay` ticks.
+    struct Group {
+        replicas: Vec<Replica<Disk>>,
+        in_flight: Vec<(u64, Message)>,
+        cut_off: u64,
+        delay: u64,
+        now: u64,
+    }
+
+    impl Group {
+        fn led_by_1() -> Group {
+            let member = |id| {
+                let conf_state = ConfState { learners: vec![4], ..voters(&[1, 2, 3]) };
+                replica(
+                    ReplicaConfig { seed: id, ..config(id) },
+                    Vec::new(),
+                    Recovered { conf_state, ..Recovered::default() },
+                )
+            };
+            let mut group = Group {
+                replicas: (1..=4).map(member).collect(),
+                in_flight: Vec::new(),
+                cut_off: 0,
+                delay: 0,
+                now: 0,
+            };
+            group.replicas[0].campaign();
+            assert_eq!(group.leaders_after(20), [1; 4]);
+            group
+        }
+
+        fn leaders_after(&mut self, ticks: u64) -> Vec<u64> {
+            for _ in 0..ticks {
+                self.now += 1;
+                for replica in &mut self.replicas {
+                    replica.tick();
+                    self.in_flight.extend(settle(replica).into_iter().map(|m| (self.now + self.delay, m)));
+                }
+                for (_, message) in self.in_flight.extract_if(.., |(due, _)| *due <= self.now) {
+                    if ![message.from, message.to].contains(&self.cut_off) {
+                        self.replicas[message.to as usize - 1].step(message);
+                    }
+                }
+            }
+            self.replicas.iter().map(|replica| replica.standing().leader).collect()
+        }
+    }
+
+    #[test]
+    fn a_contained_voter_votes_promptly() {
+        for (contained, other) in [(2, 3), (3, 2)] {
+            let mut group = Group::led_by_1();
+            group.replicas[contained - 1].contain(MAX_TIMER_FACTOR, true);
+            group.cut_off = 1;
+            assert_eq!(group.leaders_after(30), [0, other, other, other]);
+        }
+    }
+
+    #[test]
+    fn a_voter_that_avoids_leadership_wins_if_it_alone_can() {
+        let mut group = Group::led_by_1();
+        group.replicas[1].contain(u32::MAX, true);
+        group.cut_off = 3;
+        group.replicas[0].propose(&[], 0, 0, 1).unwrap();
+        group.leaders_after(5);
+        group.cut_off = 1;
+        assert_eq!(group.leaders_after(340), [0, 2, 2, 2]);
+    }
+
+    #[test]
+    fn stretched_timers_keep_and_transfer_leadership_on_slow_links() {
+        let slowed = |factor| {
+            let mut group = Group::led_by_1();
+            group.replicas.iter_mut().for_each(|replica| replica.contain(factor, false));
+            group.delay = 25;
+            group
+        };
+        assert_eq!(slowed(1).leaders_after(60)[0], 0);
+        let mut group = slowed(8);
+        assert_eq!(group.leaders_after(400), [1; 4]);
+        group.replicas[0].propose(&[], 0, 0, 1).unwrap();
+        group.replicas[0].transfer_to(3).unwrap();
+        assert_eq!(group.leaders_after(400), [3; 4]);
+    }
+
+    #[test]
+    fn a_learner_forgets_a_leader_that_it_does_not_hear() {
+        let mut group = Group::led_by_1();
+        group.cut_off = 4;
+        assert_eq!(group.leaders_after(22), [1, 1, 1, 0]);
+        group.cut_off = 0;
+        assert_eq!(group.leaders_after(3), [1; 4]);
+    }
+}
