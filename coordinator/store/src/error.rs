@@ -111,7 +111,12 @@ impl StoreError {
     pub(super) fn blames_the_content(&self) -> bool {
         let StoreError::DuckDb { source, .. } = self else { return false };
         let text = source.to_string().to_lowercase();
-        !["no space", "out of memory", "interrupt", "too many open files"].iter().any(|no| text.contains(no))
+        !self.is_blocked() && !["out of memory", "interrupt"].iter().any(|no| text.contains(no))
+    }
+
+    /// Whether the system refused a write, which says nothing about the file's content.
+    pub fn is_blocked(&self) -> bool {
+        is_refusal(&self.to_string())
     }
 
     pub(super) fn io(tried: &'static str, path: &Path, source: std::io::Error) -> Self {
@@ -128,4 +133,12 @@ impl<T> Tried<T> for Result<T, duckdb::Error> {
     fn tried(self, tried: &'static str) -> Result<T, StoreError> {
         self.map_err(|source| StoreError::DuckDb { tried, source })
     }
+}
+
+/// DuckDB passes the system's errors on as text only.
+pub(super) fn is_refusal(error: &str) -> bool {
+    let error = error.to_lowercase();
+    ["no space", "quota exceeded", "read-only file system", "not permitted", "too many open files"]
+        .iter()
+        .any(|text| error.contains(text))
 }

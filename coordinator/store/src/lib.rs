@@ -121,6 +121,8 @@ pub struct StoreHealth {
     pub not_ours: bool,
     /// True where the file can be opened and what it holds can't be worked with.
     pub unusable: bool,
+    /// Whether the system refuses its writes, as on a full disk. That is no damage.
+    pub blocked: bool,
     /// Effects that were dropped since the last rebuild.
     pub dropped_effects: u64,
     /// Rows by table.
@@ -190,6 +192,8 @@ struct Status {
     damaged: bool,
     /// The fault is that the file is not ours to replace.
     not_ours: bool,
+    /// The fault is that the system refuses writes.
+    blocked: bool,
     /// The fault is what the file holds.
     unusable: bool,
     last_error: Option<String>,
@@ -243,8 +247,13 @@ impl Store {
     pub fn broken(path: impl AsRef<Path>, options: StoreOptions, error: &StoreError) -> Store {
         let why = error.to_string();
         let not_ours = error.is_not_ours();
-        let status =
-            Status { fault: Some(why.clone()), not_ours, last_error: Some(why), ..Status::default() };
+        let status = Status {
+            fault: Some(why.clone()),
+            not_ours,
+            blocked: error.is_blocked(),
+            last_error: Some(why),
+            ..Status::default()
+        };
         let shared = Arc::new(Shared::new(path.as_ref(), options, 0, status, None));
         shared.backlog.lock().dropped_through = 1;
         let thread = writer::spawn(writer::Writer::new(Arc::clone(&shared), None)).ok();
@@ -377,13 +386,19 @@ impl Store {
         let shared = &self.shared;
         let bytes = |path: &Path| std::fs::metadata(path).map_or(0, |m| m.len());
         let file_bytes = bytes(&shared.path) + bytes(&schema::wal_path(&shared.path));
+        StoreHealth { file_bytes, ..self.health_in_memory() }
+    }
+
+    /// As [`Store::health`], but without `file_bytes`, so it never waits for the disk.
+    pub fn health_in_memory(&self) -> StoreHealth {
+        let shared = &self.shared;
         let backlog = shared.backlog.lock();
         let status = shared.status.lock();
         let ended = shared.ended.load(Ordering::Acquire);
         let detail = match &status.fault {
             Some(why) => why.clone(),
             None if backlog.stale() => format!(
-                "stale: {} effects were dropped up to index {}; rebuild it (POST /api/admin/rebuild_db)",
+                "stale: {} effects were dropped up to index {}; it needs a rebuild",
                 backlog.dropped_effects, backlog.dropped_through
             ),
             None if ended => "closed".to_owned(),
@@ -402,9 +417,10 @@ impl Store {
             damaged: status.damaged,
             not_ours: status.not_ours,
             unusable: status.unusable,
+            blocked: status.blocked,
             dropped_effects: backlog.dropped_effects,
             rows: status.rows.clone(),
-            file_bytes,
+            file_bytes: 0,
             transactions: status.transactions,
             last_error: status.last_error.clone(),
             quarantined: status.quarantined.as_ref().map(|folder| folder.display().to_string()),

@@ -203,19 +203,10 @@ fn connect(path: &Path, options: &StoreOptions, ours: bool) -> Result<Connection
             return StoreError::Locked { path: path.to_owned(), detail: why };
         }
         // None of these is the file's fault.
-        if says(&[
-            "permission denied",
-            "no space",
-            "could not write",
-            "out of memory",
-            "version number",
-            "not recognized",
-        ]) || says(&[
-            "invalid input error",
-            "too many open files",
-            "read-only file system",
-            "parser error",
-        ]) {
+        if super::error::is_refusal(&why)
+            || says(&["permission denied", "could not write", "out of memory", "version number"])
+            || says(&["not recognized", "invalid input error", "parser error"])
+        {
             return open(why);
         }
         match ours {

@@ -18,6 +18,8 @@ use std::time::{Duration, Instant};
 const IDLE_INDEX_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_FIRST: Duration = Duration::from_millis(200);
 const RETRY_LAST: Duration = Duration::from_secs(30);
+/// The longest pause on a full disk, where space may be freed at any moment.
+const RETRY_BLOCKED: Duration = Duration::from_secs(3);
 
 /// What the writer does next.
 enum Work {
@@ -145,7 +147,8 @@ impl Writer {
                 self.give_back(entries);
                 return;
             }
-            pause = (pause * 2).min(RETRY_LAST);
+            pause =
+                (pause * 2).min(if self.shared.status.lock().blocked { RETRY_BLOCKED } else { RETRY_LAST });
             self.reopen();
         }
     }
@@ -175,7 +178,7 @@ impl Writer {
         self.shared.durable.store(index, Ordering::Release);
         let mut status = self.shared.status.lock();
         status.transactions += 1;
-        status.fault = None;
+        (status.fault, status.blocked) = (None, false);
         (status.damaged, status.not_ours, status.unusable) = (false, false, false);
         drop(status);
         if let Some(tell) = &self.shared.options.on_batch {
@@ -192,12 +195,21 @@ impl Writer {
         if index <= self.shared.durable.load(Ordering::Acquire) {
             return;
         }
+        let stale = self.shared.backlog.lock().stale();
+        let retries = !stale && self.shared.status.lock().blocked;
+        if retries {
+            self.reopen();
+        }
         let Some(open) = &mut self.open else { return };
         self.last_commit = Instant::now();
         match set_applied(&open.connection, index) {
             Ok(()) => {
                 open.applied_index = index;
                 self.shared.durable.store(index, Ordering::Release);
+                if retries {
+                    let mut status = self.shared.status.lock();
+                    (status.fault, status.blocked) = (None, false);
+                }
             }
             Err(error) => self.failed(&error),
         }
@@ -209,6 +221,8 @@ impl Writer {
         status.fault = Some(error.to_string());
         status.damaged = matches!(error, StoreError::Corrupt { .. });
         status.not_ours = error.is_not_ours();
+        // A file that could not be reopened is absent for the same reason.
+        status.blocked = error.is_blocked() || status.blocked && matches!(error, StoreError::Absent { .. });
         status.unusable = error.blames_the_content();
         status.last_error = Some(error.to_string());
     }

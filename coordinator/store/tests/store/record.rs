@@ -207,7 +207,7 @@ fn a_full_backlog_makes_it_stale_and_a_rebuild_heals_it() {
     history.feed(&store, 0);
     let health = store.health();
     assert!(!health.healthy && health.needs_rebuild, "{health:?}");
-    assert!(health.detail.contains("rebuild_db"), "{}", health.detail);
+    assert!(health.detail.contains("needs a rebuild"), "{}", health.detail);
     assert!(health.backlog_effects <= 10, "{health:?}");
     let error = store.wait_for(history.index(), LIMIT).unwrap_err();
     assert!(matches!(error, StoreError::Absent { .. }), "{error}");
