@@ -104,6 +104,9 @@ metrics! {
     RAFT_READS = Counter "holdfast.raft.reads" "{read}" ["outcome"] "Linearizable reads by outcome: served, expired.";
     APPLY_DURATION = Histogram "holdfast.raft.apply.duration" "s" [] "Time to apply one batch of entries.", LATENCY;
     HEALTH_CHECK = Gauge "holdfast.health.check" "{check}" ["check", "state"] "1 for the present state of each check of `GET /api/health` (ok, degraded, failing), 0 for each other.";
+    NODE_ACCEPTING = Gauge "holdfast.node.accepting" "{node}" [] "1 while the node accepts new tasks, or would if it led.";
+    NODE_PERSISTING = Gauge "holdfast.node.persisting" "{node}" [] "1 while a log entry would reach the node's disk.";
+    SUBMISSIONS_REFUSED = Counter "holdfast.submissions.refused" "{request}" ["reason"] "Submissions that failed on this node, by reason. Client errors don't count.";
     MAINTENANCE = Gauge "holdfast.maintenance" "{cluster}" [] "1 while the cluster is in maintenance: no task is accepted or assigned.";
     LOG_SYNC_DURATION = Histogram "holdfast.log.sync.duration" "s" [] "Time of one synced log write.", LATENCY;
     LOG_SYNC_ENTRIES = Histogram "holdfast.log.sync.entries" "{entry}" [] "Log entries made durable by one sync.", COUNT;

@@ -111,6 +111,53 @@ pub enum Reason {
     Other,
 }
 
+impl Reason {
+    /// Every reason.
+    pub const ALL: &[Reason] = &[
+        Reason::Maintenance,
+        Reason::NoLeader,
+        Reason::NotMember,
+        Reason::DiskFull,
+        Reason::MajorityDiskFull,
+        Reason::DiskStalled,
+        Reason::DiskFailing,
+        Reason::DataRemoved,
+        Reason::LogDamaged,
+        Reason::Memory,
+        Reason::TaskLimit,
+        Reason::Overloaded,
+        Reason::Connections,
+        Reason::Fenced,
+        Reason::Other,
+    ];
+
+    /// The name on the wire.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Reason::Maintenance => "maintenance",
+            Reason::NoLeader => "no_leader",
+            Reason::NotMember => "not_member",
+            Reason::DiskFull => "disk_full",
+            Reason::MajorityDiskFull => "majority_disk_full",
+            Reason::DiskStalled => "disk_stalled",
+            Reason::DiskFailing => "disk_failing",
+            Reason::DataRemoved => "data_removed",
+            Reason::LogDamaged => "log_damaged",
+            Reason::Memory => "memory",
+            Reason::TaskLimit => "task_limit",
+            Reason::Overloaded => "overloaded",
+            Reason::Connections => "connections",
+            Reason::Fenced => "fenced",
+            Reason::Other => "other",
+        }
+    }
+
+    /// An obstacle of this kind.
+    pub fn because(self, detail: impl Into<String>) -> Obstacle {
+        Obstacle { reason: self, detail: detail.into() }
+    }
+}
+
 /// Temporary measures that keep a troubled node from hurting clients. A restart ends them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct Containment {

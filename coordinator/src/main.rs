@@ -14,6 +14,15 @@ use tokio_util::sync::CancellationToken;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+#[allow(unsafe_code)]
+fn trim_allocator() {
+    // SAFETY: this is the declaration of mimalloc.h, and any thread may call the function at any time.
+    unsafe extern "C" {
+        safe fn mi_collect(force: bool);
+    }
+    mi_collect(true);
+}
+
 /// The program.
 pub fn main() -> ExitCode {
     program::begin();
@@ -23,6 +32,7 @@ pub fn main() -> ExitCode {
         other => other,
     };
     program::private::keep_private();
+    coordinator_node::capacity::TRIM_ALLOCATOR.get_or_init(|| trim_allocator);
     program::owner::create_for_owner_of(|| match &command {
         Some(command) => command.output(),
         None => arguments.data_dir(),

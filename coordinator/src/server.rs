@@ -8,8 +8,8 @@ use coordinator_http::dispatch::Dispatch;
 use coordinator_http::health::Sampler;
 use coordinator_http::{App, WeakApp, guard, node_health};
 use coordinator_node::Node;
-use coordinator_node::raft::data_dir;
 use coordinator_node::raft::identity::Identity;
+use coordinator_node::raft::{data_dir, start_over};
 use coordinator_node::repair::{force_sync, state_recovery};
 use coordinator_store::{OnWritten, Store, StoreOptions};
 use coordinator_telemetry::Telemetry;
@@ -271,6 +271,7 @@ impl Listeners {
 fn open_identity(config: &Config, options: ServeOptions) -> Result<(Identity, bool), ServeError> {
     data_dir::take_unpacked(&config.data_dir)?;
     data_dir::check_access(config)?;
+    start_over::finish(config)?;
     let mut identity = Identity::open(&config.data_dir, &config.node_id)?;
     if let Err(why) = force_sync::finish(config, &mut identity, options.force_sync) {
         force_sync::give_up(&config.data_dir, &why);
@@ -317,6 +318,7 @@ fn keep_raft_running(
 ) -> JoinHandle<()> {
     let (node, config, store) = (node.clone(), Arc::clone(config), Arc::clone(store));
     tokio::spawn(async move {
+        node.look_for_home(&config).await;
         if synchronise {
             let operation = node.operation_book().begin_cancellable("force_sync", "beginning");
             let why = "--force-sync on the command line".to_owned();

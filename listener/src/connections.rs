@@ -28,8 +28,8 @@ use std::convert::Infallible;
 use std::future::Future;
 use std::net::{IpAddr, Ipv4Addr};
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -63,6 +63,13 @@ pub struct Limit {
     share: Share,
     open: AtomicUsize,
     refused: AtomicU64,
+    overflow: OnceLock<Arc<dyn Overflow>>,
+}
+
+/// A program's say in the requests that arrive beyond the limit.
+pub trait Overflow: std::fmt::Debug + Send + Sync {
+    /// Whether the request is served on the reserve. If not, it is refused.
+    fn admits(&self, request: &Request) -> bool;
 }
 
 /// What connections may take of the file descriptors of their process.
@@ -91,7 +98,17 @@ impl Limit {
             share,
             open: AtomicUsize::new(0),
             refused: AtomicU64::new(0),
+            overflow: OnceLock::new(),
         })
+    }
+
+    /// Lets `overflow` decide on requests beyond the limit. Only the first call counts.
+    pub fn on_overflow(&self, overflow: Arc<dyn Overflow>) {
+        let _ = self.overflow.set(overflow);
+    }
+
+    fn turns_away(&self, request: &Request) -> bool {
+        self.open() > self.most() && !self.overflow.get().is_some_and(|overflow| overflow.admits(request))
     }
 
     /// Another bound from now on; connections that are open stay.
@@ -267,7 +284,7 @@ async fn speak<S>(
             request.extensions_mut().insert(CameFrom(place.from));
             request.extensions_mut().insert(ConnectionPermit(Arc::clone(&place)));
             let of_peer = request.uri().path().starts_with("/raft/");
-            let response = if place.is_beyond && !of_peer && !is_probe {
+            let response = if place.is_beyond && !of_peer && !is_probe && place.limit.turns_away(&request) {
                 crowded(place.limit.most())
             } else {
                 router.oneshot(request).await.unwrap_or_else(|never| match never {})

@@ -144,6 +144,11 @@ fn a_leader_on_a_full_disk_gives_leadership_away_and_comes_back() {
         let answer =
             http.post(&url).json(&json!({"task_id": "through", "type": "noop"})).send().await.unwrap();
         assert_eq!(answer.status(), 201);
+        let report: Value = wait::get(&http, &cluster.place(full).url("/api/report")).await.unwrap();
+        assert_eq!(report["service"]["cannot_persist"]["reason"], "disk_full");
+        assert!(report["log"]["healthy"] == true && report["db"]["healthy"] == true, "{report}");
+        let other = format!("/api/cluster/can_lose?node={}", cluster.place((full + 1) % 3).id);
+        assert_eq!(client.get::<Value>(&other).await.unwrap()["can_lose"], false);
 
         std::fs::remove_file(filler(&cluster, full)).unwrap();
         cluster.wait_ready(full, LIMIT).await.unwrap();

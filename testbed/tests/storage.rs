@@ -113,7 +113,7 @@ fn a_database_damaged_while_running_is_found_and_rebuilt_with_its_history() {
             damage(&db_of(&cluster, victim));
             let found: Verified = serde_json::from_value(admin(&cluster, victim, "verify").await).unwrap();
             let db = found.parts.iter().find(|part| part.part == "db").unwrap();
-            assert!(!db.sound && db.detail.contains("rebuild_db"), "{name}: {found:?}");
+            assert!(!db.sound && db.detail.contains("holdfast node rebuild-db"), "{name}: {found:?}");
             write(&cluster.client().unwrap(), name).await;
             // The node may have begun by itself, since the database took no more rows.
             let call = json!({"by_hand": true, "why": "a test"});

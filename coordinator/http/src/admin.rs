@@ -5,6 +5,7 @@
 //! outcome will stand.
 
 use super::App;
+use super::clean_up::{clean_up, raise_descriptor_limit};
 use super::extract::OptionalJson;
 use super::fence::{Knowledge, LEASE};
 use super::problem::{ApiError, ApiResult};
@@ -20,12 +21,11 @@ use coordinator_node::repair::force_sync::{Request, sync_state};
 use coordinator_store::Rebuild;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
 /// How long a call waits for what it began.
 const WAIT_LIMIT: Duration = Duration::from_secs(300);
 /// How long a snapshot may take.
-const SNAPSHOT_LIMIT: Duration = Duration::from_secs(300);
+pub(super) const SNAPSHOT_LIMIT: Duration = Duration::from_secs(300);
 
 impl App {
     /// Lets an admin call pass the fence, or refuses it.
@@ -74,7 +74,7 @@ async fn wait_or_go_on<T: Send + 'static>(
     }
 }
 
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> ApiResult<T> {
+pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> ApiResult<T> {
     let done = tokio::task::spawn_blocking(work).await;
     done.map_err(|e| ApiError::new(ErrorCode::Internal, format!("the operation was aborted: {e}")))
 }
@@ -146,7 +146,7 @@ pub(crate) async fn force_sync(
     OptionalJson(call): OptionalJson<AdminCall>,
 ) -> ApiResult<(StatusCode, Json<ForceSyncStarted>)> {
     app.admit(&call, true).await?;
-    if !app.config.enable_redundancy {
+    if app.node.is_alone(&app.config) {
         let why = "this is a single-node cluster (`enable_redundancy` is false): there is no majority to fetch the state from";
         return Err(ApiError::new(ErrorCode::InvalidState, why));
     }
@@ -164,44 +164,11 @@ pub(crate) async fn cleanup_resources(
     OptionalJson(call): OptionalJson<AdminCall>,
 ) -> ApiResult<Json<CleanedUp>> {
     app.admit(&call, false).await?;
+    // First, and also while an earlier clean-up still runs: every other step opens files.
+    let steps = raise_descriptor_limit().into_iter().collect();
     let operation = begun(app.node.operation_book().begin_alone("cleanup_resources", "taking a snapshot"))?;
     let id = operation.id();
-    wait_or_go_on(id, "the node's log will say what was done", clean_up(app, operation)).await
-}
-
-async fn clean_up(app: App, operation: Operation) -> ApiResult<Json<CleanedUp>> {
-    let data_dir = app.config.data_dir.clone();
-    let measured = data_dir.clone();
-    let bytes_before = blocking(move || coordinator_store::quarantine::bytes_in(&measured)).await?;
-    let mut steps = Vec::new();
-    match app.node.snapshot_now(SNAPSHOT_LIMIT).await {
-        Ok(name) => {
-            steps.push(format!("took a snapshot at index {} and purged the log before it", name.index))
-        }
-        Err(why) => steps.push(format!("no snapshot: {why}")),
-    }
-    operation.says("deleting old history and superseded files");
-    let worker = app.clone();
-    let (more, bytes_after) = blocking(move || {
-        let mut steps = Vec::new();
-        let rows = worker.integrity.prune(worker.config.db_retention_rows, &CancellationToken::new());
-        steps.push(format!("deleted {rows} rows of history past their retention"));
-        match worker.store.reopen(SNAPSHOT_LIMIT) {
-            Ok(_) => steps.push("checkpointed the database and dropped its caches".into()),
-            Err(error) => steps.push(format!("can't checkpoint the database: {error}")),
-        }
-        match coordinator_store::quarantine::prune(&worker.config.data_dir.join("quarantine")) {
-            Ok(0) => {}
-            Ok(gone) => steps
-                .push(format!("quarantine: deleted the {gone} oldest folders, which exceeded its limits")),
-            Err(error) => steps.push(format!("quarantine: {error}")),
-        }
-        (steps, coordinator_store::quarantine::bytes_in(&data_dir))
-    })
-    .await?;
-    steps.extend(more);
-    tracing::info!(?steps, bytes_before, bytes_after, "cleaned up resources");
-    Ok(Json(CleanedUp { steps, bytes_before, bytes_after }))
+    wait_or_go_on(id, "the node's log will say what was done", clean_up(app, operation, steps)).await
 }
 
 pub(crate) async fn cancel_operations(

@@ -15,7 +15,9 @@
 use super::App;
 use super::extract::read_whole;
 use super::problem::{ApiError, ApiResult};
+use super::submissions::is_submission;
 use api::cluster::{PeerStatus, Role};
+use api::service::Reason;
 use api::{ErrorCode, FORWARDED_BY, IDEMPOTENCY_REPLAYED, Problem, SERVED_BY};
 use axum::body::{Body, Bytes};
 use axum::extract::Request;
@@ -145,6 +147,8 @@ async fn find_leader(
         let view = app.node.view();
         let leader = app.leader_address_of(&view);
         let verdict = decide(view.role, view.role_detail.as_deref(), leader, forwarded);
+        let (refused_here, sent_on) =
+            (matches!(verdict, Verdict::Refuse(_)), matches!(verdict, Verdict::Forward(_)));
         let answer = match (verdict, last.take()) {
             (Verdict::Serve, before) => match (here.take(), before) {
                 (Some((request, next)), _) => serve_here(app, request, next).await,
@@ -157,6 +161,18 @@ async fn find_leader(
         };
         // No leader was there to take it, so nothing was done: it waits until one is.
         if forwarded || !wants_leader(&answer) || Instant::now() >= deadline {
+            if !forwarded && is_submission(&kept.method, &kept.uri) {
+                // What a leader refused is counted there.
+                match answer.extensions().get().map(|ApiError(problem)| (problem.code, &problem.detail)) {
+                    Some((ErrorCode::NoLeader, why)) => app.submissions.failed(Reason::NoLeader, why),
+                    Some((ErrorCode::UnknownOutcome, why)) if sent_on => {
+                        app.submissions.failed(Reason::Other, why)
+                    }
+                    Some((_, why)) if refused_here => app.submissions.failed(Reason::NotMember, why),
+                    None if answer.status().is_success() => app.submissions.succeeded(),
+                    _ => {}
+                }
+            }
             return Ok(answer);
         }
         last = Some(answer);

@@ -6,6 +6,7 @@ use crate::health::{self, Sampler};
 use crate::node_health::vitals;
 use api::cluster::{Check, HealthStatus, PeerStatus, Role};
 use api::metrics::{self, Metric};
+use api::service::Reason;
 use coordinator_config::live::Live;
 use coordinator_node::members::member_reconciler::forgotten;
 use coordinator_node::{Node, RaftView};
@@ -32,6 +33,7 @@ pub fn register(app: &App) {
     store(meter, &app.node, &app.store);
     process(meter, &app.sampler);
     verdicts(meter, app);
+    service(meter, app);
     crate::backup::last::recall(&app.config.data_dir, &app.telemetry);
 }
 
@@ -51,6 +53,23 @@ fn verdicts(meter: &Meter, app: &App) {
     gauge(meter, &metrics::PROCESS_MEMORY_LIMIT, move || plain(limited.config().memory_limit_bytes()));
     let maintained = app.node.clone();
     gauge(meter, &metrics::MAINTENANCE, move || plain(u64::from(maintained.machine().maintenance().enabled)));
+}
+
+fn service(meter: &Meter, app: &App) {
+    let asked = app.downgrade();
+    gauge(meter, &metrics::NODE_ACCEPTING, move || {
+        plain(u64::from(asked.get().is_some_and(|app| crate::service::refuses(&app).is_none())))
+    });
+    let node = app.node.clone();
+    gauge(meter, &metrics::NODE_PERSISTING, move || plain(u64::from(node.cannot_persist().is_none())));
+    let submissions = Arc::clone(&app.submissions);
+    counter(meter, &metrics::SUBMISSIONS_REFUSED, move || {
+        let counts = submissions.failures().counts;
+        let series = |reason: &Reason| {
+            (counts.get(reason).copied().unwrap_or(0), vec![KeyValue::new("reason", reason.as_str())])
+        };
+        Reason::ALL.iter().map(series).collect()
+    });
 }
 
 fn connections(meter: &Meter, app: &App) {

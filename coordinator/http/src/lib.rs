@@ -12,8 +12,11 @@ pub mod access;
 pub mod admin;
 pub mod auth;
 pub mod backup;
+mod check_in;
+mod clean_up;
 pub mod cluster;
 pub mod config;
+mod containment;
 pub mod dispatch;
 pub mod event_watch;
 pub mod events;
@@ -39,8 +42,10 @@ pub mod request_id;
 pub mod results;
 pub mod runs;
 pub mod self_repair;
+mod service;
 pub mod settings;
 pub mod stored;
+mod submissions;
 pub mod table;
 pub mod tasks;
 pub mod timing;
@@ -130,6 +135,8 @@ pub struct Parts {
     pub own_names: Names,
     /// Questions to the database that may wait or run at once.
     pub(crate) store_queries: Arc<Semaphore>,
+    pub(crate) submissions: Arc<submissions::Submissions>,
+    pub(crate) daemons: check_in::Daemons,
 }
 
 /// The way from a metric's callback to the node, which lives on in nobody's callback.
@@ -171,6 +178,8 @@ impl App {
             .map_err(|e| format!("can't create the forwarding client: {e}"))?;
         let forwarding = Arc::new(forwarding);
         let connections = Limit::new(config.max_concurrent_connections);
+        let submissions = Arc::new(submissions::Submissions::default());
+        connections.on_overflow(submissions.clone());
         let own_names = Names::new(guard::own_names(&config));
         let started_at = Instant::now();
         let store_queries = Arc::new(Semaphore::new(stored::MAX_QUERIES));
@@ -193,6 +202,8 @@ impl App {
         let own_address = HeaderValue::from_str(&config.address())
             .map_err(|e| format!("the node's address can't be used in a header: {e}"))?;
         let app = App(Arc::new(Parts {
+            submissions,
+            daemons: check_in::Daemons::open(&config.data_dir),
             integrity,
             self_repair,
             fence,
@@ -240,11 +251,12 @@ impl App {
     /// Proposes a command; a failure or a refusal is a problem.
     pub async fn propose(&self, command: Command) -> ApiResult<Applied> {
         let ids = task_log::Ids::of(&command);
-        let applied = self
-            .node
-            .propose(command)
-            .await
-            .map_err(|error| problem::of_proposal(&error, self.leader_address()))?;
+        let submits = submissions::submits(&command);
+        let outcome = self.node.propose(command).await;
+        if submits {
+            self.count_submission(&outcome);
+        }
+        let applied = outcome.map_err(|error| problem::of_proposal(&error, self.leader_address()))?;
         task_log::proposed(request_id::current().as_deref(), &ids, applied.index);
         match applied.reply {
             Reply::Refused { code, detail } => Err(ApiError::new(code, detail).with_leader(

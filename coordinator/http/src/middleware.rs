@@ -9,8 +9,10 @@
 //! serve peers, too. One that has waited too long for such a thread is refused: its client may ask again.
 
 use super::problem::ApiError;
+use super::submissions::is_submission;
 use super::{App, access, forward, guard, request_id::Followed, timing, traced};
 use api::ErrorCode;
+use api::service::Reason;
 use axum::body::HttpBody;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
@@ -40,7 +42,7 @@ pub async fn of_the_leader(State(app): State<App>, request: Request, next: Next)
     let work = threads.spawn(async move {
         match came.elapsed() < LONGEST_WAIT {
             true => lead(app, request, next).await,
-            false => overloaded(),
+            false => overloaded(&app, &request),
         }
     });
     // It ends with the connection, as it would here.
@@ -49,11 +51,14 @@ pub async fn of_the_leader(State(app): State<App>, request: Request, next: Next)
     })
 }
 
-fn overloaded() -> Response {
+fn overloaded(app: &App, request: &Request) -> Response {
     let why = format!(
         "too many large requests: this one was not read within {} s; nothing was done",
         LONGEST_WAIT.as_secs()
     );
+    if is_submission(request.method(), request.uri()) {
+        app.submissions.failed(Reason::Overloaded, &why);
+    }
     ApiError::new(ErrorCode::Overloaded, why).into_response()
 }
 

@@ -11,11 +11,13 @@ use api::cluster::{
     Health, HealthStatus, NOT_CONFIGURED, Operations, PartHealth, Report, Resources, Slots, StateChecksum,
     Status,
 };
+use api::service::ServiceReport;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use coordinator_node::members::member_reconciler::{forgotten, forgotten_text};
+use coordinator_store::StoreHealth;
 use jiff::Timestamp;
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -24,8 +26,8 @@ pub(crate) async fn show_status(State(app): State<App>) -> Json<Status> {
     Json(status(&app))
 }
 
-pub(crate) async fn show_report(State(app): State<App>) -> Json<Report> {
-    Json(report(&app))
+pub(crate) async fn show_report(State(app): State<App>) -> Json<ServiceReport> {
+    Json(ServiceReport { report: report(&app), service: Some(crate::service::service(&app)) })
 }
 
 pub(crate) async fn overall(State(app): State<App>) -> Response {
@@ -57,7 +59,7 @@ fn verdict(health: Health) -> Response {
 }
 
 pub(crate) async fn db(State(app): State<App>) -> Json<PartHealth> {
-    Json(db_part(&app))
+    Json(db_part(&app, &app.store.health()))
 }
 
 pub(crate) async fn log(State(app): State<App>) -> Json<PartHealth> {
@@ -144,6 +146,7 @@ pub fn status(app: &App) -> Status {
             .iter()
             .map(|m| forgotten_text(m))
             .chain(app.node.held_back())
+            .chain(app.node.fenced().map(|fence| fence.detail))
             .collect(),
     }
 }
@@ -155,7 +158,7 @@ pub fn report(app: &App) -> Report {
         now: Timestamp::now(),
         status: status(app),
         health: health::overall(&vitals),
-        db: vitals.db.clone(),
+        db: db_part(app, &app.store.health()),
         log: log_part(app, &vitals),
         state_checksum: checksums(app),
         resources: app.sampler.resources(),
@@ -174,8 +177,8 @@ fn checksums(app: &App) -> StateChecksum {
     StateChecksum { integrity: app.integrity.last(Part::Machine), ..present }
 }
 
-fn db_part(app: &App) -> PartHealth {
-    let mut part = with_integrity(health::db_part(&app.store.health()), app.integrity.last(Part::Db));
+fn db_part(app: &App, store: &StoreHealth) -> PartHealth {
+    let mut part = with_integrity(health::db_part(store), app.integrity.last(Part::Db));
     part.details.insert("history_wanted".to_owned(), app.store.history_wanted().into());
     part.details.insert("mending_given_up".to_owned(), app.self_repair.db_attempts().given_up().into());
     part
@@ -209,7 +212,9 @@ pub(crate) fn vitals(app: &App) -> Vitals {
         applied_index: app.node.applied_index(),
         progress: app.node.progress(),
         raft_still_ms: app.sampler.raft_still_ms(),
-        db: db_part(app),
+        db: db_part(app, &app.store.health_in_memory()),
+        not_ready: app.node.not_ready(),
+        disk_obstacle: app.node.disk_obstacle(),
         findings: findings(app),
         held_back: app.node.held_back(),
         resources: app.sampler.resources(),

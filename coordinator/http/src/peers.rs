@@ -67,6 +67,7 @@ pub fn of_membership(error: &MembershipError, leader: Option<String>) -> api::Pr
 }
 
 pub(crate) async fn connect(State(node): State<Node>, request: Request) -> Response<Body> {
+    node.called_by(request.headers());
     match node.transport() {
         Some(transport) => transport.accept(request),
         None => refuse(api::ErrorCode::Unavailable, "Raft is not running on this node yet"),

@@ -40,7 +40,9 @@ impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         // Its code in the extensions tells the layer round the handlers that nothing was done and
         // another node may do it.
-        listener::answer::refuse(&self.0)
+        let mut response = listener::answer::refuse(&self.0);
+        response.extensions_mut().insert(self);
+        response
     }
 }
 
@@ -61,6 +63,11 @@ pub fn of_proposal(error: &NodeError, leader: Option<String>) -> ApiError {
         ),
         NodeError::Unavailable { role, why } => {
             (ErrorCode::Unavailable, format!("this node is {role}: {why}; ask another node"))
+        }
+        // Without the leader's address, which is this node's.
+        NodeError::Refusing(obstacle) => {
+            let why = format!("{}; nothing was done, ask another node", obstacle.detail);
+            return ApiError::new(ErrorCode::Unavailable, why);
         }
         NodeError::DiskFull { why } => (
             ErrorCode::DiskFull,

@@ -33,13 +33,14 @@ pub struct Followed {
 }
 
 impl Followed {
-    /// Begins with a request. Reads change nothing and get no id, unless they bring one.
+    /// Begins with a request. Reads and check-ins get no id and no log line, unless they bring one.
     pub fn begin(request: &Request) -> Option<Followed> {
         let given =
             request.headers().get(&REQUEST_ID).and_then(|value| value.to_str().ok()).filter(|id| fits(id));
         let id = match given {
             Some(id) => id.into(),
             None if request.method() == Method::GET => return None,
+            None if request.uri().path() == "/api/admin/check_in" => return None,
             None => fresh_id().into(),
         };
         let (method, uri) = (request.method().clone(), request.uri().clone());

@@ -19,6 +19,7 @@ mod health;
 mod limits;
 mod refusals;
 mod runs;
+mod service;
 mod tasks;
 mod workers;
 

@@ -20,14 +20,15 @@
 //! shows as a stalled log, instead of ending the process.
 
 use crate::error::NodeError;
+use api::service::{Obstacle, Reason};
 use coordinator_config::Config;
 use coordinator_core::command::{Command, KeyedWrite};
 use parking_lot::Mutex;
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 /// Between two looks.
@@ -46,6 +47,12 @@ const MOST_BALLAST_BYTES: u64 = 256 * 1024 * 1024;
 const LEAST_BALLAST_BYTES: u64 = 256 * 1024;
 /// Between two attempts to give memory back to the system.
 const TRIM_EVERY: Duration = Duration::from_secs(5);
+/// How long a node counts as short of memory after it was over its limit. Leading takes memory, so without this
+/// leadership would come straight back.
+const SHORT_AFTER_OVER: Duration = Duration::from_secs(60);
+
+/// Makes the program's own allocator return unused memory to the system.
+pub static TRIM_ALLOCATOR: OnceLock<fn()> = OnceLock::new();
 
 /// How much room the disk has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -154,6 +161,8 @@ pub struct Capacity {
     ballast_bytes: AtomicU64,
     memory_bytes: AtomicU64,
     memory_over: AtomicBool,
+    /// When memory was last over the limit, and what the limit was.
+    last_over: Mutex<Option<(Instant, u64)>>,
     /// The disks of so many voters are full that nothing more would be committed.
     cluster_full: AtomicBool,
     /// One looks at a time.
@@ -171,6 +180,7 @@ impl Capacity {
             ballast_bytes: AtomicU64::new(0),
             memory_bytes: AtomicU64::new(0),
             memory_over: AtomicBool::new(false),
+            last_over: Mutex::new(None),
             cluster_full: AtomicBool::new(false),
             looking: Mutex::new(()),
         };
@@ -230,19 +240,47 @@ impl Capacity {
         }
     }
 
+    /// Whether the node has too little memory to relieve a leader that is over its limit.
+    pub fn memory_short(&self) -> bool {
+        let limit = self.limits.lock().max_memory_bytes;
+        self.memory_bytes.load(Ordering::Relaxed) > limit - limit / 10
+            || self
+                .last_over
+                .lock()
+                .is_some_and(|(at, then)| limit <= then && at.elapsed() < SHORT_AFTER_OVER)
+    }
+
+    /// What was measured, if memory is over its limit.
+    pub fn memory_obstacle(&self) -> Option<Obstacle> {
+        self.memory_over().then(|| {
+            let used_mb = self.memory_bytes.load(Ordering::Relaxed) >> 20;
+            Reason::Memory.because(format!("{used_mb} of {} MiB", self.limits.lock().max_memory_bytes >> 20))
+        })
+    }
+
+    /// What was measured, if this node's disk is full.
+    pub fn disk_obstacle(&self) -> Option<Obstacle> {
+        (self.disk() != DiskLevel::Open).then(|| {
+            Reason::DiskFull.because(format!(
+                "{} MiB are free under {}, below `disk_reserve_mb` or the limit of `disk_floor_percent`",
+                self.free_bytes.load(Ordering::Relaxed) >> 20,
+                self.folder.display()
+            ))
+        })
+    }
+
+    /// On the leader: whether the disks of too many voters are full.
+    pub fn majority_obstacle(&self) -> Option<Obstacle> {
+        let why = "free disk space is below the limit on a majority of the voters";
+        self.cluster_full.load(Ordering::Relaxed).then(|| Reason::MajorityDiskFull.because(why))
+    }
+
     /// Whether there is room for this command.
     pub fn admit(&self, command: &Command) -> Result<(), NodeError> {
-        let full = self.disk() != DiskLevel::Open;
-        if (full || self.cluster_full.load(Ordering::Relaxed)) && grows_the_log(command) {
-            let why = match full {
-                true => format!(
-                    "{} MiB are free under {}, below `disk_reserve_mb` or the limit of `disk_floor_percent`",
-                    self.free_bytes.load(Ordering::Relaxed) >> 20,
-                    self.folder.display()
-                ),
-                false => "free disk space is below the limit on a majority of the voters".to_owned(),
-            };
-            return Err(NodeError::DiskFull { why });
+        if grows_the_log(command)
+            && let Some(full) = self.disk_obstacle().or_else(|| self.majority_obstacle())
+        {
+            return Err(NodeError::DiskFull { why: full.detail });
         }
         if self.memory_over() && grows_memory(command) {
             return Err(NodeError::OutOfMemory {
@@ -390,6 +428,9 @@ impl Capacity {
         self.memory_bytes.store(bytes, Ordering::Relaxed);
         let was = self.memory_over();
         let over = if was { bytes > limit - limit / 20 } else { bytes > limit };
+        if over {
+            *self.last_over.lock() = Some((Instant::now(), limit));
+        }
         if over != was {
             self.memory_over.store(over, Ordering::Relaxed);
             let (used_mb, limit_mb) = (bytes >> 20, limit >> 20);
@@ -413,7 +454,7 @@ impl Capacity {
 
 /// PURE. Commands that a full disk refuses: all but those that are small and keep the cluster
 /// itself, or make room.
-fn grows_the_log(command: &Command) -> bool {
+pub(crate) fn grows_the_log(command: &Command) -> bool {
     match command {
         Command::Submit { .. }
         | Command::Retry { .. }
@@ -456,7 +497,10 @@ fn resident_bytes() -> Option<u64> {
 }
 
 /// Has the allocator give back what it keeps for later.
-fn give_memory_back() {
+pub fn give_memory_back() {
+    if let Some(trim) = TRIM_ALLOCATOR.get() {
+        trim();
+    }
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     // SAFETY: malloc_trim takes a number and touches only the allocator's own books.
     #[allow(unsafe_code)]

@@ -1,6 +1,7 @@
 //! Why a proposal or a read did not go through.
 
 use api::cluster::Role;
+use api::service::Obstacle;
 use coordinator_core::replica::ProposeRefused;
 
 /// Why a proposal or a read did not go through.
@@ -29,6 +30,9 @@ pub enum NodeError {
         /// What was measured.
         why: String,
     },
+    /// This node takes no writes, but another one may; nothing was done.
+    #[error("{}", .0.detail)]
+    Refusing(Obstacle),
     /// The process uses more memory than it may; nothing was done.
     #[error("the node uses {used_mb} MiB of memory, more than its limit of {limit_mb} MiB")]
     OutOfMemory {

@@ -3,6 +3,7 @@
 //! [`Node`] exists from the first moment, so that status and health answer while the cluster is
 //! still being founded, or when the log is damaged and Raft never starts.
 
+mod addresses;
 mod leadership;
 mod life;
 mod members;
@@ -10,7 +11,9 @@ mod rejoin;
 mod repair;
 mod requests;
 mod run;
+mod service;
 mod state;
+mod stray;
 
 pub use members::MembershipError;
 
@@ -27,12 +30,13 @@ use crate::raft::log::WriterProgress;
 use crate::raft::log_end::{self, LogEnd};
 use crate::raft::member_directory::MemberDirectory;
 use crate::raft::publish::RaftView;
+use crate::raft::self_check::SelfCheck;
 use crate::raft::settings::Settings;
 use crate::raft::snapshots::Snapshots;
 use crate::raft::transport::{Transport, Verdict};
 use api::cluster::{PeerStatus, Progress, Role};
-use coordinator_config::Config;
 use coordinator_config::access::outbound::Outbound;
+use coordinator_config::{Config, Peer};
 use coordinator_core::machine::Machine;
 use coordinator_core::machine::restore::how_to_go_on;
 use coordinator_store::Store;
@@ -40,6 +44,7 @@ use coordinator_telemetry::Telemetry;
 use life::Life;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use raft::eraftpb::EntryType;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -68,6 +73,10 @@ pub struct Node {
 
 struct NodeShared {
     node_id: String,
+    address: String,
+    data_dir: PathBuf,
+    check: Arc<Mutex<SelfCheck>>,
+    stray: stray::StrayGuard,
     boot_nonce: String,
     outbound: OnceLock<Outbound>,
     bootstrap: Arc<Bootstrap>,
@@ -103,6 +112,10 @@ impl Node {
                 events,
                 node_id,
                 boot_nonce,
+                address: config.address(),
+                data_dir: config.data_dir.clone(),
+                check: Arc::default(),
+                stray: stray::StrayGuard::open(config, &identity),
                 outbound: OnceLock::new(),
                 bootstrap: Bootstrap::new(identity, config),
                 snapshots: Snapshots::new(&config.data_dir),
@@ -135,6 +148,13 @@ impl Node {
         telemetry: Telemetry,
     ) -> Result<(), String> {
         let folder = config.data_dir.join("raft");
+        if self.shared.bootstrap.has_participated()
+            && log_end::files(&folder).is_ok_and(|files| files.is_empty())
+        {
+            let why = format!("the log in {} is gone", folder.display());
+            self.shared.writer.disk.lock().removed = Some(why.clone());
+            return Err(self.fail(kept_out(&why, &self.shared.address)));
+        }
         let checked = tokio::task::spawn_blocking({
             let (folder, quarantine) = (folder.clone(), config.data_dir.join("quarantine"));
             move || log_end::check(&folder, &quarantine)
@@ -148,7 +168,8 @@ impl Node {
             }
             Ok(LogEnd::Damaged { file, offset, why }) => {
                 let damage = format!("the log is damaged in {} at byte {offset}: {why}", file.display());
-                return Err(self.fail(kept_out(&damage)));
+                self.shared.writer.disk.lock().damage = Some(damage.clone());
+                return Err(self.fail(kept_out(&damage, &self.shared.address)));
             }
             Err(why) => return Err(self.fail(why)),
         };
@@ -156,6 +177,7 @@ impl Node {
         let founding =
             self.shared.bootstrap.found(config, &peers).await.map_err(|e| self.fail(e.to_string()))?;
         self.shared.directory.begin(&founding, self.shared.bootstrap.known(), configured_addresses(config));
+        self.shared.directory.list(config.peers.iter().map(Peer::address).collect());
         *self.shared.founding.write() = Some(founding.clone());
         telemetry.cluster_is(&founding.cluster_id);
         self.start_raft(config, &founding, suspect, store, telemetry).map_err(|why| self.fail(why))
@@ -179,6 +201,7 @@ impl Node {
         self.shared.limits.set(config);
         self.shared.capacity.set_limits(CapacityLimits::of(config));
         self.shared.directory.configure(configured_addresses(config));
+        self.shared.directory.list(config.peers.iter().map(Peer::address).collect());
     }
 
     /// The snapshot files.
@@ -223,17 +246,15 @@ impl Node {
         if matches!(self.view().role, Role::Failed | Role::Removed) {
             return;
         }
+        let rejoin = self.command("rejoin");
         match verdict {
             Verdict::Removed => {
                 tracing::error!(why, "this node is no longer a member; it is not participating");
-                self.halt(
-                    Role::Removed,
-                    &format!("{why}; to bring it back as a new member: coordinator members rejoin"),
-                );
+                self.halt(Role::Removed, &format!("{why}; to bring it back as a new member: {rejoin}"));
             }
             Verdict::RolledBack => {
                 tracing::error!(why, "this node's data directory was rolled back; it is not participating");
-                self.halt(Role::Failed, &format!("{why}; its votes and acknowledgements can't be trusted. Put the right directory back, or let the node rejoin as a new member: coordinator members rejoin"));
+                self.halt(Role::Failed, &format!("{why}; its votes and acknowledgements can't be trusted. Put the right directory back, or let the node rejoin as a new member: {rejoin}"));
             }
         }
     }
@@ -266,7 +287,7 @@ impl Node {
     /// Why a cluster that took over the tasks of another one assigns none, and what to do.
     pub fn held_back(&self) -> Option<String> {
         let from = self.restored_from()?;
-        self.machine().is_held_back().then(|| how_to_go_on(&from))
+        self.shared.settings.summary().held_back.then(|| how_to_go_on(&from))
     }
 
     /// What this node tells peers that ask who it is.

@@ -49,7 +49,7 @@ pub use runs::{RunFilter, RunningTask};
 pub use settings::{SETTINGS, Setting};
 pub use snapshot::{SNAPSHOT_VERSION, SnapshotEncoder, SnapshotError};
 pub use tasks::{Attempt, Spec};
-pub use view::{PageSoFar, Pending, TaskFilter, Waiting};
+pub use view::{PageSoFar, Pending, StateSummary, TaskFilter, Waiting};
 pub use workers::{Worker, WorkerStatus};
 
 use crate::command::{Command, Reply, Stamp};

@@ -365,23 +365,35 @@ impl Machine {
 impl Machine {
     /// Compares records with their hashes: tasks behind number `after`, at most `max`, and with
     /// the first of them the workers and runs. Gives the last one's number (none at the end), how many
-    /// there were, and the id of one that is damaged.
-    pub fn check_records(&self, after: u64, max: usize) -> (Option<u64>, u64, Option<String>) {
-        let mut damaged = None;
+    /// there were, and each altered record with both hashes.
+    pub fn check_records(&self, after: u64, max: usize) -> (Option<u64>, u64, Vec<String>) {
+        let mut altered = Vec::new();
+        let mut compare = |kind: &str, id: &dyn std::fmt::Display, expected: u128, found: u128| {
+            if expected != found {
+                altered.push(format!("{kind} `{id}` (expected {expected:032x}, found {found:032x})"));
+            }
+        };
         if after == 0 {
-            let worker = self.workers.values().find(|worker| worker.hash != worker.compute_hash());
-            damaged = worker.map(|worker| worker.id().to_owned());
-            let run = self.runs.all().find(|run| run.hash != run.recompute_hash());
-            damaged = damaged.or_else(|| run.map(|run| format!("run {}", run.number)));
+            self.workers.values().for_each(|w| compare("worker", &w.id(), w.hash, w.compute_hash()));
+            self.runs.all().for_each(|run| compare("run", &run.number, run.hash, run.recompute_hash()));
         }
         let (mut last, mut count) = (None, 0);
         for task in self.tasks.after(after).take(max) {
             (last, count) = (Some(task.spec.seq), count + 1);
-            if damaged.is_none() && task.hash != task.recompute_hash() {
-                damaged = Some(task.spec.id.to_string());
-            }
+            compare("task", &task.spec.id, task.hash, task.recompute_hash());
         }
-        (last, count, damaged)
+        (last, count, altered)
+    }
+
+    /// What decides whether the node serves, in constant time.
+    pub fn summary(&self) -> StateSummary {
+        StateSummary {
+            maintenance: self.maintenance,
+            held_back: self.is_held_back(),
+            unfinished_tasks: self.tasks.unfinished_len(),
+            held_client_data: self.last_seq > 0 || self.runs.last > 0,
+            checkpoint: self.checkpoints.back().copied(),
+        }
     }
 
     /// At most `max` tasks behind number `after` as they are now, and the last one's number.
@@ -503,4 +515,19 @@ impl PageSoFar {
     pub fn whole(self) -> TaskPage {
         TaskPage { tasks: self.tasks, next: self.more.then(|| self.last.to_string()) }
     }
+}
+
+/// The part of the state that health checks read without the state machine's lock.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct StateSummary {
+    /// Whether maintenance mode is on.
+    pub maintenance: bool,
+    /// Whether a restore turned it on.
+    pub held_back: bool,
+    /// Tasks that count toward the setting of this name.
+    pub unfinished_tasks: u64,
+    /// Whether a task or a run was ever accepted.
+    pub held_client_data: bool,
+    /// The newest checkpoint.
+    pub checkpoint: Option<super::Checkpoint>,
 }

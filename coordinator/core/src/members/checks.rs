@@ -1,8 +1,9 @@
 //! PURE. The rules about members.
 //!
-//! All of them count *sound* voters: the leader itself, and those that answer it, were heard of
-//! lately and are nearly caught up. What a rule refuses it explains with the numbers, so that a
-//! person can see what to mend first.
+//! All of them count *sound* voters: those that can persist an entry, answer the leader and are nearly
+//! caught up. A promotion also counts voters that can't persist: it never lowers the number of those that can,
+//! and it is the way off a disk that is too small. A rule explains a refusal with the numbers, so that an
+//! operator can see what to repair first.
 
 use super::MemberStatus;
 use api::cluster::CanLose;
@@ -28,6 +29,15 @@ pub const fn quorum(voters: usize) -> usize {
 
 /// Why a member is not counted on; none for a sound one.
 pub fn unsound(member: &MemberStatus) -> Option<String> {
+    out_of_step(member).or_else(|| match member {
+        MemberStatus { damaged: true, .. } => Some("has a damaged log".into()),
+        MemberStatus { cannot_persist: true, .. } => Some("can't persist writes".into()),
+        _ => None,
+    })
+}
+
+/// Why a member does not follow the leader's log.
+fn out_of_step(member: &MemberStatus) -> Option<String> {
     if member.own {
         return None;
     }
@@ -58,10 +68,14 @@ fn voters(members: &[MemberStatus]) -> impl Iterator<Item = &MemberStatus> {
 }
 
 /// The sound voters but for `left_out`, and why each of the others is not counted on.
-fn sound_but<'a>(members: &'a [MemberStatus], left_out: &[u64]) -> (Vec<&'a str>, Vec<String>) {
+fn sound_but<'a>(
+    members: &'a [MemberStatus],
+    left_out: &[u64],
+    fault: fn(&MemberStatus) -> Option<String>,
+) -> (Vec<&'a str>, Vec<String>) {
     let (mut sound, mut others) = (Vec::new(), Vec::new());
     for voter in voters(members).filter(|v| !left_out.contains(&v.raft_id)) {
-        match unsound(voter) {
+        match fault(voter) {
             None => sound.push(voter.node_id.as_str()),
             Some(why) => others.push(format!("{} {why}", voter.node_id)),
         }
@@ -99,7 +113,7 @@ pub fn can_lose(members: &[MemberStatus], node: &str) -> Option<CanLose> {
         return verdict(true, format!("{node} is a learner and has no vote"));
     }
     let count = voters(members).count();
-    let (sound, others) = sound_but(members, &[member.raft_id]);
+    let (sound, others) = sound_but(members, &[member.raft_id], unsound);
     let needed = quorum(count);
     let why = format!(
         "without {node}, {} of {count} voters are up and caught up ({}); a quorum is {needed}",
@@ -119,7 +133,7 @@ pub fn may_remove(members: &[MemberStatus], node: &str) -> Result<Vec<u64>, Stri
     if left == 0 {
         return Err(format!("{node} is the only voter; a cluster needs one"));
     }
-    let (sound, others) = sound_but(members, &ids);
+    let (sound, others) = sound_but(members, &ids, unsound);
     let needed = quorum(left);
     if sound.len() < needed {
         return Err(format!(
@@ -223,7 +237,7 @@ pub fn next_promotion(members: &[MemberStatus]) -> Option<Result<Promotion, Stri
         if old.own {
             return Some(Ok(Promotion::MoveLeadership));
         }
-        let (sound, others) = sound_but(members, &[old.raft_id]);
+        let (sound, others) = sound_but(members, &[old.raft_id], out_of_step);
         if sound.len() + 1 < quorum(count) {
             return Some(Err(format!(
                 "{} has caught up, but with it only {} of {count} voters would be healthy ({})",
@@ -240,7 +254,7 @@ pub fn next_promotion(members: &[MemberStatus]) -> Option<Result<Promotion, Stri
             learner.node_id
         )));
     }
-    let (sound, others) = sound_but(members, &[]);
+    let (sound, others) = sound_but(members, &[], out_of_step);
     let (after, sound_after) = (count + 1, sound.len() + 1);
     if sound_after < quorum(after) {
         return Some(Err(format!(
@@ -264,7 +278,7 @@ pub fn dead_member(members: &[MemberStatus], after_ms: u64) -> Option<u64> {
             return Some(member.raft_id);
         }
         let left = voters(members).count() - 1;
-        let (sound, _) = sound_but(members, &[member.raft_id]);
+        let (sound, _) = sound_but(members, &[member.raft_id], unsound);
         (left > 0 && !taken_over && sound.len() > quorum(left)).then_some(member.raft_id)
     })
 }

@@ -34,6 +34,8 @@ pub struct MemberStatus {
     pub reachable: bool,
     /// True where it says that its log is damaged.
     pub damaged: bool,
+    /// Whether its disk is full, failing or stalled.
+    pub cannot_persist: bool,
     /// Milliseconds since it was heard, or first looked for.
     pub silent_ms: u64,
     /// Entries between its log and the leader's; none where the node asked does not lead.

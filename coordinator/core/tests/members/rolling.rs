@@ -104,6 +104,7 @@ impl World {
                 own,
                 reachable: up_ms.is_some(),
                 damaged: false,
+                cannot_persist: false,
                 silent_ms: match up_ms {
                     Some(_) => 0,
                     None => self.now - node.last_up.max(leader_up),

@@ -13,6 +13,7 @@ pub mod sampler;
 pub use sampler::Sampler;
 
 use api::cluster::{Check, DISK_PLENTY_BYTES, Health, HealthStatus, PartHealth, Progress, Resources, Role};
+use api::service::{Obstacle, Reason};
 use coordinator_node::RaftView;
 use coordinator_node::capacity::DiskLevel;
 use coordinator_store::StoreHealth;
@@ -55,6 +56,10 @@ pub struct Vitals {
     pub max_memory_bytes: u64,
     /// Whether the disk has room for writes.
     pub disk_level: DiskLevel,
+    /// Why the data directory takes no writes.
+    pub disk_obstacle: Option<Obstacle>,
+    /// Why clients should use another node, whatever this one's role is.
+    pub not_ready: Option<String>,
     /// Peers with their clocks' distance from ours, milliseconds.
     pub clock_offsets_ms: Vec<(String, i64)>,
 }
@@ -89,7 +94,9 @@ pub fn makes_progress(vitals: &Vitals) -> bool {
 
 /// `GET /api/health/ready`.
 pub fn ready(vitals: &Vitals) -> Health {
-    sum(vec![leader(vitals), role(vitals), apply_lag(vitals)])
+    let mut checks = vec![leader(vitals), role(vitals), apply_lag(vitals)];
+    checks.extend(vitals.not_ready.iter().map(|why| check("service", HealthStatus::Failing, why)));
+    sum(checks)
 }
 
 /// `GET /api/health/log`.
@@ -108,7 +115,9 @@ pub fn log(vitals: &Vitals) -> PartHealth {
         ("role_detail".to_owned(), view.role_detail.clone().map_or(Value::Null, Value::from)),
     ]);
     let sound = !matches!(view.role, Role::Suspect | Role::Failed);
-    PartHealth { healthy: sound && log_thread(vitals).status != HealthStatus::Failing, details }
+    let removed =
+        vitals.disk_obstacle.as_ref().is_some_and(|obstacle| obstacle.reason == Reason::DataRemoved);
+    PartHealth { healthy: sound && !removed, details }
 }
 
 /// `GET /api/health/db`.
@@ -121,6 +130,7 @@ pub fn db_part(store: &StoreHealth) -> PartHealth {
         ("lag_entries".to_owned(), Value::from(store.appended_index.saturating_sub(store.applied_index))),
         ("backlog_effects".to_owned(), Value::from(store.backlog_effects)),
         ("backlog_bound".to_owned(), Value::from(store.backlog_bound)),
+        ("blocked".to_owned(), Value::from(store.blocked)),
         ("needs_rebuild".to_owned(), Value::from(store.needs_rebuild)),
         ("dropped_effects".to_owned(), Value::from(store.dropped_effects)),
         ("rows".to_owned(), store.rows.iter().map(|(table, n)| (table.clone(), Value::from(*n))).collect()),
@@ -129,7 +139,7 @@ pub fn db_part(store: &StoreHealth) -> PartHealth {
         ("last_error".to_owned(), text(&store.last_error)),
         ("quarantined".to_owned(), text(&store.quarantined)),
     ]);
-    PartHealth { healthy: store.healthy, details }
+    PartHealth { healthy: store.healthy || store.blocked, details }
 }
 
 fn sum(checks: Vec<Check>) -> Health {
@@ -235,7 +245,7 @@ fn apply_lag(vitals: &Vitals) -> Check {
 
 fn db(vitals: &Vitals) -> Check {
     // Writes never wait for DuckDB, so a broken one degrades the node and no more.
-    if vitals.db.healthy {
+    if vitals.db.healthy && vitals.db.details.get("blocked") != Some(&Value::Bool(true)) {
         return check("db", HealthStatus::Ok, "accepting writes");
     }
     let why = vitals.db.details.get("detail").and_then(Value::as_str).unwrap_or("not accepting writes");
@@ -253,10 +263,25 @@ fn integrity(vitals: &Vitals) -> Check {
     check("integrity", HealthStatus::Degraded, found.join("; "))
 }
 
+/// Whether free space is low enough for a warning.
+pub(crate) fn disk_is_short(resources: &Resources) -> bool {
+    resources.disk_usage >= DISK_WARN_PERCENT && resources.disk_free_bytes < DISK_PLENTY_BYTES
+}
+
 fn disk(vitals: &Vitals) -> Check {
     let resources = &vitals.resources;
     let (used, free_mb) = (resources.disk_usage, resources.disk_free_bytes / (1024 * 1024));
     let seen = format!("{used:.1} % used, {free_mb} MiB free");
+    if let Some(obstacle) = &vitals.disk_obstacle
+        && vitals.disk_level == DiskLevel::Open
+    {
+        let status = if obstacle.reason == Reason::DiskStalled {
+            HealthStatus::Degraded
+        } else {
+            HealthStatus::Failing
+        };
+        return check("disk", status, &obstacle.detail);
+    }
     if resources.disk_total_bytes == 0 {
         return check("disk", HealthStatus::Degraded, "free space is unknown: the measurement failed");
     }
@@ -274,7 +299,7 @@ fn disk(vitals: &Vitals) -> Check {
             );
         }
     }
-    let status = match used >= DISK_WARN_PERCENT && resources.disk_free_bytes < DISK_PLENTY_BYTES {
+    let status = match disk_is_short(resources) {
         true => HealthStatus::Degraded,
         false => HealthStatus::Ok,
     };
@@ -345,6 +370,8 @@ mod tests {
             },
             max_memory_bytes: 1 << 30,
             disk_level: DiskLevel::Open,
+            disk_obstacle: None,
+            not_ready: None,
             clock_offsets_ms: vec![("n2".into(), -3)],
         }
     }
@@ -374,7 +401,7 @@ mod tests {
             assert_eq!(overall(&stuck).status, HealthStatus::Failing);
             assert_eq!(makes_progress(&stuck), stuck.progress.log_busy_ms > 0, "{stuck:?}");
         }
-        assert!(!log(&with(|v| v.progress.log_busy_ms = 10_001)).healthy);
+        assert!(log(&with(|v| v.progress.log_busy_ms = 10_001)).healthy, "a blocked write is no damage");
     }
 
     #[test]

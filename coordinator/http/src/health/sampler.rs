@@ -8,6 +8,8 @@ use api::cluster::Resources;
 use coordinator_node::Node;
 use parking_lot::Mutex;
 use procfs::{Current, WithCurrentSystemInfo};
+use std::collections::VecDeque;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -18,6 +20,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const WALK_INTERVAL: Duration = Duration::from_secs(10);
 /// Files that a walk counts at most.
 const WALK_FILES: usize = 200_000;
+/// Measurements over which the wait for a CPU is averaged.
+const CPU_WAIT_SAMPLES: usize = 4;
 
 /// The newest measurements. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -30,6 +34,8 @@ struct Shared {
     process: Mutex<ProcessSample>,
     disk: Mutex<DiskSample>,
     raft: Mutex<Turns>,
+    /// How long the Raft thread had waited for a CPU in all, newest first.
+    cpu_waits: Mutex<VecDeque<(Instant, Duration)>>,
 }
 
 /// One look at the process.
@@ -66,12 +72,14 @@ impl Sampler {
         let process = ProcessSample::first().map_err(|e| std::io::Error::other(format!("/proc: {e}")))?;
         let shared = Arc::new(Shared {
             process: Mutex::new(process),
+            cpu_waits: Mutex::default(),
             disk: Mutex::new(DiskSample::take(&data_dir, dir_bytes(&data_dir))),
             raft: Mutex::new(Turns { turns: node.progress().raft_turns, moved: Instant::now() }),
         });
         let weak = Arc::downgrade(&shared);
         spawn("sample-process", weak.clone(), move |shared| {
             shared.note_turns(node.progress().raft_turns);
+            shared.note_cpu_wait(node.self_check().schedstat.as_deref().and_then(run_delay));
             let last = *shared.process.lock();
             match last.next() {
                 Ok(next) => *shared.process.lock() = next,
@@ -120,6 +128,13 @@ impl Sampler {
         self.shared.process.lock().cpu_seconds
     }
 
+    /// Share of the last seconds in which the Raft thread was runnable, but waited for a CPU or was throttled.
+    pub fn cpu_wait_percent(&self) -> f64 {
+        let waits = self.shared.cpu_waits.lock();
+        let Some((new, old)) = waits.front().zip(waits.back()) else { return 0.0 };
+        percent(new.1.saturating_sub(old.1).as_millis() as u64, (new.0 - old.0).as_millis() as u64).min(100.0)
+    }
+
     /// How long the Raft thread has not turned, to the second.
     pub fn raft_still_ms(&self) -> u64 {
         self.shared.raft.lock().moved.elapsed().saturating_sub(INTERVAL).as_millis() as u64
@@ -127,6 +142,13 @@ impl Sampler {
 }
 
 impl Shared {
+    fn note_cpu_wait(&self, waited: Option<Duration>) {
+        let mut waits = self.cpu_waits.lock();
+        let Some(waited) = waited else { return waits.clear() };
+        waits.push_front((Instant::now(), waited));
+        waits.truncate(CPU_WAIT_SAMPLES);
+    }
+
     fn note_turns(&self, turns: u64) {
         let mut last = self.raft.lock();
         if turns != last.turns {
@@ -190,6 +212,13 @@ impl ProcessSample {
             threads: stat.num_threads.max(0) as u64,
         })
     }
+}
+
+/// The second field of a thread's `schedstat`; none once the thread has ended.
+fn run_delay(schedstat: &std::fs::File) -> Option<Duration> {
+    let mut line = [0; 96];
+    let length = schedstat.read_at(&mut line, 0).ok()?;
+    std::str::from_utf8(&line[..length]).ok()?.split(' ').nth(1)?.parse().ok().map(Duration::from_nanos)
 }
 
 fn max_fds() -> u64 {

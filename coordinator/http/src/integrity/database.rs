@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
-const CURE: &str = "rebuild it (POST /api/admin/rebuild_db); the node serves meanwhile";
 /// Rows read at once.
 const ROWS: u64 = 20_000;
 /// Tasks compared at once.
@@ -27,8 +26,15 @@ pub(super) fn check(
     stop: &CancellationToken,
 ) -> Outcome {
     let health = store.health();
+    if health.blocked {
+        return Outcome::Unread(0, health.detail);
+    }
+    // Reopening the file writes a checkpoint.
+    if let Some(obstacle) = node.disk_obstacle() {
+        return Outcome::Unread(0, obstacle.detail);
+    }
     if !health.healthy {
-        return Outcome::Damaged(0, format!("{}; {CURE}", health.detail));
+        return Outcome::Damaged(0, health.detail);
     }
     let mut checked = 0;
     let read = store.reopen(LIMIT).and_then(|rows| {
@@ -61,7 +67,8 @@ pub(super) fn check(
 fn unreadable(checked: u64, error: &StoreError) -> Outcome {
     match error {
         StoreError::Busy { .. } => Outcome::Unread(checked, error.to_string()),
-        _ => Outcome::Damaged(checked, format!("{error}; {CURE}")),
+        _ if error.is_blocked() => Outcome::Unread(checked, error.to_string()),
+        _ => Outcome::Damaged(checked, error.to_string()),
     }
 }
 
@@ -85,7 +92,7 @@ fn compare(
             Ok(theirs) => {
                 for (seq, _) in differing(&own, &theirs) {
                     if let Some(why) = look_again(node, store, seq, keep_from_ms) {
-                        return Outcome::Damaged(checked, format!("{why}; {CURE}"));
+                        return Outcome::Damaged(checked, why);
                     }
                 }
             }

@@ -18,9 +18,6 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
-/// What to do about a log whose records are sound and not those that were applied.
-const CURE: &str =
-    "stop relying on this node: quarantine its log and let it rejoin (POST /api/admin/force_sync)";
 /// A record may be one that is being written and is not whole yet: it is looked at so often.
 const LOOKS: u32 = 10;
 const BETWEEN_LOOKS: Duration = Duration::from_millis(100);
@@ -84,7 +81,9 @@ pub(super) fn check(folder: &Path, node: &Node, pace: Pace, stop: &CancellationT
         Ok(Some(entries)) if unread.is_empty() => Outcome::Sound(checked + entries, String::new()),
         Ok(Some(entries)) => Outcome::Unread(checked + entries, unread.join("; ")),
         Ok(None) => Outcome::Stopped,
-        Err(why) => Outcome::Damaged(checked, format!("{why}; {CURE}")),
+        Err(why) => {
+            Outcome::Damaged(checked, format!("{why}; to replace the log: {}", node.command("force-sync")))
+        }
     }
 }
 

@@ -34,6 +34,8 @@ use tokio_util::sync::CancellationToken;
 const TASKS_AT_ONCE: usize = 256;
 /// How often a sum over the machine is begun again when a snapshot takes its cut.
 const SUM_ATTEMPTS: u32 = 3;
+/// The most altered records that a check names.
+const NAMED_RECORDS: usize = 20;
 
 /// A part that is checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -134,7 +136,20 @@ impl Integrity {
         };
         let (sound, checked, detail) = match outcome {
             Outcome::Sound(checked, detail) => (true, checked, detail),
-            Outcome::Damaged(checked, detail) => (false, checked, detail),
+            Outcome::Damaged(checked, why) => (
+                false,
+                checked,
+                match part {
+                    Part::Log => why,
+                    Part::Machine => {
+                        format!("{why}; to replace the state: {}", shared.node.command("force-sync"))
+                    }
+                    Part::Db => format!(
+                        "{why}; to rebuild it while the node serves: {}",
+                        shared.node.command("rebuild-db")
+                    ),
+                },
+            ),
             Outcome::Unread(checked, what) => {
                 tracing::warn!(part = part.as_str(), what, "an integrity check skipped something");
                 if let Some(damage) = self.last(part).filter(|last| !last.sound) {
@@ -144,6 +159,9 @@ impl Integrity {
             }
             Outcome::Stopped => return None,
         };
+        if part == Part::Machine {
+            shared.node.state_checked(sound);
+        }
         let checked_at = jiff::Timestamp::now();
         if !sound {
             tracing::error!(part = part.as_str(), detail, "an integrity check found damage");
@@ -166,38 +184,40 @@ impl Integrity {
     fn machine(&self, pace: Pace, stop: &CancellationToken) -> Outcome {
         let node = &self.shared.node;
         let (mut seq, mut checked) = (0, 0);
+        let (mut named, mut altered) = (Vec::new(), 0);
         loop {
             let began = Instant::now();
             let (last, count, damaged) = node.machine().check_records(seq, TASKS_AT_ONCE);
             checked += count;
-            if let Some(id) = damaged {
-                let why = format!(
-                    "the record of task `{id}` in memory does not match its hash; replace this node's state (POST /api/admin/force_sync)"
-                );
-                return Outcome::Damaged(checked, why);
-            }
+            altered += damaged.len();
+            named.extend(damaged);
+            named.truncate(NAMED_RECORDS);
             let Some(last) = last else { break };
             seq = last;
             if !pace.pause(began.elapsed(), stop) {
                 return Outcome::Stopped;
             }
         }
+        if altered > named.len() {
+            named.push(format!("and {} more", altered - named.len()));
+        }
+        if altered > 0 {
+            return Outcome::Damaged(
+                checked,
+                format!("records in memory do not match their hashes: {}", named.join(", ")),
+            );
+        }
         for _ in 0..SUM_ATTEMPTS {
             match self.sum(pace.brisk(), stop) {
                 Some(Ok(())) => return Outcome::Sound(checked, String::new()),
-                Some(Err(why)) => {
-                    return Outcome::Damaged(
-                        checked,
-                        format!("{why}; replace this node's state (POST /api/admin/force_sync)"),
-                    );
-                }
+                Some(Err(why)) => return Outcome::Damaged(checked, why),
                 None if stop.is_cancelled() => return Outcome::Stopped,
                 None => {}
             }
         }
-        Outcome::Sound(
+        Outcome::Unread(
             checked,
-            "skipped the checksum: snapshots, which compute it, too, kept interrupting it".into(),
+            "the checksum: snapshots, which compute it, too, kept interrupting it".into(),
         )
     }
 

@@ -21,7 +21,6 @@ use api::admin::Rebuilt;
 use api::cluster::Role;
 use coordinator_core::machine::Machine;
 use coordinator_node::Node;
-use coordinator_node::capacity::DiskLevel;
 use coordinator_node::operations::Operation;
 use coordinator_node::raft::snapshots::SnapshotName;
 use coordinator_store::quarantine::quarantine;
@@ -98,7 +97,7 @@ impl SelfRepair {
         let node = &self.shared.node;
         let serves = matches!(node.view().role, Role::Leader | Role::Follower | Role::Learner);
         // On a full disk nothing can be rebuilt, and a database that can't be written is not broken.
-        if !serves || node.capacity().disk() != DiskLevel::Open {
+        if !serves || node.disk_obstacle().is_some() {
             return;
         }
         let health = self.shared.store.health();

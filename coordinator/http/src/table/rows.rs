@@ -7,15 +7,15 @@ use super::{
 use crate::read::Freshness;
 use crate::tasks::{ListQuery, Nothing, Repeated};
 use crate::{
-    admin, auth, backup, cluster, config, events, history, leases, maintenance, node_health, observe, peers,
-    results, runs, settings, tasks, workers,
+    admin, auth, backup, check_in, cluster, config, containment, events, history, leases, maintenance,
+    node_health, observe, peers, results, runs, settings, tasks, workers,
 };
 use api::ErrorCode::{
     BodyTooLarge, ChangePending, DiskFull, IdempotencyKeyReused, InvalidState, LeaseHeld,
     Maintenance as InMaintenance, RateLimited, StaleEpoch, StaleToken, TaskIdTaken, Unauthorized,
     Unavailable, UnknownMember, UnknownOutcome, UnknownRun, UnknownTask, UnknownWorker, WorkerIdTaken,
 };
-use api::{access, admin as repairs, cluster as wire, run, task, worker};
+use api::{access, admin as repairs, cluster as wire, run, service, task, worker};
 
 pub(super) fn all() -> Vec<Endpoint> {
     [
@@ -26,6 +26,7 @@ pub(super) fn all() -> Vec<Endpoint> {
         of_workers(),
         the_cluster(),
         of_admin(),
+        of_containment(),
         of_settings(),
         access_and_description(),
         of_peers(),
@@ -43,7 +44,7 @@ fn node() -> Vec<Endpoint> {
             "The node's full report about itself, in one document.",
             node_health::show_report,
         )
-        .gives::<wire::Report>(200, "The report."),
+        .gives::<service::ServiceReport>(200, "The report."),
         get(
             "/",
             Allowed::Anybody,
@@ -421,6 +422,54 @@ fn of_admin() -> Vec<Endpoint> {
             .query::<Freshness>()
             .answers(200, "The archive.", Content::Other("application/x-tar"))
             .refuses(&[InvalidState, Unavailable, DiskFull]),
+    ]
+}
+
+fn of_containment() -> Vec<Endpoint> {
+    let changes = |status, row: Endpoint| {
+        row.gives::<service::Service>(status, "The node's service after the change.").refuses(REPAIR_REFUSALS)
+    };
+    vec![
+        post("/api/admin/check_in", OPERATE, "A recovery daemon's probe of this node.", check_in::check_in)
+            .takes::<service::CheckIn>()
+            .gives::<service::CheckedIn>(200, "Signs of trouble, the pause and the other daemons."),
+        changes(
+            200,
+            post("/api/admin/contain", OPERATE, "Replaces this node's containment.", containment::contain),
+        )
+        .takes::<service::Contain>(),
+        changes(
+            200,
+            post(
+                "/api/admin/fence_writes",
+                OPERATE,
+                "Stops a stray node from accepting writes.",
+                containment::fence_writes,
+            ),
+        )
+        .takes::<service::StrayCall>()
+        .refuses(super::NOT_LED),
+        changes(
+            200,
+            post(
+                "/api/admin/unfence_writes",
+                OPERATE,
+                "Lifts the fence against writes for good.",
+                containment::unfence_writes,
+            ),
+        )
+        .may_take::<repairs::AdminCall>(),
+        changes(
+            202,
+            post(
+                "/api/admin/set_aside",
+                OPERATE,
+                "Quarantines a stray node's state and returns the node to its cluster.",
+                containment::set_aside,
+            ),
+        )
+        .takes::<service::StrayCall>()
+        .refuses(super::NOT_LED),
     ]
 }
 

@@ -40,7 +40,13 @@ async fn a_destroyed_database_is_found_and_rebuilt_while_serving() {
     assert_eq!(found["sound"], false, "{found}");
     let health = live.get("/api/health/db").await.body;
     assert_eq!(health["healthy"], false);
-    assert!(health["details"]["integrity"]["detail"].as_str().unwrap().contains("rebuild_db"), "{health}");
+    assert!(
+        health["details"]["integrity"]["detail"]
+            .as_str()
+            .unwrap()
+            .contains("holdfast node rebuild-db 127.0.0.1:8080"),
+        "{health}"
+    );
     assert_eq!(live.get("/api/health").await.body["status"], "degraded");
 
     assert_eq!(live.act("/api/admin/rebuild_db").await.body["code"], "validation");

@@ -12,8 +12,8 @@ use crate::node::{MembershipError, Node};
 use crate::raft::join::{JoinRequest, Welcome};
 use api::cluster::Role;
 use coordinator_core::machine::members::{MemberChange, MemberRecord, MemberStep};
-use coordinator_core::members::checks::{Join, fault_of_member, may_join};
-use coordinator_core::members::raft_id;
+use coordinator_core::members::checks::{Join, fault_of_member, may_join, may_remove};
+use coordinator_core::members::{MemberStatus, raft_id};
 
 /// How a member is taken in beyond what it asks for itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -35,25 +35,7 @@ impl Node {
     }
 
     async fn take_in_now(&self, request: &JoinRequest, terms: &Terms) -> Result<Welcome, MembershipError> {
-        if self.view().role != Role::Leader {
-            return Err(NodeError::NotLeader.into());
-        }
-        if let Some(why) = fault_of_member(&request.node_id, &request.incarnation, &request.address) {
-            return Err(MembershipError::Invalid(why));
-        }
-        let version = self.machine().version();
-        if request.machine_version < version {
-            return Err(MembershipError::Refused(format!(
-                "node {} supports machine version {}, but the cluster is at {version}: update the program on that node",
-                request.node_id, request.machine_version
-            )));
-        }
-        let id = raft_id(&request.node_id, &request.incarnation);
-        if let Some(why) = self.removed_member(id) {
-            return Err(MembershipError::Refused(format!(
-                "{why}; it can rejoin only as a new incarnation: POST /api/admin/rejoin on that node, or start it with an empty data directory"
-            )));
-        }
+        let id = self.check_request(request)?;
         let looked_at = self.applied_index();
         let (members, membership) = (self.member_standings(), self.membership());
         let known = members.iter().find(|m| m.raft_id == id);
@@ -74,7 +56,7 @@ impl Node {
                         self.take_out_now(old_id).await?;
                         return self.welcome();
                     }
-                    if member.replaces == Some(old) {
+                    if member.replaces == Some(old) && member.wants_vote != terms.learner {
                         return self.welcome();
                     }
                     (Some(old), None)
@@ -84,6 +66,10 @@ impl Node {
                         "node {} at {} is already a member and can't replace itself; name another member to replace",
                         request.node_id, request.address
                     )));
+                }
+                (Some(member), None, _) if terms.learner && becomes_spare(member, &members) => {
+                    may_remove(&members, &member.node_id).map_err(MembershipError::Refused)?;
+                    (None, None)
                 }
                 _ => return self.welcome(),
             },
@@ -105,8 +91,43 @@ impl Node {
         self.welcome()
     }
 
+    /// Returns the Raft id of a node that this one may add.
+    fn check_request(&self, request: &JoinRequest) -> Result<u64, MembershipError> {
+        if self.view().role != Role::Leader {
+            return Err(NodeError::NotLeader.into());
+        }
+        if let Some(fence) = self.fenced() {
+            return Err(NodeError::Refusing(fence).into());
+        }
+        if let Some(why) = fault_of_member(&request.node_id, &request.incarnation, &request.address) {
+            return Err(MembershipError::Invalid(why));
+        }
+        let version = self.machine().version();
+        if request.machine_version < version {
+            return Err(MembershipError::Refused(format!(
+                "node {} supports machine version {}, but the cluster is at {version}: update the program on that node",
+                request.node_id, request.machine_version
+            )));
+        }
+        let id = raft_id(&request.node_id, &request.incarnation);
+        if let Some(why) = self.removed_member(id) {
+            return Err(MembershipError::Refused(format!(
+                "{why}; it can rejoin only as a new incarnation: start it with an empty data directory, or run: holdfast node rejoin {}",
+                request.address
+            )));
+        }
+        Ok(id)
+    }
+
     fn welcome(&self) -> Result<Welcome, MembershipError> {
         let founding = self.founding().ok_or(NodeError::NoLeader)?;
         Ok(Welcome { founding, known: self.known_members() })
     }
+}
+
+/// A node joins by itself and gets its vote before an operator can say that it is a spare. So a follower gives
+/// the vote back on request, as long as three voters remain.
+fn becomes_spare(member: &MemberStatus, members: &[MemberStatus]) -> bool {
+    let other_voters = members.iter().filter(|m| m.voter && m.node_id != member.node_id).count();
+    member.wants_vote && !member.own && other_voters >= 3
 }

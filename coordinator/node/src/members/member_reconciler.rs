@@ -193,7 +193,12 @@ pub fn forgotten<'a>(config: &Config, members: &'a [MemberStatus]) -> Vec<&'a Me
     let configured = |m: &MemberStatus| {
         config.peers.iter().any(|p| match &p.id {
             Some(id) => *id == m.node_id,
-            None => p.address() == m.address,
+            // An address at which no member was found yet may be this one's new address.
+            None => {
+                p.address() == m.address
+                    || p.address() != config.address()
+                        && members.iter().all(|other| other.address != p.address())
+            }
         })
     };
     checks::forgotten(members, configured, FORGOTTEN_AFTER_MS)

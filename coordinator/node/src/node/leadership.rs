@@ -27,12 +27,12 @@ impl Node {
         let mut view = self.watch();
         let own = self.node_id().to_owned();
         let handed = view.wait_for(|v| v.leader.as_ref().is_some_and(|l| *l != own));
-        match tokio::time::timeout(TAKEN_LIMIT, handed).await {
+        let limit = TAKEN_LIMIT * self.self_check().containment().map_or(1, |c| c.timer_factor.div_ceil(2));
+        match tokio::time::timeout(limit, handed).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(NodeError::NoLeader),
             Err(_) => {
-                let why =
-                    format!("the chosen voter did not become the leader within {} s", TAKEN_LIMIT.as_secs());
+                let why = format!("the chosen voter did not become the leader within {} s", limit.as_secs());
                 Err(NodeError::NoSuccessor(why))
             }
         }

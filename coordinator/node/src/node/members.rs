@@ -80,6 +80,11 @@ impl Node {
                 own,
                 reachable: own || peer.is_some_and(|p| p.reachable),
                 damaged: peer.is_some_and(|p| p.damaged),
+                cannot_persist: if own {
+                    self.cannot_persist().is_some()
+                } else {
+                    peer.is_some_and(|p| p.cannot_persist)
+                },
                 silent_ms: if own { 0 } else { peer.map_or(u64::MAX, |p| p.silent_ms) },
                 // A leader counts from 0 until a follower has answered it: of one that is down, nothing is known.
                 lag_entries: match_index

@@ -9,7 +9,10 @@
 
 use super::{MembershipError, Node};
 use crate::operations::Operation;
+use crate::raft::DataError;
+use crate::raft::identity::Member;
 use crate::raft::publish::RaftView;
+use crate::raft::start_over::StartOver;
 use api::cluster::Role;
 use coordinator_core::machine::Machine;
 
@@ -41,6 +44,13 @@ impl Node {
     }
 
     fn renew(&self, why: &str, operation: Operation) {
+        match self.start_over_if_removed() {
+            Ok(false) => {}
+            Ok(true) => return,
+            Err(error) => {
+                return self.says(&format!("can't rejoin: {error}; fix that, then request it again"));
+            }
+        }
         operation.says("waiting for the threads of the old incarnation to end");
         self.shared.life.await_threads();
         operation.says("writing the new incarnation, moving the old log into quarantine");
@@ -51,10 +61,57 @@ impl Node {
         }
         *self.shared.founding.write() = None;
         *self.shared.machine.write() = Machine::new();
+        self.shared.settings.publish(&Machine::new());
+        *self.shared.writer.disk.lock() = Default::default();
+        self.shared.check.lock().outvoted_at = None;
+        self.state_checked(true);
         self.shared.applied.send_replace(0);
         self.shared.life.begin_again();
         self.shared.view.send_replace(RaftView::begin());
         self.shared.start_again.notify_one();
+    }
+
+    /// Any open file may be a deleted one then, the database too, so the process has to restart.
+    fn start_over_if_removed(&self) -> Result<bool, DataError> {
+        if self.shared.bootstrap.retake_directory()? {
+            self.shared
+                .writer
+                .disk
+                .lock()
+                .removed
+                .get_or_insert_with(|| "the data directory was removed".into());
+        }
+        let Some((removed, (cluster_id, members))) = self.data_removed().zip(self.shared.bootstrap.home())
+        else {
+            return Ok(false);
+        };
+        self.start_over(cluster_id, members, removed.detail).map(|()| true)
+    }
+
+    /// Restarts the process as a new member of this cluster; see [`crate::raft::start_over`].
+    pub(super) fn start_over(
+        &self,
+        cluster_id: String,
+        members: Vec<Member>,
+        why: String,
+    ) -> Result<(), DataError> {
+        StartOver { node_id: self.node_id().into(), cluster_id, members, why }.save(&self.shared.data_dir)?;
+        self.restart().cancel();
+        Ok(())
+    }
+
+    /// Whether neither the config nor the data directory knows of another member.
+    pub fn is_alone(&self, config: &coordinator_config::Config) -> bool {
+        !config.enable_redundancy && self.other_addresses().is_empty()
+    }
+
+    /// Where the other members were seen last; known also if Raft never started.
+    pub fn other_addresses(&self) -> Vec<String> {
+        let members = self.shared.bootstrap.home().into_iter().flat_map(|(_, members)| members);
+        members
+            .filter(|m| m.node_id != self.node_id())
+            .map(|m| self.address_of(&m.node_id).unwrap_or(m.address))
+            .collect()
     }
 
     fn says(&self, detail: &str) {

@@ -4,7 +4,6 @@
 use super::{Node, OPERATION_AFTER, SNAPSHOT_POLL};
 use crate::operations::OperationBook;
 use crate::raft::applier::{SnapshotRefused, Work};
-use crate::raft::driver::Input;
 use crate::raft::snapshots::SnapshotName;
 use api::cluster::Operation;
 use coordinator_core::machine::Machine;
@@ -26,7 +25,7 @@ impl Node {
     /// Takes what a check of every record of the log found: what is damaged, if anything. The node stops
     /// voting once the others can do without it.
     pub fn log_checked(&self, damage: Option<String>) {
-        self.shared.life.member(|member| member.inbox.tell(Input::LogChecked(damage)));
+        self.shared.life.member(|_| self.shared.writer.disk.lock().damage = damage);
     }
 
     /// True where a read gave reason to doubt the log or its snapshot since this was asked last.

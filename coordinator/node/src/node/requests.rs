@@ -36,7 +36,7 @@ impl Node {
 
     /// Proposes a command on this node, which must lead, and waits until it is applied.
     pub async fn propose(&self, command: Command) -> Result<Applied, NodeError> {
-        self.shared.capacity.admit(&command)?;
+        self.admit(&command)?;
         let mut span = otlp::context::child("raft.propose", otlp::SpanKind::Internal);
         if let Some(span) = &mut span {
             span.put("holdfast.command", command.name());
@@ -44,7 +44,8 @@ impl Node {
         let (reply, outcome) = oneshot::channel();
         // Nobody waits for the way that a result takes, and a run has thousands.
         let followed = span.as_ref().filter(|_| !matches!(command, Command::Complete { .. }));
-        self.tell_driver(Input::Propose(command.encode(), reply, followed.map(otlp::Span::context)))?;
+        let input = Input::Propose(command.encode(), reply, followed.map(otlp::Span::context));
+        self.unless_fenced(&command, || self.tell_driver(input))?;
         let answer = match tokio::time::timeout(PROPOSAL_LIMIT, outcome).await {
             Ok(Ok(answer)) => answer,
             // The applier ended, or time ran out: the entry may still be applied elsewhere.
@@ -62,7 +63,11 @@ impl Node {
     /// Refuses where no read may rely on this node's state, however old a state the reader accepts: it does
     /// not follow the log, or is being replaced because it differs from that of the majority.
     pub fn check_readable(&self) -> Result<(), NodeError> {
-        if let Some(why) = self.shared.life.under_repair() {
+        // An empty stray would deny the tasks of the cluster that the client means.
+        if let Some(fence) = self.fenced().filter(|_| !self.held_client_data()) {
+            return Err(NodeError::Refusing(fence));
+        }
+        if let Some(why) = self.unreadable() {
             return Err(NodeError::Unavailable { role: self.view().role, why });
         }
         self.shared.life.member(|_| ()).ok_or_else(|| self.not_participating())

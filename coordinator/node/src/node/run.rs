@@ -83,6 +83,7 @@ impl Node {
             Arc::new(self.clone()),
         )?;
         self.members_changed(&self.shared.machine.read().members().clone(), &transport, raft_id);
+        tokio::spawn(end.clone().run_until_cancelled_owned(self.clone().find_moved_members()));
         let fail: Arc<dyn Fn(String) + Send + Sync> = Arc::new({
             let node = self.clone();
             move |why| drop(node.fail(why))
@@ -159,7 +160,8 @@ impl Run {
             let thread = |name: &str| std::thread::Builder::new().name(name.into());
             let applier_thread = thread("applier").spawn(move || applier.run(&applier_queue))?;
             let driver_thread = thread("raft").spawn(move || driver.run(applied))?;
-            Ok(vec![driver_thread, writer_thread, applier_thread])
+            let watch_thread = self.log.start_watch(shared.writer.clone(), end.clone())?;
+            Ok(vec![driver_thread, writer_thread, applier_thread, watch_thread])
         })
     }
 
@@ -222,6 +224,9 @@ impl Run {
                 writer: shared.writer.clone(),
                 applier: shared.applier.clone(),
                 stall: Stall::new(Duration::from_millis(config.election_timeout_max)),
+                election_timeout: Duration::from_millis(config.election_timeout_min),
+                check: shared.check.clone(),
+                settings: shared.settings.clone(),
             },
             turns: shared.turns.clone(),
             fail: self.fail.clone(),

@@ -36,12 +36,12 @@ impl Node {
             Ok(machine) => {
                 snapshots.note(&name);
                 self.shared.applied.send_replace(name.index);
-                self.shared.settings.publish(machine.limits());
+                self.shared.settings.publish(&machine);
                 *self.shared.machine.write() = machine;
             }
             Err(error) if recovered.truncated.index == 0 => {
                 tracing::error!(%error, "the newest snapshot can't be read; rebuilding the state from the log, which holds every entry");
-                self.set_aside(&name, &error.to_string())?;
+                self.quarantine_snapshot(&name, &error.to_string())?;
                 recovered.snapshot = None;
                 recovered.conf_state = founders.clone();
                 return Ok(0);
@@ -64,7 +64,7 @@ impl Node {
         Ok(name.index)
     }
 
-    fn set_aside(&self, name: &SnapshotName, why: &str) -> Result<(), String> {
+    fn quarantine_snapshot(&self, name: &SnapshotName, why: &str) -> Result<(), String> {
         let snapshots = &self.shared.snapshots;
         let Some(path) = snapshots.path(&name.file) else { return Ok(()) };
         let moved = quarantine(&[path], &snapshots.quarantine_root(), "snapshot", why);

@@ -229,7 +229,7 @@ impl Applier {
         let (effects, log_ms) = (machine.effects_for_rebuild(), machine.log_ms());
         let members = machine.members().clone();
         coordinator_store::failpoint!("install_before_swap");
-        self.settings.publish(machine.limits());
+        self.settings.publish(&machine);
         *self.machine.write() = machine;
         self.snapshots.note(name);
         (self.members_changed)(&members);
@@ -275,7 +275,7 @@ impl Applier {
                         .map(|(waiter, reply)| (waiter, Applied { index, reply })),
                 );
             }
-            self.settings.publish(machine.limits());
+            self.settings.publish(&machine);
         }
         self.progress.entries.fetch_add(count as u64, Ordering::Relaxed);
         self.telemetry.applied(started.elapsed());

@@ -18,11 +18,12 @@ use crate::raft::join::own_request;
 use coordinator_config::Config;
 use coordinator_config::access::outbound::{Outbound, PeerError};
 use coordinator_core::machine::version::MACHINE_VERSION;
-use coordinator_core::members::checks::fault_of_member;
+use coordinator_core::members::checks::{MAX_MEMBERS, fault_of_member};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 /// The path that tells who a node is.
@@ -76,6 +77,7 @@ pub struct Bootstrap {
     address: String,
     node_ids: Mutex<BTreeSet<String>>,
     detail: Mutex<Waiting>,
+    rounds: AtomicUsize,
 }
 
 /// Why the node does not serve yet.
@@ -94,6 +96,7 @@ impl Bootstrap {
             identity: Mutex::new(identity),
             address: config.address(),
             node_ids: Mutex::default(),
+            rounds: AtomicUsize::new(0),
             detail: Mutex::new(Waiting { joining: false, why: "starting".into() }),
         })
     }
@@ -176,6 +179,9 @@ impl Bootstrap {
             self.wait_for_the_original(peers).await?;
         }
         let founding = self.settle(config, peers).await?;
+        if let Some(warning) = self.home().and_then(|(_, members)| redundancy_warning(config, &members)) {
+            tracing::warn!("{warning}");
+        }
         let own = self.identity.lock().incarnation().to_owned();
         if !was_founded && founding.members.iter().any(|m| m.incarnation == own) {
             tracing::warn!(
@@ -206,8 +212,7 @@ impl Bootstrap {
             self.known().members.into_iter().chain(own.founding.iter().flat_map(|f| f.members.clone()));
         let mut was = known.filter(|m| m.incarnation == own.incarnation && m.address != own.address);
         let Some(Member { address, .. }) = was.next() else { return Ok(()) };
-        let Ok(answer) = peers.get(&address, IDENTITY_PATH, Some(ANSWER_LIMIT)).await else { return Ok(()) };
-        match answer.json::<IdentityCard>().await {
+        match card_at(peers, &address).await {
             Ok(card) if card.incarnation == own.incarnation && card.boot_nonce != own.boot_nonce => {
                 Err(crate::raft::DataError::Damaged {
                     path: config_path(),
@@ -276,6 +281,12 @@ impl Bootstrap {
             && let Some(founding) = own.founding
         {
             return Ok(founding);
+        }
+        if let Some((cluster_id, address, card)) = self.remembered_member(&own, peers).await {
+            return match own.founding.clone().filter(|accepted| Some(accepted) == card.founding.as_ref()) {
+                Some(accepted) => Ok(accepted),
+                None => self.join(&cluster_id, &address, &own, peers).await,
+            };
         }
         let (cards, silent) = ask_all(config, &own, peers).await?;
         if let Some(founding) = &own.founding {
@@ -369,6 +380,60 @@ impl Bootstrap {
         identity.rejoins().is_some() && !identity.founded()
     }
 
+    /// See [`Identity::has_participated`].
+    pub fn has_participated(&self) -> bool {
+        self.identity.lock().has_participated()
+    }
+
+    /// See [`Identity::retake_directory`].
+    pub fn retake_directory(&self) -> Result<bool, crate::raft::DataError> {
+        self.identity.lock().retake_directory()
+    }
+
+    /// See [`Identity::home`].
+    pub fn home(&self) -> Option<(String, Vec<Member>)> {
+        self.identity.lock().home()
+    }
+
+    /// `member` lists this node as a member of its cluster. That counts unless the node has another one.
+    pub fn belongs_to(&self, cluster_id: &str, member: Member) -> Result<(), crate::raft::DataError> {
+        let mut identity = self.identity.lock();
+        let mut members = identity.known().members.clone();
+        if identity.founding().is_some()
+            || identity.rejoins().is_some_and(|own| own != cluster_id)
+            || members.contains(&member)
+        {
+            return Ok(());
+        }
+        tracing::warn!(
+            cluster_id,
+            peer = member.node_id,
+            "a cluster lists this empty node as a member; joining it"
+        );
+        members.truncate(MAX_MEMBERS);
+        members.insert(0, member);
+        identity.belongs_to(cluster_id, members)
+    }
+
+    /// The cluster to rejoin and a member of it that answers. The config may name none.
+    async fn remembered_member(
+        &self,
+        own: &IdentityCard,
+        peers: &Outbound,
+    ) -> Option<(String, String, IdentityCard)> {
+        let (cluster_id, members) = self.home().filter(|_| self.rejoins())?;
+        let others = members.into_iter().filter(|member| member.node_id != own.node_id);
+        let asked = others.map(|m| async move { Some((card_at(peers, &m.address).await.ok()?, m.address)) });
+        let mut found: Vec<_> = futures_util::future::join_all(asked).await.into_iter().flatten().collect();
+        found.retain(|(card, _)| {
+            card.stage == Stage::Founded && card.founding.as_ref().is_some_and(|f| f.cluster_id == cluster_id)
+        });
+        // In turn, since one that answers may be failed or cut off.
+        let turn = self.rounds.fetch_add(1, Ordering::Relaxed).checked_rem(found.len())?;
+        let (card, address) = found.swap_remove(turn);
+        Some((cluster_id, address, card))
+    }
+
     /// Gives the node a new incarnation that joins the old one's cluster; see [`Identity::renew`].
     pub fn renew(&self, why: &str) -> Result<(), crate::raft::DataError> {
         *self.node_ids.lock() = BTreeSet::new();
@@ -417,6 +482,21 @@ impl Bootstrap {
     }
 }
 
+/// Asks the node at `address` who it is.
+pub async fn card_at(peers: &Outbound, address: &str) -> Result<IdentityCard, PeerError> {
+    let answer = peers.get(address, IDENTITY_PATH, Some(ANSWER_LIMIT)).await?;
+    Ok(answer.error_for_status()?.json().await?)
+}
+
+/// The warning for a member of a larger cluster whose config describes a single node.
+pub fn redundancy_warning(config: &Config, members: &[Member]) -> Option<String> {
+    let others: BTreeSet<&str> =
+        members.iter().filter(|m| m.node_id != config.node_id).map(|m| m.address.as_str()).collect();
+    (!config.enable_redundancy && !others.is_empty()).then(|| format!(
+"`enable_redundancy` is false, but this node is one of {} members: if it loses its disk while the others can't reach it, it founds a second cluster. Set `enable_redundancy` to true and `peers` to {}",
+others.len() + 1, Vec::from_iter(others.iter().copied()).join(",")))
+}
+
 fn config_path() -> std::path::PathBuf {
     "identity.json".into()
 }
@@ -433,11 +513,7 @@ async fn ask_all(
 ) -> Result<(BTreeMap<String, (String, IdentityCard)>, Vec<String>), Waiting> {
     let asked = config.peers.iter().map(|peer| async move {
         let address = peer.address();
-        let card = async {
-            let answer = peers.get(&address, IDENTITY_PATH, Some(ANSWER_LIMIT)).await?;
-            Ok::<_, PeerError>(answer.error_for_status()?.json::<IdentityCard>().await?)
-        };
-        (peer, address.clone(), card.await)
+        (peer, address.clone(), card_at(peers, &address).await)
     });
     let mut cards = BTreeMap::new();
     let (mut silent, mut itself) = (Vec::new(), Vec::new());

@@ -1,4 +1,4 @@
-//! A log that a check found damaged: the node stops voting where it may ([`coordinator_core::replica::Release`]),
+//! A log that is damaged or was removed: the node stops voting where it may ([`coordinator_core::replica::Release`]),
 //! and says what it waits for where it may not.
 
 use super::driver::{Driver, Waiting};
@@ -6,15 +6,16 @@ use super::publish::Publisher;
 use coordinator_core::replica::{Held, OlderEntries};
 
 /// What a node says that a damaged log keeps out, with the way back.
-pub fn kept_out(damage: &str) -> String {
+pub fn kept_out(damage: &str, address: &str) -> String {
     format!(
-        "{damage}; the node does not vote or serve. To bring it back as a new member, with its log kept in quarantine: coordinator members rejoin"
+        "{damage}; the node does not vote or serve. To bring it back as a new member, with its log kept in quarantine: holdfast node rejoin {address}"
     )
 }
 
 impl<O: OlderEntries> Driver<O> {
-    /// A check has read the whole log: what is damaged, if anything.
-    pub(super) fn take_damage(&mut self, damage: Option<String>, waiting: &mut Waiting) {
+    /// Passes on to the replica what the checks of the log have found.
+    pub(super) fn take_damage(&mut self, waiting: &mut Waiting) {
+        let damage = self.fitness.writer.disk.lock().loss().map(|loss| loss.detail);
         match (&waiting.damage, &damage) {
             (None, Some(why)) => {
                 tracing::error!(
@@ -36,7 +37,7 @@ impl<O: OlderEntries> Driver<O> {
         let damage = waiting.damage.as_deref().filter(|_| self.replica.is_released());
         if let Some(damage) = damage {
             tracing::error!("the other voters form a quorum: this node stops voting");
-            (self.fail)(kept_out(damage));
+            (self.fail)(kept_out(damage, &self.publisher.address_of(self.raft_id)));
         }
         damage.is_some()
     }
@@ -57,8 +58,8 @@ fn advice(held: Held, own: u64, names: &Publisher) -> String {
             name(id)
         ),
         Held::Restart(id) => format!(
-            "It still votes, because other logs are damaged, too. Restart {} first and let it rejoin (coordinator members rejoin); then the others, one at a time",
-            if id == own { "this node".into() } else { name(id) }
+            "It still votes, because other logs are damaged, too. Restart {} first and let it rejoin (holdfast node rejoin {}); then the others, one at a time",
+            if id == own { "this node".into() } else { name(id) }, names.address_of(id)
         ),
         Held::TooFewVoters => "It still votes, because this cluster needs every voter. Do not restart it: take a backup now (coordinator backup), then add members until there are three".into(),
     }

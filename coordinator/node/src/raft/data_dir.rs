@@ -9,14 +9,21 @@ use coordinator_config::Config;
 use program::owner::refusal;
 use std::path::{Path, PathBuf};
 
+/// Whether the node is fenced against writes.
+pub const WRITE_FENCE: &str = "write_fence.json";
+/// The newest pause of repairs that a recovery daemon has brought.
+pub const REPAIR_PAUSE: &str = "repair_pause.json";
 /// What holds a node's state. The identity comes first: without it the rest is no node.
-const STATE: [&str; 8] = [
+const STATE: [&str; 11] = [
     "identity.json",
     "raft",
     "snapshots",
     STAGE,
     "force_sync",
     "fence.json",
+    WRITE_FENCE,
+    REPAIR_PAUSE,
+    super::start_over::PLAN,
     "last_backup.json",
     program::stop_mark::FILE,
 ];

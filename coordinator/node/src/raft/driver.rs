@@ -8,11 +8,12 @@
 
 use crate::error::NodeError;
 use crate::raft::applier::{ToApply, Waiter, Work};
-use crate::raft::handover::{Fitness, Trouble};
+use crate::raft::handover::Fitness;
 use crate::raft::limits::RaftLimits;
 use crate::raft::publish::Publisher;
+use crate::raft::pulse::{Condition, Pulse, Trouble};
 use crate::raft::snapshots::SnapshotName;
-use crate::raft::transport::{Pulse, Transport};
+use crate::raft::transport::Transport;
 use coordinator_core::machine::members::MemberChange;
 use coordinator_core::replica::{LogWrite, OlderEntries, ProposeRefused, Replica, Tag, Turn, VoterSets};
 use coordinator_telemetry::traces::entry::Places;
@@ -65,8 +66,6 @@ pub enum Input {
     Unreachable(u64),
     /// A member told how it stands.
     Pulse(u64, Pulse),
-    /// Every record of the log was read: what is damaged, if anything.
-    LogChecked(Option<String>),
     /// A client's command, and its place in a trace that is sampled.
     Propose(Vec<u8>, Waiter, Option<otlp::Context>),
     /// A change of the membership.
@@ -190,11 +189,14 @@ pub(super) struct Waiting {
     fresh: Vec<Proposal>,
     /// Until when requests gather while a proposal is in flight.
     gather_until: Instant,
-    applied: u64,
+    pub(super) applied: u64,
     pub(super) ends: HashMap<u64, Pulse>,
     /// Who votes; looked up once a tick.
     pub(super) sets: VoterSets,
     pub(super) trouble: Trouble,
+    pub(super) condition: Condition,
+    /// For how long no peer was heard; none before the first one.
+    pub(super) silence: Option<Duration>,
     /// What a check found damaged in the log.
     pub(super) damage: Option<String>,
     /// This leader is giving leadership away because of its trouble.
@@ -210,6 +212,8 @@ pub(super) struct Waiting {
 impl<O: OlderEntries> Driver<O> {
     /// Runs until it is stopped.
     pub fn run(mut self, applied: u64) {
+        self.fitness.check.lock().schedstat =
+            std::fs::File::open("/proc/thread-self/schedstat").ok().map(Arc::new);
         let mut waiting = Waiting {
             origin: Instant::now(),
             next_tag: 1,
@@ -223,6 +227,8 @@ impl<O: OlderEntries> Driver<O> {
             ends: HashMap::new(),
             sets: self.replica.voter_sets(),
             trouble: Trouble::default(),
+            condition: Condition::default(),
+            silence: None,
             damage: None,
             handing_over: false,
             elections: 0,
@@ -249,6 +255,7 @@ impl<O: OlderEntries> Driver<O> {
             self.publish(&mut waiting);
             self.turns.fetch_add(1, Ordering::Relaxed);
         }
+        self.fitness.check.lock().probe = None;
         if let Some(write) = self.replica.settle() {
             let _ = self.writer.send(write);
         }
@@ -305,6 +312,7 @@ impl<O: OlderEntries> Driver<O> {
         match input {
             Input::Peer(mut messages) => {
                 self.fitness.admit(&mut messages);
+                waiting.silence = Some(Duration::ZERO);
                 self.outbox.peers_waiting.fetch_sub(1, Ordering::Relaxed);
                 messages.into_iter().for_each(|m| self.replica.step(m));
             }
@@ -328,7 +336,6 @@ impl<O: OlderEntries> Driver<O> {
             }
             Input::Unreachable(raft_id) => self.replica.on_unreachable(raft_id),
             Input::Pulse(raft_id, pulse) => self.take_pulse(raft_id, pulse, waiting),
-            Input::LogChecked(damage) => self.take_damage(damage, waiting),
             Input::Propose(command, waiter, place) => {
                 waiting.fresh.push(Proposal { command, waiter, since: Instant::now(), place });
             }
@@ -360,7 +367,9 @@ impl<O: OlderEntries> Driver<O> {
             self.replica.catch_up(due);
             waiting.sets = self.replica.voter_sets();
             self.compare_ends(waiting);
+            self.take_damage(waiting);
             self.mind_fitness(waiting);
+            self.check_self(due, waiting);
             self.compact_again(waiting);
         }
         next_tick

@@ -1,4 +1,5 @@
-//! A leader whose disk is full or whose threads are stalled transfers leadership.
+//! A leader that can't serve transfers leadership: its disk is full or failing, a thread is stalled, it is over its
+//! memory limit, or its state is wrong.
 //!
 //! Looked at once a tick. What is seen also goes into the pulse, so that no leader transfers leadership to a
 //! node in the same trouble.
@@ -8,13 +9,15 @@ use crate::error::NodeError;
 use crate::raft::applier::ApplierProgress;
 use crate::raft::driver::{Driver, Waiting};
 use crate::raft::log::WriterProgress;
-use crate::raft::transport::Pulse;
+use crate::raft::pulse::{Condition, Pulse, Trouble};
+use crate::raft::self_check::SelfCheck;
+use crate::raft::settings::Settings;
+use api::service::Reason;
 use coordinator_core::replica::OlderEntries;
 use coordinator_core::stall::Stall;
 use parking_lot::Mutex;
 use raft::StateRole;
 use raft::eraftpb::{Message, MessageType};
-use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -28,29 +31,37 @@ pub struct Fitness {
     pub applier: Arc<ApplierProgress>,
     /// What counts as a stall.
     pub stall: Stall,
-}
-
-/// How the node stands, as its pulse tells it.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Trouble {
-    /// Its log writer or applier stands still.
-    pub stalled: bool,
-    /// Its free disk space is below the limit.
-    pub full: bool,
+    /// The shortest election timeout of the config.
+    pub election_timeout: Duration,
+    /// Where measurements go, and containments come from.
+    pub check: Arc<Mutex<SelfCheck>>,
+    /// The summary of the state.
+    pub settings: Arc<Settings>,
 }
 
 impl Fitness {
-    fn look(&self) -> Trouble {
+    fn look(&self) -> (Trouble, Condition) {
         let busy = |since: &Mutex<Option<Instant>>| since.lock().map_or(Duration::ZERO, |at| at.elapsed());
-        Trouble {
-            stalled: self.stall.stalled(busy(&self.writer.busy_since), busy(&self.applier.busy_since)),
-            full: self.capacity.disk() != DiskLevel::Open,
-        }
+        let blockage = self.writer.blockage().map(|obstacle| obstacle.reason);
+        let trouble = Trouble {
+            stalled: self.stall.stalled(busy(&self.writer.busy_since), busy(&self.applier.busy_since))
+                || blockage.is_some_and(|reason| reason != Reason::DiskFull),
+            full: self.capacity.disk() != DiskLevel::Open || blockage == Some(Reason::DiskFull),
+        };
+        let check = self.check.lock();
+        let condition = Condition {
+            disk_blocked: blockage.is_some() || self.capacity.disk() == DiskLevel::Closed,
+            memory_short: self.capacity.memory_short(),
+            diverged: check.divergence().is_some(),
+            avoids_leadership: check.containment().is_some_and(|c| c.avoid_leadership),
+            checkpoint: self.settings.summary().checkpoint,
+        };
+        (trouble, condition)
     }
 
     /// Leaves out what there is no room for: entries and snapshots of a leader. It sends them again.
     pub fn admit(&self, messages: &mut Vec<Message>) {
-        if self.capacity.disk() == DiskLevel::Closed {
+        if self.capacity.disk() == DiskLevel::Closed || self.writer.disk.lock().write_failure.is_some() {
             messages.retain(|message| match message.get_msg_type() {
                 MessageType::MsgAppend => message.get_entries().is_empty(),
                 MessageType::MsgSnapshot => false,
@@ -63,7 +74,8 @@ impl Fitness {
 impl<O: OlderEntries> Driver<O> {
     /// Looks at disk and threads, and transfers leadership where they fail.
     pub(super) fn mind_fitness(&mut self, waiting: &mut Waiting) {
-        let before = std::mem::replace(&mut waiting.trouble, self.fitness.look());
+        let before = waiting.trouble;
+        (waiting.trouble, waiting.condition) = self.fitness.look();
         let trouble = waiting.trouble;
         if self.replica.standing().role != StateRole::Leader {
             self.fitness.capacity.set_cluster_full(false);
@@ -78,25 +90,41 @@ impl<O: OlderEntries> Driver<O> {
         }
         let full = self.full_voters(waiting);
         self.fitness.capacity.set_cluster_full(full);
-        if trouble == Trouble::default() {
+        let (diverged, memory_over) = (waiting.condition.diverged, self.fitness.capacity.memory_over());
+        let impaired = trouble != Trouble::default() || diverged;
+        if !impaired && !memory_over {
             return;
         }
         let now = waiting.origin.elapsed();
         if !self.fitness.stall.may_hand_over(now) {
             return;
         }
-        let target = self.replica.best_transferee(|id| is_well(waiting.ends.get(&id)));
-        if trouble != before {
+        let target = self.successor(waiting, impaired);
+        if trouble != before && trouble != Trouble::default() {
             tracing::warn!(?trouble, target, "this leader's disk is full, or one of its threads is stalled");
         }
         if let Some(target) = target
             && self.replica.transfer_to(target).is_ok()
         {
-            tracing::warn!(?trouble, target, "transferring leadership");
+            tracing::warn!(?trouble, diverged, memory_over, target, "transferring leadership");
             self.fitness.stall.tried(now);
             self.telemetry.forced_handover();
             waiting.handing_over = true;
         }
+    }
+
+    /// The best voter that is well. One that is short of memory is considered only with `any_memory`.
+    fn successor(&self, waiting: &Waiting, any_memory: bool) -> Option<u64> {
+        let best = |suits: &dyn Fn(Condition) -> bool| {
+            self.replica.best_transferee(|id| {
+                waiting.ends.get(&id).is_some_and(|pulse| {
+                    is_well(Some(pulse)) && !pulse.condition.diverged && suits(pulse.condition)
+                })
+            })
+        };
+        best(&|peer| !peer.memory_short && !peer.avoids_leadership)
+            .or_else(|| best(&|peer| !peer.memory_short))
+            .or_else(|| best(&|_| any_memory))
     }
 
     /// Hands leadership to this member, or to the best one: a member that is well goes first, and a
@@ -115,8 +143,8 @@ impl<O: OlderEntries> Driver<O> {
             }
             _ => {}
         }
-        let best = |may: &dyn Fn(Option<&Pulse>) -> bool| self.replica.best_transferee(|id| may(pulse(id)));
-        match to.or_else(|| best(&is_well)).or_else(|| best(&can_lead)) {
+        let any = || self.replica.best_transferee(|id| can_lead(pulse(id)));
+        match to.or_else(|| self.successor(waiting, true)).or_else(any) {
             Some(target) => self.replica.transfer_to(target).map_err(NodeError::from),
             None if self.replica.standing().role != StateRole::Leader => Err(NodeError::NotLeader),
             None => Err(NodeError::NoSuccessor("no other voter has responded recently".into())),

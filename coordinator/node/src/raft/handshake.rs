@@ -78,6 +78,8 @@ pub struct PeerHealth {
     pub reachable: bool,
     /// True where it says that its log is damaged.
     pub damaged: bool,
+    /// Whether it reports a full, failing or stalled disk.
+    pub cannot_persist: bool,
     /// Milliseconds since anything was heard of it, or since it was first looked for.
     pub silent_ms: u64,
     /// The index up to which its log matches, as the leader knows it.
@@ -101,6 +103,7 @@ pub(super) struct PeerState {
     pub(super) match_index: Option<u64>,
     /// It says that its log is damaged.
     pub(super) damaged: bool,
+    pub(super) cannot_persist: bool,
     pub(super) machine_version: Option<u32>,
     /// The process that said goodbye, and when; forgotten when another one is met.
     pub(super) left: Option<(u64, Instant)>,
@@ -165,6 +168,12 @@ fn older_copy(hello: &Handshake, seen: u64) -> Refusal {
         ),
         verdict: Some(Verdict::RolledBack),
     }
+}
+
+/// The cluster and the address of the peer that sent these headers.
+pub fn caller(headers: &axum::http::HeaderMap) -> Option<(String, String)> {
+    let hello: Handshake = serde_json::from_slice(headers.get(HANDSHAKE)?.as_bytes()).ok()?;
+    api::name::fault_of_address(&hello.address).is_none().then_some((hello.cluster_id, hello.address))
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// A member of the cluster as the founding record names it.
@@ -133,7 +134,7 @@ pub struct Identity {
     stored: Stored,
     /// Random, new with every start of the process.
     pub boot_nonce: u64,
-    _lock: File,
+    lock: File,
 }
 
 impl Identity {
@@ -141,7 +142,12 @@ impl Identity {
     pub fn open(folder: &Path, node_id: &str) -> Result<Identity, DataError> {
         let directory = |source| DataError::Directory { path: folder.into(), source };
         program::private::folder(folder).map_err(directory)?;
-        let lock = lock(folder)?;
+        Identity::open_locked(folder, node_id, lock(folder)?)
+    }
+
+    /// As [`Identity::open`], for a caller that holds the directory's lock.
+    pub(super) fn open_locked(folder: &Path, node_id: &str, lock: File) -> Result<Identity, DataError> {
+        let directory = |source| DataError::Directory { path: folder.into(), source };
         if put_back(&folder.join("quarantine")).map_err(directory)? > 0 {
             tracing::warn!(folder = %folder.display(), "files were being replaced when a process ended; the old ones are back");
         }
@@ -180,7 +186,7 @@ impl Identity {
         }
         stored.boot_counter += 1;
         let boot_nonce = u64::from_str_radix(&random_hex()?[..16], 16).unwrap_or(1).max(1);
-        let mut identity = Identity { folder: folder.into(), stored, boot_nonce, _lock: lock };
+        let mut identity = Identity { folder: folder.into(), stored, boot_nonce, lock };
         identity.finish_renewal()?;
         identity.save()?;
         StopMark::remove(folder).map_err(directory)?;
@@ -209,7 +215,7 @@ impl Identity {
             rejoins: None,
             renewing: None,
         };
-        Identity { folder: folder.into(), stored, boot_nonce: 0, _lock: lock }.save()
+        Identity { folder: folder.into(), stored, boot_nonce: 0, lock }.save()
     }
 
     /// Takes a directory that is there, without starting a node on it: nothing is counted up.
@@ -225,7 +231,7 @@ impl Identity {
         let bytes = std::fs::read(&path);
         let bytes = bytes.map_err(|source| DataError::Directory { path: folder.into(), source })?;
         let stored = parse(&path, &bytes)?;
-        let mut identity = Identity { folder: folder.into(), stored, boot_nonce: 0, _lock: lock };
+        let mut identity = Identity { folder: folder.into(), stored, boot_nonce: 0, lock };
         identity.finish_renewal()?;
         Ok(identity)
     }
@@ -281,15 +287,52 @@ impl Identity {
         self.stored.rejoins.as_deref()
     }
 
+    /// Makes a node without a cluster join this one, through these members, and found no other.
+    pub fn belongs_to(&mut self, cluster_id: &str, members: Vec<Member>) -> Result<(), DataError> {
+        self.stored.rejoins = Some(cluster_id.into());
+        self.stored.known = Known { index: 0, members };
+        self.save()
+    }
+
+    /// Whether this incarnation has met a peer, which it does only with an open log.
+    pub fn has_participated(&self) -> bool {
+        self.stored.founded && !self.stored.boots.is_empty()
+    }
+
+    /// Creates and locks the data directory again if it was removed or replaced. Returns whether it was.
+    pub fn retake_directory(&mut self) -> Result<bool, DataError> {
+        let id =
+            |found: std::io::Result<std::fs::Metadata>| found.ok().map(|found| (found.dev(), found.ino()));
+        if id(self.folder.join("LOCK").metadata()) == id(self.lock.metadata()) {
+            return Ok(false);
+        }
+        let (path, node_id) = (self.folder.clone(), self.stored.node_id.clone());
+        if let Some(other) = peek(&path).filter(|found| found.node_id != node_id) {
+            return Err(DataError::Foreign { path, owner: other.node_id, node_id });
+        }
+        program::private::folder(&path).map_err(|source| DataError::Directory { path, source })?;
+        self.lock = lock(&self.folder)?;
+        Ok(true)
+    }
+
+    /// The node's cluster and its members, as they were seen last.
+    pub fn home(&self) -> Option<(String, Vec<Member>)> {
+        self.stored.home()
+    }
+
     /// Begins a new incarnation, which joins the old one's cluster as a new member. Log and
     /// snapshots of the old one go into quarantine; the database stays. Raft must not run.
     ///
     /// The new incarnation is durable first: a crash in between finds `renewing` set and moves
     /// the rest at the next start. The other way round, an empty log could vote under the old one.
     pub fn renew(&mut self, why: &str) -> Result<(), DataError> {
+        if let Some((_, members)) = self.home() {
+            self.stored.known.members = members;
+        }
         let cluster = self.stored.founding.take().map(|f| f.cluster_id);
         self.stored.rejoins = cluster.or_else(|| self.stored.rejoins.take());
         self.stored.founded = false;
+        (self.stored.boots, self.stored.nonces) = Default::default();
         self.stored.incarnation = random_hex()?;
         self.stored.renewing = Some(Renewing::Quarantine(why.to_owned()));
         self.save()?;
@@ -392,6 +435,29 @@ impl Identity {
         coordinator_store::failpoint!("identity_after_rename");
         Ok(())
     }
+}
+
+impl Stored {
+    fn home(&self) -> Option<(String, Vec<Member>)> {
+        let known = self.known.members.clone();
+        match &self.founding {
+            Some(founding) if known.is_empty() => {
+                Some((founding.cluster_id.clone(), founding.members.clone()))
+            }
+            Some(founding) => Some((founding.cluster_id.clone(), known)),
+            None => Some((self.rejoins.clone()?, known)),
+        }
+    }
+}
+
+/// As [`Identity::home`], for a data directory on which a node may be running.
+pub fn home_of(folder: &Path) -> Option<(String, Vec<Member>)> {
+    peek(folder)?.home()
+}
+
+fn peek(folder: &Path) -> Option<Stored> {
+    let path = folder.join("identity.json");
+    parse(&path, &std::fs::read(&path).ok()?).ok()
 }
 
 fn parse(path: &Path, bytes: &[u8]) -> Result<Stored, DataError> {

@@ -13,8 +13,10 @@
 //! stands behind it, which is damage.
 
 use super::DataError;
+use super::disk_watch::{DiskState, LogFiles, write_obstacle};
 use crate::capacity::Capacity;
 use crate::raft::driver::{Inbox, Input};
+use api::service::Reason;
 use coordinator_core::replica::{LogWrite, OlderEntries, Recovered, Truncated};
 use coordinator_telemetry::Telemetry;
 use crossbeam_channel::{Receiver, Sender};
@@ -22,10 +24,12 @@ use parking_lot::Mutex;
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 use raft_engine::{Command, Config, Engine, LogBatch, MessageExt, ReadableSize, RecoveryMode};
 use std::cell::Cell;
+use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
+use tokio_util::sync::CancellationToken;
 
 /// The one Raft group's id in the engine.
 pub const GROUP: u64 = 1;
@@ -74,12 +78,15 @@ pub struct WriterProgress {
     pub syncs: AtomicU64,
     /// Since when the present write goes on.
     pub busy_since: Mutex<Option<Instant>>,
+    /// What is known of the disk below the log.
+    pub disk: Mutex<DiskState>,
 }
 
 /// The log, open.
 #[derive(Clone)]
 pub struct RaftLog {
     pub(super) engine: Arc<Engine>,
+    files: Arc<LogFiles>,
     /// Which log of this process it is.
     number: u64,
     /// True once something in it could not be read back, until a check of every record was begun.
@@ -115,7 +122,8 @@ impl RaftLog {
     pub fn open(folder: &Path) -> Result<RaftLog, DataError> {
         super::log_end::cut_unwritten(folder)?;
         let number = OPENED.fetch_add(1, Ordering::Relaxed) + 1;
-        Ok(RaftLog { engine: Arc::new(open_engine(folder)?), number, doubted: Arc::default() })
+        let engine = Arc::new(open_engine(folder)?);
+        Ok(RaftLog { engine, files: Arc::new(LogFiles::new(folder)), number, doubted: Arc::default() })
     }
 
     /// True where something could not be read back since this was asked last: every record is to be checked.
@@ -224,6 +232,16 @@ impl RaftLog {
         self.engine.get_message::<Snapshot>(GROUP, SNAPSHOT_KEY).ok().flatten()
     }
 
+    /// Starts the thread that watches the log's files and their disk.
+    pub fn start_watch(
+        &self,
+        progress: Arc<WriterProgress>,
+        end: CancellationToken,
+    ) -> std::io::Result<std::thread::JoinHandle<()>> {
+        let files = Arc::clone(&self.files);
+        std::thread::Builder::new().name("disk-watch".into()).spawn(move || files.watch(&progress, &end))
+    }
+
     /// Starts the writer thread.
     pub fn start_writer(
         &self,
@@ -286,16 +304,23 @@ fn run_writer(
                 taken.iter().for_each(|write| gathered.take(write, &mut again, engine));
                 again
             };
-            write_batch(engine, batch, written.must_sync && promise.is_none(), again, capacity);
+            write_batch(engine, batch, written.must_sync && promise.is_none(), again, capacity, progress);
             if let (Some(state), Some(_)) = (state, promise) {
-                write_batch(engine, hard_state_alone(state), true, || hard_state_alone(state), capacity);
+                write_batch(
+                    engine,
+                    hard_state_alone(state),
+                    true,
+                    || hard_state_alone(state),
+                    capacity,
+                    progress,
+                );
                 promised = promise;
             }
             written.point_after();
             if written.compacted {
                 coordinator_store::failpoint!("purge_before");
                 // Frees the files in which nothing is left; what stays is read and moved together.
-                if let Err(e) = engine.purge_expired_files() {
+                if let Some(Err(e)) = log.files.purge(|| engine.purge_expired_files()) {
                     tracing::warn!(error = %e, "can't purge old log files; retrying at the next compaction");
                     log.doubt(&e);
                 }
@@ -304,6 +329,7 @@ fn run_writer(
             if written.must_sync {
                 telemetry.log_sync(started.elapsed(), written.entries as u64);
                 telemetry.traces().synced(&taken, started);
+                progress.disk.lock().synced(started.elapsed());
                 progress.syncs.fetch_add(1, Ordering::Relaxed);
             }
         }
@@ -319,31 +345,47 @@ fn run_writer(
 ///
 /// A disk that became full all the same, between the look and the write, fails the write and leaves the
 /// engine as it was; the batch is built again and written when there is enough disk space.
+/// The same holds for a quota, a read-only file system and a missing folder, which a restart would not cure.
 fn write_batch(
     engine: &Engine,
     mut batch: LogBatch,
     must_sync: bool,
     again: impl Fn() -> LogBatch,
     capacity: &Capacity,
+    progress: &WriterProgress,
 ) {
     let mut attempt = 0u64;
     loop {
         attempt += 1;
         capacity.wait_to_write(batch.approximate_size() as u64);
-        let Err(error) = engine.write(&mut batch, must_sync) else { return };
-        let full = match &error {
-            raft_engine::Error::Io(e) => e.raw_os_error() == Some(rustix::io::Errno::NOSPC.raw_os_error()),
-            raft_engine::Error::TryAgain(_) => true,
-            _ => false,
+        let Err(error) = engine.write(&mut batch, must_sync) else {
+            progress.disk.lock().write_failure = None;
+            return;
         };
-        if !full {
+        // The engine keeps only the kind of the system's error.
+        let kind = match &error {
+            raft_engine::Error::Io(e) => e.kind(),
+            raft_engine::Error::TryAgain(_) => ErrorKind::StorageFull,
+            _ => ErrorKind::Other,
+        };
+        let obstacle = write_obstacle(Path::new(engine.path()), &kind.into());
+        let full = obstacle.reason == Reason::DiskFull;
+        if !full
+            && !matches!(
+                kind,
+                ErrorKind::ReadOnlyFilesystem | ErrorKind::PermissionDenied | ErrorKind::NotFound
+            )
+        {
             // Nothing of it was acknowledged. Without its log the node can't go on, and what
             // the disk holds is decided at the next start.
             tracing::error!(%error, attempt, "can't write the log; the process exits");
             std::process::abort();
         }
-        tracing::error!(%error, attempt, "not enough disk space for the log; retrying");
-        if !capacity.drop_ballast() {
+        if attempt.is_power_of_two() {
+            tracing::error!(why = obstacle.detail, attempt, "can't write the log; retrying");
+        }
+        progress.disk.lock().write_failure = Some(obstacle);
+        if !(full && capacity.drop_ballast()) {
             std::thread::sleep(RETRY_PAUSE);
         }
         batch = again();

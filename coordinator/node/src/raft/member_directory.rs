@@ -25,6 +25,12 @@ struct Inner {
     configured: Vec<(String, String)>,
     /// Addresses that members told in their newest handshake, by Raft id.
     told: BTreeMap<u64, String>,
+    /// Every address in this node's config, with or without an id.
+    listed: Vec<String>,
+    /// Where members answered while their usual address did not lead to them.
+    detours: BTreeMap<u64, String>,
+    /// The address at which each member was last connected to, and the one that it advertised then.
+    reached: BTreeMap<u64, (String, String)>,
 }
 
 impl MemberDirectory {
@@ -35,6 +41,8 @@ impl MemberDirectory {
         inner.known = known;
         inner.configured = configured;
         inner.told.clear();
+        inner.detours.clear();
+        inner.reached.clear();
     }
 
     /// This node's config says where members are reached.
@@ -85,9 +93,57 @@ impl MemberDirectory {
         self.inner.read().membership.id_of(node_id)
     }
 
-    /// Where a member is reached: this node's config first, then what the member told last, then
-    /// what the log says.
+    /// Takes every address of this node's config.
+    pub fn list(&self, addresses: Vec<String>) {
+        self.inner.write().listed = addresses;
+    }
+
+    /// Where a member may be: what it said, what the log says, and every address of the config.
+    pub fn candidates(&self, member: &Member) -> Vec<String> {
+        let (inner, raft_id) = (self.inner.read(), member.raft_id());
+        let known = inner.known.members.iter().filter(|m| m.raft_id() == raft_id).map(|m| &m.address);
+        let mut all = Vec::new();
+        for address in
+            inner.told.get(&raft_id).into_iter().chain(known).chain([&member.address]).chain(&inner.listed)
+        {
+            if !all.contains(address) {
+                all.push(address.clone());
+            }
+        }
+        all
+    }
+
+    /// A connection to `address` led to this member, which advertises `advertised`.
+    pub fn reached(&self, raft_id: u64, address: &str, advertised: &str) {
+        self.inner.write().reached.insert(raft_id, (address.into(), advertised.into()));
+    }
+
+    /// Whether that is how the member was reached last.
+    pub fn was_reached(&self, raft_id: u64, address: &str, advertised: &str) -> bool {
+        self.inner.read().reached.get(&raft_id).is_some_and(|last| last.0 == address && last.1 == advertised)
+    }
+
+    /// The address that replaces a member's usual one.
+    pub fn detour(&self, raft_id: u64) -> Option<String> {
+        self.inner.read().detours.get(&raft_id).cloned()
+    }
+
+    /// Replaces a member's usual address, or returns to it.
+    pub fn set_detour(&self, raft_id: u64, address: Option<String>) {
+        let detours = &mut self.inner.write().detours;
+        match address {
+            Some(address) => detours.insert(raft_id, address),
+            None => detours.remove(&raft_id),
+        };
+    }
+
+    /// Where a member is reached.
     pub fn address_of(&self, raft_id: u64) -> Option<String> {
+        self.detour(raft_id).or_else(|| self.usual_address(raft_id))
+    }
+
+    /// This node's config first, then what the member told last, then what the log says.
+    pub fn usual_address(&self, raft_id: u64) -> Option<String> {
         let inner = self.inner.read();
         let known = || {
             inner

@@ -2,16 +2,18 @@
 //!
 //! - `driver`: the one thread that owns the replica. Everything reaches it by its inbox.
 //! - `handover`: a leader whose own threads or disk fail it gives leadership away.
+//! - `self_check`: what the owner thread measures of its node. `disk_watch`: whether a write would reach the disk.
 //! - `damage`: a node whose log a check found damaged stops voting where it may.
 //! - `log`: raft-engine, and the writer thread that makes many writes durable with one sync.
 //! - `log_end`: decides, before the engine opens, whether the log is whole, torn or damaged.
 //! - `applier`: applies committed entries to the machine and answers the waiters.
 //! - `dial`: how a connection to a peer is opened, and what both sides prove.
-//! - `transport`, `frames`, `handshake`: one long-lived connection a direction to every peer.
+//! - `transport`, `frames`, `handshake`, `pulse`: one long-lived connection a direction to every peer.
 //! - `snapshots`: the machine as files, written behind the applier and fetched by peers.
 //! - `state_replacement`: another state for the log to begin with.
 //! - `data_dir`: which files of the data directory are a node's.
 //! - `identity`, `bootstrap`, `join`: who this node is, and how it founds a cluster or joins one.
+//! - `start_over`: how a node leaves its whole state behind and joins a cluster.
 //! - `member_directory`: the current members, as the log made them.
 //! - `settings`: the replicated settings, readable without the machine's lock.
 
@@ -20,6 +22,7 @@ pub mod bootstrap;
 pub mod damage;
 pub mod data_dir;
 pub mod dial;
+pub mod disk_watch;
 pub mod driver;
 pub mod election_lines;
 mod frames;
@@ -36,9 +39,12 @@ pub mod member_directory;
 pub mod peer_http;
 mod peer_status;
 pub mod publish;
+pub mod pulse;
 mod queue;
+pub mod self_check;
 pub mod settings;
 pub mod snapshots;
+pub mod start_over;
 mod state_replacement;
 pub mod transport;
 

@@ -2,7 +2,7 @@
 
 use super::driver::{Driver, Waiting};
 use super::handover::is_well;
-use super::transport::Pulse;
+use super::pulse::Pulse;
 use coordinator_core::replica::{OlderEntries, Told, Truncated};
 
 impl<O: OlderEntries> Driver<O> {
@@ -24,6 +24,7 @@ impl<O: OlderEntries> Driver<O> {
             // The transport knows.
             fetching: false,
             trouble: waiting.trouble,
+            condition: waiting.condition,
             sets: waiting.sets.clone(),
             release: self.replica.release(),
         });
@@ -31,6 +32,7 @@ impl<O: OlderEntries> Driver<O> {
 
     /// How a peer stands.
     pub(super) fn take_pulse(&mut self, raft_id: u64, pulse: Pulse, waiting: &mut Waiting) {
+        waiting.silence = Some(std::time::Duration::ZERO);
         if pulse.leads {
             self.replica.meet_leader(raft_id, pulse.term, pulse.last_index);
         }

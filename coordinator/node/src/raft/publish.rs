@@ -89,6 +89,11 @@ impl Publisher {
         self.directory.name_of(raft_id)
     }
 
+    /// Where a member is reached.
+    pub fn address_of(&self, raft_id: u64) -> String {
+        self.directory.address_of(raft_id).unwrap_or_default()
+    }
+
     fn lost_end(&self, awaited: &[u64]) -> String {
         if awaited.is_empty() {
             return LOST_END.to_owned();

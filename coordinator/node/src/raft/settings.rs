@@ -1,24 +1,34 @@
 //! The replicated settings for those who check requests: read without the machine, which the
 //! applier holds for a whole batch.
 
-use coordinator_core::machine::Limits;
+use coordinator_core::machine::{Limits, Machine, StateSummary};
 use parking_lot::RwLock;
 use std::sync::Arc;
 
-/// What the machine's settings were after the last batch.
+/// What the machine's settings and summary were after the last batch.
 #[derive(Debug, Default)]
-pub struct Settings(RwLock<Arc<Limits>>);
+pub struct Settings {
+    limits: RwLock<Arc<Limits>>,
+    summary: RwLock<StateSummary>,
+}
 
 impl Settings {
     /// What they are.
     pub fn current(&self) -> Arc<Limits> {
-        self.0.read().clone()
+        self.limits.read().clone()
+    }
+
+    /// The summary of the state.
+    pub fn summary(&self) -> StateSummary {
+        *self.summary.read()
     }
 
     /// Takes them over where they changed.
-    pub fn publish(&self, limits: &Limits) {
-        if **self.0.read() != *limits {
-            *self.0.write() = Arc::new(limits.clone());
+    pub fn publish(&self, machine: &Machine) {
+        *self.summary.write() = machine.summary();
+        let limits = machine.limits();
+        if **self.limits.read() != *limits {
+            *self.limits.write() = Arc::new(limits.clone());
         }
     }
 }

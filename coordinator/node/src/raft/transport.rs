@@ -21,11 +21,11 @@ use crate::raft::driver::{Inbox, Input};
 use crate::raft::frames::{
     Frames, KIND_ECHO, KIND_GOODBYE, KIND_MESSAGES, KIND_PULSE, frame, invalid, pack, unpack,
 };
-use crate::raft::handover::Trouble;
 use crate::raft::handshake::{HANDSHAKE, Handshake, PeerHealth, PeerState, Refusal, VERDICT};
 use crate::raft::identity::Member;
 use crate::raft::member_directory::MemberDirectory;
 use crate::raft::peer_http::PeerHttp;
+use crate::raft::pulse::{Pulse, Trouble};
 use crate::raft::queue::{Queue, Sender, queue};
 use crate::raft::snapshots::{SnapshotName, Snapshots};
 use api::cluster::{Goodbye, PeerStatus};
@@ -35,13 +35,11 @@ use bytes::BytesMut;
 use coordinator_config::access::outbound::Outbound;
 use coordinator_core::awake::Awake;
 use coordinator_core::machine::version::MACHINE_VERSION;
-use coordinator_core::replica::{Release, VoterSets};
 use coordinator_telemetry::{Direction, Telemetry};
 use hyper_util::rt::TokioIo;
 use listener::connections::ConnectionPermit;
 use parking_lot::{Mutex, RwLock};
 use raft::eraftpb::{Message, MessageType};
-use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -62,37 +60,6 @@ const SILENCE: Duration = Duration::from_secs(3);
 const AWAKE_STEP_MS: u64 = 200;
 /// How long a node that ends waits until its peers were told.
 const GOODBYE: Duration = Duration::from_millis(500);
-
-/// How a node stands, told to every peer ten times a second.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Pulse {
-    /// True on the leader.
-    pub leads: bool,
-    /// True where it knows one.
-    pub knows_leader: bool,
-    /// True where its log lost its end.
-    pub suspect: bool,
-    /// Its term.
-    pub term: u64,
-    /// Last index of its log.
-    pub last_index: u64,
-    /// Term of that entry.
-    pub last_term: u64,
-    /// Where it is suspect: the index up to which its log is known to be its leader's.
-    pub verified_index: u64,
-    /// Its commit index.
-    pub commit_index: u64,
-    /// Term of the entry there.
-    pub commit_term: u64,
-    /// True while it fetches a snapshot.
-    pub fetching: bool,
-    /// What is wrong with it.
-    pub trouble: Trouble,
-    /// Who votes, as far as it knows.
-    pub sets: VoterSets,
-    /// What it says of damaged logs.
-    pub release: Release,
-}
 
 /// What this node says of itself in a handshake.
 #[derive(Debug, Clone)]
@@ -337,6 +304,7 @@ impl Transport {
                 raft_id: peer.raft_id,
                 reachable: state.connected,
                 damaged: state.damaged,
+                cannot_persist: state.cannot_persist,
                 silent_ms: self.now_ms().saturating_sub(state.last_heard_ms.unwrap_or(peer.since_ms)),
                 match_index: state.match_index,
                 machine_version: state.machine_version,
@@ -504,8 +472,9 @@ impl Transport {
                     self.take_messages(peer, messages);
                 }
                 KIND_PULSE => {
-                    let (sent, pulse): (u64, Pulse) = postcard::from_bytes(&payload).map_err(invalid)?;
+                    let (sent, pulse) = Pulse::decode(&payload).map_err(invalid)?;
                     peer.state.lock().damaged = pulse.release.request.is_some();
+                    peer.state.lock().cannot_persist = pulse.trouble != Trouble::default();
                     self.inbox.tell(Input::Pulse(raft_id, pulse));
                     let echo = postcard::to_stdvec(&(sent, now_us())).map_err(invalid)?;
                     writer.write_all(&frame(KIND_ECHO, &echo)).await?;
@@ -618,6 +587,7 @@ impl Transport {
         if raft_id != peer.raft_id {
             return Err(std::io::Error::other(format!("{address} answers as node {}", hello.node_id)));
         }
+        self.directory.reached(raft_id, &address, &hello.address);
         {
             // What was measured over the last connection is no longer valid.
             let mut state = peer.state.lock();
@@ -641,6 +611,7 @@ impl Transport {
         peer_status.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
         let mut last_echo_ms = self.now_ms();
         let mut buffer = BytesMut::with_capacity(64 * 1024);
+        let detour = self.directory.detour(peer.raft_id);
         let mut said_goodbye = false;
         loop {
             tokio::select! {
@@ -660,10 +631,13 @@ impl Transport {
                     if self.now_ms().saturating_sub(last_echo_ms) > SILENCE.as_millis() as u64 {
                         return Err(std::io::Error::new(std::io::ErrorKind::TimedOut, "no echo"));
                     }
+                    if detour.as_ref().is_some_and(|detour| *detour != self.address_of(peer)) {
+                        return Err(std::io::Error::other("its usual address answers again"));
+                    }
                     let sent = origin.elapsed().as_nanos() as u64;
                     let fetching = self.fetching.load(Ordering::Acquire);
                     let pulse = Pulse { fetching, ..self.pulse.read().clone() };
-                    let payload = postcard::to_stdvec(&(sent, pulse)).map_err(invalid)?;
+                    let payload = pulse.encode(sent).map_err(invalid)?;
                     timeout(SILENCE, writer.write_all(&frame(KIND_PULSE, &payload))).await?;
                 }
                 echo = echoes.next() => {

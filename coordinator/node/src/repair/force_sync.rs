@@ -240,8 +240,7 @@ type Told = (usize, Vec<(String, StateChecksum)>, Option<String>);
 async fn ask(node: &Node, config: &Config, http: &PeerHttp) -> Result<Told, String> {
     let own_id = node.node_id().to_owned();
     let mut addresses: Vec<String> = config.peers.iter().map(coordinator_config::Peer::address).collect();
-    addresses
-        .extend(node.members().0.iter().filter(|id| **id != own_id).filter_map(|id| node.address_of(id)));
+    addresses.extend(node.other_addresses());
     addresses.sort();
     addresses.dedup();
     let (mut told, mut voters, mut leader, mut term) = (Vec::new(), Vec::new(), None, 0);

@@ -5,7 +5,7 @@
 //! | the newest snapshot's file | log with every entry | none: the state is rebuilt from the log at the start |
 //! | the newest snapshot's file | log that begins later | [`state_recovery`], by itself |
 //! | the state differs from the majority's | log | [`force_sync`], on request |
-//! | the log | the other voters' quorum | a new incarnation: `coordinator members rejoin` |
+//! | the log | the other voters' quorum | a new incarnation: `holdfast node rejoin` |
 //! | a quorum of nodes, for good | one data directory | [`quorum_recovery`], by an operator |
 
 pub mod force_sync;

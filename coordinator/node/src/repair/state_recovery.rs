@@ -33,20 +33,21 @@ struct Unasked {
 /// restarts, or the log says why the state can't be recovered.
 pub async fn recover_state(node: &Node, config: &Config) {
     let Some(why) = node.lost_state() else { return };
-    if !config.enable_redundancy {
+    if node.is_alone(config) {
         tracing::error!(
             why,
             "this is the only node of its cluster, so no other node has its state: restore a backup (coordinator restore)"
         );
         return;
     }
+    let force_sync = node.command("force-sync");
     let mut pause = FIRST_PAUSE;
     loop {
         match may_begin(&config.data_dir, jiff::Timestamp::now()) {
             Ok(true) => {}
             Ok(false) => {
                 tracing::error!(
-                    "the state was recovered {MOST} times in a day and is damaged again: check this node's disk, then start a recovery with POST /api/admin/force_sync"
+                    "the state was recovered {MOST} times in a day and is damaged again: check this node's disk, then run: {force_sync}"
                 );
                 return;
             }
@@ -68,9 +69,7 @@ pub async fn recover_state(node: &Node, config: &Config) {
                 return;
             }
             if cancelled.is_cancelled() {
-                tracing::warn!(
-                    "recovery of the state was cancelled; to start it again: POST /api/admin/force_sync"
-                );
+                tracing::warn!("recovery of the state was cancelled; to start it again: {force_sync}");
                 return;
             }
         }

@@ -5,6 +5,7 @@
 //! probe file in the data directory, which is removed.
 
 mod judge;
+mod membership;
 mod probe;
 
 use coordinator_cli::{EXIT_NOT_SO, EXIT_UNKNOWN, print};
@@ -115,7 +116,8 @@ pub struct SyncTimes {
 /// Measures, judges, prints, and gives the exit code: 0 a cluster works here, 1 it would not, 2 unknown (a
 /// peer is not running).
 pub async fn check_peers(config: &Config, json: bool) -> ExitCode {
-    let lines = judge(config, &probe::measure(config).await);
+    let mut lines = judge(config, &probe::measure(config).await);
+    lines.extend(membership::compare(config).await);
     let worst = lines.iter().map(|line| line.grade).max().unwrap_or(Grade::Ok);
     let (code, verdict) = match worst {
         Grade::Ok => (0, "no problems: a cluster would work here"),

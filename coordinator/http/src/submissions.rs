@@ -1,0 +1,110 @@
+//! What became of the submissions of tasks and runs on this node. A client's own mistake (4xx) does not count.
+
+use crate::App;
+use api::ErrorCode;
+use api::name::one_line;
+use api::service::{MAX_NOTE_CHARS, Obstacle, Reason};
+use axum::extract::Request;
+use axum::http::{Method, Uri};
+use coordinator_core::command::{Command, KeyedWrite, Reply};
+use coordinator_node::{Applied, NodeError};
+use listener::connections::Overflow;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+/// A streak of failures ends after this long without a submission.
+const STREAK_GAP: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Default)]
+pub(crate) struct Submissions(Mutex<Failures>);
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Failures {
+    pub counts: BTreeMap<Reason, u64>,
+    pub last: Option<Obstacle>,
+    /// The first and the last failure since a success.
+    streak: Option<(Instant, Instant)>,
+}
+
+impl Failures {
+    fn streak(&self) -> Option<(Instant, Instant)> {
+        self.streak.filter(|(_, last)| last.elapsed() < STREAK_GAP)
+    }
+
+    /// Counts up to the last failure, so that a single one never looks like an outage.
+    pub fn failing_ms(&self) -> u64 {
+        self.streak().map_or(0, |(first, last)| ((last - first).as_millis() as u64).max(1))
+    }
+}
+
+impl Submissions {
+    pub fn failures(&self) -> Failures {
+        self.0.lock().clone()
+    }
+
+    pub fn succeeded(&self) {
+        self.0.lock().streak = None;
+    }
+
+    pub fn failed(&self, reason: Reason, error: &str) {
+        let obstacle = reason.because(one_line(error, MAX_NOTE_CHARS));
+        let (mut failures, now) = (self.0.lock(), Instant::now());
+        *failures.counts.entry(reason).or_default() += 1;
+        failures.last = Some(obstacle);
+        failures.streak = Some((failures.streak().map_or(now, |(first, _)| first), now));
+    }
+}
+
+/// A node at its connection limit can still be watched and repaired.
+impl Overflow for Submissions {
+    fn admits(&self, request: &Request) -> bool {
+        if is_submission(request.method(), request.uri()) {
+            self.failed(Reason::Connections, "the limit of open connections is reached");
+        }
+        let path = request.uri().path();
+        path == "/api/report" || request.method() == Method::POST && path.starts_with("/api/admin/")
+    }
+}
+
+pub(crate) fn is_submission(method: &Method, uri: &Uri) -> bool {
+    method == Method::POST && matches!(uri.path(), "/api/tasks" | "/api/tasks/batch" | "/api/runs")
+}
+
+pub(crate) fn submits(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::Submit { .. }
+            | Command::StartRun { .. }
+            | Command::Keyed { write: KeyedWrite::Submit { .. }, .. }
+    )
+}
+
+impl App {
+    /// Counts a submission that this node proposed.
+    pub(crate) fn count_submission(&self, outcome: &Result<Applied, NodeError>) {
+        let error = match outcome.as_ref().map(|applied| &applied.reply) {
+            Ok(Reply::Refused { code: ErrorCode::Maintenance, detail }) => {
+                return self.submissions.failed(Reason::Maintenance, detail);
+            }
+            Ok(Reply::Refused { code: ErrorCode::Overloaded, detail }) => {
+                return self.submissions.failed(Reason::TaskLimit, detail);
+            }
+            Ok(Reply::Refused { .. }) => return,
+            Ok(_) => return self.submissions.succeeded(),
+            Err(error) => error,
+        };
+        let own_disk = self.node.disk_obstacle().map(|obstacle| obstacle.reason);
+        let reason = match error {
+            // The request goes on to the next leader.
+            NodeError::NotLeader | NodeError::NoLeader => return,
+            NodeError::Overloaded => Reason::Overloaded,
+            NodeError::Unavailable { .. } => Reason::NotMember,
+            NodeError::OutOfMemory { .. } => Reason::Memory,
+            NodeError::Refusing(obstacle) => obstacle.reason,
+            NodeError::DiskFull { .. } => own_disk.unwrap_or(Reason::MajorityDiskFull),
+            _ => own_disk.unwrap_or(Reason::Other),
+        };
+        self.submissions.failed(reason, &error.to_string());
+    }
+}

@@ -1,0 +1,129 @@
+//! What a node reports of its service, and the calls of the recovery daemon.
+
+use super::*;
+use api::service::{MAX_DAEMONS, MAX_NOTE_CHARS, MAX_NOTES, Reason};
+
+impl Live {
+    async fn service(&self) -> Value {
+        self.get("/api/report").await.body["service"].take()
+    }
+
+    async fn submit(&self) -> StatusCode {
+        self.post("/api/tasks", json!({"type": "noop"})).await.status
+    }
+
+    fn stray_call(&self) -> Value {
+        json!({"cluster_id": self.app.node.cluster_id(), "home_cluster_id": "home", "peers": []})
+    }
+}
+
+#[test]
+fn reasons_have_one_name() {
+    for reason in Reason::ALL {
+        assert_eq!(json!(reason), reason.as_str());
+    }
+}
+
+#[tokio::test]
+async fn an_obstacle_is_reported_before_a_client_meets_it_and_counted_afterwards() {
+    let live = Live::idle();
+    assert_eq!(live.service().await["refuses"]["reason"], "not_member");
+    assert_eq!(live.submit().await, 503);
+    let live = live.lead().await;
+    assert_eq!(live.service().await["held_client_data"], false);
+    assert_eq!(live.post("/api/tasks", json!({"tipe": 1})).await.status, 422);
+
+    live.act("/api/maintenance/enable").await;
+    assert_eq!(live.service().await["refuses"]["reason"], "maintenance");
+    assert_eq!(live.submit().await, 503);
+    assert_ne!(live.service().await["failing_ms"], 0);
+    live.act("/api/maintenance/disable").await;
+    live.noop("only").await;
+    assert_eq!(live.service().await["failing_ms"], 0);
+
+    assert_eq!(live.post("/api/settings", json!({"unfinished_tasks": 1})).await.status, 200);
+    assert_eq!(live.service().await["refuses"]["reason"], "task_limit");
+    assert_eq!(live.submit().await, 503);
+    let service = live.service().await;
+    assert_eq!(service["refusals"], json!({"not_member": 1, "maintenance": 1, "task_limit": 1}));
+    assert_eq!(service["held_client_data"], true);
+    live.end().await;
+}
+
+#[tokio::test]
+async fn check_ins_are_bounded_and_the_greatest_pause_is_kept() {
+    let live = Live::idle();
+    let pause = json!({"version": 2, "why": "an upgrade"});
+    live.post("/api/admin/check_in", json!({"id": "first", "pause": pause})).await;
+    let notes = vec![json!({"cause": "two\nlines", "status": "x".repeat(2 * MAX_NOTE_CHARS)}); MAX_NOTES + 1];
+    for id in 0..MAX_DAEMONS {
+        let answer = live
+            .post(
+                "/api/admin/check_in",
+                json!({"id": id.to_string(), "notes": notes, "pause": {"version": 1}}),
+            )
+            .await
+            .body;
+        assert_eq!((&answer["pause"], &answer["daemons"][0]["check_in"]["notes"]), (&pause, &json!([])));
+        assert!(answer["trouble"].as_str().unwrap().starts_with("not_member"), "{answer}");
+    }
+    let daemons = live.app.daemons.contacts();
+    let notes = &daemons[0].check_in.notes;
+    assert_eq!((daemons.len(), notes.len()), (MAX_DAEMONS, MAX_NOTES));
+    assert_eq!((notes[0].cause.as_str(), notes[0].status.chars().count()), ("two lines", MAX_NOTE_CHARS));
+    assert_eq!(live.post("/api/admin/check_in", json!({"pause": {"version": u64::MAX}})).await.status, 422);
+
+    let (file, folder) = (live.app.config.data_dir.join("repair_pause.json"), tempfile::tempdir().unwrap());
+    until("the pause is saved", || async {
+        std::fs::copy(&file, folder.path().join("repair_pause.json")).is_ok()
+    })
+    .await;
+    assert_eq!(Live::in_folder(folder).post("/api/admin/check_in", json!({})).await.body["pause"], pause);
+}
+
+#[tokio::test]
+async fn a_containment_is_bounded_shows_in_readiness_and_expires() {
+    let live = Live::leading().await;
+    let contain = async |timer_factor: u32, ttl_ms: u64| {
+        let containment = json!({"timer_factor": timer_factor, "avoid_leadership": true, "shed_reads": true, "ttl_ms": ttl_ms});
+        live.post("/api/admin/contain", json!({"containment": containment})).await.status.as_u16()
+    };
+    assert_eq!([contain(0, 1).await, contain(9, 1).await, contain(1, 600_001).await], [422; 3]);
+    assert_eq!(contain(8, 600_000).await, 200);
+    assert_eq!(live.service().await["containment"]["timer_factor"], 8);
+    for (path, status) in [("/api/health/ready", 503), ("/api/health", 200), ("/api/tasks", 200)] {
+        assert_eq!(live.get(path).await.status, status, "{path}");
+    }
+    contain(8, 50).await;
+    until("the containment expires", || async { live.get("/api/health/ready").await.status == 200 }).await;
+    live.end().await;
+}
+
+#[tokio::test]
+async fn a_fence_holds_until_an_operator_lifts_it_for_good() {
+    let live = Live::leading().await;
+    let another = json!({"cluster_id": "another", "home_cluster_id": "home", "peers": [], "by_hand": true});
+    assert_eq!(live.post("/api/admin/fence_writes", another).await.status, 409);
+    let set_aside = async || live.post("/api/admin/set_aside", live.stray_call()).await.body.to_string();
+    assert!(set_aside().await.contains("must first be fenced"));
+    assert_eq!(
+        live.post("/api/admin/fence_writes", live.stray_call()).await.body["refuses"]["reason"],
+        "fenced"
+    );
+    assert_eq!(live.submit().await, 503);
+    assert!(set_aside().await.contains("no member of cluster home answers"));
+    assert_eq!(live.act("/api/admin/unfence_writes").await.status, 422);
+    assert_eq!(live.post("/api/admin/unfence_writes", json!({"by_hand": true})).await.status, 200);
+    assert_eq!(live.post("/api/admin/fence_writes", live.stray_call()).await.status, 409);
+    assert_eq!(live.submit().await, 201);
+    live.end().await;
+}
+
+#[tokio::test]
+async fn a_write_in_flight_and_a_fence_never_both_succeed() {
+    let live = Live::leading().await;
+    let (write, fence) = tokio::join!(live.submit(), live.post("/api/admin/fence_writes", live.stray_call()));
+    assert_ne!(write.is_success(), fence.status.is_success(), "{}", fence.body);
+    assert_eq!(live.submit().await, write);
+    live.end().await;
+}

@@ -1,0 +1,86 @@
+//! Finding members that have moved.
+//!
+//! While a member is unreachable, every address that may be its own is asked who it is. One that answers as
+//! this very incarnation is used until the usual address leads to the member again.
+//!
+//! Silence on the way to a member that has not moved is a broken link, not a wrong address. The config may send
+//! peer traffic through a tunnel or a private network on purpose, so the node does not route around that.
+
+use super::Node;
+use crate::raft::bootstrap::{IdentityCard, card_at};
+use crate::raft::identity::Member;
+use coordinator_config::access::outbound::{Outbound, PeerError};
+use futures_util::future::join_all;
+use std::time::Duration;
+
+const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
+
+impl Node {
+    pub(super) async fn find_moved_members(self) {
+        let Ok(outbound) = self.outbound() else { return };
+        let directory = &self.shared.directory;
+        loop {
+            tokio::time::sleep(SEARCH_INTERVAL).await;
+            let peers = self.transport().map(|transport| transport.health()).unwrap_or_default();
+            let connected: Vec<u64> =
+                peers.iter().filter(|peer| peer.reachable).map(|peer| peer.raft_id).collect();
+            let taken: Vec<String> = connected.iter().filter_map(|id| directory.address_of(*id)).collect();
+            let mut members = directory.talked_to();
+            members.retain(|member| member.node_id != self.node_id());
+            join_all(members.iter().map(|member| async {
+                self.end_detour(member, &outbound).await;
+                if !connected.contains(&member.raft_id())
+                    && let Some(address) = self.search(member, &taken, &outbound).await
+                {
+                    tracing::warn!(peer = member.node_id, address, "found a member at another address");
+                    directory.set_detour(member.raft_id(), Some(address));
+                }
+            }))
+            .await;
+        }
+    }
+
+    async fn end_detour(&self, member: &Member, outbound: &Outbound) {
+        let (directory, raft_id) = (&self.shared.directory, member.raft_id());
+        if let Some(usual) = directory.detour(raft_id).and(directory.usual_address(raft_id))
+            && card_at(outbound, &usual).await.is_ok_and(|card| is_of(&card, member))
+        {
+            directory.set_detour(raft_id, None);
+        }
+    }
+
+    /// A better address for the member than the one in use. Other members are at those that are `taken`.
+    async fn search(&self, member: &Member, taken: &[String], outbound: &Outbound) -> Option<String> {
+        let (directory, raft_id) = (&self.shared.directory, member.raft_id());
+        let current = directory.address_of(raft_id)?;
+        let others = directory
+            .candidates(member)
+            .into_iter()
+            .filter(|address| *address != current && !taken.contains(address));
+        let asked =
+            others.map(|address| async move { Some((card_at(outbound, &address).await.ok()?, address)) });
+        let (card, address) =
+            join_all(asked).await.into_iter().flatten().find(|(card, _)| is_of(card, member))?;
+        // Asked last, or a member that is just starting would seem to have moved.
+        let is_wrong = match card_at(outbound, &current).await {
+            Ok(there) => !is_of(&there, member),
+            Err(PeerError::Unreachable(_)) => {
+                let as_founded = self
+                    .founding()?
+                    .members
+                    .iter()
+                    .any(|m| m.node_id == card.node_id && m.address == card.address);
+                let silent_both_ways = as_founded && directory.told_by(raft_id).is_none();
+                let unmoved = directory.was_reached(raft_id, &current, &card.address)
+                    || silent_both_ways && member.address == card.address;
+                !unmoved || address != card.address
+            }
+            Err(_) => true,
+        };
+        is_wrong.then_some(address)
+    }
+}
+
+fn is_of(card: &IdentityCard, member: &Member) -> bool {
+    card.node_id == member.node_id && card.incarnation == member.incarnation
+}

@@ -1,0 +1,110 @@
+//! Whether this node would accept a task, persist it and serve a read.
+//!
+//! Invariant: nothing here waits for the disk, the state machine's lock or another node.
+
+use super::Node;
+use crate::capacity::grows_the_log;
+use crate::error::NodeError;
+use crate::raft::self_check::SelfCheck;
+use api::cluster::Role;
+use api::service::{Containment, Obstacle, Reason};
+use coordinator_core::command::Command;
+use std::time::{Duration, Instant};
+
+impl Node {
+    /// The command line that runs a repair on this node.
+    pub fn command(&self, repair: &str) -> String {
+        format!("holdfast node {repair} {}", self.shared.address)
+    }
+
+    /// What the Raft thread has measured.
+    pub fn self_check(&self) -> SelfCheck {
+        self.shared.check.lock().clone()
+    }
+
+    /// Replaces the containment.
+    pub fn contain(&self, containment: Containment) {
+        self.shared.check.lock().contained = Some((containment, Instant::now()));
+    }
+
+    /// Takes the result of an integrity check of the records in memory.
+    pub fn state_checked(&self, sound: bool) {
+        self.shared.check.lock().altered = !sound;
+    }
+
+    /// The slowest sync of the last seconds.
+    pub fn recent_sync(&self) -> Duration {
+        self.shared.writer.disk.lock().recent_sync()
+    }
+
+    /// Whether its cluster ever accepted a task or a run, or was restored from another one.
+    pub fn held_client_data(&self) -> bool {
+        self.shared.settings.summary().held_client_data || self.restored_from().is_some()
+    }
+
+    /// Why an entry would not reach this node's disk, or not survive a restart.
+    pub fn cannot_persist(&self) -> Option<Obstacle> {
+        let loss = self.shared.writer.disk.lock().loss();
+        loss.or_else(|| self.disk_obstacle())
+    }
+
+    /// Why nothing should be written in the data directory now.
+    pub fn disk_obstacle(&self) -> Option<Obstacle> {
+        self.data_removed()
+            .or_else(|| self.capacity().disk_obstacle())
+            .or_else(|| self.shared.writer.blockage())
+    }
+
+    pub(super) fn data_removed(&self) -> Option<Obstacle> {
+        self.shared.writer.disk.lock().loss().filter(|loss| loss.reason == Reason::DataRemoved)
+    }
+
+    /// Why this node refuses a new task, or would if it led. Faults come before maintenance mode.
+    pub fn refuses(&self) -> Option<Obstacle> {
+        let view = self.view();
+        if matches!(view.role, Role::Uninitialised | Role::Joining | Role::Failed | Role::Removed) {
+            return Some(Reason::NotMember.because(self.not_participating().to_string()));
+        }
+        let state = self.shared.settings.summary();
+        let (unfinished, limit) = (state.unfinished_tasks, self.settings().unfinished_tasks);
+        let at_limit = || format!("{unfinished} of {limit} unfinished tasks (setting unfinished_tasks)");
+        self.fenced()
+            .or_else(|| self.disk_obstacle())
+            .or_else(|| self.capacity().majority_obstacle())
+            .or_else(|| self.capacity().memory_obstacle())
+            .or_else(|| view.leader.is_none().then(|| Reason::NoLeader.because("no leader is known")))
+            .or_else(|| state.maintenance.then(|| Reason::Maintenance.because("maintenance mode is on")))
+            .or_else(|| (unfinished >= limit).then(|| Reason::TaskLimit.because(at_limit())))
+    }
+
+    /// Refuses a command for which this node has no room or no disk. A stalled write may still return.
+    pub(super) fn admit(&self, command: &Command) -> Result<(), NodeError> {
+        self.capacity().admit(command)?;
+        let obstacle = self.data_removed().or_else(|| self.shared.writer.disk.lock().failure());
+        match obstacle.filter(|_| grows_the_log(command)) {
+            Some(Obstacle { reason: Reason::DiskFull, detail }) => Err(NodeError::DiskFull { why: detail }),
+            Some(obstacle) => Err(NodeError::Refusing(obstacle)),
+            None => Ok(()),
+        }
+    }
+
+    /// Why no read may rely on this node's state.
+    pub(super) fn unreadable(&self) -> Option<String> {
+        let divergence = self.shared.check.lock().divergence();
+        self.shared.life.under_repair().or_else(|| {
+            divergence.map(|why| format!("{why} (to replace the state: {})", self.command("force-sync")))
+        })
+    }
+
+    /// Why clients should use another node, whatever this one's role is.
+    pub fn not_ready(&self) -> Option<String> {
+        let (check, leader) = (self.self_check(), self.view().leader);
+        let no_link =
+            self.peers().iter().any(|peer| Some(&peer.node_id) == leader.as_ref() && !peer.reachable);
+        let sheds = check.containment().is_some_and(|containment| containment.shed_reads);
+        self.unreadable()
+            .or_else(|| self.fenced().map(|fence| fence.detail))
+            .or_else(|| (check.isolated || no_link).then(|| "it is cut off from its cluster".into()))
+            .or_else(|| sheds.then(|| "a containment sends reads to other nodes".into()))
+    }
+}

@@ -1,0 +1,284 @@
+//! Strays: nodes that founded a cluster of their own while another one lists them as a member.
+//!
+//! A founder that loses its disk still has the config that says "found a cluster alone". The other members keep
+//! calling it, so it listens before it founds, and joins them. If their call comes too late, it fences itself
+//! against writes until it is set aside or an operator lifts the fence.
+//!
+//! Invariant: only an operator sets client data aside. A write is queued under the fence's lock, so an entry
+//! that is proposed after the fence is applied after every write that passed it.
+
+use super::{MembershipError, Node};
+use crate::error::NodeError;
+use crate::raft::bootstrap::card_at;
+use crate::raft::data_dir::WRITE_FENCE;
+use crate::raft::handshake;
+use crate::raft::identity::{Identity, Member};
+use crate::raft::peer_http::PeerHttp;
+use api::cluster::Status;
+use api::service::{Obstacle, Reason, StrayCall};
+use axum::http::HeaderMap;
+use coordinator_config::Config;
+use coordinator_core::command::Command;
+use futures_util::future::join_all;
+use parking_lot::RwLock;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use tokio::sync::{Mutex, Semaphore};
+
+/// How long an empty node listens before it founds alone. Members call it every 500 ms.
+const LISTEN: Duration = Duration::from_millis(750);
+/// The most callers that are asked for their members at once.
+const MAX_INQUIRIES: u32 = 8;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum WriteFence {
+    Open,
+    Fenced {
+        home_cluster_id: String,
+    },
+    /// An operator has decided that this cluster stays.
+    Lifted,
+}
+
+pub(super) struct StrayGuard {
+    fence: RwLock<WriteFence>,
+    /// Held while the fence is changed or relied on.
+    deciding: Mutex<()>,
+    inquiries: Semaphore,
+    founds_alone: bool,
+}
+
+impl StrayGuard {
+    pub(super) fn open(config: &Config, identity: &Identity) -> StrayGuard {
+        // If the file is unreadable, the next call of a member fences the node again.
+        let bytes = std::fs::read(config.data_dir.join(WRITE_FENCE)).unwrap_or_default();
+        let saved = serde_json::from_slice::<(String, WriteFence)>(&bytes).ok();
+        let saved = saved
+            .filter(|(cluster_id, _)| identity.founding().is_some_and(|own| own.cluster_id == *cluster_id));
+        StrayGuard {
+            fence: RwLock::new(saved.map_or(WriteFence::Open, |(_, fence)| fence)),
+            deciding: Mutex::default(),
+            inquiries: Semaphore::new(MAX_INQUIRIES as usize),
+            founds_alone: !config.enable_redundancy
+                || config.peers.iter().all(|peer| peer.address() == config.address()),
+        }
+    }
+}
+
+fn refused<T>(why: impl Into<String>) -> Result<T, MembershipError> {
+    Err(MembershipError::Refused(why.into()))
+}
+
+impl Node {
+    fn write_fence(&self) -> WriteFence {
+        self.shared.stray.fence.read().clone()
+    }
+
+    /// Why this node is fenced, and what to do.
+    pub fn fenced(&self) -> Option<Obstacle> {
+        self.explain(&self.write_fence())
+    }
+
+    fn explain(&self, fence: &WriteFence) -> Option<Obstacle> {
+        let WriteFence::Fenced { home_cluster_id } = fence else { return None };
+        Some(Reason::Fenced.because(format!(
+"this node runs a cluster of its own, but is a member of cluster {home_cluster_id} (to return it: {}; to keep it apart: {})",
+self.command("set-aside"), self.command("unfence"))))
+    }
+
+    pub(super) fn unless_fenced(
+        &self,
+        command: &Command,
+        queue: impl FnOnce() -> Result<(), NodeError>,
+    ) -> Result<(), NodeError> {
+        let fence = self.shared.stray.fence.read();
+        match self.explain(&fence) {
+            Some(obstacle) if !matches!(command, Command::Checkpoint) => Err(NodeError::Refusing(obstacle)),
+            _ => queue(),
+        }
+    }
+
+    /// Takes effect even if it can't be saved.
+    async fn set_fence(&self, fence: WriteFence) -> Result<(), MembershipError> {
+        *self.shared.stray.fence.write() = fence.clone();
+        let node = self.clone();
+        self.on_disk(move || {
+            let bytes = serde_json::to_vec(&(node.founded_cluster(), fence))?;
+            program::durable::replace(&node.shared.data_dir.join(WRITE_FENCE), &bytes)
+        })
+        .await
+    }
+
+    async fn on_disk(
+        &self,
+        write: impl FnOnce() -> std::io::Result<()> + Send + 'static,
+    ) -> Result<(), MembershipError> {
+        let written = tokio::task::spawn_blocking(write).await.unwrap_or_else(|error| Err(error.into()));
+        written
+            .or_else(|error| refused(format!("can't write in {}: {error}", self.shared.data_dir.display())))
+    }
+
+    /// The cluster of the data directory, also if Raft never started.
+    fn founded_cluster(&self) -> Option<String> {
+        self.identity_card().founding.map(|founding| founding.cluster_id)
+    }
+
+    /// Lets an empty node that would found a cluster alone find out first whether it has one.
+    pub async fn look_for_home(&self, config: &Config) {
+        if self.shared.stray.founds_alone
+            && self.founded_cluster().is_none()
+            && !self.shared.bootstrap.rejoins()
+        {
+            let asked = join_all(config.peers.iter().map(|peer| self.inquire(peer.address())));
+            tokio::join!(asked, tokio::time::sleep(LISTEN));
+            drop(self.shared.stray.inquiries.acquire_many(MAX_INQUIRIES).await);
+        }
+    }
+
+    /// Takes note of the handshake of a peer that has passed peer authentication.
+    pub fn called_by(&self, headers: &HeaderMap) {
+        let Some((cluster_id, address)) = handshake::caller(headers) else { return };
+        let matters = match self.cluster_id() {
+            Some(own) => own != cluster_id && self.may_be_stray(),
+            None => self.shared.stray.founds_alone,
+        };
+        if matters {
+            let node = self.clone();
+            tokio::spawn(async move {
+                if let Ok(_permit) = node.shared.stray.inquiries.try_acquire() {
+                    node.inquire(address).await;
+                }
+            });
+        }
+    }
+
+    fn may_be_stray(&self) -> bool {
+        let founded_empty =
+            self.founding().is_some_and(|f| f.members.len() == 1 && f.restored_from.is_none());
+        founded_empty
+            && self.leads()
+            && self.membership().voters.len() == 1
+            && self.write_fence() == WriteFence::Open
+    }
+
+    /// Joins the cluster of the node at `address`, or fences this node, if that cluster lists it as a member.
+    async fn inquire(&self, address: String) {
+        let Some((home_cluster_id, member)) = self.listed_by(&address).await else { return };
+        let _deciding = self.shared.stray.deciding.lock().await;
+        let saved = if self.may_be_stray() {
+            let saved = self.set_fence(WriteFence::Fenced { home_cluster_id }).await;
+            tracing::error!(why = self.fenced().map(|fence| fence.detail), "refusing all writes");
+            saved
+        } else {
+            let bootstrap = self.shared.bootstrap.clone();
+            self.on_disk(move || {
+                bootstrap.belongs_to(&home_cluster_id, member).map_err(std::io::Error::other)
+            })
+            .await
+        };
+        if let Err(error) = saved {
+            tracing::warn!(%error, "can't save which cluster this node belongs to");
+        }
+    }
+
+    async fn listed_by(&self, address: &str) -> Option<(String, Member)> {
+        let (cluster_id, member) = self.member_at(address).await?;
+        let status: Status = PeerHttp::new(self.outbound().ok()?).get(address, "/api/status").await.ok()?;
+        let listed = status.voters.iter().chain(&status.learners).any(|id| id == self.node_id());
+        // A cluster that was restored from this one has no claim on it.
+        let ours =
+            self.cluster_id().is_some_and(|own| own == cluster_id || status.restored_from == Some(own));
+        (listed && !ours).then_some((cluster_id, member))
+    }
+
+    /// The other node at `address`, with its cluster.
+    async fn member_at(&self, address: &str) -> Option<(String, Member)> {
+        let card = card_at(&self.outbound().ok()?, address)
+            .await
+            .ok()
+            .filter(|card| card.node_id != self.node_id())?;
+        Some((
+            card.founding?.cluster_id,
+            Member { node_id: card.node_id, incarnation: card.incarnation, address: address.into() },
+        ))
+    }
+
+    /// Stops a stray from accepting writes, also after a restart.
+    pub async fn fence_writes(&self, call: &StrayCall) -> Result<(), MembershipError> {
+        let _deciding = self.shared.stray.deciding.lock().await;
+        self.check_stray(call)?;
+        let before = self.write_fence();
+        self.set_fence(WriteFence::Fenced { home_cluster_id: call.home_cluster_id.clone() }).await?;
+        let checked = self.check_behind_fence(call).await;
+        match checked {
+            Ok(()) => tracing::warn!(home = call.home_cluster_id, "this node was fenced against writes"),
+            Err(_) => self.set_fence(before).await?,
+        }
+        checked
+    }
+
+    /// Lifts the fence. From now on, only an operator can fence this cluster.
+    pub async fn unfence_writes(&self) -> Result<(), MembershipError> {
+        let _deciding = self.shared.stray.deciding.lock().await;
+        if self.restart().is_cancelled() || self.founded_cluster().is_none() {
+            return refused("this node has no cluster to keep: it is restarting, or has yet to join one");
+        }
+        tracing::warn!("an operator lifted the fence against writes");
+        self.set_fence(WriteFence::Lifted).await
+    }
+
+    /// Restarts a stray as a new member of its home cluster, with its state in quarantine.
+    pub async fn set_aside(&self, call: &StrayCall) -> Result<(), MembershipError> {
+        let _deciding = self.shared.stray.deciding.lock().await;
+        self.check_stray(call)?;
+        let home = call.home_cluster_id.clone();
+        let fence = WriteFence::Fenced { home_cluster_id: home.clone() };
+        if !call.by_hand && self.write_fence() != fence {
+            return refused(format!("this node must first be fenced as a member of cluster {home}"));
+        }
+        self.check_behind_fence(call).await?;
+        let found = join_all(call.peers.iter().map(|address| self.member_at(address))).await;
+        let members: Vec<_> =
+            found.into_iter().flatten().filter(|(id, _)| *id == home).map(|(_, member)| member).collect();
+        if members.is_empty() {
+            return refused(format!(
+                "no member of cluster {home} answers this node at [{}]",
+                call.peers.join(", ")
+            ));
+        }
+        self.set_fence(fence).await?;
+        let (node, why) =
+            (self.clone(), format!("cluster {} was set aside for cluster {home}", call.cluster_id));
+        self.on_disk(move || node.start_over(home, members, why).map_err(std::io::Error::other)).await
+    }
+
+    fn check_stray(&self, call: &StrayCall) -> Result<(), MembershipError> {
+        if self.founded_cluster().as_ref() != Some(&call.cluster_id) {
+            return refused(format!("this node is not in cluster {}; nothing was done", call.cluster_id));
+        }
+        let why = match self.write_fence() {
+            _ if call.by_hand => return Ok(()),
+            WriteFence::Lifted => "an operator has lifted this node's fence",
+            _ if self.held_client_data() => "this node's cluster has held client data",
+            _ => return Ok(()),
+        };
+        refused(format!("{why}, so only an operator may set it aside: {}", self.command("set-aside")))
+    }
+
+    /// Checks again once everything that passed the fence is applied.
+    async fn check_behind_fence(&self, call: &StrayCall) -> Result<(), MembershipError> {
+        if call.by_hand {
+            return Ok(());
+        }
+        if self.leads() {
+            self.propose(Command::Checkpoint).await?;
+        } else {
+            let view = self.view();
+            if self.transport().is_none() || view.term == 0 || self.applied_index() < view.last_index {
+                return refused("this node has not applied its whole log, which may hold client data");
+            }
+        }
+        self.check_stray(call)
+    }
+}

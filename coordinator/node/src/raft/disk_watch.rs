@@ -1,0 +1,201 @@
+//! Whether a write would reach the disk, known without any traffic.
+//!
+//! A process keeps writing into a file that was deleted or moved, and every sync succeeds. So a thread checks
+//! that the log's paths still lead to the files that the engine has open. It also syncs one block of an unnamed
+//! file beside them, which shows a used-up quota, a read-only file system and a disk that hangs.
+
+use super::log::WriterProgress;
+use super::log_end;
+use api::service::{Obstacle, Reason};
+use parking_lot::Mutex;
+use rustix::io::Errno;
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use tokio_util::sync::CancellationToken;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// A write that takes longer has stalled.
+const STALL_LIMIT: Duration = Duration::from_secs(2);
+/// How long a sync counts as recent.
+const RECENT: Duration = Duration::from_secs(2);
+
+/// What is known of the disk. Its lock is never held during IO.
+#[derive(Debug, Default)]
+pub struct DiskState {
+    /// Which file is gone.
+    pub removed: Option<String>,
+    /// Which bytes of the log fail their checksum.
+    pub damage: Option<String>,
+    /// Why the log writer is retrying.
+    pub(super) write_failure: Option<Obstacle>,
+    probe_failure: Option<Obstacle>,
+    probing_since: Option<Instant>,
+    slowest_sync: Option<(Instant, Duration)>,
+}
+
+impl DiskState {
+    /// Why writes fail.
+    pub fn failure(&self) -> Option<Obstacle> {
+        self.write_failure.clone().or_else(|| self.probe_failure.clone())
+    }
+
+    /// Why the log would not survive a restart.
+    pub fn loss(&self) -> Option<Obstacle> {
+        let removed = self.removed.as_ref().map(|why| Reason::DataRemoved.because(why));
+        removed.or_else(|| self.damage.as_ref().map(|why| Reason::LogDamaged.because(why)))
+    }
+
+    /// The slowest of the recent syncs.
+    pub fn recent_sync(&self) -> Duration {
+        self.slowest_sync.filter(|(at, _)| at.elapsed() < RECENT).map_or(Duration::ZERO, |(_, took)| took)
+    }
+
+    pub(super) fn synced(&mut self, took: Duration) {
+        if took >= self.recent_sync() {
+            self.slowest_sync = Some((Instant::now(), took));
+        }
+    }
+}
+
+impl WriterProgress {
+    /// Why writes fail or don't return.
+    pub fn blockage(&self) -> Option<Obstacle> {
+        let writing_since = *self.busy_since.lock();
+        let disk = self.disk.lock();
+        disk.failure().or_else(|| {
+            let took = writing_since.into_iter().chain(disk.probing_since).min()?.elapsed();
+            (took > STALL_LIMIT).then(|| {
+                Reason::DiskStalled.because(format!("a write has not returned for {} ms", took.as_millis()))
+            })
+        })
+    }
+}
+
+/// The obstacle behind a failed write in `folder`.
+pub(super) fn write_obstacle(folder: &Path, error: &std::io::Error) -> Obstacle {
+    let full = matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded);
+    let reason = if full { Reason::DiskFull } else { Reason::DiskFailing };
+    reason.because(format!("can't write in {}: {error}", folder.display()))
+}
+
+/// The files of an open log, with device and inode.
+#[derive(Debug)]
+pub(super) struct LogFiles {
+    folder: PathBuf,
+    seen: Mutex<BTreeMap<PathBuf, (u64, u64)>>,
+}
+
+impl LogFiles {
+    pub(super) fn new(folder: &Path) -> LogFiles {
+        let files = LogFiles { folder: folder.into(), seen: Mutex::default() };
+        files.missing();
+        files
+    }
+
+    /// Returns a file that is no longer in its place. Otherwise it notes the new ones.
+    fn missing(&self) -> Option<PathBuf> {
+        let mut seen = self.seen.lock();
+        for (path, id) in &*seen {
+            if file_id(path).map_or_else(|error| is_gone(&error), |now| now != *id) {
+                return Some(path.clone());
+            }
+        }
+        for path in log_end::files(&self.folder).unwrap_or_default() {
+            if let Ok(id) = file_id(&path) {
+                seen.entry(path).or_insert(id);
+            }
+        }
+        None
+    }
+
+    /// Lets the engine delete old files, unless their paths may lead to other files by now.
+    pub(super) fn purge<T>(&self, purge: impl FnOnce() -> T) -> Option<T> {
+        self.missing().is_none().then(|| {
+            let mut seen = self.seen.lock();
+            let outcome = purge();
+            // The engine purges from the oldest file on, and never the one that it appends to.
+            let active = seen.keys().rfind(|path| path.extension().is_some_and(|e| e == "raftlog")).cloned();
+            let rotated =
+                |path: &PathBuf| log_end::files(&self.folder).is_ok_and(|all| all.last() > Some(path));
+            seen.retain(|path, _| path.exists() || Some(path) == active.as_ref() && !rotated(path));
+            outcome
+        })
+    }
+
+    /// Keeps `progress` current until `end`.
+    pub(super) fn watch(&self, progress: &WriterProgress, end: &CancellationToken) {
+        let identity = self.folder.with_file_name("identity.json");
+        let mut probed = Instant::now();
+        while !end.is_cancelled() {
+            let no_identity = file_id(&identity).is_err_and(|error| is_gone(&error));
+            let missing = self.missing().or_else(|| no_identity.then(|| identity.clone()));
+            progress.disk.lock().removed = missing
+                .map(|path| format!("{} was deleted, moved or replaced while the node ran", path.display()));
+            if probed.elapsed() >= PROBE_INTERVAL {
+                probed = Instant::now();
+                progress.disk.lock().probing_since = Some(probed);
+                let failure = self.probe();
+                let mut disk = progress.disk.lock();
+                (disk.probing_since, disk.probe_failure) = (None, failure);
+                disk.synced(probed.elapsed());
+            }
+            std::thread::sleep(CHECK_INTERVAL);
+        }
+        progress.disk.lock().probe_failure = None;
+    }
+
+    fn probe(&self) -> Option<Obstacle> {
+        let write = |file: std::fs::File| file.write_all_at(&[1; 4096], 0).and_then(|()| file.sync_data());
+        let error = tempfile::tempfile_in(&self.folder).and_then(write).err()?;
+        // Neither is the disk's fault. Some kernels refuse an unnamed file in a deleted folder with EPERM.
+        let no_descriptor = matches!(Errno::from_io_error(&error), Some(Errno::MFILE | Errno::NFILE));
+        let removed = file_id(&self.folder).is_err_and(|error| is_gone(&error));
+        (!no_descriptor && !removed).then(|| write_obstacle(&self.folder, &error))
+    }
+}
+
+fn file_id(path: &Path) -> std::io::Result<(u64, u64)> {
+    path.metadata().map(|found| (found.dev(), found.ino()))
+}
+
+fn is_gone(error: &std::io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::StaleNetworkFileHandle)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_moved_or_replaced_file_is_missing_and_a_purged_one_is_not() {
+        let folder = tempfile::tempdir().unwrap();
+        let [old, active, away] = ["1.raftlog", "2.raftlog", "away"].map(|name| folder.path().join(name));
+        for path in [&old, &active] {
+            std::fs::write(path, "entries").unwrap();
+        }
+        let files = LogFiles::new(folder.path());
+        files.purge(|| std::fs::remove_file(&old).unwrap()).unwrap();
+        assert_eq!((files.missing(), files.probe()), (None, None));
+
+        std::fs::rename(&active, &away).unwrap();
+        assert_eq!(files.missing().as_ref(), Some(&active));
+        std::fs::copy(&away, &active).unwrap();
+        assert_eq!((files.purge(|| ()), files.missing().as_ref()), (None, Some(&active)));
+        std::fs::rename(&away, &active).unwrap();
+        assert_eq!(files.missing(), None);
+
+        files.purge(|| std::fs::remove_file(&active).unwrap()).unwrap();
+        assert_eq!(files.missing(), Some(active));
+    }
+
+    #[test]
+    fn a_used_up_quota_is_a_full_disk() {
+        let reasons = [Errno::DQUOT, Errno::NOSPC, Errno::ROFS]
+            .map(|errno| write_obstacle(Path::new("raft"), &errno.into()).reason);
+        assert_eq!(reasons, [Reason::DiskFull, Reason::DiskFull, Reason::DiskFailing]);
+    }
+}

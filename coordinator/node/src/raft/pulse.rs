@@ -1,0 +1,97 @@
+//! What a node tells its peers about itself.
+//!
+//! Invariant: every release reads the fields of [`Pulse`] by position, so they never change. Additions follow
+//! behind them, where a release that does not know them ignores them.
+
+use coordinator_core::machine::Checkpoint;
+use coordinator_core::replica::{Release, VoterSets};
+use serde::{Deserialize, Serialize};
+
+/// How a node stands, told to every peer ten times a second.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pulse {
+    /// True on the leader.
+    pub leads: bool,
+    /// True where it knows one.
+    pub knows_leader: bool,
+    /// True where its log lost its end.
+    pub suspect: bool,
+    /// Its term.
+    pub term: u64,
+    /// Last index of its log.
+    pub last_index: u64,
+    /// Term of that entry.
+    pub last_term: u64,
+    /// Where it is suspect: the index up to which its log is known to be its leader's.
+    pub verified_index: u64,
+    /// Its commit index.
+    pub commit_index: u64,
+    /// Term of the entry there.
+    pub commit_term: u64,
+    /// True while it fetches a snapshot.
+    pub fetching: bool,
+    /// What is wrong with it.
+    pub trouble: Trouble,
+    /// Who votes, as far as it knows.
+    pub sets: VoterSets,
+    /// What it says of damaged logs.
+    pub release: Release,
+    /// All defaults if the peer's release does not send it.
+    #[serde(skip)]
+    pub condition: Condition,
+}
+
+/// Why a node can't be counted on.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Trouble {
+    /// Its disk, log writer or applier makes no progress.
+    pub stalled: bool,
+    /// Its disk or its quota is full.
+    pub full: bool,
+}
+
+/// What else decides whether a node should lead, commit or serve reads.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Condition {
+    /// No entry reaches its disk now.
+    pub disk_blocked: bool,
+    /// It is over or near its memory limit.
+    pub memory_short: bool,
+    /// Its state is known to be wrong.
+    pub diverged: bool,
+    /// A containment makes it the last choice as a successor.
+    pub avoids_leadership: bool,
+    /// Its newest checkpoint.
+    pub checkpoint: Option<Checkpoint>,
+}
+
+impl Pulse {
+    /// A frame's payload; the peer echoes `sent`.
+    pub(super) fn encode(&self, sent: u64) -> postcard::Result<Vec<u8>> {
+        postcard::to_stdvec(&(sent, self, self.condition))
+    }
+
+    pub(super) fn decode(payload: &[u8]) -> postcard::Result<(u64, Pulse)> {
+        let ((sent, mut pulse), rest) = postcard::take_from_bytes::<(u64, Pulse)>(payload)?;
+        if !rest.is_empty() {
+            pulse.condition = postcard::from_bytes(rest)?;
+        }
+        Ok((sent, pulse))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn releases_with_and_without_the_condition_read_each_other() {
+        let without = Pulse { term: 3, ..Pulse::default() };
+        let with =
+            Pulse { condition: Condition { diverged: true, ..Condition::default() }, ..without.clone() };
+        let payload = with.encode(7).unwrap();
+        assert_eq!(Pulse::decode(&payload), Ok((7, with)));
+        assert_eq!(postcard::from_bytes(&payload), Ok((7_u64, without.clone())));
+        assert_eq!(Pulse::decode(&postcard::to_stdvec(&(7_u64, &without)).unwrap()), Ok((7, without)));
+    }
+}

@@ -1,0 +1,130 @@
+//! What the owner thread measures of its own node, once a tick.
+//!
+//! A leader proves that it can commit without writing anything. A probe notes the end of the log, and is
+//! complete when that index is applied and a quorum, whose disks take writes ([`super::disk_watch`]), answers
+//! heartbeats. Then the next probe begins. Readers get the time at which it began, so the wait also grows
+//! while this thread is stuck.
+
+use super::driver::{Driver, TICK, Waiting};
+use api::service::Containment;
+use coordinator_core::machine::Checkpoint;
+use coordinator_core::members::checks::quorum;
+use coordinator_core::replica::OlderEntries;
+use std::fs::File;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Silence counts as isolation after two election timeouts, but not before three pulses are missing.
+const MIN_ISOLATION: Duration = Duration::from_millis(300);
+
+/// What the owner thread shares with health checks and admin calls.
+#[derive(Debug, Clone, Default)]
+pub struct SelfCheck {
+    /// How often the thread stood still for longer than an election timeout.
+    pub stalls: u64,
+    /// How often the node lost contact with every peer.
+    pub isolations: u64,
+    /// Whether it hears no peer now, and needs one.
+    pub isolated: bool,
+    /// The kernel's scheduler statistics of the thread.
+    pub schedstat: Option<Arc<File>>,
+    /// Whether an integrity check found altered records in memory.
+    pub(crate) altered: bool,
+    /// The checkpoint at which a majority agrees on another state.
+    pub(crate) outvoted_at: Option<u64>,
+    /// The last containment, and when it began.
+    pub(crate) contained: Option<(Containment, Instant)>,
+    /// The index that the leader's probe waits for, and since when.
+    pub(crate) probe: Option<(u64, Instant)>,
+}
+
+impl SelfCheck {
+    /// The containment in force, with the time that is left.
+    pub fn containment(&self) -> Option<Containment> {
+        let (containment, since) = self.contained?;
+        let ttl_ms = containment.ttl_ms.saturating_sub(since.elapsed().as_millis() as u64);
+        (ttl_ms > 0).then_some(Containment { ttl_ms, ..containment })
+    }
+
+    /// How long the leader has waited for a commit.
+    pub fn commit_wait(&self) -> Duration {
+        self.probe.map_or(Duration::ZERO, |(_, since)| since.elapsed().saturating_sub(TICK))
+    }
+
+    /// How the node knows that its state is wrong.
+    pub fn divergence(&self) -> Option<String> {
+        let outvoted =
+            self.outvoted_at.map(|index| format!("its state differs from the majority's at index {index}"));
+        outvoted.or_else(|| self.altered.then(|| "records in its memory were altered".into()))
+    }
+}
+
+impl<O: OlderEntries> Driver<O> {
+    /// `due` ticks have passed since the last call.
+    pub(super) fn check_self(&mut self, due: usize, waiting: &mut Waiting) {
+        let mut check = self.fitness.check.lock();
+        let (factor, avoid) =
+            check.containment().map_or((1, false), |c| (c.timer_factor, c.avoid_leadership));
+        self.replica.contain(factor, avoid);
+
+        let timeout = self.fitness.election_timeout;
+        check.stalls += u64::from(TICK * due as u32 > timeout);
+        // One tick, however many were due: a thread that stood still has not listened.
+        waiting.silence =
+            waiting.silence.map(|silence| silence + TICK).filter(|_| waiting.sets.voters != [self.raft_id]);
+        let isolated = waiting.silence.is_some_and(|silence| silence > MIN_ISOLATION.max(2 * timeout));
+        check.isolations += u64::from(isolated && !check.isolated);
+        check.isolated = isolated;
+
+        let standing = self.replica.standing();
+        if standing.role != raft::StateRole::Leader {
+            check.probe = None;
+        } else if check
+            .probe
+            .is_none_or(|(index, _)| index <= waiting.applied && self.quorum_persists(waiting))
+        {
+            check.probe = Some((standing.last, Instant::now()));
+        }
+
+        if let Some(own) = waiting.condition.checkpoint {
+            let told = |id: &u64| {
+                if *id == self.raft_id { Some(own) } else { waiting.ends.get(id)?.condition.checkpoint }
+            };
+            let voters: Vec<_> = waiting.sets.voters.iter().map(told).collect();
+            if let Some(agreed) = majority_checksum(own.index, &voters) {
+                check.outvoted_at = (agreed != own.checksum).then(|| check.outvoted_at.unwrap_or(own.index));
+            }
+        }
+    }
+
+    /// The leader must be among them: it applies only what it has written itself.
+    fn quorum_persists(&self, waiting: &Waiting) -> bool {
+        let persists = |id: &&u64| {
+            let blocked = waiting.ends.get(id).is_some_and(|pulse| pulse.condition.disk_blocked);
+            **id == self.raft_id || self.replica.heard_lately(**id) && !blocked
+        };
+        let agree = |set: &[u64]| set.is_empty() || set.iter().filter(persists).count() >= quorum(set.len());
+        !waiting.condition.disk_blocked && agree(&waiting.sets.voters) && agree(&waiting.sets.outgoing)
+    }
+}
+
+/// The checksum at `index` that a majority has, given each voter's newest checkpoint.
+fn majority_checksum(index: u64, voters: &[Option<Checkpoint>]) -> Option<u128> {
+    let checksums =
+        || voters.iter().flatten().filter(|point| point.index == index).map(|point| point.checksum);
+    checksums().find(|one| checksums().filter(|other| other == one).count() >= quorum(voters.len()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_majority_at_the_same_index_outvotes_a_node() {
+        let at = |index, checksum| Some(Checkpoint { index, checksum, log_chain: 0 });
+        assert_eq!(majority_checksum(9, &[at(9, 1), at(9, 2), at(9, 2)]), Some(2));
+        for third in [None, at(8, 2), at(9, 3)] {
+            assert_eq!(majority_checksum(9, &[at(9, 1), at(9, 2), third]), None);
+        }
+    }
+}
