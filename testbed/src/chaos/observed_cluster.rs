@@ -87,14 +87,9 @@ impl ObservedCluster {
 
     /// Kinds of findings above info, with their nodes.
     pub async fn findings(&self) -> Result<Named, String> {
-        self.findings_and("").await
-    }
-
-    /// The same, and those of this kind that are no more than news: a node repairs itself.
-    pub async fn findings_and(&self, news: &str) -> Result<Named, String> {
         let mut found = Named::new();
         for finding in self.anomalies().await? {
-            if finding["severity"] == "info" && finding["kind"] != news {
+            if finding["severity"] == "info" {
                 continue;
             }
             let kind = finding["kind"].as_str().unwrap_or_default().to_owned();

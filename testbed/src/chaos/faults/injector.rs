@@ -363,7 +363,8 @@ impl Injector {
             "task_id": id,
             "type": "command",
             "config": {"command": format!("echo {word}")},
-            "requirements": {"labels": {"nobody": "has-it"}},
+            // No worker with a free slot has this label.
+            "requirements": {"labels": {"pool": "busy"}},
         });
         let submitted = client.post::<_, Value>("/api/tasks", &task, Repeat::Never).await;
         submitted.map_err(Error::client("submit a task"))?;

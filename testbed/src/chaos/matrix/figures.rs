@@ -181,10 +181,21 @@ impl Figures {
                 values.len()
             )
         });
+        let contained_ms = self
+            .trials
+            .iter()
+            .filter(|t| t.ending == Ending::Contained)
+            .filter_map(|t| t.p99_and_baseline_ms);
+        let (p99s, baselines) = contained_ms.unzip();
+        let latency = median(p99s).zip(median(baselines)).map_or(String::new(), |(p99, baseline)| {
+            format!(
+                "- Under containment, the median p99 is {p99:.0} ms, and its baseline {baseline:.0} ms.\n"
+            )
+        });
         format!(
             "**{} of {} trials passed.** Repaired: {repaired}. Contained: {contained}. Ended by an operator: {operator}. Open: {open}.\n\
             Wrong headlines: {}. False findings: {}. Wrong actions: {}. Acknowledged writes lost: {} of {}.\n\n\
-            Times are the median / the longest.\n\n{}\n{}\n",
+            Times are the median / the longest.\n\n{}{latency}\n{}\n",
             sum(|trial| trial.passed().into()),
             self.trials.len(),
             sum(|trial| trial.wrong_headlines.len()),

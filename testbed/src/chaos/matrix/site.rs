@@ -112,7 +112,8 @@ impl Site {
         let task = json!({"type": "command", "config": {"command": "sleep 600"}, "timeout_seconds": 600});
         let submitted = self.injector.client.post_keyed::<_, Value>("/api/tasks", &task, "long").await;
         submitted.map_err(Error::client("submit a task"))?;
-        let arguments = ["worker", "--slots", "1", "--coordinators", &self.home_addresses().join(",")];
+        let arguments =
+            ["worker", "--slots=1", "--labels=pool=busy", "--coordinators", &self.home_addresses().join(",")];
         self.spawn("holdfast", &arguments.map(str::to_owned))
     }
 
@@ -131,7 +132,8 @@ impl Site {
 
     fn spawn(&mut self, name: &'static str, arguments: &[String]) -> Result<(), Error> {
         let (program, log) = (Binaries::find()?.path(name)?, self.folder.join(format!("logs/{name}.log")));
-        self.programs.push(Started::spawn(name, &program, arguments, &log, Lifetime::WithParent)?);
+        // Linux shares the CPU out by session: in ours, it would take time from the link proxies.
+        self.programs.push(Started::spawn(name, &program, arguments, &log, Lifetime::OwnSession)?);
         Ok(())
     }
 
