@@ -8,6 +8,7 @@ use api::cluster::{Role, Status};
 use client::Client;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
@@ -28,11 +29,14 @@ pub fn now_s() -> f64 {
 
 /// A timeline that several tasks add to.
 #[derive(Clone, Default)]
-pub struct Recorder(Arc<Mutex<Timeline>>);
+pub struct Recorder {
+    timeline: Arc<Mutex<Timeline>>,
+    reconnect: Arc<AtomicBool>,
+}
 
 impl Recorder {
     pub fn timeline(&self) -> MutexGuard<'_, Timeline> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.timeline.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn note(&self, event: String) {
@@ -45,17 +49,26 @@ impl Recorder {
 
     /// Writes to these nodes for as long as `tasks` lives.
     pub fn write(&self, addresses: Vec<String>, tasks: &mut JoinSet<()>) -> Result<(), Error> {
-        let client = Client::new(addresses).map_err(Error::client("make a client"))?;
-        let (client, recorder) = (client.with_deadline(WRITE_DEADLINE), self.clone());
+        let connect =
+            move || Client::new(addresses.clone()).map(|client| client.with_deadline(WRITE_DEADLINE));
+        let (mut client, recorder) = (connect().map_err(Error::client("make a client"))?, self.clone());
         tasks.spawn(async move {
             let mut in_flight = JoinSet::new();
             for number in 0..u64::MAX {
+                if recorder.reconnect.swap(false, Ordering::Relaxed) {
+                    client = connect().unwrap_or(client);
+                }
                 in_flight.spawn(recorder.clone().submit(client.clone(), format!("write-{number}")));
                 while in_flight.try_join_next().is_some() {}
                 sleep(WRITE_EVERY).await;
             }
         });
         Ok(())
+    }
+
+    /// Has the client give up the connections that it keeps.
+    pub fn reconnect(&self) {
+        self.reconnect.store(true, Ordering::Relaxed);
     }
 
     async fn submit(self, client: Client, id: String) {

@@ -140,6 +140,11 @@ impl Trial<'_> {
             ));
         }
         self.zero_s = now_s();
+        if self.variant.has(|way| way == Way::Crowd) {
+            // The limit refuses only new connections, once the node has read it.
+            sleep(SAMPLE_EVERY).await;
+            self.recorder.reconnect();
+        }
         Ok(())
     }
 
