@@ -9,7 +9,6 @@ use crate::Error;
 use rand::RngExt;
 use rustix::fs::{FlockOperation, flock};
 use std::fs::{File, OpenOptions};
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -86,7 +85,9 @@ fn take_one(folder: &Path, port: u16) -> Option<File> {
     let path = folder.join(port.to_string());
     let lock = OpenOptions::new().create(true).truncate(false).write(true).open(path).ok()?;
     flock(&lock, FlockOperation::NonBlockingLockExclusive).ok()?;
-    TcpListener::bind(("127.0.0.1", port)).ok()?;
+    // It does not listen: a child that another thread forks now holds the socket for a moment, and would block the port.
+    let probe = tokio::net::TcpSocket::new_v4().ok()?;
+    probe.set_reuseaddr(true).and_then(|()| probe.bind(([127, 0, 0, 1], port).into())).ok()?;
     Some(lock)
 }
 

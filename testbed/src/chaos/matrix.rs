@@ -27,6 +27,9 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use variants::Variant;
 
+/// A machine that delays writes for longer than this causes elections by itself.
+const ELECTION_TIMEOUT_S: f64 = 0.15;
+
 /// What to inject, and how often.
 #[derive(Debug, Clone, Args)]
 pub struct Arguments {
@@ -119,10 +122,17 @@ async fn run_trial(
     control: &Recorder,
 ) -> Result<Outcome, Error> {
     let (folder, mut outcome) = (folder(variant.name)?, Outcome::new(variant, number));
+    let began_s = recorder::now_s();
     if let Err(error) = trial::run(variant, folder.path(), daemon, control, &mut outcome).await {
         outcome.problems.push(format!("the trial could not be run: {error}"));
     }
     if !outcome.passed() {
+        let p99_s = control.timeline().p99_s(began_s, recorder::now_s());
+        if p99_s > ELECTION_TIMEOUT_S {
+            outcome.problems.push(format!(
+                "the machine is overloaded: p99 without a fault was {p99_s:.2} s; lower --jobs"
+            ));
+        }
         outcome.folder = Some(folder.keep());
     }
     Ok(outcome)

@@ -234,7 +234,7 @@ impl Injector {
             Way::MoveData => move_aside(&place.data_dir)?,
             Way::FoundAnother => self.found_another(node, false).await?,
             Way::FoundAnotherAndWrite => self.found_another(node, true).await?,
-            Way::RestoreOne => self.restore_one(place)?,
+            Way::RestoreOne => self.restore_one(place).await?,
         }
         Ok(Instant::now())
     }
@@ -387,7 +387,7 @@ impl Injector {
     }
 
     /// A backup of the cluster takes the place of what a node has.
-    fn restore_one(&self, place: &NodePlace) -> Result<(), Error> {
+    async fn restore_one(&self, place: &NodePlace) -> Result<(), Error> {
         let (program, backup) =
             (Binaries::find()?.path("coordinator")?, place.data_dir.with_extension("tar"));
         let _ = std::fs::remove_file(&backup);
@@ -398,7 +398,9 @@ impl Injector {
         let mut restore = Command::new(&program);
         restore.args(["restore", "--backup"]).arg(&backup).arg("--config").arg(&place.config);
         process::run(&mut restore).map_err(Error::Setting)?;
-        start_coordinator(place)
+        start_coordinator(place)?;
+        let url = place.url("/api/status");
+        wait::until("the restored node to answer", LIMIT, || wait::answers(&self.http, &url)).await
     }
 
     /// It gets its disk and its config back.

@@ -202,7 +202,7 @@ impl Trial<'_> {
         let read = |record: &Value| {
             let at: Timestamp = record["at"].as_str()?.parse().ok()?;
             let incident = Incident::deserialize(record).ok().filter(|incident| !incident.kind.is_empty())?;
-            Some((at.as_duration().as_secs_f64(), incident))
+            Some((now_s() - Timestamp::now().duration_since(at).as_secs_f64(), incident))
         };
         self.site.audit().iter().filter_map(read).collect()
     }
@@ -367,7 +367,7 @@ impl Trial<'_> {
         let (variant, audit, timeline) = (self.variant, self.audit(), self.recorder.timeline());
         let (outcome, has_daemon) = (&mut *self.outcome, self.site.daemon.is_some());
         (outcome.wrong_headlines, outcome.headline_s) = verdict::headline(variant, &timeline, self.zero_s);
-        outcome.false_findings = verdict::false_findings(variant, &timeline.samples, &audit);
+        outcome.false_findings = verdict::false_findings(variant, &timeline.samples, &audit, self.zero_s);
         outcome.problems.extend(verdict::naming(variant, &timeline.samples, has_daemon.then_some(&audit)));
         outcome
             .problems

@@ -80,14 +80,26 @@ pub fn headline(variant: &Variant, timeline: &Timeline, zero_s: f64) -> (Vec<Str
 }
 
 /// Findings above info that name none of the injected faults.
-pub fn false_findings(variant: &Variant, samples: &[Sample], audit: &[Audited]) -> Vec<String> {
-    let monitor = samples.iter().flat_map(|sample| &sample.incidents).map(|incident| ("monitor", incident));
-    let daemon =
-        samples.iter().flat_map(|sample| &sample.plans).chain(audit.iter().map(|(_, record)| record));
-    let found = monitor.chain(daemon.map(|incident| ("daemon", incident)));
-    let found =
-        found.filter(|(_, i)| !i.is_info() && !variant.faults.iter().any(|fault| variant.names(fault, i)));
-    found.map(|(who, incident)| format!("{who}: {incident}")).collect::<BTreeSet<_>>().into_iter().collect()
+pub fn false_findings(variant: &Variant, samples: &[Sample], audit: &[Audited], zero_s: f64) -> Vec<String> {
+    // To put a node into another cluster, the trial stops it. That it is down is true until a round has seen it again.
+    let was_down = |fault: &Fault, at_s: f64, i: &Incident| {
+        fault.way.splits()
+            && at_s < zero_s + 2.0 * ROUND_S
+            && i.kind == "process_crash"
+            && i.nodes == [fault.victim()]
+    };
+    let monitor = samples.iter().flat_map(|s| s.incidents.iter().map(|i| ("monitor", s.at_s, i)));
+    let plans = samples.iter().flat_map(|s| s.plans.iter().map(|i| ("daemon", s.at_s, i)));
+    let records = audit.iter().map(|(at_s, record)| ("daemon", *at_s, record));
+    let found = monitor.chain(plans).chain(records).filter(|(_, at_s, i)| {
+        !i.is_info()
+            && !variant.faults.iter().any(|fault| variant.names(fault, i) || was_down(fault, *at_s, i))
+    });
+    found
+        .map(|(who, _, incident)| format!("{who}: {incident}"))
+        .collect::<BTreeSet<_>>()
+        .into_iter()
+        .collect()
 }
 
 /// Each cause must be exactly one incident at the monitor, and at the daemon if there is an audit.
@@ -208,8 +220,8 @@ mod tests {
             incident("deadlock", "hung", "node-1 node-2"),
         ] {
             let info = Incident { severity: "info".into(), ..wrong.clone() };
-            assert!(false_findings(&hang, &samples(&[&[&right, &info]]), &[]).is_empty());
-            assert_eq!(false_findings(&hang, &samples(&[&[&right, &wrong]]), &[(0.0, wrong)]).len(), 2);
+            assert!(false_findings(&hang, &samples(&[&[&right, &info]]), &[], 0.0).is_empty());
+            assert_eq!(false_findings(&hang, &samples(&[&[&right, &wrong]]), &[(0.0, wrong)], 0.0).len(), 2);
         }
     }
 
