@@ -10,6 +10,8 @@ const OUTAGE_S: f64 = 3.0;
 const ROUND_S: f64 = 1.2;
 /// Writes succeed while no second passes without an acknowledgement.
 const HICCUP_S: f64 = 1.0;
+/// The monitor may see an obstacle this much sooner than a write of the client meets it.
+const NEXT_WRITE_S: f64 = 0.4;
 /// The monitor need not confirm a fault that the daemon has open for no longer than this.
 const UNCONFIRMED_S: f64 = 4.0;
 /// After this long, a contained fault may need an operator, because it costs redundancy.
@@ -62,7 +64,7 @@ pub fn headline(variant: &Variant, timeline: &Timeline, zero_s: f64) -> (Vec<Str
     }
     let hiccups = timeline.gaps(HICCUP_S);
     let was_served = |at_s: f64| {
-        let mut writes = timeline.sent_between(at_s - OUTAGE_S, at_s);
+        let mut writes = timeline.sent_between(at_s - OUTAGE_S, at_s + NEXT_WRITE_S);
         writes.all(|write| write.error.is_none())
             && !hiccups.iter().any(|(from, to)| *from < at_s && *to > at_s - OUTAGE_S)
     };
