@@ -75,12 +75,12 @@ fn filler(cluster: &Cluster, index: usize) -> PathBuf {
     cluster.place(index).data_dir.join("filler")
 }
 
-/// Writes until the disk is full to the last block.
+/// Takes every block that is free now, but not those of a ballast that the node gives up meanwhile.
 fn fill(cluster: &Cluster, index: usize) {
     let mut file = std::fs::File::create(filler(cluster, index)).unwrap();
-    for size in [1 << 20, 4096] {
-        let block = vec![7u8; size];
-        while file.write_all(&block).is_ok() {}
+    let disk = rustix::fs::fstatvfs(&file).unwrap();
+    if let Err(error) = file.write_all(&vec![7; (disk.f_bavail * disk.f_frsize) as usize]) {
+        assert_eq!(error.kind(), std::io::ErrorKind::StorageFull);
     }
 }
 

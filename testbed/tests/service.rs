@@ -130,3 +130,20 @@ async fn a_spare_without_a_vote_notices_isolation_and_replaces_a_dead_voter() {
     assert_eq!(status, 201, "{answer}");
     reports(&cluster, spare, "/status/voters", json!(["node-1", "node-2", "node-4"])).await;
 }
+
+#[tokio::test]
+async fn a_node_that_the_majority_outvotes_serves_no_reads() {
+    let mut cluster = Cluster::start(3).await.unwrap();
+    submit(&cluster, "genuine").await;
+    all_have(&cluster, "genuine").await;
+    cluster.stop_node(2).unwrap();
+    assert_ne!(
+        testbed::forge::text(&cluster.place(2).data_dir.join("raft"), "genuine", "altered").unwrap(),
+        0
+    );
+    cluster.start_node(2).unwrap();
+    reports(&cluster, 2, "/status/peers/0/reachable", true).await;
+    let refusal = shows(&cluster, 2, "/api/tasks/altered?consistency=local", "/code", "unavailable").await;
+    assert!(refusal["detail"].to_string().contains("differs from the majority's"), "{refusal}");
+    shows(&cluster, 0, "/api/health/ready", "/status", "ok").await;
+}

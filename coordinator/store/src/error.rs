@@ -138,7 +138,14 @@ impl<T> Tried<T> for Result<T, duckdb::Error> {
 /// DuckDB passes the system's errors on as text only.
 pub(super) fn is_refusal(error: &str) -> bool {
     let error = error.to_lowercase();
-    ["no space", "quota exceeded", "read-only file system", "not permitted", "too many open files"]
-        .iter()
-        .any(|text| error.contains(text))
+    [
+        "no space",
+        "quota exceeded",
+        "file too large",
+        "read-only file system",
+        "not permitted",
+        "too many open files",
+    ]
+    .iter()
+    .any(|text| error.contains(text))
 }

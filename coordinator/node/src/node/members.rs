@@ -64,7 +64,7 @@ impl Node {
     pub fn member_standings(&self) -> Vec<MemberStatus> {
         let members = self.membership();
         let peers = self.transport().map(|t| t.health()).unwrap_or_default();
-        let (card, own, last) = (self.identity_card(), self.raft_id(), self.view().last_index);
+        let (own, last) = (self.raft_id(), self.view().last_index);
         let all = members.all();
         let standing = |(raft_id, record): (&u64, &MemberRecord)| {
             let own = *raft_id == own;
@@ -96,7 +96,7 @@ impl Node {
                     peer.and_then(|p| p.machine_version)
                 },
                 moved_to: match own {
-                    true => Some(card.address.clone()),
+                    true => Some(self.shared.address.clone()),
                     false => self.shared.directory.told_by(*raft_id),
                 }
                 .filter(|told| *told != record.address),
@@ -181,6 +181,10 @@ impl Node {
 
     /// This node's Raft id.
     pub fn raft_id(&self) -> u64 {
+        // The identity is locked while it is saved, and the status must answer on a stalled disk.
+        if let Some(transport) = self.transport() {
+            return transport.raft_id();
+        }
         let card = self.identity_card();
         coordinator_core::members::raft_id(&card.node_id, &card.incarnation)
     }

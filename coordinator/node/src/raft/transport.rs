@@ -368,6 +368,11 @@ impl Transport {
         Ok((raft_id, hello))
     }
 
+    /// This node's Raft id.
+    pub fn raft_id(&self) -> u64 {
+        self.own.member.raft_id()
+    }
+
     /// A client of the peers.
     pub fn http(&self) -> &PeerHttp {
         &self.http

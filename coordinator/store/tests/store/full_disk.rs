@@ -49,6 +49,7 @@ fn child(path: PathBuf) {
     until(&store, "a failed write", |health| !health.healthy);
     let health = store.health();
     assert_eq!(health.applied_index, kept, "{health:?}");
+    assert!(health.blocked && !health.damaged && !health.unusable, "{health:?}");
     assert!(!health.needs_rebuild, "nothing was dropped: {health:?}");
     fill(&mut history, &store, 500);
 
