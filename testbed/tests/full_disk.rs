@@ -77,11 +77,25 @@ fn filler(cluster: &Cluster, index: usize) -> PathBuf {
 
 /// Takes every block that is free now, but not those of a ballast that the node gives up meanwhile.
 fn fill(cluster: &Cluster, index: usize) {
-    let mut file = std::fs::File::create(filler(cluster, index)).unwrap();
+    let mut file = std::fs::File::options().create(true).append(true).open(filler(cluster, index)).unwrap();
     let disk = rustix::fs::fstatvfs(&file).unwrap();
     if let Err(error) = file.write_all(&vec![7; (disk.f_bavail * disk.f_frsize) as usize]) {
         assert_eq!(error.kind(), std::io::ErrorKind::StorageFull);
     }
+}
+
+async fn take_the_leaders_reserve(cluster: &Cluster) {
+    let leader = cluster.leader(READY_LIMIT).await.unwrap();
+    wait::until("the leader's ballast to be gone", LIMIT, || async {
+        if cluster.place(leader).data_dir.join("ballast").exists() {
+            Err("it is there".into())
+        } else {
+            Ok(())
+        }
+    })
+    .await
+    .unwrap();
+    fill(cluster, leader);
 }
 
 async fn write(client: &Client, id: &str) -> Submitted {
@@ -194,6 +208,9 @@ fn a_cluster_with_full_disks_refuses_writes_serves_reads_and_comes_back() {
         let (headers, body) = refused.await.unwrap();
         assert!(headers.contains_key("retry-after"), "{headers:?}");
         assert_eq!(body["retryable"], true);
+        // A leader that loses even the ballast's space hands over to a voter that still has it.
+        take_the_leaders_reserve(&cluster).await;
+
         // Linearizable reads go on, and so do leases, cancellations and cleaning up: from the ballast.
         all_there(&client, &written[..5]).await;
         let ask = NamedLeaseRequest { holder: "h".into(), ttl_ms: 60_000 };

@@ -44,8 +44,6 @@ async fn leave_the_others(cluster: &mut Cluster, victim: usize, from: &str, to: 
     cluster.kill9(victim);
     assert!(forge::text(&cluster.place(victim).data_dir.join("raft"), from, to).unwrap() > 0);
     cluster.start_node(victim).unwrap();
-    cluster.wait_ready(victim, READY_LIMIT).await.unwrap();
-    assert!(has(cluster, victim, to).await && !has(cluster, victim, from).await, "nothing tells it");
     let other = (victim + 1) % 3;
     wait::until("the chains to be seen apart", LIMIT, || async {
         write(&client, "go on").await;

@@ -99,7 +99,13 @@ impl<O: OlderEntries> Driver<O> {
         if !self.fitness.stall.may_hand_over(now) {
             return;
         }
-        let target = self.successor(waiting, impaired);
+        // A voter that refuses tasks but still writes its log can commit leases and cancellations.
+        let writes = |pulse: &Pulse| {
+            can_lead(Some(pulse))
+                && !(pulse.trouble.stalled || pulse.condition.disk_blocked || pulse.condition.diverged)
+        };
+        let last_resort = |id| waiting.condition.disk_blocked && waiting.ends.get(&id).is_some_and(writes);
+        let target = self.successor(waiting, impaired).or_else(|| self.replica.best_transferee(last_resort));
         if trouble != before && trouble != Trouble::default() {
             tracing::warn!(?trouble, target, "this leader's disk is full, or one of its threads is stalled");
         }

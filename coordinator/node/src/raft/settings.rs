@@ -41,9 +41,9 @@ mod tests {
     fn a_change_is_seen_and_no_change_copies_nothing() {
         let settings = Settings::default();
         let before = settings.current();
-        settings.publish(&Limits::default());
+        settings.publish(&Machine::with_limits(Limits::default()));
         assert!(Arc::ptr_eq(&before, &settings.current()));
-        settings.publish(&Limits { batch_tasks: 7, ..Limits::default() });
+        settings.publish(&Machine::with_limits(Limits { batch_tasks: 7, ..Limits::default() }));
         assert_eq!(settings.current().batch_tasks, 7);
     }
 }
