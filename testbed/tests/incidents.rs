@@ -216,10 +216,10 @@ impl Drill {
         Some(drill)
     }
 
-    /// Waits until no earlier alert can wake the daemon.
+    /// Waits until the daemon sleeps: it stays watchful for 15 s after a wake-up ends.
     async fn await_calm(&self) {
         let query =
-            r#"last_over_time(ALERTS{alertname="HoldfastWakeUp"}[12s]) or count_over_time(up[10s]) != 2"#;
+            r#"last_over_time(ALERTS{alertname="HoldfastWakeUp"}[30s]) or count_over_time(up[10s]) != 2"#;
         let calm = wait::until("no wake-up, and scrapes at the shipped pace", Self::LIMIT, || async {
             let left = self.scene.cluster.prometheus.query(query).await?;
             if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
