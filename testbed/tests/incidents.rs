@@ -1,5 +1,6 @@
 //! What people hear when something happens: recorded incidents against the shipped rules and routes, in a real Prometheus
 //! and Alertmanager. `./dev chaos incidents --record testbed/incidents` makes them anew on real processes.
+//! A replay lacks the daemon's own alert, so a fallback rule may notify in its place.
 
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -29,9 +30,12 @@ fn recordings() -> Vec<(&'static str, Recording)> {
     ALL.into_iter().filter_map(|incident| read(incident.name)).collect()
 }
 
-/// What was said, without when.
+/// What was said of each alert, in order. Different alerts may be due at the same moment, so their order is ignored.
 fn said(pages: &[String]) -> Vec<&str> {
-    pages.iter().map(|page| page.split_once(' ').map_or("", |(_, said)| said)).collect()
+    let mut said: Vec<_> =
+        pages.iter().map(|page| page.split_once(' ').map_or("", |(_, said)| said)).collect();
+    said.sort_by_key(|said| said.split(' ').find(|word| word.starts_with("Holdfast")));
+    said
 }
 
 /// False where Prometheus and Alertmanager are not there; with CI=true that is a failure.
