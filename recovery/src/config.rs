@@ -12,8 +12,8 @@ pub use actuators::{ActuatorConfig, ProcessSpec, is_this_host, normal};
 pub use alerts::AlertsConfig;
 
 use crate::act::engine::Engine;
-use crate::plan::Action;
-use crate::policy::{Policy, Rule};
+use crate::decide::plan::Action;
+use crate::decide::policy::{Policy, Rule};
 use actuators::absolute;
 use client::http::{Access, AccessError};
 use monitor_observe::FaultKind;

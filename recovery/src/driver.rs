@@ -6,20 +6,20 @@
 
 use crate::act::Actuators;
 use crate::act::admin::Authority;
-use crate::act::hands::Hands;
+use crate::act::alert_changes::{self, Alert};
+use crate::act::executor::Executor;
+use crate::act::lease::{Lease, LeaseKeeper};
 use crate::audit::Audit;
+use crate::audit::record::{DAEMON, Outcome, Phase, Record};
 use crate::config::Loaded;
+use crate::decide::plan::{Action, Plan, Step};
+use crate::decide::policy::{Gate, Policy};
+use crate::decide::timing::Timing;
 use crate::decide::{Decision, Pace, PlanView, Round, Tracker, fresh_budget};
 use crate::error::RecoveryError;
-use crate::lease::{Lease, LeaseKeeper};
 use crate::metrics::Metrics;
-use crate::news::{self, Alert};
-use crate::observation::Observation;
+use crate::observe::observation::Observation;
 use crate::observe::{Clock, Observer};
-use crate::plan::{Action, Plan, Step};
-use crate::policy::{Gate, Policy};
-use crate::record::{DAEMON, Outcome, Phase, Record};
-use crate::rhythm::Rhythm;
 use jiff::Timestamp;
 use parking_lot::RwLock;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -154,7 +154,7 @@ impl Summary {
 
 /// A step that was carried out.
 #[derive(Debug)]
-struct Ended {
+struct StepResult {
     plan: Plan,
     step: Step,
     result: Result<String, RecoveryError>,
@@ -166,9 +166,9 @@ pub struct Driver {
     options: Options,
     clock: Clock,
     observer: Observer,
-    hands: Hands,
+    executor: Executor,
     secure: bool,
-    running: JoinSet<Ended>,
+    running: JoinSet<StepResult>,
     audit: Audit,
     tracker: Tracker,
     policy: Policy,
@@ -190,16 +190,16 @@ impl Driver {
         let actuators = Actuators::new(&loaded.actuators, &loaded.config.recovery_dir, !options.dry_run)
             .with_engines(loaded.engines.clone());
         let observer = Observer::new(&loaded.config, actuators.clone(), options.interval)?;
-        let hands = Hands::new(&loaded.config, actuators)?;
-        let tracker = Tracker::restore(audit.ledger());
+        let executor = Executor::new(&loaded.config, actuators)?;
+        let tracker = Tracker::restore(audit.history());
         let metrics = Metrics::new()?;
-        metrics.show_brake(audit.ledger().brake.is_some());
-        metrics.show_last_action(audit.ledger().last_action_ms);
+        metrics.show_brake(audit.history().brake.is_some());
+        metrics.show_last_action(audit.history().last_action_ms);
         let surplus = audit.tail().count().saturating_sub(MAX_PUBLISHED);
         let published = Published {
             records: audit.tail().skip(surplus).cloned().collect(),
-            brake: audit.ledger().brake.clone(),
-            generation: audit.ledger().generation,
+            brake: audit.history().brake.clone(),
+            generation: audit.history().generation,
             nodes: loaded.config.nodes.len(),
             ..Published::default()
         };
@@ -210,7 +210,7 @@ impl Driver {
             options,
             clock,
             observer,
-            hands,
+            executor,
             secure,
             running,
             audit,
@@ -288,11 +288,11 @@ impl Driver {
     }
 
     fn pause(&self, pace: Pace) -> Duration {
-        self.rhythm().pause(pace)
+        self.timing().pause(pace)
     }
 
-    fn rhythm(&self) -> Rhythm {
-        Rhythm { interval: self.options.interval }
+    fn timing(&self) -> Timing {
+        Timing { interval: self.options.interval }
     }
 
     /// One round: look, decide, write, act.
@@ -310,16 +310,16 @@ impl Driver {
             self.take_end(ended);
         }
         let look = self.observer.look(&self.clock).await;
-        let rhythm = self.rhythm();
+        let timing = self.timing();
         let round = Round {
             look: &look,
             policy: &self.policy,
-            ledger: self.audit.ledger(),
+            history: self.audit.history(),
             at: self.clock.now(),
-            generation: self.audit.ledger().generation.max(self.shared.published.read().generation) + 1,
-            max_evidence_age_ms: rhythm.max_evidence_age_ms(),
-            round_gap_ms: rhythm.round_gap_ms(),
-            proven_gap_ms: rhythm.proven_gap_ms(),
+            generation: self.audit.history().generation.max(self.shared.published.read().generation) + 1,
+            max_evidence_age_ms: timing.max_evidence_age_ms(),
+            round_gap_ms: timing.round_gap_ms(),
+            proven_gap_ms: timing.proven_gap_ms(),
             dry_run: self.options.dry_run,
             lease: self.lease.as_ref().map_or(Lease::Asked, LeaseKeeper::lease),
         };
@@ -341,7 +341,7 @@ impl Driver {
             let mut published = self.shared.published.write();
             let why = halted.as_deref().map(|why| (why, since_ms));
             published.alerts =
-                Some(news::alerts(self.audit.ledger(), &decision.plans, look.has_leader(), why));
+                Some(alert_changes::alerts(self.audit.history(), &decision.plans, look.has_leader(), why));
             published.plans = decision.plans.clone();
             published.halted = halted;
             published.last_round_at = Some(self.clock.now());
@@ -368,30 +368,30 @@ impl Driver {
             let Some(step) = plan.step().cloned() else { continue };
             let mut sound = look.healthy_voters();
             sound.retain(|node| {
-                !plan.cause.nodes.contains(node) && *node != step.node && !self.tracker.doubts(node)
+                !plan.incident.nodes.contains(node) && *node != step.node && !self.tracker.doubts(node)
             });
-            let sources = self.hands.sources(&sound, self.secure);
+            let sources = self.executor.sources(&sound, self.secure);
             let by = Authority {
                 epoch: self.lease.as_ref().and_then(|lease| lease.lease().epoch()),
-                cluster_id: self.audit.ledger().cluster_id.clone(),
-                why: format!("recovery daemon: {} ({})", plan.cause.kind, plan.id),
+                cluster_id: self.audit.history().cluster_id.clone(),
+                why: format!("recovery daemon: {} ({})", plan.incident.kind, plan.id),
             };
             let span = otlp::context::child(name_of_span(step.action), otlp::SpanKind::Internal);
             let mut span = span.map(|span| span.with("holdfast.node.id", step.node.clone()));
-            let (hands, plan) = (self.hands.clone(), plan.clone());
+            let (executor, plan) = (self.executor.clone(), plan.clone());
             self.running.spawn(async move {
-                let result = hands.take(&step, &by, &sources).await;
+                let result = executor.take(&step, &by, &sources).await;
                 if let (Some(span), Err(error)) = (&mut span, &result) {
                     span.fail(error.to_string());
                 }
-                Ended { plan, step, result }
+                StepResult { plan, step, result }
             });
         }
     }
 
     /// What became of a step.
-    fn take_end(&mut self, ended: Result<Ended, tokio::task::JoinError>) {
-        let Ok(Ended { plan, step, result }) = ended else { return };
+    fn take_end(&mut self, ended: Result<StepResult, tokio::task::JoinError>) {
+        let Ok(StepResult { plan, step, result }) = ended else { return };
         if let Some(record) = self.tracker.take_answer(&plan, &step, result, self.clock.now())
             && let Err(e) = self.write_all(&[record])
         {
@@ -424,7 +424,7 @@ impl Driver {
         self.shared.metrics.take(&record);
         log(&record);
         let mut published = self.shared.published.write();
-        published.brake = self.audit.ledger().brake.clone();
+        published.brake = self.audit.history().brake.clone();
         if published.records.len() >= MAX_PUBLISHED {
             published.records.pop_front();
         }
@@ -445,7 +445,7 @@ impl Driver {
             }
             Command::Acknowledge { id, reply } => drop(reply.send(self.acknowledge(&id))),
             Command::Retry { id, reply } => {
-                let open = self.audit.ledger().open.get(&id).cloned();
+                let open = self.audit.history().open.get(&id).cloned();
                 let answer = match open {
                     None => Ok(false),
                     Some(open) => {
@@ -463,7 +463,7 @@ impl Driver {
 
     /// True where there is such a fault. One that was seen and not yet confirmed is open from now on.
     fn acknowledge(&mut self, id: &str) -> Result<bool, String> {
-        let opened = self.audit.ledger().open.get(id).map(|open| (open.kind, open.nodes.clone()));
+        let opened = self.audit.history().open.get(id).map(|open| (open.kind, open.nodes.clone()));
         let is_open = opened.is_some();
         let seen = || {
             let published = self.shared.published.read();

@@ -5,8 +5,8 @@
 //! POST is an order. Where others than this machine reach the daemon, or a token is configured, an
 //! order needs that token. What stands before every request is [`listener::guard`].
 
+use crate::audit::record::Record;
 use crate::driver::{Command, Shared};
-use crate::record::Record;
 use api::name::{MAX_REASON_CHARS, one_line};
 use api::{ErrorCode, Problem};
 use axum::body::Bytes;

@@ -5,12 +5,12 @@ use clap::Parser;
 use listener::connections::{self, Limit};
 use otlp::{Export, Origin, Settings};
 use recovery::act::Actuators;
+use recovery::act::lease::LeaseKeeper;
 use recovery::audit::Audit;
 use recovery::config::Loaded;
 use recovery::driver::{Driver, Options, Summary};
 use recovery::error::RecoveryError;
 use recovery::http::Api;
-use recovery::lease::LeaseKeeper;
 use recovery::observe::Clock;
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::Write;
@@ -206,7 +206,7 @@ async fn serve(
     let limit = Limit::new(MAX_CONNECTIONS);
     let server = tokio::spawn(connections::serve(listener, api.router(), limit, None, end.clone()));
     if !driver.is_dry_run() {
-        recovery::alerts::start(loaded, &driver.shared(), clock, &end)?;
+        recovery::act::alerts::start(loaded, &driver.shared(), clock, &end)?;
     }
     let running = tokio::spawn(driver.run(orders, reload.clone(), end.clone()));
     signals.until_end(&reload).await;

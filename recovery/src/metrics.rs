@@ -1,7 +1,7 @@
 //! The daemon's metrics, all of them fed by the audit's records.
 
+use crate::audit::record::{Phase, Record};
 use crate::error::RecoveryError;
-use crate::record::{Phase, Record};
 use api::metrics as declared;
 use monitor_observe::FaultKind;
 use opentelemetry::KeyValue;

@@ -7,7 +7,7 @@ use std::process::Command;
 const MAX_LINES: usize = 700;
 
 /// Modules that are pure: values in, values out. A name may be a file or a folder.
-const PURE: [&str; 19] = [
+const PURE: &[&str] = &[
     "api/src/name.rs",
     "coordinator/telemetry/src/traces/entry.rs",
     "coordinator/telemetry/src/traces/tasks.rs",
@@ -26,25 +26,14 @@ const PURE: [&str; 19] = [
     "monitor/observe/src/report.rs",
     "monitor/observe/src/snapshot.rs",
     "monitor/observe/src/snapshot",
-    "recovery/src",
-];
-
-/// Of `recovery/src` only these are pure.
-const PURE_IN_RECOVERY: [&str; 14] = [
-    "cluster",
-    "decide",
-    "diagnosis",
-    "eyes",
-    "ladder",
-    "ledger",
-    "news",
-    "observation",
-    "plan",
-    "policy",
-    "record",
-    "repairs",
-    "rhythm",
-    "verify",
+    "recovery/src/act/alert_changes.rs",
+    "recovery/src/audit/incident_history.rs",
+    "recovery/src/audit/record.rs",
+    "recovery/src/decide",
+    "recovery/src/observe/cluster_identity.rs",
+    "recovery/src/observe/detection.rs",
+    "recovery/src/observe/incidents.rs",
+    "recovery/src/observe/observation.rs",
 ];
 
 /// What a pure module must not touch, with the reason.
@@ -110,13 +99,7 @@ fn is_test_file(file: &str) -> bool {
 }
 
 fn is_pure(file: &str) -> bool {
-    let listed = PURE.iter().any(|pure| file == *pure || file.starts_with(&format!("{pure}/")));
-    match file.strip_prefix("recovery/src/") {
-        Some(rest) => {
-            PURE_IN_RECOVERY.iter().any(|m| rest == format!("{m}.rs") || rest.starts_with(&format!("{m}/")))
-        }
-        None => listed,
-    }
+    PURE.iter().any(|pure| file == *pure || file.starts_with(&format!("{pure}/")))
 }
 
 /// Does the line use it? Comments may speak of it.
@@ -150,7 +133,7 @@ fn the_purity_rule_sees_uses_and_no_comments() {
     assert!(uses("use tokio::sync::mpsc;", "tokio"));
     assert!(!uses("// tokio is not used here", "tokio"));
     assert!(!uses("let strand::x = 1;", "rand::"));
-    assert!(is_pure("monitor/observe/src/detectors/mod.rs") && is_pure("recovery/src/plan.rs"));
+    assert!(is_pure("monitor/observe/src/detectors/mod.rs") && is_pure("recovery/src/decide/plan.rs"));
     assert!(!is_pure("recovery/src/driver.rs"));
 }
 

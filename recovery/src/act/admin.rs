@@ -3,8 +3,8 @@
 //! A repair call is about the node that is asked. So nothing is sent again, to another node, or to a leader that
 //! an answer names, as [`client::Client`] does with requests of users.
 
+use crate::decide::plan::{Action, Step};
 use crate::error::RecoveryError;
-use crate::plan::{Action, Step};
 use api::admin::AdminCall;
 use api::{ErrorCode, Problem};
 use client::http::{Access, scheme};
@@ -17,7 +17,7 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(310);
 /// How much of an answer the audit keeps, characters.
 const ANSWER_CHARS: usize = 400;
 
-/// Asks nodes to repair themselves.
+/// OperatorRequest nodes to repair themselves.
 #[derive(Debug, Clone)]
 pub struct AdminCalls {
     http: reqwest::Client,

@@ -4,8 +4,8 @@
 //! not on this host, [`super::download`] does. A file that fails leaves no trace. The folder is bounded by number and bytes, and the newest backup always stays.
 
 use super::download;
+use crate::decide::plan::Step;
 use crate::error::RecoveryError;
-use crate::plan::Step;
 use client::Client;
 use client::http::Access;
 use jiff::Timestamp;

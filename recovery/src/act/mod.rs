@@ -5,12 +5,15 @@
 //! node's files.
 
 pub mod admin;
+pub mod alert_changes;
+pub mod alerts;
 pub mod backup;
 pub mod download;
 pub mod engine;
-pub mod hands;
+pub mod executor;
 pub mod launch;
 pub mod learn;
+pub mod lease;
 pub mod process;
 pub mod processes;
 pub mod service;
@@ -18,7 +21,7 @@ pub mod stop;
 
 use crate::config::ProcessSpec;
 use crate::error::RecoveryError;
-use crate::observation::ProcessState;
+use crate::observe::observation::ProcessState;
 use engine::Engine;
 use jiff::Timestamp;
 use parking_lot::{Mutex, RwLock};

@@ -30,7 +30,7 @@ use super::service::{OwnUnit, Systemd};
 use super::{processes, stop};
 use crate::config::{ProcessSpec, is_this_host};
 use crate::error::RecoveryError;
-use crate::observation::ProcessState;
+use crate::observe::observation::ProcessState;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use program::rotating_file::{FileLimits, RotatingFile};
@@ -467,7 +467,7 @@ impl ProcessActuator {
         }
     }
 
-    /// Asks systemd now and then whether the unit has ended.
+    /// OperatorRequest systemd now and then whether the unit has ended.
     fn end_of(&self, unit: &str) -> impl Fn() -> Option<String> {
         let (asked, unit) = (Cell::new(Instant::now()), unit.to_owned());
         move || {

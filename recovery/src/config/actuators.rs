@@ -4,7 +4,7 @@
 //! ([`crate::act::learn`]).
 
 use super::NodeConfig;
-use crate::act::hands::coordinator_program;
+use crate::act::executor::coordinator_program;
 use crate::act::learn::FileSystem;
 use program::config::{ConfigError, read_object};
 use serde::Deserialize;

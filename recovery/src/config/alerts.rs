@@ -1,6 +1,6 @@
 //! Who is alerted where the daemon needs an operator.
 
-use crate::news::Links;
+use crate::act::alert_changes::Links;
 use program::config::ConfigError;
 use serde::Deserialize;
 use std::collections::BTreeMap;

@@ -5,11 +5,11 @@ use crate::simulated::Daemon;
 use jiff::Timestamp;
 use monitor_observe::{FaultKind, ScrapeFailure};
 use proptest::prelude::*;
+use recovery::act::lease::Lease;
+use recovery::audit::record::{Outcome, Phase, Record};
 use recovery::decide::Pace;
-use recovery::lease::Lease;
-use recovery::observation::{NodeView, ProcessState};
-use recovery::policy::Gate;
-use recovery::record::{Outcome, Phase, Record};
+use recovery::decide::policy::Gate;
+use recovery::observe::observation::{NodeView, ProcessState};
 use std::collections::BTreeMap;
 
 /// However long it takes, and also with nobody left to say so.
@@ -53,7 +53,7 @@ fn a_node_that_is_stopped_while_it_is_repaired_has_not_failed() {
     }
     let ends: Vec<_> = daemon.records.iter().filter_map(|record| record.outcome).collect();
     assert_eq!(ends, [Outcome::Gone]);
-    assert!(daemon.ledger.fault("process_crash/n2").is_fresh());
+    assert!(daemon.history.fault("process_crash/n2").is_fresh());
 }
 
 #[test]
@@ -73,10 +73,10 @@ fn an_empty_cluster_in_place_of_the_known_one_is_left_alone() {
     let at = Timestamp::from_millisecond(20_000).unwrap();
     let accepted =
         Record::new(at, &daemon.last().id.clone(), Phase::Acknowledged, 20, "a person took it over");
-    daemon.ledger.take(&accepted);
+    daemon.history.take(&accepted);
     daemon.records.push(accepted);
     assert!(daemon.starts(20_000, replaced()).is_empty());
-    assert_eq!(daemon.ledger.cluster_id.as_deref(), Some("d"));
+    assert_eq!(daemon.history.cluster_id.as_deref(), Some("d"));
     assert_eq!(daemon.starts(21_000, replaced()), ["n2"]);
 }
 
@@ -84,7 +84,7 @@ fn an_empty_cluster_in_place_of_the_known_one_is_left_alone() {
 fn a_restored_cluster_names_the_one_it_came_from_and_is_no_fault() {
     let mut daemon = Daemon::new();
     daemon.sees(&look(1_000, ["n1", "n2", "n3"].map(|node| well_in("d", Some("c"), node))));
-    assert_eq!(daemon.ledger.cluster_id.as_deref(), Some("d"));
+    assert_eq!(daemon.history.cluster_id.as_deref(), Some("d"));
     assert_eq!(daemon.phases(), []);
 }
 
@@ -178,11 +178,11 @@ fn failed_attempts_end_with_a_page_and_a_person_gives_another_try() {
             "a restart of the daemon forgets nothing"
         );
     }
-    // The node comes back by other hands; after the hold time its budget is fresh.
+    // The node comes back by other executor; after the hold time its budget is fresh.
     for second in 500..520u64 {
         daemon.sees(&look(second * 1_000, all_well()));
     }
-    assert!(daemon.ledger.fault("process_crash/n2").is_fresh());
+    assert!(daemon.history.fault("process_crash/n2").is_fresh());
     daemon.sees(&look(521_000, n2_dead()));
     assert_eq!(daemon.starts(522_000, n2_dead()), ["n2"]);
 }
@@ -226,7 +226,7 @@ fn the_brake_an_acknowledgement_and_denials_survive_a_restart() {
     let at = |ms| Timestamp::from_millisecond(ms).unwrap();
     let mut brake = Record::new(at(500), "daemon", Phase::Brake, 1, "a person");
     brake.on = Some(true);
-    daemon.ledger.take(&brake);
+    daemon.history.take(&brake);
     daemon.records.push(brake);
     for second in 1..10 {
         assert!(daemon.starts(second * 1_000, n2_dead()).is_empty());
@@ -239,7 +239,7 @@ fn the_brake_an_acknowledgement_and_denials_survive_a_restart() {
     assert_eq!(daemon.phases(), [Phase::Brake, Phase::Seen, Phase::Denied], "nothing is said twice");
     let mut release = Record::new(at(20_000), "daemon", Phase::Brake, 20, "go on");
     release.on = Some(false);
-    daemon.ledger.take(&release);
+    daemon.history.take(&release);
     assert_eq!(daemon.starts(20_500, n2_dead()), ["n2"]);
 }
 
@@ -366,7 +366,7 @@ proptest! {
                     let at = Timestamp::from_millisecond(now_ms as i64).unwrap();
                     let mut record = Record::new(at, "daemon", Phase::Brake, 1, "test");
                     record.on = Some(on);
-                    daemon.ledger.take(&record);
+                    daemon.history.take(&record);
                     daemon.records.push(record);
                 }
             }
@@ -393,7 +393,7 @@ proptest! {
             }
             truth.iter_mut().for_each(|state| state.look_fails = false);
         }
-        for fault in daemon.ledger.faults.values() {
+        for fault in daemon.history.faults.values() {
             prop_assert!(fault.failures <= 3, "{fault:?}");
         }
     }

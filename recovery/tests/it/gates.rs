@@ -2,29 +2,29 @@
 
 use crate::sample::{case, dead, look, refusing, report, sighting, silent, target, well};
 use monitor_observe::FaultKind::{self, *};
-use recovery::diagnosis::{Cause, Proof, diagnose};
-use recovery::lease::Lease;
-use recovery::ledger::FaultLedger;
-use recovery::observation::{NodeView, ProcessState, Sighting};
-use recovery::plan::{Case, Next, Plan, Risk, plan};
-use recovery::policy::{
+use recovery::act::lease::Lease;
+use recovery::audit::incident_history::AttemptHistory;
+use recovery::decide::plan::{Next, Plan, PlanInput, Risk, plan};
+use recovery::decide::policy::{
     Circumstances, Gate, MAX_STARTS_IN_WINDOW, Policy, QuorumView, Rule, Verdict, backoff_ms, check_quorum,
     judge,
 };
-use recovery::verify::{self, Judgement};
+use recovery::decide::verify::{self, Judgement};
+use recovery::observe::incidents::{Incident, Proof, diagnose};
+use recovery::observe::observation::{NodeView, ProcessState, Sighting};
 
 fn names(ids: &[&str]) -> Vec<String> {
     ids.iter().map(|id| (*id).to_owned()).collect()
 }
 
 fn crash_plan() -> Plan {
-    let cause = Cause {
+    let incident = Incident {
         kind: ProcessCrash,
         nodes: names(&["n2"]),
         evidence: vec!["gone".into()],
         proof: Proof::Dead,
     };
-    plan("f", &cause, case(&look(1, [well("n1"), dead(), well("n3")])), 1)
+    plan("f", &incident, case(&look(1, [well("n1"), dead(), well("n3")])), 1)
 }
 
 fn restarting_policy() -> Policy {
@@ -34,7 +34,7 @@ fn restarting_policy() -> Policy {
 }
 
 /// Circumstances in which a restart is allowed.
-fn calm<'a>(ledger: &'a FaultLedger, voters: &'a [String], healthy: &'a [String]) -> Circumstances<'a> {
+fn calm<'a>(history: &'a AttemptHistory, voters: &'a [String], healthy: &'a [String]) -> Circumstances<'a> {
     Circumstances {
         now_ms: 1_000_000,
         brake: None,
@@ -49,16 +49,16 @@ fn calm<'a>(ledger: &'a FaultLedger, voters: &'a [String], healthy: &'a [String]
         lease: Lease::Asked,
         goes_on: false,
         quorum: QuorumView { voters, healthy },
-        ledger,
+        history,
         actuator: true,
         dry_run: false,
     }
 }
 
 fn gate_of(change: impl FnOnce(&mut Circumstances<'_>)) -> Option<Gate> {
-    let ledger = FaultLedger::default();
+    let history = AttemptHistory::default();
     let voters = names(&["n1", "n2", "n3"]);
-    let mut circumstances = calm(&ledger, &voters, &voters);
+    let mut circumstances = calm(&history, &voters, &voters);
     change(&mut circumstances);
     match judge(&crash_plan(), &restarting_policy(), &circumstances) {
         Verdict::Allow => None,
@@ -94,9 +94,9 @@ fn each_gate_denies_a_restart_for_its_own_reason_only() {
 #[test]
 fn a_policy_that_observes_denies_everything() {
     let voters = names(&["n1", "n2", "n3"]);
-    let ledger = FaultLedger::default();
+    let history = AttemptHistory::default();
     let policy = Policy::observe_only(Rule::default(), 5);
-    let verdict = judge(&crash_plan(), &policy, &calm(&ledger, &voters, &voters));
+    let verdict = judge(&crash_plan(), &policy, &calm(&history, &voters, &voters));
     assert!(matches!(verdict, Verdict::Deny { gate: Gate::Policy, .. }), "{verdict:?}");
 }
 
@@ -104,19 +104,19 @@ fn a_policy_that_observes_denies_everything() {
 fn failed_attempts_wait_longer_and_longer_and_then_stop() {
     assert_eq!([0, 1, 2, 3, 5, 6, 40].map(|n| backoff_ms(60_000, n) / 60_000), [0, 1, 2, 4, 16, 16, 16]);
     let voters = names(&["n1", "n2", "n3"]);
-    let verdict = |ledger: &FaultLedger, now_ms: u64| {
-        let mut circumstances = calm(ledger, &voters, &voters);
+    let verdict = |history: &AttemptHistory, now_ms: u64| {
+        let mut circumstances = calm(history, &voters, &voters);
         (circumstances.now_ms, circumstances.observed_at_ms) = (now_ms, now_ms);
         match judge(&crash_plan(), &restarting_policy(), &circumstances) {
             Verdict::Allow => None,
             Verdict::Deny { gate, .. } => Some(gate),
         }
     };
-    let failed = |failures, unrepaired_failures| FaultLedger {
+    let failed = |failures, unrepaired_failures| AttemptHistory {
         failures,
         unrepaired_failures,
         last_failed_ms: Some(1_000_000),
-        ..FaultLedger::default()
+        ..AttemptHistory::default()
     };
     assert_eq!(verdict(&failed(1, 1), 1_059_999), Some(Gate::Cooldown));
     assert_eq!(verdict(&failed(1, 1), 1_060_000), None);
@@ -125,7 +125,8 @@ fn failed_attempts_wait_longer_and_longer_and_then_stop() {
     // A verified repair ended the fault: a new crash is repaired at once.
     assert_eq!(verdict(&failed(1, 0), 1_000_001), None);
     assert_eq!(verdict(&failed(5, 5), u64::MAX / 2), Some(Gate::Budget));
-    let loops = FaultLedger { starts_ms: vec![1_000_000; MAX_STARTS_IN_WINDOW], ..FaultLedger::default() };
+    let loops =
+        AttemptHistory { starts_ms: vec![1_000_000; MAX_STARTS_IN_WINDOW], ..AttemptHistory::default() };
     assert_eq!(verdict(&loops, 1_000_500), Some(Gate::Budget));
     assert_eq!(verdict(&loops, 1_000_000 + 11 * 60_000), None);
 }
@@ -155,19 +156,19 @@ fn recovery_checks_quorum() {
     }
 }
 
-fn causes(nodes: [NodeView; 3], seen: &[(FaultKind, &[&str])]) -> Vec<String> {
+fn incidents(nodes: [NodeView; 3], seen: &[(FaultKind, &[&str])]) -> Vec<String> {
     let mut look = look(1_000, nodes);
     look.sightings = seen.iter().map(|(kind, nodes)| sighting(*kind, nodes)).collect();
-    diagnose(&look).iter().map(Cause::key).collect()
+    diagnose(&look).iter().map(Incident::key).collect()
 }
 
 #[test]
 fn each_thing_that_is_wrong_is_explained_once() {
     let all_well = || [well("n1"), well("n2"), well("n3")];
-    assert_eq!(causes(all_well(), &[]), Vec::<String>::new());
+    assert_eq!(incidents(all_well(), &[]), Vec::<String>::new());
     // A dead leader: an election, a follower that was cut off from it, its own silence.
     assert_eq!(
-        causes(
+        incidents(
             [dead(), well("n2"), well("n3")],
             &[
                 (ProcessCrash, &["n1"]),
@@ -180,26 +181,32 @@ fn each_thing_that_is_wrong_is_explained_once() {
     );
     // Damage elsewhere is not explained by a crash.
     assert_eq!(
-        causes([dead(), well("n2"), well("n3")], &[(DatabaseCorruption, &["n2"]), (SlowFollower, &["n3"])]),
+        incidents(
+            [dead(), well("n2"), well("n3")],
+            &[(DatabaseCorruption, &["n2"]), (SlowFollower, &["n3"])]
+        ),
         ["process_crash/n1", "database_corruption/n2", "slow_follower/n3"]
     );
     assert_eq!(
-        causes(
+        incidents(
             all_well(),
             &[(SlowFollower, &["n3"]), (NetworkPartition, &["n1", "n3"]), (TermDivergence, &["n3"])]
         ),
         ["network_partition/n1,n3"]
     );
     assert_eq!(
-        causes(all_well(), &[(TermDivergence, &[]), (SplitBrain, &["n1", "n2"]), (StateDivergence, &["n2"])]),
+        incidents(
+            all_well(),
+            &[(TermDivergence, &[]), (SplitBrain, &["n1", "n2"]), (StateDivergence, &["n2"])]
+        ),
         ["split_brain/n1,n2"]
     );
     assert_eq!(
-        causes(all_well(), &[(Deadlock, &["n2"]), (ResourceExhaustion, &["n2"])]),
+        incidents(all_well(), &[(Deadlock, &["n2"]), (ResourceExhaustion, &["n2"])]),
         ["resource_exhaustion/n2"]
     );
     assert_eq!(
-        causes(all_well(), &[(Deadlock, &["n2"]), (ResourceExhaustion, &["n3"])]),
+        incidents(all_well(), &[(Deadlock, &["n2"]), (ResourceExhaustion, &["n3"])]),
         ["resource_exhaustion/n3", "deadlock/n2"]
     );
 }
@@ -208,14 +215,14 @@ fn each_thing_that_is_wrong_is_explained_once() {
 #[test]
 fn a_damaged_database_explains_an_operation_that_takes_long_and_no_deadlock() {
     let damaged = sighting(DatabaseCorruption, &["n2"]);
-    for (evidence, causes) in [
+    for (evidence, incidents) in [
         ("n2's rebuild_db runs for 80 s, limit 60 s", 1),
         ("n2 applied nothing for 80 s, 7 committed entries wait", 2),
     ] {
         let stands_still = Sighting { evidence: vec![evidence.into()], ..sighting(Deadlock, &["n2"]) };
         let mut look = look(1_000, [well("n1"), well("n2"), well("n3")]);
         look.sightings = vec![damaged.clone(), stands_still];
-        assert_eq!(diagnose(&look).len(), causes, "{evidence}");
+        assert_eq!(diagnose(&look).len(), incidents, "{evidence}");
     }
 }
 
@@ -232,10 +239,10 @@ fn no_dead_or_stuck_node_explains_that_the_others_elect_nobody() {
     let all_well = || [well("n1"), well("n2"), well("n3")];
     let crash = seen_with([dead(), well("n2"), well("n3")], &[]);
     let stuck = seen_with(all_well(), &[sighting(Deadlock, &["n1"])]);
-    for causes in [crash, stuck] {
-        assert!(causes.len() == 2 && causes[1].is_leaderless(), "{causes:?}");
+    for incidents in [crash, stuck] {
+        assert!(incidents.len() == 2 && incidents[1].is_leaderless(), "{incidents:?}");
         let look = look(1_000, all_well());
-        let next = plan("f", &causes[1], case(&look), 1).next;
+        let next = plan("f", &incidents[1], case(&look), 1).next;
         assert!(
             matches!(&next, Next::Operator(why) if why.contains("start every node that is down")),
             "{next:?}"
@@ -251,7 +258,7 @@ fn only_the_host_proves_a_death() {
         if named {
             look.sightings = vec![sighting(ProcessCrash, &["n2"])];
         }
-        diagnose(&look).first().map(|cause| cause.proof.clone())
+        diagnose(&look).first().map(|incident| incident.proof.clone())
     };
     assert_eq!(at(dead(), false), Some(Proof::Dead));
     let running = || refusing(ProcessState::Running { pid: Some(9) });
@@ -265,7 +272,7 @@ fn only_the_host_proves_a_death() {
     for view in [running(), refusing(ProcessState::Unclear { why: "x".into() }), silent()] {
         let mut look = look(1_000, [well("n1"), view, well("n3")]);
         look.sightings = vec![sighting(ProcessCrash, &["n2"])];
-        assert!(diagnose(&look).iter().all(|cause| plan("f", cause, case(&look), 1).step().is_none()));
+        assert!(diagnose(&look).iter().all(|incident| plan("f", incident, case(&look), 1).step().is_none()));
     }
 }
 
@@ -302,10 +309,13 @@ fn a_pod_that_is_replaced_is_neither_stopped_nor_cut_off() {
     let replaced = NodeView { process: ProcessState::Pending { why: why.into() }, ..silent() };
     let mut look = look(1_000, [well("n1"), replaced, well("n3")]);
     look.sightings = vec![sighting(NetworkPartition, &["n2"])];
-    let causes = diagnose(&look);
-    assert_eq!(causes.len(), 1, "{causes:?}");
-    assert_eq!(causes[0].proof, Proof::Pending(why.into()));
-    let after = |age_ms| plan("f", &causes[0], Case { age_ms, ..case(&look) }, 1).next;
+    let incidents = diagnose(&look);
+    assert_eq!(incidents.len(), 1, "{incidents:?}");
+    assert_eq!(incidents[0].proof, Proof::Pending(why.into()));
+    let after = |age_ms| plan("f", &incidents[0], PlanInput { age_ms, ..case(&look) }, 1).next;
     assert!(matches!(after(1_000), Next::Wait(_)));
-    assert!(matches!(after(recovery::ladder::PENDING_GRACE_MS), Next::Operator(_)), "it does not come back");
+    assert!(
+        matches!(after(recovery::decide::repair_steps::PENDING_GRACE_MS), Next::Operator(_)),
+        "it does not come back"
+    );
 }

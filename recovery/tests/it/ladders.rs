@@ -4,15 +4,15 @@ use crate::sample::{case, look, refusing, reporting, sighting, well};
 use crate::simulated::Daemon;
 use api::cluster::{Operation, Report, Role};
 use monitor_observe::FaultKind::{self, *};
-use recovery::diagnosis::diagnose;
-use recovery::observation::{NodeView, Observation, ProcessState, Sighting};
-use recovery::plan::{Action, Case, Next, Step, Taken, plan};
-use recovery::record::Outcome;
+use recovery::audit::record::Outcome;
+use recovery::decide::plan::{Action, Next, PastStep, PlanInput, Step, plan};
+use recovery::observe::incidents::diagnose;
+use recovery::observe::observation::{NodeView, Observation, ProcessState, Sighting};
 
 /// What would be done on seeing this, after these steps.
-fn next_after(look: &Observation, taken: &[Taken], age_ms: u64) -> String {
+fn next_after(look: &Observation, taken: &[PastStep], age_ms: u64) -> String {
     let cause = diagnose(look).remove(0);
-    match plan("f", &cause, Case { taken, age_ms, backup: false, ..case(look) }, 1).next {
+    match plan("f", &cause, PlanInput { taken, age_ms, backup: false, ..case(look) }, 1).next {
         Next::Take(step) => step.to_string(),
         Next::Wait(why) => format!("wait: {why}"),
         Next::Operator(why) => format!("operator: {why}"),
@@ -27,8 +27,8 @@ fn n2(change: impl FnOnce(&mut Report)) -> [NodeView; 3] {
     [well("n1"), reporting("n2", change), well("n3")]
 }
 
-fn failed(action: Action, node: &str) -> Taken {
-    Taken { step: Step::new(action, node), at_ms: 1, outcome: Some(Outcome::Failed) }
+fn failed(action: Action, node: &str) -> PastStep {
+    PastStep { step: Step::new(action, node), at_ms: 1, outcome: Some(Outcome::Failed) }
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn a_step_that_failed_is_followed_by_the_next_one_and_in_the_end_by_an_operator(
         taken.push(failed([Action::StepDown, Action::RestartProcess][taken.len().min(1)], "n1"));
     }
     // One that was interrupted is tried once more.
-    let interrupted = Taken { outcome: Some(Outcome::Interrupted), ..failed(Action::ForceSync, "n2") };
+    let interrupted = PastStep { outcome: Some(Outcome::Interrupted), ..failed(Action::ForceSync, "n2") };
     let diverged = seen(StateDivergence, &["n2"], n2(|_| {}));
     assert!(next_after(&diverged, std::slice::from_ref(&interrupted), 0).starts_with("replace the state"));
     assert!(next_after(&diverged, &[interrupted.clone(), interrupted], 0).starts_with("operator: "));

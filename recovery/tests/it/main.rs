@@ -1,4 +1,4 @@
-//! The daemon from outside: its decisions as tables, its hands on real processes, its API.
+//! The daemon from outside: its decisions as tables, its executor on real processes, its API.
 
 mod alerting;
 mod api_calls;

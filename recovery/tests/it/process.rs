@@ -8,7 +8,7 @@ use recovery::act::process::ProcessActuator;
 use recovery::act::service::Systemd;
 use recovery::config::ProcessSpec;
 use recovery::error::RecoveryError;
-use recovery::observation::ProcessState;
+use recovery::observe::observation::ProcessState;
 use std::sync::Arc;
 
 fn actuator(fakes: &Fakes, node: &str) -> ProcessActuator {

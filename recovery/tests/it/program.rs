@@ -1,8 +1,8 @@
 //! The program itself against three fake nodes.
 
 use crate::fake::{Fakes, NODES, audit, wait_for, wait_within};
-use recovery::policy::Gate;
-use recovery::record::{Outcome, Phase};
+use recovery::audit::record::{Outcome, Phase};
+use recovery::decide::policy::Gate;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};

@@ -5,10 +5,10 @@ use crate::simulated::Daemon;
 use api::cluster::Role;
 use jiff::Timestamp;
 use monitor_observe::FaultKind::{self, *};
-use recovery::lease::Lease;
-use recovery::observation::{NodeView, Observation, ProcessState};
-use recovery::policy::Gate;
-use recovery::record::{Outcome, Phase, Record};
+use recovery::act::lease::Lease;
+use recovery::audit::record::{Outcome, Phase, Record};
+use recovery::decide::policy::Gate;
+use recovery::observe::observation::{NodeView, Observation, ProcessState};
 use std::io::Write;
 
 fn all_well() -> [NodeView; 3] {
@@ -118,7 +118,7 @@ fn rule_3_a_fault_that_is_gone_ends_the_plan() {
     assert!(steps_of(&mut daemon, 1..2, diverged).is_empty(), "one look proves nothing");
     assert_eq!(steps_of(&mut daemon, 2..3, diverged).len(), 1, "the backup");
     assert!(steps_of(&mut daemon, 3..30, |at_ms| look(at_ms, all_well())).is_empty());
-    assert!(daemon.ledger.open.is_empty());
+    assert!(daemon.history.open.is_empty());
     refused(3, "the fault is gone after the backup", &daemon);
 }
 
@@ -303,9 +303,9 @@ fn rule_7_maintenance_and_an_acknowledgement_suppress_all_but_the_start_of_a_dea
     daemon.lease = Lease::Taken;
     let stuck = |at_ms| with(at_ms, all_well(), &[(Deadlock, &["n2"])]);
     steps_of(&mut daemon, 1..5, stuck);
-    let id = daemon.ledger.open.keys().next().unwrap().clone();
+    let id = daemon.history.open.keys().next().unwrap().clone();
     let taken_over = Record::new(Timestamp::UNIX_EPOCH, &id, Phase::Acknowledged, 5, "an operator has it");
-    daemon.ledger.take(&taken_over);
+    daemon.history.take(&taken_over);
     daemon.lease = Lease::Held(8);
     assert!(steps_of(&mut daemon, 5..60, stuck).is_empty());
     refused(7, "an operator has taken the fault over", &daemon);

@@ -2,9 +2,9 @@
 
 use api::cluster::Report;
 use monitor_observe::ScrapeFailure;
-use recovery::observation::{NodeView, Observation, ProcessState, Sighting};
-use recovery::plan::{Action, Case};
-use recovery::verify::Target;
+use recovery::decide::plan::{Action, PlanInput};
+use recovery::decide::verify::Target;
+use recovery::observe::observation::{NodeView, Observation, ProcessState, Sighting};
 use serde_json::json;
 
 /// A report of a node that is well: leader `n1`, everything applied up to `applied`.
@@ -102,8 +102,8 @@ pub fn target(commit_index: u64, deadline_ms: u64) -> Target {
 }
 
 /// A fault on this look for which nothing was done yet.
-pub fn case(look: &Observation) -> Case<'_> {
-    Case { look, taken: &[], was_stopped: false, age_ms: 0, backup: true }
+pub fn case(look: &Observation) -> PlanInput<'_> {
+    PlanInput { look, taken: &[], was_stopped: false, age_ms: 0, backup: true }
 }
 
 /// A node that is well, with a report that was changed.

@@ -3,17 +3,17 @@
 use crate::sample::look;
 use jiff::Timestamp;
 use monitor_observe::FaultKind;
+use recovery::act::lease::Lease;
+use recovery::audit::incident_history::IncidentHistory;
+use recovery::audit::record::{Outcome, Phase, Record};
+use recovery::decide::policy::{Policy, Rule};
 use recovery::decide::{Decision, Round, Tracker};
-use recovery::lease::Lease;
-use recovery::ledger::Ledger;
-use recovery::observation::{NodeView, Observation};
-use recovery::policy::{Policy, Rule};
-use recovery::record::{Outcome, Phase, Record};
+use recovery::observe::observation::{NodeView, Observation};
 
 /// A daemon without a world.
 pub struct Daemon {
     pub tracker: Tracker,
-    pub ledger: Ledger,
+    pub history: IncidentHistory,
     pub policy: Policy,
     pub records: Vec<Record>,
     pub ids: u32,
@@ -30,13 +30,13 @@ impl Daemon {
         let mut policy = Policy::observe_only(Rule { cooldown_ms: 10_000, ..Rule::default() }, 3);
         policy.rule_mut(FaultKind::ProcessCrash).enabled = true;
         policy.stop_grace_ms = 60_000;
-        let (tracker, mut ledger) = (Tracker::default(), Ledger::default());
+        let (tracker, mut history) = (Tracker::default(), IncidentHistory::default());
         let mut known = Record::new(Timestamp::UNIX_EPOCH, "daemon", Phase::Cluster, 0, "the nodes' cluster");
         known.cluster_id = Some("c".into());
-        ledger.take(&known);
+        history.take(&known);
         Daemon {
             tracker,
-            ledger,
+            history,
             policy,
             records: vec![known],
             ids: 0,
@@ -58,19 +58,19 @@ impl Daemon {
 
     /// A daemon that starts with what this one wrote down.
     pub fn restarted(self) -> Self {
-        let mut ledger = Ledger::default();
-        self.records.iter().for_each(|record| ledger.take(record));
-        assert_eq!(ledger, self.ledger, "what was written is what was known");
-        Daemon { tracker: Tracker::restore(&ledger), ledger, ..self }
+        let mut history = IncidentHistory::default();
+        self.records.iter().for_each(|record| history.take(record));
+        assert_eq!(history, self.history, "what was written is what was known");
+        Daemon { tracker: Tracker::restore(&history), history, ..self }
     }
 
     pub fn sees(&mut self, look: &Observation) -> Decision {
         let round = Round {
             look,
             policy: &self.policy,
-            ledger: &self.ledger,
+            history: &self.history,
             at: Timestamp::from_millisecond(look.at_ms as i64).unwrap(),
-            generation: self.ledger.generation + 1,
+            generation: self.history.generation + 1,
             max_evidence_age_ms: 2_000,
             round_gap_ms: 800,
             proven_gap_ms: 400,
@@ -85,7 +85,7 @@ impl Daemon {
         });
         self.ids = next;
         for record in &decision.records {
-            self.ledger.take(record);
+            self.history.take(record);
             self.records.push(record.clone());
         }
         // Every step succeeds at once; whether it helped, the next looks show.
@@ -96,10 +96,10 @@ impl Daemon {
             if step.action.ends_with_its_answer() || fails {
                 self.tracker.step_ended(&plan.id);
                 let mut record = Record::new(at, &plan.id, Phase::Outcome, generation, "answered");
-                record.kind = Some(plan.cause.kind);
-                record.nodes = plan.cause.nodes.clone();
+                record.kind = Some(plan.incident.kind);
+                record.nodes = plan.incident.nodes.clone();
                 record.outcome = Some(if fails { Outcome::Failed } else { Outcome::Done });
-                self.ledger.take(&record);
+                self.history.take(&record);
                 self.records.push(record);
             } else {
                 self.tracker.step_done(&plan.id, look.at_ms);
@@ -111,7 +111,7 @@ impl Daemon {
     /// The nodes it starts on seeing this.
     pub fn starts(&mut self, at_ms: u64, nodes: [NodeView; 3]) -> Vec<String> {
         let decision = self.sees(&look(at_ms, nodes));
-        decision.start.iter().flat_map(|plan| plan.cause.nodes.clone()).collect()
+        decision.start.iter().flat_map(|plan| plan.incident.nodes.clone()).collect()
     }
 
     /// What the records tell of faults.

@@ -103,7 +103,7 @@ impl State {
             ("exited" | "stopped", _) if self.exit_code == 0 => {
                 Ok(Seen::Stopped { at: time(&self.finished_at), why })
             }
-            _ => Ok(Seen::Ended { began, why }),
+            _ => Ok(Seen::StepResult { began, why }),
         }
     }
 
@@ -139,7 +139,7 @@ mod tests {
             json!({"Status": "restarting", "Running": true, "ExitCode": 0}),
             json!({"Status": "dead"}),
         ] {
-            assert!(matches!(seen(crash.clone()), Ok(Seen::Ended { began: Some(_), .. })), "{crash}");
+            assert!(matches!(seen(crash.clone()), Ok(Seen::StepResult { began: Some(_), .. })), "{crash}");
         }
         let new = json!({"Status": "created", "ExitCode": 0, "StartedAt": "0001-01-01T00:00:00Z"});
         assert!(seen(new).unwrap_err().contains("never started"));

@@ -177,7 +177,7 @@ impl Described {
                 waits.map(|waits| format!("; {} {}", waits.reason, waits.message)).unwrap_or_default();
             let why =
                 format!("kubernetes: {name} ended ({}, exit code {}){waits}", last.reason, last.exit_code);
-            Some(Seen::Ended { began: last.started_at, why })
+            Some(Seen::StepResult { began: last.started_at, why })
         });
         let waiting = all.iter().find_map(|container| container.state.waiting.as_ref());
         let detail = waiting.map_or(&*self.status.reason, |waiting| &*waiting.reason);
@@ -203,7 +203,7 @@ mod tests {
         assert_eq!(seen(one(running)), Seen::Running { pid: None });
         let loops = json!({"state": {"waiting": {"reason": "CrashLoopBackOff"}},
             "lastState": {"terminated": {"exitCode": 137, "reason": "OOMKilled", "startedAt": "2026-01-01T10:00:00Z"}}});
-        let Seen::Ended { began: Some(_), why } = seen(one(loops)) else { panic!() };
+        let Seen::StepResult { began: Some(_), why } = seen(one(loops)) else { panic!() };
         assert!(why.contains("OOMKilled, exit code 137") && why.contains("CrashLoopBackOff"), "{why}");
         let pulls = json!({"state": {"waiting": {"reason": "ImagePullBackOff"}}});
         let waits_for = |status, reason: &str| {

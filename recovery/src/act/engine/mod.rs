@@ -16,7 +16,7 @@ pub use kubernetes::Pod;
 
 use super::process::{Started, left};
 use crate::error::RecoveryError;
-use crate::observation::ProcessState;
+use crate::observe::observation::ProcessState;
 use jiff::Timestamp;
 use std::time::{Duration, Instant};
 
@@ -60,7 +60,7 @@ enum Seen {
         why: String,
     },
     /// It ended otherwise. `began` is its last start.
-    Ended {
+    StepResult {
         began: Option<Timestamp>,
         why: String,
     },
@@ -146,10 +146,12 @@ impl Seen {
                 ProcessState::Stopped { at_ms, proof: vec![why] }
             }
             // A goodbye from before its last start was said by an earlier process.
-            Seen::Ended { began, why } => match goodbye.filter(|at| began.is_none_or(|began| began <= *at)) {
-                Some(at) => left(at),
-                None => ProcessState::Dead { proof: vec![why] },
-            },
+            Seen::StepResult { began, why } => {
+                match goodbye.filter(|at| began.is_none_or(|began| began <= *at)) {
+                    Some(at) => left(at),
+                    None => ProcessState::Dead { proof: vec![why] },
+                }
+            }
         }
     }
 }
@@ -178,7 +180,7 @@ mod tests {
     #[test]
     fn a_goodbye_of_this_very_process_is_a_stop() {
         let at = |second| Timestamp::from_second(second).unwrap();
-        let ended = |goodbye| Seen::Ended { began: Some(at(100)), why: "killed".into() }.judged(goodbye);
+        let ended = |goodbye| Seen::StepResult { began: Some(at(100)), why: "killed".into() }.judged(goodbye);
         assert!(matches!(ended(None), ProcessState::Dead { .. }));
         assert!(matches!(ended(Some(at(99))), ProcessState::Dead { .. }));
         assert!(matches!(ended(Some(at(101))), ProcessState::Stopped { at_ms: Some(101_000), .. }));

@@ -1,4 +1,4 @@
-//! A recovery daemon: the real eyes, tracker, ladder and gates, in a process that looks, decides and gives orders.
+//! A recovery daemon: the real detection, tracker, ladder and gates, in a process that looks, decides and gives orders.
 //!
 //! What is lost with the process and what is not is as in the program: the audit stays, all else follows from it.
 
@@ -15,15 +15,15 @@ use coordinator_core::command::{Command, Reply};
 use coordinator_core::fence::LEASE;
 use monitor_observe::{FaultKind, NodeReport, ScrapeFailure};
 use recovery::RecoveryError;
+use recovery::act::lease::{REQUEST_LIMIT, RETRY, Requests, TTL};
+use recovery::audit::incident_history::IncidentHistory;
+use recovery::audit::record::{Phase, Record};
+use recovery::decide::plan::{Action, Plan, Step};
+use recovery::decide::policy::{Gate, Policy};
+use recovery::decide::timing::Timing;
 use recovery::decide::{Decision, Round, Tracker};
-use recovery::eyes::Eyes;
-use recovery::lease::{REQUEST_LIMIT, RETRY, Requests, TTL};
-use recovery::ledger::Ledger;
-use recovery::observation::{NodeView, Observation, ProcessState};
-use recovery::plan::{Action, Plan, Step};
-use recovery::policy::{Gate, Policy};
-use recovery::record::{Phase, Record};
-use recovery::rhythm::Rhythm;
+use recovery::observe::detection::Detection;
+use recovery::observe::observation::{NodeView, Observation, ProcessState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -78,9 +78,9 @@ pub struct Daemon {
 #[derive(Debug)]
 struct Mind {
     policy: Policy,
-    ledger: Ledger,
+    history: IncidentHistory,
     tracker: Tracker,
-    eyes: Eyes,
+    detection: Detection,
     lease: Requests,
     wants_lease: bool,
     lease_call: Option<LeaseCall>,
@@ -157,18 +157,18 @@ impl Daemon {
     }
 
     fn begin(&mut self, now: u64) {
-        let mut ledger = Ledger::default();
+        let mut history = IncidentHistory::default();
         if self.omission != Omission::Memory {
-            self.audit.iter().for_each(|record| ledger.take(record));
+            self.audit.iter().for_each(|record| history.take(record));
         }
         let addresses = (0..super::MOST_NODES).map(|at| (address(at), name(at))).collect();
         self.boot += 1;
         self.mind = Some(Mind {
             policy: self.rules.clone(),
-            tracker: Tracker::restore(&ledger),
-            generation: ledger.generation,
-            ledger,
-            eyes: Eyes::new(addresses, self.interval),
+            tracker: Tracker::restore(&history),
+            generation: history.generation,
+            history,
+            detection: Detection::new(addresses, self.interval),
             lease: Requests::default(),
             wants_lease: false,
             lease_call: None,
@@ -207,13 +207,13 @@ impl Daemon {
         let is_about = |nodes: &[String]| nodes.is_empty() || nodes.iter().any(|named| named == node);
         self.mind
             .iter()
-            .flat_map(|mind| mind.ledger.open.values())
+            .flat_map(|mind| mind.history.open.values())
             .any(|open| is_about(&open.nodes) && (open.asks.is_some() || open.acknowledged))
     }
 
     /// The faults that it has not seen the end of.
     pub fn open_faults(&self) -> Vec<String> {
-        self.mind.iter().flat_map(|mind| mind.ledger.open.keys().cloned()).collect()
+        self.mind.iter().flat_map(|mind| mind.history.open.keys().cloned()).collect()
     }
 
     /// Writes them in order, up to the first that the disk does not take; false where there is one.
@@ -233,7 +233,7 @@ impl Daemon {
     /// Writes something down; false where the disk took it not.
     pub fn write(&mut self, record: Record, now: u64) -> bool {
         let Some(mind) = self.mind.as_mut().filter(|_| self.full_until <= now) else { return false };
-        mind.ledger.take(&record);
+        mind.history.take(&record);
         self.audit.push(record);
         true
     }
@@ -275,7 +275,7 @@ impl World {
         }
     }
 
-    /// Asks for the lease while it is wanted, and gives it back.
+    /// OperatorRequest for the lease while it is wanted, and gives it back.
     fn mind_lease(&mut self, number: usize, mind: &mut Mind) {
         let (now, steps) = (self.now, |limit: Duration| limit.as_millis() as u64 / STEP_MS);
         let holder = format!("recovery-{number}");
@@ -333,7 +333,7 @@ impl World {
             return;
         }
         let (answers, mut glimpses): (Vec<NodeReport>, Vec<Glimpse>) = look.answers.into_values().unzip();
-        let (snapshot, sightings) = mind.eyes.see(&answers, time(now));
+        let (snapshot, sightings) = mind.detection.see(&answers, time(now));
         let mut nodes = BTreeMap::new();
         for (at, answer) in answers.into_iter().enumerate() {
             let goodbye = snapshot.nodes.get(at).and_then(|node| node.stopped_at);
@@ -363,21 +363,21 @@ impl World {
     fn act(&mut self, number: usize, daemon: &mut Daemon, look: &Observation, seen: &[Glimpse]) {
         let (now, at) = (self.now, time(self.now));
         self.take_answers(daemon);
-        let (omission, dry_run, rhythm) =
-            (daemon.omission, daemon.dry_run, Rhythm { interval: daemon.interval });
+        let (omission, dry_run, timing) =
+            (daemon.omission, daemon.dry_run, Timing { interval: daemon.interval });
         let Some(mind) = &mut daemon.mind else { return };
-        mind.generation = mind.generation.max(mind.ledger.generation) + 1;
+        mind.generation = mind.generation.max(mind.history.generation) + 1;
         let lease = mind.lease.lease(now * STEP_MS);
         let forever = omission == Omission::Freshness;
         let round = Round {
             look,
             policy: &mind.policy,
-            ledger: &mind.ledger,
+            history: &mind.history,
             at,
             generation: mind.generation,
-            max_evidence_age_ms: if forever { u64::MAX / 2 } else { rhythm.max_evidence_age_ms() },
-            round_gap_ms: rhythm.round_gap_ms(),
-            proven_gap_ms: rhythm.proven_gap_ms(),
+            max_evidence_age_ms: if forever { u64::MAX / 2 } else { timing.max_evidence_age_ms() },
+            round_gap_ms: timing.round_gap_ms(),
+            proven_gap_ms: timing.proven_gap_ms(),
             dry_run,
             lease,
         };
@@ -387,7 +387,7 @@ impl World {
             format!("f{number}-{ids:06}")
         });
         mind.wants_lease = decision.wants_lease() && !dry_run;
-        mind.next_look = now + (rhythm.pause(decision.pace).as_millis() as u64 / STEP_MS).max(1);
+        mind.next_look = now + (timing.pause(decision.pace).as_millis() as u64 / STEP_MS).max(1);
         let epoch = lease.epoch();
         for record in &decision.records {
             self.site.tally.alerts += u64::from(record.phase == Phase::NeedsPerson);
@@ -432,7 +432,7 @@ impl World {
         epoch: Option<u64>,
     ) {
         let (Some(step), Some(patient)) = (plan.step(), place_of(plan.patient())) else { return };
-        let order = self.new_order(number, daemon, (&plan.id, plan.cause.kind), step, patient, epoch);
+        let order = self.new_order(number, daemon, (&plan.id, plan.incident.kind), step, patient, epoch);
         self.judge(&deed(daemon, &order, &plan.id, seen));
         *self.site.tally.steps.entry(step.action.as_str()).or_default() += 1;
         let taken =

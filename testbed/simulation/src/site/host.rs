@@ -6,9 +6,9 @@ use crate::disk::End;
 use crate::node::SimNode;
 use crate::world::World;
 use coordinator_core::replica::Place;
-use recovery::observation::ProcessState;
-use recovery::plan::Action;
-use recovery::verify::limit_ms;
+use recovery::decide::plan::Action;
+use recovery::decide::verify::limit_ms;
+use recovery::observe::observation::ProcessState;
 
 /// Steps from the start of a process until it answers.
 const START_STEPS: u64 = 8;

@@ -12,9 +12,9 @@ use crate::world::World;
 use coordinator_core::fence::LEASE;
 use monitor_observe::FaultKind;
 use recovery::decide::PlanView;
-use recovery::plan::Action;
-use recovery::policy::{Gate, MAX_STEPS_IN_WINDOW, backoff_ms};
-use recovery::rhythm::Rhythm;
+use recovery::decide::plan::Action;
+use recovery::decide::policy::{Gate, MAX_STEPS_IN_WINDOW, backoff_ms};
+use recovery::decide::timing::Timing;
 
 /// A partition, or clocks that are off, may be unknown for so many steps.
 const UNCERTAIN_STEPS: u64 = 30;
@@ -148,10 +148,10 @@ impl World {
 
     fn is_rash(&self, deed: &Deed<'_>) -> Option<String> {
         let (daemon, seen) = (deed.daemon, deed.seen[deed.patient]);
-        let rhythm = Rhythm { interval: daemon.interval };
+        let timing = Timing { interval: daemon.interval };
         let age = self.now - seen.asked_at;
         // The daemon counts from the end of its look, for which it waited for those that do not answer.
-        if age > rhythm.max_evidence_age_ms() / STEP_MS + ANSWER_STEPS {
+        if age > timing.max_evidence_age_ms() / STEP_MS + ANSWER_STEPS {
             return Some(format!("the node was asked {age} steps ago"));
         }
         let Some(since) = seen.ails_since else {
@@ -159,7 +159,7 @@ impl World {
             return (well > MEMORY_STEPS).then(|| format!("it was well for {well} steps"));
         };
         let gap =
-            (daemon.rules.rule(deed.kind).confirmations_rounds as u64 - 1) * rhythm.proven_gap_ms() / STEP_MS;
+            (daemon.rules.rule(deed.kind).confirmations_rounds as u64 - 1) * timing.proven_gap_ms() / STEP_MS;
         let shown = seen.asked_at - since + SKEW_STEPS;
         (shown < gap).then(|| format!("it was not well for {} steps only", seen.asked_at - since))
     }

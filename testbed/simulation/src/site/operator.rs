@@ -7,9 +7,9 @@ use crate::disk::End;
 use crate::world::World;
 use coordinator_core::command::Command;
 use monitor_observe::FaultKind;
+use recovery::audit::record::{DAEMON, Phase, Record};
 use recovery::config::Config;
-use recovery::policy::{Policy, Rule};
-use recovery::record::{DAEMON, Phase, Record};
+use recovery::decide::policy::{Policy, Rule};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 

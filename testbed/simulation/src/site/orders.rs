@@ -16,7 +16,7 @@ use monitor_observe::FaultKind;
 use raft::StateRole;
 use raft::eraftpb::Snapshot;
 use recovery::RecoveryError;
-use recovery::plan::{Action, Step};
+use recovery::decide::plan::{Action, Step};
 
 /// Steps between the end of a process and its new start.
 const RESTART_STEPS: u64 = 2;

@@ -1,15 +1,15 @@
 //! IO. Alerts operators where the daemon needs one: by a webhook, and through Alertmanager's own API.
 //!
 //! Each receiver has a task of its own, which compares what is open with what that receiver was told
-//! ([`crate::news`]). So one that hangs, or answers 500, holds up neither a repair nor another receiver.
+//! ([`crate::act::alert_changes`]). So one that hangs, or answers 500, holds up neither a repair nor another receiver.
 //!
 //! What was told is kept in a file: a daemon that starts again repeats nothing, and still reports how a fault ended. The
 //! address of a webhook is often a secret: of an address only the host is shown and logged.
 
+use crate::act::alert_changes::{Alert, AlertChanges, Links};
 use crate::config::Loaded;
 use crate::driver::Shared;
 use crate::error::RecoveryError;
-use crate::news::{Alert, Links, News};
 use crate::observe::Clock;
 use client::http::Access;
 use jiff::Timestamp;
@@ -135,7 +135,7 @@ impl Receiver {
         let open = shared.published.read().alerts.clone();
         // Before its first round the daemon does not know what is open.
         let Some(open) = open else { return Duration::ZERO };
-        let news = News::between(&open, &mut self.told, clock.now_ms());
+        let news = AlertChanges::between(&open, &mut self.told, clock.now_ms());
         let is_alertmanager = self.way != Way::Webhook;
         let repeats = is_alertmanager
             && !self.told.is_empty()
@@ -187,7 +187,7 @@ impl Receiver {
         }
     }
 
-    fn remember(&mut self, news: News) {
+    fn remember(&mut self, news: AlertChanges) {
         for alert in &news.ended {
             self.told.remove(&alert.id);
         }

@@ -8,7 +8,7 @@
 //! The death of a process is proven by its host and by nobody else: a refused connection is only
 //! a hint, and a node whose process is alive is never diagnosed as crashed.
 
-use crate::observation::{NodeView, Observation, ProcessState, Sighting};
+use crate::observe::observation::{NodeView, Observation, ProcessState, Sighting};
 use FaultKind::*;
 use monitor_observe::FaultKind;
 use monitor_observe::finding::{NO_LEADER, OPERATION_OVERDUE, STOPPED_ON_PURPOSE, title};
@@ -50,7 +50,7 @@ pub enum Proof {
 
 /// One cause.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Cause {
+pub struct Incident {
     /// Which failure.
     pub kind: FaultKind,
     /// The nodes, sorted.
@@ -61,7 +61,7 @@ pub struct Cause {
     pub proof: Proof,
 }
 
-impl Cause {
+impl Incident {
     /// Names the same fault from round to round.
     pub fn key(&self) -> String {
         format!("{}/{}", self.kind.as_str(), self.nodes.join(","))
@@ -90,14 +90,14 @@ const A_CRASH_EXPLAINS: &[FaultKind] =
     &[NetworkPartition, Deadlock, SlowFollower, TermDivergence, ResourceExhaustion];
 
 /// The causes behind an observation, strongest first.
-pub fn diagnose(look: &Observation) -> Vec<Cause> {
-    let mut crashes: Vec<Cause> =
+pub fn diagnose(look: &Observation) -> Vec<Incident> {
+    let mut crashes: Vec<Incident> =
         look.nodes.iter().filter_map(|(id, view)| crash(id, view, &look.sightings)).collect();
-    let mut others: Vec<Cause> = look
+    let mut others: Vec<Incident> = look
         .sightings
         .iter()
         .filter(|sighting| sighting.kind != ProcessCrash)
-        .map(|s| Cause {
+        .map(|s| Incident {
             kind: s.kind,
             nodes: s.nodes.clone(),
             evidence: s.evidence.clone(),
@@ -132,7 +132,7 @@ fn rank(kind: FaultKind) -> usize {
 }
 
 /// The crash of one node, as far as it can be known; or that its process is paused.
-fn crash(id: &str, view: &NodeView, sightings: &[Sighting]) -> Option<Cause> {
+fn crash(id: &str, view: &NodeView, sightings: &[Sighting]) -> Option<Incident> {
     if view.report.is_ok() {
         return None;
     }
@@ -172,12 +172,12 @@ fn crash(id: &str, view: &NodeView, sightings: &[Sighting]) -> Option<Cause> {
     }
     evidence.extend(named);
     let kind = if proof == Proof::Finding { Deadlock } else { ProcessCrash };
-    Some(Cause { kind, nodes: vec![id.to_owned()], evidence, proof })
+    Some(Incident { kind, nodes: vec![id.to_owned()], evidence, proof })
 }
 
 /// What a crash accounts for goes into its evidence: only on the dead node, except for the
 /// election that the death of a leader starts.
-fn absorb_into_crashes(crashes: &mut [Cause], others: &mut Vec<Cause>) {
+fn absorb_into_crashes(crashes: &mut [Incident], others: &mut Vec<Incident>) {
     let dead: BTreeSet<String> = crashes.iter().flat_map(|cause| cause.nodes.clone()).collect();
     if dead.is_empty() {
         return;
@@ -204,8 +204,8 @@ fn absorb_into_crashes(crashes: &mut [Cause], others: &mut Vec<Cause>) {
 
 /// The stronger cause takes the weaker ones on nodes it shares. A split brain, a partition and
 /// repeated elections concern the whole cluster.
-fn absorb(causes: &mut Vec<Cause>) {
-    let mut kept: Vec<Cause> = Vec::with_capacity(causes.len());
+fn absorb(causes: &mut Vec<Incident>) {
+    let mut kept: Vec<Incident> = Vec::with_capacity(causes.len());
     for cause in causes.drain(..) {
         let by = kept.iter_mut().find(|stronger| {
             let explains =
@@ -243,7 +243,7 @@ fn figures(look: &Observation) -> Vec<String> {
         .collect()
 }
 
-fn explanation(cause: &Cause) -> String {
+fn explanation(cause: &Incident) -> String {
     let why = cause.evidence.first().map(|line| format!(" ({line})")).unwrap_or_default();
     format!("explains {} of {}{why}", cause.kind.as_str(), cause.nodes.join(", "))
 }
@@ -254,7 +254,7 @@ mod tests {
 
     #[test]
     fn what_a_cause_explains_is_no_page_of_its_own() {
-        let routes = include_str!("../../alerts/alertmanager.yml");
+        let routes = include_str!("../../../alerts/alertmanager.yml");
         let rules: Vec<&str> = routes.split("- source_matchers: ").skip(1).collect();
         let crash = (ProcessCrash, A_CRASH_EXPLAINS);
         for (cause, explained) in EXPLAINS.iter().copied().chain([crash]) {

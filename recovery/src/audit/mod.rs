@@ -10,9 +10,12 @@
 //! The file is bounded. A full one is kept under its date, and the new one begins with what the
 //! daemon remembers, so that nothing that counts is lost with old files.
 
+pub mod incident_history;
+pub mod record;
+
+use crate::audit::incident_history::IncidentHistory;
+use crate::audit::record::{DAEMON, Phase, Record};
 use crate::error::RecoveryError;
-use crate::ledger::Ledger;
-use crate::record::{DAEMON, Phase, Record};
 use jiff::Timestamp;
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};
@@ -34,7 +37,7 @@ pub struct Audit {
     bytes: u64,
     max_bytes: u64,
     tail: VecDeque<Record>,
-    ledger: Ledger,
+    history: IncidentHistory,
 }
 
 impl Audit {
@@ -59,12 +62,12 @@ impl Audit {
         let damaged = past.damaged;
         let mut audit = Audit::remember(dir, past, Some(file));
         if let Some(line) = damaged
-            && audit.ledger.brake.is_none()
+            && audit.history.brake.is_none()
         {
             let why = format!(
                 "audit line {line} can't be read, so attempts and brakes before it are not known; look, then `holdfast repair resume`"
             );
-            let mut record = Record::new(now, DAEMON, Phase::Brake, audit.ledger.generation, why);
+            let mut record = Record::new(now, DAEMON, Phase::Brake, audit.history.generation, why);
             record.on = Some(true);
             audit.write(record)?;
         }
@@ -77,13 +80,13 @@ impl Audit {
     }
 
     fn remember(dir: &Path, past: Past, file: Option<File>) -> Audit {
-        let mut ledger = Ledger::default();
+        let mut history = IncidentHistory::default();
         for record in &past.records {
-            ledger.take(record);
+            history.take(record);
         }
         let surplus = past.records.len().saturating_sub(MAX_TAIL);
         let tail = past.records.into_iter().skip(surplus).collect();
-        Audit { dir: dir.to_owned(), file, bytes: past.good_bytes, max_bytes: MAX_FILE_BYTES, tail, ledger }
+        Audit { dir: dir.to_owned(), file, bytes: past.good_bytes, max_bytes: MAX_FILE_BYTES, tail, history }
     }
 
     /// Appends a record and syncs it.
@@ -101,7 +104,7 @@ impl Audit {
             }
             self.bytes += line.len() as u64;
         }
-        self.ledger.take(&record);
+        self.history.take(&record);
         if self.tail.len() >= MAX_TAIL {
             self.tail.pop_front();
         }
@@ -114,8 +117,8 @@ impl Audit {
     }
 
     /// What the daemon remembers.
-    pub fn ledger(&self) -> &Ledger {
-        &self.ledger
+    pub fn history(&self) -> &IncidentHistory {
+        &self.history
     }
 
     /// The newest records, oldest first.
@@ -126,8 +129,8 @@ impl Audit {
     /// Begins a new file whose first record is the state. The old one gets its name as a second
     /// link first, so that a crash in between leaves a whole audit under either name.
     fn rotate(&mut self, now: Timestamp) -> Result<(), RecoveryError> {
-        let mut record = Record::new(now, DAEMON, Phase::State, self.ledger.generation, "carried over");
-        record.state = Some(Box::new(self.ledger.clone()));
+        let mut record = Record::new(now, DAEMON, Phase::State, self.history.generation, "carried over");
+        record.state = Some(Box::new(self.history.clone()));
         let mut line = serde_json::to_vec(&record)
             .map_err(|e| RecoveryError::Setup { what: "audit record", why: e.to_string() })?;
         line.push(b'\n');
@@ -224,7 +227,7 @@ fn sync_dir(dir: &Path) -> Result<(), RecoveryError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::Outcome;
+    use crate::audit::record::Outcome;
     use monitor_observe::FaultKind;
 
     fn at(ms: i64) -> Timestamp {
@@ -251,11 +254,11 @@ mod tests {
             std::fs::write(&file, &whole[..whole.len() - cut]).unwrap();
             let mut audit = Audit::open(dir.path(), at(3 + cut as i64)).unwrap();
             assert_eq!(audit.tail().count(), 1, "cut {cut}");
-            assert!(audit.ledger().brake.is_none());
-            assert_eq!(audit.ledger().open["f1"].intent_ms, None);
+            assert!(audit.history().brake.is_none());
+            assert_eq!(audit.history().open["f1"].intent_ms, None);
             audit.write(crash(9, Phase::Intent)).unwrap();
             let again = Audit::look(dir.path()).unwrap();
-            assert_eq!(again.ledger().open["f1"].intent_ms, Some(9));
+            assert_eq!(again.history().open["f1"].intent_ms, Some(9));
         }
         let kept = std::fs::read_dir(dir.path())
             .unwrap()
@@ -276,10 +279,10 @@ mod tests {
         bytes[3] ^= 0xff;
         std::fs::write(&file, bytes).unwrap();
         let audit = Audit::open(dir.path(), at(3)).unwrap();
-        assert!(audit.ledger().brake.as_ref().unwrap().contains("audit line 1"));
+        assert!(audit.history().brake.as_ref().unwrap().contains("audit line 1"));
         drop(audit);
         let audit = Audit::open(dir.path(), at(4)).unwrap();
-        assert!(audit.ledger().brake.is_some(), "it stays on until a person takes it off");
+        assert!(audit.history().brake.is_some(), "it stays on until a person takes it off");
     }
 
     #[test]
@@ -294,11 +297,11 @@ mod tests {
             failed.outcome = Some(Outcome::Failed);
             audit.write(failed).unwrap();
         }
-        let before = audit.ledger().clone();
+        let before = audit.history().clone();
         assert_eq!(before.fault("process_crash/n1").failures, 99);
         drop(audit);
         let audit = Audit::open(dir.path(), at(200)).unwrap();
-        assert_eq!(audit.ledger(), &before);
+        assert_eq!(audit.history(), &before);
         assert!(std::fs::metadata(path(dir.path())).unwrap().len() < 6_000);
         let old = std::fs::read_dir(dir.path()).unwrap().count() - 1;
         assert!((1..=MAX_OLD_FILES).contains(&old), "{old}");

@@ -1,12 +1,17 @@
 //! IO. A fresh look at the cluster: nothing in it is remembered from an earlier one, except what
 //! the detectors need to say for how long something has lasted.
 
+pub mod cluster_identity;
+pub mod detection;
+pub mod incidents;
+pub mod observation;
+
 use crate::act::Actuators;
 use crate::config::Config;
+use crate::decide::timing::MAX_ANSWER;
 use crate::error::RecoveryError;
-use crate::eyes::Eyes;
-use crate::observation::{NodeView, Observation, ProcessState};
-use crate::rhythm::MAX_ANSWER;
+use crate::observe::detection::Detection;
+use crate::observe::observation::{NodeView, Observation, ProcessState};
 use jiff::Timestamp;
 use monitor_observe::Scraper;
 use std::collections::BTreeMap;
@@ -46,7 +51,7 @@ impl Clock {
 #[derive(Debug)]
 pub struct Observer {
     scraper: Scraper,
-    eyes: Eyes,
+    detection: Detection,
     actuators: Actuators,
     monitor: Option<(reqwest::Client, String)>,
 }
@@ -75,16 +80,16 @@ impl Observer {
             }
             None => None,
         };
-        Ok(Observer { scraper, eyes: Eyes::new(by_address, interval), actuators, monitor })
+        Ok(Observer { scraper, detection: Detection::new(by_address, interval), actuators, monitor })
     }
 
     /// One look: every node's report, the process of those that gave none, and the findings.
     pub async fn look(&mut self, clock: &Clock) -> Observation {
         let (reports, witness) = tokio::join!(self.scraper.round(), self.ask_monitor());
-        let (snapshot, sightings) = self.eyes.see(&reports, clock.now());
+        let (snapshot, sightings) = self.detection.see(&reports, clock.now());
         let mut nodes = BTreeMap::new();
         for answer in reports {
-            let Some(id) = self.eyes.node_at(&answer.address) else { continue };
+            let Some(id) = self.detection.node_at(&answer.address) else { continue };
             let goodbye = snapshot.nodes.iter().find(|n| n.address == answer.address);
             let goodbye = goodbye.and_then(|node| node.stopped_at);
             let process = match &answer.outcome {

@@ -5,7 +5,7 @@
 //! anyway, as well as the cluster can give it, so that the audit names the epoch. A cluster without a leader gives
 //! no lease, and that stops no start.
 
-use crate::plan::Action;
+use crate::decide::plan::Action;
 use api::ErrorCode;
 use api::cluster::{NamedLease, NamedLeaseRequest};
 use client::{Client, Repeat};

@@ -7,13 +7,13 @@
 //!
 //! Steps that an earlier daemon announced are looked at, and not blindly repeated.
 
+use crate::audit::incident_history::{OpenIncident, fault_key};
+use crate::audit::record::{Outcome, Phase, Record};
+use crate::decide::plan::{Action, Plan, Step};
+use crate::decide::verify::{self, Judgement, Target};
 use crate::decide::{Decision, PlanView, Round, Standing, Tracker, fault_record};
 use crate::error::RecoveryError;
-use crate::ledger::{OpenFault, fault_key};
-use crate::observation::{Observation, ProcessState};
-use crate::plan::{Action, Plan, Step};
-use crate::record::{Outcome, Phase, Record};
-use crate::verify::{self, Judgement, Target};
+use crate::observe::observation::{Observation, ProcessState};
 use api::cluster::Role;
 use jiff::Timestamp;
 use monitor_observe::FaultKind;
@@ -203,16 +203,17 @@ impl Tracker {
         }
         let phase = if outcome.is_some() { Phase::Outcome } else { Phase::Taken };
         let mut record = Record::new(at, &plan.id, phase, plan.generation, detail);
-        record.kind = Some(plan.cause.kind);
-        record.nodes = plan.cause.nodes.clone();
+        record.kind = Some(plan.incident.kind);
+        record.nodes = plan.incident.nodes.clone();
         record.outcome = outcome;
         Some(record)
     }
 
     pub(crate) fn begin(&mut self, round: &Round<'_>, plan: &Plan, step: &Step, first_ms: u64) {
-        let (cause, patient) = (&plan.cause, plan.patient());
-        let mut repair = Repair::new(round, &plan.id, (cause.kind, &cause.nodes), patient, step.clone());
-        repair.evidence = cause.evidence.clone();
+        let (incident, patient) = (&plan.incident, plan.patient());
+        let mut repair =
+            Repair::new(round, &plan.id, (incident.kind, &incident.nodes), patient, step.clone());
+        repair.evidence = incident.evidence.clone();
         repair.first_ms = first_ms;
         self.under_way.insert(patient.to_owned(), repair);
     }
@@ -287,7 +288,7 @@ impl Tracker {
         &mut self,
         round: &Round<'_>,
         id: &str,
-        open: &OpenFault,
+        open: &OpenIncident,
         patient: &str,
         step: Step,
         decision: &mut Decision,

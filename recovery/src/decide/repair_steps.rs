@@ -15,9 +15,9 @@
 //! Only steps that make sense on the present look are on the ladder: a node that does not answer can't be
 //! asked to cancel anything.
 
-use crate::diagnosis::{Cause, Proof};
-use crate::observation::Observation;
-use crate::plan::{Action, Case, Step};
+use crate::decide::plan::{Action, PlanInput, Step};
+use crate::observe::incidents::{Incident, Proof};
+use crate::observe::observation::Observation;
 use api::cluster::{HealthStatus, Operation, Report, Role};
 use jiff::Timestamp;
 use monitor_observe::FaultKind;
@@ -55,7 +55,7 @@ const SPARE_VOTERS: usize = 5;
 
 /// The way to repair a fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Way {
+pub enum Remedy {
     /// These steps, each where the one before did not help.
     Ladder {
         /// In order.
@@ -69,36 +69,36 @@ pub enum Way {
     Operator(String),
 }
 
-fn operator(why: impl Into<String>) -> Way {
-    Way::Operator(why.into())
+fn operator(why: impl Into<String>) -> Remedy {
+    Remedy::Operator(why.into())
 }
 
 /// The way for one cause on one look. `id` is the fault's.
-pub fn way(id: &str, cause: &Cause, case: &Case<'_>) -> Way {
+pub fn way(id: &str, incident: &Incident, case: &PlanInput<'_>) -> Remedy {
     let look = case.look;
-    if let Proof::Replaced { known, found } = &cause.proof {
+    if let Proof::Replaced { known, found } = &incident.proof {
         return operator(format!(
             "cluster replaced: {known} is gone and {found} stands in its place; nothing is started or repaired; if the data of {known} still exists (a disk that is not mounted, a moved folder), stop the nodes, put it back and start them, otherwise restore a backup; to keep {found}: holdfast repair ack {id}"
         ));
     }
-    let Some(node) = cause.nodes.first() else { return of_nobody(cause) };
-    match cause.kind {
-        FaultKind::ProcessCrash => crash(node, cause, case),
+    let Some(node) = incident.nodes.first() else { return of_nobody(incident) };
+    match incident.kind {
+        FaultKind::ProcessCrash => crash(node, incident, case),
         FaultKind::DatabaseCorruption => database(node, case),
-        FaultKind::LogCorruption => log(cause, case),
-        FaultKind::StateDivergence => Way::Ladder {
+        FaultKind::LogCorruption => log(incident, case),
+        FaultKind::StateDivergence => Remedy::Ladder {
             steps: vec![Step::new(Action::ForceSync, node)],
             end: "its state still differs from the majority's: keep its data directory and look at its log"
                 .into(),
         },
-        FaultKind::Deadlock => deadlock(node, cause, look),
+        FaultKind::Deadlock => deadlock(node, incident, look),
         FaultKind::ResourceExhaustion => exhaustion(node, look),
         FaultKind::SlowFollower => slow_follower(node, look),
-        FaultKind::SplitBrain => split_brain(cause, look),
+        FaultKind::SplitBrain => split_brain(incident, look),
         FaultKind::NetworkPartition => operator(
             "nothing is restarted for a broken network: repair the link that the evidence names; the side without a majority takes no writes and catches up by itself",
         ),
-        FaultKind::TermDivergence => unrest(cause),
+        FaultKind::TermDivergence => unrest(incident),
         FaultKind::ForgottenVoter => operator(format!(
             "{node} still counts toward the quorum, though no config names it; if it is not coming back: coordinator members remove {node}"
         )),
@@ -106,24 +106,24 @@ pub fn way(id: &str, cause: &Cause, case: &Case<'_>) -> Way {
         | FaultKind::ClockOffset
         | FaultKind::WorkerHeld
         | FaultKind::UnplaceableTasks => {
-            operator(format!("{} is nothing that a repair of the node ends", cause.kind))
+            operator(format!("{} is nothing that a repair of the node ends", incident.kind))
         }
     }
 }
 
 /// Nobody is to blame, or nobody knows who.
-fn of_nobody(cause: &Cause) -> Way {
-    match cause.kind {
+fn of_nobody(incident: &Incident) -> Remedy {
+    match incident.kind {
         FaultKind::StateDivergence | FaultKind::LogCorruption => operator(
             "no majority agrees, so nobody can say which node is wrong: nothing is replaced; keep every data directory",
         ),
-        FaultKind::TermDivergence => unrest(cause),
+        FaultKind::TermDivergence => unrest(incident),
         kind => operator(format!("no node is to blame for {kind}, so none is repaired")),
     }
 }
 
-fn unrest(cause: &Cause) -> Way {
-    if cause.is_leaderless() {
+fn unrest(incident: &Incident) -> Remedy {
+    if incident.is_leaderless() {
         return operator(
             "enough voters for a leader are up and elect none: start every node that is down, since an unfinished change of the members needs the old ones too; if all are up, run `coordinator --config FILE --check-peers` on each",
         );
@@ -133,21 +133,23 @@ fn unrest(cause: &Cause) -> Way {
     )
 }
 
-fn crash(node: &str, cause: &Cause, case: &Case<'_>) -> Way {
-    match &cause.proof {
-        Proof::Dead => Way::Ladder { steps: vec![Step::new(Action::StartProcess, node)], end: String::new() },
+fn crash(node: &str, incident: &Incident, case: &PlanInput<'_>) -> Remedy {
+    match &incident.proof {
+        Proof::Dead => {
+            Remedy::Ladder { steps: vec![Step::new(Action::StartProcess, node)], end: String::new() }
+        }
         // Who heard its goodbye may have forgotten it since.
         Proof::Emptied if case.was_stopped => operator(format!(
             "{node} was stopped on purpose, and its data directory is empty now; it stays down until you start it"
         )),
         Proof::Emptied => emptied(node, case.look),
         Proof::Alive { .. } if case.age_ms < STARTING_GRACE_MS => {
-            Way::Wait("the process is alive and may be starting".into())
+            Remedy::Wait("the process is alive and may be starting".into())
         }
         Proof::Alive { .. } => {
             operator("the process is alive and does not answer; it is not started a second time")
         }
-        Proof::Pending(why) if case.age_ms < PENDING_GRACE_MS => Way::Wait(why.clone()),
+        Proof::Pending(why) if case.age_ms < PENDING_GRACE_MS => Remedy::Wait(why.clone()),
         Proof::Pending(why) => operator(format!("{node} has not come back: {why}")),
         Proof::Unclear(why) => operator(format!("it is not clear whether the process is dead: {why}")),
         Proof::Stopped { at_ms } => {
@@ -161,7 +163,7 @@ fn crash(node: &str, cause: &Cause, case: &Case<'_>) -> Way {
 
 /// A node without data joins its cluster as a new member, where there is one. Where there is none, a new
 /// and empty one would take its place.
-fn emptied(node: &str, look: &Observation) -> Way {
+fn emptied(node: &str, look: &Observation) -> Remedy {
     let (voters, healthy) = (look.voters(), look.healthy_voters());
     let others = voters.iter().filter(|voter| *voter != node && healthy.contains(voter)).count();
     if others < voters.len() / 2 + 1 {
@@ -169,26 +171,26 @@ fn emptied(node: &str, look: &Observation) -> Way {
             "the data directory of {node} is empty, and the others are no majority that it could join: nothing is started; put its data back or restore a backup"
         ));
     }
-    Way::Ladder { steps: vec![Step::new(Action::StartProcess, node)], end: String::new() }
+    Remedy::Ladder { steps: vec![Step::new(Action::StartProcess, node)], end: String::new() }
 }
 
 /// The node goes on serving; it rebuilds the file by itself, with a growing pause and an end.
-fn database(node: &str, case: &Case<'_>) -> Way {
+fn database(node: &str, case: &PlanInput<'_>) -> Remedy {
     let Some(report) = case.look.report_of(node) else { return operator(format!("{node} gives no report")) };
     let given_up = report.db.details.get("mending_given_up").and_then(serde_json::Value::as_bool);
     if given_up != Some(true) && case.age_ms < SELF_REPAIR_GRACE_MS && case.taken.is_empty() {
-        return Way::Wait("the node rebuilds its database by itself".into());
+        return Remedy::Wait("the node rebuilds its database by itself".into());
     }
-    Way::Ladder {
+    Remedy::Ladder {
         steps: vec![Step::new(Action::RebuildDatabase, node)],
         end: "its database stays damaged: look at its disk, and at `details` in /api/health/db".into(),
     }
 }
 
-fn log(cause: &Cause, case: &Case<'_>) -> Way {
-    let reports = || cause.nodes.iter().filter_map(|node| Some((node, case.look.report_of(node)?)));
+fn log(incident: &Incident, case: &PlanInput<'_>) -> Remedy {
+    let reports = || incident.nodes.iter().filter_map(|node| Some((node, case.look.report_of(node)?)));
     if let Some((node, _)) = reports().find(|(_, report)| report.status.role == Role::Failed) {
-        return Way::Ladder {
+        return Remedy::Ladder {
             steps: vec![Step::new(Action::Rejoin, node)],
             end: "it did not become a member again: `role_detail` in its /api/status says what it waits for"
                 .into(),
@@ -198,7 +200,7 @@ fn log(cause: &Cause, case: &Case<'_>) -> Way {
         let grace_ms =
             if report.status.current_leader.is_some() { CATCH_UP_GRACE_MS } else { RELEASE_GRACE_MS };
         return match case.age_ms < grace_ms {
-            true => Way::Wait("the node lost the end of its log in a crash, and catches up".into()),
+            true => Remedy::Wait("the node lost the end of its log in a crash, and catches up".into()),
             false => operator(format!(
                 "{node} lost the end of its log in a crash, and neither votes nor leads before it has caught up: keep its data directory, and bring back the nodes that `role_detail` in its /api/status names"
             )),
@@ -206,13 +208,13 @@ fn log(cause: &Cause, case: &Case<'_>) -> Way {
     }
     match reports().find(|(_, report)| !report.log.healthy) {
         Some(_) if case.age_ms < RELEASE_GRACE_MS => {
-            Way::Wait("the node asks the leader whether it may stop voting".into())
+            Remedy::Wait("the node asks the leader whether it may stop voting".into())
         }
         Some((node, _)) => operator(format!(
             "{node} still votes with a damaged log, because the others can't do without it: do not restart it, and do first what `role_detail` in its /api/status says"
         )),
         None => match reports().next() {
-            Some((node, _)) => Way::Ladder {
+            Some((node, _)) => Remedy::Ladder {
                 steps: vec![Step::new(Action::ForceSync, node)],
                 end: "its log still differs from the majority's: keep its data directory".into(),
             },
@@ -228,9 +230,9 @@ fn overdue(report: &Report) -> Option<&Operation> {
     over.max_by(|a, b| a.duration_seconds.total_cmp(&b.duration_seconds))
 }
 
-fn deadlock(node: &str, cause: &Cause, look: &Observation) -> Way {
+fn deadlock(node: &str, incident: &Incident, look: &Observation) -> Remedy {
     let report = look.report_of(node);
-    let only_slow = title(cause.kind.as_str(), &cause.evidence) == OPERATION_OVERDUE;
+    let only_slow = title(incident.kind.as_str(), &incident.evidence) == OPERATION_OVERDUE;
     let mut steps = Vec::new();
     if let Some(operation) = report.and_then(overdue) {
         if only_slow && LONG_OPERATIONS.contains(&operation.kind.as_str()) {
@@ -248,12 +250,12 @@ fn deadlock(node: &str, cause: &Cause, look: &Observation) -> Way {
         }
         steps.push(Step::new(Action::RestartProcess, node));
     }
-    Way::Ladder { steps, end: "look at the node's disk and host, then restart it".into() }
+    Remedy::Ladder { steps, end: "look at the node's disk and host, then restart it".into() }
 }
 
 /// Which step helps depends on what runs out. Cleaning up frees disk space and memory, and not one descriptor;
 /// a new process begins with few descriptors and little memory, on a disk that is as full as before.
-fn exhaustion(node: &str, look: &Observation) -> Way {
+fn exhaustion(node: &str, look: &Observation) -> Remedy {
     let report = look.report_of(node);
     let short = report.map(|report| short_of(&report.resources, &Limits::default())).unwrap_or_default();
     let only_descriptors = short.iter().eq([&Resource::Descriptors]);
@@ -282,10 +284,10 @@ fn exhaustion(node: &str, look: &Observation) -> Way {
         }
         false => "make room on its host: the evidence names what runs out",
     };
-    Way::Ladder { steps, end: end.into() }
+    Remedy::Ladder { steps, end: end.into() }
 }
 
-fn slow_follower(node: &str, look: &Observation) -> Way {
+fn slow_follower(node: &str, look: &Observation) -> Remedy {
     let lag = look.report_of(node).map_or(0, |r| look.commit_index().saturating_sub(r.status.applied_index));
     let mut steps = Vec::new();
     if let Some(leader) = look.leader().filter(|leader| *leader != node && lag >= SNAPSHOT_LAG_ENTRIES) {
@@ -295,12 +297,12 @@ fn slow_follower(node: &str, look: &Observation) -> Way {
         steps.push(Step::new(Action::RestartProcess, node));
     }
     let end = "it works, so it stays; look at its disk, its processor and its network";
-    Way::Ladder { steps, end: end.into() }
+    Remedy::Ladder { steps, end: end.into() }
 }
 
 /// One case is clear: one cluster, and a leader that should have stepped down. In every other, whatever is
 /// done may destroy what was acknowledged.
-fn split_brain(cause: &Cause, look: &Observation) -> Way {
+fn split_brain(incident: &Incident, look: &Observation) -> Remedy {
     let nothing = || operator("nothing is touched and nothing merged; keep every data directory");
     let clusters: BTreeSet<_> = look.reports().filter_map(|(_, r)| r.status.cluster_id.as_deref()).collect();
     let ids: BTreeSet<_> = look.reports().map(|(_, report)| report.status.node_id.as_str()).collect();
@@ -310,7 +312,7 @@ fn split_brain(cause: &Cause, look: &Observation) -> Way {
         .map(|(_, report)| report.status.term)
         .collect();
     let distinct: BTreeSet<u64> = terms.iter().copied().collect();
-    let [node] = &cause.nodes[..] else { return nothing() };
+    let [node] = &incident.nodes[..] else { return nothing() };
     let Some(report) = look.report_of(node) else { return nothing() };
     let replaced = terms.iter().any(|term| *term > report.status.term);
     let heard = report.status.peers.iter().filter(|peer| peer.reachable).map(|peer| &peer.node_id);
@@ -320,7 +322,7 @@ fn split_brain(cause: &Cause, look: &Observation) -> Way {
     if !sound || report.status.role != Role::Leader || !(replaced || alone) {
         return nothing();
     }
-    Way::Ladder {
+    Remedy::Ladder {
         steps: vec![Step::new(Action::StepDown, node), Step::new(Action::RestartProcess, node)],
         end: "stop it, and keep its data directory".into(),
     }

@@ -6,9 +6,9 @@
 //! Invariant: while another cluster stands in the place of the known one, nothing is started or repaired.
 //! The data may still be on a disk that is not mounted, and only a person can know.
 
-use crate::diagnosis::{Cause, Proof};
-use crate::ledger::Ledger;
-use crate::observation::Observation;
+use crate::audit::incident_history::IncidentHistory;
+use crate::observe::incidents::{Incident, Proof};
+use crate::observe::observation::Observation;
 use monitor_observe::FaultKind;
 use std::collections::BTreeSet;
 
@@ -25,16 +25,16 @@ pub enum Comparison {
         why: String,
     },
     /// Another one, though nobody asked for it.
-    Replaced(Cause),
+    Replaced(Incident),
 }
 
 /// Compares what the nodes report with what is remembered.
-pub fn compare(look: &Observation, ledger: &Ledger) -> Comparison {
+pub fn compare(look: &Observation, history: &IncidentHistory) -> Comparison {
     let reported =
         || look.reports().filter_map(|(node, report)| Some((node, report.status.cluster_id.as_ref()?)));
     let ids: BTreeSet<&String> = reported().map(|(_, id)| id).collect();
     let Some(found) = ids.first().map(|id| (*id).clone()) else { return Comparison::Known };
-    let Some(known) = &ledger.cluster_id else {
+    let Some(known) = &history.cluster_id else {
         // Of several clusters none is the one to keep; that is a fault of its own.
         let why = format!("looks after cluster {found}");
         return if ids.len() == 1 { Comparison::Adopt { id: found, why } } else { Comparison::Known };
@@ -51,15 +51,15 @@ pub fn compare(look: &Observation, ledger: &Ledger) -> Comparison {
     let holds = if tasks == 0 { "is empty".to_owned() } else { format!("holds {tasks} tasks") };
     let mut evidence = vec![format!("cluster replaced: {known} is gone, {found} {holds}")];
     evidence.extend(reported().map(|(node, id)| format!("{node} reports cluster {id}")));
-    let cause = Cause {
+    let incident = Incident {
         kind: FaultKind::SplitBrain,
         nodes: look.nodes.keys().cloned().collect(),
         evidence,
         proof: Proof::Replaced { known: known.clone(), found: found.clone() },
     };
-    if ledger.open.values().any(|open| open.acknowledged && open.key() == cause.key()) {
+    if history.open.values().any(|open| open.acknowledged && open.key() == incident.key()) {
         let why = format!("looks after cluster {found}, which an operator accepted in place of {known}");
         return Comparison::Adopt { id: found, why };
     }
-    Comparison::Replaced(cause)
+    Comparison::Replaced(incident)
 }

@@ -3,9 +3,9 @@
 //! The gates stand between a diagnosis that may be wrong and an action that can't be taken back.
 //! [`judge`] is asked again right before each step, with fresh circumstances.
 
-use crate::lease::Lease;
-use crate::ledger::{FaultLedger, START_WINDOW_MS};
-use crate::plan::{Action, Next, Plan, Risk, Step, risk};
+use crate::act::lease::Lease;
+use crate::audit::incident_history::{AttemptHistory, START_WINDOW_MS};
+use crate::decide::plan::{Action, Next, Plan, Risk, Step, risk};
 use monitor_observe::FaultKind;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -196,7 +196,7 @@ pub struct Circumstances<'a> {
     /// Voters and which of them serve.
     pub quorum: QuorumView<'a>,
     /// What was done about this fault before.
-    pub ledger: &'a FaultLedger,
+    pub history: &'a AttemptHistory,
     /// Something can carry the steps out.
     pub actuator: bool,
     /// `--dry-run`.
@@ -238,9 +238,9 @@ pub fn backoff_ms(cooldown_ms: u64, failures: u32) -> u64 {
     }
 }
 
-/// Asks every gate in order.
+/// OperatorRequest every gate in order.
 pub fn judge(plan: &Plan, policy: &Policy, now: &Circumstances<'_>) -> Verdict {
-    let rule = policy.rule(plan.cause.kind);
+    let rule = policy.rule(plan.incident.kind);
     let deny = |gate, why: String| Verdict::Deny { gate, why };
     if let Some(why) = now.brake {
         return deny(Gate::Brake, format!("automatic repair is paused: {why}"));
@@ -251,17 +251,18 @@ pub fn judge(plan: &Plan, policy: &Policy, now: &Circumstances<'_>) -> Verdict {
         Next::Operator(why) => return deny(Gate::Policy, why.clone()),
     };
     if !rule.enabled {
-        return deny(Gate::Policy, format!("the policy does not repair {}", plan.cause.kind.as_str()));
+        return deny(Gate::Policy, format!("the policy does not repair {}", plan.incident.kind.as_str()));
     }
     if !rule.allows(step.action) {
-        let why = format!("the policy of {} does not allow it to {step}", plan.cause.kind.as_str());
+        let why = format!("the policy of {} does not allow it to {step}", plan.incident.kind.as_str());
         return deny(Gate::Policy, why);
     }
     if let Some((gate, why)) = circumstances(step, now) {
         return deny(gate, why);
     }
     let serves = now.quorum.healthy.iter().any(|node| node == plan.patient());
-    if let Err(why) = check_quorum(now.quorum, plan.patient(), risk(step.action, plan.cause.kind, serves)) {
+    if let Err(why) = check_quorum(now.quorum, plan.patient(), risk(step.action, plan.incident.kind, serves))
+    {
         return deny(Gate::Quorum, why);
     }
     if let Some(verdict) = attempts(step, policy, rule, now) {
@@ -314,16 +315,16 @@ fn circumstances(step: &Step, now: &Circumstances<'_>) -> Option<(Gate, String)>
 
 /// Cooldown and budget.
 fn attempts(step: &Step, policy: &Policy, rule: &Rule, now: &Circumstances<'_>) -> Option<Verdict> {
-    let ledger = now.ledger;
-    let starts = ledger.starts_since(now.now_ms.saturating_sub(START_WINDOW_MS));
+    let history = now.history;
+    let starts = history.starts_since(now.now_ms.saturating_sub(START_WINDOW_MS));
     let (most, what) = match step.action {
         Action::StartProcess => (MAX_STARTS_IN_WINDOW, "starts within 10 minutes: a crash loop"),
         _ => (MAX_STEPS_IN_WINDOW, "steps within 10 minutes: the fault comes back again and again"),
     };
-    let budget = if ledger.failures >= policy.max_attempts {
-        Some(format!("{} attempts in a row failed (at most {})", ledger.failures, policy.max_attempts))
+    let budget = if history.failures >= policy.max_attempts {
+        Some(format!("{} attempts in a row failed (at most {})", history.failures, policy.max_attempts))
     } else {
-        (ledger.gave_up || starts >= most).then(|| format!("{most} {what}"))
+        (history.gave_up || starts >= most).then(|| format!("{most} {what}"))
     };
     // A spent budget outweighs a cooldown: waiting would not help.
     if let Some(why) = budget {
@@ -332,13 +333,13 @@ fn attempts(step: &Step, policy: &Policy, rule: &Rule, now: &Circumstances<'_>) 
             why: format!("{why}; stopped until an operator acknowledges it"),
         });
     }
-    let wait_ms = backoff_ms(rule.cooldown_ms, ledger.unrepaired_failures);
-    match ledger.last_failed_ms {
+    let wait_ms = backoff_ms(rule.cooldown_ms, history.unrepaired_failures);
+    match history.last_failed_ms {
         Some(at) if !now.goes_on && now.now_ms < at.saturating_add(wait_ms) => Some(Verdict::Deny {
             gate: Gate::Cooldown,
             why: format!(
                 "attempt {} failed; the next one follows after {} s",
-                ledger.failures,
+                history.failures,
                 wait_ms / 1000
             ),
         }),

@@ -5,15 +5,15 @@
 //!
 //! Invariant: doubt holds repairs back and never causes one. What is repaired is what the present look shows.
 
-use crate::ledger::{Ledger, OpenFault};
-use crate::observation::{Observation, Sighting};
-use crate::verify::marks;
+use crate::audit::incident_history::{IncidentHistory, OpenIncident};
+use crate::decide::verify::marks;
+use crate::observe::observation::{Observation, Sighting};
 use monitor_observe::FaultKind;
 use std::collections::BTreeMap;
 
 /// What earlier looks showed to differ, and no later one to agree.
 #[derive(Debug, Default)]
-pub struct Doubts {
+pub struct DisputedNodes {
     /// Nodes whose data may differ from the majority's, and the index from which on an agreement clears them.
     nodes: BTreeMap<String, u64>,
     /// A disagreement in which nobody knew who was wrong, and the index from which on a majority that agrees ends it.
@@ -26,12 +26,15 @@ fn is_disagreement(kind: FaultKind) -> bool {
     matches!(kind, FaultKind::StateDivergence | FaultKind::LogCorruption)
 }
 
-impl Doubts {
+impl DisputedNodes {
     /// The doubts of a daemon that starts with what an earlier one left open.
-    pub fn restore(ledger: &Ledger) -> Self {
-        let sighting =
-            |open: &OpenFault| Sighting { kind: open.kind, nodes: open.nodes.clone(), evidence: Vec::new() };
-        Doubts { inherited: ledger.open.values().map(sighting).collect(), ..Doubts::default() }
+    pub fn restore(history: &IncidentHistory) -> Self {
+        let sighting = |open: &OpenIncident| Sighting {
+            kind: open.kind,
+            nodes: open.nodes.clone(),
+            evidence: Vec::new(),
+        };
+        DisputedNodes { inherited: history.open.values().map(sighting).collect(), ..DisputedNodes::default() }
     }
 
     /// Clears what has come to agree, and doubts what this look shows to differ.

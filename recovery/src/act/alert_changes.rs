@@ -3,8 +3,8 @@
 //! Nothing queues up: a fault that began and ended while a receiver was away is not reported to it afterwards, and
 //! what was told once is not told again.
 
+use crate::audit::incident_history::IncidentHistory;
 use crate::decide::PlanView;
-use crate::ledger::Ledger;
 use jiff::{SignedDuration, Timestamp};
 use monitor_observe::FaultKind::{self, *};
 use monitor_observe::finding::title;
@@ -113,12 +113,12 @@ impl Alert {
 
 /// Every fault that nobody has taken over; and why, and since when, the daemon repairs nothing, where that is so.
 pub fn alerts(
-    ledger: &Ledger,
+    history: &IncidentHistory,
     plans: &[PlanView],
     has_leader: bool,
     halted: Option<(&str, u64)>,
 ) -> Vec<Alert> {
-    let open = ledger.open.iter().filter(|(_, open)| !open.acknowledged).map(|(id, open)| {
+    let open = history.open.iter().filter(|(_, open)| !open.acknowledged).map(|(id, open)| {
         let evidence = plans.iter().find(|plan| plan.id == *id).map_or(&[][..], |plan| &plan.evidence);
         Alert {
             id: id.clone(),
@@ -159,16 +159,16 @@ const fn can_wait(kind: FaultKind, has_leader: bool) -> bool {
 
 /// What a receiver has not heard yet.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct News {
+pub struct AlertChanges {
     /// Faults that need an operator.
     pub began: Vec<Alert>,
     /// Faults that it was told of and that are over.
     pub ended: Vec<Alert>,
 }
 
-impl News {
+impl AlertChanges {
     /// The difference between what is open and what was told. `told` learns what is away.
-    pub fn between(open: &[Alert], told: &mut BTreeMap<String, Alert>, now_ms: u64) -> News {
+    pub fn between(open: &[Alert], told: &mut BTreeMap<String, Alert>, now_ms: u64) -> AlertChanges {
         let has_held =
             |since_ms: Option<u64>| since_ms.is_some_and(|at| now_ms.saturating_sub(at) >= HOLD_MS);
         for alert in told.values_mut() {
@@ -178,7 +178,7 @@ impl News {
         let is_due = |alert: &&Alert| {
             has_held(alert.asks_since_ms) && !told.values().any(|other| other.is_same(alert))
         };
-        News {
+        AlertChanges {
             began: open.iter().filter(is_due).take(MAX_ALERTS).cloned().collect(),
             ended: told
                 .values()
@@ -277,20 +277,20 @@ mod tests {
     fn each_fault_is_told_once_and_its_end_once() {
         let mut told = BTreeMap::new();
         let open = [alert("a", Some(1_000)), alert("b", None)];
-        assert!(News::between(&open, &mut told, 10_999).is_empty(), "it may end by itself");
-        let news = News::between(&open, &mut told, 11_000);
+        assert!(AlertChanges::between(&open, &mut told, 10_999).is_empty(), "it may end by itself");
+        let news = AlertChanges::between(&open, &mut told, 11_000);
         assert_eq!((&news.began[..], &news.ended[..]), (&open[..1], &[][..]));
         told.insert("a".to_owned(), open[0].clone());
-        assert!(News::between(&open, &mut told, 99_000).is_empty());
+        assert!(AlertChanges::between(&open, &mut told, 99_000).is_empty());
         // While the daemon works on it, it is not over.
-        assert!(News::between(&[alert("a", None)], &mut told, 99_000).is_empty());
+        assert!(AlertChanges::between(&[alert("a", None)], &mut told, 99_000).is_empty());
         // It goes, and comes back as another.
-        assert!(News::between(&[], &mut told, 100_000).is_empty());
+        assert!(AlertChanges::between(&[], &mut told, 100_000).is_empty());
         let again = Alert { id: "c".to_owned(), ..alert("a", Some(101_000)) };
-        assert!(News::between(&[again], &mut told, 112_000).is_empty());
-        assert!(News::between(&[], &mut told, 113_000).is_empty());
-        assert!(News::between(&[], &mut told, 122_999).is_empty());
-        let news = News::between(&[], &mut told, 123_000);
+        assert!(AlertChanges::between(&[again], &mut told, 112_000).is_empty());
+        assert!(AlertChanges::between(&[], &mut told, 113_000).is_empty());
+        assert!(AlertChanges::between(&[], &mut told, 122_999).is_empty());
+        let news = AlertChanges::between(&[], &mut told, 123_000);
         assert_eq!((news.began.len(), &*news.ended[0].id, news.ended.len()), (0, "a", 1));
     }
 
@@ -302,7 +302,7 @@ mod tests {
 
     #[test]
     fn every_alert_links_to_a_runbook_that_is_there() {
-        let runbooks = include_str!("../../docs/runbooks.md").to_lowercase();
+        let runbooks = include_str!("../../../docs/runbooks.md").to_lowercase();
         let of_work = [UnplaceableTasks, WorkerHeld];
         let kinds = FaultKind::ALL.into_iter().filter(|kind| !of_work.contains(kind)).map(FaultKind::as_str);
         for kind in kinds.chain(["recovery_halted"]) {
@@ -314,7 +314,7 @@ mod tests {
 
     #[test]
     fn a_message_says_what_is_wrong_and_how_it_ended() {
-        let news = News { began: vec![alert("a", Some(1))], ended: vec![alert("b", Some(1))] };
+        let news = AlertChanges { began: vec![alert("a", Some(1))], ended: vec![alert("b", Some(1))] };
         let links = Links { runbooks: Some("https://r".into()), grafana: Some("https://g".into()) };
         let message = news.webhook(&links, |id| format!("{id} is repaired"));
         assert_eq!(message["status"], "firing");

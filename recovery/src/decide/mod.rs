@@ -1,23 +1,31 @@
 //! PURE. One round: from a look at the cluster to the records to write and the steps to take.
 //!
 //! The [`Tracker`] keeps what spans rounds and dies with the process: how often a fault was seen
-//! in a row, and which repairs wait for their proof. What must not die is in the [`Ledger`].
+//! in a row, and which repairs wait for their proof. What must not die is in the [`IncidentHistory`].
 //!
 //! Invariant: a node has one repair under way at most; while it has, nothing else that is said of
 //! the node becomes a cause. Of repairs that replace data or restart a node there is one in the cluster.
 //! Invariant: a fault that was not seen for longer than evidence may age starts from its first
 //! round again. Old observations prove nothing.
 
-use crate::cluster::{self, Comparison};
-use crate::diagnosis::{Cause, Proof, diagnose};
-use crate::doubt::Doubts;
-use crate::lease::Lease;
-use crate::ledger::{FaultLedger, Ledger, OpenFault, said};
-use crate::observation::Observation;
-use crate::plan::{Action, Case, Next, Plan, Step, plan};
-use crate::policy::{Circumstances, Gate, Policy, QuorumView, Verdict, judge};
-use crate::record::{DAEMON, Outcome, Phase, Record};
-use crate::repairs::{Repair, is_exclusive};
+mod disputed_nodes;
+pub mod plan;
+pub mod policy;
+pub mod repair_steps;
+mod repairs;
+pub mod timing;
+pub mod verify;
+
+use crate::act::lease::Lease;
+use crate::audit::incident_history::{AttemptHistory, IncidentHistory, OpenIncident, said};
+use crate::audit::record::{DAEMON, Outcome, Phase, Record};
+use crate::decide::disputed_nodes::DisputedNodes;
+use crate::decide::plan::{Action, Next, Plan, PlanInput, Step, plan};
+use crate::decide::policy::{Circumstances, Gate, Policy, QuorumView, Verdict, judge};
+use crate::decide::repairs::{Repair, is_exclusive};
+use crate::observe::cluster_identity::{self, Comparison};
+use crate::observe::incidents::{Incident, Proof, diagnose};
+use crate::observe::observation::Observation;
 use jiff::Timestamp;
 use monitor_observe::FaultKind;
 use serde::Serialize;
@@ -40,7 +48,7 @@ pub struct Round<'a> {
     /// The rules.
     pub policy: &'a Policy,
     /// What is remembered.
-    pub ledger: &'a Ledger,
+    pub history: &'a IncidentHistory,
     /// Now.
     pub at: Timestamp,
     /// Counts up with every round.
@@ -146,7 +154,7 @@ impl Decision {
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct Tracked {
+pub(crate) struct TrackedIncident {
     id: String,
     first_ms: u64,
     last_ms: u64,
@@ -160,13 +168,13 @@ pub(crate) struct Tracked {
 /// What spans rounds.
 #[derive(Debug, Default)]
 pub struct Tracker {
-    pub(crate) faults: BTreeMap<String, Tracked>,
+    pub(crate) faults: BTreeMap<String, TrackedIncident>,
     /// By the node that is repaired.
     pub(crate) under_way: BTreeMap<String, Repair>,
-    pub(crate) unfinished: BTreeMap<String, OpenFault>,
+    pub(crate) unfinished: BTreeMap<String, OpenIncident>,
     healthy_since_ms: BTreeMap<String, u64>,
     leaderless_since_ms: Option<u64>,
-    doubts: Doubts,
+    doubts: DisputedNodes,
     /// Outcomes that the audit did not take yet.
     unwritten: Vec<Record>,
 }
@@ -174,10 +182,10 @@ pub struct Tracker {
 impl Tracker {
     /// A tracker that knows of what an earlier daemon left open: faults to be confirmed anew, and
     /// steps whose outcome nobody wrote down.
-    pub fn restore(ledger: &Ledger) -> Self {
-        let mut tracker = Tracker { doubts: Doubts::restore(ledger), ..Tracker::default() };
-        for (id, open) in &ledger.open {
-            let tracked = Tracked {
+    pub fn restore(history: &IncidentHistory) -> Self {
+        let mut tracker = Tracker { doubts: DisputedNodes::restore(history), ..Tracker::default() };
+        for (id, open) in &history.open {
+            let tracked = TrackedIncident {
                 id: id.clone(),
                 first_ms: open.seen_ms,
                 last_ms: 0,
@@ -222,15 +230,15 @@ impl Tracker {
         self.examine_unfinished(round, &mut decision);
         self.judge_repairs(round, &mut decision);
         // An outcome of this very round already counts for its cooldown and budget.
-        let mut ledger = round.ledger.clone();
-        decision.records.iter().for_each(|record| ledger.take(record));
-        let round = &Round { ledger: &ledger, ..*round };
-        let causes = match cluster::compare(round.look, round.ledger) {
-            Comparison::Replaced(cause) => vec![cause],
+        let mut history = round.history.clone();
+        decision.records.iter().for_each(|record| history.take(record));
+        let round = &Round { history: &history, ..*round };
+        let incidents = match cluster_identity::compare(round.look, round.history) {
+            Comparison::Replaced(incident) => vec![incident],
             comparison => {
                 if let Comparison::Adopt { id, why } = comparison {
                     // Indexes of another cluster say nothing about this one.
-                    self.doubts = Doubts::default();
+                    self.doubts = DisputedNodes::default();
                     let mut record = Record::new(round.at, DAEMON, Phase::Cluster, round.generation, why);
                     record.cluster_id = Some(id);
                     decision.records.push(record);
@@ -243,11 +251,11 @@ impl Tracker {
         self.leaderless_since_ms = (!round.look.has_leader()).then_some(since_ms);
         let mut seen = BTreeSet::new();
         // What a repair under way accounts for is no fault of its own. It still says who may be wrong.
-        let new: Vec<&Cause> = causes.iter().filter(|cause| !self.is_busy_with(cause)).collect();
-        for cause in new {
-            seen.insert(cause.key());
-            self.track(round, cause, new_id);
-            self.decide(round, cause, &causes, &mut decision);
+        let new: Vec<&Incident> = incidents.iter().filter(|incident| !self.is_busy_with(incident)).collect();
+        for incident in new {
+            seen.insert(incident.key());
+            self.track(round, incident, new_id);
+            self.decide(round, incident, &incidents, &mut decision);
         }
         self.forget(round, &seen, &mut decision);
         self.renew_budgets(round, &mut decision);
@@ -258,27 +266,27 @@ impl Tracker {
     }
 
     /// True where a repair under way accounts for the cause.
-    fn is_busy_with(&self, cause: &Cause) -> bool {
+    fn is_busy_with(&self, incident: &Incident) -> bool {
         let busy = |node: &String| {
             self.under_way.contains_key(node)
                 || self.unfinished.values().any(|open| open.nodes.contains(node))
         };
-        let key = cause.key();
+        let key = incident.key();
         if self.under_way.values().any(|r| r.key() == key) || self.unfinished.values().any(|o| o.key() == key)
         {
             return true;
         }
-        match cause.kind {
+        match incident.kind {
             FaultKind::SplitBrain | FaultKind::StateDivergence | FaultKind::LogCorruption => false,
             FaultKind::TermDivergence => self.is_repairing(),
-            FaultKind::NetworkPartition => cause.nodes.iter().any(busy),
-            _ => !cause.nodes.is_empty() && cause.nodes.iter().all(busy),
+            FaultKind::NetworkPartition => incident.nodes.iter().any(busy),
+            _ => !incident.nodes.is_empty() && incident.nodes.iter().all(busy),
         }
     }
 
-    fn track(&mut self, round: &Round<'_>, cause: &Cause, new_id: &mut dyn FnMut() -> String) {
+    fn track(&mut self, round: &Round<'_>, incident: &Incident, new_id: &mut dyn FnMut() -> String) {
         let seen_ms = round.look.at_ms;
-        let tracked = self.faults.entry(cause.key()).or_insert_with(|| Tracked {
+        let tracked = self.faults.entry(incident.key()).or_insert_with(|| TrackedIncident {
             id: new_id(),
             first_ms: seen_ms,
             last_ms: seen_ms,
@@ -287,14 +295,14 @@ impl Tracker {
             stopped: false,
             shown_by: None,
         });
-        let stopped = matches!(cause.proof, Proof::Stopped { .. });
+        let stopped = matches!(incident.proof, Proof::Stopped { .. });
         if std::mem::replace(&mut tracked.stopped, stopped) != stopped {
             // How long a node was stopped says nothing about the start or the crash that follows.
             tracked.first_ms = seen_ms;
         }
         // One look that fails is no reason to alert anybody, and a process that was starting in one look and is
         // dead in the next has been seen dead once.
-        let proof = Some(std::mem::discriminant(&cause.proof));
+        let proof = Some(std::mem::discriminant(&incident.proof));
         let is_new = std::mem::replace(&mut tracked.shown_by, proof) != proof;
         if is_new || seen_ms.saturating_sub(tracked.last_ms) > round.max_evidence_age_ms {
             tracked.rounds = 0;
@@ -302,8 +310,8 @@ impl Tracker {
         }
         tracked.last_ms = seen_ms;
         // A ladder that goes on needs no second long wait.
-        let goes_on = round.ledger.open.get(&tracked.id).is_some_and(|open| !open.taken.is_empty());
-        let soon = cause.proof == Proof::Dead || goes_on;
+        let goes_on = round.history.open.get(&tracked.id).is_some_and(|open| !open.taken.is_empty());
+        let soon = incident.proof == Proof::Dead || goes_on;
         let gap_ms = if soon { round.proven_gap_ms } else { round.round_gap_ms };
         if tracked.counted_ms.is_none_or(|at| seen_ms.saturating_sub(at) >= gap_ms) {
             tracked.counted_ms = Some(seen_ms);
@@ -311,22 +319,28 @@ impl Tracker {
         }
     }
 
-    fn decide(&mut self, round: &Round<'_>, cause: &Cause, causes: &[Cause], decision: &mut Decision) {
-        let Some(tracked) = self.faults.get(&cause.key()).cloned() else { return };
-        let rule = round.policy.rule(cause.kind);
+    fn decide(
+        &mut self,
+        round: &Round<'_>,
+        incident: &Incident,
+        incidents: &[Incident],
+        decision: &mut Decision,
+    ) {
+        let Some(tracked) = self.faults.get(&incident.key()).cloned() else { return };
+        let rule = round.policy.rule(incident.kind);
         let age_ms = round.now_ms().saturating_sub(tracked.first_ms);
-        let open = round.ledger.open.get(&tracked.id);
+        let open = round.history.open.get(&tracked.id);
         let (taken, was_stopped) = open.map_or((&[][..], false), |open| (&open.taken, open.was_stopped));
-        let case = Case { look: round.look, taken, was_stopped, age_ms, backup: round.policy.backup };
-        let plan = plan(&tracked.id, cause, case, round.generation);
+        let case = PlanInput { look: round.look, taken, was_stopped, age_ms, backup: round.policy.backup };
+        let plan = plan(&tracked.id, incident, case, round.generation);
         let verdict = match &plan.next {
-            Next::Operator(why) if matches!(cause.proof, Proof::Stopped { .. }) => {
-                Verdict::Deny { gate: gate_of_stop(round, cause, tracked.first_ms), why: why.clone() }
+            Next::Operator(why) if matches!(incident.proof, Proof::Stopped { .. }) => {
+                Verdict::Deny { gate: gate_of_stop(round, incident, tracked.first_ms), why: why.clone() }
             }
-            _ => self.ask_policy(round, &plan, &tracked, causes),
+            _ => self.ask_policy(round, &plan, &tracked, incidents),
         };
         let confirmed = !matches!(plan.next, Next::Wait(_)) && tracked.rounds >= rule.confirmations_rounds;
-        if confirmed && !round.ledger.open.contains_key(&tracked.id) {
+        if confirmed && !round.history.open.contains_key(&tracked.id) {
             let detail =
                 format!("first seen {:.1} s ago, in {} rounds", age_ms as f64 / 1000.0, tracked.rounds);
             decision.records.push(cause_record(round, &plan, Phase::Seen, detail));
@@ -355,12 +369,12 @@ impl Tracker {
                 let asks = gate == Gate::Lease && round.lease == Lease::Asked;
                 if !confirmed || asks {
                     decision.unsettled = true;
-                    if cause.proof == Proof::Dead || asks || !taken.is_empty() {
+                    if incident.proof == Proof::Dead || asks || !taken.is_empty() {
                         decision.pace = decision.pace.max(Pace::Confirming);
                     }
                     return;
                 }
-                let last = round.ledger.open.get(&tracked.id).and_then(|open| open.said.as_deref());
+                let last = round.history.open.get(&tracked.id).and_then(|open| open.said.as_deref());
                 if last != Some(said(record.phase, &record.detail).as_str()) {
                     decision.records.push(record);
                 }
@@ -372,18 +386,24 @@ impl Tracker {
         self.leaderless_since_ms.is_some_and(|since| round.look.at_ms.saturating_sub(since) >= LEADERLESS_MS)
     }
 
-    fn ask_policy(&self, round: &Round<'_>, plan: &Plan, tracked: &Tracked, causes: &[Cause]) -> Verdict {
+    fn ask_policy(
+        &self,
+        round: &Round<'_>,
+        plan: &Plan,
+        tracked: &TrackedIncident,
+        incidents: &[Incident],
+    ) -> Verdict {
         let voters = round.look.voters();
-        let healthy = self.sound_nodes(round, causes, plan.patient());
-        let ledger: FaultLedger = round.ledger.fault(&plan.cause.key());
-        let open = round.ledger.open.get(&tracked.id);
+        let healthy = self.sound_nodes(round, incidents, plan.patient());
+        let history: AttemptHistory = round.history.fault(&plan.incident.key());
+        let open = round.history.open.get(&tracked.id);
         let startable = |step: &Step| round.look.nodes.get(&step.node).is_some_and(|view| view.startable);
         let busy_with = self.busy_with(plan);
-        let ambiguity = ambiguity(plan, causes, round.look, &self.doubts);
+        let ambiguity = ambiguity(plan, incidents, round.look, &self.doubts);
         let tried = open.is_some_and(|open| !open.taken.is_empty());
         let circumstances = Circumstances {
             now_ms: round.now_ms(),
-            brake: round.ledger.brake.as_deref(),
+            brake: round.history.brake.as_deref(),
             maintenance: round.look.maintenance(),
             acknowledged: open.is_some_and(|open| open.acknowledged),
             observed_at_ms: round.look.at_ms,
@@ -395,7 +415,7 @@ impl Tracker {
             lease: round.lease,
             goes_on: tried && plan.step().is_some_and(|step| step.action != Action::StartProcess),
             quorum: QuorumView { voters: &voters, healthy: &healthy },
-            ledger: &ledger,
+            history: &history,
             actuator: plan.step().is_none_or(|step| !step.action.needs_actuator() || startable(step)),
             dry_run: round.dry_run,
         };
@@ -409,12 +429,13 @@ impl Tracker {
 
     /// Voters that serve, and of which nothing says that they may not for long. Doubt counts against all but the
     /// patient: that it may be wrong makes it no easier to spare.
-    fn sound_nodes(&self, round: &Round<'_>, causes: &[Cause], patient: &str) -> Vec<String> {
+    fn sound_nodes(&self, round: &Round<'_>, incidents: &[Incident], patient: &str) -> Vec<String> {
         use FaultKind::{Deadlock, LogCorruption, StateDivergence};
         let in_doubt = |node: &String| {
-            let named = |cause: &&Cause| cause.nodes.contains(node);
-            let damaged = |cause: &Cause| matches!(cause.kind, Deadlock | LogCorruption | StateDivergence);
-            causes.iter().filter(named).any(damaged)
+            let named = |incident: &&Incident| incident.nodes.contains(node);
+            let damaged =
+                |incident: &Incident| matches!(incident.kind, Deadlock | LogCorruption | StateDivergence);
+            incidents.iter().filter(named).any(damaged)
                 || (node != patient && self.doubts.concern(node))
                 || self.under_way.get(node).is_some_and(Repair::is_exclusive)
         };
@@ -437,7 +458,7 @@ impl Tracker {
             if seen.contains(key) || repairing.contains(&tracked.id) || unfinished.contains_key(&tracked.id) {
                 return true;
             }
-            let Some(open) = round.ledger.open.get(&tracked.id) else { return false };
+            let Some(open) = round.history.open.get(&tracked.id) else { return false };
             if !could_be_seen(round.look, open) {
                 return true;
             }
@@ -466,7 +487,7 @@ impl Tracker {
                 self.healthy_since_ms.remove(node);
             }
         }
-        for (key, _) in round.ledger.faults.iter().filter(|(_, fault)| !fault.is_fresh()) {
+        for (key, _) in round.history.faults.iter().filter(|(_, fault)| !fault.is_fresh()) {
             let Some((kind, nodes)) = key.split_once('/') else { continue };
             let Some(kind) = FaultKind::parse(kind).filter(|_| !self.faults.contains_key(key)) else {
                 continue;
@@ -487,7 +508,7 @@ impl Tracker {
 }
 
 /// Could this look have shown the fault, if it were still there?
-fn could_be_seen(look: &Observation, open: &OpenFault) -> bool {
+fn could_be_seen(look: &Observation, open: &OpenIncident) -> bool {
     match open.kind {
         FaultKind::SplitBrain | FaultKind::NetworkPartition => look.reports().next().is_some(),
         _ if open.nodes.is_empty() => look.reports().next().is_some(),
@@ -499,7 +520,12 @@ fn could_be_seen(look: &Observation, open: &OpenFault) -> bool {
 ///
 /// Replacing data wants to know that. Restarting a node wants to know who else is sound, and where nodes disagree
 /// without a majority, any of them may be wrong.
-fn ambiguity(plan: &Plan, causes: &[Cause], look: &Observation, doubts: &Doubts) -> Option<String> {
+fn ambiguity(
+    plan: &Plan,
+    incidents: &[Incident],
+    look: &Observation,
+    doubts: &DisputedNodes,
+) -> Option<String> {
     let action = plan.step()?.action;
     let replaces = action.is_destructive() || action == Action::Backup;
     if !replaces && action != Action::RestartProcess {
@@ -510,13 +536,13 @@ fn ambiguity(plan: &Plan, causes: &[Cause], look: &Observation, doubts: &Doubts)
     if replaces && answer < voters.len() / 2 + 1 {
         return Some("no majority that answers".to_owned());
     }
-    let unsure = |cause: &&Cause| match cause.kind {
+    let unsure = |incident: &&Incident| match incident.kind {
         FaultKind::SplitBrain | FaultKind::NetworkPartition | FaultKind::ClockOffset => replaces,
-        FaultKind::StateDivergence | FaultKind::LogCorruption => cause.nodes.is_empty(),
+        FaultKind::StateDivergence | FaultKind::LogCorruption => incident.nodes.is_empty(),
         _ => false,
     };
     let of_nobody = |kind| format!("{kind} and no majority that agrees");
-    match causes.iter().filter(|cause| cause.key() != plan.cause.key()).find(unsure) {
+    match incidents.iter().filter(|incident| incident.key() != plan.incident.key()).find(unsure) {
         Some(other) if other.nodes.is_empty() => Some(of_nobody(other.kind)),
         Some(other) => Some(format!("{} of {}", other.kind, other.nodes.join(", "))),
         None => doubts.undecided().map(of_nobody),
@@ -524,8 +550,8 @@ fn ambiguity(plan: &Plan, causes: &[Cause], look: &Observation, doubts: &Doubts)
 }
 
 /// A node that is stopped on purpose is left alone; after its grace an operator hears of it.
-fn gate_of_stop(round: &Round<'_>, cause: &Cause, first_ms: u64) -> Gate {
-    let at_ms = if let Proof::Stopped { at_ms } = cause.proof { at_ms } else { None };
+fn gate_of_stop(round: &Round<'_>, incident: &Incident, first_ms: u64) -> Gate {
+    let at_ms = if let Proof::Stopped { at_ms } = incident.proof { at_ms } else { None };
     let since_ms = at_ms.map_or(first_ms, |at_ms| at_ms.min(first_ms));
     let overdue = round.now_ms().saturating_sub(since_ms) >= round.policy.stop_grace_ms;
     if overdue { Gate::Policy } else { Gate::Stopped }
@@ -534,15 +560,15 @@ fn gate_of_stop(round: &Round<'_>, cause: &Cause, first_ms: u64) -> Gate {
 fn plan_view(plan: &Plan, standing: Standing, gate: Option<Gate>, why: String, age_ms: u64) -> PlanView {
     PlanView {
         id: plan.id.clone(),
-        kind: plan.cause.kind,
-        nodes: plan.cause.nodes.clone(),
+        kind: plan.incident.kind,
+        nodes: plan.incident.nodes.clone(),
         steps: plan.step().into_iter().cloned().collect(),
         next_step: plan.step().map(Step::to_string),
         needs_operator: false,
         standing,
         gate,
         why,
-        evidence: plan.cause.evidence.clone(),
+        evidence: plan.incident.evidence.clone(),
         generation: plan.generation,
         age_ms,
     }
@@ -566,11 +592,11 @@ pub fn fresh_budget(
 
 fn cause_record(round: &Round<'_>, plan: &Plan, phase: Phase, detail: String) -> Record {
     let mut record = Record::new(round.at, &plan.id, phase, plan.generation, detail);
-    record.kind = Some(plan.cause.kind);
-    record.nodes = plan.cause.nodes.clone();
+    record.kind = Some(plan.incident.kind);
+    record.nodes = plan.incident.nodes.clone();
     record.epoch = round.lease.epoch();
     if matches!(phase, Phase::Seen | Phase::Intent | Phase::NeedsPerson) {
-        record.evidence = plan.cause.evidence.clone();
+        record.evidence = plan.incident.evidence.clone();
         record.evidence.extend(round.look.witness.iter().cloned());
     }
     record
@@ -579,7 +605,7 @@ fn cause_record(round: &Round<'_>, plan: &Plan, phase: Phase, detail: String) ->
 pub(crate) fn fault_record(
     round: &Round<'_>,
     id: &str,
-    open: &OpenFault,
+    open: &OpenIncident,
     phase: Phase,
     detail: &str,
 ) -> Record {

@@ -2,7 +2,7 @@
 //!
 //! Of earlier rounds only so much is remembered as it takes to say for how long something has lasted.
 
-use crate::observation::Sighting;
+use crate::observe::observation::Sighting;
 use jiff::Timestamp;
 use monitor_observe::detectors::{Limits, Window, detect_all};
 use monitor_observe::{ClusterSnapshot, FaultKind, Memory, NodeReport, Severity};
@@ -19,7 +19,7 @@ fn is_of_work(kind: FaultKind) -> bool {
 
 /// The daemon's view of its nodes over time.
 #[derive(Debug)]
-pub struct Eyes {
+pub struct Detection {
     by_address: BTreeMap<String, String>,
     window: Window,
     memory: Memory,
@@ -27,13 +27,13 @@ pub struct Eyes {
     round: u64,
 }
 
-impl Eyes {
-    /// Eyes for the nodes with these ids, by the addresses at which they are asked.
+impl Detection {
+    /// Detection for the nodes with these ids, by the addresses at which they are asked.
     pub fn new(by_address: BTreeMap<String, String>, interval: Duration) -> Self {
         // The confirmation is counted here, over this daemon's own rounds.
         let limits = Limits { confirmations: 1, ..Limits::default() };
         let window = Window::reaching_back(WINDOW_SECONDS, interval.as_secs_f64());
-        Eyes { by_address, window, memory: Memory::default(), limits, round: 0 }
+        Detection { by_address, window, memory: Memory::default(), limits, round: 0 }
     }
 
     /// The id of the node that is asked at this address.

@@ -4,9 +4,9 @@
 //! on their own; they follow from the records. A daemon that crashed and a daemon that ran on
 //! therefore know the same.
 
-use crate::plan::Taken;
-use crate::policy::Gate;
-use crate::record::{Outcome, Phase, Record};
+use crate::audit::record::{Outcome, Phase, Record};
+use crate::decide::plan::PastStep;
+use crate::decide::policy::Gate;
 use monitor_observe::FaultKind;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ const MAX_OPEN: usize = 1_000;
 
 /// What was done about one failure of one set of nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FaultLedger {
+pub struct AttemptHistory {
     /// Failed attempts since the nodes were last healthy for the hold time.
     pub failures: u32,
     /// Failed attempts since the last verified repair: the back-off counts these.
@@ -35,7 +35,7 @@ pub struct FaultLedger {
     pub gave_up: bool,
 }
 
-impl FaultLedger {
+impl AttemptHistory {
     /// Starts attempted since `since_ms`.
     pub fn starts_since(&self, since_ms: u64) -> usize {
         self.starts_ms.iter().filter(|at| **at >= since_ms).count()
@@ -49,7 +49,7 @@ impl FaultLedger {
 
 /// A fault that has not ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OpenFault {
+pub struct OpenIncident {
     /// Which failure.
     pub kind: FaultKind,
     /// The nodes.
@@ -60,7 +60,7 @@ pub struct OpenFault {
     pub intent_ms: Option<u64>,
     /// The steps that were announced for it, oldest first.
     #[serde(default)]
-    pub taken: Vec<Taken>,
+    pub taken: Vec<PastStep>,
     /// A node of it was stopped on purpose, and has not been seen since.
     #[serde(default)]
     pub was_stopped: bool,
@@ -68,21 +68,21 @@ pub struct OpenFault {
     pub said: Option<String>,
     /// It needs an operator.
     #[serde(default)]
-    pub asks: Option<Asks>,
+    pub asks: Option<OperatorRequest>,
     /// A person took it over.
     pub acknowledged: bool,
 }
 
 /// What an operator is needed for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Asks {
+pub struct OperatorRequest {
     /// Since when, Unix milliseconds.
     pub since_ms: u64,
     /// Why.
     pub why: String,
 }
 
-impl OpenFault {
+impl OpenIncident {
     /// Names the same fault from round to round.
     pub fn key(&self) -> String {
         fault_key(self.kind, &self.nodes)
@@ -96,7 +96,7 @@ pub fn fault_key(kind: FaultKind, nodes: &[String]) -> String {
 
 /// Everything the daemon remembers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ledger {
+pub struct IncidentHistory {
     /// Why the brake is on; none where it is off.
     pub brake: Option<String>,
     /// The cluster that the daemon looks after; none before it has seen one.
@@ -106,14 +106,14 @@ pub struct Ledger {
     /// When a step was last taken, Unix milliseconds.
     pub last_action_ms: u64,
     /// By failure and nodes.
-    pub faults: BTreeMap<String, FaultLedger>,
+    pub faults: BTreeMap<String, AttemptHistory>,
     /// Open faults by id.
-    pub open: BTreeMap<String, OpenFault>,
+    pub open: BTreeMap<String, OpenIncident>,
 }
 
-impl Ledger {
+impl IncidentHistory {
     /// What was done about this fault before.
-    pub fn fault(&self, key: &str) -> FaultLedger {
+    pub fn fault(&self, key: &str) -> AttemptHistory {
         self.faults.get(key).cloned().unwrap_or_default()
     }
 
@@ -146,7 +146,7 @@ impl Ledger {
         let at_ms = record.at_ms();
         match record.phase {
             Phase::Seen => {
-                let open = OpenFault {
+                let open = OpenIncident {
                     kind,
                     nodes: record.nodes.clone(),
                     seen_ms: at_ms,
@@ -166,7 +166,7 @@ impl Ledger {
                 if let Some(open) = self.open.get_mut(&record.id) {
                     open.said = Some(said(record.phase, &record.detail));
                     let since_ms = open.asks.take().map_or(at_ms, |asks| asks.since_ms);
-                    let asks = Asks { since_ms, why: record.detail.clone() };
+                    let asks = OperatorRequest { since_ms, why: record.detail.clone() };
                     open.asks = (record.phase == Phase::NeedsPerson).then_some(asks);
                     open.was_stopped |= record.gate == Some(Gate::Stopped);
                 }
@@ -178,7 +178,11 @@ impl Ledger {
                 if let Some(open) = self.open.get_mut(&record.id) {
                     open.intent_ms = Some(at_ms);
                     open.asks = None;
-                    open.taken.extend(record.step.clone().map(|step| Taken { step, at_ms, outcome: None }));
+                    open.taken.extend(record.step.clone().map(|step| PastStep {
+                        step,
+                        at_ms,
+                        outcome: None,
+                    }));
                     let surplus = open.taken.len().saturating_sub(MAX_TAKEN);
                     open.taken.drain(..surplus);
                 }
@@ -194,7 +198,7 @@ impl Ledger {
                 if let Some(fault) = self.faults.get_mut(&key)
                     && record.on == Some(true)
                 {
-                    *fault = FaultLedger::default();
+                    *fault = AttemptHistory::default();
                 }
                 if record.on == Some(true) {
                     // What was tried may be tried again.

@@ -14,12 +14,12 @@ const MIN_PAUSE: Duration = Duration::from_millis(20);
 
 /// All of it follows from the interval between two calm looks.
 #[derive(Debug, Clone, Copy)]
-pub struct Rhythm {
+pub struct Timing {
     /// That interval.
     pub interval: Duration,
 }
 
-impl Rhythm {
+impl Timing {
     /// The pause before the next look.
     pub fn pause(self, pace: Pace) -> Duration {
         let pause = match pace {

@@ -1,16 +1,16 @@
 //! PURE. What a repair consists of, and which step comes next.
 //!
 //! A plan names one step, never more: after it the daemon looks again. Which steps exist for a fault,
-//! and in which order, is in [`crate::ladder`]; which of them were taken is in the audit. So a daemon that
+//! and in which order, is in [`crate::decide::repair_steps`]; which of them were taken is in the audit. So a daemon that
 //! was killed goes on where it was, from the audit alone.
 //!
 //! Invariant: a step that failed is not repeated for the same fault, except the start of a dead process,
-//! which has a budget and a cooldown ([`crate::policy`]). At the end of its ladder a fault waits for an operator.
+//! which has a budget and a cooldown ([`crate::decide::policy`]). At the end of its ladder a fault waits for an operator.
 
-use crate::diagnosis::Cause;
-use crate::ladder::{Way, way};
-use crate::observation::Observation;
-use crate::record::Outcome;
+use crate::audit::record::Outcome;
+use crate::decide::repair_steps::{Remedy, way};
+use crate::observe::incidents::Incident;
+use crate::observe::observation::Observation;
 use monitor_observe::FaultKind;
 use serde::{Deserialize, Serialize};
 
@@ -137,7 +137,7 @@ impl std::fmt::Display for Step {
 
 /// A step that was announced for a fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Taken {
+pub struct PastStep {
     /// Which.
     pub step: Step,
     /// When, Unix milliseconds.
@@ -159,11 +159,11 @@ pub enum Next {
 
 /// What a plan rests on, beside the cause.
 #[derive(Debug, Clone, Copy)]
-pub struct Case<'a> {
+pub struct PlanInput<'a> {
     /// The look.
     pub look: &'a Observation,
     /// The steps that were taken for this fault, oldest first.
-    pub taken: &'a [Taken],
+    pub taken: &'a [PastStep],
     /// The node was stopped on purpose, and has not been seen since.
     pub was_stopped: bool,
     /// Milliseconds since first sight.
@@ -178,7 +178,7 @@ pub struct Plan {
     /// The fault's id.
     pub id: String,
     /// What is wrong.
-    pub cause: Cause,
+    pub incident: Incident,
     /// What comes next.
     pub next: Next,
     /// The observation it was made on.
@@ -197,37 +197,37 @@ impl Plan {
     /// The node that is repaired: for some steps another one than the one that acts.
     pub fn patient(&self) -> &str {
         let acting = self.step().map_or("", |step| step.node.as_str());
-        match self.cause.nodes.iter().any(|node| node == acting) {
+        match self.incident.nodes.iter().any(|node| node == acting) {
             true => acting,
-            false => self.cause.nodes.first().map_or(acting, String::as_str),
+            false => self.incident.nodes.first().map_or(acting, String::as_str),
         }
     }
 }
 
 /// The plan for one cause.
-pub fn plan(id: &str, cause: &Cause, case: Case<'_>, generation: u64) -> Plan {
-    let next = match way(id, cause, &case) {
-        Way::Wait(why) => Next::Wait(why),
-        Way::Operator(why) => Next::Operator(why),
-        Way::Ladder { steps, end } => match steps.into_iter().find(|step| !is_spent(step, case.taken)) {
+pub fn plan(id: &str, incident: &Incident, case: PlanInput<'_>, generation: u64) -> Plan {
+    let next = match way(id, incident, &case) {
+        Remedy::Wait(why) => Next::Wait(why),
+        Remedy::Operator(why) => Next::Operator(why),
+        Remedy::Ladder { steps, end } => match steps.into_iter().find(|step| !is_spent(step, case.taken)) {
             Some(step) => with_backup(step, &case),
             None => Next::Operator(at_the_end(end, case.taken)),
         },
     };
-    Plan { id: id.to_owned(), cause: cause.clone(), next, generation }
+    Plan { id: id.to_owned(), incident: incident.clone(), next, generation }
 }
 
 /// A step is not taken twice for one fault. One that was interrupted gets another chance.
-fn is_spent(step: &Step, taken: &[Taken]) -> bool {
-    let same = |past: &&Taken| past.step.action == step.action && past.step.node == step.node;
-    let interrupted = |past: &&Taken| matches!(past.outcome, None | Some(Outcome::Interrupted));
-    let past: Vec<&Taken> = taken.iter().filter(same).collect();
+fn is_spent(step: &Step, taken: &[PastStep]) -> bool {
+    let same = |past: &&PastStep| past.step.action == step.action && past.step.node == step.node;
+    let interrupted = |past: &&PastStep| matches!(past.outcome, None | Some(Outcome::Interrupted));
+    let past: Vec<&PastStep> = taken.iter().filter(same).collect();
     step.action != Action::StartProcess
         && (past.iter().any(|past| !interrupted(past)) || past.len() >= MAX_INTERRUPTIONS)
 }
 
 /// Before data is replaced, a copy of the cluster's state is saved. Without one only damage is replaced.
-fn with_backup(step: Step, case: &Case<'_>) -> Next {
+fn with_backup(step: Step, case: &PlanInput<'_>) -> Next {
     let has_backup = case
         .taken
         .iter()
@@ -245,7 +245,7 @@ fn with_backup(step: Step, case: &Case<'_>) -> Next {
     }
 }
 
-fn at_the_end(end: String, taken: &[Taken]) -> String {
+fn at_the_end(end: String, taken: &[PastStep]) -> String {
     let mut tried: Vec<String> = Vec::new();
     for past in taken.iter().filter(|past| past.step.action != Action::Backup) {
         let text = past.step.to_string();

@@ -1,7 +1,7 @@
 //! PURE. Is a repaired node really back? Ready, caught up, and of one state with the others.
 
-use crate::observation::{Observation, ProcessState, not_ready};
-use crate::plan::Action;
+use crate::decide::plan::Action;
+use crate::observe::observation::{Observation, ProcessState, not_ready};
 use api::cluster::{Report, Role, StateChecksum};
 use monitor_observe::FaultKind;
 use std::collections::BTreeMap;

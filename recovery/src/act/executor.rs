@@ -4,22 +4,22 @@ use super::Actuators;
 use super::admin::{AdminCalls, Authority};
 use super::backup::Backups;
 use crate::config::Config;
+use crate::decide::plan::{Action, Step};
 use crate::error::RecoveryError;
-use crate::plan::{Action, Step};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 /// Everything that can do something. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Hands {
+pub struct Executor {
     actuators: Actuators,
     calls: AdminCalls,
     addresses: BTreeMap<String, String>,
     backups: Backups,
 }
 
-impl Hands {
-    /// The hands that the config gives.
+impl Executor {
+    /// The executor that the config gives.
     pub fn new(config: &Config, actuators: Actuators) -> Result<Self, RecoveryError> {
         let access =
             client::http::Access::from_flags(config.token_file.as_deref(), config.ca_path.as_deref())
@@ -32,7 +32,7 @@ impl Hands {
             access: access.clone(),
         };
         let addresses = config.nodes.iter().map(|node| (node.id.clone(), node.address())).collect();
-        Ok(Hands { actuators, calls: AdminCalls::new(access, config.enable_tls)?, addresses, backups })
+        Ok(Executor { actuators, calls: AdminCalls::new(access, config.enable_tls)?, addresses, backups })
     }
 
     /// Where the nodes answer, as `coordinator --coordinators` wants it.

@@ -1,8 +1,8 @@
 //! PURE. One line of the audit.
 
-use crate::ledger::Ledger;
-use crate::plan::Step;
-use crate::policy::Gate;
+use crate::audit::incident_history::IncidentHistory;
+use crate::decide::plan::Step;
+use crate::decide::policy::Gate;
 use jiff::Timestamp;
 use monitor_observe::FaultKind;
 use serde::{Deserialize, Serialize};
@@ -116,7 +116,7 @@ pub struct Record {
     pub cluster_id: Option<String>,
     /// What the daemon remembers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub state: Option<Box<Ledger>>,
+    pub state: Option<Box<IncidentHistory>>,
 }
 
 /// The id of records that are about no fault.
