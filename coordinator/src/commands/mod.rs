@@ -2,6 +2,7 @@
 
 mod arguments;
 mod check;
+mod check_log;
 mod check_peers;
 mod recover_quorum;
 #[cfg(test)]
@@ -28,6 +29,8 @@ pub enum Command {
     Restore(storage::RestoreCommand),
     /// Create a new cluster from a surviving node's data, when a quorum is permanently lost.
     RecoverQuorum(recover_quorum::RecoverQuorumCommand),
+    /// Check that a node's log is whole, without changing it.
+    CheckLog(check_log::CheckLogCommand),
 }
 
 impl Command {
@@ -36,7 +39,7 @@ impl Command {
         match self {
             Command::Client(command) => command.output(),
             Command::Backup(command) => command.out.clone(),
-            Command::Restore(_) | Command::RecoverQuorum(_) => None,
+            Command::Restore(_) | Command::CheckLog(_) | Command::RecoverQuorum(_) => None,
         }
     }
 
@@ -45,6 +48,7 @@ impl Command {
         coordinator_cli::exit(match self {
             Command::Client(command) => return command.run().await,
             Command::Backup(command) => command.run().await,
+            Command::CheckLog(command) => command.run(),
             Command::Restore(command) => command.run().await,
             Command::RecoverQuorum(command) => command.run().await,
         })
