@@ -111,6 +111,7 @@ impl ClusterHistory {
             let until = past.ended_at?;
             let finding = Finding {
                 kind: FaultKind::parse(&past.kind)?,
+                cause: monitor_observe::Cause::Unknown,
                 nodes: past.nodes.clone(),
                 severity: severity(&past.severity)?,
                 evidence: past.evidence.clone(),
@@ -278,6 +279,7 @@ mod tests {
     fn refused(second: i64) -> (Vec<NodeReport>, Timestamp) {
         let at = Timestamp::from_second(1_790_000_000 + second).unwrap();
         let report = |n: u16| NodeReport {
+            service: None,
             address: format!("127.0.0.1:{n}"),
             at,
             took_ms: 1.0,
@@ -408,6 +410,7 @@ mod tests {
             let node = vec![format!("node-{n}")];
             let finding = Finding {
                 kind: FaultKind::ProcessCrash,
+                cause: monitor_observe::Cause::Crashed,
                 nodes: node.clone(),
                 severity: monitor_observe::Severity::Critical,
                 evidence: vec![],

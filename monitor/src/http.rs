@@ -39,6 +39,7 @@ pub fn router(shared: Arc<Shared>) -> Router {
         .merge(view::routes())
         .route("/api/cluster", get(cluster))
         .route("/api/anomalies", get(anomalies))
+        .route("/api/incidents", get(incidents))
         .route("/api/stream", get(stream))
         .route("/api/health", get(health))
         .merge(history::routes())
@@ -116,6 +117,13 @@ async fn anomalies(State(shared): State<Arc<Shared>>) -> Response {
     let Seen { snapshot, findings, .. } = seen.as_ref();
     let answer = serde_json::json!({ "round": snapshot.round, "at": snapshot.at, "anomalies": findings });
     Json(answer).into_response()
+}
+
+async fn incidents(State(shared): State<Arc<Shared>>) -> Response {
+    let Some(seen) = shared.seen() else { return refuse(&not_yet()) };
+    let ClusterSnapshot { round, at, service, .. } = seen.snapshot.as_ref();
+    Json(serde_json::json!({ "round": round, "at": at, "service": service, "incidents": seen.incidents }))
+        .into_response()
 }
 
 #[derive(Debug, Deserialize)]

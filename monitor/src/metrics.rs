@@ -8,12 +8,13 @@ use api::metrics as declared;
 use monitor_observe::NodeReport;
 use monitor_observe::observer::Round;
 use monitor_observe::report::seconds_between;
+use monitor_observe::snapshot::ServiceState;
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{Counter, Gauge, Histogram, Meter, MeterProvider};
 use opentelemetry_sdk::metrics::SdkMeterProvider;
 use parking_lot::Mutex;
 use prometheus::{Registry, TextEncoder};
-use series::{Counted, Evidence, Series, label};
+use series::{Evidence, Series, label};
 use std::sync::Arc;
 
 /// Why the metrics can't be set up or shown.
@@ -27,16 +28,16 @@ pub enum MetricsError {
     Encode(#[from] prometheus::Error),
 }
 
-/// Findings, read when somebody scrapes.
-type Active = Arc<Mutex<Counted>>;
+/// What the last round showed: metric name, label values in their declared order, value.
+type Rows = Arc<Mutex<Vec<(&'static str, Vec<String>, u64)>>>;
 
 /// The instruments, and the registry they show in.
 #[derive(Debug)]
 pub struct MonitorMetrics {
     registry: Registry,
-    active: Active,
+    rows: Rows,
     series: Mutex<Series>,
-    evidence: Arc<Mutex<Evidence>>,
+    evidence: Mutex<Evidence>,
     scrape_duration: Histogram<f64>,
     scrape_failures: Counter<u64>,
     round_duration: Histogram<f64>,
@@ -64,10 +65,16 @@ impl MonitorMetrics {
         let meter = provider.meter("holdfast.monitor");
         export.counts().observe(&meter);
         gauge(&meter, &declared::BUILD_INFO).record(1, &[KeyValue::new("version", api::VERSION)]);
-        let active: Active = Arc::default();
-        observe_active(&meter, active.clone());
-        let evidence: Arc<Mutex<Evidence>> = Arc::default();
-        observe_evidence(&meter, Arc::clone(&evidence));
+        let rows = Rows::default();
+        for metric in [
+            &declared::MONITOR_ANOMALIES,
+            &declared::MONITOR_EVIDENCE,
+            &declared::MONITOR_SERVICE,
+            &declared::MONITOR_INCIDENT,
+            &declared::MONITOR_REPAIRING,
+        ] {
+            observe_rows(&meter, metric, rows.clone());
+        }
         let own: Arc<Mutex<OwnState>> = Arc::default();
         observe_own(&meter, &own);
         Ok(MonitorMetrics {
@@ -81,9 +88,9 @@ impl MonitorMetrics {
             detection_delay: histogram(&meter, &declared::MONITOR_DETECTION_DELAY),
             nodes: gauge(&meter, &declared::MONITOR_NODES),
             registry,
-            active,
+            rows,
             series: Mutex::default(),
-            evidence,
+            evidence: Mutex::default(),
             own,
             provider,
         })
@@ -121,9 +128,43 @@ impl MonitorMetrics {
             let delay_seconds = seconds_between(finding.since, round.snapshot.at);
             self.detection_delay.record(delay_seconds, &[KeyValue::new("kind", finding.kind.as_str())]);
         }
-        *self.active.lock() = self.series.lock().take(&round.findings, &round.snapshot);
+        self.show(round);
+    }
+
+    fn show(&self, round: &Round) {
+        let mut rows = Vec::new();
+        let mut add = |metric: &declared::Metric, labels: &[&str], value| {
+            rows.push((metric.name, labels.iter().map(|text| (*text).to_owned()).collect(), value))
+        };
+        for ((kind, node, severity), count) in self.series.lock().take(&round.findings, &round.snapshot) {
+            add(&declared::MONITOR_ANOMALIES, &[kind, &node, severity], count);
+        }
         let mut shown = self.evidence.lock();
+        // The first words of a crash don't say why it became a crash loop.
+        let loops =
+            || round.findings.iter().filter(|finding| finding.cause == monitor_observe::Cause::CrashLoop);
+        shown.retain(|(_, node), _| !loops().any(|finding| finding.names(node)));
         *shown = series::evidence(&round.findings, &round.snapshot, &shown);
+        for ((kind, node), text) in shown.iter() {
+            add(&declared::MONITOR_EVIDENCE, &[kind, node, text], 1);
+        }
+        for (state, name) in ServiceState::NAMES {
+            add(&declared::MONITOR_SERVICE, &[name], u64::from(state == round.snapshot.service.state));
+        }
+        for incident in round
+            .incidents
+            .iter()
+            .filter(|incident| incident.finding.severity > monitor_observe::Severity::Info)
+        {
+            let (kind, cause) = (incident.finding.kind.as_str(), incident.finding.cause.as_str());
+            for node in series::node_labels(&incident.finding, &round.snapshot) {
+                add(&declared::MONITOR_INCIDENT, &[kind, &node, cause, &incident.instruction], 1);
+                if !incident.needs_operator {
+                    add(&declared::MONITOR_REPAIRING, &[kind, &node], 1);
+                }
+            }
+        }
+        *self.rows.lock() = rows;
     }
 
     /// The Prometheus text.
@@ -132,39 +173,21 @@ impl MonitorMetrics {
     }
 }
 
-fn observe_active(meter: &Meter, active: Active) {
-    let metric = &declared::MONITOR_ANOMALIES;
+/// Exports the rows of this metric. A series whose row is gone is no longer exported.
+fn observe_rows(meter: &Meter, metric: &'static declared::Metric, rows: Rows) {
     meter
         .u64_observable_gauge(metric.name)
         .with_unit(metric.unit)
         .with_description(metric.help)
         .with_callback(move |observer| {
-            for ((kind, node, severity), count) in active.lock().iter() {
-                let labels = [
-                    KeyValue::new("kind", *kind),
-                    KeyValue::new("node", node.clone()),
-                    KeyValue::new("severity", *severity),
-                ];
-                observer.observe(*count, &labels);
-            }
-        })
-        .build();
-}
-
-fn observe_evidence(meter: &Meter, evidence: Arc<Mutex<Evidence>>) {
-    let metric = &declared::MONITOR_EVIDENCE;
-    meter
-        .u64_observable_gauge(metric.name)
-        .with_unit(metric.unit)
-        .with_description(metric.help)
-        .with_callback(move |observer| {
-            for ((kind, node), text) in evidence.lock().iter() {
-                let labels = [
-                    KeyValue::new("kind", *kind),
-                    KeyValue::new("node", node.clone()),
-                    KeyValue::new("evidence", text.clone()),
-                ];
-                observer.observe(1, &labels);
+            for (_, values, value) in rows.lock().iter().filter(|(name, ..)| *name == metric.name) {
+                let labels: Vec<KeyValue> = metric
+                    .labels
+                    .iter()
+                    .zip(values)
+                    .map(|(key, value)| KeyValue::new(*key, value.clone()))
+                    .collect();
+                observer.observe(*value, &labels);
             }
         })
         .build();

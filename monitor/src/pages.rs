@@ -38,7 +38,7 @@ use askama::Template;
 use format::moment;
 use monitor_observe::events::{Event, EventKind};
 use monitor_observe::report::{Span, seconds_between};
-use monitor_observe::{ClusterSnapshot, Finding, NodeState, NodeView, Severity};
+use monitor_observe::{ClusterSnapshot, Finding, Severity};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,6 +64,8 @@ pub struct Seen {
     pub snapshot: Arc<ClusterSnapshot>,
     /// What is wrong.
     pub findings: Vec<Finding>,
+    /// The same, with symptoms, impact and instruction.
+    pub incidents: Vec<monitor_observe::Incident>,
     /// What happened, the latest first.
     pub events: Vec<Event>,
     /// Who led, and what was wrong.
@@ -277,29 +279,14 @@ fn verdict(seen: &Seen) -> Verdict {
         Severity::Warning => Tone::Warn,
         Severity::Critical => Tone::Bad,
     };
+    let state = snapshot.service.state.title();
     let paused_repair = daemon::paused_repair(seen);
     Verdict {
-        mark: Mark::new(tone, headline(snapshot)),
-        sentence: snapshot.verdict.clone(),
+        mark: Mark::new(tone, state),
+        sentence: snapshot.verdict.trim_start_matches(&format!("{state}: ")).to_owned(),
         advice: snapshot.advice.clone(),
         resume: paused_repair.as_ref().and_then(|_| daemon::resume(seen)),
         paused_repair: paused_repair.unwrap_or_default(),
-    }
-}
-
-/// What it means for those who wait for tests, in a word or two.
-fn headline(snapshot: &ClusterSnapshot) -> &'static str {
-    if snapshot.reporting().next().is_none() {
-        let is_down = |node: &NodeView| matches!(node.state, NodeState::Down { .. });
-        let all_down = !snapshot.nodes.is_empty() && snapshot.nodes.iter().all(is_down);
-        return if all_down { "Down" } else { "Unknown" };
-    }
-    match (snapshot.severity, snapshot.leader.is_some() && snapshot.has_majority()) {
-        (Severity::Info, _) => "Healthy",
-        (Severity::Warning, true) => "Running",
-        (Severity::Critical, true) => "Running, at risk",
-        (Severity::Warning, false) => "Waiting for a leader",
-        (Severity::Critical, false) => "Stopped",
     }
 }
 

@@ -78,6 +78,7 @@ pub(crate) async fn run(
 ) -> Infallible {
     let known = journal.as_ref().and_then(Journal::known_cluster);
     let mut observer = Observer::new(config.limits.clone(), config.interval.as_secs_f64()).knowing(known);
+    observer.secure = config.secure;
     let mut log = EventLog::default();
     let mut sampling = Sampling::default();
     let mut discovery = Discovery::new(config);
@@ -91,6 +92,8 @@ pub(crate) async fn run(
         let mut changes = discovery.read().await;
         scraper.watch(discovery.roster.addresses());
         let reports = scraper.round().await;
+        observer.daemon_error =
+            shared.audit().and_then(|feed| Some(format!("{}: {}", feed.url, feed.outcome.err()?)));
         let mut round = observer.take(&reports, Timestamp::now());
         changes.extend(discovery.learn(&round.snapshot).await);
         round.events.extend(changes.iter().map(|change| of_change(change, round.snapshot.at)));
@@ -122,6 +125,7 @@ pub(crate) async fn run(
         shared.show(Seen {
             snapshot: round.snapshot,
             findings: round.findings,
+            incidents: round.incidents,
             events: log.latest_first().cloned().collect(),
             cluster_history: cluster_history.clone(),
             runs: shared.newest_runs.read().clone(),

@@ -433,15 +433,12 @@ async fn the_output_directory_holds_what_happened() {
     let read = |name: &str| std::fs::read_to_string(output_dir.join(name)).unwrap();
     let events: Vec<monitor_observe::events::Event> =
         read("events.jsonl").lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    assert!(
-        events.iter().any(|e| e.text.starts_with("resource exhaustion on node-1: disk 97.0 %")),
-        "{events:?}"
-    );
+    assert!(events.iter().any(|e| e.text.starts_with("disk full on node-1: disk 97.0 %")), "{events:?}");
     let snapshots: Vec<monitor_observe::ClusterSnapshot> =
         read("snapshots.jsonl").lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert!(snapshots.len() >= 2);
     let report = read("report.html");
-    assert!(report.contains("<style>") && report.contains("Resource exhaustion"));
+    assert!(report.contains("<style>") && report.contains("Disk full"));
     assert!(!report.contains("<script"), "the report needs nothing else");
 }
 
@@ -487,9 +484,15 @@ async fn metrics_carry_the_declared_names() {
     let monitor = Running::start(config(&nodes)).await;
     monitor.wait_for_text("/api/anomalies", "network_partition").await;
     let text = monitor.text("/metrics").await;
+    // This finding is only news, so it is no incident to act on.
+    let of_incidents = [api::metrics::MONITOR_INCIDENT.name, api::metrics::MONITOR_REPAIRING.name];
     for metric in api::metrics::ALL.iter().filter(|m| m.name.starts_with("holdfast.monitor.")) {
         let name = metric.prometheus_name();
-        assert!(text.contains(&format!("# TYPE {name} ")), "{name} is missing in {text}");
+        assert_eq!(
+            text.contains(&format!("# TYPE {name} ")),
+            !of_incidents.contains(&metric.name),
+            "{name} in {text}"
+        );
     }
     let allowed = |name: &str| {
         api::metrics::ALL.iter().any(|m| {

@@ -12,8 +12,8 @@ pub use actuators::{ActuatorConfig, ProcessSpec, is_this_host, normal};
 pub use alerts::AlertsConfig;
 
 use crate::act::engine::Engine;
-use crate::decide::plan::Action;
 use crate::decide::policy::{Policy, Rule};
+use crate::decide::step::Action;
 use actuators::absolute;
 use client::http::{Access, AccessError};
 use monitor_observe::FaultKind;
@@ -93,6 +93,9 @@ pub struct NodeConfig {
     /// Where it stands: a rack, a zone, a region.
     #[serde(default)]
     pub zone: Option<String>,
+    /// It is a learner that may take the place of a voter that stays unreachable.
+    #[serde(default)]
+    pub spare: bool,
 }
 
 impl NodeConfig {
@@ -129,6 +132,13 @@ pub struct RecoveryOptions {
     /// Seconds that a node may stay down after it was stopped on purpose before an operator is alerted.
     #[serde(default = "default_stop_grace")]
     pub stop_grace_seconds: f64,
+    /// Seconds that a voter has to be unreachable before a spare replaces it.
+    #[serde(default = "default_dead_node")]
+    pub dead_node_seconds: f64,
+}
+
+const fn default_dead_node() -> f64 {
+    600.0
 }
 
 const fn yes() -> bool {
@@ -312,6 +322,7 @@ impl Config {
             max_restart_attempts: default_attempts(),
             restart_cooldown: default_cooldown(),
             stop_grace_seconds: default_stop_grace(),
+            dead_node_seconds: default_dead_node(),
         });
         let cooldown = seconds("recovery_options.restart_cooldown", options.restart_cooldown, faults)
             .unwrap_or_default();
@@ -329,6 +340,10 @@ impl Config {
         policy.backup = options.backup_before_recovery;
         let grace = seconds("recovery_options.stop_grace_seconds", options.stop_grace_seconds, faults);
         policy.stop_grace_ms = grace.unwrap_or_default();
+        policy.dead_node_ms =
+            seconds("recovery_options.dead_node_seconds", options.dead_node_seconds, faults)
+                .unwrap_or(u64::MAX);
+        policy.spares = self.nodes.iter().filter(|node| node.spare).map(|node| node.id.clone()).collect();
         for (name, wish) in self.policy.iter().flatten() {
             let Some(kind) = FaultKind::parse(name) else {
                 let known: Vec<String> = FaultKind::ALL.iter().map(|k| k.as_str().to_owned()).collect();

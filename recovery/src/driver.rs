@@ -6,28 +6,32 @@
 
 use crate::act::Actuators;
 use crate::act::admin::Authority;
-use crate::act::alert_changes::{self, Alert};
+use crate::act::alert_changes;
 use crate::act::executor::Executor;
 use crate::act::lease::{Lease, LeaseKeeper};
 use crate::audit::Audit;
 use crate::audit::record::{DAEMON, Outcome, Phase, Record};
 use crate::config::Loaded;
-use crate::decide::plan::{Action, Plan, Step};
+use crate::decide::plan::Plan;
 use crate::decide::policy::{Gate, Policy};
+use crate::decide::step::{Action, Step};
 use crate::decide::timing::Timing;
 use crate::decide::{Decision, Pace, PlanView, Round, Tracker, fresh_budget};
 use crate::error::RecoveryError;
 use crate::metrics::Metrics;
 use crate::observe::observation::Observation;
+use crate::observe::probes;
 use crate::observe::{Clock, Observer};
-use jiff::Timestamp;
-use parking_lot::RwLock;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use crate::status::{Published, Shared};
+use api::service::{CheckIn, RepairPause};
+use tokio::time::Instant;
+
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc, oneshot};
-use tokio::task::JoinSet;
+use tokio::task::{AbortHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
 /// The longest one pass waits between looks at something unsettled.
@@ -36,6 +40,8 @@ const MAX_UNSETTLED_PAUSE: Duration = Duration::from_secs(2);
 const ONE_PASS_INTERVAL: Duration = Duration::from_secs(1);
 /// How long steps that are being carried out may take to end when the daemon does.
 const FINISH_LIMIT: Duration = Duration::from_secs(20);
+/// How long the daemon keeps looking every second after a suspicion: some findings take 10 s to hold.
+const SUSPICION: Duration = Duration::from_secs(15);
 /// Records that are published at most.
 pub const MAX_PUBLISHED: usize = 1_000;
 
@@ -65,55 +71,6 @@ pub enum Command {
         /// The answer; false where there is no such fault.
         reply: oneshot::Sender<Result<bool, String>>,
     },
-}
-
-/// What the API shows.
-#[derive(Debug, Default)]
-pub struct Published {
-    /// The newest records, oldest first.
-    pub records: VecDeque<Record>,
-    /// What would be done now.
-    pub plans: Vec<PlanView>,
-    /// Why the brake is on.
-    pub brake: Option<String>,
-    /// Why no repair is made at all, beside the brake.
-    pub halted: Option<String>,
-    /// When the last round ended.
-    pub last_round_at: Option<Timestamp>,
-    /// Rounds so far.
-    pub generation: u64,
-    /// Nodes that gave a report in the last round.
-    pub nodes_reporting: usize,
-    /// Nodes that are configured.
-    pub nodes: usize,
-    /// Voters that are not: nobody repairs them.
-    pub unwatched: BTreeSet<String>,
-    /// No node answers, and the daemon can't say why.
-    pub blind: bool,
-    /// What operators may have to hear of; none before the first round.
-    pub alerts: Option<Vec<Alert>>,
-    /// Receivers of alerts that can't be reached, with the reason.
-    pub unreached: BTreeMap<String, String>,
-}
-
-/// What is shared with the API.
-#[derive(Debug)]
-pub struct Shared {
-    /// What the last round left.
-    pub published: RwLock<Published>,
-    /// Wakes the loop.
-    pub wake: Notify,
-    /// The instruments.
-    pub metrics: Metrics,
-}
-
-impl Shared {
-    /// What was last written about a fault.
-    pub fn how_it_ended(&self, id: &str) -> String {
-        let published = self.published.read();
-        let last = published.records.iter().rev().find(|record| record.id == id);
-        last.map_or_else(|| "it is no longer open".to_owned(), |record| record.detail.clone())
-    }
 }
 
 /// How the daemon was asked to work.
@@ -175,6 +132,8 @@ pub struct Driver {
     lease: Option<LeaseKeeper>,
     /// Since when the audit can't be written.
     halted_since_ms: Option<u64>,
+    /// The process of each node whose exit wakes the loop; none while such wake-ups are off.
+    exits: Option<BTreeMap<String, (u32, AbortHandle)>>,
     shared: Arc<Shared>,
 }
 
@@ -201,9 +160,10 @@ impl Driver {
             brake: audit.history().brake.clone(),
             generation: audit.history().generation,
             nodes: loaded.config.nodes.len(),
+            check_in: CheckIn { pause: audit.history().pause(), ..CheckIn::default() },
             ..Published::default()
         };
-        let shared = Arc::new(Shared { published: RwLock::new(published), wake: Notify::new(), metrics });
+        let shared = Arc::new(Shared::new(published, metrics));
         let policy = loaded.policy.clone();
         let (secure, running) = (loaded.config.enable_tls, JoinSet::new());
         Ok(Driver {
@@ -218,6 +178,7 @@ impl Driver {
             policy,
             lease,
             halted_since_ms: None,
+            exits: None,
             shared,
         })
     }
@@ -232,6 +193,22 @@ impl Driver {
         self.shared.clone()
     }
 
+    /// Starts checking in at the nodes as the daemon `id`, whose API is at `listen`. With `wakes`, probes and
+    /// exits of processes wake the loop.
+    pub fn start_probes(
+        &mut self,
+        loaded: &Loaded,
+        id: String,
+        listen: String,
+        wakes: bool,
+    ) -> Result<(), RecoveryError> {
+        let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_owned();
+        self.shared.published.write().check_in =
+            CheckIn { id, host, listen, pause: self.audit.history().pause(), notes: Vec::new() };
+        self.exits = wakes.then(BTreeMap::new);
+        probes::start(&loaded.config, &self.shared, wakes, self.options.dry_run)
+    }
+
     /// Rounds until `end` is called.
     pub async fn run(
         mut self,
@@ -239,14 +216,26 @@ impl Driver {
         reload: Arc<Notify>,
         end: CancellationToken,
     ) {
+        let mut watch_until = Instant::now();
         loop {
-            let decision = self.round().await;
-            let pause = tokio::time::sleep(self.pause(decision.pace));
+            let pace = self.round().await.pace;
+            let is_watching = Instant::now() < watch_until || !self.shared.published.read().notes.is_empty();
+            let pace = if is_watching { pace.max(Pace::Watching) } else { pace };
+            let pause = tokio::time::sleep(self.pause(pace));
             tokio::pin!(pause);
             loop {
                 tokio::select! {
                     () = &mut pause => break,
-                    () = self.shared.wake.notified() => break,
+                    () = self.shared.wake.notified() => {
+                        watch_until = Instant::now() + SUSPICION;
+                        break;
+                    }
+                    () = self.shared.suspicion.notified() => {
+                        watch_until = Instant::now() + SUSPICION;
+                        if pace == Pace::Calm {
+                            break;
+                        }
+                    }
                     () = end.cancelled() => {
                         self.finish().await;
                         if let Some(lease) = self.lease.take() {
@@ -269,11 +258,17 @@ impl Driver {
             let decision = self.round().await;
             let ended = decision.records.iter().filter(|r| r.outcome == Some(Outcome::Repaired)).cloned();
             repaired.extend(ended);
-            let more = decision.pace != Pace::Calm || decision.unsettled;
+            let more = decision.pace > Pace::Watching || decision.unsettled;
             if !more && decision.start.is_empty() && !self.tracker.is_repairing() {
                 let (nodes_reporting, nodes) = {
                     let published = self.shared.published.read();
-                    (published.nodes_reporting, published.nodes)
+                    (
+                        published.nodes_reporting,
+                        published
+                            .nodes
+                            .saturating_sub(published.non_members.len())
+                            .max(published.nodes_reporting),
+                    )
                 };
                 let open = decision.plans;
                 return Summary {
@@ -309,7 +304,10 @@ impl Driver {
         while let Some(ended) = self.running.try_join_next() {
             self.take_end(ended);
         }
-        let look = self.observer.look(&self.clock).await;
+        let known_silent = self.shared.published.read().probes.values().any(Option::is_none);
+        let look = self.observer.look(&self.clock, known_silent).await;
+        self.watch_exits(&look);
+        let adopted = self.adopt_pause(&look);
         let timing = self.timing();
         let round = Round {
             look: &look,
@@ -326,9 +324,13 @@ impl Driver {
         let generation = round.generation;
         let mut decision = self.tracker.round(&round, &mut || ulid::Ulid::generate().to_string());
         if let Some(lease) = &self.lease {
-            lease.want(decision.wants_lease());
+            lease.want(
+                decision.wants_lease(),
+                look.cluster.acting_leader().map(|(node, _)| node.address.clone()),
+            );
         }
-        let halted = self.write_all(&decision.records).err().map(|e| e.to_string());
+        self.shared.published.read().add_retry_commands(&mut decision.plans);
+        let halted = self.write_all(&decision.records).and(adopted).err().map(|e| e.to_string());
         if let Some(why) = &halted {
             tracing::error!(error = %why, "the audit can't be written: nothing is repaired");
             for plan in decision.start.drain(..) {
@@ -340,10 +342,16 @@ impl Driver {
         {
             let mut published = self.shared.published.write();
             let why = halted.as_deref().map(|why| (why, since_ms));
-            published.alerts =
-                Some(alert_changes::alerts(self.audit.history(), &decision.plans, look.has_leader(), why));
-            published.plans = decision.plans.clone();
+            published.alerts = Some(alert_changes::alerts(
+                self.audit.history(),
+                &decision.plans,
+                look.has_leader() && !look.cluster.service.is_out(),
+                why,
+            ));
             published.halted = halted;
+            published.show_plans(&decision.plans, look.at_ms);
+            published.non_members.clone_from(&self.audit.history().non_members);
+            published.service = look.cluster.service.clone();
             published.last_round_at = Some(self.clock.now());
             published.generation = generation;
             published.nodes_reporting = look.reports().count();
@@ -359,6 +367,43 @@ impl Driver {
         let open: Vec<_> = open.map(|plan| plan.kind).collect();
         self.shared.metrics.round_ended(took, &open, halted);
         decision
+    }
+
+    /// The pid of a node on another host means another process or none, which costs a needless look at most.
+    fn watch_exits(&mut self, look: &Observation) {
+        let Some(exits) = &mut self.exits else { return };
+        for (node, report) in look.reports().filter(|(node, _)| look.nodes[*node].startable) {
+            let pid = report.status.pid;
+            if exits.get(node).is_none_or(|(known, _)| *known != pid) {
+                let watcher = tokio::spawn(probes::wake_on_exit(pid, self.shared.clone())).abort_handle();
+                exits.insert(node.clone(), (pid, watcher)).into_iter().for_each(|(_, old)| old.abort());
+            }
+        }
+    }
+
+    /// Takes over a pause or resume that another daemon was given.
+    fn adopt_pause(&mut self, look: &Observation) -> Result<(), RecoveryError> {
+        let reported = look.cluster.daemons().into_iter().map(|(daemon, _)| daemon.pause.clone());
+        let newest = reported.fold(self.shared.published.read().newest_pause(), RepairPause::max);
+        if newest <= self.audit.history().pause() {
+            return Ok(());
+        }
+        self.set_pause(
+            newest.version,
+            newest.why.is_some(),
+            newest.why.unwrap_or_else(|| "resumed at another daemon".into()),
+        )
+    }
+
+    fn set_pause(&mut self, version: u64, on: bool, why: String) -> Result<(), RecoveryError> {
+        self.write(Record {
+            on: Some(on),
+            pause_version: Some(version),
+            ..self.record(DAEMON, Phase::Brake, why)
+        })?;
+        self.shared.published.write().check_in.pause = self.audit.history().pause();
+        self.shared.check_in_now.notify_waiters();
+        Ok(())
     }
 
     /// Begins the steps of all plans at once: they concern different nodes, and after a power loss
@@ -378,9 +423,9 @@ impl Driver {
             };
             let span = otlp::context::child(name_of_span(step.action), otlp::SpanKind::Internal);
             let mut span = span.map(|span| span.with("holdfast.node.id", step.node.clone()));
-            let (executor, plan) = (self.executor.clone(), plan.clone());
+            let (executor, plan, cluster) = (self.executor.clone(), plan.clone(), look.cluster.clone());
             self.running.spawn(async move {
-                let result = executor.take(&step, &by, &sources).await;
+                let result = executor.take(&step, &by, &sources, &cluster).await;
                 if let (Some(span), Err(error)) = (&mut span, &result) {
                     span.fail(error.to_string());
                 }
@@ -439,9 +484,15 @@ impl Driver {
     fn obey(&mut self, command: Command) {
         match command {
             Command::Brake { on, why, reply } => {
-                let mut record = self.record(DAEMON, Phase::Brake, why);
-                record.on = Some(on);
-                let _ = reply.send(self.write(record).map_err(|e| e.to_string()));
+                let version = self
+                    .shared
+                    .published
+                    .read()
+                    .newest_pause()
+                    .version
+                    .saturating_add(1)
+                    .max(self.clock.now_ms());
+                let _ = reply.send(self.set_pause(version, on, why).map_err(|e| e.to_string()));
             }
             Command::Acknowledge { id, reply } => drop(reply.send(self.acknowledge(&id))),
             Command::Retry { id, reply } => {

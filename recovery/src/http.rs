@@ -6,7 +6,8 @@
 //! order needs that token. What stands before every request is [`listener::guard`].
 
 use crate::audit::record::Record;
-use crate::driver::{Command, Shared};
+use crate::driver::Command;
+use crate::status::Shared;
 use api::name::{MAX_REASON_CHARS, one_line};
 use api::{ErrorCode, Problem};
 use axum::body::Bytes;
@@ -26,6 +27,7 @@ use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot};
 
 /// Bytes of a request's body at most.
@@ -34,6 +36,9 @@ const MAX_BODY_BYTES: usize = 1024 * 1024;
 const DEFAULT_LIMIT: usize = 100;
 /// Alerts whose repetition is known, at most.
 const MAX_KNOWN_ALERTS: usize = 4_096;
+
+/// How long other daemons get to confirm a pause: their check-in, their look, and our next check-in.
+const SPREAD_LIMIT: Duration = Duration::from_secs(5);
 
 /// What the handlers share.
 #[derive(Debug, Clone)]
@@ -183,8 +188,25 @@ async fn brake(State(api): State<Api>, bytes: Bytes) -> Response {
     let on = request.on;
     let (reply, answer) = oneshot::channel();
     match send(&api, Command::Brake { on, why, reply }, answer).await {
-        Ok(()) => Json(json!({ "on": on })).into_response(),
+        Ok(()) => Json(spread_of_pause(&api, on).await).into_response(),
         Err(refusal) => *refusal,
+    }
+}
+
+/// Waits a moment for the other daemons to confirm a pause or resume, and says which did.
+async fn spread_of_pause(api: &Api, on: bool) -> serde_json::Value {
+    let deadline = Instant::now() + SPREAD_LIMIT;
+    loop {
+        let (relayed, daemons, can_relay) = {
+            let published = api.shared.published.read();
+            let can_relay = published.probes.values().flatten().any(|answer| !answer.daemons.is_empty());
+            (published.is_pause_relayed(), published.other_daemons(), can_relay)
+        };
+        let (reached, unreached): (Vec<_>, Vec<_>) = daemons.keys().partition(|name| daemons[*name]);
+        if !can_relay || (relayed && unreached.is_empty()) || Instant::now() >= deadline {
+            return json!({"on": on, "relayed": relayed, "reached": reached, "unreached": unreached});
+        }
+        tokio::time::sleep(SPREAD_LIMIT / 100).await;
     }
 }
 
@@ -242,6 +264,8 @@ async fn health(State(api): State<Api>) -> Response {
         "nodes": published.nodes,
         "nodes_reporting": published.nodes_reporting,
         "unwatched": published.unwatched,
+        "non_members": published.non_members,
+        "service": published.service,
         "unreached": published.unreached,
         "version": api::VERSION,
     });

@@ -18,5 +18,6 @@ pub mod error;
 pub mod http;
 pub mod metrics;
 pub mod observe;
+pub mod status;
 
 pub use error::RecoveryError;

@@ -36,7 +36,7 @@ struct Arguments {
     /// The config file (recovery_config.json).
     #[arg(long)]
     config: PathBuf,
-    /// Seconds between rounds; fractions are fine.
+    /// Seconds between full rounds while all is well; fractions are fine.
     #[arg(long, default_value = "30", value_parser = seconds)]
     interval: Duration,
     /// Stay and go on.
@@ -48,6 +48,9 @@ struct Arguments {
     /// Check the config, say how each node would be started, and end: 0 where every one can be, else 1.
     #[arg(long, conflicts_with_all = ["daemon", "dry_run"])]
     check_config: bool,
+    /// Wake only for the interval and for Alertmanager, not for probes, process exits or the monitor.
+    #[arg(long, requires = "daemon")]
+    no_probes: bool,
     /// Where the API listens, host:port; the config's `listen` otherwise.
     #[arg(long)]
     listen: Option<String>,
@@ -140,7 +143,8 @@ async fn work(arguments: Arguments) -> anyhow::Result<u8> {
         let only_one = take_instance_lock(dir)?;
         (Audit::open(dir, clock.now())?, Some(only_one))
     };
-    let lease = if arguments.dry_run { None } else { Some(start_lease(&loaded)?) };
+    let id = if arguments.dry_run { None } else { Some(daemon_id(&loaded)?) };
+    let lease = id.clone().map(|id| start_lease(&loaded, id)).transpose()?;
     let options = Options {
         config_path: arguments.config.clone(),
         interval: arguments.interval,
@@ -148,7 +152,7 @@ async fn work(arguments: Arguments) -> anyhow::Result<u8> {
     };
     let mut driver = Driver::new(options, &loaded, audit, lease, clock)?;
     if let Some(signals) = signals {
-        serve(driver, &loaded, clock, arguments.listen, signals).await?;
+        serve(driver, &loaded, clock, arguments, id.unwrap_or_default(), signals).await?;
         return Ok(0);
     }
     let summary = driver.one_pass().await;
@@ -175,13 +179,17 @@ async fn check_config(loaded: &Loaded) -> u8 {
 
 /// The daemon: API and loop until a signal ends both.
 async fn serve(
-    driver: Driver,
+    mut driver: Driver,
     loaded: &Loaded,
     clock: Clock,
-    listen: Option<String>,
+    arguments: Arguments,
+    id: String,
     mut signals: Signals,
 ) -> anyhow::Result<()> {
-    let listen = listen.or_else(|| loaded.config.listen.clone()).unwrap_or_else(|| DEFAULT_LISTEN.to_owned());
+    let listen = arguments
+        .listen
+        .or_else(|| loaded.config.listen.clone())
+        .unwrap_or_else(|| DEFAULT_LISTEN.to_owned());
     let access = loaded.config.access_to_orders()?;
     let (host, port) = listen.rsplit_once(':').unwrap_or((&listen, ""));
     let port = port.parse().with_context(|| format!("`listen` {listen} is not host:port"))?;
@@ -193,6 +201,7 @@ async fn serve(
     };
     let listener = bound.map_err(|source| RecoveryError::Listen { address: listen.clone(), source })?;
     tracing::info!(address = %listener.local_addr()?, version = api::VERSION, "recovery daemon");
+    driver.start_probes(loaded, id, listener.local_addr()?.to_string(), !arguments.no_probes)?;
     program::systemd::ready();
     let end = CancellationToken::new();
     let (commands, orders) = mpsc::channel(MAX_COMMANDS);
@@ -269,16 +278,19 @@ fn take_instance_lock(dir: &Path) -> Result<File, RecoveryError> {
 }
 
 /// The lease's holder keeps its name over restarts, so that a restarted daemon renews its own.
-fn start_lease(loaded: &Loaded) -> anyhow::Result<LeaseKeeper> {
+fn daemon_id(loaded: &Loaded) -> anyhow::Result<String> {
     let path = loaded.config.recovery_dir.join("holder");
-    let holder = match std::fs::read_to_string(&path) {
+    Ok(match std::fs::read_to_string(&path) {
         Ok(text) if !text.trim().is_empty() => text.trim().to_owned(),
         _ => {
             let fresh = format!("recovery-{}", ulid::Ulid::generate());
             std::fs::write(&path, &fresh).map_err(|e| RecoveryError::file("can't write", &path, e))?;
             fresh
         }
-    };
+    })
+}
+
+fn start_lease(loaded: &Loaded, holder: String) -> anyhow::Result<LeaseKeeper> {
     let config = &loaded.config;
     let access = client::http::Access::from_flags(config.token_file.as_deref(), config.ca_path.as_deref())?;
     let scheme = client::http::scheme(config.enable_tls);

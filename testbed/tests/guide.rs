@@ -434,7 +434,7 @@ fn peers_are_checked_and_the_doctor_packs_what_it_saw() {
         assert_eq!(ill.status.code(), Some(1), "{text}");
         assert!(
             text.starts_with("2 of 3 nodes respond")
-                && text.contains("coordinator3.example.com:8080]: does not respond"),
+                && text.contains("[node-3]: process crash: coordinator3.example.com:8080 refuses"),
             "{text}"
         );
         let seen = check(&hosts);

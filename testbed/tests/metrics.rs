@@ -18,7 +18,11 @@ use testbed::{Cluster, wait};
 const LIMIT: Duration = Duration::from_secs(90);
 
 /// What a cluster as `testbed up` lays it out does not show, and why.
-const NOT_HERE: [(&str, &str); 4] = [
+const NOT_HERE: [(&str, &str); 5] = [
+    (
+        "holdfast.monitor.repairing",
+        "a crash may be repaired between two rounds; the drills of tests/incidents.rs rely on it",
+    ),
     (TLS_CERTIFICATE_END.name, "this cluster has no TLS; tests/access.rs looks at it"),
     (WORKERS_FAILING.name, "no worker is broken; the incident `failing-worker` has one"),
     (WORKERS_HELD.name, "no worker is held back for what it could not run"),

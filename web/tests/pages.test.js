@@ -51,7 +51,7 @@ before(async () => {
   await page.waitForFunction(() => /Automatic repair is paused/.test(document.querySelector("#findings .answers")?.textContent));
   findingPath = await page.$eval("#findings a[href^='/anomalies/']", (link) => link.getAttribute("href"));
   await cluster.brake(false);
-  await page.waitForFunction(() => /Healthy\s+3 of 3 healthy/.test(document.querySelector("#verdict").textContent));
+  await page.waitForFunction(() => /Serving\s+3 of 3 healthy/.test(document.querySelector("#verdict").textContent));
   await page.goto(`${cluster.url}/anomalies`);
   await page.waitForFunction(() => document.querySelector("#incidents").textContent.includes("repaired"));
   casePath = await page.$eval("#incidents a[href^='/recovery/']", (link) => link.getAttribute("href"));

@@ -9,6 +9,7 @@ mod doctor;
 mod health;
 mod maintenance;
 mod members;
+mod node;
 pub mod print;
 pub mod process;
 mod repair;
@@ -50,6 +51,8 @@ pub enum Command {
     Status(cluster::StatusCommand),
     /// List, add, remove and replace members; lists them without a subcommand.
     Members(members::MembersCommand),
+    /// Check or repair one node.
+    Node(node::NodeCommand),
     /// List, show, cancel and retry tasks.
     #[command(subcommand)]
     Tasks(tasks::TasksCommand),
@@ -99,6 +102,7 @@ impl Command {
             Command::Submit(command) => command.run().await,
             Command::Status(command) => command.run().await,
             Command::Members(command) => command.run().await,
+            Command::Node(command) => command.run().await,
             Command::Tasks(command) => command.run().await,
             Command::Maintenance(command) => command.run().await,
             Command::Repair(command) => command.run().await,

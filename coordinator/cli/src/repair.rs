@@ -29,7 +29,7 @@ pub enum RepairCommand {
         #[command(flatten)]
         daemon: DaemonArgs,
     },
-    /// Pause automatic repair. The daemon goes on looking, and alerts operators.
+    /// Pause automatic repair on all daemons. They keep watching, and keep alerting operators.
     Pause {
         #[command(flatten)]
         daemon: DaemonArgs,
@@ -79,6 +79,14 @@ struct Health {
     halted: Option<String>,
     nodes: usize,
     nodes_reporting: usize,
+    /// When the daemon last looked at the whole cluster.
+    last_round_at: Option<jiff::Timestamp>,
+    /// What clients experienced then.
+    #[serde(default)]
+    service: monitor_observe::snapshot::ServiceHealth,
+    /// Configured nodes that are not members.
+    #[serde(default)]
+    non_members: Vec<String>,
     /// Voters that the daemon does not know.
     #[serde(default)]
     unwatched: Vec<String>,
@@ -92,6 +100,7 @@ struct Health {
 struct Plan {
     id: String,
     kind: String,
+    cause: Option<String>,
     nodes: Vec<String>,
     standing: String,
     gate: Option<String>,
@@ -113,7 +122,9 @@ impl Plan {
         let nodes =
             if self.nodes.is_empty() { String::new() } else { format!(" of {}", self.nodes.join(", ")) };
         let age = print::duration(Duration::from_millis(self.age_ms));
-        format!("{}{nodes}, for {age}  [{}]", title(&self.kind, &self.evidence), self.id)
+        let cause = self.cause.as_deref().and_then(monitor_observe::Cause::parse);
+        let title = cause.map_or_else(|| title(&self.kind, &self.evidence), |cause| cause.title().to_owned());
+        format!("{title}{nodes}, for {age}  [{}]", self.id)
     }
 
     fn state(&self) -> String {
@@ -122,6 +133,7 @@ impl Plan {
             ("allowed", ..) => format!("being repaired: {why}"),
             ("verifying", ..) => format!("being verified: {why}"),
             (_, true, _) => format!("needs an operator: {why}"),
+            ("contained", ..) => format!("contained: {why}"),
             // It waits for nothing.
             (_, false, Some(gate)) if ["stopped", "brake"].contains(&gate.as_str()) => why.clone(),
             (_, false, Some(gate)) => format!("waiting ({}): {why}", gate.replace('_', " ")),
@@ -138,14 +150,26 @@ impl RepairCommand {
             RepairCommand::Pause { daemon, why } => {
                 let why = Some(why.join(" ")).filter(|why| !why.is_empty());
                 let order = json!({"on": true, "why": why});
-                daemon.order("/api/brake", &order, "this daemon repairs nothing until `holdfast repair resume`; daemons on other hosts go on").await
+                daemon
+                    .order(
+                        "/api/brake",
+                        &order,
+                        "automatic repair is paused until `holdfast repair resume`; alerts continue",
+                    )
+                    .await
             }
             RepairCommand::Resume { daemon } => {
                 daemon.order("/api/brake", &json!({"on": false}), "automatic repair is on").await
             }
             RepairCommand::Ack { daemon, fault } => {
                 let plan = daemon.find(&fault).await?;
-                let done = format!("you have taken over: {}", plan.headline());
+                let mut done = format!("you have taken over: {}", plan.headline());
+                if matches!(plan.gate.as_deref(), Some("budget" | "cooldown")) {
+                    done.push_str(&format!(
+                        "\nto have it tried again: holdfast repair retry {} --recovery {}",
+                        plan.id, daemon.recovery
+                    ));
+                }
                 daemon.order(&format!("/api/ack/{}", plan.id), &json!({}), &done).await
             }
             RepairCommand::Retry { daemon, fault } => {
@@ -196,7 +220,8 @@ impl DaemonArgs {
         if self.json {
             print::json(&answer)
         } else {
-            print::out(&print::visible(done))
+            print::out(&print::visible(done));
+            say_spread(&answer);
         }
         Ok(0)
     }
@@ -237,6 +262,22 @@ impl DaemonArgs {
     }
 }
 
+/// Which other daemons a pause or resume has reached.
+fn say_spread(answer: &Value) {
+    for (key, words) in
+        [("reached", "also reached"), ("unreached", "NOT reached; it follows when it next checks in")]
+    {
+        for daemon in answer[key].as_array().into_iter().flatten().filter_map(Value::as_str) {
+            print::out(&print::visible(&format!("the daemon on {daemon}: {words}")));
+        }
+    }
+    if answer["relayed"] == false {
+        print::out(
+            "no node passes this on right now, so no other daemon was reached: repeat it on each host",
+        );
+    }
+}
+
 fn say(health: &Health, plans: &[Plan], whole: bool) {
     let line = |text: String| print::out(&print::visible(&text));
     let repair = match (&health.halted, &health.brake) {
@@ -244,7 +285,17 @@ fn say(health: &Health, plans: &[Plan], whole: bool) {
         (None, Some(why)) => format!("automatic repair is paused: {why}"),
         (None, None) => "automatic repair is on".to_owned(),
     };
-    line(format!("{repair}; {} of {} nodes report", health.nodes_reporting, health.nodes));
+    let age = health
+        .last_round_at
+        .map(|at| print::duration(jiff::Timestamp::now().duration_since(at).unsigned_abs()));
+    let age = age.map_or("no round yet".to_owned(), |age| format!("as of {age} ago"));
+    line(format!("{repair}; {} of {} nodes report ({age})", health.nodes_reporting, health.nodes));
+    if !health.service.headline.is_empty() {
+        line(health.service.headline.clone());
+    }
+    for node in &health.non_members {
+        line(format!("{node} is not a member any more; take it out of `nodes`"));
+    }
     for node in &health.unwatched {
         line(format!("{node} is a member, but not in `nodes` of this daemon's config: nobody repairs it"));
     }
@@ -273,6 +324,7 @@ mod tests {
     #[test]
     fn a_plan_reads_as_an_operator_would_say_it() {
         let plan = |standing: &str, gate: Option<&str>, needs_operator: bool| Plan {
+            cause: None,
             id: "01J".into(),
             kind: "process_crash".into(),
             nodes: vec!["node-2".into()],

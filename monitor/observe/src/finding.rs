@@ -2,6 +2,7 @@
 //!
 //! The detectors make findings; the snapshot's verdict, events, pages and the recovery daemon read them.
 
+use crate::cause::Cause;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -89,11 +90,17 @@ pub enum FaultKind {
     UnplaceableTasks,
     /// A voter is away, and no config names it any more.
     ForgottenVoter,
+    /// Clients are not served, and no detector knows why.
+    ServiceOutage,
+    /// No recovery daemon is running.
+    RecoveryDown,
+    /// A node that is watched is not a member.
+    NotMember,
 }
 
 impl FaultKind {
     /// Every kind.
-    pub const ALL: [FaultKind; 15] = [
+    pub const ALL: [FaultKind; 18] = [
         FaultKind::ProcessCrash,
         FaultKind::NetworkPartition,
         FaultKind::DatabaseCorruption,
@@ -109,6 +116,9 @@ impl FaultKind {
         FaultKind::WorkerHeld,
         FaultKind::UnplaceableTasks,
         FaultKind::ForgottenVoter,
+        FaultKind::ServiceOutage,
+        FaultKind::RecoveryDown,
+        FaultKind::NotMember,
     ];
 
     /// The name on the wire and in labels.
@@ -129,6 +139,9 @@ impl FaultKind {
             FaultKind::WorkerHeld => "worker_held",
             FaultKind::UnplaceableTasks => "unplaceable_tasks",
             FaultKind::ForgottenVoter => "forgotten_voter",
+            FaultKind::ServiceOutage => "service_outage",
+            FaultKind::RecoveryDown => "recovery_down",
+            FaultKind::NotMember => "not_member",
         }
     }
 
@@ -140,7 +153,11 @@ impl FaultKind {
             FaultKind::StateDivergence => "/api/health/state_checksum",
             FaultKind::ResourceExhaustion => "/api/health/resources",
             FaultKind::Deadlock => "/api/health/live",
-            FaultKind::BadReport | FaultKind::UnplaceableTasks | FaultKind::ForgottenVoter => "/api/report",
+            FaultKind::BadReport
+            | FaultKind::ServiceOutage
+            | FaultKind::RecoveryDown
+            | FaultKind::UnplaceableTasks
+            | FaultKind::ForgottenVoter => "/api/report",
             FaultKind::WorkerHeld => "/api/workers",
             _ => "/api/status",
         }
@@ -163,6 +180,8 @@ impl std::fmt::Display for FaultKind {
 pub struct Finding {
     /// What.
     pub kind: FaultKind,
+    /// What exactly; unknown in findings that were recalled from history.
+    pub cause: Cause,
     /// The nodes it concerns (node id, else address). Empty where it concerns the cluster as a
     /// whole, or nobody knows whom to blame.
     pub nodes: Vec<String>,
@@ -180,9 +199,23 @@ pub struct Finding {
 }
 
 impl Finding {
+    /// A warning that is seen for the first time.
+    pub fn first_seen(cause: Cause, nodes: Vec<String>, evidence: Vec<String>, since: Timestamp) -> Self {
+        let (kind, severity) = (cause.kind(), Severity::Warning);
+        Finding { kind, cause, nodes, severity, evidence, look_at: Vec::new(), since, rounds: 1 }
+    }
+
+    /// Whether it names this node.
+    pub fn names(&self, node: &str) -> bool {
+        self.nodes.iter().any(|named| named == node)
+    }
+
     /// What is wrong, in words.
     pub fn title(&self) -> String {
-        title(self.kind.as_str(), &self.evidence)
+        match self.cause.kind() == self.kind {
+            true => self.cause.title().to_owned(),
+            false => title(self.kind.as_str(), &self.evidence),
+        }
     }
 
     /// What makes two findings of different rounds the same one.
@@ -193,7 +226,7 @@ impl Finding {
     }
 }
 
-/// The words for a kind of fault, given by its name on the wire, with that evidence.
+/// The title of a stored finding or audit record, which has a kind and evidence but no cause.
 pub fn title(kind: &str, evidence: &[String]) -> String {
     match kind {
         "deadlock" => title_of_deadlock(evidence).to_owned(),

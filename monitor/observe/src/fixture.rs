@@ -7,6 +7,7 @@ use crate::finding::{FaultKind, Finding};
 use crate::report::{NodeReport, ScrapeFailure};
 use crate::snapshot::{ClusterSnapshot, Memory};
 use api::cluster::Report;
+use api::service::Service;
 
 /// The address of node `n`.
 pub fn address(n: usize) -> String {
@@ -24,6 +25,7 @@ impl Answers {
             address: address(n),
             at,
             took_ms: 2.0,
+            service: None,
             outcome: Ok(reports::healthy(n, of, leader, term, at)),
         };
         Answers((1..=of).map(answer).collect())
@@ -32,6 +34,11 @@ impl Answers {
     /// The report of node `n`.
     pub fn report(&mut self, n: usize) -> &mut Report {
         self.0[n - 1].outcome.as_mut().unwrap()
+    }
+
+    /// What node `n` says of its service.
+    pub fn service(&mut self, n: usize) -> &mut Service {
+        self.0[n - 1].service.get_or_insert_default()
     }
 
     /// Node `n` gives no report.

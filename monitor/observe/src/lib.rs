@@ -1,7 +1,8 @@
 //! What an observer sees of a cluster, and what is wrong in it.
 //!
 //! Data flows one way. [`scrape`] asks every node for its report, [`snapshot`] joins the answers of a
-//! round into a [`ClusterSnapshot`], [`detectors`] name what is wrong in it as [`Finding`]s, and an
+//! round into a [`ClusterSnapshot`], [`detectors`] name what is wrong in it as [`Finding`]s,
+//! [`diagnose`] folds those into one [`Incident`] for each cause, and an
 //! [`Observer`] keeps what one round needs of those before it. Only [`scrape`] touches the world; the rest
 //! are functions of their arguments. The monitor and the recovery daemon both look through this crate, so
 //! they can't see a cluster differently.
@@ -9,7 +10,9 @@
 //! Invariant: what was not observed is said to be unknown. An observer never turns its own blindness into
 //! a statement about a node, and it never adds up what replicas each hold whole.
 
+pub mod cause;
 pub mod detectors;
+pub mod diagnosis;
 pub mod events;
 pub mod finding;
 #[cfg(any(test, feature = "fixture"))]
@@ -19,6 +22,8 @@ pub mod report;
 pub mod scrape;
 pub mod snapshot;
 
+pub use cause::Cause;
+pub use diagnosis::{Incident, diagnose};
 pub use finding::{FaultKind, Finding, Severity};
 pub use observer::Observer;
 pub use report::{NodeReport, ScrapeFailure};

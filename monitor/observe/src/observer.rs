@@ -1,6 +1,7 @@
 //! PURE. Keeps what one observer needs from round to round, and says what each round showed.
 
 use crate::detectors::{Limits, Window, detect_all};
+use crate::diagnosis::{Incident, diagnose};
 use crate::events::{self, Event, EventKind, LastLeader};
 use crate::finding::{FaultKind, Finding};
 use crate::report::{NodeReport, seconds_between};
@@ -23,6 +24,8 @@ pub struct Round {
     /// The cluster.
     pub snapshot: Arc<ClusterSnapshot>,
     /// What is wrong, the worst first.
+    pub incidents: Vec<Incident>,
+    /// The cause of each.
     pub findings: Vec<Finding>,
     /// Which of them are new.
     pub begun: Vec<Finding>,
@@ -43,6 +46,10 @@ pub struct Observer {
     followed: BTreeMap<(FaultKind, Vec<String>), Followed>,
     round: u64,
     began_at: Option<Timestamp>,
+    /// Whether the nodes serve TLS, for the commands in instructions.
+    pub secure: bool,
+    /// Why the recovery daemon that the observer was told of does not answer.
+    pub daemon_error: Option<String>,
 }
 
 #[derive(Debug)]
@@ -63,6 +70,8 @@ impl Observer {
             followed: BTreeMap::new(),
             round: 0,
             began_at: None,
+            secure: false,
+            daemon_error: None,
         }
     }
 
@@ -70,6 +79,11 @@ impl Observer {
     pub fn knowing(mut self, cluster: Option<KnownCluster>) -> Self {
         self.memory.set_cluster(cluster);
         self
+    }
+
+    /// The same, for nodes that were not started together with it: one that is down gets no time to start.
+    pub fn of_running_cluster(self) -> Self {
+        Observer { began_at: Some(Timestamp::MIN), ..self }
     }
 
     /// The cluster that it watches, once it was seen.
@@ -81,6 +95,7 @@ impl Observer {
     pub fn take(&mut self, reports: &[NodeReport], at: Timestamp) -> Round {
         self.round += 1;
         let mut snapshot = ClusterSnapshot::join(reports, &self.memory, self.round, at);
+        (snapshot.secure, snapshot.daemon_error) = (self.secure, self.daemon_error.clone());
         self.memory.learn(&snapshot);
         self.memory.learn_cluster(&snapshot);
         let began_at = *self.began_at.get_or_insert(at);
@@ -89,6 +104,9 @@ impl Observer {
             found.retain(|finding| !may_be_starting(finding, &snapshot));
         }
         self.window.push(&snapshot);
+        let mut incidents = diagnose(&snapshot, found);
+        incidents.sort_by_key(|incident| std::cmp::Reverse(incident.finding.severity));
+        let found: Vec<Finding> = incidents.iter().map(|incident| incident.finding.clone()).collect();
         snapshot.note_findings(&found);
         let snapshot = Arc::new(snapshot);
         let mut events = events::between(self.last.as_deref(), &snapshot, &mut self.last_leader);
@@ -96,7 +114,10 @@ impl Observer {
         let (findings, begun, ended) = self.follow(found);
         events.extend(begun.iter().map(|f| events::of_finding(f, EventKind::FindingBegun, at)));
         events.extend(ended.iter().map(|f| events::of_finding(f, EventKind::FindingEnded, at)));
-        Round { snapshot, findings, begun, ended, events }
+        for (incident, followed) in incidents.iter_mut().zip(&findings) {
+            incident.finding.clone_from(followed);
+        }
+        Round { snapshot, incidents, findings, begun, ended, events }
     }
 
     /// Joins what was found to what is followed: a finding keeps its first `since` beyond the

@@ -5,6 +5,7 @@
 //! says nothing of the process behind it. Only the first can ever support "down".
 
 use api::cluster::Report;
+use api::service::{MAX_DAEMONS, MAX_NOTES, Service};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -29,6 +30,8 @@ pub struct NodeReport {
     pub took_ms: f64,
     /// The report, or why there is none.
     pub outcome: Result<Report, ScrapeFailure>,
+    /// What clients get from it; none from a node of an earlier release.
+    pub service: Option<Service>,
 }
 
 /// Why a node gave no report.
@@ -127,6 +130,21 @@ pub fn parse(body: &[u8]) -> Result<Report, ScrapeFailure> {
         return Err(ScrapeFailure::Malformed { why: "status.node_id is empty".into() });
     }
     Ok(report)
+}
+
+/// Reads the `service` of a report, within the bounds that a node keeps.
+pub fn parse_service(body: &[u8]) -> Result<Option<Service>, ScrapeFailure> {
+    #[derive(Deserialize)]
+    struct Part {
+        service: Option<Service>,
+    }
+    let malformed = |error| ScrapeFailure::Malformed { why: shorten(&format!("service: {error}"), 300) };
+    let Part { mut service } = serde_json::from_slice(body).map_err(malformed)?;
+    if let Some(service) = &mut service {
+        service.daemons.truncate(MAX_DAEMONS);
+        service.daemons.iter_mut().for_each(|daemon| daemon.check_in.notes.truncate(MAX_NOTES));
+    }
+    Ok(service)
 }
 
 /// The beginning of `text`, one line, at most `most` characters.

@@ -5,7 +5,7 @@
 //! not used and redirects are not followed: the address asked is the address that answers.
 
 use crate::report::{self, NodeReport, ScrapeFailure};
-use api::cluster::Report;
+use api::service::ServiceReport;
 use client::http::Access;
 use futures_util::{StreamExt, stream};
 use jiff::Timestamp;
@@ -78,6 +78,11 @@ impl Scraper {
         self.nodes = nodes.into_iter().filter(|node| known.insert(node.clone())).collect();
     }
 
+    /// Waits this long for an answer from the next round on. The time for a connection stays.
+    pub fn wait_for(&mut self, timeout: Duration) {
+        self.timeout = timeout;
+    }
+
     /// The addresses it asks.
     pub fn nodes(&self) -> &[String] {
         &self.nodes
@@ -117,10 +122,14 @@ impl Scraper {
             }
         }
         let took_ms = started.elapsed().as_secs_f64() * 1_000.0;
-        NodeReport { address: address.to_owned(), at: Timestamp::now(), took_ms, outcome }
+        let (outcome, service) = match outcome {
+            Ok(ServiceReport { report, service }) => (Ok(report), service),
+            Err(failure) => (Err(failure), None),
+        };
+        NodeReport { address: address.to_owned(), at: Timestamp::now(), took_ms, outcome, service }
     }
 
-    async fn fetch(&self, address: &str, place: Option<String>) -> Result<Report, ScrapeFailure> {
+    async fn fetch(&self, address: &str, place: Option<String>) -> Result<ServiceReport, ScrapeFailure> {
         let url = format!("{}://{address}/api/report", client::http::scheme(self.secure));
         let mut request = self.access.authorize(self.http.get(url));
         if let Some(place) = place {
@@ -149,7 +158,7 @@ impl Scraper {
             let text = report::shorten(&text, ERROR_TEXT_CHARS);
             return Err(ScrapeFailure::HttpStatus { status: status.as_u16(), text });
         }
-        report::parse(&body)
+        Ok(ServiceReport { report: report::parse(&body)?, service: report::parse_service(&body)? })
     }
 
     /// Which failure a client error is. The system's own error is at the end of its causes.

@@ -12,21 +12,27 @@ mod absence;
 mod checksums;
 mod memory;
 mod places;
+mod service;
 mod standing;
 mod verdict;
 
 pub use checksums::{Agreement, Dissent, DissentIn, PairComparison, dissents};
 pub use memory::{KnownCluster, Memory};
+pub use service::{ServiceHealth, ServiceState};
 pub use standing::Standing;
 
 use crate::finding::{Finding, Severity};
 use crate::report::{NodeReport, ScrapeFailure, seconds_between};
 use api::cluster::{Maintenance, Report, Role, Slots};
+use api::service::{CheckIn, Obstacle, Reason, Service};
 use api::task::TaskState;
 use api::worker::WorkerState;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// A recovery daemon that has not checked in for this long is down.
+pub const DAEMON_SILENCE_MS: u64 = 10_000;
 
 /// What is known of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,6 +93,9 @@ pub struct NodeView {
     pub starting_since: Option<Timestamp>,
     /// Its report.
     pub report: Option<Report>,
+    /// What clients get from it; none from a node of an earlier release.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service: Option<Service>,
 }
 
 impl NodeView {
@@ -98,6 +107,18 @@ impl NodeView {
     /// True where its host takes connections, or did until the queue was full, and its process answers nothing.
     pub fn is_unresponsive(&self) -> bool {
         self.queue_is_full || matches!(self.failure, Some(ScrapeFailure::TimedOut { connected: true, .. }))
+    }
+
+    /// What it reports under this reason, as a refusal or as a failure to persist.
+    pub fn obstacle(&self, reason: Reason) -> Option<&Obstacle> {
+        let service = self.service.as_ref()?;
+        service.cannot_persist.iter().chain(&service.refuses).find(|obstacle| obstacle.reason == reason)
+    }
+
+    /// Whether it reports that an entry would reach its disk, and be there after a restart.
+    pub fn persists(&self) -> bool {
+        self.report.as_ref().is_some_and(|report| report.log.healthy && !service::fails_check(report, "disk"))
+            && self.service.as_ref().is_none_or(|service| service.cannot_persist.is_none())
     }
 
     /// Its role, if it reported.
@@ -142,7 +163,10 @@ pub struct Quorum {
     pub reporting: Vec<String>,
     /// Voters that no configured address leads to.
     pub unwatched: Vec<String>,
-    /// How many of those that report may be lost before writes stop.
+    /// Those that report, can persist a write, and are heard by the leader if there is one.
+    #[serde(default)]
+    pub copies: Vec<String>,
+    /// How many of the copies may be lost before writes stop.
     pub can_lose: usize,
 }
 
@@ -217,6 +241,18 @@ pub struct ClusterSnapshot {
     pub advice: String,
     /// How bad it is.
     pub severity: Severity,
+    /// What clients experience.
+    #[serde(default)]
+    pub service: ServiceHealth,
+    /// Nodes that are watched, and that the leader does not list as members.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub non_members: Vec<String>,
+    /// Whether the nodes serve TLS.
+    #[serde(skip)]
+    pub secure: bool,
+    /// Why the recovery daemon that the observer was told of does not answer.
+    #[serde(skip)]
+    pub daemon_error: Option<String>,
     /// The nodes, in the order in which they are configured.
     pub nodes: Vec<NodeView>,
     /// Node id of the leader, if one is certain.
@@ -271,7 +307,8 @@ impl ClusterSnapshot {
         };
         let claim = |l: &str| (cluster_ids.first().cloned(), l.to_owned(), highest_term);
         let leader_since = leader.as_deref().and_then(|l| memory.leads_since(&claim(l), at));
-        let spokesman = spokesman(&nodes, leader.as_deref());
+        let spokesman = spokesman(&nodes);
+        let non_members = service::non_members(&nodes, &memory.non_members);
         let quorum = spokesman.map(|(_, report)| quorum(&nodes, report)).unwrap_or_default();
         let work = spokesman.map(|(node, report)| Work {
             from: node.name().to_owned(),
@@ -297,6 +334,10 @@ impl ClusterSnapshot {
             verdict: String::new(),
             advice: String::new(),
             severity: Severity::Info,
+            service: ServiceHealth::default(),
+            non_members,
+            secure: false,
+            daemon_error: None,
             nodes,
             leader,
             leader_since,
@@ -313,6 +354,7 @@ impl ClusterSnapshot {
             links,
             places: places::Places::default(),
         };
+        snapshot.service = service::judge(&snapshot);
         (snapshot.verdict, snapshot.severity) = verdict::judge(&snapshot, &[]);
         snapshot.advice = verdict::advice(&snapshot);
         snapshot
@@ -341,6 +383,47 @@ impl ClusterSnapshot {
     /// The report of the node of that name, if it gave one.
     pub fn report_of(&self, name: &str) -> Option<&Report> {
         self.node(name).and_then(|n| n.report.as_ref())
+    }
+
+    /// What the node of that name reports of its service.
+    pub fn service_of(&self, name: &str) -> Option<&Service> {
+        self.node(name)?.service.as_ref()
+    }
+
+    /// The leader that clients reach: of several clusters, that of the one with the most nodes.
+    pub fn acting_leader(&self) -> Option<(&NodeView, &Report)> {
+        service::acting_leader(&self.nodes)
+    }
+
+    /// Members of that leader's cluster that report another cluster.
+    pub fn defectors(&self) -> Vec<&NodeView> {
+        let Some((_, leader)) = self.acting_leader() else { return Vec::new() };
+        let left = |report: &Report| {
+            report.status.cluster_id.is_some() && report.status.cluster_id != leader.status.cluster_id
+        };
+        self.reporting()
+            .filter(|(node, report)| left(report) && service::lists(leader, node.name()))
+            .map(|(node, _)| node)
+            .collect()
+    }
+
+    /// Each recovery daemon's newest check-in at any node, with its age in milliseconds.
+    pub fn daemons(&self) -> Vec<(&CheckIn, u64)> {
+        let contacts =
+            self.nodes.iter().filter_map(|node| node.service.as_ref()).flat_map(|service| &service.daemons);
+        let mut daemons: Vec<_> = contacts.map(|contact| (&contact.check_in, contact.age_ms)).collect();
+        daemons.sort_by_key(|(daemon, age_ms)| (&daemon.id, *age_ms));
+        daemons.dedup_by_key(|(daemon, _)| &daemon.id);
+        daemons
+    }
+
+    /// The recovery daemons that are running.
+    pub fn live_daemons(&self) -> Vec<&CheckIn> {
+        self.daemons()
+            .into_iter()
+            .filter(|(_, age_ms)| *age_ms < DAEMON_SILENCE_MS)
+            .map(|(daemon, _)| daemon)
+            .collect()
     }
 
     /// The cell of who hears whom.
@@ -386,6 +469,9 @@ impl ClusterSnapshot {
     /// dropped. This is what windows and files keep.
     pub fn compact(&self) -> Self {
         let mut copy = self.clone();
+        for service in copy.nodes.iter_mut().filter_map(|n| n.service.as_mut()) {
+            service.daemons.iter_mut().for_each(|daemon| daemon.check_in.notes.clear());
+        }
         for report in copy.nodes.iter_mut().filter_map(|n| n.report.as_mut()) {
             report.db.details.clear();
             report.log.details.clear();
@@ -424,9 +510,8 @@ fn claims(nodes: &[NodeView]) -> Vec<LeaderClaim> {
 
 /// Whose word on voters, tasks and workers is taken: the leader's, else that of the node furthest
 /// ahead (highest applied index, then term).
-fn spokesman<'a>(nodes: &'a [NodeView], leader: Option<&str>) -> Option<(&'a NodeView, &'a Report)> {
-    reporting(nodes)
-        .find(|(node, r)| Some(node.name()) == leader && r.status.role == Role::Leader)
+fn spokesman(nodes: &[NodeView]) -> Option<(&NodeView, &Report)> {
+    service::acting_leader(nodes)
         .or_else(|| reporting(nodes).max_by_key(|(_, r)| (r.status.applied_index, r.status.term)))
 }
 
@@ -440,8 +525,11 @@ fn quorum(nodes: &[NodeView], spokesman: &Report) -> Quorum {
     let unwatched =
         voters.iter().filter(|v| !nodes.iter().any(|n| n.name() == v.as_str())).cloned().collect();
     let majority = if voters.is_empty() { 0 } else { voters.len() / 2 + 1 };
-    let can_lose = reporting.len().saturating_sub(majority);
-    Quorum { voters, majority, reporting, unwatched, can_lose }
+    let is_copy =
+        |voter: &&String| nodes.iter().any(|n| n.name() == *voter && service::is_copy(n, spokesman));
+    let copies: Vec<String> = reporting.iter().filter(is_copy).cloned().collect();
+    let can_lose = copies.len().saturating_sub(majority);
+    Quorum { voters, majority, reporting, unwatched, copies, can_lose }
 }
 
 /// Up to so many nodes, each pair has its entry. Among more, only what a node says of a peer.

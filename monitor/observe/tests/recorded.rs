@@ -84,6 +84,7 @@ fn read(kind: FaultKind) -> Recording {
 
 fn answers(round: Round) -> Vec<NodeReport> {
     let answer = |node: Node| NodeReport {
+        service: None,
         outcome: match (node.report, node.failure) {
             (Some(report), _) => Ok(report),
             (None, Some(failure)) => Err(failure),

@@ -23,6 +23,7 @@ fn record(at: Timestamp, samples: Vec<Sample>) -> Record {
 fn finding() -> Finding {
     Finding {
         kind: FaultKind::ProcessCrash,
+        cause: monitor_observe::Cause::Crashed,
         nodes: vec!["node-2".into()],
         severity: Severity::Warning,
         evidence: vec!["it refuses".into()],

@@ -35,10 +35,16 @@ pub fn label(node: &NodeView) -> String {
     node.node_id.clone().unwrap_or_else(|| UNIDENTIFIED.to_owned())
 }
 
+/// The label of each node of a finding; one empty label if it names none.
+pub fn node_labels(finding: &Finding, snapshot: &ClusterSnapshot) -> impl Iterator<Item = String> {
+    let names = finding.nodes.iter().map(|name| snapshot.node(name).map_or_else(|| name.clone(), label));
+    names.chain(finding.nodes.is_empty().then(String::new))
+}
+
 /// What was seen of each finding when it began, by kind and node: the page of an alert shows it.
 pub type Evidence = BTreeMap<(&'static str, String), String>;
 /// Characters of one.
-const EVIDENCE_CHARS: usize = 200;
+const EVIDENCE_CHARS: usize = 500;
 
 /// What the findings show. It keeps its first words while a finding lasts: each change would be a new series.
 pub fn evidence(findings: &[Finding], snapshot: &ClusterSnapshot, before: &Evidence) -> Evidence {
@@ -52,9 +58,7 @@ pub fn evidence(findings: &[Finding], snapshot: &ClusterSnapshot, before: &Evide
     };
     let mut shown = Evidence::new();
     for finding in findings {
-        let names = finding.nodes.iter().map(|name| snapshot.node(name).map_or_else(|| name.clone(), label));
-        let names = names.chain(finding.nodes.is_empty().then(String::new));
-        shown.extend(names.map(|node| of(finding, node)));
+        shown.extend(node_labels(finding, snapshot).map(|node| of(finding, node)));
     }
     shown
 }
@@ -82,9 +86,18 @@ impl Series {
         self.found_at.extend(exported.keys().map(|labels| (labels.clone(), now)));
         self.found_at.retain(|_, at| seconds_between(*at, now) < REMEMBERED_SECONDS);
         let is_found = |kind: &str, node: &str| exported.keys().any(|(k, n, _)| *k == kind && n == node);
+        // Why a node is silent has one answer at a time.
+        let silences = [FaultKind::ProcessCrash, FaultKind::Deadlock, FaultKind::NetworkPartition]
+            .map(FaultKind::as_str);
+        let is_renamed = |kind: &str, node: &str| {
+            silences.contains(&kind)
+                && exported.keys().any(|(_, n, severity)| n == node && *severity != Severity::Info.as_str())
+        };
         let over = self.found_at.keys().filter(|labels| !exported.contains_key(labels));
         let over: Vec<Labels> = over
-            .filter(|(kind, node, _)| is_found(kind, node) || is_looked_at(snapshot, node))
+            .filter(|(kind, node, _)| {
+                is_found(kind, node) || is_renamed(kind, node) || is_looked_at(snapshot, node)
+            })
             .cloned()
             .collect();
         exported.extend(over.into_iter().map(|labels| (labels, 0)));
@@ -97,7 +110,11 @@ fn is_looked_at(snapshot: &ClusterSnapshot, node: &str) -> bool {
     if node.is_empty() {
         return snapshot.reporting().next().is_some();
     }
-    snapshot.nodes.iter().filter(|n| label(n) == node).all(|n| n.report.is_some())
+    snapshot
+        .nodes
+        .iter()
+        .filter(|n| label(n) == node)
+        .all(|n| n.report.is_some() || snapshot.non_members.iter().any(|name| name == n.name()))
 }
 
 fn possible(snapshot: &ClusterSnapshot) -> impl Iterator<Item = Labels> {
@@ -114,11 +131,7 @@ fn active(findings: &[Finding], snapshot: &ClusterSnapshot) -> Counted {
     let mut active = BTreeMap::new();
     for finding in findings {
         let (kind, severity) = (finding.kind.as_str(), finding.severity.as_str());
-        if finding.nodes.is_empty() {
-            *active.entry((kind, String::new(), severity)).or_default() += 1;
-        }
-        for name in &finding.nodes {
-            let node = snapshot.node(name).map_or_else(|| name.clone(), label);
+        for node in node_labels(finding, snapshot) {
             *active.entry((kind, node, severity)).or_default() += 1;
         }
     }
@@ -182,6 +195,7 @@ mod tests {
         let round = observer.take(&answers.0, reports::after(1.0));
         let mut finding = Finding {
             kind: FaultKind::ResourceExhaustion,
+            cause: monitor_observe::Cause::Unknown,
             nodes: vec!["node-3".into()],
             severity: Severity::Warning,
             evidence: vec!["the disk is 87.6 % full".into()],

@@ -248,7 +248,7 @@ pub(super) fn reason(why: &str) -> &str {
 
 pub(super) fn plan_mark(plan: &Plan) -> Mark {
     match plan.standing.as_str() {
-        _ if plan.needs_operator => Mark::new(Tone::Bad, "needs you"),
+        _ if plan.needs_operator && plan.gate != "brake" => Mark::new(Tone::Bad, "needs you"),
         "allowed" => Mark::new(Tone::Good, "under way"),
         "verifying" => Mark::new(Tone::Good, "done, being verified"),
         "denied" => Mark::new(Tone::Warn, held_back(&plan.gate)),
@@ -341,7 +341,9 @@ pub(super) fn answers(seen: &Seen, case: &Case) -> Vec<Answer> {
     let mut answers: Vec<Answer> = plans.iter().map(|plan| answer(plan)).collect();
     let is_told = |r: &&AuditRecord| !matches!(r.phase.as_str(), "seen" | "planned") && is_on(r, case);
     // That the same gate still holds it back, the plan says.
-    let is_new = |last: &&AuditRecord| last.phase != "denied" || plans.iter().all(|p| p.gate != last.gate);
+    let is_new = |last: &&AuditRecord| {
+        !matches!(last.phase.as_str(), "denied" | "needs_person") || plans.iter().all(|p| p.gate != last.gate)
+    };
     if let Some(last) = daemon.records.iter().find(is_told).filter(is_new) {
         let mark = phase(last);
         let mark = Mark::new(mark.tone, format!("Last: {}", mark.text));

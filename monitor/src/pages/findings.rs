@@ -5,11 +5,11 @@ use super::runs::paused;
 use super::{Seen, daemon, incidents, node_href, tone};
 use crate::cluster_history::Case;
 use api::run::RunRecord;
-use monitor_observe::finding::NO_LEADER;
+
 use monitor_observe::report::{Span, seconds_between};
 use monitor_observe::snapshot::Standing;
-use monitor_observe::{ClusterSnapshot, FaultKind, Finding, NodeState, NodeView, Severity};
-use web::fragments::{FindingRow, Findings, Mark, Tone};
+use monitor_observe::{ClusterSnapshot, Finding, NodeState, NodeView, Severity};
+use web::fragments::{Answer, FindingRow, Findings, Mark, Tone};
 use web::pages::{FindingPage, FindingsPage, Here};
 
 /// Incidents that a page shows.
@@ -25,8 +25,15 @@ fn row(seen: &Seen, finding: &Finding, case: Option<&Case>) -> FindingRow {
         Some(until) => format!("resolved after {}", Span(seconds_between(finding.since, until))),
         None => String::new(),
     };
-    let node = finding.nodes.first().map_or("NODE", String::as_str);
-    let remedy = if lasted.is_empty() { meaning(finding).1.replace("NODE", node) } else { String::new() };
+    let incident = seen.incidents.iter().find(|i| {
+        lasted.is_empty() && (i.finding.cause, &i.finding.nodes) == (finding.cause, &finding.nodes)
+    });
+    let symptoms =
+        incident.into_iter().flat_map(|i| &i.symptoms).map(|symptom| format!("As a result: {symptom}"));
+    let mut answers = case.map(|case| daemon::answers(seen, case)).unwrap_or_default();
+    if let Some(text) = incident.and_then(|i| i.repair.clone()).filter(|_| answers.is_empty()) {
+        answers.push(Answer { mark: Mark::new(Tone::Idle, "Recovery daemon"), text, href: String::new() });
+    }
     FindingRow {
         title: capital(&finding.title()),
         href: case.map_or_else(|| "/anomalies".to_owned(), |case| href(&case.id)),
@@ -34,9 +41,9 @@ fn row(seen: &Seen, finding: &Finding, case: Option<&Case>) -> FindingRow {
         nodes: finding.nodes.iter().map(|node| (node.clone(), node_href(node))).collect(),
         since: moment(finding.since, now),
         lasted,
-        evidence: finding.evidence.clone(),
-        remedy,
-        answers: case.map(|case| daemon::answers(seen, case)).unwrap_or_default(),
+        evidence: finding.evidence.iter().cloned().chain(symptoms).collect(),
+        remedy: incident.map(|i| i.instruction.replace('`', "")).unwrap_or_default(),
+        answers,
     }
 }
 
@@ -171,111 +178,15 @@ pub fn finding_page(seen: &Seen, id: &str) -> Option<FindingPage> {
     Some(FindingPage {
         frame: super::polled(seen, &finding.title, Here::Findings),
         until: case.until.map(|until| moment(until, seen.snapshot.at)),
-        meaning: meaning(&case.finding).0,
+        meaning: if case.finding.cause.kind() == case.finding.kind {
+            case.finding.cause.meaning()
+        } else {
+            ""
+        },
         elsewhere,
         incidents: incidents::of_case(seen, case),
         incidents_empty: daemon::silence(seen),
         state,
         finding,
     })
-}
-
-/// What a kind of failure means, and what an operator does about it.
-fn meaning(finding: &Finding) -> (&'static str, &'static str) {
-    match finding.kind {
-        FaultKind::SplitBrain if finding.title() == "cluster replaced" => (
-            "These nodes belonged to another cluster, whose data they no longer have: a disk that is not mounted, a \
-             data directory that was moved or deleted.",
-            "If the data still exists, stop the nodes, put it back and start them; otherwise restore a backup \
-             (coordinator restore). To keep the new cluster, stop this monitor, delete cluster.json in its output \
-             directory and start it again.",
-        ),
-        FaultKind::Deadlock if finding.title() == "not responding" => (
-            "The process runs and accepts connections, but does not answer.",
-            "If it was started a moment ago, wait a minute. Otherwise capture a core dump, then restart the node.",
-        ),
-        FaultKind::ForgottenVoter => (
-            "This node was taken out of every config, but not out of the cluster: it still counts toward the quorum, so \
-             the next failure may stop all writes.",
-            "If it is not coming back: coordinator members remove NODE. Otherwise start it, and name it in `peers`.",
-        ),
-        FaultKind::TermDivergence if finding.title() == NO_LEADER => (
-            "Enough voters for a leader are up, and they elect none. No task is accepted or assigned.",
-            "Start every node that is down: an unfinished change of the members needs the old ones too. If all are up, \
-             run coordinator --config FILE --check-peers on each.",
-        ),
-        kind => meaning_of(kind),
-    }
-}
-
-fn meaning_of(kind: FaultKind) -> (&'static str, &'static str) {
-    match kind {
-        FaultKind::ProcessCrash => (
-            "The process is gone: its host refuses the connection and no other node hears it.",
-            "Start it again with its old data directory. A recovery daemon on its host does that by itself, unless it is paused.",
-        ),
-        FaultKind::NetworkPartition => (
-            "Nodes that run do not hear each other. Nothing is lost; a side without a majority takes no writes.",
-            "See under the connections between nodes which way is cut, then check the network between these hosts. \
-             Restart nothing.",
-        ),
-        FaultKind::DatabaseCorruption => (
-            "This node's database differs from its memory or can't be read. The node keeps serving.",
-            "Rebuild the file from the node itself: curl -X POST http://NODE/api/admin/rebuild_db -H 'content-type: \
-             application/json' -d '{\"by_hand\": true}'",
-        ),
-        FaultKind::LogCorruption => (
-            "This node's log is damaged or differs from the majority's. It must not vote.",
-            "Keep its data directory as evidence, and let the node join again as a new member.",
-        ),
-        FaultKind::SplitBrain => (
-            "Two nodes claim to lead one term, or there are two clusters under one configuration.",
-            "Restart and merge nothing. Keep every data directory, and find out which processes run on which data.",
-        ),
-        FaultKind::TermDivergence => (
-            "Terms run apart, or leaders change too often.",
-            "Look for the node that disturbs: late heartbeats, a slow disk, a link that comes and goes, or timers \
-             that do not fit the round trips.",
-        ),
-        FaultKind::StateDivergence => (
-            "Equal logs made different states: the node in the minority is wrong.",
-            "Keep a copy of its data directory, then give it the majority's state: curl -X POST \
-             http://NODE/api/admin/force_sync -H 'content-type: application/json' -d '{\"by_hand\": true}'",
-        ),
-        FaultKind::Deadlock => (
-            "A thread of this node makes no progress while there is work.",
-            "If the node leads, transfer leadership. Then capture a core dump and restart the node.",
-        ),
-        FaultKind::ResourceExhaustion => (
-            "Disk, memory or descriptors run out.",
-            "Free some before the limit is reached: keep fewer finished tasks, delete old history, or take a larger \
-             disk.",
-        ),
-        FaultKind::SlowFollower => (
-            "A voter stays behind though its link is up. While it lags, the cluster survives fewer failures.",
-            "Check how long its disk takes to sync, and its CPU.",
-        ),
-        FaultKind::ClockOffset => (
-            "The wall clocks of nodes differ. Nothing in the cluster depends on them, but the times in logs and on \
-             these pages do.",
-            "Synchronise the time on every host (chrony, systemd-timesyncd).",
-        ),
-        FaultKind::WorkerHeld => (
-            "A worker could not run tasks that other workers then ran: a program or a directory is missing on its \
-             host, or its disk is full. Nothing failed by it.",
-            "Repair the host. The worker gets one task every 10 seconds, and is released by the first that it can \
-             run.",
-        ),
-        FaultKind::UnplaceableTasks => (
-            "These tasks ask for a label, a resource or a type that no running worker has, so they would wait for \
-             ever.",
-            "Start such a worker. If the label is worker=NAME, that worker is gone, and `holdfast test` moves its tests \
-             by itself. Otherwise cancel the tasks (coordinator tasks list --status pending) and submit them with the \
-             right label.",
-        ),
-        FaultKind::ForgottenVoter | FaultKind::BadReport => (
-            "The node answers the monitor with something that is no report.",
-            "Check for another program on its port, another version, or a refused token.",
-        ),
-    }
 }

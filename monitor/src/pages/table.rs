@@ -126,6 +126,12 @@ fn agreement(snapshot: &ClusterSnapshot, name: &str) -> Mark {
         return Mark::new(Tone::Bad, format!("≠ unequal at {at}"));
     }
     match mine().any(|pair| matches!(pair.agreement, Agreement::Equal { .. })) {
+        true if !snapshot.node(name).is_some_and(NodeView::persists) => {
+            Mark::new(Tone::Warn, "can't persist")
+        }
+        true if snapshot.lag_entries(name) > Some(LAG_SHOWN_ENTRIES) => {
+            Mark::new(Tone::Idle, "agrees so far")
+        }
         true => Mark::new(Tone::Good, "in step"),
         false => Mark::new(Tone::Idle, "not compared"),
     }

@@ -18,6 +18,7 @@ pub(super) fn seen() -> Seen {
     Seen {
         snapshot: Arc::new(snapshot),
         findings: vec![],
+        incidents: Vec::new(),
         events: vec![],
         cluster_history: ClusterHistory::default(),
         runs: None,
@@ -31,6 +32,7 @@ pub(super) fn seen() -> Seen {
 pub(super) fn crash(seen: &Seen) -> Finding {
     Finding {
         kind: FaultKind::ProcessCrash,
+        cause: monitor_observe::Cause::Crashed,
         nodes: vec!["node-3".into()],
         severity: Severity::Critical,
         evidence: vec![HOSTILE.into()],
@@ -45,6 +47,7 @@ fn seen_crash() -> Seen {
     let mut seen = seen();
     let finding = crash(&seen);
     let round = Round {
+        incidents: Vec::new(),
         snapshot: seen.snapshot.clone(),
         findings: vec![finding.clone()],
         begun: vec![],
@@ -262,7 +265,7 @@ fn without_a_majority_a_problem_says_whom_it_hurts_and_what_to_do() {
     let seen = Seen { snapshot: Arc::new(snapshot), runs, ..seen() };
     let html = findings::findings_page(&seen).render().unwrap();
     for part in [
-        "<strong>Stopped</strong>",
+        "<strong>Not accepting tasks</strong>",
         "No majority",
         "1 of 3 voters up; it takes 2 to elect a leader",
         "no majority. 217 tests wait, none is lost.",
@@ -287,8 +290,14 @@ fn a_dead_node_is_shown_as_it_was_last() {
             }
         });
         let snapshot = Arc::new(snapshot);
-        let round =
-            Round { snapshot: snapshot.clone(), findings, begun: vec![], ended: vec![], events: vec![] };
+        let round = Round {
+            incidents: Vec::new(),
+            snapshot: snapshot.clone(),
+            findings,
+            begun: vec![],
+            ended: vec![],
+            events: vec![],
+        };
         cluster_history.take(&round);
         last = Some(snapshot);
     }

@@ -115,19 +115,28 @@ impl Alert {
 pub fn alerts(
     history: &IncidentHistory,
     plans: &[PlanView],
-    has_leader: bool,
+    is_serving: bool,
     halted: Option<(&str, u64)>,
 ) -> Vec<Alert> {
     let open = history.open.iter().filter(|(_, open)| !open.acknowledged).map(|(id, open)| {
-        let evidence = plans.iter().find(|plan| plan.id == *id).map_or(&[][..], |plan| &plan.evidence);
+        let plan = plans.iter().find(|plan| plan.id == *id);
+        let cause = plan.and_then(|plan| plan.cause).or(open.cause);
+        let evidence = plan.map_or(&[][..], |plan| &plan.evidence);
         Alert {
             id: id.clone(),
             kind: open.kind.as_str().to_owned(),
-            title: title(open.kind.as_str(), evidence),
+            title: cause
+                .map_or_else(|| title(open.kind.as_str(), evidence), |cause| cause.title().to_owned()),
             nodes: open.nodes.clone(),
-            why: open.asks.as_ref().map(|asks| asks.why.clone()).unwrap_or_default(),
+            why: open
+                .asks
+                .as_ref()
+                .map(|asks| {
+                    plan.filter(|plan| plan.needs_operator).map_or(&asks.why, |plan| &plan.why).clone()
+                })
+                .unwrap_or_default(),
             evidence: evidence.to_vec(),
-            can_wait: open.was_stopped || can_wait(open.kind, has_leader),
+            can_wait: open.was_stopped || can_wait(open.kind, is_serving),
             since_ms: open.seen_ms,
             asks_since_ms: open.asks.as_ref().map(|asks| asks.since_ms),
             away_since_ms: None,
@@ -149,10 +158,12 @@ pub fn alerts(
 }
 
 /// As the monitor grades it: by what the cluster can still do, and not by who could not repair it.
-const fn can_wait(kind: FaultKind, has_leader: bool) -> bool {
+const fn can_wait(kind: FaultKind, is_serving: bool) -> bool {
     match kind {
         LogCorruption | SplitBrain | StateDivergence => false,
-        ProcessCrash | NetworkPartition | Deadlock | TermDivergence => has_leader,
+        ProcessCrash | NetworkPartition | Deadlock | TermDivergence | ResourceExhaustion | ServiceOutage => {
+            is_serving
+        }
         _ => true,
     }
 }
@@ -303,8 +314,9 @@ mod tests {
     #[test]
     fn every_alert_links_to_a_runbook_that_is_there() {
         let runbooks = include_str!("../../../docs/runbooks.md").to_lowercase();
-        let of_work = [UnplaceableTasks, WorkerHeld];
-        let kinds = FaultKind::ALL.into_iter().filter(|kind| !of_work.contains(kind)).map(FaultKind::as_str);
+        let never_sent = [UnplaceableTasks, WorkerHeld, NotMember];
+        let kinds =
+            FaultKind::ALL.into_iter().filter(|kind| !never_sent.contains(kind)).map(FaultKind::as_str);
         for kind in kinds.chain(["recovery_halted"]) {
             let link = Links::default().runbook(kind);
             let (_, section) = link.split_once('#').unwrap();

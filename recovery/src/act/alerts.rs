@@ -8,9 +8,9 @@
 
 use crate::act::alert_changes::{Alert, AlertChanges, Links};
 use crate::config::Loaded;
-use crate::driver::Shared;
 use crate::error::RecoveryError;
 use crate::observe::Clock;
+use crate::status::Shared;
 use client::http::Access;
 use jiff::Timestamp;
 use std::collections::BTreeMap;

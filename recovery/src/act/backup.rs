@@ -4,7 +4,7 @@
 //! not on this host, [`super::download`] does. A file that fails leaves no trace. The folder is bounded by number and bytes, and the newest backup always stays.
 
 use super::download;
-use crate::decide::plan::Step;
+use crate::decide::step::Step;
 use crate::error::RecoveryError;
 use client::Client;
 use client::http::Access;

@@ -4,8 +4,9 @@ use super::Actuators;
 use super::admin::{AdminCalls, Authority};
 use super::backup::Backups;
 use crate::config::Config;
-use crate::decide::plan::{Action, Step};
+use crate::decide::step::{Action, Restart, Step};
 use crate::error::RecoveryError;
+use monitor_observe::ClusterSnapshot;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -47,12 +48,16 @@ impl Executor {
         step: &Step,
         by: &Authority,
         sources: &[String],
+        cluster: &ClusterSnapshot,
     ) -> Result<String, RecoveryError> {
         let node = &step.node;
         match step.action {
             Action::StartProcess | Action::RestartProcess => {
                 let started = match step.action {
                     Action::StartProcess => self.actuators.start(node).await?,
+                    _ if step.restart == Some(Restart::WithoutQuorum) => {
+                        self.actuators.restart_needed_voter(node).await?
+                    }
                     _ => self.actuators.restart(node).await?,
                 };
                 match started.pid {
@@ -62,13 +67,7 @@ impl Executor {
                 Ok(started.to_string())
             }
             Action::Backup => self.backups.take(step, sources).await,
-            _ => match self.addresses.get(node) {
-                Some(address) => self.calls.call(address, step, by).await,
-                None => {
-                    let why = format!("{node} is not in this daemon's config");
-                    Err(RecoveryError::StepFailed { step: step.to_string(), why })
-                }
-            },
+            _ => self.calls.call(step, by, cluster).await,
         }
     }
 }

@@ -5,7 +5,7 @@
 //! anyway, as well as the cluster can give it, so that the audit names the epoch. A cluster without a leader gives
 //! no lease, and that stops no start.
 
-use crate::decide::plan::Action;
+use crate::decide::step::Action;
 use api::ErrorCode;
 use api::cluster::{NamedLease, NamedLeaseRequest};
 use client::{Client, Repeat};
@@ -52,9 +52,12 @@ impl Lease {
     pub fn fault(self, action: Action) -> Option<String> {
         let why = match (self, action) {
             // The one takes nothing from anybody; the other has to work where the leader is the fault.
-            (_, Action::StartProcess) | (Lease::Held(_), _) | (Lease::Unavailable, Action::StepDown) => {
+            (_, Action::StartProcess)
+            | (Lease::Held(_), _)
+            | (Lease::Unavailable, Action::StepDown | Action::TransferLeadership) => {
                 return None;
             }
+            (Lease::Asked | Lease::Unavailable, _) if action.is_containment() => return None,
             (Lease::Asked, _) => "the cluster was asked for the lease `recovery`",
             (Lease::Taken, _) => {
                 "another recovery daemon holds the lease `recovery` and repairs; this one watches"
@@ -109,6 +112,7 @@ impl Requests {
 #[derive(Debug)]
 pub struct LeaseKeeper {
     wanted: watch::Sender<bool>,
+    leader: Arc<Mutex<Option<String>>>,
     held: Arc<Mutex<Requests>>,
     began: Instant,
     task: tokio::task::JoinHandle<()>,
@@ -120,12 +124,17 @@ impl LeaseKeeper {
         let (wanted, watching) = watch::channel(false);
         let (held, began) = (Arc::new(Mutex::new(Requests::default())), Instant::now());
         let client = client.with_deadline(REQUEST_LIMIT);
+        let leader = Arc::new(Mutex::new(None::<String>));
+        let known = leader.clone();
+        let client = move || known.lock().as_ref().map_or_else(|| client.clone(), |leader| client.at(leader));
         let task = tokio::spawn(keep(client, holder, watching, held.clone(), began));
-        LeaseKeeper { wanted, held, began, task }
+        LeaseKeeper { wanted, leader, held, began, task }
     }
 
     /// Says whether the lease is wanted.
-    pub fn want(&self, wanted: bool) {
+    /// It is asked of the `leader` if one is known: another node may hang, or lead a stray cluster.
+    pub fn want(&self, wanted: bool, leader: Option<String>) {
+        *self.leader.lock() = leader;
         self.wanted.send_if_modified(|present| std::mem::replace(present, wanted) != wanted);
     }
 
@@ -142,7 +151,7 @@ impl LeaseKeeper {
 }
 
 async fn keep(
-    client: Client,
+    client: impl Fn() -> Client,
     holder: String,
     mut wanted: watch::Receiver<bool>,
     held: Arc<Mutex<Requests>>,
@@ -151,7 +160,7 @@ async fn keep(
     loop {
         if !*wanted.borrow_and_update() {
             if std::mem::take(&mut *held.lock()).grant.is_some()
-                && let Err(e) = ask(&client, &holder, Duration::ZERO).await
+                && let Err(e) = ask(&client(), &holder, Duration::ZERO).await
             {
                 tracing::debug!(error = %e, "releasing the recovery lease failed; it expires by itself");
             }
@@ -161,7 +170,7 @@ async fn keep(
             continue;
         }
         let asked_ms = began.elapsed().as_millis() as u64;
-        let pause = match ask(&client, &holder, TTL).await {
+        let pause = match ask(&client(), &holder, TTL).await {
             Ok(lease) => {
                 held.lock().granted(lease.epoch, asked_ms);
                 TTL / 3
@@ -175,7 +184,7 @@ async fn keep(
         if let Ok(Err(_)) = tokio::time::timeout(pause, wanted.changed()).await {
             let is_held = std::mem::take(&mut *held.lock()).grant.is_some();
             if is_held {
-                let _ = ask(&client, &holder, Duration::ZERO).await;
+                let _ = ask(&client(), &holder, Duration::ZERO).await;
             }
             return;
         }

@@ -14,6 +14,7 @@ pub mod executor;
 pub mod launch;
 pub mod learn;
 pub mod lease;
+mod needed_voter;
 pub mod process;
 pub mod processes;
 pub mod service;
@@ -158,6 +159,20 @@ impl Actuators {
             return engine.restart(node).await;
         }
         self.have(node, |actuator| actuator.restart()).await
+    }
+
+    /// Restarts a hung node whose vote the others need, unless it would not vote again.
+    pub async fn restart_needed_voter(&self, node: &str) -> Result<Started, RecoveryError> {
+        let hazard = match (self.of(node), self.probe(node, None).await) {
+            (Some(actuator), ProcessState::Paused { pid } | ProcessState::Running { pid: Some(pid) }) => {
+                needed_voter::hazard(pid, &actuator.spec().data_dir).await
+            }
+            _ => Some("this host can't see its process and its data".to_owned()),
+        };
+        match hazard {
+            Some(why) => Err(RecoveryError::StepFailed { step: format!("restart {node} safely"), why }),
+            None => self.restart(node).await,
+        }
     }
 
     async fn have(

@@ -320,7 +320,7 @@ impl ProcessActuator {
                 let pid = pid.map(|pid| format!(" (pid {pid})")).unwrap_or_default();
                 return Err(self.not_started(format!("it runs{pid}")));
             }
-            ProcessState::Paused { pid } => {
+            ProcessState::Starved { pid } | ProcessState::Paused { pid } => {
                 return Err(self.not_started(format!("it is there, and paused (pid {pid})")));
             }
             ProcessState::Stopped { .. } => {

@@ -168,6 +168,31 @@ fn data_dir_of(path: &Path, process: &Process) -> Option<PathBuf> {
     Some(normal(&cwd.join(folder)))
 }
 
+/// Whether a thread of the process is in this state of `/proc/PID/stat`.
+pub fn has_thread_in(pid: i32, state: char) -> bool {
+    let threads = procfs::process::Process::new(pid)
+        .and_then(|process| process.tasks())
+        .into_iter()
+        .flatten()
+        .flatten();
+    threads.filter_map(|thread| thread.stat().ok()).any(|stat| stat.state == state)
+}
+
+/// Whether the process is ready to run for most of 200 ms, and runs for a tenth of that at most. A quota and
+/// busy neighbours both look like this; a deadlock does not.
+pub async fn is_starved(pid: i32) -> bool {
+    let cpu_ms = || {
+        let stat = procfs::process::Process::new(pid).and_then(|process| process.stat());
+        stat.map_or(0, |stat| (stat.utime + stat.stime) * 1_000 / procfs::ticks_per_second())
+    };
+    let (before_ms, mut runnable) = (cpu_ms(), 0);
+    for _ in 0..10 {
+        runnable += u32::from(has_thread_in(pid, 'R'));
+        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+    }
+    runnable >= 8 && cpu_ms().saturating_sub(before_ms) <= 20
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -91,7 +91,32 @@ impl Systemd {
     pub fn ended(&self, unit: &str) -> Option<String> {
         let found = self.look_at(unit)?;
         let ended = found.job == 0 && matches!(&*found.active, "inactive" | "failed");
-        ended.then(|| format!("{unit} is {} (result {})", found.active, found.result))
+        ended.then(|| {
+            format!(
+                "{unit} is {} (result {}){}",
+                found.active,
+                found.result,
+                self.last_words(unit).unwrap_or_default()
+            )
+        })
+    }
+
+    /// The last line that the unit's own processes wrote to the journal, if this user may read it.
+    fn last_words(&self, unit: &str) -> Option<String> {
+        let suffix = if unit.ends_with(".service") { "" } else { ".service" };
+        let mut command = Command::new(self.program.with_file_name("journalctl"));
+        command.args([
+            "--quiet",
+            "--output=cat",
+            "--lines=1",
+            "--since=-1min",
+            &format!("_SYSTEMD_UNIT={unit}{suffix}"),
+        ]);
+        let line = api::name::one_line(
+            String::from_utf8_lossy(&answer(&mut command, ANSWER_LIMIT).ok()?.stdout).trim(),
+            300,
+        );
+        (!line.is_empty()).then(|| format!(", its last words: {line}"))
     }
 
     /// Has systemd start the unit, and does not wait for that. One that runs stays as it is.

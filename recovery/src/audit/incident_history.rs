@@ -7,7 +7,9 @@
 use crate::audit::record::{Outcome, Phase, Record};
 use crate::decide::plan::PastStep;
 use crate::decide::policy::Gate;
-use monitor_observe::FaultKind;
+use crate::decide::step::Restart;
+use api::service::RepairPause;
+use monitor_observe::{Cause, FaultKind};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -33,9 +35,22 @@ pub struct AttemptHistory {
     pub starts_ms: Vec<u64>,
     /// The daemon gave up on it.
     pub gave_up: bool,
+    /// Why the last attempt failed, until a repair succeeds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_error: Option<String>,
+    /// When the node was last restarted while it worked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub orderly_restart_ms: Option<u64>,
 }
 
 impl AttemptHistory {
+    /// What shows that starting the process does not help.
+    pub fn start_error(&self) -> Option<String> {
+        self.last_error
+            .clone()
+            .or_else(|| self.gave_up.then(|| "it crashed again after every start".to_owned()))
+    }
+
     /// Starts attempted since `since_ms`.
     pub fn starts_since(&self, since_ms: u64) -> usize {
         self.starts_ms.iter().filter(|at| **at >= since_ms).count()
@@ -52,6 +67,9 @@ impl AttemptHistory {
 pub struct OpenIncident {
     /// Which failure.
     pub kind: FaultKind,
+    /// What exactly; none if an earlier release opened it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<Cause>,
     /// The nodes.
     pub nodes: Vec<String>,
     /// First sight, Unix milliseconds.
@@ -99,6 +117,12 @@ pub fn fault_key(kind: FaultKind, nodes: &[String]) -> String {
 pub struct IncidentHistory {
     /// Why the brake is on; none where it is off.
     pub brake: Option<String>,
+    /// The version of the last pause or resume.
+    #[serde(default)]
+    pub pause_version: u64,
+    /// Configured nodes that the cluster does not list. They are never started.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub non_members: Vec<String>,
     /// The cluster that the daemon looks after; none before it has seen one.
     pub cluster_id: Option<String>,
     /// The highest generation in the audit.
@@ -112,6 +136,11 @@ pub struct IncidentHistory {
 }
 
 impl IncidentHistory {
+    /// The pause as other daemons hear of it.
+    pub fn pause(&self) -> RepairPause {
+        RepairPause { version: self.pause_version, why: self.brake.clone() }
+    }
+
     /// What was done about this fault before.
     pub fn fault(&self, key: &str) -> AttemptHistory {
         self.faults.get(key).cloned().unwrap_or_default()
@@ -127,6 +156,7 @@ impl IncidentHistory {
                 }
             }
             Phase::Brake => {
+                self.pause_version = record.pause_version.unwrap_or(record.at_ms());
                 self.brake = (record.on == Some(true)).then(|| record.detail.clone());
             }
             Phase::Acknowledged => {
@@ -135,7 +165,9 @@ impl IncidentHistory {
                 }
             }
             Phase::Config => {}
-            Phase::Cluster => self.cluster_id = record.cluster_id.clone(),
+            Phase::Cluster => {
+                (self.cluster_id, self.non_members) = (record.cluster_id.clone(), record.nodes.clone())
+            }
             _ => self.take_fault(record),
         }
     }
@@ -148,6 +180,7 @@ impl IncidentHistory {
             Phase::Seen => {
                 let open = OpenIncident {
                     kind,
+                    cause: record.cause,
                     nodes: record.nodes.clone(),
                     seen_ms: at_ms,
                     intent_ms: None,
@@ -174,31 +207,17 @@ impl IncidentHistory {
                     self.faults.entry(key).or_default().gave_up = true;
                 }
             }
-            Phase::Intent => {
-                if let Some(open) = self.open.get_mut(&record.id) {
-                    open.intent_ms = Some(at_ms);
-                    open.asks = None;
-                    open.taken.extend(record.step.clone().map(|step| PastStep {
-                        step,
-                        at_ms,
-                        outcome: None,
-                    }));
-                    let surplus = open.taken.len().saturating_sub(MAX_TAKEN);
-                    open.taken.drain(..surplus);
-                }
-                self.last_action_ms = at_ms;
-                let fault = self.faults.entry(key).or_default();
-                fault.starts_ms.push(at_ms);
-                let surplus = fault.starts_ms.len().saturating_sub(MAX_STARTS);
-                fault.starts_ms.drain(..surplus);
-            }
+            Phase::Intent => self.take_intent(record, key, at_ms),
             Phase::Outcome => self.take_outcome(record, key, at_ms),
             Phase::Cleared => {
                 self.open.remove(&record.id);
                 if let Some(fault) = self.faults.get_mut(&key)
                     && record.on == Some(true)
                 {
-                    *fault = AttemptHistory::default();
+                    *fault = AttemptHistory {
+                        orderly_restart_ms: fault.orderly_restart_ms,
+                        ..AttemptHistory::default()
+                    };
                 }
                 if record.on == Some(true) {
                     // What was tried may be tried again.
@@ -209,6 +228,24 @@ impl IncidentHistory {
             }
             _ => {}
         }
+    }
+
+    fn take_intent(&mut self, record: &Record, key: String, at_ms: u64) {
+        if let Some(open) = self.open.get_mut(&record.id) {
+            open.intent_ms = Some(at_ms);
+            (open.asks, open.said) = (None, None);
+            open.taken.extend(record.step.clone().map(|step| PastStep { step, at_ms, outcome: None }));
+            let surplus = open.taken.len().saturating_sub(MAX_TAKEN);
+            open.taken.drain(..surplus);
+        }
+        self.last_action_ms = at_ms;
+        let fault = self.faults.entry(key).or_default();
+        fault.starts_ms.push(at_ms);
+        if record.step.as_ref().is_some_and(|step| step.restart == Some(Restart::Orderly)) {
+            fault.orderly_restart_ms = Some(at_ms);
+        }
+        let surplus = fault.starts_ms.len().saturating_sub(MAX_STARTS);
+        fault.starts_ms.drain(..surplus);
     }
 
     fn take_outcome(&mut self, record: &Record, key: String, at_ms: u64) {
@@ -225,17 +262,18 @@ impl IncidentHistory {
                 self.open.remove(&record.id);
                 if let Some(fault) = self.faults.get_mut(&key) {
                     fault.unrepaired_failures = 0;
-                    fault.last_failed_ms = None;
+                    (fault.last_failed_ms, fault.last_error) = (None, None);
                 }
             }
             Some(Outcome::Failed) => {
                 let fault = self.faults.entry(key).or_default();
                 fault.failures = fault.failures.saturating_add(1);
                 fault.unrepaired_failures = fault.unrepaired_failures.saturating_add(1);
-                fault.last_failed_ms = Some(at_ms);
+                (fault.last_failed_ms, fault.last_error) = (Some(at_ms), Some(record.detail.clone()));
             }
             Some(Outcome::Gone) => {
                 self.open.remove(&record.id);
+                self.faults.entry(key).and_modify(|fault| fault.last_error = None);
             }
             Some(Outcome::Done | Outcome::Interrupted | Outcome::DryRun) | None => {}
         }

@@ -1,10 +1,10 @@
 //! PURE. One line of the audit.
 
 use crate::audit::incident_history::IncidentHistory;
-use crate::decide::plan::Step;
 use crate::decide::policy::Gate;
+use crate::decide::step::Step;
 use jiff::Timestamp;
-use monitor_observe::FaultKind;
+use monitor_observe::{Cause, FaultKind};
 use serde::{Deserialize, Serialize};
 
 /// What a record tells.
@@ -33,7 +33,7 @@ pub enum Phase {
     Acknowledged,
     /// The config was read again, or refused.
     Config,
-    /// Which cluster the daemon looks after from now on.
+    /// Which cluster the daemon looks after from now on; `nodes` are configured, but not its members.
     Cluster,
     /// What the daemon remembers, at the head of a file.
     State,
@@ -81,6 +81,9 @@ pub struct Record {
     /// Which failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kind: Option<FaultKind>,
+    /// What exactly; records of earlier releases have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<Cause>,
     /// The nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<String>,
@@ -111,6 +114,9 @@ pub struct Record {
     /// The brake's new position.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on: Option<bool>,
+    /// Orders pauses and resumes across all daemons.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause_version: Option<u64>,
     /// The cluster's id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
@@ -140,6 +146,8 @@ impl Record {
             outcome: None,
             took_ms: None,
             on: None,
+            cause: None,
+            pause_version: None,
             cluster_id: None,
             state: None,
         }

@@ -5,9 +5,9 @@
 //!
 //! Invariant: doubt holds repairs back and never causes one. What is repaired is what the present look shows.
 
-use crate::audit::incident_history::{IncidentHistory, OpenIncident};
+use crate::audit::incident_history::IncidentHistory;
 use crate::decide::verify::marks;
-use crate::observe::observation::{Observation, Sighting};
+use crate::observe::observation::Observation;
 use monitor_observe::FaultKind;
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ pub struct DisputedNodes {
     /// A disagreement in which nobody knew who was wrong, and the index from which on a majority that agrees ends it.
     undecided: Option<(FaultKind, u64)>,
     /// What an earlier daemon left open. It counts as seen in the first look.
-    inherited: Vec<Sighting>,
+    inherited: Vec<(FaultKind, Vec<String>)>,
 }
 
 fn is_disagreement(kind: FaultKind) -> bool {
@@ -29,12 +29,10 @@ fn is_disagreement(kind: FaultKind) -> bool {
 impl DisputedNodes {
     /// The doubts of a daemon that starts with what an earlier one left open.
     pub fn restore(history: &IncidentHistory) -> Self {
-        let sighting = |open: &OpenIncident| Sighting {
-            kind: open.kind,
-            nodes: open.nodes.clone(),
-            evidence: Vec::new(),
-        };
-        DisputedNodes { inherited: history.open.values().map(sighting).collect(), ..DisputedNodes::default() }
+        DisputedNodes {
+            inherited: history.open.values().map(|open| (open.kind, open.nodes.clone())).collect(),
+            ..DisputedNodes::default()
+        }
     }
 
     /// Clears what has come to agree, and doubts what this look shows to differ.
@@ -50,13 +48,19 @@ impl DisputedNodes {
             self.undecided.take_if(|(_, since)| agreed.values().any(|index| index >= since));
         }
         let inherited = std::mem::take(&mut self.inherited);
-        for seen in look.sightings.iter().chain(&inherited).filter(|seen| is_disagreement(seen.kind)) {
+        for (kind, nodes) in look
+            .findings
+            .iter()
+            .map(|finding| finding.key())
+            .chain(inherited)
+            .filter(|(kind, _)| is_disagreement(*kind))
+        {
             let since = look.commit_index();
-            if seen.nodes.is_empty() {
-                self.undecided = Some((seen.kind, since));
+            if nodes.is_empty() {
+                self.undecided = Some((kind, since));
                 self.nodes.extend(look.nodes.keys().map(|node| (node.clone(), since)));
             }
-            self.nodes.extend(seen.nodes.iter().map(|node| (node.clone(), since)));
+            self.nodes.extend(nodes.iter().map(|node| (node.clone(), since)));
         }
     }
 

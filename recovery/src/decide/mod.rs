@@ -8,26 +8,30 @@
 //! Invariant: a fault that was not seen for longer than evidence may age starts from its first
 //! round again. Old observations prove nothing.
 
+mod circumstances;
+mod containment;
 mod disputed_nodes;
 pub mod plan;
 pub mod policy;
 pub mod repair_steps;
 mod repairs;
+pub mod step;
 pub mod timing;
 pub mod verify;
 
 use crate::act::lease::Lease;
-use crate::audit::incident_history::{AttemptHistory, IncidentHistory, OpenIncident, said};
+use crate::audit::incident_history::{IncidentHistory, OpenIncident, said};
 use crate::audit::record::{DAEMON, Outcome, Phase, Record};
 use crate::decide::disputed_nodes::DisputedNodes;
-use crate::decide::plan::{Action, Next, Plan, PlanInput, Step, plan};
-use crate::decide::policy::{Circumstances, Gate, Policy, QuorumView, Verdict, judge};
-use crate::decide::repairs::{Repair, is_exclusive};
+use crate::decide::plan::{Next, Plan, PlanInput, plan};
+use crate::decide::policy::{Gate, Policy, Verdict};
+use crate::decide::repairs::Repair;
+use crate::decide::step::{Action, Step};
 use crate::observe::cluster_identity::{self, Comparison};
-use crate::observe::incidents::{Incident, Proof, diagnose};
-use crate::observe::observation::Observation;
+use crate::observe::incidents::{Incident, Proof, incidents_of};
+use crate::observe::observation::{Observation, ProcessState};
 use jiff::Timestamp;
-use monitor_observe::FaultKind;
+use monitor_observe::{Cause, FaultKind};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::Discriminant;
@@ -39,6 +43,12 @@ const EFFECT_MS: u64 = 60_000;
 
 /// Only a leader can end maintenance. Without one for so long, it lasts until an operator helps.
 const LEADERLESS_MS: u64 = 30_000;
+/// A contained incident that lasts this long is a lasting loss of redundancy, and an operator hears of it.
+const CONTAINED_MS: u64 = 60_000;
+/// An incident is not contained if clients have not been served for this long.
+const OUTAGE_MS: u64 = 10_000;
+/// How long the nodes of a partition that has healed may take to catch up.
+const HEALING_MS: u64 = 30_000;
 
 /// What a round works with.
 #[derive(Debug)]
@@ -78,6 +88,8 @@ impl Round<'_> {
 pub enum Pace {
     /// Nothing is going on.
     Calm,
+    /// Something is wrong, or suspected.
+    Watching,
     /// The host proves a death, and one more look has to show it.
     Confirming,
     /// A repair waits for its proof.
@@ -94,6 +106,8 @@ pub enum Standing {
     Denied,
     /// Its steps were taken; the outcome is awaited.
     Verifying,
+    /// The cause lasts, and clients are served in spite of it.
+    Contained,
 }
 
 /// A plan as people see it.
@@ -103,6 +117,8 @@ pub struct PlanView {
     pub id: String,
     /// Which failure.
     pub kind: FaultKind,
+    /// What exactly.
+    pub cause: Option<Cause>,
     /// The nodes.
     pub nodes: Vec<String>,
     /// What would be done.
@@ -112,6 +128,8 @@ pub struct PlanView {
     pub next_step: Option<String>,
     /// True where it waits for an operator.
     pub needs_operator: bool,
+    /// Whether `holdfast repair retry` makes the daemon act.
+    pub can_retry: bool,
     /// Where it stands.
     pub standing: Standing,
     /// The gate that denies it.
@@ -148,7 +166,9 @@ impl Decision {
     /// True where there is a step for which the cluster's lease is needed.
     pub fn wants_lease(&self) -> bool {
         // What this daemon can't do or may not do, another one may.
-        let left_to_others = |gate| matches!(gate, Some(Gate::Brake | Gate::Policy | Gate::Actuator));
+        let left_to_others = |gate| {
+            matches!(gate, Some(Gate::Brake | Gate::Policy | Gate::Budget | Gate::Cooldown | Gate::Actuator))
+        };
         self.plans.iter().any(|plan| !plan.steps.is_empty() && !left_to_others(plan.gate)) && !self.blind
     }
 }
@@ -161,6 +181,8 @@ pub(crate) struct TrackedIncident {
     counted_ms: Option<u64>,
     rounds: u32,
     stopped: bool,
+    /// The process that hangs.
+    pid: Option<i32>,
     /// What kind of proof the last look had.
     shown_by: Option<Discriminant<Proof>>,
 }
@@ -174,6 +196,11 @@ pub struct Tracker {
     pub(crate) unfinished: BTreeMap<String, OpenIncident>,
     healthy_since_ms: BTreeMap<String, u64>,
     leaderless_since_ms: Option<u64>,
+    outage_since_ms: Option<u64>,
+    /// Maintenance mode, as last reported.
+    maintenance: bool,
+    /// Nodes whose last report said that their log would not survive a restart.
+    fragile: BTreeSet<String>,
     doubts: DisputedNodes,
     /// Outcomes that the audit did not take yet.
     unwritten: Vec<Record>,
@@ -192,6 +219,7 @@ impl Tracker {
                 counted_ms: None,
                 rounds: 0,
                 stopped: false,
+                pid: None,
                 shown_by: None,
             };
             tracker.faults.insert(open.key(), tracked);
@@ -229,6 +257,18 @@ impl Tracker {
         };
         self.examine_unfinished(round, &mut decision);
         self.judge_repairs(round, &mut decision);
+        if let Some(nodes) = cluster_identity::changed_non_members(round.look, round.history) {
+            let detail = match nodes {
+                [] => "every configured node is a member".to_owned(),
+                _ => format!("not a member, so never started: {}", nodes.join(", ")),
+            };
+            let record = Record::new(round.at, DAEMON, Phase::Cluster, round.generation, detail);
+            decision.records.push(Record {
+                cluster_id: round.history.cluster_id.clone(),
+                nodes: nodes.to_vec(),
+                ..record
+            });
+        }
         // An outcome of this very round already counts for its cooldown and budget.
         let mut history = round.history.clone();
         decision.records.iter().for_each(|record| history.take(record));
@@ -243,12 +283,12 @@ impl Tracker {
                     record.cluster_id = Some(id);
                     decision.records.push(record);
                 }
-                diagnose(round.look)
+                let mut incidents = incidents_of(round.look, round.history);
+                incidents.extend(containment::lingering(round.look, round.history, &incidents));
+                incidents
             }
         };
-        self.doubts.learn(round.look);
-        let since_ms = self.leaderless_since_ms.unwrap_or(round.look.at_ms);
-        self.leaderless_since_ms = (!round.look.has_leader()).then_some(since_ms);
+        self.remember(round.look);
         let mut seen = BTreeSet::new();
         // What a repair under way accounts for is no fault of its own. It still says who may be wrong.
         let new: Vec<&Incident> = incidents.iter().filter(|incident| !self.is_busy_with(incident)).collect();
@@ -261,6 +301,8 @@ impl Tracker {
         self.renew_budgets(round, &mut decision);
         if self.is_repairing() || !self.unfinished.is_empty() {
             decision.pace = Pace::Verifying;
+        } else if !self.faults.is_empty() {
+            decision.pace = decision.pace.max(Pace::Watching);
         }
         decision
     }
@@ -278,7 +320,9 @@ impl Tracker {
         }
         match incident.kind {
             FaultKind::SplitBrain | FaultKind::StateDivergence | FaultKind::LogCorruption => false,
-            FaultKind::TermDivergence => self.is_repairing(),
+            FaultKind::TermDivergence | FaultKind::ServiceOutage => {
+                self.under_way.values().any(|repair| !repair.step.action.ends_with_its_answer())
+            }
             FaultKind::NetworkPartition => incident.nodes.iter().any(busy),
             _ => !incident.nodes.is_empty() && incident.nodes.iter().all(busy),
         }
@@ -293,8 +337,21 @@ impl Tracker {
             counted_ms: None,
             rounds: 0,
             stopped: false,
+            pid: None,
             shown_by: None,
         });
+        let hung = incident
+            .nodes
+            .first()
+            .and_then(|node| round.look.nodes.get(node))
+            .filter(|_| incident.cause == Cause::Hung);
+        if let Some(ProcessState::Paused { pid } | ProcessState::Running { pid: Some(pid) }) =
+            hung.map(|view| &view.process)
+            && tracked.pid.replace(*pid).is_some_and(|before| before != *pid)
+        {
+            // A new process does not inherit the time for which the last one hung.
+            (tracked.first_ms, tracked.shown_by) = (seen_ms, None);
+        }
         let stopped = matches!(incident.proof, Proof::Stopped { .. });
         if std::mem::replace(&mut tracked.stopped, stopped) != stopped {
             // How long a node was stopped says nothing about the start or the crash that follows.
@@ -331,8 +388,18 @@ impl Tracker {
         let age_ms = round.now_ms().saturating_sub(tracked.first_ms);
         let open = round.history.open.get(&tracked.id);
         let (taken, was_stopped) = open.map_or((&[][..], false), |open| (&open.taken, open.was_stopped));
-        let case = PlanInput { look: round.look, taken, was_stopped, age_ms, backup: round.policy.backup };
-        let plan = plan(&tracked.id, incident, case, round.generation);
+        let spares = if age_ms >= round.policy.dead_node_ms { &round.policy.spares[..] } else { &[] };
+        let may_restart = self.may_restart(round, incident, incidents);
+        let input = PlanInput {
+            spares,
+            may_restart,
+            look: round.look,
+            taken,
+            was_stopped,
+            age_ms,
+            backup: round.policy.backup,
+        };
+        let plan = plan(&tracked.id, incident, input, round.generation);
         let verdict = match &plan.next {
             Next::Operator(why) if matches!(incident.proof, Proof::Stopped { .. }) => {
                 Verdict::Deny { gate: gate_of_stop(round, incident, tracked.first_ms), why: why.clone() }
@@ -356,20 +423,22 @@ impl Tracker {
                 decision.start.push(plan);
             }
             (Verdict::Allow, None) => {}
-            (Verdict::Deny { gate, mut why }, _) => {
-                let is_stranded = gate == Gate::Maintenance && self.is_leaderless(round);
-                if is_stranded {
-                    why.push_str(", which only a leader can end, and there is none: bring a majority of its voters back");
-                }
-                let escalates = rule.escalate && (is_stranded || !ends_by_itself(gate, round.lease));
-                let record = denial(round, &plan, gate, why.clone(), escalates);
-                let mut view = plan_view(&plan, Standing::Denied, Some(gate), why, age_ms);
+            (Verdict::Deny { gate, why }, _) => {
+                let (why, escalates) = self.escalation(round, &plan, gate, why, age_ms);
+                let record = denial(round, &plan, gate, why.clone(), rule.escalate && escalates);
+                let is_contained = gate == Gate::Contained && self.outage_since_ms.is_none();
+                let standing = if is_contained { Standing::Contained } else { Standing::Denied };
+                let mut view = plan_view(&plan, standing, Some(gate), why, age_ms);
                 view.needs_operator = confirmed && record.phase == Phase::NeedsPerson;
                 decision.plans.push(view);
                 let asks = gate == Gate::Lease && round.lease == Lease::Asked;
                 if !confirmed || asks {
                     decision.unsettled = true;
-                    if incident.proof == Proof::Dead || asks || !taken.is_empty() {
+                    if incident.proof == Proof::Dead
+                        || incident.cause == Cause::Hung
+                        || asks
+                        || !taken.is_empty()
+                    {
                         decision.pace = decision.pace.max(Pace::Confirming);
                     }
                     return;
@@ -382,72 +451,50 @@ impl Tracker {
         }
     }
 
-    fn is_leaderless(&self, round: &Round<'_>) -> bool {
-        self.leaderless_since_ms.is_some_and(|since| round.look.at_ms.saturating_sub(since) >= LEADERLESS_MS)
-    }
-
-    fn ask_policy(
+    /// Why a plan is denied, with what to do about it, and whether that needs an operator.
+    fn escalation(
         &self,
         round: &Round<'_>,
         plan: &Plan,
-        tracked: &TrackedIncident,
-        incidents: &[Incident],
-    ) -> Verdict {
-        let voters = round.look.voters();
-        let healthy = self.sound_nodes(round, incidents, plan.patient());
-        let history: AttemptHistory = round.history.fault(&plan.incident.key());
-        let open = round.history.open.get(&tracked.id);
-        let startable = |step: &Step| round.look.nodes.get(&step.node).is_some_and(|view| view.startable);
-        let busy_with = self.busy_with(plan);
-        let ambiguity = ambiguity(plan, incidents, round.look, &self.doubts);
-        let tried = open.is_some_and(|open| !open.taken.is_empty());
-        let circumstances = Circumstances {
-            now_ms: round.now_ms(),
-            brake: round.history.brake.as_deref(),
-            maintenance: round.look.maintenance(),
-            acknowledged: open.is_some_and(|open| open.acknowledged),
-            observed_at_ms: round.look.at_ms,
-            max_evidence_age_ms: round.max_evidence_age_ms,
-            blind: round.look.is_blind(),
-            rounds_seen: tracked.rounds,
-            busy_with: busy_with.as_deref(),
-            ambiguity: ambiguity.as_deref(),
-            lease: round.lease,
-            goes_on: tried && plan.step().is_some_and(|step| step.action != Action::StartProcess),
-            quorum: QuorumView { voters: &voters, healthy: &healthy },
-            history: &history,
-            actuator: plan.step().is_none_or(|step| !step.action.needs_actuator() || startable(step)),
-            dry_run: round.dry_run,
-        };
-        judge(plan, round.policy, &circumstances)
-    }
-
-    /// True where the node's data may differ from the majority's.
-    pub fn doubts(&self, node: &str) -> bool {
-        self.doubts.concern(node)
-    }
-
-    /// Voters that serve, and of which nothing says that they may not for long. Doubt counts against all but the
-    /// patient: that it may be wrong makes it no easier to spare.
-    fn sound_nodes(&self, round: &Round<'_>, incidents: &[Incident], patient: &str) -> Vec<String> {
-        use FaultKind::{Deadlock, LogCorruption, StateDivergence};
-        let in_doubt = |node: &String| {
-            let named = |incident: &&Incident| incident.nodes.contains(node);
-            let damaged =
-                |incident: &Incident| matches!(incident.kind, Deadlock | LogCorruption | StateDivergence);
-            incidents.iter().filter(named).any(damaged)
-                || (node != patient && self.doubts.concern(node))
-                || self.under_way.get(node).is_some_and(Repair::is_exclusive)
-        };
-        round.look.healthy_voters().into_iter().filter(|node| !in_doubt(node)).collect()
-    }
-
-    /// The repair that has to end before this one may begin.
-    fn busy_with(&self, plan: &Plan) -> Option<String> {
-        let alone = is_exclusive(plan.step()?.action);
-        let in_the_way =
-            |(node, repair): &(&String, &Repair)| *node == plan.patient() || (alone && repair.is_exclusive());
-        self.under_way.iter().find(in_the_way).map(|(_, repair)| repair.step.to_string())
+        gate: Gate,
+        why: String,
+        age_ms: u64,
+    ) -> (String, bool) {
+        let lasts =
+            |since: Option<u64>, ms| since.is_some_and(|since| round.look.at_ms.saturating_sub(since) >= ms);
+        let incident = &plan.incident;
+        let last_error = round.history.fault(&incident.key()).last_error;
+        match (gate, last_error) {
+            _ if incident.proof == Proof::Over => (why, false),
+            (Gate::Maintenance, _) if lasts(self.leaderless_since_ms, LEADERLESS_MS) => (
+                format!(
+                    "{why}, which only a leader can end, and there is none: bring a majority of its voters back"
+                ),
+                true,
+            ),
+            (Gate::Contained, _) => (
+                why,
+                age_ms >= CONTAINED_MS || (age_ms >= OUTAGE_MS && lasts(self.outage_since_ms, OUTAGE_MS)),
+            ),
+            (Gate::Budget | Gate::Cooldown, Some(error)) => (
+                format!("{why}. Last error: {error}"),
+                gate == Gate::Budget || incident.cause == Cause::CrashLoop,
+            ),
+            (Gate::Policy, Some(error)) if incident.cause == Cause::Hung && round.look.lacks_quorum() => (
+                format!(
+                    "{error}. The others need its vote: do not kill it, resume it (SIGCONT) or repair its disk"
+                ),
+                true,
+            ),
+            // An election that is under way ends by itself.
+            (Gate::Quorum, _) if self.leaderless_since_ms.is_some() && !round.look.lacks_quorum() => {
+                (why, lasts(self.leaderless_since_ms, OUTAGE_MS))
+            }
+            (Gate::Policy | Gate::Actuator, _) if plan.step().is_some() => {
+                (format!("{why}. {}", incident.instruction), true)
+            }
+            _ => (why, !ends_by_itself(gate, round.lease)),
+        }
     }
 
     /// Faults that this look no longer shows end here, where the look could have shown them.
@@ -459,12 +506,18 @@ impl Tracker {
                 return true;
             }
             let Some(open) = round.history.open.get(&tracked.id) else { return false };
-            if !could_be_seen(round.look, open) {
+            let is_removed = open.nodes.iter().any(|node| round.history.non_members.contains(node));
+            if !is_removed
+                && (!could_be_seen(round.look, open) || is_healing(round.look, open, tracked.last_ms))
+            {
                 return true;
             }
             let last = open.taken.iter().rfind(|taken| taken.step.action != Action::Backup);
             let last = last.filter(|taken| round.now_ms().saturating_sub(taken.at_ms) < EFFECT_MS);
             let (outcome, detail) = match last.filter(|taken| taken.outcome == Some(Outcome::Done)) {
+                Some(taken) if taken.step.action.is_repeatable() => {
+                    (Outcome::Gone, "it was contained until its cause ended".to_owned())
+                }
                 Some(taken) => {
                     (Outcome::Repaired, format!("it is no longer seen after this step: {}", taken.step))
                 }
@@ -507,45 +560,28 @@ impl Tracker {
     }
 }
 
+/// Whether a partition, last seen at `last_ms`, has left a node that is not yet caught up with equal checksums.
+fn is_healing(look: &Observation, open: &OpenIncident, last_ms: u64) -> bool {
+    let waits = |node: &String| {
+        let commit_index = look.report_of(node).map_or(0, |report| report.status.commit_index);
+        let target = verify::Target {
+            node: node.clone(),
+            action: Action::Release,
+            votes: false,
+            commit_index,
+            deadline_ms: last_ms + HEALING_MS,
+        };
+        matches!(verify::judge(&target, look), verify::Judgement::Wait(_))
+    };
+    open.kind == FaultKind::NetworkPartition && open.nodes.iter().any(waits)
+}
+
 /// Could this look have shown the fault, if it were still there?
 fn could_be_seen(look: &Observation, open: &OpenIncident) -> bool {
     match open.kind {
         FaultKind::SplitBrain | FaultKind::NetworkPartition => look.reports().next().is_some(),
         _ if open.nodes.is_empty() => look.reports().next().is_some(),
         _ => open.nodes.iter().all(|node| look.nodes.get(node).is_none_or(|view| view.report.is_ok())),
-    }
-}
-
-/// Something else that is wrong, and leaves open who is right.
-///
-/// Replacing data wants to know that. Restarting a node wants to know who else is sound, and where nodes disagree
-/// without a majority, any of them may be wrong.
-fn ambiguity(
-    plan: &Plan,
-    incidents: &[Incident],
-    look: &Observation,
-    doubts: &DisputedNodes,
-) -> Option<String> {
-    let action = plan.step()?.action;
-    let replaces = action.is_destructive() || action == Action::Backup;
-    if !replaces && action != Action::RestartProcess {
-        return None;
-    }
-    let voters = look.voters();
-    let answer = voters.iter().filter(|voter| look.report_of(voter).is_some()).count();
-    if replaces && answer < voters.len() / 2 + 1 {
-        return Some("no majority that answers".to_owned());
-    }
-    let unsure = |incident: &&Incident| match incident.kind {
-        FaultKind::SplitBrain | FaultKind::NetworkPartition | FaultKind::ClockOffset => replaces,
-        FaultKind::StateDivergence | FaultKind::LogCorruption => incident.nodes.is_empty(),
-        _ => false,
-    };
-    let of_nobody = |kind| format!("{kind} and no majority that agrees");
-    match incidents.iter().filter(|incident| incident.key() != plan.incident.key()).find(unsure) {
-        Some(other) if other.nodes.is_empty() => Some(of_nobody(other.kind)),
-        Some(other) => Some(format!("{} of {}", other.kind, other.nodes.join(", "))),
-        None => doubts.undecided().map(of_nobody),
     }
 }
 
@@ -565,6 +601,8 @@ fn plan_view(plan: &Plan, standing: Standing, gate: Option<Gate>, why: String, a
         steps: plan.step().into_iter().cloned().collect(),
         next_step: plan.step().map(Step::to_string),
         needs_operator: false,
+        can_retry: matches!(gate, Some(Gate::Budget | Gate::Cooldown)),
+        cause: Some(plan.incident.cause),
         standing,
         gate,
         why,
@@ -592,7 +630,7 @@ pub fn fresh_budget(
 
 fn cause_record(round: &Round<'_>, plan: &Plan, phase: Phase, detail: String) -> Record {
     let mut record = Record::new(round.at, &plan.id, phase, plan.generation, detail);
-    record.kind = Some(plan.incident.kind);
+    (record.kind, record.cause) = (Some(plan.incident.kind), Some(plan.incident.cause));
     record.nodes = plan.incident.nodes.clone();
     record.epoch = round.lease.epoch();
     if matches!(phase, Phase::Seen | Phase::Intent | Phase::NeedsPerson) {
@@ -620,8 +658,7 @@ pub(crate) fn fault_record(
 fn ends_by_itself(gate: Gate, lease: Lease) -> bool {
     matches!(
         gate,
-        Gate::Brake
-            | Gate::Stopped
+        Gate::Stopped
             | Gate::Maintenance
             | Gate::Acknowledged
             | Gate::Busy

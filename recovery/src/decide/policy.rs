@@ -5,7 +5,8 @@
 
 use crate::act::lease::Lease;
 use crate::audit::incident_history::{AttemptHistory, START_WINDOW_MS};
-use crate::decide::plan::{Action, Next, Plan, Risk, Step, risk};
+use crate::decide::plan::{Next, Plan, Risk, risk};
+use crate::decide::step::{Action, Restart, Step};
 use monitor_observe::FaultKind;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,9 +41,10 @@ impl Default for Rule {
 }
 
 impl Rule {
-    /// A backup is part of what it is taken for.
+    /// A backup is part of what it is taken for, and a release of what it undoes.
     fn allows(&self, action: Action) -> bool {
-        action == Action::Backup || self.actions.as_ref().is_none_or(|actions| actions.contains(&action))
+        matches!(action, Action::Backup | Action::Release)
+            || self.actions.as_ref().is_none_or(|actions| actions.contains(&action))
     }
 }
 
@@ -57,6 +59,10 @@ pub struct Policy {
     pub stop_grace_ms: u64,
     /// Take a verified backup before data of a node is replaced.
     pub backup: bool,
+    /// Learners that may take the place of a voter that stays unreachable.
+    pub spares: Vec<String>,
+    /// How long it has to stay unreachable for that.
+    pub dead_node_ms: u64,
 }
 
 impl Policy {
@@ -64,7 +70,15 @@ impl Policy {
     pub fn observe_only(rule: Rule, max_attempts: u32) -> Self {
         let fallback = Rule { enabled: false, ..rule };
         let rules = FaultKind::ALL.into_iter().map(|kind| (kind, fallback.clone())).collect();
-        Policy { rules, fallback, max_attempts, stop_grace_ms: 0, backup: true }
+        Policy {
+            rules,
+            fallback,
+            max_attempts,
+            stop_grace_ms: 0,
+            backup: true,
+            spares: Vec::new(),
+            dead_node_ms: u64::MAX,
+        }
     }
 
     /// The rule for `kind`.
@@ -110,11 +124,13 @@ pub enum Gate {
     Actuator,
     /// `--dry-run`.
     DryRun,
+    /// No step is left, and clients are served.
+    Contained,
 }
 
 impl Gate {
     /// Every gate.
-    pub const ALL: [Gate; 14] = [
+    pub const ALL: [Gate; 15] = [
         Gate::Brake,
         Gate::Policy,
         Gate::Stopped,
@@ -129,6 +145,7 @@ impl Gate {
         Gate::Lease,
         Gate::Actuator,
         Gate::DryRun,
+        Gate::Contained,
     ];
 
     /// The name on the wire.
@@ -148,6 +165,7 @@ impl Gate {
             Gate::Lease => "lease",
             Gate::Actuator => "actuator",
             Gate::DryRun => "dry_run",
+            Gate::Contained => "contained",
         }
     }
 }
@@ -223,7 +241,11 @@ pub fn check_quorum(view: QuorumView<'_>, node: &str, risk: Risk) -> Result<(), 
     let quorum = view.voters.len() / 2 + 1;
     let left =
         view.voters.iter().filter(|voter| voter.as_str() != node && view.healthy.contains(voter)).count();
-    let needed = quorum + usize::from(risk == Risk::TakesWorking);
+    let needed = match risk {
+        Risk::TakesWorking => quorum + 1,
+        Risk::Orderly => quorum.max(view.voters.len().saturating_sub(1)),
+        _ => quorum,
+    };
     if left >= needed {
         return Ok(());
     }
@@ -248,7 +270,8 @@ pub fn judge(plan: &Plan, policy: &Policy, now: &Circumstances<'_>) -> Verdict {
     let step = match &plan.next {
         Next::Take(step) => step,
         Next::Wait(why) => return deny(Gate::Confirmation, why.clone()),
-        Next::Operator(why) => return deny(Gate::Policy, why.clone()),
+        Next::Contained(why) if rule.enabled => return deny(Gate::Contained, why.clone()),
+        Next::Contained(why) | Next::Operator(why) => return deny(Gate::Policy, why.clone()),
     };
     if !rule.enabled {
         return deny(Gate::Policy, format!("the policy does not repair {}", plan.incident.kind.as_str()));
@@ -261,8 +284,7 @@ pub fn judge(plan: &Plan, policy: &Policy, now: &Circumstances<'_>) -> Verdict {
         return deny(gate, why);
     }
     let serves = now.quorum.healthy.iter().any(|node| node == plan.patient());
-    if let Err(why) = check_quorum(now.quorum, plan.patient(), risk(step.action, plan.incident.kind, serves))
-    {
+    if let Err(why) = check_quorum(now.quorum, plan.patient(), risk(step, plan.incident.kind, serves)) {
         return deny(Gate::Quorum, why);
     }
     if let Some(verdict) = attempts(step, policy, rule, now) {
@@ -279,7 +301,9 @@ pub fn judge(plan: &Plan, policy: &Policy, now: &Circumstances<'_>) -> Verdict {
         let why = format!("seen in {} of {} rounds", now.rounds_seen, rule.confirmations_rounds);
         return deny(Gate::Confirmation, why);
     }
-    if let Some(why) = now.lease.fault(step.action).filter(|_| !now.dry_run) {
+    if let Some(why) =
+        now.lease.fault(step.action).filter(|_| !now.dry_run && step.restart != Some(Restart::WithoutQuorum))
+    {
         return deny(Gate::Lease, why);
     }
     if now.dry_run {
@@ -301,7 +325,7 @@ fn circumstances(step: &Step, now: &Circumstances<'_>) -> Option<(Gate, String)>
     if now.now_ms.saturating_sub(now.observed_at_ms) > now.max_evidence_age_ms {
         return Some((Gate::Evidence, format!("the evidence is older than {} ms", now.max_evidence_age_ms)));
     }
-    if now.blind && !starts {
+    if now.blind && !starts && step.restart != Some(Restart::WithoutQuorum) {
         return Some((Gate::Evidence, "no node answers; the daemon itself may be cut off".into()));
     }
     if let Some(other) = now.ambiguity {
@@ -328,10 +352,7 @@ fn attempts(step: &Step, policy: &Policy, rule: &Rule, now: &Circumstances<'_>) 
     };
     // A spent budget outweighs a cooldown: waiting would not help.
     if let Some(why) = budget {
-        return Some(Verdict::Deny {
-            gate: Gate::Budget,
-            why: format!("{why}; stopped until an operator acknowledges it"),
-        });
+        return Some(Verdict::Deny { gate: Gate::Budget, why: format!("{why}; the daemon has given up") });
     }
     let wait_ms = backoff_ms(rule.cooldown_ms, history.unrepaired_failures);
     match history.last_failed_ms {

@@ -1,30 +1,27 @@
-//! PURE. The ladder of each kind of fault: which steps there are, the harmless first.
+//! PURE. The steps for each cause, the harmless first. docs/recovery.md has them as a table.
 //!
-//! | fault | steps | otherwise |
-//! |---|---|---|
-//! | process crash | start it | an operator, where the host does not prove that it is dead |
-//! | database corruption | the node repairs itself; rebuild the database | operator |
-//! | log corruption | once the node has stopped voting: rejoin. A log that is not the majority's: force sync | operator |
-//! | state divergence | force sync of the minority, one node at a time | without a majority: operator |
-//! | deadlock | cancel the operation, move leadership away, restart | operator |
-//! | resource exhaustion | disk, memory: clean up; all: move leadership away; memory, descriptors: restart, where the node can be spared | operator |
-//! | slow follower | snapshot on the leader; with five voters and more: restart | operator |
-//! | split brain | a leader that others have replaced: step down, restart | anything else: touch nothing, operator |
-//! | partition, term divergence, all others | | operator, with the measured figures |
-//!
-//! Only steps that make sense on the present look are on the ladder: a node that does not answer can't be
-//! asked to cancel anything.
+//! Only steps that make sense on the present look are listed: a node that does not answer can't be asked to cancel
+//! anything. What an operator should do once no step is left comes from the diagnosis.
 
-use crate::decide::plan::{Action, PlanInput, Step};
+use super::containment::{self, orderly_restart};
+use super::plan::PlanInput;
+use super::step::{Action, Restart, Step};
+use crate::audit::record::Outcome;
 use crate::observe::incidents::{Incident, Proof};
-use crate::observe::observation::Observation;
+use crate::observe::observation::{Observation, ProcessState};
 use api::cluster::{HealthStatus, Operation, Report, Role};
 use jiff::Timestamp;
-use monitor_observe::FaultKind;
-use monitor_observe::detectors::{Limits, Resource, short_of};
-use monitor_observe::finding::{OPERATION_OVERDUE, title};
+use monitor_observe::Cause::*;
+use monitor_observe::detectors::Limits;
+use monitor_observe::{FaultKind, ScrapeFailure};
 use std::collections::BTreeSet;
 
+/// How long a process may stay paused after a look has found it so.
+const PAUSED_GRACE_MS: u64 = 1_000;
+/// How long a process that is not paused may answer nothing.
+const SILENT_GRACE_MS: u64 = 4_000;
+/// The same while its peers still hear it.
+const BUSY_GRACE_MS: u64 = 30_000;
 /// How long a live process may refuse connections before that is a finding: it may be starting.
 pub const STARTING_GRACE_MS: u64 = 30_000;
 /// How long a service manager may take to replace a process: it may have to move to another host.
@@ -48,116 +45,105 @@ const LONG_OPERATIONS: [&str; 10] = [
     "mend_snapshot",
     "history",
 ];
-/// A follower that is fewer entries behind gains nothing from a snapshot.
-const SNAPSHOT_LAG_ENTRIES: u64 = 1_000;
-/// Voters from which on a working one can be spared for a restart.
-const SPARE_VOTERS: usize = 5;
 
-/// The way to repair a fault.
+/// What can be done about an incident.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Remedy {
-    /// These steps, each where the one before did not help.
-    Ladder {
+    /// These steps, each if the one before did not help.
+    Steps {
         /// In order.
         steps: Vec<Step>,
-        /// What an operator is told when none helped.
-        end: String,
+        /// Whether the incident counts as contained once they are spent.
+        contained: bool,
     },
     /// It may end by itself.
     Wait(String),
-    /// Nothing that this daemon may do.
+    /// Nothing, for this reason. The diagnosis says what an operator should do.
     Operator(String),
+    /// Nothing, because of what only this daemon knows. The text says what to do.
+    Blocked(String),
+}
+
+impl Remedy {
+    fn repair(steps: Vec<Step>) -> Self {
+        Remedy::Steps { steps, contained: false }
+    }
+
+    fn one(action: Action, node: &str) -> Self {
+        Remedy::repair(vec![Step::new(action, node)])
+    }
+
+    pub(super) fn contain(steps: Vec<Step>) -> Self {
+        Remedy::Steps { steps, contained: true }
+    }
 }
 
 fn operator(why: impl Into<String>) -> Remedy {
     Remedy::Operator(why.into())
 }
 
-/// The way for one cause on one look. `id` is the fault's.
-pub fn way(id: &str, incident: &Incident, case: &PlanInput<'_>) -> Remedy {
-    let look = case.look;
+fn blocked(why: impl Into<String>) -> Remedy {
+    Remedy::Blocked(why.into())
+}
+
+/// The remedy for the incident `id` on one look.
+pub fn remedy(id: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
+    let look = input.look;
     if let Proof::Replaced { known, found } = &incident.proof {
-        return operator(format!(
+        return blocked(format!(
             "cluster replaced: {known} is gone and {found} stands in its place; nothing is started or repaired; if the data of {known} still exists (a disk that is not mounted, a moved folder), stop the nodes, put it back and start them, otherwise restore a backup; to keep {found}: holdfast repair ack {id}"
         ));
     }
-    let Some(node) = incident.nodes.first() else { return of_nobody(incident) };
-    match incident.kind {
-        FaultKind::ProcessCrash => crash(node, incident, case),
-        FaultKind::DatabaseCorruption => database(node, case),
-        FaultKind::LogCorruption => log(incident, case),
-        FaultKind::StateDivergence => Remedy::Ladder {
-            steps: vec![Step::new(Action::ForceSync, node)],
-            end: "its state still differs from the majority's: keep its data directory and look at its log"
-                .into(),
-        },
-        FaultKind::Deadlock => deadlock(node, incident, look),
-        FaultKind::ResourceExhaustion => exhaustion(node, look),
-        FaultKind::SlowFollower => slow_follower(node, look),
-        FaultKind::SplitBrain => split_brain(incident, look),
-        FaultKind::NetworkPartition => operator(
-            "nothing is restarted for a broken network: repair the link that the evidence names; the side without a majority takes no writes and catches up by itself",
-        ),
-        FaultKind::TermDivergence => unrest(incident),
-        FaultKind::ForgottenVoter => operator(format!(
-            "{node} still counts toward the quorum, though no config names it; if it is not coming back: coordinator members remove {node}"
-        )),
-        FaultKind::BadReport
-        | FaultKind::ClockOffset
-        | FaultKind::WorkerHeld
-        | FaultKind::UnplaceableTasks => {
-            operator(format!("{} is nothing that a repair of the node ends", incident.kind))
+    match (incident.cause, incident.nodes.first()) {
+        _ if incident.proof == Proof::Over => {
+            Remedy::contain(Vec::from_iter(containment::release(input.taken, look)))
         }
+        (Crashed | CrashLoop | Stopped, Some(node)) => crash(node, incident, input),
+        (DatabaseDamaged, Some(node)) => database(node, input),
+        (LogDiffers | StateDiffers, None) => {
+            operator("no majority agrees, so nobody can say which node is wrong")
+        }
+        (DataRemoved | LogDamaged | LogDiffers, Some(_)) => log(incident, input),
+        (StateDiffers, Some(node)) => Remedy::one(Action::ForceSync, node),
+        (Hung, Some(node)) => hung(node, input),
+        (ThreadStuck | DiskStalled | OperationOverdue, Some(node)) => deadlock(node, incident, look),
+        (DiskFull | DiskLow | DiskFailing | Memory | Descriptors | Connections | LogGrowth, Some(node)) => {
+            exhaustion(node, incident, input)
+        }
+        (Cpu | SlowDisk | SlowLink | Lagging, Some(node)) => {
+            containment::slow_node(node, incident.cause, input)
+        }
+        (Partition, _) => containment::partition(incident, input),
+        (RepeatedElections, _) => containment::elections(incident, look),
+        (StrayCluster, Some(node)) => stray(node, input),
+        (StaleLeader | TwoLeaders | TwoClusters, _) => split_brain(incident, look),
+        _ => Remedy::repair(Vec::new()),
     }
 }
 
-/// Nobody is to blame, or nobody knows who.
-fn of_nobody(incident: &Incident) -> Remedy {
-    match incident.kind {
-        FaultKind::StateDivergence | FaultKind::LogCorruption => operator(
-            "no majority agrees, so nobody can say which node is wrong: nothing is replaced; keep every data directory",
-        ),
-        FaultKind::TermDivergence => unrest(incident),
-        kind => operator(format!("no node is to blame for {kind}, so none is repaired")),
-    }
-}
-
-fn unrest(incident: &Incident) -> Remedy {
-    if incident.is_leaderless() {
-        return operator(
-            "enough voters for a leader are up and elect none: start every node that is down, since an unfinished change of the members needs the old ones too; if all are up, run `coordinator --config FILE --check-peers` on each",
-        );
-    }
-    operator(
-        "nothing is restarted for repeated elections: the evidence has each node's elections, round trips and sync times; relieve or stop the node that disturbs, or raise the election timeouts above what was measured",
-    )
-}
-
-fn crash(node: &str, incident: &Incident, case: &PlanInput<'_>) -> Remedy {
+fn crash(node: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
     match &incident.proof {
-        Proof::Dead => {
-            Remedy::Ladder { steps: vec![Step::new(Action::StartProcess, node)], end: String::new() }
-        }
+        Proof::Dead => Remedy::one(Action::StartProcess, node),
         // Who heard its goodbye may have forgotten it since.
-        Proof::Emptied if case.was_stopped => operator(format!(
+        Proof::Emptied if input.was_stopped => blocked(format!(
             "{node} was stopped on purpose, and its data directory is empty now; it stays down until you start it"
         )),
-        Proof::Emptied => emptied(node, case.look),
-        Proof::Alive { .. } if case.age_ms < STARTING_GRACE_MS => {
+        Proof::Emptied => emptied(node, input.look),
+        Proof::Alive { .. } if input.age_ms < STARTING_GRACE_MS => {
             Remedy::Wait("the process is alive and may be starting".into())
         }
         Proof::Alive { .. } => {
-            operator("the process is alive and does not answer; it is not started a second time")
+            blocked("the process is alive and does not answer; it is not started a second time")
         }
-        Proof::Pending(why) if case.age_ms < PENDING_GRACE_MS => Remedy::Wait(why.clone()),
-        Proof::Pending(why) => operator(format!("{node} has not come back: {why}")),
-        Proof::Unclear(why) => operator(format!("it is not clear whether the process is dead: {why}")),
+        Proof::Pending(why) if input.age_ms < PENDING_GRACE_MS => Remedy::Wait(why.clone()),
+        Proof::Pending(why) => blocked(format!("{node} has not come back: {why}")),
+        Proof::Unclear(why) => blocked(format!("it is not clear whether the process is dead: {why}")),
         Proof::Stopped { at_ms } => {
             let at = at_ms.and_then(|ms| Timestamp::from_millisecond(i64::try_from(ms).ok()?).ok());
             let at = at.map(|at| at.strftime(" at %Y-%m-%d %H:%M UTC").to_string()).unwrap_or_default();
-            operator(format!("{node} was stopped on purpose{at}; it stays down until you start it"))
+            blocked(format!("{node} was stopped on purpose{at}; it stays down until you start it"))
         }
-        _ => operator("no actuator: start it on its host"),
+        _ => blocked("no actuator: start it on its host"),
     }
 }
 
@@ -167,57 +153,47 @@ fn emptied(node: &str, look: &Observation) -> Remedy {
     let (voters, healthy) = (look.voters(), look.healthy_voters());
     let others = voters.iter().filter(|voter| *voter != node && healthy.contains(voter)).count();
     if others < voters.len() / 2 + 1 {
-        return operator(format!(
+        return blocked(format!(
             "the data directory of {node} is empty, and the others are no majority that it could join: nothing is started; put its data back or restore a backup"
         ));
     }
-    Remedy::Ladder { steps: vec![Step::new(Action::StartProcess, node)], end: String::new() }
+    Remedy::one(Action::StartProcess, node)
 }
 
 /// The node goes on serving; it rebuilds the file by itself, with a growing pause and an end.
-fn database(node: &str, case: &PlanInput<'_>) -> Remedy {
-    let Some(report) = case.look.report_of(node) else { return operator(format!("{node} gives no report")) };
+fn database(node: &str, input: &PlanInput<'_>) -> Remedy {
+    let Some(report) = input.look.report_of(node) else { return operator(format!("{node} gives no report")) };
     let given_up = report.db.details.get("mending_given_up").and_then(serde_json::Value::as_bool);
-    if given_up != Some(true) && case.age_ms < SELF_REPAIR_GRACE_MS && case.taken.is_empty() {
+    if given_up != Some(true) && input.age_ms < SELF_REPAIR_GRACE_MS && input.taken.is_empty() {
         return Remedy::Wait("the node rebuilds its database by itself".into());
     }
-    Remedy::Ladder {
-        steps: vec![Step::new(Action::RebuildDatabase, node)],
-        end: "its database stays damaged: look at its disk, and at `details` in /api/health/db".into(),
-    }
+    Remedy::one(Action::RebuildDatabase, node)
 }
 
-fn log(incident: &Incident, case: &PlanInput<'_>) -> Remedy {
-    let reports = || incident.nodes.iter().filter_map(|node| Some((node, case.look.report_of(node)?)));
+fn log(incident: &Incident, input: &PlanInput<'_>) -> Remedy {
+    let reports = || incident.nodes.iter().filter_map(|node| Some((node, input.look.report_of(node)?)));
     if let Some((node, _)) = reports().find(|(_, report)| report.status.role == Role::Failed) {
-        return Remedy::Ladder {
-            steps: vec![Step::new(Action::Rejoin, node)],
-            end: "it did not become a member again: `role_detail` in its /api/status says what it waits for"
-                .into(),
-        };
+        return Remedy::one(Action::Rejoin, node);
     }
     if let Some((node, report)) = reports().find(|(_, report)| report.status.role == Role::Suspect) {
         let grace_ms =
             if report.status.current_leader.is_some() { CATCH_UP_GRACE_MS } else { RELEASE_GRACE_MS };
-        return match case.age_ms < grace_ms {
+        return match input.age_ms < grace_ms {
             true => Remedy::Wait("the node lost the end of its log in a crash, and catches up".into()),
             false => operator(format!(
-                "{node} lost the end of its log in a crash, and neither votes nor leads before it has caught up: keep its data directory, and bring back the nodes that `role_detail` in its /api/status names"
+                "{node} lost the end of its log in a crash, and neither votes nor leads before it has caught up"
             )),
         };
     }
-    match reports().find(|(_, report)| !report.log.healthy) {
-        Some(_) if case.age_ms < RELEASE_GRACE_MS => {
+    match reports().find(|(_, report)| !report.log.healthy || incident.cause == DataRemoved) {
+        Some(_) if input.age_ms < RELEASE_GRACE_MS => {
             Remedy::Wait("the node asks the leader whether it may stop voting".into())
         }
-        Some((node, _)) => operator(format!(
-            "{node} still votes with a damaged log, because the others can't do without it: do not restart it, and do first what `role_detail` in its /api/status says"
-        )),
+        Some((node, _)) => {
+            operator(format!("{node} still votes with a damaged log, because the others can't do without it"))
+        }
         None => match reports().next() {
-            Some((node, _)) => Remedy::Ladder {
-                steps: vec![Step::new(Action::ForceSync, node)],
-                end: "its log still differs from the majority's: keep its data directory".into(),
-            },
+            Some((node, _)) => Remedy::one(Action::ForceSync, node),
             None => operator("the node with the damaged log gives no report"),
         },
     }
@@ -232,12 +208,12 @@ fn overdue(report: &Report) -> Option<&Operation> {
 
 fn deadlock(node: &str, incident: &Incident, look: &Observation) -> Remedy {
     let report = look.report_of(node);
-    let only_slow = title(incident.kind.as_str(), &incident.evidence) == OPERATION_OVERDUE;
+    let only_slow = incident.cause == OperationOverdue;
     let mut steps = Vec::new();
     if let Some(operation) = report.and_then(overdue) {
         if only_slow && LONG_OPERATIONS.contains(&operation.kind.as_str()) {
             return operator(format!(
-                "{node} works on {} for long, and everything else on it goes on; if it hangs, cancel it: POST /api/admin/cancel_operations",
+                "{node} works on {} for long, and everything else on it goes on",
                 operation.kind
             ));
         }
@@ -250,60 +226,77 @@ fn deadlock(node: &str, incident: &Incident, look: &Observation) -> Remedy {
         }
         steps.push(Step::new(Action::RestartProcess, node));
     }
-    Remedy::Ladder { steps, end: "look at the node's disk and host, then restart it".into() }
+    Remedy::repair(steps)
 }
 
-/// Which step helps depends on what runs out. Cleaning up frees disk space and memory, and not one descriptor;
-/// a new process begins with few descriptors and little memory, on a disk that is as full as before.
-fn exhaustion(node: &str, look: &Observation) -> Remedy {
-    let report = look.report_of(node);
-    let short = report.map(|report| short_of(&report.resources, &Limits::default())).unwrap_or_default();
-    let only_descriptors = short.iter().eq([&Resource::Descriptors]);
-    let mut steps = Vec::new();
-    if !only_descriptors {
-        steps.push(Step::new(Action::CleanUpResources, node));
+/// A process that answers nothing. Without a quorum there is no lease, so only its own host may restart it.
+fn hung(node: &str, input: &PlanInput<'_>) -> Remedy {
+    let look = input.look;
+    let process = look.nodes.get(node).map(|view| &view.process);
+    let is_reached = look
+        .nodes
+        .get(node)
+        .is_some_and(|view| matches!(view.report, Err(ScrapeFailure::TimedOut { connected: true, .. })));
+    let is_heard = look.cluster.heard_by(node).next().is_some();
+    let (grace_ms, is_proven) = match process {
+        Some(ProcessState::Paused { .. }) => (PAUSED_GRACE_MS, true),
+        _ if is_heard => (BUSY_GRACE_MS, false),
+        _ => (SILENT_GRACE_MS, is_reached && matches!(process, Some(ProcessState::Running { pid: Some(_) }))),
+    };
+    if input.age_ms < grace_ms {
+        return Remedy::Wait("it may answer again in a moment".into());
     }
-    // Nodes that are all short gain nothing from another leader.
-    let has_room = |other: &String| other != node && !look.shows(FaultKind::ResourceExhaustion, other);
-    if look.leader() == Some(node) && look.healthy_voters().iter().any(has_room) {
+    let restart = (is_proven && look.lacks_quorum()).then_some(Restart::WithoutQuorum);
+    Remedy::repair(vec![Step { restart, ..Step::new(Action::RestartProcess, node) }])
+}
+
+/// Leadership moves first, because that ends the outage. A new process begins with few descriptors and little
+/// memory, on a disk that is as full as before.
+fn exhaustion(node: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
+    let look = input.look;
+    let has_room = |other: &String| !look.shows(FaultKind::ResourceExhaustion, other);
+    let others_have_room = look.healthy_voters().iter().any(has_room);
+    let mut steps = Vec::new();
+    if look.leader() == Some(node) && others_have_room {
         steps.push(Step::new(Action::StepDown, node));
+    }
+    if incident.cause == Connections {
+        // At its limit a node takes admin calls only, which a transfer is not.
+        steps.extend(
+            containment::sideline(node, look).into_iter().filter(|step| step.action == Action::Contain),
+        );
+        return Remedy::contain(steps);
+    }
+    if incident.cause != DiskFailing {
+        steps.extend(incident.nodes.iter().map(|node| Step::new(Action::CleanUpResources, node)));
+    }
+    if !matches!(incident.cause, Memory | Descriptors) || incident.nodes.len() > 1 {
+        return Remedy::repair(steps);
     }
     // One that serves works, however full it is. That it knows no leader is no sign: an election ends by itself.
     let is_failing = |report: &Report| {
         report.status.current_leader.is_some() && report.health.status == HealthStatus::Failing
     };
-    let can_be_spared = look.voters().len() >= SPARE_VOTERS || report.is_some_and(is_failing);
-    let begins_anew =
-        [Resource::Memory, Resource::Descriptors].iter().any(|resource| short.contains(resource));
-    if begins_anew && can_be_spared {
-        steps.push(Step::new(Action::RestartProcess, node));
+    match incident.cause == Descriptors && look.report_of(node).is_some_and(is_failing) {
+        true => steps.push(Step::new(Action::RestartProcess, node)),
+        false => steps.extend(orderly_restart(node, input)),
     }
-    let end = match only_descriptors {
-        true => {
-            "restart it while the other nodes are healthy; a higher limit of open files (`LimitNOFILE` of its unit, `ulimit -n`) keeps it from coming back"
-        }
-        false => "make room on its host: the evidence names what runs out",
-    };
-    Remedy::Ladder { steps, end: end.into() }
+    Remedy::contain(steps)
 }
 
-fn slow_follower(node: &str, look: &Observation) -> Remedy {
-    let lag = look.report_of(node).map_or(0, |r| look.commit_index().saturating_sub(r.status.applied_index));
-    let mut steps = Vec::new();
-    if let Some(leader) = look.leader().filter(|leader| *leader != node && lag >= SNAPSHOT_LAG_ENTRIES) {
-        steps.push(Step::new(Action::Snapshot, leader));
-    }
-    if look.voters().len() >= SPARE_VOTERS {
-        steps.push(Step::new(Action::RestartProcess, node));
-    }
-    let end = "it works, so it stays; look at its disk, its processor and its network";
-    Remedy::Ladder { steps, end: end.into() }
+/// The node checks again, behind the fence, that its cluster never held anything.
+fn stray(node: &str, input: &PlanInput<'_>) -> Remedy {
+    let is_fenced = input
+        .taken
+        .iter()
+        .any(|past| past.step == Step::new(Action::FenceWrites, node) && past.outcome == Some(Outcome::Done));
+    Remedy::one(if is_fenced { Action::SetAside } else { Action::FenceWrites }, node)
 }
 
 /// One case is clear: one cluster, and a leader that should have stepped down. In every other, whatever is
 /// done may destroy what was acknowledged.
 fn split_brain(incident: &Incident, look: &Observation) -> Remedy {
-    let nothing = || operator("nothing is touched and nothing merged; keep every data directory");
+    let nothing = || operator("nothing is touched and nothing merged");
     let clusters: BTreeSet<_> = look.reports().filter_map(|(_, r)| r.status.cluster_id.as_deref()).collect();
     let ids: BTreeSet<_> = look.reports().map(|(_, report)| report.status.node_id.as_str()).collect();
     let terms: Vec<u64> = look
@@ -322,8 +315,5 @@ fn split_brain(incident: &Incident, look: &Observation) -> Remedy {
     if !sound || report.status.role != Role::Leader || !(replaced || alone) {
         return nothing();
     }
-    Remedy::Ladder {
-        steps: vec![Step::new(Action::StepDown, node), Step::new(Action::RestartProcess, node)],
-        end: "stop it, and keep its data directory".into(),
-    }
+    Remedy::repair(vec![Step::new(Action::StepDown, node), Step::new(Action::RestartProcess, node)])
 }

@@ -9,14 +9,15 @@
 
 use crate::audit::incident_history::{OpenIncident, fault_key};
 use crate::audit::record::{Outcome, Phase, Record};
-use crate::decide::plan::{Action, Plan, Step};
+use crate::decide::plan::Plan;
+use crate::decide::step::{Action, Step};
 use crate::decide::verify::{self, Judgement, Target};
 use crate::decide::{Decision, PlanView, Round, Standing, Tracker, fault_record};
 use crate::error::RecoveryError;
 use crate::observe::observation::{Observation, ProcessState};
 use api::cluster::Role;
 use jiff::Timestamp;
-use monitor_observe::FaultKind;
+use monitor_observe::{Cause, FaultKind};
 
 /// How long a fault has to stay away before a repair counts.
 const HOLD_MS: u64 = 2_000;
@@ -29,6 +30,7 @@ pub(crate) struct Repair {
     pub(crate) nodes: Vec<String>,
     pub(crate) step: Step,
     target: Target,
+    cause: Option<Cause>,
     first_ms: u64,
     evidence: Vec<String>,
     /// The step is being carried out.
@@ -59,10 +61,16 @@ impl Repair {
             first_ms: round.now_ms(),
             evidence: Vec::new(),
             acts: true,
+            cause: None,
             adopted: false,
             took_part: false,
             well_since_ms: None,
         }
+    }
+
+    /// Whether its step is over, and its node answers again.
+    pub(crate) fn is_back(&self, look: &Observation) -> bool {
+        !self.acts && look.report_of(&self.target.node).is_some()
     }
 
     pub(crate) fn key(&self) -> String {
@@ -121,7 +129,8 @@ impl Repair {
         let out = matches!(report.status.role, Role::Failed | Role::Removed);
         self.took_part |= !out;
         // Who rejoins has to put the old log aside before it has another role.
-        let is_expected = self.step.action == Action::Rejoin && !self.took_part;
+        let is_expected =
+            self.step.action == Action::SetAside || (self.step.action == Action::Rejoin && !self.took_part);
         let detail = report.status.role_detail.as_deref().map(|why| format!(" ({why})")).unwrap_or_default();
         (out && !is_expected).then(|| format!("its role is {} now{detail}", report.status.role))
     }
@@ -129,11 +138,13 @@ impl Repair {
     fn view(&self, round: &Round<'_>, why: String) -> PlanView {
         PlanView {
             id: self.id.clone(),
+            cause: self.cause,
             kind: self.kind,
             nodes: self.nodes.clone(),
             steps: vec![self.step.clone()],
             next_step: Some(self.step.to_string()),
             needs_operator: false,
+            can_retry: false,
             standing: Standing::Verifying,
             gate: None,
             why,
@@ -156,7 +167,11 @@ impl Repair {
 
 /// Steps of which there is one at a time in the whole cluster: they replace data, or take a node away.
 pub(crate) const fn is_exclusive(action: Action) -> bool {
-    action.is_destructive() || matches!(action, Action::RestartProcess | Action::Backup)
+    action.is_destructive()
+        || matches!(
+            action,
+            Action::RestartProcess | Action::Backup | Action::SetAside | Action::ReplaceMember
+        )
 }
 
 impl Tracker {
@@ -214,7 +229,7 @@ impl Tracker {
         let mut repair =
             Repair::new(round, &plan.id, (incident.kind, &incident.nodes), patient, step.clone());
         repair.evidence = incident.evidence.clone();
-        repair.first_ms = first_ms;
+        (repair.first_ms, repair.cause) = (first_ms, Some(incident.cause));
         self.under_way.insert(patient.to_owned(), repair);
     }
 
@@ -247,8 +262,10 @@ impl Tracker {
     /// Steps that an earlier daemon announced: what did they bring?
     pub(crate) fn examine_unfinished(&mut self, round: &Round<'_>, decision: &mut Decision) {
         for (id, open) in std::mem::take(&mut self.unfinished) {
-            let Some(node) = open.nodes.first().cloned() else { continue };
             let step = open.taken.last().map(|taken| taken.step.clone());
+            let Some(node) = open.nodes.first().or(step.as_ref().map(|step| &step.node)).cloned() else {
+                continue;
+            };
             let step = step.unwrap_or_else(|| Step::new(Action::StartProcess, &node));
             let patient = if open.nodes.contains(&step.node) { step.node.clone() } else { node };
             let process = round.look.nodes.get(&patient).map(|view| (&view.process, view.report.is_ok()));
@@ -296,7 +313,7 @@ impl Tracker {
         let detail = "the daemon ended in the middle of this; the process runs, and is verified now";
         decision.records.push(fault_record(round, id, open, Phase::Planned, detail));
         let mut repair = Repair::new(round, id, (open.kind, &open.nodes), patient, step);
-        repair.first_ms = open.seen_ms;
+        (repair.first_ms, repair.cause) = (open.seen_ms, open.cause);
         repair.evidence = vec![detail.to_owned()];
         (repair.acts, repair.adopted) = (false, true);
         self.under_way.insert(patient.to_owned(), repair);

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 /// The longest a node may take to answer.
 pub const MAX_ANSWER: Duration = Duration::from_secs(2);
-/// The longest pause before a fault is confirmed by another look.
-const MAX_CONFIRM_PAUSE: Duration = Duration::from_secs(1);
+/// The pause between looks while something is wrong or suspected, whatever the interval.
+const WATCH_PAUSE: Duration = Duration::from_secs(1);
 /// The pause between looks while a repair waits for its proof.
-const VERIFY_PAUSE: Duration = Duration::from_millis(200);
+pub const VERIFY_PAUSE: Duration = Duration::from_millis(200);
 /// The shortest pause of all.
 const MIN_PAUSE: Duration = Duration::from_millis(20);
 
@@ -24,21 +24,22 @@ impl Timing {
     pub fn pause(self, pace: Pace) -> Duration {
         let pause = match pace {
             Pace::Calm => self.interval,
-            Pace::Confirming => (self.interval / 2).min(MAX_CONFIRM_PAUSE),
+            Pace::Watching => self.interval.min(WATCH_PAUSE),
+            Pace::Confirming => self.pause(Pace::Watching) / 2,
             Pace::Verifying => VERIFY_PAUSE.min(self.interval),
         };
         pause.max(MIN_PAUSE)
     }
 
-    /// From one look to the next it takes the interval, and as long as a silent node is waited for. Evidence may
+    /// From one look to the next it takes a pause, and as long as a silent node is waited for. Evidence may
     /// be twice as old.
     pub fn max_evidence_age_ms(self) -> u64 {
-        ((self.interval + MAX_ANSWER) * 2).as_millis() as u64
+        ((self.pause(Pace::Watching) + MAX_ANSWER) * 2).as_millis() as u64
     }
 
     /// Looks closer together than this count as one round.
     pub fn round_gap_ms(self) -> u64 {
-        (self.interval * 4 / 5).as_millis() as u64
+        (self.pause(Pace::Watching) * 4 / 5).as_millis() as u64
     }
 
     /// The same for a death that the host proves.

@@ -1,6 +1,6 @@
 //! PURE. Is a repaired node really back? Ready, caught up, and of one state with the others.
 
-use crate::decide::plan::Action;
+use crate::decide::step::Action;
 use crate::observe::observation::{Observation, ProcessState, not_ready};
 use api::cluster::{Report, Role, StateChecksum};
 use monitor_observe::FaultKind;
@@ -14,9 +14,9 @@ const OUR_OPERATIONS: [&str; 5] = ["force_sync", "rejoin", "rebuild_db", "cleanu
 /// How long the outcome of a step is waited for.
 pub const fn limit_ms(action: Action) -> u64 {
     match action {
-        Action::Backup | Action::StepDown => 5_000,
+        Action::Backup | Action::StepDown | Action::CleanUpResources => 5_000,
         Action::CancelOperation => 10_000,
-        Action::ForceSync | Action::Rejoin | Action::Snapshot => 60_000,
+        Action::ForceSync | Action::Rejoin | Action::Snapshot | Action::SetAside => 60_000,
         _ => 30_000,
     }
 }
@@ -120,7 +120,7 @@ fn not_whole(target: &Target, report: &Report) -> Option<String> {
         Action::Rejoin | Action::ForceSync if !report.log.healthy => {
             Some("its log is not healthy yet".into())
         }
-        Action::Rejoin | Action::ForceSync | Action::StartProcess
+        Action::Rejoin | Action::ForceSync | Action::SetAside | Action::StartProcess
             if target.votes && report.status.learners.contains(name) =>
         {
             Some("it has no vote yet".into())

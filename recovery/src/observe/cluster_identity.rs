@@ -9,7 +9,7 @@
 use crate::audit::incident_history::IncidentHistory;
 use crate::observe::incidents::{Incident, Proof};
 use crate::observe::observation::Observation;
-use monitor_observe::FaultKind;
+use monitor_observe::Cause;
 use std::collections::BTreeSet;
 
 /// Which cluster answers.
@@ -51,15 +51,20 @@ pub fn compare(look: &Observation, history: &IncidentHistory) -> Comparison {
     let holds = if tasks == 0 { "is empty".to_owned() } else { format!("holds {tasks} tasks") };
     let mut evidence = vec![format!("cluster replaced: {known} is gone, {found} {holds}")];
     evidence.extend(reported().map(|(node, id)| format!("{node} reports cluster {id}")));
-    let incident = Incident {
-        kind: FaultKind::SplitBrain,
-        nodes: look.nodes.keys().cloned().collect(),
-        evidence,
-        proof: Proof::Replaced { known: known.clone(), found: found.clone() },
-    };
+    let proof = Proof::Replaced { known: known.clone(), found: found.clone() };
+    let incident =
+        Incident::remembered(Cause::ClusterReplaced, look.nodes.keys().cloned().collect(), evidence, proof);
     if history.open.values().any(|open| open.acknowledged && open.key() == incident.key()) {
         let why = format!("looks after cluster {found}, which an operator accepted in place of {known}");
         return Comparison::Adopt { id: found, why };
     }
     Comparison::Replaced(incident)
+}
+
+/// The configured nodes that are not members, if the leader of the known cluster says something new about that.
+pub fn changed_non_members<'a>(look: &'a Observation, history: &IncidentHistory) -> Option<&'a [String]> {
+    let (leader, report) = look.cluster.acting_leader()?;
+    let is_authority =
+        report.status.cluster_id == history.cluster_id && look.nodes.get(leader.name())?.is_healthy();
+    (is_authority && look.cluster.non_members != history.non_members).then_some(&look.cluster.non_members)
 }

@@ -2,19 +2,17 @@
 //!
 //! Of earlier rounds only so much is remembered as it takes to say for how long something has lasted.
 
-use crate::observe::observation::Sighting;
 use jiff::Timestamp;
 use monitor_observe::detectors::{Limits, Window, detect_all};
-use monitor_observe::{ClusterSnapshot, FaultKind, Memory, NodeReport, Severity};
+use monitor_observe::{ClusterSnapshot, FaultKind, Finding, Memory, NodeReport, Severity};
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 /// How far back the detectors see, seconds.
 const WINDOW_SECONDS: f64 = 60.0;
 
-/// Faults of workers and tasks are no node's: nothing here could repair them.
-fn is_of_work(kind: FaultKind) -> bool {
-    matches!(kind, FaultKind::UnplaceableTasks | FaultKind::WorkerHeld)
+/// Findings about workers, tasks and this daemon itself are for the monitor to report.
+fn is_left_to_monitor(kind: FaultKind) -> bool {
+    matches!(kind, FaultKind::UnplaceableTasks | FaultKind::WorkerHeld | FaultKind::RecoveryDown)
 }
 
 /// The daemon's view of its nodes over time.
@@ -29,11 +27,11 @@ pub struct Detection {
 
 impl Detection {
     /// Detection for the nodes with these ids, by the addresses at which they are asked.
-    pub fn new(by_address: BTreeMap<String, String>, interval: Duration) -> Self {
+    pub fn new(by_address: BTreeMap<String, String>) -> Self {
         // The confirmation is counted here, over this daemon's own rounds.
         let limits = Limits { confirmations: 1, ..Limits::default() };
-        let window = Window::reaching_back(WINDOW_SECONDS, interval.as_secs_f64());
-        Detection { by_address, window, memory: Memory::default(), limits, round: 0 }
+        let window = Window::reaching_back(WINDOW_SECONDS, crate::decide::timing::VERIFY_PAUSE.as_secs_f64());
+        Detection { memory: Memory::naming(by_address.clone()), by_address, window, limits, round: 0 }
     }
 
     /// The id of the node that is asked at this address.
@@ -42,24 +40,17 @@ impl Detection {
     }
 
     /// Takes in one round: the cluster as it shows, and what is wrong in it.
-    pub fn see(&mut self, answers: &[NodeReport], at: Timestamp) -> (ClusterSnapshot, Vec<Sighting>) {
+    pub fn see(&mut self, answers: &[NodeReport], at: Timestamp) -> (ClusterSnapshot, Vec<Finding>) {
         self.round += 1;
         let snapshot = ClusterSnapshot::join(answers, &self.memory, self.round, at);
-        let findings = detect_all(&snapshot, &self.window, &self.limits);
-        let sightings = findings
-            .into_iter()
-            // What tasks ask for is for whoever submitted them to repair.
-            .filter(|f| f.severity > Severity::Info && !is_of_work(f.kind))
-            .map(|finding| {
-                let mut nodes: Vec<String> =
-                    finding.nodes.iter().map(|name| self.node_at(name).unwrap_or(name).clone()).collect();
-                nodes.sort();
-                nodes.dedup();
-                Sighting { kind: finding.kind, nodes, evidence: finding.evidence }
-            })
-            .collect();
+        let mut findings = detect_all(&snapshot, &self.window, &self.limits);
+        findings.retain(|finding| finding.severity > Severity::Info && !is_left_to_monitor(finding.kind));
+        for finding in &mut findings {
+            finding.nodes.sort();
+            finding.nodes.dedup();
+        }
         self.memory.learn(&snapshot);
         self.window.push(&snapshot);
-        (snapshot, sightings)
+        (snapshot, findings)
     }
 }

@@ -5,15 +5,17 @@ pub mod cluster_identity;
 pub mod detection;
 pub mod incidents;
 pub mod observation;
+pub mod probes;
 
 use crate::act::Actuators;
+use crate::act::processes::is_starved;
 use crate::config::Config;
 use crate::decide::timing::MAX_ANSWER;
 use crate::error::RecoveryError;
 use crate::observe::detection::Detection;
 use crate::observe::observation::{NodeView, Observation, ProcessState};
 use jiff::Timestamp;
-use monitor_observe::Scraper;
+use monitor_observe::{ScrapeFailure, Scraper};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -54,6 +56,8 @@ pub struct Observer {
     detection: Detection,
     actuators: Actuators,
     monitor: Option<(reqwest::Client, String)>,
+    secure: bool,
+    answer_limit: Duration,
 }
 
 impl Observer {
@@ -67,7 +71,7 @@ impl Observer {
             client::http::Access::from_flags(config.token_file.as_deref(), config.ca_path.as_deref())
                 .map_err(|e| setup("access to the nodes", e.to_string()))?;
         let answer_limit = interval.clamp(MIN_ANSWER, MAX_ANSWER);
-        let scraper = Scraper::with_access(addresses, answer_limit, access, config.enable_tls)
+        let scraper = Scraper::with_access(addresses, MIN_ANSWER, access, config.enable_tls)
             .map_err(|e| setup("scraper", e.to_string()))?;
         let monitor = match &config.monitor_url {
             Some(url) => {
@@ -80,13 +84,23 @@ impl Observer {
             }
             None => None,
         };
-        Ok(Observer { scraper, detection: Detection::new(by_address, interval), actuators, monitor })
+        Ok(Observer {
+            scraper,
+            detection: Detection::new(by_address),
+            actuators,
+            monitor,
+            secure: config.enable_tls,
+            answer_limit,
+        })
     }
 
     /// One look: every node's report, the process of those that gave none, and the findings.
-    pub async fn look(&mut self, clock: &Clock) -> Observation {
+    /// If a node is `known_silent`, the look does not wait long for it.
+    pub async fn look(&mut self, clock: &Clock, known_silent: bool) -> Observation {
+        self.scraper.wait_for(if known_silent { MIN_ANSWER } else { self.answer_limit });
         let (reports, witness) = tokio::join!(self.scraper.round(), self.ask_monitor());
-        let (snapshot, sightings) = self.detection.see(&reports, clock.now());
+        let (mut snapshot, findings) = self.detection.see(&reports, clock.now());
+        snapshot.secure = self.secure;
         let mut nodes = BTreeMap::new();
         for answer in reports {
             let Some(id) = self.detection.node_at(&answer.address) else { continue };
@@ -97,13 +111,20 @@ impl Observer {
                     self.actuators.learn(id, report.status.pid).await;
                     ProcessState::NotAsked
                 }
-                Err(_) => self.actuators.probe(id, goodbye).await,
+                Err(failure) => match self.actuators.probe(id, goodbye).await {
+                    ProcessState::Running { pid: Some(pid) }
+                        if matches!(failure, ScrapeFailure::TimedOut { .. }) && is_starved(pid).await =>
+                    {
+                        ProcessState::Starved { pid }
+                    }
+                    process => process,
+                },
             };
             let startable = self.actuators.can_start(id);
             let report = answer.outcome.map(Box::new);
             nodes.insert(id.clone(), NodeView { report, process, startable });
         }
-        Observation { at_ms: clock.now_ms(), nodes, sightings, witness }
+        Observation { at_ms: clock.now_ms(), nodes, findings, cluster: snapshot.into(), witness }
     }
 
     /// What the monitor says, as one more witness. Its silence says nothing.

@@ -1,9 +1,10 @@
 //! PURE. What one look at the cluster brought: every node's report, its process, and the findings.
 
 use api::cluster::{Report, Role};
-use monitor_observe::FaultKind;
 use monitor_observe::ScrapeFailure;
+use monitor_observe::{ClusterSnapshot, FaultKind, Finding};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// What the host knows of a node's process.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -15,6 +16,11 @@ pub enum ProcessState {
     },
     /// It exists and gets no processor time: somebody paused it (SIGSTOP).
     Paused {
+        /// Its pid.
+        pid: i32,
+    },
+    /// It is ready to run, and gets almost no CPU.
+    Starved {
         /// Its pid.
         pid: i32,
     },
@@ -98,26 +104,17 @@ pub fn not_ready(report: &Report) -> Option<String> {
     None
 }
 
-/// Something that a detector named.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Sighting {
-    /// Which failure.
-    pub kind: FaultKind,
-    /// The nodes it is about, sorted.
-    pub nodes: Vec<String>,
-    /// What was seen, a sentence each.
-    pub evidence: Vec<String>,
-}
-
 /// One look at the cluster.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub struct Observation {
     /// When it was complete, Unix milliseconds on the daemon's steady clock.
     pub at_ms: u64,
     /// Every configured node by id.
     pub nodes: BTreeMap<String, NodeView>,
     /// What the detectors named.
-    pub sightings: Vec<Sighting>,
+    pub findings: Vec<Finding>,
+    /// The cluster as the detectors saw it.
+    pub cluster: Arc<ClusterSnapshot>,
     /// What an additional witness (the monitor) says.
     pub witness: Vec<String>,
 }
@@ -147,7 +144,7 @@ impl Observation {
 
     /// True where a detector names this fault at the node.
     pub fn shows(&self, kind: FaultKind, node: &str) -> bool {
-        self.sightings.iter().any(|s| s.kind == kind && s.nodes.iter().any(|named| named == node))
+        self.findings.iter().any(|s| s.kind == kind && s.nodes.iter().any(|named| named == node))
     }
 
     /// The highest commit index that any node named.
@@ -171,7 +168,7 @@ impl Observation {
         !self.nodes.is_empty()
             && self.reports().next().is_none()
             && self.nodes.values().any(|view| {
-                use ProcessState::{Dead, Emptied, Paused, Pending, Running, Stopped};
+                use ProcessState::{Dead, Emptied, Paused, Pending, Running, Starved, Stopped};
                 !matches!(
                     view.process,
                     Dead { .. }
@@ -180,6 +177,7 @@ impl Observation {
                         | Pending { .. }
                         | Running { .. }
                         | Paused { .. }
+                        | Starved { .. }
                 )
             })
     }
@@ -197,7 +195,15 @@ impl Observation {
     /// Voters that serve. A learner may go by the name of a voter that it will replace, and has no vote yet.
     pub fn healthy_voters(&self) -> Vec<String> {
         let votes = |node: &String| self.report_of(node).is_some_and(|r| r.status.role != Role::Learner);
-        self.healthy().into_iter().filter(votes).collect()
+        let persists = |node: &String| {
+            self.cluster.service_of(node).is_none_or(|service| service.cannot_persist.is_none())
+        };
+        self.healthy().into_iter().filter(votes).filter(persists).collect()
+    }
+
+    /// Whether too few voters can persist a write for the cluster to commit one.
+    pub fn lacks_quorum(&self) -> bool {
+        self.cluster.quorum.copies.len() <= self.voters().len() / 2
     }
 
     /// Nodes that serve.

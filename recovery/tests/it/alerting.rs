@@ -3,19 +3,19 @@
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::routing::post;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use recovery::act::alert_changes::Alert;
 use recovery::act::alerts;
 use recovery::config::Loaded;
-use recovery::driver::{Published, Shared};
 use recovery::metrics::Metrics;
 use recovery::observe::Clock;
+use recovery::status::{Published, Shared};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::Notify;
+
 use tokio_util::sync::CancellationToken;
 
 /// The credentials that came with a message, and the message.
@@ -59,11 +59,7 @@ impl Inbox {
 
 fn shared(alerts: Vec<Alert>) -> Arc<Shared> {
     let published = Published { alerts: Some(alerts), ..Published::default() };
-    Arc::new(Shared {
-        published: RwLock::new(published),
-        wake: Notify::new(),
-        metrics: Metrics::new().unwrap(),
-    })
+    Arc::new(Shared::new(published, Metrics::new().unwrap()))
 }
 
 fn needs_an_operator(id: &str) -> Alert {

@@ -146,7 +146,7 @@ fn repairs_never_overlap() {
     for step in 1..100 {
         let mut seen =
             look(2_000 + step * 200, [well("n1"), refusing(ProcessState::Running { pid: None }), well("n3")]);
-        seen.sightings =
+        seen.findings =
             vec![sighting(FaultKind::ProcessCrash, &["n2"]), sighting(FaultKind::SlowFollower, &["n2"])];
         let decision = daemon.sees(&seen);
         assert!(decision.start.is_empty());
@@ -170,7 +170,7 @@ fn failed_attempts_end_with_a_page_and_a_person_gives_another_try() {
     assert!(starts[1] - starts[0] >= 10 && starts[2] - starts[1] >= 20, "{starts:?}");
     assert_eq!((daemon.last().phase, daemon.last().gate), (Phase::NeedsPerson, Some(Gate::Budget)));
     let pages = daemon.records.iter().filter(|r| r.phase == Phase::NeedsPerson).count();
-    assert_eq!(pages, 1, "said once, not every round");
+    assert_eq!(pages, 3, "said once for each failed start, not every round");
     let mut daemon = daemon.restarted();
     for second in 400..500u64 {
         assert!(
@@ -178,7 +178,7 @@ fn failed_attempts_end_with_a_page_and_a_person_gives_another_try() {
             "a restart of the daemon forgets nothing"
         );
     }
-    // The node comes back by other executor; after the hold time its budget is fresh.
+    // The node comes back by other means; after the hold time its budget is fresh.
     for second in 500..520u64 {
         daemon.sees(&look(second * 1_000, all_well()));
     }
@@ -231,12 +231,12 @@ fn the_brake_an_acknowledgement_and_denials_survive_a_restart() {
     for second in 1..10 {
         assert!(daemon.starts(second * 1_000, n2_dead()).is_empty());
     }
-    assert_eq!(daemon.phases(), [Phase::Brake, Phase::Seen, Phase::Denied]);
+    assert_eq!(daemon.phases(), [Phase::Brake, Phase::Seen, Phase::NeedsPerson]);
     let mut daemon = daemon.restarted();
     for second in 10..20 {
         assert!(daemon.starts(second * 1_000, n2_dead()).is_empty());
     }
-    assert_eq!(daemon.phases(), [Phase::Brake, Phase::Seen, Phase::Denied], "nothing is said twice");
+    assert_eq!(daemon.phases(), [Phase::Brake, Phase::Seen, Phase::NeedsPerson], "nothing is said twice");
     let mut release = Record::new(at(20_000), "daemon", Phase::Brake, 20, "go on");
     release.on = Some(false);
     daemon.history.take(&release);
@@ -253,7 +253,7 @@ fn the_lease_is_left_to_those_who_can_take_the_step() {
             let report = Err(ScrapeFailure::TimedOut { connected: true, waited_ms: 500 });
             let hangs = NodeView { report, process: ProcessState::Paused { pid: 7 }, startable };
             let mut seen = look(1_000 * round, [well("n1"), hangs, well("n3")]);
-            seen.sightings = vec![sighting(FaultKind::Deadlock, &["n2"])];
+            seen.findings = vec![sighting(FaultKind::Deadlock, &["n2"])];
             daemon.sees(&seen).wants_lease()
         };
         (1..20).map(wants).last().unwrap()
@@ -280,7 +280,7 @@ fn what_is_not_repaired_is_paged_once_and_ends_by_itself() {
     let mut daemon = Daemon::new();
     let split = |at_ms| {
         let mut seen = look(at_ms, all_well());
-        seen.sightings = vec![sighting(FaultKind::SplitBrain, &["n1", "n2"])];
+        seen.findings = vec![sighting(FaultKind::SplitBrain, &["n1", "n2"])];
         seen
     };
     for second in 1..10 {

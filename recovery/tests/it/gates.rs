@@ -1,7 +1,10 @@
 //! Policy, diagnosis and verification as tables.
 
+use crate::sample::diagnose;
+use crate::sample::found;
 use crate::sample::{case, dead, look, refusing, report, sighting, silent, target, well};
 use monitor_observe::FaultKind::{self, *};
+use monitor_observe::{Cause, Finding};
 use recovery::act::lease::Lease;
 use recovery::audit::incident_history::AttemptHistory;
 use recovery::decide::plan::{Next, Plan, PlanInput, Risk, plan};
@@ -10,20 +13,15 @@ use recovery::decide::policy::{
     judge,
 };
 use recovery::decide::verify::{self, Judgement};
-use recovery::observe::incidents::{Incident, Proof, diagnose};
-use recovery::observe::observation::{NodeView, ProcessState, Sighting};
+use recovery::observe::incidents::{Incident, Proof};
+use recovery::observe::observation::{NodeView, ProcessState};
 
 fn names(ids: &[&str]) -> Vec<String> {
     ids.iter().map(|id| (*id).to_owned()).collect()
 }
 
 fn crash_plan() -> Plan {
-    let incident = Incident {
-        kind: ProcessCrash,
-        nodes: names(&["n2"]),
-        evidence: vec!["gone".into()],
-        proof: Proof::Dead,
-    };
+    let incident = Incident::remembered(Cause::Crashed, names(&["n2"]), vec!["gone".into()], Proof::Dead);
     plan("f", &incident, case(&look(1, [well("n1"), dead(), well("n3")])), 1)
 }
 
@@ -158,7 +156,7 @@ fn recovery_checks_quorum() {
 
 fn incidents(nodes: [NodeView; 3], seen: &[(FaultKind, &[&str])]) -> Vec<String> {
     let mut look = look(1_000, nodes);
-    look.sightings = seen.iter().map(|(kind, nodes)| sighting(*kind, nodes)).collect();
+    look.findings = seen.iter().map(|(kind, nodes)| sighting(*kind, nodes)).collect();
     diagnose(&look).iter().map(Incident::key).collect()
 }
 
@@ -172,7 +170,7 @@ fn each_thing_that_is_wrong_is_explained_once() {
             [dead(), well("n2"), well("n3")],
             &[
                 (ProcessCrash, &["n1"]),
-                (TermDivergence, &[]),
+                (TermDivergence, &["n1"]),
                 (NetworkPartition, &["n1"]),
                 (SlowFollower, &["n1"])
             ]
@@ -215,36 +213,32 @@ fn each_thing_that_is_wrong_is_explained_once() {
 #[test]
 fn a_damaged_database_explains_an_operation_that_takes_long_and_no_deadlock() {
     let damaged = sighting(DatabaseCorruption, &["n2"]);
-    for (evidence, incidents) in [
-        ("n2's rebuild_db runs for 80 s, limit 60 s", 1),
-        ("n2 applied nothing for 80 s, 7 committed entries wait", 2),
-    ] {
-        let stands_still = Sighting { evidence: vec![evidence.into()], ..sighting(Deadlock, &["n2"]) };
+    for (cause, incidents) in [(Cause::OperationOverdue, 1), (Cause::ThreadStuck, 2)] {
+        let stands_still = found(cause, &["n2"]);
         let mut look = look(1_000, [well("n1"), well("n2"), well("n3")]);
-        look.sightings = vec![damaged.clone(), stands_still];
-        assert_eq!(diagnose(&look).len(), incidents, "{evidence}");
+        look.findings = vec![damaged.clone(), stands_still];
+        assert_eq!(diagnose(&look).len(), incidents, "{cause:?}");
     }
 }
 
 /// Otherwise an operator would hear of the dead node only, and not that the cluster stands still.
 #[test]
 fn no_dead_or_stuck_node_explains_that_the_others_elect_nobody() {
-    let evidence = vec!["no leader for 16 s, though 2 of 3 voters are up".to_owned()];
-    let leaderless = Sighting { evidence, ..sighting(TermDivergence, &[]) };
-    let seen_with = |nodes, others: &[Sighting]| {
+    let leaderless = found(Cause::NoLeader, &[]);
+    let seen_with = |nodes, others: &[Finding]| {
         let mut look = look(1_000, nodes);
-        look.sightings = others.iter().cloned().chain([leaderless.clone()]).collect();
+        look.findings = others.iter().cloned().chain([leaderless.clone()]).collect();
         diagnose(&look)
     };
     let all_well = || [well("n1"), well("n2"), well("n3")];
     let crash = seen_with([dead(), well("n2"), well("n3")], &[]);
     let stuck = seen_with(all_well(), &[sighting(Deadlock, &["n1"])]);
     for incidents in [crash, stuck] {
-        assert!(incidents.len() == 2 && incidents[1].is_leaderless(), "{incidents:?}");
+        assert!(incidents.len() == 2 && incidents[1].cause == Cause::NoLeader, "{incidents:?}");
         let look = look(1_000, all_well());
         let next = plan("f", &incidents[1], case(&look), 1).next;
         assert!(
-            matches!(&next, Next::Operator(why) if why.contains("start every node that is down")),
+            matches!(&next, Next::Operator(why) if why.contains("Start every node that is down")),
             "{next:?}"
         );
     }
@@ -256,7 +250,7 @@ fn only_the_host_proves_a_death() {
     let at = |view: NodeView, named: bool| {
         let mut look = look(1_000, [well("n1"), view, well("n3")]);
         if named {
-            look.sightings = vec![sighting(ProcessCrash, &["n2"])];
+            look.findings = vec![sighting(ProcessCrash, &["n2"])];
         }
         diagnose(&look).first().map(|incident| incident.proof.clone())
     };
@@ -271,7 +265,7 @@ fn only_the_host_proves_a_death() {
     assert_eq!(at(silent(), false), None);
     for view in [running(), refusing(ProcessState::Unclear { why: "x".into() }), silent()] {
         let mut look = look(1_000, [well("n1"), view, well("n3")]);
-        look.sightings = vec![sighting(ProcessCrash, &["n2"])];
+        look.findings = vec![sighting(ProcessCrash, &["n2"])];
         assert!(diagnose(&look).iter().all(|incident| plan("f", incident, case(&look), 1).step().is_none()));
     }
 }
@@ -308,7 +302,7 @@ fn a_pod_that_is_replaced_is_neither_stopped_nor_cut_off() {
     let why = "kubernetes: n2 is being deleted";
     let replaced = NodeView { process: ProcessState::Pending { why: why.into() }, ..silent() };
     let mut look = look(1_000, [well("n1"), replaced, well("n3")]);
-    look.sightings = vec![sighting(NetworkPartition, &["n2"])];
+    look.findings = vec![sighting(NetworkPartition, &["n2"])];
     let incidents = diagnose(&look);
     assert_eq!(incidents.len(), 1, "{incidents:?}");
     assert_eq!(incidents[0].proof, Proof::Pending(why.into()));

@@ -1,26 +1,30 @@
 //! Which step comes next, as a table of faults and what was tried; and whole repairs.
 
+use crate::sample::diagnose;
+use crate::sample::found;
 use crate::sample::{case, look, refusing, reporting, sighting, well};
 use crate::simulated::Daemon;
 use api::cluster::{Operation, Report, Role};
+use monitor_observe::Cause;
 use monitor_observe::FaultKind::{self, *};
 use recovery::audit::record::Outcome;
-use recovery::decide::plan::{Action, Next, PastStep, PlanInput, Step, plan};
-use recovery::observe::incidents::diagnose;
-use recovery::observe::observation::{NodeView, Observation, ProcessState, Sighting};
+use recovery::decide::plan::{Next, PastStep, PlanInput, plan};
+use recovery::decide::step::{Action, Step};
+use recovery::observe::observation::{NodeView, Observation, ProcessState};
 
 /// What would be done on seeing this, after these steps.
 fn next_after(look: &Observation, taken: &[PastStep], age_ms: u64) -> String {
     let cause = diagnose(look).remove(0);
     match plan("f", &cause, PlanInput { taken, age_ms, backup: false, ..case(look) }, 1).next {
         Next::Take(step) => step.to_string(),
+        Next::Contained(why) => format!("contained: {why}"),
         Next::Wait(why) => format!("wait: {why}"),
         Next::Operator(why) => format!("operator: {why}"),
     }
 }
 
 fn seen(kind: FaultKind, nodes: &[&str], views: [NodeView; 3]) -> Observation {
-    Observation { sightings: vec![sighting(kind, nodes)], ..look(1_000, views) }
+    Observation { findings: vec![sighting(kind, nodes)], ..look(1_000, views) }
 }
 
 fn n2(change: impl FnOnce(&mut Report)) -> [NodeView; 3] {
@@ -55,66 +59,16 @@ fn each_fault_has_its_ladder() {
         (seen(DatabaseCorruption, &["n2"], n2(|r| r.db.healthy = false)), "rebuild the database of n2"),
         (seen(Deadlock, &["n2"], plain()), "restart the process of n2"),
         (seen(Deadlock, &["n1"], plain()), "move leadership away from n1"),
-        (seen(ResourceExhaustion, &["n2"], plain()), "free disk space and memory of n2"),
-        (seen(SlowFollower, &["n2"], plain()), "operator: it works, so it stays"),
-        (seen(NetworkPartition, &["n2"], plain()), "operator: nothing is restarted for a broken network"),
-        (seen(TermDivergence, &["n2"], plain()), "operator: nothing is restarted for repeated elections"),
+        (seen(ResourceExhaustion, &["n2"], plain()), "free disk space, memory and descriptors of n2"),
+        (seen(SlowFollower, &["n2"], plain()), "keep leadership and reads away from n2"),
+        (seen(NetworkPartition, &["n2"], plain()), "contained: "),
+        (seen(TermDivergence, &["n2"], plain()), "keep leadership and reads away from n2"),
         (seen(ClockOffset, &["n2"], plain()), "operator: "),
     ];
     for (look, expected) in table {
         let next = next_after(&look, &[], old);
-        assert!(next.starts_with(expected), "{:?}: {next}", look.sightings);
+        assert!(next.starts_with(expected), "{:?}: {next}", look.findings);
     }
-}
-
-/// Cleaning up frees no descriptor, a new process frees no disk, and a node that works is not restarted among three.
-#[test]
-fn each_resource_has_the_steps_that_help_against_it() {
-    let (disk, memory) = ("free disk space and memory of n2", "free disk space and memory of n2");
-    let short = |change: fn(&mut Report), voters: usize| {
-        let voters: Vec<String> = (1..=voters).map(|n| format!("n{n}")).collect();
-        let with = |node: &str, change: fn(&mut Report)| {
-            reporting(node, |r| {
-                r.status.voters = voters.clone();
-                change(r);
-            })
-        };
-        seen(ResourceExhaustion, &["n2"], [with("n1", |_| {}), with("n2", change), with("n3", |_| {})])
-    };
-    let no_disk = |r: &mut Report| r.resources.disk_usage = 97.0;
-    let no_memory = |r: &mut Report| r.resources.memory_usage = 95.0;
-    let no_descriptors = |r: &mut Report| r.resources.open_fds = 990;
-    let hangs = |r: &mut Report| {
-        r.resources.open_fds = 1_000;
-        r.health.status = api::cluster::HealthStatus::Failing;
-    };
-    let votes = |r: &mut Report| {
-        r.resources.open_fds = 990;
-        (r.status.role, r.status.current_leader) = (Role::Candidate, None);
-        r.health.status = api::cluster::HealthStatus::Failing;
-    };
-    let cleaned = [failed(Action::CleanUpResources, "n2")];
-    let (restart, operator) = ("restart the process of n2", "operator: ");
-    let table = [
-        (short(no_disk, 3), disk, operator),
-        (short(no_disk, 5), disk, operator),
-        (short(no_memory, 3), memory, operator),
-        (short(no_memory, 5), memory, restart),
-        (short(no_descriptors, 3), "operator: restart it while", operator),
-        (short(no_descriptors, 5), restart, restart),
-        (short(hangs, 3), restart, restart),
-        (short(votes, 3), operator, operator),
-    ];
-    for (i, (look, first, then)) in table.iter().enumerate() {
-        let (next, later) = (next_after(look, &[], 0), next_after(look, &cleaned, 0));
-        assert!(next.starts_with(first) && later.starts_with(then), "{i}: {next}; {later}");
-    }
-    // One that hangs for want of descriptors does not work: it is restarted also among three.
-    let mut daemon = Daemon::repairing();
-    for second in 1..5 {
-        daemon.sees(&Observation { at_ms: second * 1_000, ..short(hangs, 3) });
-    }
-    assert_eq!(daemon.steps, [restart]);
 }
 
 #[test]
@@ -164,12 +118,8 @@ fn only_what_hangs_is_cancelled_and_nobody_is_restarted_for_it() {
             duration_seconds: 90.0,
             detail: String::new(),
         };
-        let evidence = vec![format!("n2's {kind} runs for 90 s, limit 60 s")];
-        let sighting = Sighting { evidence, ..sighting(Deadlock, &["n2"]) };
-        Observation {
-            sightings: vec![sighting],
-            ..look(1, n2(|r| r.operations.operations = vec![operation]))
-        }
+        let sighting = found(Cause::OperationOverdue, &["n2"]);
+        Observation { findings: vec![sighting], ..look(1, n2(|r| r.operations.operations = vec![operation])) }
     };
     assert!(next_after(&busy("backup"), &[], 0).starts_with("operator: n2 works on backup"));
     assert_eq!(next_after(&busy("store_write"), &[], 0), "cancel store_write-7 on n2");
@@ -188,7 +138,7 @@ fn only_a_leader_that_others_replaced_is_fenced() {
         next_after(&seen(SplitBrain, &["n1"], views), &[], 0)
     };
     assert_eq!(old_leader(|_| {}), "move leadership away from n1");
-    let nothing = "operator: nothing is touched and nothing merged; keep every data directory";
+    let nothing = "operator: nothing is touched and nothing merged. Restart and merge nothing. Keep every data directory, and find out which processes run on which data.";
     assert_eq!(old_leader(|r| r.status.cluster_id = Some("d".into())), nothing, "two clusters");
     assert_eq!(old_leader(|r| r.status.node_id = "n2".into()), nothing, "a cloned data directory");
     let one_term = [well("n1"), reporting("n2", |r| r.status.role = Role::Leader), well("n3")];

@@ -2,6 +2,7 @@
 
 mod alerting;
 mod api_calls;
+mod containment;
 mod decisions;
 mod fake;
 mod gates;

@@ -16,8 +16,8 @@ fn all_well() -> [NodeView; 3] {
 }
 
 fn with(at_ms: u64, nodes: [NodeView; 3], faults: &[(FaultKind, &[&str])]) -> Observation {
-    let sightings = faults.iter().map(|(kind, nodes)| sighting(*kind, nodes)).collect();
-    Observation { sightings, ..look(at_ms, nodes) }
+    let findings = faults.iter().map(|(kind, nodes)| sighting(*kind, nodes)).collect();
+    Observation { findings, ..look(at_ms, nodes) }
 }
 
 /// `n1` to `n5`, all voters.
@@ -80,15 +80,21 @@ fn rule_1_no_repair_takes_the_quorum() {
     let joins = |at_ms| with(at_ms, [well("n1"), well("n2"), learns()], &[(Deadlock, &["n2"])]);
     assert!(steps_of(&mut daemon, 1..100, joins).is_empty());
     refused(1, "one of three hangs, another one has no vote yet", &daemon);
-    // A node that works, however slowly, is restarted only with a spare.
-    let mut daemon = Daemon::repairing();
-    let slow = |at_ms| with(at_ms, all_well(), &[(SlowFollower, &["n2"]), (ResourceExhaustion, &["n3"])]);
-    assert_eq!(steps_of(&mut daemon, 1..100, slow), ["free disk space and memory of n3"]);
-    let slow = |down: &'static [&str]| move |at_ms| five(at_ms, down, &[(SlowFollower, &["n2"])]);
-    let mut daemon = Daemon::repairing();
-    assert!(steps_of(&mut daemon, 1..100, slow(&["n5"])).is_empty());
-    refused(1, "one of five is down, another one is slow", &daemon);
-    assert_eq!(steps_of(&mut Daemon::repairing(), 1..100, slow(&[])), ["restart the process of n2"]);
+    // A node that works is restarted only while every other voter is healthy, and never for being slow.
+    let restarts = |down: &'static [&str], cause| {
+        let findings = vec![crate::sample::found(cause, &["n2"])];
+        let mut daemon = Daemon::repairing();
+        let steps = steps_of(&mut daemon, 1..100, |at_ms| {
+            let views = five(at_ms, down, &[]).nodes.into_values();
+            Observation { findings: findings.clone(), ..crate::sample::look_with(at_ms, views, |_, _| {}) }
+        });
+        (steps.iter().filter(|step| step.starts_with("restart")).count(), daemon)
+    };
+    let (count, daemon) = restarts(&["n5"], monitor_observe::Cause::Memory);
+    assert_eq!(count, 0);
+    refused(1, "one of five is down, another one is short of memory", &daemon);
+    assert_eq!(restarts(&[], monitor_observe::Cause::Memory).0, 1);
+    assert_eq!(restarts(&[], monitor_observe::Cause::SlowLink).0, 0);
 }
 
 #[test]
@@ -96,8 +102,8 @@ fn rule_2_one_destructive_repair_at_a_time_and_only_with_the_lease() {
     let mut daemon = Daemon::repairing();
     let two = |at_ms| five(at_ms, &[], &[(StateDivergence, &["n2"]), (Deadlock, &["n3"])]);
     daemon.policy.backup = false;
-    assert_eq!(steps_of(&mut daemon, 1..30, two), ["replace the state of n2 with the majority's"]);
-    refused(2, "a second node hangs while one is being repaired", &daemon);
+    assert_eq!(steps_of(&mut daemon, 1..30, two), ["restart the process of n3"]);
+    refused(2, "a second node's state differs while one is being repaired", &daemon);
     for lease in [Lease::Asked, Lease::Taken, Lease::Unavailable] {
         let mut daemon = Daemon::repairing();
         daemon.lease = lease;
@@ -324,7 +330,10 @@ fn rule_8_a_dry_run_goes_the_same_way_up_to_the_step() {
 fn rule_9_what_does_not_help_is_not_repeated_for_ever() {
     for kind in FaultKind::ALL {
         let mut daemon = Daemon::repairing();
-        let steps = steps_of(&mut daemon, 1..700, |at_ms| with(at_ms, all_well(), &[(kind, &["n1"])]));
+        let mut steps = steps_of(&mut daemon, 1..700, |at_ms| with(at_ms, all_well(), &[(kind, &["n1"])]));
+        // A containment that is not in force is renewed, until the budget is spent.
+        assert!(steps.len() <= recovery::decide::policy::MAX_STEPS_IN_WINDOW, "{kind}: {steps:?}");
+        steps.retain(|step| !step.starts_with("keep leadership") && !step.starts_with("transfer leadership"));
         assert!(steps.len() <= 3, "{kind}: {steps:?}");
         let mut different = steps.clone();
         different.dedup();
@@ -358,7 +367,7 @@ fn rule_10_where_nobody_can_say_who_is_right_nothing_is_replaced() {
     let seen: &[(FaultKind, &[&str])] =
         &[(ResourceExhaustion, &["n3"]), (ClockOffset, &["n3"]), (DatabaseCorruption, &["n2"])];
     let steps = steps_of(&mut daemon, 1..25, |at_ms| with(at_ms, all_well(), seen));
-    assert_eq!(steps, ["free disk space and memory of n3"]);
+    assert_eq!(steps, ["free disk space, memory and descriptors of n3"]);
     refused(10, "a damaged database while a node is being repaired whose clock is off", &daemon);
     // Of those that disagree any may be wrong, and the rest may be no quorum.
     let mut daemon = Daemon::repairing();

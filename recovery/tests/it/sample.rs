@@ -1,10 +1,14 @@
 //! Looks at clusters that never were.
 
 use api::cluster::Report;
-use monitor_observe::ScrapeFailure;
-use recovery::decide::plan::{Action, PlanInput};
+use api::service::Service;
+use jiff::Timestamp;
+use monitor_observe::{Cause, ClusterSnapshot, FaultKind, Finding, Memory, NodeReport, ScrapeFailure};
+use recovery::decide::plan::PlanInput;
+use recovery::decide::step::Action;
 use recovery::decide::verify::Target;
-use recovery::observe::observation::{NodeView, Observation, ProcessState, Sighting};
+use recovery::observe::incidents::{Incident, incidents_of};
+use recovery::observe::observation::{NodeView, Observation, ProcessState};
 use serde_json::json;
 
 /// A report of a node that is well: leader `n1`, everything applied up to `applied`.
@@ -86,14 +90,49 @@ pub fn silent() -> NodeView {
 
 /// A look at `n1`, `n2` and `n3`.
 pub fn look(at_ms: u64, nodes: [NodeView; 3]) -> Observation {
-    let nodes = ["n1", "n2", "n3"].map(str::to_owned).into_iter().zip(nodes).collect();
-    Observation { at_ms, nodes, ..Observation::default() }
+    look_with(at_ms, nodes, |_, _| {})
 }
 
-/// Something a detector named.
-pub fn sighting(kind: monitor_observe::FaultKind, nodes: &[&str]) -> Sighting {
+/// The same, with what each node says of its service.
+pub fn look_with(
+    at_ms: u64,
+    nodes: impl IntoIterator<Item = NodeView>,
+    change: impl Fn(&str, &mut Service),
+) -> Observation {
+    let nodes: std::collections::BTreeMap<String, NodeView> =
+        (1..).map(|n| format!("n{n}")).zip(nodes).collect();
+    let at = Timestamp::UNIX_EPOCH;
+    let answer = |(id, view): (&String, &NodeView)| {
+        let mut service = Service { election_timeout_ms: 150, ..Service::default() };
+        change(id, &mut service);
+        NodeReport {
+            address: format!("{id}:1"),
+            at,
+            took_ms: 1.0,
+            outcome: view.report.clone().map(|report| *report),
+            service: Some(service),
+        }
+    };
+    let names = Memory::naming(nodes.keys().map(|id| (format!("{id}:1"), id.clone())).collect());
+    let cluster = ClusterSnapshot::join(&nodes.iter().map(answer).collect::<Vec<_>>(), &names, 1, at).into();
+    Observation { at_ms, nodes, cluster, findings: Vec::new(), witness: Vec::new() }
+}
+
+/// A finding of this cause.
+pub fn found(cause: Cause, nodes: &[&str]) -> Finding {
     let nodes = nodes.iter().map(|n| (*n).to_owned()).collect();
-    Sighting { kind, nodes, evidence: vec![format!("{kind} was seen")] }
+    Finding::first_seen(cause, nodes, vec![format!("{} was seen", cause.kind())], Timestamp::UNIX_EPOCH)
+}
+
+/// A finding with a typical cause of this kind.
+pub fn sighting(kind: FaultKind, nodes: &[&str]) -> Finding {
+    let typical = [Cause::Crashed, Cause::LogDiffers, Cause::ThreadStuck, Cause::Lagging, Cause::TwoLeaders];
+    found(*typical.iter().chain(Cause::ALL).find(|cause| cause.kind() == kind).unwrap(), nodes)
+}
+
+/// The incidents that a daemon without a past sees.
+pub fn diagnose(look: &Observation) -> Vec<Incident> {
+    incidents_of(look, &Default::default())
 }
 
 /// What `n2` has to reach.
@@ -103,7 +142,15 @@ pub fn target(commit_index: u64, deadline_ms: u64) -> Target {
 
 /// A fault on this look for which nothing was done yet.
 pub fn case(look: &Observation) -> PlanInput<'_> {
-    PlanInput { look, taken: &[], was_stopped: false, age_ms: 0, backup: true }
+    PlanInput {
+        look,
+        taken: &[],
+        was_stopped: false,
+        age_ms: 0,
+        backup: true,
+        may_restart: false,
+        spares: &[],
+    }
 }
 
 /// A node that is well, with a report that was changed.

@@ -38,7 +38,7 @@ pub struct DoctorCommand {
 impl DoctorCommand {
     pub async fn run(self) -> Result<u8, CliError> {
         let nodes = collect::collect(&self.cluster.client()?).await;
-        let complaints = diagnose(&nodes);
+        let complaints = diagnose(&collect::watch(&self.cluster, &nodes).await?, &nodes);
         let file = match self.no_archive {
             true => None,
             false => {
@@ -95,7 +95,7 @@ fn verdict(complaints: &[Complaint], nodes: &[collect::NodeSeen]) -> String {
             print::visible(&complaint.what)
         ));
         if !complaint.advice.is_empty() {
-            text.push_str(&format!("  do: {}\n", complaint.advice));
+            text.push_str(&format!("  do: {}\n", print::visible(&complaint.advice)));
         }
     }
     text

@@ -6,7 +6,7 @@
 //! then nothing that is said of it holds for longer than a round. A node of another release than
 //! this observer is told as information: what it adds to its report is not read.
 
-use super::{FaultKind, Finding, Limits, Window};
+use super::{Cause, Finding, Limits, Window};
 use crate::finding::Severity;
 use crate::report::ScrapeFailure;
 use crate::snapshot::ClusterSnapshot;
@@ -26,7 +26,7 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
             let evidence =
                 vec![format!("{} {failure}", node.address), format!("{} rounds in a row", held.rounds)];
             let nodes = vec![node.name().to_owned()];
-            findings.push(Finding::new(FaultKind::BadReport, Severity::Warning, held, nodes, evidence));
+            findings.push(Finding::new(Cause::BadReport, Severity::Warning, held, nodes, evidence));
         }
     }
     for (node_id, addresses) in listed_twice(now) {
@@ -34,7 +34,7 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
         if held.at_least(limits.confirmations, 0.0) {
             let evidence =
                 vec![format!("{} lead to one process, {node_id}: list it once", addresses.join(" and "))];
-            findings.push(Finding::new(FaultKind::BadReport, Severity::Info, held, vec![node_id], evidence));
+            findings.push(Finding::new(Cause::BadReport, Severity::Info, held, vec![node_id], evidence));
         }
     }
     findings.extend(now.nodes.iter().filter_map(|node| answers_in_turn(&node.address, now, window, limits)));
@@ -79,7 +79,7 @@ fn answers_in_turn(
         ),
         "does a load balancer stand there? Name each node by its own address".to_owned(),
     ];
-    Some(Finding::new(FaultKind::BadReport, Severity::Warning, held, ids, evidence))
+    Some(Finding::new(Cause::BadReport, Severity::Warning, held, ids, evidence))
 }
 
 /// Major and minor version.
@@ -104,7 +104,7 @@ fn other_release(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Opt
         });
         let evidence = evidence.collect();
         let nodes = others.into_iter().map(|(name, _)| name).collect();
-        Finding::new(FaultKind::BadReport, Severity::Info, held, nodes, evidence)
+        Finding::new(Cause::BadReport, Severity::Info, held, nodes, evidence)
     })
 }
 

@@ -5,7 +5,7 @@
 //! Offsets are what nodes measured of their peers; where a majority of a node's pairs is off and
 //! the others agree among themselves, that node is named, and nobody is where two nodes differ.
 
-use super::{FaultKind, Finding, Limits, Window};
+use super::{Cause, Finding, Limits, Window};
 use crate::finding::Severity;
 use crate::snapshot::ClusterSnapshot;
 use std::collections::BTreeMap;
@@ -59,7 +59,7 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
         })
         .collect();
     evidence.push("as the nodes measured it: status.peers[].clock_offset_ms in /api/report".into());
-    vec![Finding::new(FaultKind::ClockOffset, Severity::Warning, held, blamed(now, &off), evidence)]
+    vec![Finding::new(Cause::ClockOffset, Severity::Warning, held, blamed(now, &off), evidence)]
 }
 
 /// The node that is at an end of every pair that is off, where it has two such pairs at least.

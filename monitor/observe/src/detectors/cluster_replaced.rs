@@ -5,7 +5,7 @@
 //! ([`crate::snapshot::Memory`]). The finding stands until the known cluster is back, a restored backup
 //! of it answers, or somebody accepts the new one. Its kind is that of two clusters seen at once.
 
-use super::{FaultKind, Finding, Limits, Window};
+use super::{Cause, Finding, Limits, Window};
 use crate::finding::{CLUSTER_REPLACED, Severity};
 use crate::snapshot::{ClusterSnapshot, NodeView};
 
@@ -32,7 +32,7 @@ fn replaced(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Option<F
         evidence.push(format!("{} may still hold the data of {lost}", silent.join(", ")));
     }
     let nodes = now.nodes.iter().map(|node| node.name().to_owned()).collect();
-    Some(Finding::new(FaultKind::SplitBrain, Severity::Critical, held, nodes, evidence))
+    Some(Finding::new(Cause::ClusterReplaced, Severity::Critical, held, nodes, evidence))
 }
 
 /// What the cluster that answers now holds.

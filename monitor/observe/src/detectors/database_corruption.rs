@@ -3,12 +3,15 @@
 //! The node compares its database with its own memory, so this is no divergence: the node's
 //! machine goes on being right. While it rebuilds the file by itself, that is news and no alarm.
 
-use super::{FaultKind, Finding, Limits, Window};
+use super::resource_exhaustion::descriptors;
+use super::{Cause, Finding, Limits, Window};
 use crate::finding::Severity;
 use crate::report::shorten;
 use crate::snapshot::ClusterSnapshot;
 use api::cluster::{PartHealth, Report};
 
+/// A database that could not be written is behind, not damaged. It gets this long to catch up.
+const CATCH_UP_SECONDS: f64 = 20.0;
 /// The most details that become evidence.
 const MAX_DETAILS: usize = 8;
 
@@ -20,13 +23,17 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
             let held = window.held(now, |s| s.report_of(name).is_some_and(|r| !r.db.healthy));
             held.at_least(limits.confirmations, 0.0).then(|| {
                 let rebuilding = is_rebuilding(report);
-                let severity = if rebuilding { Severity::Info } else { Severity::Warning };
+                let was_blocked =
+                    window.recent(now, CATCH_UP_SECONDS).filter_map(|s| s.node(name)).any(|then| {
+                        then.report.is_some() && (!then.persists() || descriptors(then, limits).is_some())
+                    });
+                let severity = if rebuilding || was_blocked { Severity::Info } else { Severity::Warning };
                 let mut evidence = vec![format!("{name} says its database is not healthy")];
                 if rebuilding {
                     evidence.push("it is rebuilding it".into());
                 }
                 evidence.extend(details(&report.db));
-                Finding::new(FaultKind::DatabaseCorruption, severity, held, vec![name.to_owned()], evidence)
+                Finding::new(Cause::DatabaseDamaged, severity, held, vec![name.to_owned()], evidence)
             })
         })
         .collect()
@@ -37,17 +44,23 @@ fn is_rebuilding(report: &Report) -> bool {
         || report.db.details.get("rebuilding").and_then(serde_json::Value::as_bool) == Some(true)
 }
 
-/// A part's details as evidence, bounded: what is said in words, then figures.
+/// What a part says of its trouble in words. Its counters are no evidence.
 pub(super) fn details(part: &PartHealth) -> Vec<String> {
-    let words = part.details.iter().filter_map(|(key, value)| Some((key, value.as_str()?.to_owned())));
-    let figures = part
+    let check = part
+        .details
+        .get("integrity")
+        .filter(|check| check["sound"] == false)
+        .and_then(|check| check["detail"].as_str());
+    let words = part
         .details
         .iter()
-        .filter(|(_, value)| value.is_number() || value.is_boolean())
-        .map(|(key, value)| (key, value.to_string()));
-    words
-        .chain(figures)
+        .filter(|(key, _)| !key.starts_with("role"))
+        .filter_map(|(key, value)| Some(format!("{key}: {}", value.as_str()?)));
+    check
+        .map(str::to_owned)
+        .into_iter()
+        .chain(words)
         .take(MAX_DETAILS)
-        .map(|(key, text)| shorten(&format!("{key}: {text}"), 200))
+        .map(|text| shorten(&text, 300))
         .collect()
 }

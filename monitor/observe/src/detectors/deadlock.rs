@@ -7,14 +7,21 @@
 //! own counters prove a deadlock, and [`Finding::title`] calls nothing else so. A process that was just started
 //! takes connections before it answers, and is left alone for its time to start.
 
-use super::{FaultKind, Finding, Held, Limits, Window};
+use super::{Cause, Finding, Held, Limits, Window};
 use crate::finding::{APPLIED_NOTHING, IN_ONE_WRITE, NOT_TURNED, RUNS_FOR, Severity};
 use crate::report::Span;
 use crate::snapshot::{ClusterSnapshot, NodeView};
 use api::cluster::Report;
+use api::service::Reason;
 
 /// Operations that may rightly wait for others without end.
 const PATIENT_OPERATIONS: [&str; 1] = ["founding"];
+
+/// A log write that has taken this long is what the applier waits for.
+const SLOW_WRITE_MS: u64 = 500;
+
+/// What stands still, since when, and the evidence.
+type Sign = (Cause, Held, String);
 
 /// A finding for each node that stands still, with every sign of it.
 pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Finding> {
@@ -30,15 +37,16 @@ fn of_node(node: &NodeView, now: &ClusterSnapshot, window: &Window, limits: &Lim
         }
         None => answers_nothing(&node.address, now, window, limits).into_iter().collect(),
     };
-    let longest = signs.iter().map(|(held, _)| *held).max_by_key(|held| held.rounds)?;
-    let evidence = signs.into_iter().map(|(_, text)| text).collect();
+    let longest = signs.iter().map(|(_, held, _)| *held).max_by_key(|held| held.rounds)?;
+    let cause = signs.iter().map(|(cause, ..)| *cause).min()?;
+    let evidence = signs.into_iter().map(|(.., text)| text).collect();
     let nodes = vec![node.name().to_owned()];
     // Where another node leads, runs go on.
     let severity = match now.leader.as_deref() {
         Some(leader) if leader != node.name() => Severity::Warning,
         _ => Severity::Critical,
     };
-    Some(Finding::new(FaultKind::Deadlock, severity, longest, nodes, evidence))
+    Some(Finding::new(cause, severity, longest, nodes, evidence))
 }
 
 /// Each thread that has made no progress for too long, with how long.
@@ -48,7 +56,7 @@ fn stuck_threads(
     now: &ClusterSnapshot,
     window: &Window,
     limits: &Limits,
-) -> Vec<(Held, String)> {
+) -> Vec<Sign> {
     let same_process = |r: &Report| r.status.boot_nonce == report.status.boot_nonce;
     let still = |is_so: &dyn Fn(&Report) -> bool| {
         window.held(now, |s| s.report_of(name).is_some_and(|r| same_process(r) && is_so(r)))
@@ -59,9 +67,16 @@ fn stuck_threads(
         still(&|r| r.progress.applied_entries == applied && r.status.commit_index > r.status.applied_index);
     let busy_seconds = report.progress.apply_busy_ms as f64 / 1_000.0;
     let apply_seconds = apply.seconds.max(if apply.rounds > 0 { busy_seconds } else { 0.0 });
-    if apply.rounds >= limits.confirmations && apply_seconds >= limits.stall_seconds {
+    let stalled = window.held(now, |s| {
+        s.node(name).is_some_and(|n| n.obstacle(Reason::DiskStalled).is_some())
+            && s.report_of(name).is_some_and(|r| r.progress.log_syncs == report.progress.log_syncs)
+    });
+    let waits_for_log = report.progress.apply_busy_ms == 0
+        && (report.progress.log_busy_ms >= SLOW_WRITE_MS || stalled.rounds > 0);
+    if !waits_for_log && apply.rounds >= limits.confirmations && apply_seconds >= limits.stall_seconds {
         let waiting = report.status.commit_index - report.status.applied_index;
         signs.push((
+            Cause::ThreadStuck,
             apply,
             format!("{name} {APPLIED_NOTHING} {}, {waiting} committed entries wait", Span(apply_seconds)),
         ));
@@ -70,13 +85,19 @@ fn stuck_threads(
     let log = still(&|r| r.progress.log_syncs == syncs && r.progress.log_busy_ms > 0);
     let log_seconds = report.progress.log_busy_ms as f64 / 1_000.0;
     if log.rounds >= limits.confirmations && log_seconds >= limits.log_stall_seconds {
-        signs.push((log, format!("{name}'s {IN_ONE_WRITE} {}", Span(log_seconds))));
+        signs.push((Cause::DiskStalled, log, format!("{name}'s {IN_ONE_WRITE} {}", Span(log_seconds))));
+    } else if stalled.at_least(limits.confirmations, limits.log_stall_seconds / 2.0) {
+        signs.push((
+            Cause::DiskStalled,
+            stalled,
+            format!("{name}'s {IN_ONE_WRITE} more than {}", Span(stalled.seconds)),
+        ));
     }
     let turns = report.progress.raft_turns;
     let raft = still(&|r| takes_part(r) && r.progress.raft_turns == turns);
     // The first of these rounds is the one that brought the count; the others found it unmoved.
     if raft.rounds > limits.confirmations && raft.seconds >= limits.stall_seconds {
-        signs.push((raft, format!("{name}'s {NOT_TURNED} {}", Span(raft.seconds))));
+        signs.push((Cause::ThreadStuck, raft, format!("{name}'s {NOT_TURNED} {}", Span(raft.seconds))));
     }
     signs
 }
@@ -93,7 +114,7 @@ fn overdue_operation(
     now: &ClusterSnapshot,
     window: &Window,
     limits: &Limits,
-) -> Option<(Held, String)> {
+) -> Option<Sign> {
     let is_overdue = |r: &Report, id: &str| {
         r.operations.operations.iter().any(|o| {
             o.id == id
@@ -111,20 +132,21 @@ fn overdue_operation(
     held.at_least(limits.confirmations, 0.0).then(|| {
         let kind = crate::report::shorten(&longest.kind, 60);
         let limit = Span(limits.operation_seconds);
-        (held, format!("{name}'s {kind} {RUNS_FOR} {}, limit {limit}", Span(longest.duration_seconds)))
+        (
+            Cause::OperationOverdue,
+            held,
+            format!("{name}'s {kind} {RUNS_FOR} {}, limit {limit}", Span(longest.duration_seconds)),
+        )
     })
 }
 
 /// A process that takes connections and gives no answer. One round more than usual is wanted,
-/// because the first may have used a connection from before a cut; and where nobody reports at all,
+/// because the first may have used a connection from before a cut; and where most hosts take no connection,
 /// the observer suspects itself instead.
-fn answers_nothing(
-    address: &str,
-    now: &ClusterSnapshot,
-    window: &Window,
-    limits: &Limits,
-) -> Option<(Held, String)> {
-    now.reporting().next()?;
+fn answers_nothing(address: &str, now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Option<Sign> {
+    if now.reporting().next().is_none() && !now.service.is_out() {
+        return None;
+    }
     let held = window.held(now, |s| {
         s.nodes.iter().any(|n| n.address == address && n.starting_since.is_none() && n.is_unresponsive())
     });
@@ -132,6 +154,6 @@ fn answers_nothing(
         let is_full = now.node_at(address).is_some_and(|node| node.queue_is_full);
         let takes =
             if is_full { "accepted connections until its queue was full" } else { "accepts connections" };
-        (held, format!("{address} {takes}, but has not answered for {} rounds", held.rounds))
+        (Cause::Hung, held, format!("{address} {takes}, but has not answered for {} rounds", held.rounds))
     })
 }

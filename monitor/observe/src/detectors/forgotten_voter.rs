@@ -4,7 +4,7 @@
 //! some config names is expected back, however long it is away; one that a node still hears is alive. A node
 //! whose config names no other member at all says nothing about this one.
 
-use super::{FaultKind, Finding, Limits, Window};
+use super::{Cause, Finding, Limits, Window};
 use crate::finding::Severity;
 use crate::snapshot::ClusterSnapshot;
 use api::cluster::{NOT_CONFIGURED, Report};
@@ -25,7 +25,7 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
                 ),
                 format!("it still counts toward the quorum: {up} of {all} voters are up"),
             ];
-            Finding::new(FaultKind::ForgottenVoter, Severity::Warning, held, vec![voter.clone()], evidence)
+            Finding::new(Cause::ForgottenVoter, Severity::Warning, held, vec![voter.clone()], evidence)
         })
     });
     forgotten.collect()

@@ -33,7 +33,7 @@ pub struct Limits {
     pub disk_floor_percent: f64,
     /// Free disk space at which no used share is too much, MiB.
     pub disk_plenty_mb: u64,
-    /// Memory use, percent of the machine's.
+    /// Memory use, percent of the machine's or of `max_memory_mb`.
     pub memory_percent: f64,
     /// Too much memory is over below this.
     pub memory_low_percent: f64,
@@ -41,6 +41,8 @@ pub struct Limits {
     pub fds_percent: f64,
     /// Too many descriptors are over below this.
     pub fds_low_percent: f64,
+    /// Share of the time in which a node may wait for CPU, percent. Starvation is over at half of it.
+    pub cpu_wait_percent: f64,
     /// Milliseconds between the clocks of two nodes.
     pub clock_offset_ms: u64,
     /// Clocks agree again below this.
@@ -78,6 +80,7 @@ impl Default for Limits {
             memory_low_percent: 85.0,
             fds_percent: 90.0,
             fds_low_percent: 80.0,
+            cpu_wait_percent: 60.0,
             clock_offset_ms: 250,
             clock_offset_low_ms: 200,
             leader_changes_per_minute: 3,
@@ -97,6 +100,7 @@ impl Limits {
             disk_plenty_mb: self.disk_plenty_mb.saturating_add(self.disk_plenty_mb / 5),
             memory_percent: self.memory_low_percent,
             fds_percent: self.fds_low_percent,
+            cpu_wait_percent: self.cpu_wait_percent / 2.0,
             ..self.clone()
         }
     }

@@ -1,25 +1,48 @@
 //! Log corruption: a node's log fails its own check, or differs from the quorum's.
 //!
 //! A torn tail after a power loss is cut by the node, which is then suspect until it has caught up;
-//! its log is healthy again and nothing is said here.
+//! that raises no alarm unless it takes long.
 
-use super::{FaultKind, Finding, Limits, Window, state_divergence};
+use super::{Cause, Finding, Limits, Window, state_divergence};
 use crate::finding::Severity;
-use crate::snapshot::{Agreement, ClusterSnapshot, DissentIn, dissents};
+use crate::report::shorten;
+use crate::snapshot::{Agreement, ClusterSnapshot, DissentIn, NodeView, dissents};
+use api::cluster::Role;
+use api::service::Reason;
+
+/// How long a node with a torn tail may take to catch up before that is more than news.
+const CATCH_UP_SECONDS: f64 = 5.0;
+/// A node may call its log unhealthy because one write has taken this long.
+const BLOCKED_MS: u64 = 10_000;
+
+/// A write that fails or blocks is not corruption.
+fn is_damaged(node: &NodeView) -> bool {
+    let Some(report) = &node.report else { return false };
+    let cannot_write =
+        [Reason::DiskFull, Reason::DiskFailing].iter().any(|reason| node.obstacle(*reason).is_some());
+    let is_blocked = cannot_write || (node.takes_part() && report.progress.log_busy_ms >= BLOCKED_MS);
+    [Reason::DataRemoved, Reason::LogDamaged].iter().any(|reason| node.obstacle(*reason).is_some())
+        || (!report.log.healthy && !is_blocked)
+}
 
 /// Logs that say so themselves, and logs that differ.
 pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (node, report) in now.reporting() {
         let name = node.name();
-        let held = window.held(now, |s| s.report_of(name).is_some_and(|r| !r.log.healthy));
-        if held.at_least(limits.confirmations, 0.0) {
-            let mut evidence = vec![format!("{name} says its log is damaged")];
-            evidence.extend(super::database_corruption::details(&report.log));
-            evidence.extend(report.status.role_detail.clone());
-            let nodes = vec![name.to_owned()];
-            findings.push(Finding::new(FaultKind::LogCorruption, Severity::Critical, held, nodes, evidence));
+        let held = window.held(now, |s| s.node(name).is_some_and(is_damaged));
+        if !held.at_least(limits.confirmations, 0.0) {
+            continue;
         }
+        let (cause, mut evidence) = match node.obstacle(Reason::DataRemoved) {
+            Some(removed) => (Cause::DataRemoved, vec![shorten(&removed.detail, 300)]),
+            None => (Cause::LogDamaged, vec![format!("{name} says its log is damaged")]),
+        };
+        evidence.extend(super::database_corruption::details(&report.log));
+        evidence.extend(report.status.role_detail.clone());
+        let catches_up = report.status.role == Role::Suspect && held.seconds < CATCH_UP_SECONDS;
+        let severity = if catches_up { Severity::Info } else { Severity::Critical };
+        findings.push(Finding::new(cause, severity, held, vec![name.to_owned()], evidence));
     }
     let shows = |s: &ClusterSnapshot| {
         s.checksums.iter().any(|pair| matches!(pair.agreement, Agreement::LogUnequal { .. }))
@@ -30,16 +53,10 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
     }
     for found in dissents(now, DissentIn::Log) {
         let (nodes, evidence) = state_divergence::blame(&found, "the logs differ");
-        let known = |f: &Finding| f.kind == FaultKind::LogCorruption && f.nodes == nodes;
+        let known = |f: &Finding| f.nodes == nodes;
         match findings.iter_mut().find(|f| known(f)) {
             Some(same) => same.evidence.extend(evidence),
-            None => findings.push(Finding::new(
-                FaultKind::LogCorruption,
-                Severity::Critical,
-                held,
-                nodes,
-                evidence,
-            )),
+            None => findings.push(Finding::new(Cause::LogDiffers, Severity::Critical, held, nodes, evidence)),
         }
     }
     findings

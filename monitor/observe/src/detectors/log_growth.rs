@@ -4,7 +4,7 @@
 //! that clients and workers cause come with requests, a few of the leader's own with the tasks that
 //! were submitted. So a log is named that grew faster than requests were answered, while no task came.
 
-use super::{FaultKind, Finding, Limits, Window};
+use super::{Cause, Finding, Limits, Window};
 use crate::finding::Severity;
 use crate::report::{Span, seconds_between};
 use crate::snapshot::ClusterSnapshot;
@@ -29,7 +29,7 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
          Its log at level debug names the commands; `coordinator transfer` moves leadership"
             .to_owned(),
     ];
-    vec![Finding::new(FaultKind::ResourceExhaustion, Severity::Warning, held, vec![leader.clone()], evidence)]
+    vec![Finding::new(Cause::LogGrowth, Severity::Warning, held, vec![leader.clone()], evidence)]
 }
 
 /// By how many entries the log grew without a cause, and in how many seconds.

@@ -12,7 +12,7 @@
 //! - A node that is stopped on purpose announces it to its peers. It is not reported during a grace period,
 //!   as long as the others form a quorum; a crash has no announcement and is reported at once.
 //! - A detector states its own condition and leaves causes alone: that a partition explains a slow
-//!   follower is the recovery daemon's diagnosis.
+//!   follower is for [`crate::diagnosis`] to say.
 
 mod bad_report;
 mod clock_offset;
@@ -24,8 +24,11 @@ mod limits;
 mod log_corruption;
 mod log_growth;
 mod network_partition;
+mod not_member;
 mod process_crash;
+mod recovery_down;
 mod resource_exhaustion;
+mod service_outage;
 mod slow_follower;
 mod split_brain;
 mod state_divergence;
@@ -35,32 +38,18 @@ mod window;
 mod worker_held;
 
 pub use limits::Limits;
-pub use resource_exhaustion::{Resource, short_of};
+
 pub use window::{Held, Window};
 
 use crate::finding::Severity;
-use crate::finding::{FaultKind, Finding};
 use crate::report::seconds_between;
 use crate::snapshot::{ClusterSnapshot, NodeView};
+use crate::{Cause, Finding};
 
 impl Finding {
     /// A finding that held as `held` says.
-    fn new(
-        kind: FaultKind,
-        severity: Severity,
-        held: Held,
-        nodes: Vec<String>,
-        evidence: Vec<String>,
-    ) -> Self {
-        Finding {
-            kind,
-            nodes,
-            severity,
-            evidence,
-            look_at: Vec::new(),
-            since: held.since,
-            rounds: held.rounds,
-        }
+    fn new(cause: Cause, severity: Severity, held: Held, nodes: Vec<String>, evidence: Vec<String>) -> Self {
+        Finding { severity, rounds: held.rounds, ..Finding::first_seen(cause, nodes, evidence, held.since) }
     }
 }
 
@@ -89,11 +78,16 @@ pub fn detect_all(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Ve
         worker_held::detect,
         unplaceable_tasks::detect,
         forgotten_voter::detect,
+        service_outage::detect,
+        not_member::detect,
+        recovery_down::detect,
     ];
     let mut findings: Vec<Finding> =
         detectors.iter().flat_map(|detect| detect(now, window, limits)).collect();
     let pardoned = |name: &String| now.node(name).is_some_and(|node| is_pardoned(node, now, window, limits));
-    findings.retain(|finding| finding.nodes.is_empty() || !finding.nodes.iter().all(pardoned));
+    findings.retain(|finding| {
+        finding.cause == Cause::NotMember || finding.nodes.is_empty() || !finding.nodes.iter().all(pardoned)
+    });
     for finding in &mut findings {
         finding.look_at = look_at(finding, now);
     }

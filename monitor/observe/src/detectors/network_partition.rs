@@ -4,7 +4,7 @@
 //! one way only, and a node may bridge two others that do not hear each other. Processes that just
 //! started are still making their links, and dead ones are no partition.
 
-use super::{FaultKind, Finding, Limits, Window};
+use super::{Cause, Finding, Limits, Window};
 use crate::finding::Severity;
 use crate::report::ScrapeFailure;
 use crate::snapshot::{ClusterSnapshot, Hearing, Link, NodeState, NodeView};
@@ -22,7 +22,9 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
 /// Nobody reports and nobody refused: that is the observer's own state, and says nothing of nodes.
 fn observer_cut_off(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Option<Finding> {
     let blind = |s: &ClusterSnapshot| {
-        s.reporting().next().is_none() && !s.nodes.iter().any(|n| matches!(n.state, NodeState::Down { .. }))
+        s.reporting().next().is_none()
+            && !s.service.is_out()
+            && !s.nodes.iter().any(|n| matches!(n.state, NodeState::Down { .. }))
     };
     let held = window.held(now, blind);
     held.at_least(limits.confirmations, 0.0).then(|| {
@@ -34,7 +36,7 @@ fn observer_cut_off(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> 
         evidence.extend(
             now.nodes.iter().take(7).filter_map(|n| Some(format!("{}: {}", n.address, n.failure.as_ref()?))),
         );
-        Finding::new(FaultKind::NetworkPartition, Severity::Info, held, Vec::new(), evidence)
+        Finding::new(Cause::Partition, Severity::Info, held, Vec::new(), evidence)
     })
 }
 
@@ -46,7 +48,11 @@ fn is_cut(snapshot: &ClusterSnapshot, link: &Link, limits: &Limits) -> bool {
                 && n.report.as_ref().is_some_and(|r| r.status.uptime_seconds > limits.settle_seconds)
         })
     };
-    link.hearing == Hearing::Silent && settled(&link.from) && settled(&link.to)
+    let cluster = |name: &str| snapshot.report_of(name).map(|report| &report.status.cluster_id);
+    link.hearing == Hearing::Silent
+        && settled(&link.from)
+        && settled(&link.to)
+        && cluster(&link.from) == cluster(&link.to)
 }
 
 fn cuts_between(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Option<Finding> {
@@ -80,7 +86,7 @@ fn cuts_between(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Opti
         evidence.push(format!("and {} more cuts", cut.len() - 12));
     }
     let severity = if now.leader.is_some() { Severity::Warning } else { Severity::Critical };
-    Some(Finding::new(FaultKind::NetworkPartition, severity, longest, nodes, evidence))
+    Some(Finding::new(Cause::Partition, severity, longest, nodes, evidence))
 }
 
 fn describe(now: &ClusterSnapshot, link: &Link) -> String {
@@ -122,5 +128,5 @@ fn unreached(node: &NodeView, now: &ClusterSnapshot, window: &Window, limits: &L
         )
     };
     let evidence = vec![format!("{}: {failure}, {} rounds in a row", node.address, held.rounds), what];
-    Some(Finding::new(FaultKind::NetworkPartition, severity, held, vec![name.to_owned()], evidence))
+    Some(Finding::new(Cause::Partition, severity, held, vec![name.to_owned()], evidence))
 }

@@ -9,7 +9,7 @@
 //! longer than its grace time ([`super::is_pardoned`]), whatever its host answers by then: its
 //! process is known to have ended.
 
-use super::{FaultKind, Finding, Limits, Window};
+use super::{Cause, Finding, Limits, Window};
 use crate::finding::Severity;
 use crate::report::{Span, seconds_between};
 use crate::snapshot::{ClusterSnapshot, NodeState, NodeView};
@@ -34,7 +34,8 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
             held.at_least(limits.confirmations, 0.0).then(|| {
                 let severity = if now.quorum.is_met() { Severity::Warning } else { Severity::Critical };
                 let nodes = vec![node.name().to_owned()];
-                Finding::new(FaultKind::ProcessCrash, severity, held, nodes, evidence(now, node, held.rounds))
+                let cause = if node.stopped_at.is_some() { Cause::Stopped } else { Cause::Crashed };
+                Finding::new(cause, severity, held, nodes, evidence(now, node, held.rounds))
             })
         })
         .collect()

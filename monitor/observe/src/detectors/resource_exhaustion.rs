@@ -1,89 +1,141 @@
-//! Resource exhaustion: disk, memory or descriptors near their end.
+//! Resource exhaustion: disk, memory, CPU, descriptors, connections or the room for tasks run out.
+//!
+//! A node that refuses tasks says why, and its word counts. The limits here warn before that.
 
-use super::{FaultKind, Finding, Limits, Window};
+use super::{Cause, Finding, Limits, Window};
 use crate::finding::Severity;
-use crate::report::bytes;
-use crate::snapshot::ClusterSnapshot;
-use api::cluster::Resources;
-use std::collections::BTreeSet;
+use crate::report::{bytes, shorten};
+use crate::snapshot::{ClusterSnapshot, NodeView};
+use api::service::Reason;
 
-/// What a node can run out of. Processor time is none of these: a node that lacks it is slow.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Resource {
-    /// Space on the file system of its data directory.
-    Disk,
-    /// Memory of its process, of what the host or the container has.
-    Memory,
-    /// File descriptors of its process.
-    Descriptors,
-}
+/// How long a node has to wait for CPU before that is more than a burst.
+const CPU_HOLD_SECONDS: f64 = 3.0;
+/// A starved node misses rounds. Its last report stands in for this long.
+const CPU_MEMORY_SECONDS: f64 = 15.0;
 
-/// What a node is short of, as long as it is not below the low-water marks again.
-pub fn short_of(resources: &Resources, limits: &Limits) -> BTreeSet<Resource> {
-    shortages(resources, &limits.low_water()).into_iter().map(|shortage| shortage.resource).collect()
-}
+type Shortage = Option<(Cause, Severity, String)>;
+type Gauge = fn(&NodeView, &Limits) -> Shortage;
 
-/// A finding for each node that was above a limit and is not below its low-water mark again.
+/// A finding for each resource of each node that was above a limit and is not below its low-water mark again.
 pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Finding> {
     let low = limits.low_water();
-    now.reporting()
-        .filter_map(|(node, report)| {
-            let name = node.name();
-            let is_short = |s: &ClusterSnapshot, limits: &Limits| {
-                s.report_of(name).is_some_and(|r| !shortages(&r.resources, limits).is_empty())
+    let gauges: [(Gauge, f64, f64); 5] = [
+        (disk, 0.0, 0.0),
+        (memory, 0.0, 0.0),
+        (descriptors, 0.0, 0.0),
+        (connections, 0.0, 0.0),
+        (cpu, CPU_HOLD_SECONDS, CPU_MEMORY_SECONDS),
+    ];
+    let mut findings = Vec::from_iter(task_limit(now, window, limits));
+    for name in now.nodes.iter().map(NodeView::name) {
+        for (gauge, hold_seconds, memory_seconds) in gauges {
+            let read = |at: &ClusterSnapshot, limits: &Limits| {
+                let mut views = window.recent(at, memory_seconds).filter_map(|s| s.node(name));
+                gauge(views.find(|node| !node.is_unresponsive())?, limits)
             };
             let held = window.latched(
                 now,
                 limits.confirmations,
-                0.0,
-                |s| is_short(s, limits),
-                |s| is_short(s, &low),
-            )?;
-            let mut short = shortages(&report.resources, limits);
-            if short.is_empty() {
-                short = shortages(&report.resources, &low);
-                short.iter_mut().for_each(|shortage| {
-                    shortage.severity = Severity::Warning;
-                    shortage.text.push_str(" is its low-water mark");
-                });
+                hold_seconds,
+                |s| read(s, limits).is_some(),
+                |s| read(s, &low).is_some(),
+            );
+            let Some(held) = held else { continue };
+            let receding =
+                |(cause, _, text)| (cause, Severity::Warning, format!("{text} is its low-water mark"));
+            if let Some((cause, severity, text)) = read(now, limits).or_else(|| read(now, &low).map(receding))
+                && (cause != Cause::Cpu || is_held_up(name, now, window))
+            {
+                findings.push(Finding::new(cause, severity, held, vec![name.to_owned()], vec![text]));
             }
-            let severity = short.iter().map(|shortage| shortage.severity).max().unwrap_or(Severity::Warning);
-            let evidence = short.into_iter().map(|shortage| shortage.text).collect();
-            Some(Finding::new(FaultKind::ResourceExhaustion, severity, held, vec![name.to_owned()], evidence))
-        })
-        .collect()
+        }
+    }
+    findings
 }
 
-struct Shortage {
-    resource: Resource,
-    severity: Severity,
-    text: String,
+/// Every process on a busy host waits for CPU. That is a failure only if the node keeps stalling or missing rounds.
+fn is_held_up(name: &str, now: &ClusterSnapshot, window: &Window) -> bool {
+    let missed = window
+        .recent(now, CPU_MEMORY_SECONDS)
+        .filter_map(|s| s.node(name))
+        .filter(|node| node.is_unresponsive());
+    missed.count() as u64 + super::term_divergence::dropouts(now, window, name, CPU_MEMORY_SECONDS) >= 3
 }
 
-fn shortages(resources: &Resources, limits: &Limits) -> Vec<Shortage> {
-    let mut short = Vec::new();
-    let mut add = |resource, severity, text| short.push(Shortage { resource, severity, text });
-    let disk = resources.disk_usage;
-    let little = resources.disk_free_bytes >> 20 < limits.disk_plenty_mb;
-    if disk >= limits.disk_warn_percent && little {
-        let at_floor = disk >= limits.disk_floor_percent;
-        let (severity, limit) = match at_floor {
-            true => (Severity::Critical, limits.disk_floor_percent),
-            false => (Severity::Warning, limits.disk_warn_percent),
+fn reported(node: &NodeView, reason: Reason, cause: Cause, severity: Severity) -> Shortage {
+    node.obstacle(reason).map(|obstacle| (cause, severity, shorten(&obstacle.detail, 300)))
+}
+
+fn disk(node: &NodeView, limits: &Limits) -> Shortage {
+    let resources = &node.report.as_ref()?.resources;
+    let used = resources.disk_usage;
+    let is_short =
+        used >= limits.disk_warn_percent && resources.disk_free_bytes >> 20 < limits.disk_plenty_mb;
+    let measured = is_short.then(|| {
+        let (cause, severity, limit) = match used >= limits.disk_floor_percent {
+            true => (Cause::DiskFull, Severity::Critical, limits.disk_floor_percent),
+            false => (Cause::DiskLow, Severity::Warning, limits.disk_warn_percent),
         };
-        let free = bytes(resources.disk_free_bytes);
-        add(Resource::Disk, severity, format!("disk {disk:.1} % used, {free} free, limit {limit} %"));
-    }
-    if resources.memory_usage >= limits.memory_percent {
-        let used = resources.memory_usage;
-        let limit = limits.memory_percent;
-        add(Resource::Memory, Severity::Warning, format!("memory {used:.1} % used, limit {limit} %"));
-    }
-    let fds_percent = resources.open_fds as f64 * 100.0 / resources.max_fds.max(1) as f64;
-    if resources.max_fds > 0 && fds_percent >= limits.fds_percent {
-        let (open, most) = (resources.open_fds, resources.max_fds);
-        let text = format!("{open} of {most} file descriptors open, limit {} %", limits.fds_percent);
-        add(Resource::Descriptors, Severity::Warning, text);
-    }
-    short
+        (
+            cause,
+            severity,
+            format!("disk {used:.1} % used, {} free, limit {limit} %", bytes(resources.disk_free_bytes)),
+        )
+    });
+    reported(node, Reason::DiskFull, Cause::DiskFull, Severity::Critical)
+        .or_else(|| reported(node, Reason::DiskFailing, Cause::DiskFailing, Severity::Critical))
+        .or(measured)
+}
+
+fn memory(node: &NodeView, limits: &Limits) -> Shortage {
+    let resources = &node.report.as_ref()?.resources;
+    let own_limit =
+        node.service.as_ref().map(|service| service.memory_limit_bytes).filter(|limit| *limit > 0);
+    let (used, limit) = (resources.memory_usage, limits.memory_percent);
+    let text = match (node.obstacle(Reason::Memory), own_limit) {
+        (Some(over), _) => format!("{} is over max_memory_mb: {}", node.name(), shorten(&over.detail, 200)),
+        (None, Some(own)) if resources.memory_bytes as f64 * 100.0 >= own as f64 * limit => {
+            format!(
+                "memory {} of {} (max_memory_mb) used, limit {limit} %",
+                bytes(resources.memory_bytes),
+                bytes(own)
+            )
+        }
+        _ if used >= limit => format!("memory {used:.1} % used, limit {limit} %"),
+        _ => return None,
+    };
+    Some((Cause::Memory, Severity::Warning, text))
+}
+
+pub(super) fn descriptors(node: &NodeView, limits: &Limits) -> Shortage {
+    let resources = &node.report.as_ref()?.resources;
+    let (open, most, limit) = (resources.open_fds, resources.max_fds, limits.fds_percent);
+    (most > 0 && open as f64 * 100.0 >= most as f64 * limit).then(|| {
+        (
+            Cause::Descriptors,
+            Severity::Warning,
+            format!("{open} of {most} file descriptors open, limit {limit} %"),
+        )
+    })
+}
+
+fn connections(node: &NodeView, _: &Limits) -> Shortage {
+    reported(node, Reason::Connections, Cause::Connections, Severity::Warning)
+}
+
+fn cpu(node: &NodeView, limits: &Limits) -> Shortage {
+    let (waits, limit) = (node.service.as_ref()?.cpu_wait_percent, limits.cpu_wait_percent);
+    (waits >= limit).then(|| {
+        (Cause::Cpu, Severity::Warning, format!("it waits for CPU {waits:.0} % of the time, limit {limit} %"))
+    })
+}
+
+/// The limit is a setting of the cluster, so no node is to blame.
+fn task_limit(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Option<Finding> {
+    let read = |s: &ClusterSnapshot| {
+        reported(s.acting_leader()?.0, Reason::TaskLimit, Cause::TaskLimit, Severity::Critical)
+    };
+    let held = window.held(now, |s| read(s).is_some());
+    let (cause, severity, text) = read(now).filter(|_| held.at_least(limits.confirmations, 0.0))?;
+    Some(Finding::new(cause, severity, held, Vec::new(), vec![text]))
 }

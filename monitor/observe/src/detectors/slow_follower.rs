@@ -8,9 +8,9 @@
 //! is the round trip from the leader and its own log's syncs; both are measured, by the leader and
 //! by the voter, and the sum must stay above its limit for as long as a lag must hold.
 
-use super::{FaultKind, Finding, Held, Limits, Window};
+use super::{Cause, Finding, Held, Limits, Window};
 use crate::finding::Severity;
-use crate::report::{Span, seconds_between};
+use crate::report::Span;
 use crate::snapshot::{ClusterSnapshot, Hearing};
 
 /// A node that will have caught up within this time at its present speed is not slow.
@@ -18,7 +18,7 @@ const CATCHING_UP_SECONDS: f64 = 30.0;
 /// Over how long a log's syncs are looked at, seconds.
 const SYNC_SECONDS: f64 = 10.0;
 /// Fewer syncs than this in that time say nothing.
-const LEAST_SYNCS: u64 = 5;
+const LEAST_SYNCS: u64 = 2;
 
 /// A voter that the leader hears. Without a quorum of reports nobody knows where the log ends.
 fn is_linked(snapshot: &ClusterSnapshot, name: &str) -> bool {
@@ -34,16 +34,27 @@ fn is_behind(snapshot: &ClusterSnapshot, name: &str, lag_entries: u64) -> bool {
 
 /// A finding for each voter whose lag or slowness held.
 pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Finding> {
+    // If a majority is slow, no node is to blame: the timers don't fit.
+    if super::term_divergence::outlasts_timers(now, window).is_some() {
+        return Vec::new();
+    }
     now.reporting()
         .filter_map(|(node, _)| {
             let name = node.name();
             let lag = lags(name, now, window, limits);
             let ack = acknowledges_late(name, now, window, limits);
+            let cause = match ack.as_ref().and_then(|_| ack_ms(now, window, name)) {
+                Some((rtt_ms, sync_ms)) if rtt_ms > sync_ms => Cause::SlowLink,
+                Some(_) => Cause::SlowDisk,
+                None => Cause::Lagging,
+            };
             let held = lag.iter().chain(&ack).map(|(held, _)| *held).max_by_key(|held| held.rounds)?;
             let mut evidence: Vec<String> = lag.into_iter().chain(ack).flat_map(|(_, texts)| texts).collect();
-            evidence.push("its link to the leader is up".to_owned());
+            if is_linked(now, name) {
+                evidence.push("its link to the leader is up".to_owned());
+            }
             let nodes = vec![name.to_owned()];
-            Some(Finding::new(FaultKind::SlowFollower, Severity::Warning, held, nodes, evidence))
+            Some(Finding::new(cause, Severity::Warning, held, nodes, evidence))
         })
         .collect()
 }
@@ -71,20 +82,34 @@ fn lags(name: &str, now: &ClusterSnapshot, window: &Window, limits: &Limits) -> 
     Some((held, evidence))
 }
 
-/// Milliseconds a write waits for this voter: round trip, and its syncs of the last seconds.
-fn ack_ms(at: &ClusterSnapshot, window: &Window, name: &str) -> Option<(f64, f64)> {
-    let leader = at.leader.as_deref()?;
-    let rtt_ms = at.link(leader, name)?.rtt_ms?;
+/// The shortest round trip of a node that hears several peers: a delay that all its links share is its own.
+fn own_delay_ms(at: &ClusterSnapshot, name: &str) -> f64 {
+    let peers = at.report_of(name).into_iter().flat_map(|report| &report.status.peers);
+    let trips: Vec<f64> = peers.filter(|peer| peer.reachable).filter_map(|peer| peer.rtt_ms).collect();
+    if trips.len() < 2 { 0.0 } else { trips.into_iter().fold(f64::MAX, f64::min) }
+}
+
+/// A quantile of the node's log syncs of the last seconds, in milliseconds.
+pub(super) fn sync_ms(at: &ClusterSnapshot, window: &Window, name: &str, quantile: f64) -> Option<f64> {
     let report = at.report_of(name)?;
     let earlier = window
-        .back_from(at)
-        .take_while(|s| seconds_between(s.at, at.at) <= SYNC_SECONDS)
+        .recent(at, SYNC_SECONDS)
         .filter_map(|s| s.report_of(name))
         .take_while(|r| r.status.boot_nonce == report.status.boot_nonce)
         .last()?;
     let syncs = report.performance.log_sync.since(&earlier.performance.log_sync)?;
-    let p99_ms = syncs.quantile(0.99).filter(|_| syncs.count() >= LEAST_SYNCS)? * 1_000.0;
-    Some((rtt_ms, p99_ms))
+    Some(syncs.quantile(quantile).filter(|_| syncs.count() >= LEAST_SYNCS)? * 1_000.0)
+}
+
+/// Milliseconds a write waits for this voter: round trip, and its syncs of the last seconds. The leader
+/// is measured too, and its own delay is not held against its followers.
+fn ack_ms(at: &ClusterSnapshot, window: &Window, name: &str) -> Option<(f64, f64)> {
+    let from_leader = match at.leader.as_deref().filter(|leader| *leader != name) {
+        Some(_) if !is_linked(at, name) => return None,
+        Some(leader) => at.link(leader, name)?.rtt_ms? - own_delay_ms(at, leader),
+        None => 0.0,
+    };
+    Some((from_leader.max(own_delay_ms(at, name)), sync_ms(at, window, name, 0.99).unwrap_or(0.0)))
 }
 
 fn acknowledges_late(
@@ -94,7 +119,7 @@ fn acknowledges_late(
     limits: &Limits,
 ) -> Option<(Held, Vec<String>)> {
     let later_than = |s: &ClusterSnapshot, limit_ms: f64| {
-        is_linked(s, name) && ack_ms(s, window, name).is_some_and(|(rtt, sync)| rtt + sync > limit_ms)
+        s.is_voter(name) && ack_ms(s, window, name).is_some_and(|(rtt, sync)| rtt + sync > limit_ms)
     };
     // Dear, so only where it is so now.
     if !later_than(now, limits.ack_low_ms) {

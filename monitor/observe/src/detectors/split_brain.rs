@@ -7,9 +7,9 @@
 //! shows as one node id of one cluster answered by two processes at once; a restored backup has the
 //! node ids of its origin, and is another cluster.
 
-use super::{FaultKind, Finding, Limits, Window};
+use super::{Cause, Finding, Limits, Window};
 use crate::finding::Severity;
-use crate::snapshot::{ClusterSnapshot, Hearing, LeaderClaim};
+use crate::snapshot::{ClusterSnapshot, Hearing, LeaderClaim, NodeView};
 use std::collections::BTreeMap;
 
 /// Every sign of more than one head.
@@ -51,7 +51,7 @@ fn two_in_one_term(now: &ClusterSnapshot, window: &Window) -> Vec<Finding> {
                     format!("{} led term {term} at {}", claim.node_id, seen.at.strftime("%H:%M:%S%.3f"))
                 })
                 .collect();
-            Finding::new(FaultKind::SplitBrain, Severity::Critical, held, nodes, evidence)
+            Finding::new(Cause::TwoLeaders, Severity::Critical, held, nodes, evidence)
         })
         .collect()
 }
@@ -70,9 +70,15 @@ fn two_clusters(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Opti
             .collect();
         format!("cluster {id}: {}", members.join(", "))
     });
+    let defectors = now.defectors();
+    let is_empty = |node: &&NodeView| node.service.as_ref().is_some_and(|service| !service.held_client_data);
+    if !defectors.is_empty() && defectors.iter().all(is_empty) {
+        let nodes = defectors.iter().map(|node| node.name().to_owned()).collect();
+        return Some(Finding::new(Cause::StrayCluster, Severity::Critical, held, nodes, evidence.collect()));
+    }
     let nodes =
         now.reporting().filter(|(_, r)| r.status.cluster_id.is_some()).map(|(n, _)| n.name().to_owned());
-    Some(Finding::new(FaultKind::SplitBrain, Severity::Critical, held, nodes.collect(), evidence.collect()))
+    Some(Finding::new(Cause::TwoClusters, Severity::Critical, held, nodes.collect(), evidence.collect()))
 }
 
 /// Node ids that two processes answer to at once.
@@ -84,7 +90,7 @@ fn twins(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Finding
             held.at_least(limits.confirmations, 0.0).then(|| {
                 let evidence =
                     vec![format!("two processes answer as {node_id}: {}", addresses.join(" and "))];
-                Finding::new(FaultKind::SplitBrain, Severity::Critical, held, vec![node_id], evidence)
+                Finding::new(Cause::TwoLeaders, Severity::Critical, held, vec![node_id], evidence)
             })
         })
         .collect()
@@ -130,7 +136,7 @@ fn stale_leader(
         return None;
     };
     let evidence = vec![format!("{} {why}, for {}", claim.node_id, crate::report::Span(held.seconds))];
-    Some(Finding::new(FaultKind::SplitBrain, Severity::Critical, held, vec![claim.node_id.clone()], evidence))
+    Some(Finding::new(Cause::StaleLeader, Severity::Critical, held, vec![claim.node_id.clone()], evidence))
 }
 
 fn hears_no_majority(snapshot: &ClusterSnapshot, leader: &str) -> bool {

@@ -7,7 +7,7 @@
 //! A bit that flips in memory shows in no checksum until something is made of that record: the hashes
 //! were taken before. The node's own check compares the records with them; its word counts.
 
-use super::{FaultKind, Finding, Limits, Window};
+use super::{Cause, Finding, Limits, Window};
 use crate::finding::Severity;
 use crate::report::shorten;
 use crate::snapshot::{Agreement, ClusterSnapshot, Dissent, DissentIn, dissents};
@@ -28,13 +28,9 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
         let (nodes, evidence) = blame(&found, "equal logs, different states");
         match findings.iter_mut().find(|known| known.nodes == nodes) {
             Some(same) => same.evidence.extend(evidence),
-            None => findings.push(Finding::new(
-                FaultKind::StateDivergence,
-                Severity::Critical,
-                held,
-                nodes,
-                evidence,
-            )),
+            None => {
+                findings.push(Finding::new(Cause::StateDiffers, Severity::Critical, held, nodes, evidence))
+            }
         }
     }
     findings
@@ -54,10 +50,10 @@ fn contradict_themselves(now: &ClusterSnapshot, window: &Window, limits: &Limits
             held.at_least(limits.confirmations, 0.0).then(|| {
                 let evidence = vec![
                     format!("{name} says its records in memory are not what their hashes say"),
-                    shorten(&check.detail, 200),
+                    shorten(&check.detail, 2_000),
                 ];
                 let nodes = vec![name.to_owned()];
-                Finding::new(FaultKind::StateDivergence, Severity::Critical, held, nodes, evidence)
+                Finding::new(Cause::StateDiffers, Severity::Critical, held, nodes, evidence)
             })
         })
         .collect()

@@ -10,9 +10,9 @@
 //! gave leadership away because they failed themselves; of the changes only so many count. Where a
 //! node does not tell, every change counts.
 
-use super::{FaultKind, Finding, Limits, Window};
+use super::{Cause, Finding, Limits, Window};
 use crate::finding::{NO_LEADER, Severity};
-use crate::report::{Span, seconds_between};
+use crate::report::{ScrapeFailure, Span, seconds_between};
 use crate::snapshot::ClusterSnapshot;
 use std::collections::BTreeMap;
 
@@ -21,22 +21,102 @@ const MINUTE_SECONDS: f64 = 60.0;
 /// An election takes well under a second, with the longest timeouts some.
 const ELECTION_SECONDS: f64 = 15.0;
 
+/// Elections are stable again after this long without one, and without a node that drops out.
+const CALM_SECONDS: f64 = 20.0;
+/// How long votes have to be too slow for the timers.
+const SLOW_VOTES_SECONDS: f64 = 4.0;
+
 /// Repeated elections, elections without an end, and terms that run ahead.
 pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Finding> {
+    if let Some(finding) = short_timers(now, window, limits) {
+        return vec![finding];
+    }
     let mut findings: Vec<Finding> = restless(now, window, limits).into_iter().collect();
     findings.extend(elects_nobody(now, window, limits));
     findings.extend(now.reporting().filter_map(|(node, _)| runs_ahead(node.name(), now, window, limits)));
     findings
 }
 
+/// How long the best-placed voter needs to collect a majority's votes, and the election timeout that this exceeds.
+pub(super) fn outlasts_timers(at: &ClusterSnapshot, window: &Window) -> Option<(f64, u64)> {
+    // Round trips that were measured while a node stood still say nothing about the network.
+    if window.recent(at, SLOW_VOTES_SECONDS).any(|s| !s.quorum.is_met()) {
+        return None;
+    }
+    let timeout_ms = at
+        .nodes
+        .iter()
+        .filter_map(|node| Some(node.service.as_ref()?.election_timeout_ms))
+        .max()
+        .filter(|ms| *ms > 0)?;
+    let votes_ms = |voter: &String| {
+        let peers = at
+            .report_of(voter)?
+            .status
+            .peers
+            .iter()
+            .filter(|peer| peer.reachable && at.is_voter(&peer.node_id));
+        let sync = |name: &str| super::slow_follower::sync_ms(at, window, name, 0.5).unwrap_or(0.0);
+        let mut votes: Vec<f64> = peers.filter_map(|peer| Some(peer.rtt_ms? + sync(&peer.node_id))).collect();
+        votes.sort_by(f64::total_cmp);
+        votes.get(at.quorum.majority.checked_sub(2)?).copied()
+    };
+    let best_ms = at.quorum.voters.iter().filter_map(votes_ms).min_by(f64::total_cmp)?;
+    (best_ms > timeout_ms as f64).then_some((best_ms, timeout_ms))
+}
+
+fn short_timers(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Option<Finding> {
+    let (vote_ms, timeout_ms) = outlasts_timers(now, window)?;
+    let held = window.held(now, |s| outlasts_timers(s, window).is_some());
+    let evidence = vec![format!(
+        "a vote takes {vote_ms:.0} ms (round trip and log sync), but election_timeout_min is {timeout_ms} ms"
+    )];
+    held.at_least(limits.confirmations, SLOW_VOTES_SECONDS)
+        .then(|| Finding::new(Cause::RepeatedElections, Severity::Warning, held, Vec::new(), evidence))
+}
+
+/// How often the node stalled or lost all its peers in the last `seconds`.
+pub(super) fn dropouts(at: &ClusterSnapshot, window: &Window, name: &str, seconds: f64) -> u64 {
+    let mut services = window.recent(at, seconds).filter_map(|s| s.service_of(name));
+    let (Some(new), Some(old)) = (services.next(), services.last()) else { return 0 };
+    new.stalls.saturating_sub(old.stalls).max(new.isolations.saturating_sub(old.isolations))
+}
+
+/// The voter that dropped out far more often than any other in the last minute, and how often.
+fn disturber<'a>(at: &'a ClusterSnapshot, window: &Window) -> Option<(&'a String, u64)> {
+    let mut counts: Vec<_> =
+        at.quorum.voters.iter().map(|voter| (voter, dropouts(at, window, voter, MINUTE_SECONDS))).collect();
+    counts.sort_by_key(|(_, count)| *count);
+    let (most, next) = (counts.pop()?, counts.pop()?);
+    (most.1 > 2 * next.1.max(1)).then_some(most)
+}
+
+fn is_restless(at: &ClusterSnapshot, window: &Window, limits: &Limits) -> bool {
+    let limit = limits.leader_changes_per_minute;
+    let keeps_dropping = |(name, count): (&String, u64)| {
+        let is_starved = |s: &ClusterSnapshot| {
+            s.service_of(name).is_some_and(|service| service.cpu_wait_percent >= limits.cpu_wait_percent)
+        };
+        count > limit
+            && !window.recent(at, MINUTE_SECONDS).any(is_starved)
+            && dropouts(at, window, name, CALM_SECONDS) > 0
+    };
+    if disturber(at, window).is_some_and(keeps_dropping) {
+        return true;
+    }
+    let counted = changes_within(MINUTE_SECONDS, at, window).counted();
+    // An observer with a long interval may have no round that shows the calm.
+    counted > limit
+        && (window.recent(at, CALM_SECONDS).nth(1).is_none()
+            || changes_within(CALM_SECONDS, at, window).counted() > 0)
+}
+
 fn restless(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Option<Finding> {
-    let Changes { changes, how, unasked } = changes_in_last_minute(now, window);
-    let above =
-        |s: &ClusterSnapshot| changes_in_last_minute(s, window).counted() > limits.leader_changes_per_minute;
-    let held = window.held(now, above);
+    let held = window.held(now, |s| is_restless(s, window, limits));
     if !held.at_least(limits.confirmations, 0.0) {
         return None;
     }
+    let Changes { changes, how, unasked } = changes_within(MINUTE_SECONDS, now, window);
     let limit = limits.leader_changes_per_minute;
     let mut evidence = vec![format!("{changes} leader changes in the last minute ({how}), limit {limit}")];
     if let Some(unasked) = unasked {
@@ -53,7 +133,12 @@ fn restless(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Option<F
     if !candidates.is_empty() {
         evidence.push(format!("candidates now: {}", candidates.join(", ")));
     }
-    Some(Finding::new(FaultKind::TermDivergence, Severity::Warning, held, Vec::new(), evidence))
+    let mut nodes = Vec::new();
+    if let Some((name, count)) = disturber(now, window) {
+        evidence.insert(0, format!("{name} stalled or lost all its peers {count} times in the last minute"));
+        nodes.push(name.clone());
+    }
+    Some(Finding::new(Cause::RepeatedElections, Severity::Warning, held, nodes, evidence))
 }
 
 /// The voters that are up would be enough, and still nobody leads. What they lack may be a node that is down: an
@@ -68,7 +153,7 @@ fn elects_nobody(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Opt
         format!("{NO_LEADER} for {}, though {up} of {voters} voters are up", Span(held.seconds)),
         format!("term {} now", now.highest_term),
     ];
-    Some(Finding::new(FaultKind::TermDivergence, Severity::Critical, held, Vec::new(), evidence))
+    Some(Finding::new(Cause::NoLeader, Severity::Critical, held, Vec::new(), evidence))
 }
 
 /// Leader changes within a minute.
@@ -88,16 +173,10 @@ impl Changes {
     }
 }
 
-/// Leader changes in the minute before `now`.
-fn changes_in_last_minute(now: &ClusterSnapshot, window: &Window) -> Changes {
-    let minute: Vec<&ClusterSnapshot> = window
-        .back_from(now)
-        .take_while(|s| seconds_between(s.at, now.at) <= MINUTE_SECONDS)
-        .collect::<Vec<_>>()
-        .into_iter()
-        .rev()
-        .chain([now])
-        .collect();
+/// Leader changes in the `seconds` before `now`.
+fn changes_within(seconds: f64, now: &ClusterSnapshot, window: &Window) -> Changes {
+    let mut minute: Vec<&ClusterSnapshot> = window.recent(now, seconds).collect();
+    minute.reverse();
     let mut seen: Vec<(&str, u64)> =
         minute.iter().filter_map(|s| Some((s.leader.as_deref()?, s.highest_term))).collect();
     seen.dedup();
@@ -117,7 +196,16 @@ fn changes_in_last_minute(now: &ClusterSnapshot, window: &Window) -> Changes {
         }
     }
     let (changes, how) = most;
-    Changes { changes, how, unasked: unasked_in(&minute) }
+    // The election after a leader's crash belongs to that crash.
+    let crashed = |pair: &&[&ClusterSnapshot]| {
+        pair[0]
+            .leader
+            .as_ref()
+            .and_then(|leader| pair[1].node(leader))
+            .is_some_and(|node| node.failure == Some(ScrapeFailure::Refused) && node.stopped_at.is_none())
+    };
+    let crashes = minute.windows(2).filter(crashed).count() as u64;
+    Changes { changes: changes.saturating_sub(crashes), how, unasked: unasked_in(&minute) }
 }
 
 /// Elections that nodes began by themselves in these rounds, and forced hand-overs.
@@ -161,5 +249,5 @@ fn runs_ahead(name: &str, now: &ClusterSnapshot, window: &Window, limits: &Limit
         report.status.term,
         Span(held.seconds)
     )];
-    Some(Finding::new(FaultKind::TermDivergence, Severity::Warning, held, vec![name.to_owned()], evidence))
+    Some(Finding::new(Cause::RepeatedElections, Severity::Warning, held, vec![name.to_owned()], evidence))
 }

@@ -3,7 +3,7 @@
 //! A label with a typing error looks like a busy cluster to whoever waits for the task. Workers that restart
 //! are away for some seconds, so the condition must hold for longer than that.
 
-use super::{FaultKind, Finding, Limits, Window};
+use super::{Cause, Finding, Limits, Window};
 use crate::finding::Severity;
 use crate::snapshot::ClusterSnapshot;
 use api::cluster::Unplaceable;
@@ -18,7 +18,7 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
         return Vec::new();
     }
     let evidence = unplaceable(now).iter().map(|some| format!("{} waiting: {}", some.tasks, some.why));
-    vec![Finding::new(FaultKind::UnplaceableTasks, Severity::Warning, held, Vec::new(), evidence.collect())]
+    vec![Finding::new(Cause::UnplaceableTasks, Severity::Warning, held, Vec::new(), evidence.collect())]
 }
 
 /// As the node says whose word on tasks and workers is taken.

@@ -89,6 +89,17 @@ impl Window {
         self.rounds.iter().rev().map(Arc::as_ref).filter(move |s| s.round < now.round)
     }
 
+    /// `now` and the rounds of the `seconds` before it, the latest first.
+    pub fn recent<'a>(
+        &'a self,
+        now: &'a ClusterSnapshot,
+        seconds: f64,
+    ) -> impl Iterator<Item = &'a ClusterSnapshot> {
+        std::iter::once(now)
+            .chain(self.back_from(now))
+            .take_while(move |s| seconds_between(s.at, now.at) <= seconds)
+    }
+
     /// For how long `is_so` has been true in every round up to and with `now`.
     pub fn held(&self, now: &ClusterSnapshot, mut is_so: impl FnMut(&ClusterSnapshot) -> bool) -> Held {
         if !is_so(now) {

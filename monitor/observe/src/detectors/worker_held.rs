@@ -3,7 +3,7 @@
 //! The cluster judges its workers itself, and nodes that apply one log judge alike. This says it where a person
 //! looks, since the run goes on without that worker, only slower.
 
-use super::{FaultKind, Finding, Limits, Window};
+use super::{Cause, Finding, Limits, Window};
 use crate::finding::Severity;
 use crate::snapshot::ClusterSnapshot;
 use api::worker::held_text;
@@ -22,5 +22,5 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
         return Vec::new();
     };
     let evidence = workers.iter().map(|(id, why)| crate::report::shorten(&held_text(id, why), 400)).collect();
-    vec![Finding::new(FaultKind::WorkerHeld, Severity::Warning, since, Vec::new(), evidence)]
+    vec![Finding::new(Cause::WorkerHeld, Severity::Warning, since, Vec::new(), evidence)]
 }

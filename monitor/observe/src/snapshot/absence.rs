@@ -47,7 +47,7 @@ pub(super) fn view(asked: &NodeReport, all: &[NodeReport], memory: &Memory) -> N
         && memory.has_long_been_unresponsive(&asked.address);
     NodeView {
         queue_is_full,
-        node_id,
+        node_id: node_id.or_else(|| memory.configured.get(&asked.address).cloned()),
         address: asked.address.clone(),
         state,
         took_ms: asked.took_ms,
@@ -55,6 +55,7 @@ pub(super) fn view(asked: &NodeReport, all: &[NodeReport], memory: &Memory) -> N
         failure,
         stopped_at,
         starting_since,
+        service: asked.service.clone().filter(|_| report.is_some()),
         report,
     }
 }

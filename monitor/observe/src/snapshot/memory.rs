@@ -35,6 +35,12 @@ pub struct Memory {
     heard: bool,
     #[serde(default)]
     cluster: Option<KnownCluster>,
+    /// Node ids by address, as the observer's config has them.
+    #[serde(default)]
+    pub(super) configured: BTreeMap<String, String>,
+    /// Nodes that the last leader did not list.
+    #[serde(default)]
+    pub(super) non_members: Vec<String>,
 }
 
 /// So many rounds without an answer are no cut network: that takes a connection in the first round at most.
@@ -95,10 +101,16 @@ pub(super) fn is_starting(status: &Status) -> bool {
 }
 
 impl Memory {
+    /// The memory of an observer whose config has the node id for each address.
+    pub fn naming(configured: BTreeMap<String, String>) -> Self {
+        Memory { configured, ..Memory::default() }
+    }
+
     /// Takes from `snapshot` what is worth keeping. Bounded by the configured addresses.
     pub fn learn(&mut self, snapshot: &ClusterSnapshot) {
         self.nodes.retain(|address, _| snapshot.nodes.iter().any(|n| n.address == *address));
         self.began_at.get_or_insert(snapshot.at);
+        self.non_members.clone_from(&snapshot.non_members);
         self.heard = snapshot.reporting().next().is_some();
         if let Some(leader) = &snapshot.leader {
             self.led_at = Some(snapshot.at);

@@ -301,7 +301,7 @@ fn nothing_is_called_healthy_while_something_is_wrong() {
     snapshot.note_findings(&findings);
     assert_eq!(
         snapshot.verdict,
-        "2 of 3 healthy, leader node-2, can survive 1 more node failure; resource exhaustion on node-3"
+        "2 of 3 healthy, leader node-2, can survive 1 more node failure; disk full on node-3"
     );
     assert_eq!(snapshot.severity, Severity::Critical);
 }

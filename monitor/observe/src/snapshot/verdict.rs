@@ -4,7 +4,7 @@
 //! quorum, how much may still be lost. What is not known is said to be not known. The sentence has
 //! no running times in it: it is read aloud when it changes, and must not change every second.
 
-use crate::finding::{FaultKind, Finding};
+use crate::{Cause, Finding};
 
 use super::{ClusterSnapshot, NodeState, NodeView, Quorum, Severity, Standing};
 
@@ -19,12 +19,15 @@ const MAX_CLAUSES: usize = 7;
 /// something is known to be wrong with it.
 pub(super) fn judge(snapshot: &ClusterSnapshot, findings: &[Finding]) -> (String, Severity) {
     let (mut sentence, mut severity) = of_nodes(snapshot, findings);
+    if snapshot.service.is_out() && snapshot.leader.is_some() && snapshot.has_majority() {
+        (sentence, severity) = (format!("{}; {sentence}", snapshot.service.headline), Severity::Critical);
+    }
     add_findings(findings, &mut sentence, &mut severity);
     (sentence, severity)
 }
 
 fn of_nodes(snapshot: &ClusterSnapshot, findings: &[Finding]) -> (String, Severity) {
-    let total = snapshot.nodes.len();
+    let total = snapshot.nodes.len() - snapshot.non_members.len();
     let reporting = snapshot.reporting().count();
     if reporting == 0 {
         return nobody(snapshot, total);
@@ -95,7 +98,7 @@ fn of_nodes(snapshot: &ClusterSnapshot, findings: &[Finding]) -> (String, Severi
 
 /// How much may still fail.
 fn spare(quorum: &Quorum) -> String {
-    match (quorum.can_lose, quorum.reporting.len() < quorum.voters.len()) {
+    match (quorum.can_lose, quorum.copies.len() < quorum.voters.len()) {
         (0, true) => "one more failure stops all runs".to_owned(),
         (0, false) => "one failure stops all runs".to_owned(),
         (1, _) => "can survive 1 more node failure".to_owned(),
@@ -180,7 +183,7 @@ fn add_findings(findings: &[Finding], sentence: &mut String, severity: &mut Seve
             true => sentence.contains(&title),
             false => finding.nodes.iter().all(is_said),
         };
-        if finding.kind == FaultKind::ProcessCrash || is_known {
+        if matches!(finding.cause, Cause::Crashed | Cause::Stopped) || is_known {
             continue;
         }
         sentence.push_str("; ");
@@ -194,7 +197,7 @@ fn add_findings(findings: &[Finding], sentence: &mut String, severity: &mut Seve
 /// Nobody reports. Refusals are answers; anything else may be our own network.
 fn nobody(snapshot: &ClusterSnapshot, total: usize) -> (String, Severity) {
     let down = snapshot.nodes.iter().filter(|n| matches!(n.state, NodeState::Down { .. })).count();
-    if total > 0 && down == total {
+    if total > 0 && down >= total {
         return (format!("All {total} nodes are down: every connection is refused"), Severity::Critical);
     }
     if down > 0 {
@@ -202,6 +205,9 @@ fn nobody(snapshot: &ClusterSnapshot, total: usize) -> (String, Severity) {
             format!("No node is reporting: {down} of {total} are down, the others unknown"),
             Severity::Critical,
         );
+    }
+    if snapshot.service.is_out() {
+        return ("The nodes accept connections, but none answers".to_owned(), Severity::Critical);
     }
     (format!("This monitor reaches none of {total} nodes; that says nothing about them"), Severity::Warning)
 }
@@ -213,7 +219,9 @@ fn exceptions(snapshot: &ClusterSnapshot) -> Vec<String> {
     for node in &snapshot.nodes {
         let standing = snapshot.standing(node);
         // That there is no leader, the sentence has said.
-        if matches!(standing, Standing::Well | Standing::WaitsForLeader) {
+        if matches!(standing, Standing::Well | Standing::WaitsForLeader)
+            || snapshot.non_members.iter().any(|name| name == node.name())
+        {
             continue;
         }
         if clauses.len() == MAX_CLAUSES {

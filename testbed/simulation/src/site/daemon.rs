@@ -18,8 +18,9 @@ use recovery::RecoveryError;
 use recovery::act::lease::{REQUEST_LIMIT, RETRY, Requests, TTL};
 use recovery::audit::incident_history::IncidentHistory;
 use recovery::audit::record::{Phase, Record};
-use recovery::decide::plan::{Action, Plan, Step};
+use recovery::decide::plan::Plan;
 use recovery::decide::policy::{Gate, Policy};
+use recovery::decide::step::{Action, Step};
 use recovery::decide::timing::Timing;
 use recovery::decide::{Decision, Round, Tracker};
 use recovery::observe::detection::Detection;
@@ -168,7 +169,7 @@ impl Daemon {
             tracker: Tracker::restore(&history),
             generation: history.generation,
             history,
-            detection: Detection::new(addresses, self.interval),
+            detection: Detection::new(addresses),
             lease: Requests::default(),
             wants_lease: false,
             lease_call: None,
@@ -325,7 +326,13 @@ impl World {
                 look.until = now + ANSWER_STEPS;
             }
             let glimpse = self.glimpse(at, outcome.is_ok());
-            let report = NodeReport { address: address(at), at: time(now), took_ms: 1.0, outcome };
+            let report = NodeReport {
+                address: address(at),
+                at: time(now),
+                took_ms: 1.0,
+                outcome,
+                service: Some(self.service(at)),
+            };
             look.answers.insert(at, (report, glimpse));
         }
         if !look.due.is_empty() || look.until > now {
@@ -333,7 +340,7 @@ impl World {
             return;
         }
         let (answers, mut glimpses): (Vec<NodeReport>, Vec<Glimpse>) = look.answers.into_values().unzip();
-        let (snapshot, sightings) = mind.detection.see(&answers, time(now));
+        let (snapshot, findings) = mind.detection.see(&answers, time(now));
         let mut nodes = BTreeMap::new();
         for (at, answer) in answers.into_iter().enumerate() {
             let goodbye = snapshot.nodes.get(at).and_then(|node| node.stopped_at);
@@ -355,7 +362,13 @@ impl World {
                 NodeView { report: answer.outcome.map(Box::new), process, startable: is_local },
             );
         }
-        let look = Observation { at_ms: unix_ms(now), nodes, sightings, witness: Vec::new() };
+        let look = Observation {
+            at_ms: unix_ms(now),
+            nodes,
+            findings,
+            cluster: snapshot.into(),
+            witness: Vec::new(),
+        };
         mind.seen = Some((look, glimpses));
     }
 

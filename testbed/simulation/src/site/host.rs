@@ -6,7 +6,7 @@ use crate::disk::End;
 use crate::node::SimNode;
 use crate::world::World;
 use coordinator_core::replica::Place;
-use recovery::decide::plan::Action;
+use recovery::decide::step::Action;
 use recovery::decide::verify::limit_ms;
 use recovery::observe::observation::ProcessState;
 
@@ -61,6 +61,12 @@ pub struct Host {
     pub database: Database,
     /// Its disk is nearly full.
     pub short_of_disk: bool,
+    /// Its process leaks memory, until it ends.
+    pub leaks: bool,
+    /// The containment in force, and the step at which it expires.
+    pub containment: Option<(api::service::Containment, u64)>,
+    /// The daemon that is restarting it without a lease.
+    pub restarted_by: Option<usize>,
     /// Cleaning up makes room.
     pub can_be_cleaned: bool,
     /// It ends right after each start, until an operator mends its config.
@@ -92,6 +98,7 @@ impl World {
         (host.process, host.stuck, host.diverged) = (Process::Dead, false, false);
         // What it worked on has ended with it.
         (host.work, host.repaired_since) = (None, None);
+        (host.leaks, host.containment, host.restarted_by) = (false, None, None);
         self.nodes[at].paused_until = 0;
     }
 
@@ -107,6 +114,7 @@ impl World {
         let host = &mut self.site.hosts[at];
         match host.process {
             Process::Starting(ready) if ready <= self.now => {
+                host.restarted_by = None;
                 if host.breaks_at_start || self.nodes[at].full_until > self.now {
                     self.process_ended(at);
                 } else if self.nodes[at].damaged {
@@ -136,6 +144,9 @@ impl World {
             self.repair_by_hand(at);
         }
         self.go_on_with_work(at);
+        if self.site.hosts[at].containment.is_some_and(|(_, until)| until <= self.now) {
+            self.contain(at, None);
+        }
         let (well, takes_part) = (self.is_well(at), self.takes_part(at));
         let now = self.now;
         let host = &mut self.site.hosts[at];
@@ -162,7 +173,7 @@ impl World {
         let id = self.nodes[at].id;
         let linked = !self.network.cut.iter().any(|(from, to)| *from == id || *to == id)
             && !self.network.slow.keys().any(|(from, to)| *from == id || *to == id);
-        self.works(at) && linked && host.database == Database::Sound && !host.short_of_disk
+        self.works(at) && linked && host.database == Database::Sound && !host.short_of_disk && !host.leaks
     }
 
     /// True where the node can vote and be elected, so that with a majority of such nodes there has to be a leader.
@@ -252,7 +263,7 @@ impl World {
             self.launch(at);
         }
         let host = &mut self.site.hosts[at];
-        (host.short_of_disk, host.breaks_at_start) = (false, false);
+        (host.short_of_disk, host.breaks_at_start, host.leaks) = (false, false, false);
         if host.database == Database::GivenUp {
             host.database = Database::Sound;
         }

@@ -12,8 +12,8 @@ use crate::world::World;
 use coordinator_core::fence::LEASE;
 use monitor_observe::FaultKind;
 use recovery::decide::PlanView;
-use recovery::decide::plan::Action;
 use recovery::decide::policy::{Gate, MAX_STEPS_IN_WINDOW, backoff_ms};
+use recovery::decide::step::Action;
 use recovery::decide::timing::Timing;
 
 /// A partition, or clocks that are off, may be unknown for so many steps.
@@ -32,6 +32,8 @@ const MOST_TAKEN: usize = 2;
 pub struct Glimpse {
     pub asked_at: u64,
     pub answered: bool,
+    pub frozen: bool,
+    pub leads: bool,
     /// Whether it had a vote, and how many there were.
     pub votes: (bool, usize),
     pub works: bool,
@@ -54,6 +56,18 @@ pub struct Deed<'a> {
     pub seen: &'a [Glimpse],
 }
 
+impl Deed<'_> {
+    /// The exception to rules 1, 2 and 10: a frozen node is restarted while too few voters work to grant a lease.
+    fn restores_the_quorum(&self) -> bool {
+        let patient = self.seen[self.patient];
+        let working = self.seen.iter().filter(|node| node.answered && node.votes.0 && node.works).count();
+        self.action == Action::RestartProcess
+            && patient.frozen
+            && !patient.answered
+            && working <= patient.votes.1 / 2
+    }
+}
+
 /// A rule by its number, and how it is broken.
 type Offence = (u8, String);
 
@@ -69,6 +83,11 @@ impl World {
         let machine = self.nodes[at].running.as_ref().filter(|_| answered).map(|running| &running.machine);
         Glimpse {
             asked_at: self.now,
+            frozen: self.nodes[at].paused_until > self.now,
+            leads: self.nodes[at]
+                .running
+                .as_ref()
+                .is_some_and(|running| running.replica.standing().role == raft::StateRole::Leader),
             answered,
             votes: (voters.contains(&self.nodes[at].id), voters.len()),
             works: self.works(at),
@@ -119,7 +138,12 @@ impl World {
             (9, self.repeats(deed)),
             (10, self.guesses(deed)),
         ];
-        found.into_iter().filter_map(|(rule, why)| Some((rule, why?))).collect()
+        let is_excepted = |rule: u8| matches!(rule, 1 | 2 | 10) && deed.restores_the_quorum();
+        found
+            .into_iter()
+            .filter(|(rule, _)| !is_excepted(*rule))
+            .filter_map(|(rule, why)| Some((rule, why?)))
+            .collect()
     }
 
     fn takes_the_quorum(&self, deed: &Deed<'_>) -> Option<String> {
@@ -129,7 +153,10 @@ impl World {
         let patient = deed.seen[deed.patient];
         let others = deed.seen.iter().enumerate().filter(|(at, _)| *at != deed.patient);
         let left = others.filter(|(_, node)| node.votes.0 && node.seems_to_work).count();
-        let needed = patient.votes.1 / 2 + 1 + usize::from(patient.works);
+        // A follower may be restarted as a rolling restart does it, while every other voter works.
+        let is_orderly =
+            deed.action == Action::RestartProcess && !patient.leads && left + 1 >= patient.votes.1;
+        let needed = patient.votes.1 / 2 + 1 + usize::from(patient.works && !is_orderly);
         (left < needed).then(|| format!("{left} other voters work, {needed} are needed"))
     }
 
@@ -153,6 +180,10 @@ impl World {
         // The daemon counts from the end of its look, for which it waited for those that do not answer.
         if age > timing.max_evidence_age_ms() / STEP_MS + ANSWER_STEPS {
             return Some(format!("the node was asked {age} steps ago"));
+        }
+        // These are not about what is wrong with one node.
+        if matches!(deed.action, Action::StretchTimers | Action::Release) {
+            return None;
         }
         let Some(since) = seen.ails_since else {
             let well = seen.asked_at - seen.well_since;
@@ -205,7 +236,7 @@ impl World {
         let alike = taken()
             .filter(|taken| taken.patient == deed.patient && taken.kind == deed.kind && lately(taken.at));
         let alike = alike.count();
-        (for_this >= MOST_TAKEN || alike >= MAX_STEPS_IN_WINDOW)
+        ((for_this >= MOST_TAKEN && !deed.action.is_repeatable()) || alike >= MAX_STEPS_IN_WINDOW)
             .then(|| format!("taken {for_this} times for this fault, {alike} times for the like"))
     }
 
@@ -229,6 +260,17 @@ impl World {
             return Some("the network is cut between nodes".into());
         }
         known(self.site.clocks_off_since).then(|| "clocks are off".into())
+    }
+
+    /// Without a lease, each daemon restarts one node at a time.
+    pub fn judge_begin_without_lease(&self, order: &Order) {
+        let other = self.site.hosts.iter().position(|host| host.restarted_by == Some(order.daemon));
+        assert!(
+            other.is_none(),
+            "rule 2: {} begins while {:?} is being restarted",
+            order.step,
+            other.map(name)
+        );
     }
 
     /// A repair that replaces data or ends a process begins on its node.
@@ -261,7 +303,7 @@ impl World {
 fn breaks_policy(deed: &Deed<'_>) -> Option<String> {
     let rule = deed.daemon.rules.rule(deed.kind);
     let named = rule.actions.as_ref().is_none_or(|actions| actions.contains(&deed.action));
-    let allowed = rule.enabled && (named || deed.action == Action::Backup);
+    let allowed = rule.enabled && (named || matches!(deed.action, Action::Backup | Action::Release));
     (!allowed).then(|| "the policy does not allow it".into())
 }
 

@@ -5,18 +5,19 @@
 //! become of the one who sent it.
 
 use super::host::{Database, Process};
-use super::name;
 use super::report::CLUSTER;
+use super::{STEP_MS, name, place_of};
 use crate::disk::End;
 use crate::world::World;
 use api::ErrorCode;
 use api::admin::AdminCall;
+use api::service::Containment;
 use coordinator_core::fence::{self, Knowledge, LEASE};
 use monitor_observe::FaultKind;
 use raft::StateRole;
 use raft::eraftpb::Snapshot;
 use recovery::RecoveryError;
-use recovery::decide::plan::{Action, Step};
+use recovery::decide::step::{Action, Restart, Step};
 
 /// Steps between the end of a process and its new start.
 const RESTART_STEPS: u64 = 2;
@@ -116,10 +117,19 @@ impl World {
         if !matches!(self.site.hosts[at].process, Process::Up | Process::Failed) {
             return failed(&order.step, "no process of it runs");
         }
-        self.judge_begin(order);
+        let has_lease = order.step.restart != Some(Restart::WithoutQuorum);
+        if has_lease {
+            self.judge_begin(order);
+        } else if self.nodes[at].damaged {
+            return failed(&order.step, "its log is damaged");
+        } else {
+            self.judge_begin_without_lease(order);
+        }
         self.crash(at, End::Kill);
         self.process_ended(at);
-        self.site.hosts[at].repaired_since = Some(self.now);
+        let host = &mut self.site.hosts[at];
+        (host.repaired_since, host.restarted_by) =
+            if has_lease { (Some(self.now), None) } else { (None, Some(order.daemon)) };
         (order.half_done, order.arrives) = (true, self.now + RESTART_STEPS);
         None
     }
@@ -160,6 +170,14 @@ impl World {
         let takes = |least, most| self.now + least + most;
         let until = match action {
             Action::StepDown => return self.step_down(order),
+            Action::TransferLeadership => return self.transfer_leadership(order),
+            _ if action.is_containment() => {
+                for at in order.step.nodes().into_iter().filter_map(place_of) {
+                    let present = self.service(at).containment;
+                    self.contain(at, Some(order.step.containment(present)).filter(|next| next.ttl_ms > 0));
+                }
+                return done("in force");
+            }
             Action::Snapshot => {
                 self.nodes[at].running.iter_mut().for_each(|running| running.snapshot_wanted = true);
                 return done("a snapshot is taken");
@@ -198,6 +216,27 @@ impl World {
             host.fence = host.fence.max(epoch);
         }
         Ok(())
+    }
+
+    /// Puts a containment in force on the real replica, or ends it.
+    pub fn contain(&mut self, at: usize, containment: Option<Containment>) {
+        let Some(running) = &mut self.nodes[at].running else { return };
+        let (timer_factor, avoids) =
+            containment.map_or((1, false), |next| (next.timer_factor, next.avoid_leadership));
+        running.replica.contain(timer_factor, avoids);
+        self.site.hosts[at].containment = containment.map(|next| (next, self.now + next.ttl_ms / STEP_MS));
+    }
+
+    fn transfer_leadership(&mut self, order: &Order) -> Answer {
+        let to = self.nodes[order.place].id;
+        let mut replicas = self.nodes.iter_mut().filter_map(|node| Some(&mut node.running.as_mut()?.replica));
+        match replicas
+            .find(|replica| replica.standing().role == StateRole::Leader)
+            .map(|leader| leader.transfer_to(to))
+        {
+            Some(Ok(())) => done("leadership is transferred"),
+            _ => failed(&order.step, "it can't take leadership over"),
+        }
     }
 
     fn step_down(&mut self, order: &Order) -> Answer {

@@ -7,6 +7,7 @@ use crate::node::Running;
 use crate::world::World;
 use api::cluster::*;
 use api::performance::{Latency, Performance};
+use api::service::{Containment, Service};
 use coordinator_core::replica::Place;
 use monitor_observe::ScrapeFailure;
 use raft::StateRole;
@@ -41,6 +42,20 @@ impl World {
         }
     }
 
+    /// What the node says of its service.
+    pub fn service(&self, at: usize) -> Service {
+        let left = |(containment, until): (Containment, u64)| Containment {
+            ttl_ms: until.saturating_sub(self.now) * super::STEP_MS,
+            ..containment
+        };
+        Service {
+            containment: self.site.hosts[at].containment.map(left),
+            election_timeout_ms: 10 * super::STEP_MS,
+            held_client_data: true,
+            ..Service::default()
+        }
+    }
+
     fn report(&self, at: usize, running: Option<&Running>) -> Report {
         let (node, host) = (&self.nodes[at], &self.site.hosts[at]);
         let status = self.status(at, running);
@@ -63,7 +78,7 @@ impl World {
             state_checksum: running.map_or_else(nothing, |running| running.machine.state_checksum()),
             resources: Resources {
                 cpu_usage: 5.0,
-                memory_usage: 5.0,
+                memory_usage: if host.leaks { 95.0 } else { 5.0 },
                 disk_usage: 100.0 - free as f64,
                 memory_bytes: 5,
                 memory_total_bytes: 100,

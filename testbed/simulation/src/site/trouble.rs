@@ -6,7 +6,7 @@ use crate::world::World;
 use coordinator_core::command::{Command, Stamp};
 
 /// Faults of nodes that a run has to see, beside those of the daemons and of people.
-pub const KINDS: [&str; 23] = [
+pub const KINDS: [&str; 25] = [
     "process killed",
     "power loss everywhere",
     "process killed that can't start again",
@@ -16,6 +16,8 @@ pub const KINDS: [&str; 23] = [
     "state diverged",
     "database damaged",
     "disk nearly full",
+    "memory leaked",
+    "majority frozen",
     "disk lost for good",
     "network cut between nodes",
     "links slowed",
@@ -61,7 +63,7 @@ impl World {
 
     fn hurt(&mut self, at: usize) {
         let runs = self.nodes[at].running.is_some();
-        let kind = match self.random.below(16) {
+        let kind = match self.random.below(18) {
             0..3 => {
                 let which = self.random.below(Boundary::ALL.len() as u64) as usize;
                 self.nodes[at].armed = Some(Boundary::ALL[which]);
@@ -109,6 +111,19 @@ impl World {
                 let ids: Vec<u64> = self.nodes.iter().map(|node| node.id).collect();
                 self.partition(&ids);
                 "network cut between nodes"
+            }
+            15 if runs => {
+                self.site.hosts[at].leaks = true;
+                "memory leaked"
+            }
+            16 => {
+                let size = self.nodes.len();
+                for at in (at..=at + size / 2).map(|at| at % size) {
+                    if self.nodes[at].running.is_some() {
+                        (self.nodes[at].paused_until, self.site.hosts[at].on_trial) = (u64::MAX, false);
+                    }
+                }
+                "majority frozen"
             }
             _ => return self.disturb_ways(at),
         };

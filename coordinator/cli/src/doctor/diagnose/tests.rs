@@ -1,4 +1,6 @@
 use super::*;
+use api::cluster::Role;
+use monitor_observe::{NodeReport, Observer, ScrapeFailure};
 use serde_json::json;
 
 /// A node of a sound cluster of three, of which node-1 leads.
@@ -25,7 +27,7 @@ fn sound(n: usize) -> NodeSeen {
         "state_checksum": {"checksum": "aa", "applied_index": 100, "term": 3, "log_chain": "bb",
             "checkpoints": [{"index": 64, "checksum": "11", "log_chain": "22"}]},
         "resources": {"cpu_usage": 1.0, "memory_usage": 1.0, "disk_usage": 1.0, "memory_bytes": 1, "memory_total_bytes": 1,
-            "disk_free_bytes": 1, "disk_total_bytes": 1, "data_dir_bytes": 1, "open_fds": 1, "max_fds": 1, "threads": 1},
+            "disk_free_bytes": 1, "disk_total_bytes": 1, "data_dir_bytes": 1, "open_fds": 1, "max_fds": 1024, "threads": 1},
         "operations": {"operations": []}, "progress": api::cluster::Progress::default(),
     });
     NodeSeen {
@@ -43,7 +45,24 @@ fn cluster() -> Vec<NodeSeen> {
 fn changed(change: impl FnOnce(&mut [NodeSeen])) -> Vec<Complaint> {
     let mut nodes = cluster();
     change(&mut nodes);
-    diagnose(&nodes)
+    let at = jiff::Timestamp::UNIX_EPOCH;
+    let answer = |node: &NodeSeen| {
+        let failure = node
+            .error
+            .clone()
+            .map_or(ScrapeFailure::Refused, |text| ScrapeFailure::HttpStatus { status: 401, text });
+        NodeReport {
+            address: node.address.clone(),
+            at,
+            took_ms: 1.0,
+            outcome: node.report.clone().ok_or(failure),
+            service: None,
+        }
+    };
+    let answers: Vec<NodeReport> = nodes.iter().map(answer).collect();
+    let mut observer = Observer::new(Limits::default(), 1.0).of_running_cluster();
+    observer.take(&answers, at);
+    diagnose(&observer.take(&answers, at), &nodes)
 }
 
 fn report(nodes: &mut [NodeSeen], n: usize) -> &mut Report {
@@ -52,21 +71,20 @@ fn report(nodes: &mut [NodeSeen], n: usize) -> &mut Report {
 
 fn lose(nodes: &mut [NodeSeen], n: usize) {
     nodes[n - 1].report = None;
-    nodes[n - 1].error = Some("connection refused".into());
 }
 
 #[test]
 fn a_sound_cluster_has_no_complaint() {
-    assert_eq!(diagnose(&cluster()), []);
+    assert_eq!(changed(|_| {}), []);
 }
 
 #[test]
 fn a_node_that_refuses_to_tell_is_not_taken_for_a_dead_one() {
     let found = changed(|nodes| {
         nodes[2].report = None;
-        nodes[2].refusal = Some(api::Problem::new(ErrorCode::Unauthorized, "the token has ended"));
+        nodes[2].error = Some("the token has ended".into());
     });
-    assert!(found[0].what.contains("refuses to send its report"), "{found:#?}");
+    assert!(found[0].what.contains("bad report"), "{found:#?}");
     assert!(found[0].what.contains("the token has ended"), "{found:#?}");
     assert!(found[0].advice.contains("--token-file"), "{found:#?}");
 }
@@ -81,11 +99,11 @@ fn a_node_that_is_missing_is_named_with_what_the_others_see() {
         }
     });
     assert_eq!(found[0].severity, Severity::Fault);
-    assert!(found[0].what.contains("connection refused; 0 of 2 other nodes can reach it"), "{found:#?}");
+    assert!(found[0].what.contains("process crash: h3:8080 refuses connections"), "{found:#?}");
     assert!(found[0].advice.contains("process"), "{found:#?}");
     // One that the others reach is not down.
     let found = changed(|nodes| lose(nodes, 3));
-    assert!(found[0].advice.contains("connection from this machine is broken"), "{found:#?}");
+    assert!(found[0].what.contains("only this observer's way to it is cut"), "{found:#?}");
 }
 
 #[test]
@@ -96,16 +114,14 @@ fn a_lost_quorum_is_told_from_an_election() {
         report(nodes, 3).status.current_leader = None;
         report(nodes, 3).status.role = Role::Candidate;
     });
-    let quorum = found.iter().find(|c| c.what.contains("there is no leader")).unwrap();
-    assert!(quorum.what.contains("1 of 3 voters respond, 2 are needed"), "{quorum:?}");
-    assert!(quorum.advice.contains("start the voters"), "{quorum:?}");
+    assert_eq!(found[0].what, "Not accepting tasks: a majority of the voters is not up");
     let found = changed(|nodes| {
         for n in 1..=3 {
             report(nodes, n).status.role = Role::Candidate;
             report(nodes, n).status.current_leader = None;
         }
     });
-    assert!(found[0].advice.contains("enough voters respond"), "{found:#?}");
+    assert!(found[0].what.contains("there is no leader"), "{found:#?}");
 }
 
 #[test]
@@ -116,7 +132,7 @@ fn two_leaders_of_one_term_are_a_fault_and_of_two_terms_a_moment() {
         report(nodes, 2).status.role = Role::Leader;
         report(nodes, 2).status.term = 4;
     });
-    assert_eq!(found[0].severity, Severity::Warning);
+    assert_eq!(found, []);
 }
 
 #[test]
@@ -143,14 +159,13 @@ fn every_other_complaint_has_its_trigger() {
             "is failed: the log is damaged",
         ),
         (|r| r.health.checks[0].status = HealthStatus::Degraded, "disk: fine"),
-        (|r| r.status.peers[0].reachable = false, "can't reach"),
-        (|r| r.status.peers[0].clock_offset_ms = Some(-900), "900 ms apart"),
+        (|r| r.status.peers[0].reachable = false, "node-2 does not hear node-1"),
+        (|r| r.status.peers[0].clock_offset_ms = Some(-900), "900 ms from"),
         (|r| r.status.peers[0].match_index = Some(0), ""),
         (
             |r| r.config_differs = vec!["node-4 is configured, but not a member".into()],
             "node-4 is configured,",
         ),
-        (|r| r.status.leader_changes = 50, "50 leader changes in 2h 0m"),
         (|r| r.status.peers[0].rtt_ms = Some(40.0), "more than a tenth of election_timeout_min"),
         (|r| r.status.version = "0.2.0".into(), "different versions"),
         (|r| r.status.cluster_id = Some("d".into()), "cluster d: node-2"),
@@ -165,7 +180,7 @@ fn every_other_complaint_has_its_trigger() {
         newest.status.maintenance.enabled = true;
         newest.status.tasks.insert(TaskState::Pending, 7);
         newest.status.workers.clear();
-        newest.status.last_log_index = 5000;
+        newest.status.commit_index = 5000;
     });
     for says in ["maintenance is on", "7 tasks are waiting", "4900 entries behind"] {
         assert!(found.iter().any(|c| c.what.contains(says)), "{says}: {found:#?}");

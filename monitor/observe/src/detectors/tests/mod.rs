@@ -17,8 +17,8 @@ mod term_divergence;
 mod unplaceable_tasks;
 mod worker_held;
 
-use super::{FaultKind, Finding};
 use crate::report::ScrapeFailure;
+use crate::{FaultKind, Finding};
 
 fn kinds(findings: &[Finding]) -> Vec<FaultKind> {
     findings.iter().map(|f| f.kind).collect()

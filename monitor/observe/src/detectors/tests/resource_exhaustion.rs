@@ -13,10 +13,10 @@ fn resources_are_measured_against_their_limits() {
         let r = &mut a.report(3).resources;
         (r.memory_usage, r.open_fds, r.max_fds) = (92.0, 980, 1_000);
     });
-    assert_eq!(kinds(&findings), [FaultKind::ResourceExhaustion; 3]);
+    assert_eq!(kinds(&findings), [FaultKind::ResourceExhaustion; 4]);
     let severities: Vec<Severity> = findings.iter().map(|f| f.severity).collect();
-    assert_eq!(severities, [Severity::Critical, Severity::Warning, Severity::Warning]);
-    assert_eq!(findings[2].evidence.len(), 2, "{:?}", findings[2]);
+    assert_eq!(severities, [Severity::Critical, Severity::Warning, Severity::Warning, Severity::Warning]);
+    assert_eq!((findings[2].cause, findings[3].cause), (crate::Cause::Memory, crate::Cause::Descriptors));
     let mut scene = Scene::new(3);
     let (_, findings) = scene.rounds(3, |a| {
         let r = &mut a.report(3).resources;

@@ -1,0 +1,71 @@
+//! Service outage: clients are not served, whatever the cause.
+//!
+//! The diagnosis folds this into the cause if a detector knows one. What is left is "cause unknown", with the
+//! errors that clients get. The headline does not wait for this finding.
+
+use super::{Cause, Finding, Limits, Window};
+use crate::finding::Severity;
+use crate::report::shorten;
+use crate::snapshot::{ClusterSnapshot, NodeView};
+
+/// The time that the other detectors get to name a cause.
+const HOLD_SECONDS: f64 = 8.0;
+/// How long a voter may take to start or to rejoin.
+const RETURN_SECONDS: f64 = 50.0;
+
+/// One finding for the cluster, or one for each node that fails its own clients.
+pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Finding> {
+    // Voters that elect nobody have a detector of their own.
+    let held = window.held(now, |s| s.service.is_out() && !(s.quorum.is_met() && s.leaders.is_empty()));
+    // A cluster that is starting gets longer, and one whose voters have just come back gets a moment.
+    let has_served = window.recent(now, RETURN_SECONDS).any(|s| s.leader.is_some());
+    let is_recovering =
+        window.recent(now, HOLD_SECONDS).any(|s| s.quorum.copies.len() < now.quorum.copies.len());
+    let seconds = if has_served { HOLD_SECONDS } else { RETURN_SECONDS };
+    if held.at_least(limits.confirmations, seconds) && !is_recovering && !now.quorum.voters.is_empty() {
+        let errors = now.nodes.iter().filter_map(error_of).take(8);
+        let evidence = std::iter::once(now.service.headline.clone()).chain(errors).collect();
+        return vec![Finding::new(Cause::Unknown, Severity::Critical, held, Vec::new(), evidence)];
+    }
+    let of_node = |node: &NodeView| {
+        let name = node.name();
+        let seconds = if node.takes_part() { HOLD_SECONDS } else { RETURN_SECONDS };
+        let held = window.held(now, |s| {
+            let fails = s
+                .node(name)
+                .is_some_and(|then| then.takes_part() == node.takes_part() && error_of(then).is_some());
+            fails && s.is_voter(name) && !s.service.is_out()
+        });
+        held.at_least(limits.confirmations, seconds).then(|| {
+            Finding::new(
+                Cause::Unknown,
+                Severity::Warning,
+                held,
+                vec![name.to_owned()],
+                Vec::from_iter(error_of(node)),
+            )
+        })
+    };
+    now.nodes.iter().filter_map(of_node).collect()
+}
+
+/// What clients of this node are told, if it fails them.
+fn error_of(node: &NodeView) -> Option<String> {
+    let status = &node.report.as_ref()?.status;
+    let error = if node.takes_part() {
+        let service = node.service.as_ref().filter(|_| !status.maintenance.enabled)?;
+        format!(
+            "clients of {} get: {}",
+            node.name(),
+            service.last_error.as_ref().filter(|_| service.failing_ms > 0)?
+        )
+    } else {
+        format!(
+            "{} is {}: {}",
+            node.name(),
+            status.role,
+            status.role_detail.as_deref().unwrap_or("no reason given")
+        )
+    };
+    Some(shorten(&error, 400))
+}

@@ -1,0 +1,172 @@
+use super::*;
+use crate::fixture::{Answers, Scene};
+use crate::report::ScrapeFailure;
+use api::service::{CheckIn, DaemonContact, Obstacle, Reason};
+
+/// What is diagnosed after 15 s of this. node-2 leads.
+fn after(bend: impl FnMut(&mut Answers)) -> (ClusterSnapshot, Vec<Incident>) {
+    let (snapshot, findings) = Scene::new(3).calm(2).rounds(15, bend);
+    let incidents = diagnose(&snapshot, findings);
+    (snapshot, incidents)
+}
+
+fn summaries(incidents: &[Incident]) -> Vec<&str> {
+    incidents.iter().map(|incident| incident.summary.as_str()).collect()
+}
+
+fn obstacle(reason: Reason) -> Option<Obstacle> {
+    Some(Obstacle { reason, detail: "as measured".into() })
+}
+
+/// A full disk as a node of the last release reports it.
+fn fill_disk(answers: &mut Answers, n: usize) {
+    let report = answers.report(n);
+    (report.resources.disk_usage, report.resources.disk_free_bytes) = (100.0, 0);
+    (report.log.healthy, report.db.healthy) = (false, false);
+    (report.progress.log_syncs, report.progress.log_busy_ms) = (5, 12_000);
+    (report.status.applied_index, report.progress.applied_entries) = (10, 10);
+}
+
+fn daemon(age_ms: u64, notes: Vec<IncidentNote>) -> Vec<DaemonContact> {
+    vec![DaemonContact { check_in: CheckIn { notes, ..CheckIn::default() }, age_ms }]
+}
+
+#[test]
+fn a_leader_over_its_memory_limit_is_an_outage_from_the_first_round() {
+    let over = |a: &mut Answers| a.service(2).refuses = obstacle(Reason::Memory);
+    let (first, _) = Scene::new(3).round(over);
+    assert_eq!(first.service.headline, "Not accepting tasks: node-2 is over max_memory_mb");
+    let (_, incidents) = after(over);
+    assert_eq!(summaries(&incidents), ["out of memory on node-2"]);
+    assert_eq!(incidents[0].finding.severity, Severity::Critical);
+
+    let (_, incidents) = after(|a| (1..=3).for_each(|n| a.service(n).refuses = obstacle(Reason::Memory)));
+    assert_eq!(summaries(&incidents), ["out of memory on node-1, node-2, node-3"]);
+}
+
+#[test]
+fn a_full_disk_is_one_incident_and_no_copy() {
+    let (snapshot, incidents) = after(|a| fill_disk(a, 3));
+    assert_eq!(summaries(&incidents), ["disk full on node-3"]);
+    assert!(!incidents[0].symptoms.is_empty());
+    assert_eq!((snapshot.quorum.can_lose, snapshot.service.state), (0, ServiceState::ServingWithoutSpare));
+}
+
+#[test]
+fn independent_faults_stay_apart() {
+    let (_, incidents) = after(|a| fill_disk(a.kill(1), 3));
+    assert_eq!(summaries(&incidents), ["process crash on node-1", "disk full on node-3"]);
+    let (_, incidents) = after(|a| {
+        a.report(3).resources.disk_usage = 88.0;
+        a.report(3).progress.raft_turns = 5;
+    });
+    assert_eq!(summaries(&incidents), ["deadlock on node-3", "disk nearly full on node-3"]);
+}
+
+#[test]
+fn an_outage_that_nothing_explains_is_an_incident_with_the_errors_of_clients() {
+    let (_, incidents) = after(|a| {
+        a.kill(3);
+        (a.service(2).failing_ms, a.service(2).last_error) = (5_000, Some("a new kind of error".into()));
+    });
+    assert_eq!(summaries(&incidents), ["process crash on node-3", "cause unknown"]);
+    assert_eq!(incidents[1].finding.evidence[1], "clients of node-2 get: a new kind of error");
+}
+
+#[test]
+fn slow_links_are_blamed_on_the_node_that_they_share_or_else_on_the_timers() {
+    let slow = |is_slow: fn(usize, &str) -> bool| {
+        after(|a| {
+            for n in 1..=3 {
+                a.service(n).election_timeout_ms = 150;
+                let peers = a.report(n).status.peers.iter_mut();
+                peers.filter(|peer| is_slow(n, &peer.node_id)).for_each(|peer| peer.rtt_ms = Some(700.0));
+            }
+        })
+        .1
+    };
+    assert_eq!(summaries(&slow(|n, peer| n == 2 || peer == "node-2")), ["slow link on node-2"]);
+    assert_eq!(summaries(&slow(|_, _| true)), ["unstable elections"]);
+}
+
+#[test]
+fn a_starved_node_that_stops_answering_is_not_hung() {
+    let mut round = 0;
+    let (_, incidents) = after(|a| {
+        round += 1;
+        a.service(3).cpu_wait_percent = 95.0;
+        if round > 5 {
+            a.fail(3, ScrapeFailure::TimedOut { connected: true, waited_ms: 800 });
+        }
+    });
+    assert_eq!(summaries(&incidents), ["CPU starvation on node-3"]);
+}
+
+#[test]
+fn a_crash_loop_shows_the_last_error_and_the_command_of_the_daemon() {
+    let note = IncidentNote {
+        cause: "crash_loop".into(),
+        nodes: vec!["node-3".into()],
+        host_evidence: Some("unknown key `prot`".into()),
+        retry: Some("holdfast repair retry node-3".into()),
+        ..IncidentNote::default()
+    };
+    let (_, incidents) = after(|a| a.kill(3).service(1).daemons = daemon(500, vec![note.clone()]));
+    assert_eq!(summaries(&incidents), ["crash loop on node-3"]);
+    assert_eq!(incidents[0].finding.evidence[0], "unknown key `prot`");
+    assert_eq!((&incidents[0].command, incidents[0].needs_operator), (&note.retry, true));
+}
+
+#[test]
+fn the_word_of_a_dead_daemon_keeps_no_operator_away() {
+    let note = IncidentNote {
+        cause: "crashed".into(),
+        nodes: vec!["node-3".into()],
+        repairing: true,
+        ..IncidentNote::default()
+    };
+    let seen = |age_ms| after(|a| a.kill(3).service(1).daemons = daemon(age_ms, vec![note.clone()])).1;
+    assert!(!seen(500)[0].needs_operator);
+    let incidents = seen(60_000);
+    assert_eq!(summaries(&incidents), ["process crash on node-3", "nothing repairs this cluster"]);
+    assert!(incidents[0].needs_operator);
+}
+
+#[test]
+fn a_removed_node_that_is_down_is_no_failure() {
+    let (_, incidents) = after(|a| a.kill(3).report(2).status.voters.truncate(2));
+    assert_eq!(summaries(&incidents), ["not a member on node-3"]);
+    assert!(!incidents[0].needs_operator);
+}
+
+#[test]
+fn only_a_cluster_that_never_held_tasks_is_a_stray() {
+    for (held, cause) in [(false, StrayCluster), (true, TwoClusters)] {
+        let (snapshot, incidents) = after(|a| {
+            a.report(3).status.cluster_id = Some("another".into());
+            a.service(3).held_client_data = held;
+        });
+        assert_eq!((incidents.len(), incidents[0].finding.cause), (1, cause));
+        assert_eq!(snapshot.service.state, ServiceState::ServingWithoutSpare);
+        let command = "holdfast node set-aside 127.0.0.1:8003 --coordinators 127.0.0.1:8001,127.0.0.1:8002";
+        assert_eq!(incidents[0].command.as_deref(), Some(command));
+    }
+}
+
+#[test]
+fn commands_have_the_scheme_and_are_quoted_for_a_shell() {
+    let (mut snapshot, findings) = Scene::new(3).rounds(2, |a| {
+        a.0[0].address = "[::1]:8001".into();
+        a.report(1).db.healthy = false;
+    });
+    snapshot.secure = true;
+    let command = diagnose(&snapshot, findings).remove(0).command;
+    assert_eq!(command.as_deref(), Some("holdfast node rebuild-db 'https://[::1]:8001'"));
+}
+
+#[test]
+fn the_command_for_a_task_limit_raises_that_limit() {
+    let full = Reason::TaskLimit.because("50001 of 50000 unfinished tasks (setting unfinished_tasks)");
+    let command = after(|a| a.service(2).refuses = Some(full.clone())).1.remove(0).command.unwrap();
+    assert!(command.starts_with("holdfast settings set unfinished_tasks=100000 "), "{command}");
+}

@@ -1,0 +1,198 @@
+//! PURE. Whether the cluster accepts tasks, from what its leader would answer and what it did answer.
+//!
+//! No detector has a say in this, so an outage shows even if nothing knows its cause.
+
+use super::{ClusterSnapshot, NodeState, NodeView, reporting};
+use crate::report::shorten;
+use api::cluster::{HealthStatus, Report, Role};
+use api::service::Reason;
+use serde::{Deserialize, Serialize};
+
+/// Writes that wait or fail for this long are an outage.
+const OUTAGE_MS: u64 = 1_500;
+/// A peer that was silent for this long is not counted on, even if its connection is still open.
+const SILENT_MS: u64 = 1_500;
+
+/// What clients experience.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ServiceState {
+    /// Tasks are accepted, and one more voter may fail.
+    Serving,
+    /// Tasks are accepted, and the next failure stops that.
+    ServingWithoutSpare,
+    /// Tasks are refused, or not answered.
+    NotServing,
+    /// An operator has turned submissions off.
+    Maintenance,
+    /// The observer can't see the leader.
+    #[default]
+    Unknown,
+}
+
+impl ServiceState {
+    /// Every state, with its name in labels.
+    pub const NAMES: [(ServiceState, &str); 5] = [
+        (ServiceState::Serving, "serving"),
+        (ServiceState::ServingWithoutSpare, "serving_without_spare"),
+        (ServiceState::NotServing, "not_serving"),
+        (ServiceState::Maintenance, "maintenance"),
+        (ServiceState::Unknown, "unknown"),
+    ];
+
+    /// Its name for people.
+    pub const fn title(self) -> &'static str {
+        match self {
+            ServiceState::Serving => "Serving",
+            ServiceState::ServingWithoutSpare => "Serving without a spare",
+            ServiceState::NotServing => "Not accepting tasks",
+            ServiceState::Maintenance => "In maintenance",
+            ServiceState::Unknown => "Unknown",
+        }
+    }
+}
+
+/// What clients experience, and why.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServiceHealth {
+    /// The state.
+    pub state: ServiceState,
+    /// The same in words, with the reason for an outage.
+    pub headline: String,
+}
+
+impl ServiceHealth {
+    /// Whether tasks are refused, or not answered, against the operator's will.
+    pub fn is_out(&self) -> bool {
+        self.state == ServiceState::NotServing
+    }
+
+    fn of(state: ServiceState) -> Self {
+        ServiceHealth { state, headline: state.title().to_owned() }
+    }
+
+    fn outage(why: &str) -> Self {
+        let state = ServiceState::NotServing;
+        ServiceHealth { state, headline: format!("{}: {why}", state.title()) }
+    }
+}
+
+pub(super) fn judge(snapshot: &ClusterSnapshot) -> ServiceHealth {
+    let Some((leader, report)) = snapshot.acting_leader() else { return without_leader(snapshot) };
+    if !snapshot.has_majority() {
+        return ServiceHealth::outage("a majority of the voters is not up");
+    }
+    if report.status.maintenance.enabled {
+        return ServiceHealth::of(ServiceState::Maintenance);
+    }
+    match refusal(leader, report) {
+        Some(why) => ServiceHealth::outage(&format!("{} {why}", leader.name())),
+        None if snapshot.quorum.can_lose == 0 => ServiceHealth::of(ServiceState::ServingWithoutSpare),
+        None => ServiceHealth::of(ServiceState::Serving),
+    }
+}
+
+fn without_leader(snapshot: &ClusterSnapshot) -> ServiceHealth {
+    let is_out = |node: &&NodeView| matches!(node.state, NodeState::Down { .. }) || node.is_unresponsive();
+    if snapshot.reporting().next().is_none() {
+        return match snapshot.nodes.iter().filter(is_out).count() * 2 > snapshot.nodes.len() {
+            true => ServiceHealth::outage("no node answers"),
+            false => ServiceHealth::of(ServiceState::Unknown),
+        };
+    }
+    let follows = |report: &Report| {
+        let leader = report.status.current_leader.as_deref();
+        leader.is_some_and(|leader| snapshot.report_of(leader).is_none() && hears(report, leader))
+    };
+    if snapshot.reporting().any(|(_, report)| follows(report)) {
+        let fails =
+            snapshot.nodes.iter().filter_map(|n| n.service.as_ref()).any(|s| s.failing_ms >= OUTAGE_MS);
+        return match fails
+            || snapshot
+                .reporting()
+                .filter_map(|(_, r)| snapshot.node(r.status.current_leader.as_ref()?))
+                .any(NodeView::is_unresponsive)
+        {
+            true => ServiceHealth::outage("the leader does not answer"),
+            false => ServiceHealth::of(ServiceState::Unknown),
+        };
+    }
+    ServiceHealth::outage(match () {
+        () if snapshot.quorum.voters.is_empty() => "no cluster is founded yet",
+        () if snapshot.quorum.is_met() => "there is no leader",
+        () => "a majority of the voters is not up",
+    })
+}
+
+/// Why the leader takes no task, as the words after its name.
+fn refusal(leader: &NodeView, report: &Report) -> Option<String> {
+    let Some(service) = &leader.service else {
+        return fails_check(report, "disk").then(|| "has a full disk".to_owned());
+    };
+    if let Some(obstacle) = &service.refuses {
+        return Some(match obstacle.reason {
+            Reason::Memory => "is over max_memory_mb".into(),
+            Reason::DiskFull => "has a full disk".into(),
+            Reason::MajorityDiskFull => "finds the disks of a majority full".into(),
+            Reason::TaskLimit => "is at the cluster's task limit".into(),
+            Reason::Connections => "is at max_concurrent_connections".into(),
+            _ => format!("refuses them ({})", shorten(&obstacle.detail, 160)),
+        });
+    }
+    if service.commit_wait_ms >= OUTAGE_MS {
+        return Some("leads, but commits nothing".into());
+    }
+    (service.failing_ms >= OUTAGE_MS).then(|| "fails every submission".into())
+}
+
+pub(super) fn fails_check(report: &Report, name: &str) -> bool {
+    report.health.checks.iter().any(|check| check.name == name && check.status == HealthStatus::Failing)
+}
+
+fn hears(report: &Report, name: &str) -> bool {
+    let mut peers = report.status.peers.iter().filter(|peer| peer.node_id == name);
+    peers.any(|peer| peer.reachable && peer.last_contact_ms.is_none_or(|ms| ms < SILENT_MS))
+}
+
+/// Whether a write of the cluster that `spokesman` speaks for would reach this node's disk.
+pub(super) fn is_copy(node: &NodeView, spokesman: &Report) -> bool {
+    let own = &spokesman.status;
+    let is_linked = own.role != Role::Leader || own.node_id == node.name() || hears(spokesman, node.name());
+    is_linked
+        && node.persists()
+        && node.report.as_ref().is_some_and(|r| r.status.cluster_id == own.cluster_id)
+}
+
+pub(super) fn acting_leader(nodes: &[NodeView]) -> Option<(&NodeView, &Report)> {
+    let cluster_of = |leader: &Report| {
+        let same = reporting(nodes).filter(|(_, r)| r.status.cluster_id == leader.status.cluster_id);
+        same.fold((0, 0), |(size, term), (_, r)| (size + 1, r.status.term.max(term)))
+    };
+    let founded = reporting(nodes).filter(|(_, r)| r.status.cluster_id.is_some()).count();
+    reporting(nodes).filter(|(_, r)| r.status.role == Role::Leader).find(|(_, leader)| {
+        let (size, term) = cluster_of(leader);
+        size * 2 > founded && leader.status.term == term
+    })
+}
+
+/// Whether the node of that report counts `name` as a member.
+pub(super) fn lists(report: &Report, name: &str) -> bool {
+    report.status.voters.iter().chain(&report.status.learners).any(|member| member == name)
+}
+
+/// Nodes that are silent or removed, and that the leader does not list. Without a leader, what was known
+/// `before` holds: a follower's list may be old.
+pub(super) fn non_members(nodes: &[NodeView], before: &[String]) -> Vec<String> {
+    let absent = nodes.iter().filter(|node| node.role().is_none_or(|role| role == Role::Removed));
+    let leader = acting_leader(nodes).filter(|(_, report)| !fails_check(report, "leader"));
+    let is_out = |node: &&NodeView| match leader {
+        None => before.iter().any(|name| name == node.name()),
+        Some((_, leader)) if node.node_id.is_some() => !lists(leader, node.name()),
+        // An address that never answered may be that of any member which is not accounted for.
+        Some((_, leader)) => {
+            let mut members = leader.status.voters.iter().chain(&leader.status.learners);
+            members.all(|member| nodes.iter().any(|known| known.name() == member))
+        }
+    };
+    absent.filter(is_out).map(|node| node.name().to_owned()).collect()
+}

@@ -1,0 +1,177 @@
+//! PURE. What the gates need to know of the cluster around an incident.
+
+use super::disputed_nodes::DisputedNodes;
+use super::plan::Plan;
+use super::policy::{Circumstances, Gate, QuorumView, Verdict, judge};
+use super::repairs::{Repair, is_exclusive};
+use super::step::{Action, Restart, Step};
+use super::{Round, TrackedIncident, Tracker};
+use crate::audit::incident_history::AttemptHistory;
+use crate::observe::incidents::Incident;
+use crate::observe::observation::Observation;
+use monitor_observe::FaultKind;
+
+/// How long every other voter has to be healthy before a working node is restarted.
+const STEADY_MS: u64 = 30_000;
+/// A working node is restarted once in this time for one kind of incident.
+const ORDERLY_RESTART_EVERY_MS: u64 = 3_600_000;
+/// A voter that is further behind is not caught up.
+const CAUGHT_UP_ENTRIES: u64 = 1_000;
+
+impl Tracker {
+    /// Keeps what a later look may be unable to see.
+    pub(super) fn remember(&mut self, look: &Observation) {
+        self.doubts.learn(look);
+        let since = |is_so: bool, before: Option<u64>| is_so.then(|| before.unwrap_or(look.at_ms));
+        self.leaderless_since_ms = since(!look.has_leader(), self.leaderless_since_ms);
+        self.outage_since_ms = since(look.cluster.service.is_out(), self.outage_since_ms);
+        for (node, _) in look.cluster.reporting() {
+            match node.persists() {
+                true => self.fragile.remove(node.name()),
+                false => self.fragile.insert(node.name().to_owned()),
+            };
+        }
+        if look.reports().next().is_some() {
+            self.maintenance = look.maintenance();
+        }
+    }
+
+    /// Whether the node of this incident may be restarted though it works.
+    pub(super) fn may_restart(&self, round: &Round<'_>, incident: &Incident, all: &[Incident]) -> bool {
+        let look = round.look;
+        let is_older = |since_ms: u64, ms| look.at_ms.saturating_sub(since_ms) >= ms;
+        let is_steady = |voter: &String| {
+            self.healthy_since_ms.get(voter).is_some_and(|since_ms| is_older(*since_ms, STEADY_MS))
+                && look.cluster.lag_entries(voter).is_some_and(|lag| lag <= CAUGHT_UP_ENTRIES)
+                && all.iter().all(|other| !other.nodes.contains(voter))
+        };
+        let (voters, last_ms) = (look.voters(), round.history.fault(&incident.key()).orderly_restart_ms);
+        voters.len() > 2
+            && last_ms.is_none_or(|at_ms| is_older(at_ms, ORDERLY_RESTART_EVERY_MS))
+            && voters.iter().all(|voter| incident.nodes.contains(voter) || is_steady(voter))
+    }
+
+    /// Why this step could cost a vote or data for good.
+    fn hazard(&self, round: &Round<'_>, step: &Step) -> Option<String> {
+        let (cluster, node) = (&round.look.cluster, &step.node);
+        if step.restart == Some(Restart::WithoutQuorum) && self.fragile.contains(node) {
+            return Some(format!(
+                "the others need the vote of {node}, whose log or disk was not sound when it last answered. Do not restart it: it would not vote again"
+            ));
+        }
+        let is_home = || {
+            cluster
+                .acting_leader()
+                .is_some_and(|(_, leader)| leader.status.cluster_id == round.history.cluster_id)
+        };
+        (matches!(step.action, Action::FenceWrites | Action::SetAside) && !is_home()).then(|| {
+            "the cluster that this daemon remembers does not have the majority: nothing is touched".to_owned()
+        })
+    }
+
+    pub(super) fn ask_policy(
+        &self,
+        round: &Round<'_>,
+        plan: &Plan,
+        tracked: &TrackedIncident,
+        incidents: &[Incident],
+    ) -> Verdict {
+        if let Some(why) = plan.step().and_then(|step| self.hazard(round, step)) {
+            return Verdict::Deny { gate: Gate::Evidence, why };
+        }
+        let voters = round.look.voters();
+        let healthy = self.sound_nodes(round, incidents, plan.patient());
+        let history: AttemptHistory = round.history.fault(&plan.incident.key());
+        let open = round.history.open.get(&tracked.id);
+        let startable = |step: &Step| round.look.nodes.get(&step.node).is_some_and(|view| view.startable);
+        let busy_with = self.busy_with(plan, round.look);
+        let ambiguity = ambiguity(plan, incidents, round.look, &self.doubts);
+        let tried = open.is_some_and(|open| !open.taken.is_empty());
+        let circumstances = Circumstances {
+            now_ms: round.now_ms(),
+            brake: round.history.brake.as_deref(),
+            maintenance: self.maintenance,
+            acknowledged: open.is_some_and(|open| open.acknowledged),
+            observed_at_ms: round.look.at_ms,
+            max_evidence_age_ms: round.max_evidence_age_ms,
+            blind: round.look.is_blind(),
+            rounds_seen: tracked.rounds,
+            busy_with: busy_with.as_deref(),
+            ambiguity: ambiguity.as_deref(),
+            lease: round.lease,
+            goes_on: tried && plan.step().is_some_and(|step| step.action != Action::StartProcess),
+            quorum: QuorumView { voters: &voters, healthy: &healthy },
+            history: &history,
+            actuator: plan.step().is_none_or(|step| !step.action.needs_actuator() || startable(step)),
+            dry_run: round.dry_run,
+        };
+        judge(plan, round.policy, &circumstances)
+    }
+
+    /// True where the node's data may differ from the majority's.
+    pub fn doubts(&self, node: &str) -> bool {
+        self.doubts.concern(node)
+    }
+
+    /// Voters that serve, and of which nothing says that they may not for long. Doubt counts against all but the
+    /// patient: that it may be wrong makes it no easier to spare.
+    fn sound_nodes(&self, round: &Round<'_>, incidents: &[Incident], patient: &str) -> Vec<String> {
+        use FaultKind::{Deadlock, LogCorruption, StateDivergence};
+        let in_doubt = |node: &String| {
+            let named = |incident: &&Incident| incident.nodes.contains(node);
+            let damaged =
+                |incident: &Incident| matches!(incident.kind, Deadlock | LogCorruption | StateDivergence);
+            incidents.iter().filter(named).any(damaged)
+                || (node != patient && self.doubts.concern(node))
+                || self.under_way.get(node).is_some_and(Repair::is_exclusive)
+        };
+        round.look.healthy_voters().into_iter().filter(|node| !in_doubt(node)).collect()
+    }
+
+    /// The repair that has to end before this one may begin.
+    fn busy_with(&self, plan: &Plan, look: &Observation) -> Option<String> {
+        // Without a quorum no restart can be verified, so the next one follows when the node answers.
+        let is_urgent = plan.step()?.restart == Some(Restart::WithoutQuorum);
+        let is_over = |repair: &Repair| {
+            is_urgent && repair.step.action == Action::RestartProcess && repair.is_back(look)
+        };
+        let alone = is_exclusive(plan.step()?.action);
+        let in_the_way = |(node, repair): &(&String, &Repair)| {
+            *node == plan.patient() || (alone && repair.is_exclusive() && !is_over(repair))
+        };
+        self.under_way.iter().find(in_the_way).map(|(_, repair)| repair.step.to_string())
+    }
+}
+
+/// Something else that is wrong, and leaves open who is right.
+///
+/// Replacing data wants to know that. Restarting a node wants to know who else is sound, and where nodes disagree
+/// without a majority, any of them may be wrong.
+fn ambiguity(
+    plan: &Plan,
+    incidents: &[Incident],
+    look: &Observation,
+    doubts: &DisputedNodes,
+) -> Option<String> {
+    let action = plan.step()?.action;
+    let replaces = action.is_destructive() || action == Action::Backup;
+    if !replaces && action != Action::RestartProcess {
+        return None;
+    }
+    let voters = look.voters();
+    let answer = voters.iter().filter(|voter| look.report_of(voter).is_some()).count();
+    if replaces && answer < voters.len() / 2 + 1 {
+        return Some("no majority that answers".to_owned());
+    }
+    let unsure = |incident: &&Incident| match incident.kind {
+        FaultKind::SplitBrain | FaultKind::NetworkPartition | FaultKind::ClockOffset => replaces,
+        FaultKind::StateDivergence | FaultKind::LogCorruption => incident.nodes.is_empty(),
+        _ => false,
+    };
+    let of_nobody = |kind| format!("{kind} and no majority that agrees");
+    match incidents.iter().filter(|incident| incident.key() != plan.incident.key()).find(unsure) {
+        Some(other) if other.nodes.is_empty() => Some(of_nobody(other.kind)),
+        Some(other) => Some(format!("{} of {}", other.kind, other.nodes.join(", "))),
+        None => doubts.undecided().map(of_nobody),
+    }
+}

@@ -1,0 +1,150 @@
+//! PURE. Steps for causes that are out of the daemon's reach: a broken link, a slow disk, a busy host.
+//!
+//! A restart cures none of them. What helps clients is that the troubled node does not lead, and that the timers
+//! fit the network. A step is planned only while the reports show that it is not in force.
+
+use super::plan::PlanInput;
+use super::repair_steps::Remedy;
+use super::step::{Action, Restart, Step};
+use crate::audit::incident_history::{IncidentHistory, OpenIncident};
+use crate::observe::incidents::{Incident, Proof};
+use crate::observe::observation::Observation;
+use api::cluster::Role;
+use api::service::{Containment, MAX_CONTAINMENT_MS, MAX_TIMER_FACTOR};
+use monitor_observe::Cause;
+use monitor_observe::snapshot::Hearing;
+
+/// A follower that is fewer entries behind gains nothing from a snapshot.
+const SNAPSHOT_LAG_ENTRIES: u64 = 1_000;
+/// An election timeout leaves room for this many votes in a row. It is also the least stretch.
+const TIMER_MARGIN: u32 = 4;
+
+/// Whether the node takes a containment, and has none that `suffices` and lasts.
+fn lacks(look: &Observation, node: &str, suffices: impl Fn(Containment) -> bool) -> bool {
+    let holds = |found: Containment| found.ttl_ms > MAX_CONTAINMENT_MS / 2 && suffices(found);
+    look.cluster.service_of(node).is_some_and(|service| !service.containment.is_some_and(holds))
+}
+
+/// The healthy voter that hears most others, both ways; of equals the one that has stalled least.
+fn best_voter(look: &Observation, except: &str) -> Option<String> {
+    let unrest =
+        |voter: &str| look.cluster.service_of(voter).map_or(0, |service| service.stalls + service.isolations);
+    let accepts =
+        |voter: &String| look.cluster.service_of(voter).is_none_or(|service| service.refuses.is_none());
+    let voters = look.healthy_voters().into_iter().filter(|voter| voter != except).filter(accepts);
+    voters.max_by_key(|voter| (links(look, voter), std::cmp::Reverse(unrest(voter))))
+}
+
+fn links(look: &Observation, voter: &str) -> usize {
+    let hears =
+        |from: &str, to: &str| look.cluster.link(from, to).is_some_and(|link| link.hearing == Hearing::Hears);
+    look.voters().iter().filter(|other| hears(voter, other) && hears(other, voter)).count()
+}
+
+/// Leadership and reads away from a node, if another voter can take them.
+pub(super) fn sideline(node: &str, look: &Observation) -> Vec<Step> {
+    let is_troubled = |voter: &String| look.findings.iter().any(|finding| finding.names(voter));
+    if look.voters().iter().all(|voter| voter == node || is_troubled(voter)) {
+        return Vec::new();
+    }
+    let contain = lacks(look, node, |found| found.avoid_leadership).then(|| Step::new(Action::Contain, node));
+    let successor = best_voter(look, node).filter(|_| look.leader() == Some(node));
+    contain.into_iter().chain(successor.map(|to| Step::new(Action::TransferLeadership, &to))).collect()
+}
+
+pub(super) fn partition(incident: &Incident, input: &PlanInput<'_>) -> Remedy {
+    let (look, mut steps) = (input.look, Vec::new());
+    let Some(leader) = look.leader() else { return Remedy::contain(steps) };
+    let better = best_voter(look, leader).filter(|best| links(look, best) > links(look, leader));
+    steps.extend(better.map(|to| Step::new(Action::TransferLeadership, &to)));
+    let is_ready = |spare: &&String| {
+        let follows = look.report_of(spare).is_some_and(|report| report.status.role == Role::Learner);
+        follows && look.healthy().contains(spare) && !look.cluster.is_voter(spare)
+    };
+    if let ([node], Some(spare)) = (&incident.nodes[..], input.spares.iter().find(is_ready))
+        && look.cluster.is_voter(node)
+        && look.cluster.heard_by(node).next().is_none()
+    {
+        steps.push(Step { others: vec![spare.clone()], ..Step::new(Action::ReplaceMember, node) });
+    }
+    Remedy::contain(steps)
+}
+
+pub(super) fn elections(incident: &Incident, look: &Observation) -> Remedy {
+    if let Some(disturber) = incident.nodes.first() {
+        return Remedy::contain(sideline(disturber, look));
+    }
+    let factors = look.reports().filter_map(|(node, report)| {
+        let rtt_ms = report.status.peers.iter().filter_map(|peer| peer.rtt_ms).fold(0.0, f64::max);
+        let sync_ms = report.performance.log_sync.quantile(0.99).unwrap_or(0.0) * 1e3;
+        let timeout_ms = look.cluster.service_of(node)?.election_timeout_ms.max(1);
+        Some(((rtt_ms + sync_ms) / timeout_ms as f64).ceil() as u32)
+    });
+    let factor =
+        factors.max().unwrap_or(1).saturating_mul(TIMER_MARGIN).clamp(TIMER_MARGIN, MAX_TIMER_FACTOR);
+    let nodes = look
+        .nodes
+        .keys()
+        .map(String::as_str)
+        .filter(|node| lacks(look, node, |found| found.timer_factor >= factor));
+    let stretch =
+        Step::at_all(Action::StretchTimers, nodes).map(|step| Step { timer_factor: Some(factor), ..step });
+    Remedy::contain(Vec::from_iter(stretch))
+}
+
+pub(super) fn slow_node(node: &str, cause: Cause, input: &PlanInput<'_>) -> Remedy {
+    let look = input.look;
+    let mut steps = sideline(node, look);
+    if let (Some(report), Some(leader)) =
+        (look.report_of(node), look.leader().filter(|leader| *leader != node))
+    {
+        let status = &report.status;
+        if look.commit_index().saturating_sub(status.applied_index) >= SNAPSHOT_LAG_ENTRIES {
+            steps.push(Step::new(Action::Snapshot, leader));
+        }
+        // It has the entries, and neither its link, its disk nor its CPU keeps it from applying them.
+        let is_inside = cause == Cause::Lagging
+            && status.commit_index.saturating_sub(status.applied_index) >= SNAPSHOT_LAG_ENTRIES;
+        steps.extend(orderly_restart(node, input).filter(|_| is_inside));
+    }
+    Remedy::contain(steps)
+}
+
+/// The one restart of a node that still works, once that is safe.
+pub(super) fn orderly_restart(node: &str, input: &PlanInput<'_>) -> Option<Step> {
+    let follows = input.look.leader().is_some_and(|leader| leader != node);
+    (input.may_restart && follows)
+        .then(|| Step { restart: Some(Restart::Orderly), ..Step::new(Action::RestartProcess, node) })
+}
+
+/// The step that undoes what is still in force of an incident's containment.
+pub(super) fn release(taken: &[super::plan::PastStep], look: &Observation) -> Option<Step> {
+    let was_contained = |node: &&str| {
+        taken.iter().any(|past| past.step.action.is_containment() && past.step.nodes().contains(node))
+    };
+    let is_contained =
+        |node: &&str| look.cluster.service_of(node).is_some_and(|service| service.containment.is_some());
+    Step::at_all(
+        Action::Release,
+        look.nodes.keys().map(String::as_str).filter(was_contained).filter(is_contained),
+    )
+}
+
+/// Incidents whose cause is gone, and whose containment has yet to be undone.
+pub(super) fn lingering(
+    look: &Observation,
+    history: &IncidentHistory,
+    present: &[Incident],
+) -> Vec<Incident> {
+    let over = |open: &OpenIncident| {
+        let is_present = present.iter().any(|incident| incident.key() == open.key());
+        release(&open.taken, look).filter(|_| !is_present && open.intent_ms.is_none())?;
+        Some(Incident::remembered(
+            open.cause?,
+            open.nodes.clone(),
+            vec!["the cause is no longer seen".into()],
+            Proof::Over,
+        ))
+    };
+    history.open.values().filter_map(over).collect()
+}

@@ -1,0 +1,221 @@
+//! PURE. The steps that a repair can take.
+
+use api::service::{Containment, MAX_CONTAINMENT_MS};
+use serde::{Deserialize, Serialize};
+
+/// What can be done to a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Action {
+    /// Start the process of a node that is proven dead.
+    StartProcess,
+    /// Save a verified backup of the cluster's state, before data of a node is replaced.
+    Backup,
+    /// Cancel an operation that takes too long.
+    CancelOperation,
+    /// Snapshot, purge the log, prune history, drop caches.
+    CleanUpResources,
+    /// Have the leader take a snapshot, which a node far behind gets in place of many entries.
+    Snapshot,
+    /// Move leadership to another voter.
+    StepDown,
+    /// Replace the node's database by one made from its state.
+    RebuildDatabase,
+    /// Replace the node's state by that of the majority.
+    ForceSync,
+    /// Have a node whose log is damaged come back as a new member.
+    Rejoin,
+    /// End a stuck process and start it again.
+    RestartProcess,
+    /// Give leadership to the voter that hears most others.
+    TransferLeadership,
+    /// Keep leadership and reads away from the node for a while.
+    Contain,
+    /// Lengthen the election timeouts of all nodes for a while.
+    StretchTimers,
+    /// Undo those two.
+    Release,
+    /// Make a stray cluster refuse writes.
+    FenceWrites,
+    /// Move a stray cluster's data into quarantine, and have the node rejoin.
+    SetAside,
+    /// Give the vote of a node that stays unreachable to a spare.
+    ReplaceMember,
+}
+
+impl Action {
+    /// Every action.
+    pub const ALL: [Action; 17] = [
+        Action::StartProcess,
+        Action::Backup,
+        Action::CancelOperation,
+        Action::CleanUpResources,
+        Action::Snapshot,
+        Action::StepDown,
+        Action::RebuildDatabase,
+        Action::ForceSync,
+        Action::Rejoin,
+        Action::RestartProcess,
+        Action::TransferLeadership,
+        Action::Contain,
+        Action::StretchTimers,
+        Action::Release,
+        Action::FenceWrites,
+        Action::SetAside,
+        Action::ReplaceMember,
+    ];
+
+    /// The name on the wire and in the config.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Action::StartProcess => "start_process",
+            Action::Backup => "backup",
+            Action::CancelOperation => "cancel_operation",
+            Action::CleanUpResources => "clean_up_resources",
+            Action::Snapshot => "snapshot",
+            Action::StepDown => "step_down",
+            Action::RebuildDatabase => "rebuild_database",
+            Action::ForceSync => "force_sync",
+            Action::Rejoin => "rejoin",
+            Action::RestartProcess => "restart_process",
+            Action::TransferLeadership => "transfer_leadership",
+            Action::Contain => "contain",
+            Action::StretchTimers => "stretch_timers",
+            Action::Release => "release",
+            Action::FenceWrites => "fence_writes",
+            Action::SetAside => "set_aside",
+            Action::ReplaceMember => "replace_member",
+        }
+    }
+
+    /// True where data of the node is replaced.
+    pub const fn is_destructive(self) -> bool {
+        matches!(self, Action::RebuildDatabase | Action::ForceSync | Action::Rejoin)
+    }
+
+    /// True where all that is replaced is a file that is damaged, and goes into quarantine.
+    pub(super) const fn replaces_only_damage(self) -> bool {
+        matches!(self, Action::RebuildDatabase | Action::Rejoin)
+    }
+
+    /// True where the step is over with its answer, and whether the fault ends is the next look's question.
+    pub const fn ends_with_its_answer(self) -> bool {
+        self.is_repeatable()
+            || matches!(self, Action::Backup | Action::StepDown | Action::FenceWrites | Action::ReplaceMember)
+    }
+
+    /// Whether it sets or ends a containment. Those expire by themselves, so they need no lease.
+    pub const fn is_containment(self) -> bool {
+        matches!(self, Action::Contain | Action::StretchTimers | Action::Release)
+    }
+
+    /// Whether one incident may need it again, within its budget.
+    pub const fn is_repeatable(self) -> bool {
+        self.is_containment() || matches!(self, Action::TransferLeadership)
+    }
+
+    /// True where this host has to do it, and not the node by its API.
+    pub const fn needs_actuator(self) -> bool {
+        matches!(self, Action::StartProcess | Action::RestartProcess)
+    }
+}
+
+/// A restart that has rules of its own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Restart {
+    /// Of a follower that works.
+    Orderly,
+    /// Of a hung node of this host, while the cluster can grant no lease.
+    WithoutQuorum,
+}
+
+/// One step of a repair.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Step {
+    /// What is done.
+    #[serde(rename = "step")]
+    pub action: Action,
+    /// The node that does it, or to which it is done.
+    pub node: String,
+    /// The operation that is cancelled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub operation: Option<String>,
+    /// Further nodes that the step is for, or the spare.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub others: Vec<String>,
+    /// By how much timers are stretched.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timer_factor: Option<u32>,
+    /// The kind of restart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restart: Option<Restart>,
+}
+
+impl Step {
+    /// `action` at `node`.
+    pub fn new(action: Action, node: &str) -> Self {
+        Step {
+            action,
+            node: node.to_owned(),
+            operation: None,
+            others: Vec::new(),
+            timer_factor: None,
+            restart: None,
+        }
+    }
+
+    /// `action` at all of these nodes; none if there are none.
+    pub fn at_all<'a>(action: Action, mut nodes: impl Iterator<Item = &'a str>) -> Option<Self> {
+        let first = Step::new(action, nodes.next()?);
+        Some(Step { others: nodes.map(str::to_owned).collect(), ..first })
+    }
+
+    /// The containment after this step. What another incident has put in force stays.
+    pub fn containment(&self, present: Option<Containment>) -> Containment {
+        let none = Containment { timer_factor: 1, avoid_leadership: false, shed_reads: false, ttl_ms: 0 };
+        let renewed = Containment { ttl_ms: MAX_CONTAINMENT_MS, ..present.unwrap_or(none) };
+        match (self.action, self.timer_factor) {
+            (Action::Release, _) => none,
+            (_, Some(timer_factor)) => Containment { timer_factor, ..renewed },
+            _ => Containment { avoid_leadership: true, shed_reads: true, ..renewed },
+        }
+    }
+
+    /// Every node that it names.
+    pub fn nodes(&self) -> Vec<&str> {
+        std::iter::once(&self.node).chain(&self.others).map(String::as_str).collect()
+    }
+}
+
+impl std::fmt::Display for Step {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let node = &self.node;
+        match self.action {
+            Action::StartProcess => write!(f, "start the process of {node}"),
+            Action::Backup => write!(f, "back up the cluster's state before data of {node} is replaced"),
+            Action::CancelOperation => {
+                write!(f, "cancel {} on {node}", self.operation.as_deref().unwrap_or("what runs too long"))
+            }
+            Action::CleanUpResources => write!(f, "free disk space, memory and descriptors of {node}"),
+            Action::Snapshot => write!(f, "have {node} take a snapshot"),
+            Action::StepDown => write!(f, "move leadership away from {node}"),
+            Action::RebuildDatabase => write!(f, "rebuild the database of {node}"),
+            Action::ForceSync => write!(f, "replace the state of {node} with the majority's"),
+            Action::Rejoin => write!(f, "have {node} rejoin as a new member"),
+            Action::RestartProcess => write!(f, "restart the process of {node}"),
+            Action::TransferLeadership => write!(f, "transfer leadership to {node}"),
+            Action::Contain => write!(f, "keep leadership and reads away from {node}"),
+            Action::StretchTimers => write!(
+                f,
+                "stretch the election timers of {} by {}",
+                self.nodes().join(", "),
+                self.timer_factor.unwrap_or(1)
+            ),
+            Action::Release => write!(f, "end the containment of {}", self.nodes().join(", ")),
+            Action::FenceWrites => write!(f, "fence the stray cluster of {node} against writes"),
+            Action::SetAside => write!(f, "set the stray cluster of {node} aside, and have it rejoin"),
+            Action::ReplaceMember => write!(f, "replace {node} with the spare {}", self.others.join(", ")),
+        }
+    }
+}

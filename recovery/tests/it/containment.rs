@@ -1,0 +1,163 @@
+//! Partitions, slow and full nodes, elections, strays and hung majorities: what is done, and what never is.
+
+use crate::sample::{dead, found, look, look_with, reporting, silent, well, well_in};
+use crate::simulated::Daemon;
+use api::cluster::{HealthStatus, Report, Role};
+use api::service::{Containment, MAX_CONTAINMENT_MS};
+use monitor_observe::Cause::{self, *};
+use recovery::act::lease::Lease;
+use recovery::decide::{Decision, Standing};
+use recovery::observe::observation::{NodeView, Observation, ProcessState};
+use std::ops::Range;
+
+fn all_well() -> [NodeView; 3] {
+    [well("n1"), well("n2"), well("n3")]
+}
+
+fn with(cause: Cause, nodes: &[&str], look: Observation) -> Observation {
+    Observation { findings: vec![found(cause, nodes)], ..look }
+}
+
+/// Shows the daemon this look once a second.
+fn watch(daemon: &mut Daemon, seconds: Range<u64>, look: &Observation) -> Decision {
+    let decisions: Vec<_> =
+        seconds.map(|second| daemon.sees(&Observation { at_ms: second * 1_000, ..look.clone() })).collect();
+    decisions.into_iter().next_back().unwrap()
+}
+
+fn steps_in(seconds: u64, look: &Observation) -> Vec<String> {
+    let mut daemon = Daemon::repairing();
+    watch(&mut daemon, 1..seconds, look);
+    daemon.steps
+}
+
+fn paused() -> NodeView {
+    NodeView { process: ProcessState::Paused { pid: 9 }, startable: true, ..silent() }
+}
+
+fn cut_from(peer: &'static str) -> impl Fn(&mut Report) {
+    move |report| report.status.peers.iter_mut().for_each(|p| p.reachable = p.node_id != peer)
+}
+
+#[test]
+fn leadership_goes_to_the_voter_that_bridges_a_cut() {
+    let nodes = [reporting("n1", cut_from("n2")), reporting("n2", cut_from("n1")), well("n3")];
+    assert_eq!(steps_in(5, &with(Partition, &["n1", "n2"], look(0, nodes))), ["transfer leadership to n3"]);
+}
+
+#[test]
+fn only_a_configured_spare_replaces_a_voter_and_only_after_its_time() {
+    let learner = reporting("n4", |r| {
+        cut_from("n2")(r);
+        r.status.role = Role::Learner;
+    });
+    let nodes = [reporting("n1", cut_from("n2")), silent(), reporting("n3", cut_from("n2")), learner];
+    let gone = with(Partition, &["n2"], look_with(0, nodes, |_, _| {}));
+    assert!(steps_in(1_000, &gone).is_empty());
+    let mut daemon = Daemon::repairing();
+    (daemon.policy.spares, daemon.policy.dead_node_ms) = (vec!["n4".into()], 100_000);
+    watch(&mut daemon, 1..100, &gone);
+    assert!(daemon.steps.is_empty());
+    watch(&mut daemon, 100..200, &gone);
+    assert_eq!(daemon.steps, ["replace n2 with the spare n4"]);
+}
+
+#[test]
+fn a_slow_node_is_contained_then_reported_and_released_when_it_is_fast_again() {
+    let in_force =
+        Containment { timer_factor: 1, avoid_leadership: true, shed_reads: true, ttl_ms: MAX_CONTAINMENT_MS };
+    let contained =
+        || look_with(0, all_well(), |node, service| service.containment = (node == "n2").then_some(in_force));
+    for cause in [SlowLink, SlowDisk, Cpu, RepeatedElections] {
+        let mut daemon = Daemon::repairing();
+        watch(&mut daemon, 1..3, &with(cause, &["n2"], look(0, all_well())));
+        let plan = watch(&mut daemon, 3..50, &with(cause, &["n2"], contained())).plans.remove(0);
+        assert_eq!((plan.standing, plan.needs_operator), (Standing::Contained, false));
+        assert!(watch(&mut daemon, 50..100, &with(cause, &["n2"], contained())).plans[0].needs_operator);
+        let mut daemon = daemon.restarted();
+        watch(&mut daemon, 100..102, &contained());
+        watch(&mut daemon, 102..104, &look(0, all_well()));
+        assert_eq!(daemon.steps, ["keep leadership and reads away from n2", "end the containment of n2"]);
+        assert!(daemon.history.open.is_empty());
+    }
+}
+
+#[test]
+fn timers_are_stretched_within_their_bound_and_without_a_lease() {
+    let far = |node| reporting(node, |r| r.status.peers[0].rtt_ms = Some(5_000.0));
+    let mut daemon = Daemon { lease: Lease::Unavailable, ..Daemon::repairing() };
+    watch(&mut daemon, 1..4, &with(RepeatedElections, &[], look(0, ["n1", "n2", "n3"].map(far))));
+    assert_eq!(daemon.steps, ["stretch the election timers of n1, n2, n3 by 8"]);
+}
+
+#[test]
+fn a_working_node_is_restarted_once_and_only_for_what_a_restart_frees() {
+    let (clean, restart) = ("free disk space, memory and descriptors of n2", "restart the process of n2");
+    let short = |cause, nodes| with(cause, &["n2"], look(0, nodes));
+    assert_eq!(steps_in(300, &short(DiskFull, all_well())), [clean]);
+    for cause in [Memory, Descriptors] {
+        assert_eq!(
+            steps_in(30, &short(cause, all_well())),
+            [clean],
+            "the others are not healthy for 30 s yet"
+        );
+        assert_eq!(steps_in(300, &short(cause, all_well())), [clean, restart]);
+        assert_eq!(steps_in(300, &short(cause, [well("n1"), well("n2"), silent()])), [clean]);
+    }
+    let hangs = reporting("n2", |r| r.health.status = HealthStatus::Failing);
+    assert_eq!(steps_in(15, &short(Descriptors, [well("n1"), hangs, well("n3")])), [clean, restart]);
+    let leader = steps_in(300, &with(Memory, &["n1"], look(0, all_well())));
+    assert_eq!(leader, ["move leadership away from n1", &clean.replace("n2", "n1")]);
+}
+
+#[test]
+fn a_hung_majority_is_restarted_one_at_a_time_unless_a_log_was_damaged() {
+    let lonely =
+        |node| reporting(node, |r| (r.status.role, r.status.current_leader) = (Role::Candidate, None));
+    let mut daemon = Daemon { lease: Lease::Unavailable, ..Daemon::repairing() };
+    watch(&mut daemon, 1..3, &look(0, [paused(), paused(), paused()]));
+    assert_eq!(daemon.steps, ["restart the process of n1"]);
+    watch(&mut daemon, 3..4, &look(0, [lonely("n1"), paused(), paused()]));
+    assert_eq!(daemon.steps[1..], ["restart the process of n2"]);
+
+    let mut daemon = Daemon { lease: Lease::Unavailable, ..Daemon::repairing() };
+    watch(&mut daemon, 1..2, &look(0, [well("n1"), reporting("n2", |r| r.log.healthy = false), well("n3")]));
+    let decision = watch(&mut daemon, 2..30, &look(0, [lonely("n1"), paused(), silent()]));
+    assert!(daemon.steps.is_empty() && decision.plans[0].needs_operator, "{decision:?}");
+}
+
+#[test]
+fn a_stray_is_set_aside_only_behind_its_fence_and_for_the_remembered_cluster() {
+    let stray = with(StrayCluster, &["n3"], look(0, [well("n1"), well("n2"), well_in("d", None, "n3")]));
+    let steps = steps_in(10, &stray);
+    assert!(steps.len() == 2 && steps[0].starts_with("fence") && steps[1].starts_with("set"), "{steps:?}");
+    let mut refused = Daemon { fails: Some("fence"), ..Daemon::repairing() };
+    assert!(watch(&mut refused, 1..100, &stray).plans[0].needs_operator);
+    assert_eq!(refused.steps.len(), 1);
+    let usurped = [well_in("d", None, "n1"), well_in("d", None, "n2"), well("n3")];
+    assert!(steps_in(100, &with(StrayCluster, &["n3"], look(0, usurped))).is_empty());
+}
+
+#[test]
+fn without_auto_restart_or_during_a_pause_nothing_is_touched_and_an_operator_hears() {
+    for cause in [Partition, SlowLink, RepeatedElections, Memory, StrayCluster, Hung] {
+        let mut paused = Daemon::repairing();
+        paused.history.brake = Some("for an upgrade".into());
+        for mut daemon in [Daemon::new(), paused] {
+            let decision = watch(&mut daemon, 1..40, &with(cause, &["n1"], look(0, all_well())));
+            assert!(daemon.steps.is_empty() && decision.plans[0].needs_operator, "{decision:?}");
+        }
+    }
+}
+
+#[test]
+fn a_removed_node_is_not_started_even_by_a_new_daemon_after_a_power_loss() {
+    let without_n3 = |node| reporting(node, |r| r.status.voters.truncate(2));
+    let mut daemon = Daemon::repairing();
+    assert!(
+        watch(&mut daemon, 1..10, &look(0, [without_n3("n1"), without_n3("n2"), dead()])).plans.is_empty()
+    );
+    let mut daemon = daemon.restarted();
+    watch(&mut daemon, 10..12, &look(0, [dead(), dead(), dead()]));
+    assert_eq!(daemon.steps, ["start the process of n1", "start the process of n2"]);
+}
