@@ -29,6 +29,8 @@ const WRITERS: usize = 4;
 const WRITE_EVERY: Duration = Duration::from_millis(250);
 /// The alert that always fires.
 const WATCHDOG: &str = "HoldfastWatchdog";
+/// Reaches no person, and fires in every rolling restart.
+const WAKE_UP: &str = "HoldfastWakeUp";
 /// Looks that may go without an answer, of a hundred.
 const BLIND_PERCENT: u64 = 1;
 
@@ -143,7 +145,11 @@ fn note_look(outcome: &mut Outcome, found: Result<Vec<Value>, String>, alerts: R
         let name = format!("{} {}", finding["kind"].as_str().unwrap_or_default(), finding["nodes"]);
         note(&mut outcome.wrong, name, &finding);
     }
-    for alert in alerts.into_iter().flatten().filter(|alert| alert.firing && alert.name != WATCHDOG) {
+    for alert in alerts
+        .into_iter()
+        .flatten()
+        .filter(|alert| alert.firing && alert.name != WATCHDOG && alert.name != WAKE_UP)
+    {
         note(&mut outcome.wrong, alert.name, &json!(alert.labels));
     }
 }
@@ -162,7 +168,9 @@ async fn ask_prometheus(cluster: &ObservedCluster, outcome: &mut Outcome) -> Res
     let asked = [
         (
             "alert",
-            format!("count_over_time(ALERTS{{alertstate=\"firing\", alertname!=\"{WATCHDOG}\"}}[{window}])"),
+            format!(
+                "count_over_time(ALERTS{{alertstate=\"firing\", alertname!~\"{WATCHDOG}|{WAKE_UP}\"}}[{window}])"
+            ),
         ),
         ("finding", format!("max_over_time(holdfast_monitor_anomalies{{severity!=\"info\"}}[{window}]) > 0")),
         ("repair", "holdfast_recovery_attempts_total > 0".to_owned()),

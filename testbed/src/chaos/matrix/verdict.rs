@@ -111,7 +111,13 @@ pub fn naming(variant: &Variant, samples: &[Sample], audit: Option<&[Audited]>) 
         let name = format!("{} of {}", fault.causes[0], fault.victim());
         let records: Vec<&Audited> =
             audit.into_iter().flatten().filter(|(_, r)| variant.names(fault, r)).collect();
-        let ids = records.iter().map(|(_, record)| &record.id).collect::<BTreeSet<_>>().len();
+        // The record of a retry is filed under the daemon itself.
+        let ids = records
+            .iter()
+            .map(|(_, record)| &record.id)
+            .filter(|id| *id != "daemon")
+            .collect::<BTreeSet<_>>()
+            .len();
         if audit.is_some() && !(1..=fault.occurrences()).contains(&ids) {
             wrong.push(format!("the daemon opened {ids} incidents for {name}"));
         }
