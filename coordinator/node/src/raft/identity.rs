@@ -364,7 +364,7 @@ impl Identity {
             let moved = FOLDERS.map(|name| self.folder.join(name));
             coordinator_store::quarantine::folders(&moved, &self.folder.join("quarantine"), &why)
                 .map_err(|(path, source)| DataError::Directory { path, source })?;
-            coordinator_store::failpoint!("renewal_after_quarantine");
+            point_after_quarantine();
             self.stored.renewing = Some(Renewing::Place);
             self.save()?;
         }
@@ -375,7 +375,7 @@ impl Identity {
             }
             // Empty by now; a folder that stays does no harm.
             let _ = std::fs::remove_dir(&stage);
-            coordinator_store::failpoint!("renewal_before_end");
+            point_before_end();
             self.stored.renewing = None;
             self.save()?;
         }
@@ -501,6 +501,16 @@ pub fn random_hex() -> Result<String, DataError> {
         why: format!("can't get random bytes from the system: {e}"),
     })?;
     Ok(bytes.iter().map(|b| format!("{b:02x}")).collect())
+}
+
+/// Where a test ends the process once the old state is in quarantine, in a rejoin or a start over.
+pub(super) fn point_after_quarantine() {
+    coordinator_store::failpoint!("renewal_after_quarantine");
+}
+
+/// Where it does so just before either is marked as done.
+pub(super) fn point_before_end() {
+    coordinator_store::failpoint!("renewal_before_end");
 }
 
 #[cfg(test)]

@@ -54,10 +54,10 @@ pub fn finish(config: &Config) -> Result<(), DataError> {
     let mut state = data_dir::state(config);
     state.retain(|file| *file != path && !(foreign && coordinator_store::paths_of(&database).contains(file)));
     let moved = quarantine(&state, &root, "set-aside", &plan.why).map_err(failed)?;
-    coordinator_store::failpoint!("renewal_after_quarantine");
+    super::identity::point_after_quarantine();
     let mut identity = Identity::open_locked(folder, &config.node_id, lock)?;
     identity.belongs_to(&plan.cluster_id, plan.members)?;
-    coordinator_store::failpoint!("renewal_before_end");
+    super::identity::point_before_end();
     std::fs::remove_file(&path).and_then(|()| std::fs::File::open(folder)?.sync_all()).map_err(failed)?;
     tracing::warn!(why = plan.why, quarantine = ?moved, "this node starts over as a new member");
     Ok(())
