@@ -261,5 +261,9 @@ pub fn wait_within(limit: Duration, what: &str, mut is_so: impl FnMut() -> bool)
 /// The audit's records as they stand in the file.
 pub fn audit(recovery_dir: &Path) -> Vec<recovery::audit::record::Record> {
     let text = std::fs::read_to_string(recovery_dir.join("audit.jsonl")).unwrap_or_default();
-    text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    // The daemon may be in the middle of the last line.
+    text.split_inclusive('\n')
+        .filter(|line| line.ends_with('\n'))
+        .map(|line| serde_json::from_str(line).unwrap())
+        .collect()
 }
