@@ -134,7 +134,11 @@ impl LeaseKeeper {
     /// Says whether the lease is wanted.
     /// It is asked of the `leader` if one is known: another node may hang, or lead a stray cluster.
     pub fn want(&self, wanted: bool, leader: Option<String>) {
-        *self.leader.lock() = leader;
+        let before = std::mem::replace(&mut *self.leader.lock(), leader.clone());
+        // That the last leader granted nothing says nothing about this one.
+        if leader.is_some() && leader != before {
+            self.held.lock().failures = 0;
+        }
         self.wanted.send_if_modified(|present| std::mem::replace(present, wanted) != wanted);
     }
 

@@ -221,7 +221,8 @@ fn deadlock(node: &str, incident: &Incident, look: &Observation) -> Remedy {
         steps.push(Step { operation, ..Step::new(Action::CancelOperation, node) });
     }
     if !only_slow {
-        if report.is_some_and(|report| report.status.role == Role::Leader) {
+        // One that others have replaced may still claim to lead, and has nothing to hand over.
+        if look.leader() == Some(node) {
             steps.push(Step::new(Action::StepDown, node));
         }
         steps.push(Step::new(Action::RestartProcess, node));

@@ -227,12 +227,8 @@ fn unasked_in(rounds: &[&ClusterSnapshot]) -> Option<u64> {
 
 fn is_ahead(snapshot: &ClusterSnapshot, name: &str) -> bool {
     let Some(report) = snapshot.report_of(name) else { return false };
-    let led = snapshot
-        .leaders
-        .iter()
-        .filter(|c| c.cluster_id == report.status.cluster_id && c.node_id != name)
-        .map(|c| c.term)
-        .max();
+    let led =
+        snapshot.leaders.iter().filter(|c| c.cluster_id == report.status.cluster_id).map(|c| c.term).max();
     report.status.cluster_id.is_some() && led.is_some_and(|term| report.status.term > term)
 }
 

@@ -170,3 +170,13 @@ fn the_command_for_a_task_limit_raises_that_limit() {
     let command = after(|a| a.service(2).refuses = Some(full.clone())).1.remove(0).command.unwrap();
     assert!(command.starts_with("holdfast settings set unfinished_tasks=100000 "), "{command}");
 }
+
+#[test]
+fn the_successor_of_a_stuck_leader_is_not_blamed_for_its_newer_term() {
+    let (_, incidents) = after(|a| {
+        let stuck = a.report(1);
+        (stuck.status.role, stuck.status.term, stuck.progress.raft_turns) =
+            (api::cluster::Role::Leader, 6, 5);
+    });
+    assert_eq!(summaries(&incidents), ["deadlock on node-1"]);
+}
