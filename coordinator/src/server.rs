@@ -34,6 +34,8 @@ const LINGER: Duration = Duration::from_millis(500);
 pub const FLUSH: Duration = Duration::from_secs(3);
 /// How long requests in flight may take to finish after the node was asked to stop.
 const DRAIN: Duration = Duration::from_secs(3);
+/// The same before a restart for a repair, when only the long polls of workers are left.
+const RESTART_DRAIN: Duration = Duration::from_millis(300);
 
 /// A node that serves fewer clients than this for want of descriptors says so.
 const FEW_CONNECTIONS: usize = 1_000;
@@ -152,7 +154,7 @@ pub async fn serve(
     ending.cancel();
     maintaining.into_iter().for_each(|task| task.abort());
     leave_cluster(&node, &config, ended).await;
-    listeners.drain().await;
+    listeners.drain(if ended == Ended::Restart { RESTART_DRAIN } else { DRAIN }).await;
     node.stop().await;
     dispatching.abort();
     reconciling_members.abort();
@@ -249,7 +251,7 @@ struct Listeners {
 
 impl Listeners {
     /// Accepts no more connections and lets the requests in flight finish.
-    async fn drain(self) {
+    async fn drain(self, limit: Duration) {
         if let Some(certificates) = self.certificates {
             certificates.abort();
         }
@@ -260,7 +262,7 @@ impl Listeners {
                 let _ = metrics.await;
             }
         };
-        if tokio::time::timeout(DRAIN, all_served).await.is_err() {
+        if tokio::time::timeout(limit, all_served).await.is_err() {
             tracing::warn!("requests in flight did not finish in time and were aborted");
         }
     }

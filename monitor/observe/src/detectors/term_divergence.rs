@@ -25,6 +25,8 @@ const ELECTION_SECONDS: f64 = 15.0;
 const CALM_SECONDS: f64 = 20.0;
 /// How long votes have to be too slow for the timers.
 const SLOW_VOTES_SECONDS: f64 = 4.0;
+/// A node averages its wait for CPU, so starvation shows this much later than the stalls that it causes.
+const CPU_AVERAGE_SECONDS: f64 = 5.0;
 
 /// Repeated elections, elections without an end, and terms that run ahead.
 pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Finding> {
@@ -97,7 +99,9 @@ fn is_restless(at: &ClusterSnapshot, window: &Window, limits: &Limits) -> bool {
         let is_starved = |s: &ClusterSnapshot| {
             s.service_of(name).is_some_and(|service| service.cpu_wait_percent >= limits.cpu_wait_percent)
         };
+        let earlier = window.back_from(at).find(|s| seconds_between(s.at, at.at) >= CPU_AVERAGE_SECONDS);
         count > limit
+            && earlier.is_some_and(|then| dropouts(then, window, name, MINUTE_SECONDS) > 0)
             && !window.recent(at, MINUTE_SECONDS).any(is_starved)
             && dropouts(at, window, name, CALM_SECONDS) > 0
     };

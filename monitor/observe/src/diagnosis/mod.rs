@@ -17,6 +17,8 @@ use serde::Serialize;
 
 /// How long after the first sign a running daemon may take to pick an incident up.
 const PICK_UP_SECONDS: f64 = 20.0;
+/// How long a node may be down for a repair before that is a crash.
+const RESTART_SECONDS: f64 = 5.0;
 
 /// One cause, with what follows from it and what to do.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -69,7 +71,19 @@ fn notes<'a>(finding: &Finding, snapshot: &'a ClusterSnapshot) -> Vec<&'a Incide
 
 /// Only a node's host can tell why it is silent.
 fn add_host_evidence(finding: &mut Finding, snapshot: &ClusterSnapshot) {
-    for note in notes(finding, snapshot) {
+    let notes = notes(finding, snapshot);
+    let repairs_another_cause = |note: &&IncidentNote| {
+        note.repairing && Cause::parse(&note.cause).is_some_and(|cause| cause.kind() != finding.kind)
+    };
+    if finding.cause == Crashed
+        && !notes.is_empty()
+        && notes.iter().all(repairs_another_cause)
+        && seconds_between(finding.since, snapshot.at) < RESTART_SECONDS
+    {
+        finding.severity = Severity::Info;
+        finding.evidence.insert(0, "it is being restarted for a repair".into());
+    }
+    for note in notes {
         let (Some(cause), Some(evidence)) = (Cause::parse(&note.cause), &note.host_evidence) else {
             continue;
         };
@@ -108,13 +122,14 @@ fn explains(cause: &Finding, symptom: &Finding, snapshot: &ClusterSnapshot) -> b
     if symptom.nodes.is_empty() {
         return match symptom.cause {
             Unknown => stops_service(cause, snapshot),
+            // A disk that is nearly full can still take a vote.
+            NoLeader if cause.cause == DiskFull => snapshot.quorum.copies.len() < snapshot.quorum.majority,
             NoLeader => matches!(
                 cause.cause,
                 ClusterReplaced
                     | TwoClusters
                     | TwoLeaders
                     | Partition
-                    | DiskFull
                     | DiskFailing
                     | DiskStalled
                     | RepeatedElections

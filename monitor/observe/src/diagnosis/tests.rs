@@ -180,3 +180,49 @@ fn the_successor_of_a_stuck_leader_is_not_blamed_for_its_newer_term() {
     });
     assert_eq!(summaries(&incidents), ["deadlock on node-1"]);
 }
+
+#[test]
+fn an_election_is_an_outage_only_once_it_outlasts_the_patience_of_the_nodes() {
+    let electing = |a: &mut Answers| {
+        for n in 1..=3 {
+            let status = &mut a.report(n).status;
+            (status.role, status.current_leader) = (api::cluster::Role::Candidate, None);
+        }
+    };
+    let mut scene = Scene::new(3);
+    scene.calm(2);
+    assert!(scene.round(electing).0.service.state.accepts_tasks());
+    assert!(scene.round(electing).0.service.is_out());
+}
+
+#[test]
+fn a_leader_at_its_connection_limit_serves_through_its_followers_until_they_fail_too() {
+    let crowd = |a: &mut Answers, n| a.service(n).refuses = obstacle(Reason::Connections);
+    assert!(after(|a| crowd(a, 2)).0.service.state.accepts_tasks());
+    assert!(after(|a| (1..=3).for_each(|n| crowd(a, n))).0.service.is_out());
+    assert!(
+        after(|a| {
+            crowd(a, 2);
+            a.service(2).failing_ms = 2_000;
+        })
+        .0
+        .service
+        .is_out()
+    );
+}
+
+#[test]
+fn a_restart_for_a_repair_is_no_crash_unless_the_node_stays_down() {
+    let note = IncidentNote {
+        cause: "data_removed".into(),
+        nodes: vec!["node-1".into()],
+        repairing: true,
+        ..IncidentNote::default()
+    };
+    for (rounds, severity) in [(3, Severity::Info), (8, Severity::Warning)] {
+        let (snapshot, findings) = Scene::new(3)
+            .calm(2)
+            .rounds(rounds, |a| a.kill(1).service(2).daemons = daemon(0, vec![note.clone()]));
+        assert_eq!(diagnose(&snapshot, findings)[0].finding.severity, severity);
+    }
+}

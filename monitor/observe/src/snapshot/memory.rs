@@ -41,6 +41,9 @@ pub struct Memory {
     /// Nodes that the last leader did not list.
     #[serde(default)]
     pub(super) non_members: Vec<String>,
+    /// What clients experienced in the last round.
+    #[serde(default)]
+    pub(super) service: super::ServiceState,
 }
 
 /// So many rounds without an answer are no cut network: that takes a connection in the first round at most.
@@ -110,6 +113,7 @@ impl Memory {
     pub fn learn(&mut self, snapshot: &ClusterSnapshot) {
         self.nodes.retain(|address, _| snapshot.nodes.iter().any(|n| n.address == *address));
         self.began_at.get_or_insert(snapshot.at);
+        self.service = snapshot.service.state;
         self.non_members.clone_from(&snapshot.non_members);
         self.heard = snapshot.reporting().next().is_some();
         if let Some(leader) = &snapshot.leader {

@@ -5,7 +5,7 @@
 use super::{ClusterSnapshot, NodeState, NodeView, reporting};
 use crate::report::shorten;
 use api::cluster::{HealthStatus, Report, Role};
-use api::service::Reason;
+use api::service::{Reason, Service};
 use serde::{Deserialize, Serialize};
 
 /// Writes that wait or fail for this long are an outage.
@@ -39,6 +39,11 @@ impl ServiceState {
         (ServiceState::Maintenance, "maintenance"),
         (ServiceState::Unknown, "unknown"),
     ];
+
+    /// Whether tasks are accepted.
+    pub const fn accepts_tasks(self) -> bool {
+        matches!(self, ServiceState::Serving | ServiceState::ServingWithoutSpare)
+    }
 
     /// Its name for people.
     pub const fn title(self) -> &'static str {
@@ -77,19 +82,47 @@ impl ServiceHealth {
     }
 }
 
-pub(super) fn judge(snapshot: &ClusterSnapshot) -> ServiceHealth {
-    let Some((leader, report)) = snapshot.acting_leader() else { return without_leader(snapshot) };
+pub(super) fn judge(snapshot: &ClusterSnapshot, before: ServiceState) -> ServiceHealth {
+    let Some((leader, report)) = snapshot.acting_leader() else {
+        return if before.accepts_tasks()
+            && is_brief_election(snapshot)
+            && snapshot.reporting().any(|(_, report)| report.status.current_leader.is_none())
+        {
+            serving(snapshot)
+        } else {
+            without_leader(snapshot)
+        };
+    };
     if !snapshot.has_majority() {
         return ServiceHealth::outage("a majority of the voters is not up");
     }
     if report.status.maintenance.enabled {
         return ServiceHealth::of(ServiceState::Maintenance);
     }
-    match refusal(leader, report) {
+    match refusal(snapshot, leader, report) {
         Some(why) => ServiceHealth::outage(&format!("{} {why}", leader.name())),
-        None if snapshot.quorum.can_lose == 0 => ServiceHealth::of(ServiceState::ServingWithoutSpare),
-        None => ServiceHealth::of(ServiceState::Serving),
+        None => serving(snapshot),
     }
+}
+
+fn serving(snapshot: &ClusterSnapshot) -> ServiceHealth {
+    ServiceHealth::of(if snapshot.quorum.can_lose == 0 {
+        ServiceState::ServingWithoutSpare
+    } else {
+        ServiceState::Serving
+    })
+}
+
+/// Nodes hold a request while they elect a leader, so an election that has just begun fails no client.
+fn is_brief_election(snapshot: &ClusterSnapshot) -> bool {
+    let only_waits = |service: &Service| {
+        service.failing_ms == 0
+            && service.refuses.as_ref().is_none_or(|obstacle| obstacle.reason == Reason::NoLeader)
+    };
+    let quorum = &snapshot.quorum;
+    snapshot.leaderless_seconds.is_some_and(|seconds| seconds * 1e3 < OUTAGE_MS as f64)
+        && quorum.copies.len() >= quorum.majority.max(1)
+        && quorum.copies.iter().filter_map(|voter| snapshot.service_of(voter)).all(only_waits)
 }
 
 fn without_leader(snapshot: &ClusterSnapshot) -> ServiceHealth {
@@ -125,11 +158,16 @@ fn without_leader(snapshot: &ClusterSnapshot) -> ServiceHealth {
 }
 
 /// Why the leader takes no task, as the words after its name.
-fn refusal(leader: &NodeView, report: &Report) -> Option<String> {
+fn refusal(snapshot: &ClusterSnapshot, leader: &NodeView, report: &Report) -> Option<String> {
     let Some(service) = &leader.service else {
         return fails_check(report, "disk").then(|| "has a full disk".to_owned());
     };
-    if let Some(obstacle) = &service.refuses {
+    // A client that is turned away asks another node, which forwards on a connection that it has kept.
+    let has_other_door =
+        snapshot.nodes.iter().any(|node| node.takes_part() && node.obstacle(Reason::Connections).is_none());
+    if let Some(obstacle) = &service.refuses
+        && !(obstacle.reason == Reason::Connections && has_other_door && service.failing_ms < OUTAGE_MS)
+    {
         return Some(match obstacle.reason {
             Reason::Memory => "is over max_memory_mb".into(),
             Reason::DiskFull => "has a full disk".into(),
