@@ -13,6 +13,8 @@
 //! - Entries of the peer list that turn out to be the node itself (by id and boot nonce, not by
 //!   address) are left out, so that a list may name every node.
 
+mod survey;
+
 use crate::raft::identity::{Founding, Identity, Known, Member, random_hex};
 use crate::raft::join::own_request;
 use coordinator_config::Config;
@@ -25,6 +27,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
+use survey::{ask_all, cluster_of_the_others};
 
 /// The path that tells who a node is.
 pub const IDENTITY_PATH: &str = "/raft/identity";
@@ -505,144 +508,9 @@ fn wait(why: impl Into<String>) -> Waiting {
     Waiting { joining: false, why: why.into() }
 }
 
-/// Asks every configured peer; cards by node id with the address that gave them, and who is silent.
-async fn ask_all(
-    config: &Config,
-    own: &IdentityCard,
-    peers: &Outbound,
-) -> Result<(BTreeMap<String, (String, IdentityCard)>, Vec<String>), Waiting> {
-    let asked = config.peers.iter().map(|peer| async move {
-        let address = peer.address();
-        (peer, address.clone(), card_at(peers, &address).await)
-    });
-    let mut cards = BTreeMap::new();
-    let (mut silent, mut itself) = (Vec::new(), Vec::new());
-    for (peer, address, card) in futures_util::future::join_all(asked).await {
-        let card = match card {
-            Ok(card) => card,
-            // Its own name may be one that only others resolve.
-            Err(_) if address == own.address && peer.id.as_ref().is_none_or(|id| *id == own.node_id) => {
-                continue;
-            }
-            Err(e) => {
-                tracing::debug!(address, error = %e, "a peer did not identify itself");
-                silent.push(describe_silence(address, e));
-                continue;
-            }
-        };
-        if let Some(why) = fault_of_member(&card.node_id, &card.incarnation, &card.address) {
-            return Err(wait(format!("the peer at {address} sent an invalid identity: {why}")));
-        }
-        if card.node_id == own.node_id {
-            if card.boot_nonce == own.boot_nonce {
-                let is_meant = peer.id.as_ref().is_none_or(|id| *id == own.node_id);
-                itself.push((address, is_meant));
-                continue;
-            }
-            return Err(wait(format!(
-                "the peer at {address} has the same node id as this node, `{}`: change node_id on one of them",
-                own.node_id
-            )));
-        }
-        if address == own.address {
-            return Err(wait(format!(
-                "node `{}` answers at {address}, the address that this node advertises: give each node its own `host`",
-                card.node_id
-            )));
-        }
-        if let Some(expected) = &peer.id
-            && *expected != card.node_id
-        {
-            return Err(wait(format!(
-                "the peer at {address} is node `{}`, but the config calls it `{expected}`",
-                card.node_id
-            )));
-        }
-        if let Some((other, had)) = cards.get(&card.node_id) as Option<&(String, IdentityCard)>
-            && had.boot_nonce != card.boot_nonce
-        {
-            return Err(wait(format!(
-                "the peers at {other} and {address} have the same node id, `{}`",
-                card.node_id
-            )));
-        }
-        cards.insert(card.node_id.clone(), (address, card));
-    }
-    match misled(own, itself, cards.is_empty() && silent.is_empty()) {
-        Some(why) => Err(wait(why)),
-        None => Ok((cards, silent)),
-    }
-}
-
-/// Whom the node waits for, and why where an operator has to fix what keeps a peer away.
-fn describe_silence(address: String, error: PeerError) -> String {
-    match error {
-        PeerError::Unproved { .. } => error.to_string(),
-        PeerError::Untrusted(why) | PeerError::Unresolved(why) => {
-            format!("{address} ({})", program::last_link(&why))
-        }
-        _ => address,
-    }
-}
-
-/// What is wrong where addresses of peers lead to this node itself, each with whether it may be the node's own.
-///
-/// A list may name the node once. Names of others that lead here, by a wrong hosts file, would have it found a
-/// cluster without them.
-fn misled(own: &IdentityCard, itself: Vec<(String, bool)>, is_alone: bool) -> Option<String> {
-    let is_sound = match &itself[..] {
-        [] => true,
-        [(address, is_meant)] => *is_meant && (!is_alone || *address == own.address),
-        _ => false,
-    };
-    let addresses: Vec<String> = itself.into_iter().map(|(address, _)| address).collect();
-    (!is_sound).then(|| {
-        format!(
-            "the addresses of peers lead to this node itself ({}): correct `peers`, /etc/hosts or DNS on this machine; for a cluster of one node, set enable_redundancy to false",
-            addresses.join(", ")
-        )
-    })
-}
-
-/// The cluster that the peers are in without this node, and the address of a member of it.
-///
-/// None where there is none, or where this very incarnation is to be one of its founders.
-fn cluster_of_the_others(
-    own: &IdentityCard,
-    cards: &BTreeMap<String, (String, IdentityCard)>,
-) -> Result<Option<(String, String)>, Waiting> {
-    let mut found: Option<(String, String)> = None;
-    for (address, card) in cards.values() {
-        let Some(founding) = &card.founding else { continue };
-        let itself = |m: &Member| m.node_id == own.node_id && m.incarnation == own.incarnation;
-        if founding.members.iter().any(itself) {
-            return Ok(None);
-        }
-        if card.stage != Stage::Founded {
-            return Err(wait(format!(
-                "waiting for node {} to finish bootstrapping cluster {}",
-                card.node_id, founding.cluster_id
-            )));
-        }
-        match &found {
-            Some((cluster_id, _)) if *cluster_id == founding.cluster_id => {}
-            None => found = Some((founding.cluster_id.clone(), address.clone())),
-            Some((cluster_id, other)) => {
-                return Err(Waiting {
-                    joining: true,
-                    why: format!(
-                        "the peer at {other} is in cluster {cluster_id}, the one at {address} in cluster {}: this node can join only one; fix `peers` in its config",
-                        founding.cluster_id
-                    ),
-                });
-            }
-        }
-    }
-    Ok(found)
-}
-
 #[cfg(test)]
 mod tests {
+    use super::survey::misled;
     use super::*;
     use coordinator_telemetry::ring::{LogRing, RingLayer};
     use tracing_subscriber::prelude::*;
