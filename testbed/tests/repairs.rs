@@ -233,6 +233,43 @@ fn a_node_whose_data_vanished_joins_anew_once_the_operator_lets_it() {
     });
 }
 
+#[test]
+fn a_pause_holds_for_every_daemon_until_any_of_them_is_resumed() {
+    block_on(async {
+        let mut scene = Scene::start().await;
+        let other = Daemon::start(&scene.cluster, "other").await;
+        assert_eq!(other.shell(&["pause", "a drill"]).0, 0);
+        scene.daemon.shell_says(&["status"], &["automatic repair is paused: a drill"]).await;
+        let before = scene.cluster.status(0).await.unwrap().pid;
+        scene.cluster.kill9(0);
+        scene.daemon.wait_for("process_crash", "gate", "brake").await;
+        assert!(scene.daemon.has_written("process_crash", "phase", "intent").is_err());
+        assert_eq!(scene.daemon.shell(&["resume"]).0, 0);
+        scene.has_another_process(0, before).await;
+        other.shell_says(&["status"], &["automatic repair is on"]).await;
+    });
+}
+
+#[test]
+fn a_removed_node_is_no_incident_and_is_never_started() {
+    block_on(async {
+        let mut scene = Scene::start().await;
+        let removed = (scene.cluster.leader(LIMIT).await.unwrap() + 1) % 3;
+        let mut remove = Command::new(Binaries::find().unwrap().path("holdfast").unwrap());
+        remove.args([
+            "members",
+            "remove",
+            &scene.cluster.place(removed).id,
+            "--coordinators",
+            &scene.cluster.addresses().join(","),
+        ]);
+        process::run(&mut remove).unwrap();
+        scene.cluster.kill9(removed);
+        scene.daemon.shell_says(&["status"], &["is not a member", "no fault is open"]).await;
+        assert!(scene.daemon.has_written("process_crash", "phase", "intent").is_err());
+    });
+}
+
 mod slow {
     use super::*;
 

@@ -51,13 +51,17 @@ impl Lease {
     /// Why this daemon may not do that now.
     pub fn fault(self, action: Action) -> Option<String> {
         let why = match (self, action) {
-            // The one takes nothing from anybody; the other has to work where the leader is the fault.
+            // A start takes nothing away, and a leader that is the fault may never grant the lease.
             (_, Action::StartProcess)
             | (Lease::Held(_), _)
-            | (Lease::Unavailable, Action::StepDown | Action::TransferLeadership) => {
+            | (Lease::Unavailable, Action::TransferLeadership) => {
                 return None;
             }
-            (Lease::Asked | Lease::Unavailable, _) if action.is_containment() => return None,
+            (Lease::Asked | Lease::Unavailable, _)
+                if action.is_containment() || action == Action::StepDown =>
+            {
+                return None;
+            }
             (Lease::Asked, _) => "the cluster was asked for the lease `recovery`",
             (Lease::Taken, _) => {
                 "another recovery daemon holds the lease `recovery` and repairs; this one watches"

@@ -197,6 +197,10 @@ impl IncidentHistory {
             }
             Phase::Denied | Phase::NeedsPerson => {
                 if let Some(open) = self.open.get_mut(&record.id) {
+                    // To take over a split brain is not to give up the cluster that disappears later.
+                    if record.cause == Some(Cause::ClusterReplaced) && open.cause != record.cause {
+                        (open.cause, open.acknowledged) = (record.cause, false);
+                    }
                     open.said = Some(said(record.phase, &record.detail));
                     let since_ms = open.asks.take().map_or(at_ms, |asks| asks.since_ms);
                     let asks = OperatorRequest { since_ms, why: record.detail.clone() };

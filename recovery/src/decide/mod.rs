@@ -50,6 +50,9 @@ const OUTAGE_MS: u64 = 10_000;
 /// How long the nodes of a partition that has healed may take to catch up.
 const HEALING_MS: u64 = 30_000;
 
+/// A live process that does not listen is starting or ending. For this long, that is not shown as a crash.
+const BINDING_MS: u64 = 5_000;
+
 /// What a round works with.
 #[derive(Debug)]
 pub struct Round<'a> {
@@ -430,7 +433,9 @@ impl Tracker {
                 let standing = if is_contained { Standing::Contained } else { Standing::Denied };
                 let mut view = plan_view(&plan, standing, Some(gate), why, age_ms);
                 view.needs_operator = confirmed && record.phase == Phase::NeedsPerson;
-                decision.plans.push(view);
+                if !matches!(incident.proof, Proof::Alive { .. }) || age_ms >= BINDING_MS || open.is_some() {
+                    decision.plans.push(view);
+                }
                 let asks = gate == Gate::Lease && round.lease == Lease::Asked;
                 if !confirmed || asks {
                     decision.unsettled = true;
@@ -466,12 +471,16 @@ impl Tracker {
         let last_error = round.history.fault(&incident.key()).last_error;
         match (gate, last_error) {
             _ if incident.proof == Proof::Over => (why, false),
-            (Gate::Maintenance, _) if lasts(self.leaderless_since_ms, LEADERLESS_MS) => (
-                format!(
-                    "{why}, which only a leader can end, and there is none: bring a majority of its voters back"
-                ),
-                true,
-            ),
+            (Gate::Maintenance, _)
+                if lasts(self.leaderless_since_ms.or(self.outage_since_ms), LEADERLESS_MS) =>
+            {
+                (
+                    format!(
+                        "{why}, which only a leader can end, and there is none: bring a majority of its voters back"
+                    ),
+                    true,
+                )
+            }
             (Gate::Contained, _) => (
                 why,
                 age_ms >= CONTAINED_MS || (age_ms >= OUTAGE_MS && lasts(self.outage_since_ms, OUTAGE_MS)),

@@ -28,6 +28,8 @@ pub const STARTING_GRACE_MS: u64 = 30_000;
 pub const PENDING_GRACE_MS: u64 = 120_000;
 /// How long a node may take to begin the repair of its own database.
 const SELF_REPAIR_GRACE_MS: u64 = 20_000;
+/// The same once a check has proven the damage. The node begins within a second, unless it is backing off.
+const PROVEN_DAMAGE_GRACE_MS: u64 = 1_800;
 /// How long a node with a damaged log may take to agree with the others that it stops voting.
 const RELEASE_GRACE_MS: u64 = 15_000;
 /// How long a node that lost the end of its log may take to catch up with a leader.
@@ -164,7 +166,9 @@ fn emptied(node: &str, look: &Observation) -> Remedy {
 fn database(node: &str, input: &PlanInput<'_>) -> Remedy {
     let Some(report) = input.look.report_of(node) else { return operator(format!("{node} gives no report")) };
     let given_up = report.db.details.get("mending_given_up").and_then(serde_json::Value::as_bool);
-    if given_up != Some(true) && input.age_ms < SELF_REPAIR_GRACE_MS && input.taken.is_empty() {
+    let is_proven = report.db.details.get("integrity").is_some_and(|check| check["sound"] == false);
+    let grace_ms = if is_proven { PROVEN_DAMAGE_GRACE_MS } else { SELF_REPAIR_GRACE_MS };
+    if given_up != Some(true) && input.age_ms < grace_ms && input.taken.is_empty() {
         return Remedy::Wait("the node rebuilds its database by itself".into());
     }
     Remedy::one(Action::RebuildDatabase, node)
@@ -247,7 +251,9 @@ fn hung(node: &str, input: &PlanInput<'_>) -> Remedy {
     if input.age_ms < grace_ms {
         return Remedy::Wait("it may answer again in a moment".into());
     }
-    let restart = (is_proven && look.lacks_quorum()).then_some(Restart::WithoutQuorum);
+    // Voters that a cut-off leader does not hear may be about to elect another, which grants the lease.
+    let are_too_few = look.lacks_quorum() && look.healthy_voters().len() <= look.voters().len() / 2;
+    let restart = (is_proven && are_too_few).then_some(Restart::WithoutQuorum);
     Remedy::repair(vec![Step { restart, ..Step::new(Action::RestartProcess, node) }])
 }
 

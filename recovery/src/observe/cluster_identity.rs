@@ -37,7 +37,15 @@ pub fn compare(look: &Observation, history: &IncidentHistory) -> Comparison {
     let Some(known) = &history.cluster_id else {
         // Of several clusters none is the one to keep; that is a fault of its own.
         let why = format!("looks after cluster {found}");
-        return if ids.len() == 1 { Comparison::Adopt { id: found, why } } else { Comparison::Known };
+        // Nor is one that lists few of the configured nodes: it may be a stray, while the others are down.
+        let is_plausible = look
+            .reports()
+            .any(|(_, r)| 2 * (r.status.voters.len() + r.status.learners.len()) >= look.nodes.len());
+        return if ids.len() == 1 && is_plausible {
+            Comparison::Adopt { id: found, why }
+        } else {
+            Comparison::Known
+        };
     };
     if ids.contains(known) {
         return Comparison::Known;
@@ -54,7 +62,11 @@ pub fn compare(look: &Observation, history: &IncidentHistory) -> Comparison {
     let proof = Proof::Replaced { known: known.clone(), found: found.clone() };
     let incident =
         Incident::remembered(Cause::ClusterReplaced, look.nodes.keys().cloned().collect(), evidence, proof);
-    if history.open.values().any(|open| open.acknowledged && open.key() == incident.key()) {
+    if history.open.values().any(|open| {
+        open.acknowledged
+            && open.cause.is_none_or(|cause| cause == Cause::ClusterReplaced)
+            && open.key() == incident.key()
+    }) {
         let why = format!("looks after cluster {found}, which an operator accepted in place of {known}");
         return Comparison::Adopt { id: found, why };
     }

@@ -97,7 +97,7 @@ pub fn incidents_of(look: &Observation, history: &IncidentHistory) -> Vec<Incide
     }
     findings.extend(look.findings.iter().filter(|finding| finding.kind != FaultKind::ProcessCrash).cloned());
     findings.retain(|finding| {
-        finding.nodes.is_empty() || !finding.nodes.iter().all(|node| history.non_members.contains(node))
+        finding.nodes.is_empty() || !finding.nodes.iter().all(|node| is_removed(node, look, history))
     });
     let incidents = diagnose(&look.cluster, findings).into_iter().map(|incident| {
         let proof = proofs.remove(&incident.finding.key()).unwrap_or(Proof::Finding);
@@ -151,4 +151,9 @@ fn on_host(id: &str, view: &NodeView, look: &Observation) -> Option<(Finding, Pr
     evidence.push(format!("asked for its report: {failure}"));
     evidence.extend(named.into_iter().flat_map(|finding| finding.evidence.clone()));
     Some((Finding::first_seen(cause, vec![id.to_owned()], evidence, look.cluster.at), proof))
+}
+
+/// A node may have joined again while this daemon saw no leader. Then those that have applied most list it.
+fn is_removed(node: &String, look: &Observation, history: &IncidentHistory) -> bool {
+    history.non_members.contains(node) && !look.cluster.is_voter(node)
 }
