@@ -212,9 +212,12 @@ impl Daemon {
             .any(|open| is_about(&open.nodes) && (open.asks.is_some() || open.acknowledged))
     }
 
-    /// The faults that it has not seen the end of.
+    /// The open incidents that an operator may take over. None would accept a stray in place of the cluster.
     pub fn open_faults(&self) -> Vec<String> {
-        self.mind.iter().flat_map(|mind| mind.history.open.keys().cloned()).collect()
+        let open = self.mind.iter().flat_map(|mind| &mind.history.open);
+        open.filter(|(_, open)| open.cause != Some(monitor_observe::Cause::ClusterReplaced))
+            .map(|(id, _)| id.clone())
+            .collect()
     }
 
     /// Writes them in order, up to the first that the disk does not take; false where there is one.

@@ -3,6 +3,7 @@
 use super::orders::Work;
 use super::{STEP_MS, time};
 use crate::disk::End;
+use crate::members::INCARNATION;
 use crate::node::SimNode;
 use crate::world::World;
 use coordinator_core::replica::Place;
@@ -16,6 +17,8 @@ const START_STEPS: u64 = 8;
 const HIDDEN_STEPS: u64 = 150;
 /// Steps that a node takes to rebuild its own database.
 const OWN_REBUILD_STEPS: u64 = 40;
+/// Steps for which a removed node stays down.
+const REMOVED_STEPS: u64 = 50;
 
 /// The node's process.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -27,6 +30,8 @@ pub enum Process {
     Starting(u64),
     /// It answers, and takes no part: its log is damaged.
     Failed,
+    /// It lost its data, and leads a cluster of its own.
+    Stray { holds_tasks: bool, fenced: bool },
     /// It ended by itself.
     Dead,
     /// The same, and its data directory is empty.
@@ -111,6 +116,8 @@ impl World {
 
     /// What goes on at a place where no replica runs.
     pub fn mind_host(&mut self, at: usize) {
+        // No daemon starts a node that was removed: the operator who wants it back does.
+        let is_removed = self.truth.members.all().iter().all(|id| id % INCARNATION != at as u64 + 1);
         let host = &mut self.site.hosts[at];
         match host.process {
             Process::Starting(ready) if ready <= self.now => {
@@ -130,7 +137,9 @@ impl World {
                 self.launch(at);
             }
             Process::Failed => {}
-            _ if self.site.by_hand => {
+            _ if self.site.by_hand
+                || (is_removed && self.nodes[at].down_until + REMOVED_STEPS <= self.now) =>
+            {
                 host.breaks_at_start = false;
                 self.launch(at);
             }
@@ -240,10 +249,12 @@ impl World {
             return ProcessState::Unclear { why: "the look at its lock failed".into() };
         }
         let proof = |what: &str| vec![what.to_owned()];
-        let pid = 100 + self.nodes[at].boots as i32;
+        let pid = 100 + self.site.hosts[at].began as i32;
         match self.site.hosts[at].process {
             Process::Up if self.nodes[at].paused_until > self.now => ProcessState::Paused { pid },
-            Process::Up | Process::Failed | Process::Starting(_) => ProcessState::Running { pid: Some(pid) },
+            Process::Starting(_) | Process::Up | Process::Failed | Process::Stray { .. } => {
+                ProcessState::Running { pid: Some(pid) }
+            }
             Process::Dead => ProcessState::Dead { proof: proof("no process of it is alive") },
             Process::Emptied => ProcessState::Emptied { proof: proof("its data directory is empty") },
             Process::Stopped(at) => {

@@ -33,6 +33,7 @@ pub struct Glimpse {
     pub asked_at: u64,
     pub answered: bool,
     pub frozen: bool,
+    pub is_empty_stray: bool,
     pub leads: bool,
     /// Whether it had a vote, and how many there were.
     pub votes: (bool, usize),
@@ -84,6 +85,7 @@ impl World {
         Glimpse {
             asked_at: self.now,
             frozen: self.nodes[at].paused_until > self.now,
+            is_empty_stray: matches!(host.process, Process::Stray { holds_tasks: false, .. }),
             leads: self.nodes[at]
                 .running
                 .as_ref()
@@ -243,6 +245,11 @@ impl World {
     fn guesses(&self, deed: &Deed<'_>) -> Option<String> {
         if deed.action == Action::StartProcess {
             return None;
+        }
+        if matches!(deed.action, Action::FenceWrites | Action::SetAside)
+            && !deed.seen[deed.patient].is_empty_stray
+        {
+            return Some("its cluster has accepted tasks".into());
         }
         let answers = deed.seen.iter().filter(|node| node.answered).count();
         if answers == 0 {

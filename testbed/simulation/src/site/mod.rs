@@ -51,6 +51,8 @@ pub struct Site {
     pub clocks_off_since: Option<u64>,
     /// The highest epoch under which a repair began.
     pub newest_epoch: u64,
+    /// Slow links stay so until this step.
+    pub slow_until: u64,
     /// An operator repairs by hand what is still broken.
     pub by_hand: bool,
     next_number: u64,

@@ -22,7 +22,7 @@ pub fn config(valid: bool, strict: bool) -> Result<Policy, String> {
     let step = if valid { "restart" } else { "reboot" };
     let mut policy: BTreeMap<&str, Value> = FaultKind::ALL
         .into_iter()
-        .filter(|kind| strict && *kind != FaultKind::ProcessCrash || *kind == FaultKind::SlowFollower)
+        .filter(|kind| strict && *kind != FaultKind::ProcessCrash)
         .map(|kind| (kind.as_str(), json!({"enabled": false})))
         .collect();
     policy.insert("deadlock", json!({"enabled": !strict, "actions": [step]}));

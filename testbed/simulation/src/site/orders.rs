@@ -83,7 +83,12 @@ impl World {
         match order.step.action {
             Action::StartProcess | Action::RestartProcess | Action::Backup if !lives => {
                 // It is not done by anybody else.
-                if daemon.is_process(order.boot) { None } else { done("") }
+                if daemon.is_process(order.boot) {
+                    return None;
+                }
+                // A restart that was broken off leaves a dead process like any other.
+                self.site.hosts[order.place].restarted_by.take_if(|_| order.half_done);
+                done("")
             }
             Action::StartProcess => self.start_process(order),
             Action::RestartProcess => self.restart_process(order),
@@ -152,6 +157,7 @@ impl World {
         match self.site.hosts[at].process {
             Process::Up if self.nodes[at].paused_until > self.now => return None,
             Process::Up if self.nodes[at].running.is_some() => {}
+            Process::Stray { holds_tasks, fenced } => return self.ask_stray(order, holds_tasks, fenced),
             Process::Failed => {}
             _ => return failed(&order.step, "connection refused"),
         }
@@ -170,6 +176,9 @@ impl World {
         let takes = |least, most| self.now + least + most;
         let until = match action {
             Action::StepDown => return self.step_down(order),
+            Action::FenceWrites | Action::SetAside => {
+                return failed(&order.step, "it is not in that cluster");
+            }
             Action::TransferLeadership => return self.transfer_leadership(order),
             _ if action.is_containment() => {
                 for at in order.step.nodes().into_iter().filter_map(place_of) {
@@ -194,6 +203,17 @@ impl World {
         }
         self.site.hosts[at].work = Some(Work { action, until });
         done("accepted")
+    }
+
+    fn ask_stray(&mut self, order: &Order, holds_tasks: bool, fenced: bool) -> Answer {
+        match order.step.action {
+            Action::FenceWrites => {
+                self.site.hosts[order.place].process = Process::Stray { holds_tasks, fenced: true }
+            }
+            Action::SetAside if fenced => self.launch(order.place),
+            _ => return failed(&order.step, "it is in another cluster"),
+        }
+        done("done")
     }
 
     /// The real rule of the nodes, on what this one knows.

@@ -38,6 +38,7 @@ impl World {
             (_, Process::Up, Some(_)) if self.nodes[at].paused_until > self.now => silence(true),
             (_, Process::Up, Some(running)) => Ok(self.report(at, Some(running))),
             (_, Process::Failed, _) => Ok(self.report(at, None)),
+            (_, Process::Stray { .. }, _) => Ok(self.report_of_stray(at)),
             _ => Err(ScrapeFailure::Refused),
         }
     }
@@ -51,9 +52,29 @@ impl World {
         Service {
             containment: self.site.hosts[at].containment.map(left),
             election_timeout_ms: 10 * super::STEP_MS,
-            held_client_data: true,
+            held_client_data: !matches!(
+                self.site.hosts[at].process,
+                Process::Stray { holds_tasks: false, .. }
+            ),
             ..Service::default()
         }
+    }
+
+    fn report_of_stray(&self, at: usize) -> Report {
+        let mut report = self.report(at, None);
+        (report.health.status, report.log.healthy, report.progress.raft_turns) =
+            (HealthStatus::Ok, true, self.now);
+        report.status = Status {
+            cluster_id: Some("stray".into()),
+            role: Role::Leader,
+            current_leader: Some(name(at)),
+            term: 1,
+            voters: vec![name(at)],
+            peers: Vec::new(),
+            elections: Some(1),
+            ..report.status
+        };
+        report
     }
 
     fn report(&self, at: usize, running: Option<&Running>) -> Report {

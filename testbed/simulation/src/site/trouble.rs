@@ -1,12 +1,13 @@
 //! What goes wrong where daemons are at work: with nodes, with the network, and with the daemons themselves.
 
+use super::host::Process;
 use crate::disk::End;
 use crate::faults::Boundary;
 use crate::world::World;
 use coordinator_core::command::{Command, Stamp};
 
 /// Faults of nodes that a run has to see, beside those of the daemons and of people.
-pub const KINDS: [&str; 25] = [
+pub const KINDS: [&str; 27] = [
     "process killed",
     "power loss everywhere",
     "process killed that can't start again",
@@ -21,6 +22,8 @@ pub const KINDS: [&str; 25] = [
     "disk lost for good",
     "network cut between nodes",
     "links slowed",
+    "network too slow for the timers",
+    "stray cluster founded",
     "clock stepped by an hour",
     "node stopped on purpose",
     "maintenance",
@@ -44,7 +47,9 @@ impl World {
         self.operate();
         if self.random.chance(20) {
             self.network.cut.clear();
-            self.network.slow.clear();
+            if self.site.slow_until <= self.now {
+                self.network.slow.clear();
+            }
         }
         if self.random.chance(12) {
             let at = self.random.below(self.nodes.len() as u64) as usize;
@@ -63,7 +68,7 @@ impl World {
 
     fn hurt(&mut self, at: usize) {
         let runs = self.nodes[at].running.is_some();
-        let kind = match self.random.below(18) {
+        let kind = match self.random.below(20) {
             0..3 => {
                 let which = self.random.below(Boundary::ALL.len() as u64) as usize;
                 self.nodes[at].armed = Some(Boundary::ALL[which]);
@@ -107,6 +112,7 @@ impl World {
                 "disk nearly full"
             }
             13 => return self.lose_disk(at),
+            17 => return self.found_a_stray(at),
             14 => {
                 let ids: Vec<u64> = self.nodes.iter().map(|node| node.id).collect();
                 self.partition(&ids);
@@ -139,11 +145,22 @@ impl World {
             self.trace.tell(self.now, || format!("the clock of {} steps by an hour", super::name(at)));
             return;
         }
-        let (own, steps) = (self.nodes[at].id, 4 + self.random.below(6));
-        for other in self.nodes.iter().map(|node| node.id).filter(|id| *id != own) {
-            self.network.slow.extend([((own, other), steps), ((other, own), steps)]);
+        let (own, steps, everywhere) = (self.nodes[at].id, 4 + self.random.below(6), self.random.chance(300));
+        let ids = || self.nodes.iter().map(|node| node.id);
+        let links = ids().flat_map(|from| ids().map(move |to| (from, to)));
+        let links = links.filter(|(from, to)| from != to && (everywhere || *from == own || *to == own));
+        self.network.slow.extend(links.map(|link| (link, steps)));
+        self.site.slow_until = self.now + self.random.below(400);
+        self.faults.count(if everywhere { "network too slow for the timers" } else { "links slowed" });
+    }
+
+    fn found_a_stray(&mut self, at: usize) {
+        self.lose_disk(at);
+        if self.site.hosts[at].process == Process::Emptied {
+            self.site.hosts[at].process =
+                Process::Stray { holds_tasks: self.random.chance(300), fenced: false };
+            self.faults.count("stray cluster founded");
         }
-        self.faults.count("links slowed");
     }
 
     /// One more task in one node's state than its log gave it.
