@@ -4,7 +4,8 @@ use super::site::Site;
 use super::timeline::{Incident, Sample, Timeline, Write};
 use crate::layout::NodePlace;
 use crate::{Error, wait};
-use api::cluster::{Role, Status};
+use api::cluster::{Report, Role};
+use api::service::ServiceReport;
 use client::Client;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -102,11 +103,15 @@ impl Recorder {
         let mut before = String::new();
         loop {
             let mut now = "no answer".to_owned();
-            if let Ok(status) = wait::get::<Status>(&http, &place.url("/api/status")).await {
+            if let Ok(ServiceReport { report: Report { status, .. }, service }) =
+                wait::get(&http, &place.url("/api/report")).await
+            {
                 let card: Value = wait::get(&http, &place.url("/raft/identity")).await.unwrap_or_default();
                 now = format!("{} in term {}, pid {}", status.role, status.term, status.pid);
                 let lives = &mut self.timeline().lives[node];
                 lives.processes.insert(status.boot_nonce);
+                lives.was_sidelined |=
+                    service.and_then(|service| service.containment).is_some_and(|c| c.avoid_leadership);
                 lives.identities.extend(card["incarnation"].as_str().map(str::to_owned));
                 lives.lost_a_voter |= status.role == Role::Leader && status.voters.len() < 3;
             }

@@ -69,6 +69,8 @@ pub struct Lives {
     pub identities: BTreeSet<String>,
     /// As leader, it counted fewer than three voters.
     pub lost_a_voter: bool,
+    /// A containment kept leadership away from it.
+    pub was_sidelined: bool,
 }
 
 #[derive(Debug, Default)]

@@ -2,6 +2,7 @@
 
 use super::timeline::{Incident, Lives, Sample, Timeline};
 use super::variants::{Blame, Ending, Fault, Variant};
+use crate::chaos::faults::Way;
 use std::collections::BTreeSet;
 
 /// When writes have failed, or succeeded, for this long, the headline must say so.
@@ -85,9 +86,11 @@ pub fn headline(variant: &Variant, timeline: &Timeline, zero_s: f64) -> (Vec<Str
 pub fn false_findings(variant: &Variant, samples: &[Sample], audit: &[Audited], zero_s: f64) -> Vec<String> {
     // To put a node into another cluster, the trial stops it. That it is down is true until a round has seen it again.
     let was_down = |fault: &Fault, at_s: f64, i: &Incident| {
+        // So is that its new cluster is empty, until the trial has written to it.
+        let was_empty = fault.way == Way::FoundAnotherAndWrite && i.cause.as_deref() == Some("stray_cluster");
         fault.way.splits()
             && at_s < zero_s + 2.0 * ROUND_S
-            && i.kind == "process_crash"
+            && (i.kind == "process_crash" || was_empty)
             && i.nodes == [fault.victim()]
     };
     let monitor = samples.iter().flat_map(|s| s.incidents.iter().map(|i| ("monitor", s.at_s, i)));
@@ -161,6 +164,9 @@ pub fn wrong_actions(variant: &Variant, lives: &[Lives]) -> Vec<String> {
             if seen.len() > allowed + 1 {
                 wrong.push(format!("{what} of node-{}: {}, allowed {allowed}", node + 1, seen.len() - 1));
             }
+        }
+        if lives.was_sidelined && fault.is_none() {
+            wrong.push(format!("node-{} was contained, though it is healthy", node + 1));
         }
         if lives.lost_a_voter && !fault.is_some_and(|fault| fault.way.splits()) {
             wrong.push(format!("node-{} demoted or removed a voter", node + 1));
