@@ -74,3 +74,14 @@ pub struct LoggedIn {
     #[schema(value_type = String, format = DateTime)]
     pub expires_at: jiff::Timestamp,
 }
+
+/// `GET /api/auth/whoami`: whom a token names.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct TokenHolder {
+    /// The name that the token was issued to.
+    pub name: String,
+    /// Its role.
+    pub role: crate::AccessRole,
+    /// False if this node requires no token, and so has checked none.
+    pub verified: bool,
+}

@@ -8,6 +8,7 @@
 pub mod access;
 pub mod admin;
 pub mod cluster;
+pub mod divergence;
 pub mod error;
 pub mod event;
 pub mod failpoint;

@@ -92,7 +92,7 @@ async fn admit(access: &Access, request: &mut Request) -> Result<Option<String>,
 }
 
 /// Who the token names; anybody where no token is asked for.
-fn by_token(access: &Access, headers: &HeaderMap) -> Result<Caller, Box<Response>> {
+pub(crate) fn by_token(access: &Access, headers: &HeaderMap) -> Result<Caller, Box<Response>> {
     let Some(tokens) = access.tokens() else { return Ok(Caller::anybody()) };
     let Some(value) = headers.get(header::AUTHORIZATION) else {
         let why = "this cluster requires a token: send `Authorization: Bearer …` (get one from POST /api/auth/login or `coordinator token`)";

@@ -19,7 +19,6 @@ use axum::http::StatusCode;
 use coordinator_node::operations::Operation;
 use coordinator_node::repair::force_sync::{Request, sync_state};
 use coordinator_store::Rebuild;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a call waits for what it began.
@@ -154,8 +153,13 @@ pub(crate) async fn force_sync(
     let operation = begun(app.node.operation_book().begin_alone_cancellable("force_sync", "beginning"))?;
     let started = ForceSyncStarted { operation: operation.id() };
     let request = Request { why, keep_database: false };
-    let (node, config) = (app.node.clone(), Arc::clone(&app.config));
-    tokio::spawn(async move { drop(sync_state(&node, &config, &request, operation).await) });
+    tokio::spawn(async move {
+        if app.node.self_check().divergence().is_some() {
+            operation.says("saving which records differ");
+            crate::divergence::explain(&app).await;
+        }
+        drop(sync_state(&app.node, &app.config, &request, operation).await);
+    });
     Ok((StatusCode::ACCEPTED, Json(started)))
 }
 

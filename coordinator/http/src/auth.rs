@@ -1,10 +1,10 @@
-//! `POST /api/auth/login`: a token for a name and its password.
+//! Issues a token for a name and its password, and says whom a token names.
 
 use super::extract::JsonBody;
 use super::problem::{ApiError, ApiResult};
 use super::{App, fresh_id};
 use api::ErrorCode;
-use api::access::{LoggedIn, Login};
+use api::access::{LoggedIn, Login, TokenHolder};
 use api::name::one_line;
 use axum::Json;
 use axum::extract::State;
@@ -36,6 +36,19 @@ pub(crate) async fn login(
     let expires_at = jiff::Timestamp::from_second(until_s.cast_signed())
         .map_err(|e| ApiError::new(ErrorCode::Internal, e.to_string()))?;
     Ok(Json(LoggedIn { token, role: caller.role, expires_at }).into_response())
+}
+
+/// GET /api/auth/whoami
+pub(crate) async fn whoami(State(app): State<App>, headers: axum::http::HeaderMap) -> Response {
+    match crate::access::by_token(&app.access, &headers) {
+        Ok(caller) => Json(TokenHolder {
+            name: caller.subject,
+            role: caller.role,
+            verified: app.access.tokens().is_some(),
+        })
+        .into_response(),
+        Err(refusal) => *refusal,
+    }
 }
 
 fn refused(error: &LoginError) -> Response {

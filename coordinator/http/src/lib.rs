@@ -18,6 +18,7 @@ pub mod cluster;
 pub mod config;
 mod containment;
 pub mod dispatch;
+mod divergence;
 pub mod event_watch;
 pub mod events;
 pub mod extract;
@@ -137,6 +138,7 @@ pub struct Parts {
     pub(crate) store_queries: Arc<Semaphore>,
     pub(crate) submissions: Arc<submissions::Submissions>,
     pub(crate) daemons: check_in::Daemons,
+    pub(crate) last_comparison: divergence::LastComparison,
 }
 
 /// The way from a metric's callback to the node, which lives on in nobody's callback.
@@ -204,6 +206,7 @@ impl App {
         let app = App(Arc::new(Parts {
             submissions,
             daemons: check_in::Daemons::open(&config.data_dir),
+            last_comparison: Default::default(),
             integrity,
             self_repair,
             fence,

@@ -21,6 +21,7 @@ mod cut;
 mod effect;
 mod evict;
 mod held;
+pub mod inspect;
 mod keys;
 mod leases;
 mod limits;

@@ -448,6 +448,11 @@ impl Tasks {
         self.by_seq.get(&seq).map(|task| &**task)
     }
 
+    /// The tasks after this number, under the numbers that they are filed by.
+    pub(crate) fn numbered_after(&self, seq: u64) -> impl Iterator<Item = (u64, &Task)> {
+        self.by_seq.range((Bound::Excluded(seq), Bound::Unbounded)).map(|(seq, task)| (*seq, &**task))
+    }
+
     pub(crate) fn by_id(&self, id: &str) -> Option<&Task> {
         self.get(self.seq_of(id)?)
     }

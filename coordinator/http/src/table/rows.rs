@@ -4,6 +4,7 @@ use super::{
     ADMINISTER, Allowed, Content, Endpoint, OPERATE, VIEW, WORK, WORK_OR_OPERATE, delete, get, openapi, post,
     put, reference,
 };
+use crate::divergence;
 use crate::read::Freshness;
 use crate::tasks::{ListQuery, Nothing, Repeated};
 use crate::{
@@ -74,6 +75,14 @@ fn node() -> Vec<Endpoint> {
         )
         .query::<node_health::ChecksumQuery>()
         .gives::<wire::StateChecksum>(200, "The checksums."),
+        get(
+            "/api/health/divergence",
+            VIEW,
+            "The records in which this node last differed from a peer.",
+            divergence::show,
+        )
+        .query::<divergence::DivergenceQuery>()
+        .gives::<api::divergence::DivergenceReport>(200, "The last comparison."),
         get("/api/health/resources", VIEW, "Resource usage of the process.", node_health::resources)
             .gives::<wire::Resources>(200, "CPU, memory, disk."),
         get("/api/health/operations", VIEW, "Long-running operations.", node_health::operations)
@@ -506,6 +515,8 @@ fn access_and_description() -> Vec<Endpoint> {
             .takes::<access::Login>()
             .gives::<access::LoggedIn>(200, "The token.")
             .refuses(&[Unauthorized, RateLimited, InvalidState, Unavailable]),
+        get("/api/auth/whoami", VIEW, "The name and role in the caller's token.", auth::whoami)
+            .gives::<access::TokenHolder>(200, "Its holder."),
         get("/api/docs", Allowed::Anybody, "This description, as a page for people.", reference::show)
             .answers(200, "The page.", Content::Other("text/html")),
         get("/api/openapi.json", Allowed::Anybody, "This description, for programs.", openapi::show).answers(
@@ -541,6 +552,15 @@ fn of_peers() -> Vec<Endpoint> {
                 Content::Other("application/problem+json"),
             )
             .refuses(&[StaleEpoch, InvalidState, Unavailable]),
+        post(
+            divergence::SAMPLE_PATH,
+            Allowed::Peers,
+            "Hashes or fields of records, for a comparison.",
+            divergence::give_sample,
+        )
+        .takes_json()
+        .answers(200, "The sample.", Content::AnyJson)
+        .refuses(&[Unavailable]),
         post(JOIN_PATH, Allowed::Peers, "Asks to join the cluster.", peers::join)
             .takes_json()
             .answers(200, "The node was added.", Content::AnyJson)

@@ -4,6 +4,7 @@ use super::{IdentityCard, Stage, Waiting, card_at, wait};
 use crate::raft::identity::Member;
 use coordinator_config::Config;
 use coordinator_config::access::outbound::{Outbound, PeerError};
+use coordinator_core::members::checks::fault_of_member;
 use std::collections::BTreeMap;
 
 /// Asks every configured peer; cards by node id with the address that gave them, and who is silent.

@@ -1,0 +1,95 @@
+//! What a node reads from its state for a comparison. The state machine is locked for about a millisecond at a time.
+
+use coordinator_core::machine::inspect::RecordKey;
+use coordinator_node::Node;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+/// Tasks with neighbouring numbers that share one hash in the first pass.
+const BUCKET_TASKS: u64 = 256;
+/// The most buckets whose tasks are listed in one answer.
+pub(super) const BUCKETS_AT_ONCE: usize = 32;
+const LOCK_SLICE: Duration = Duration::from_millis(1);
+/// How long a node may take to reach the index of the other.
+const CATCH_UP: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Scope {
+    /// A hash for each bucket, under the number after which it starts.
+    Buckets,
+    /// A hash for each task of these buckets.
+    Tasks(Vec<u64>),
+    /// A hash for each record that is not a task.
+    Others,
+    /// The fields of one record.
+    Record(RecordKey),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct SampleRequest {
+    pub(super) scope: Scope,
+    pub(super) min_index: u64,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Sample {
+    /// The applied index when the last record had been read.
+    pub(super) index: u64,
+    pub(super) hashes: Vec<(RecordKey, u64)>,
+    pub(super) record: Option<(String, Value)>,
+}
+
+pub(super) async fn take(
+    node: &Node,
+    SampleRequest { scope, min_index }: SampleRequest,
+) -> Result<Sample, String> {
+    let deadline = Instant::now() + CATCH_UP;
+    while node.applied_index() < min_index {
+        if Instant::now() >= deadline {
+            return Err(format!("{} has not applied index {min_index}", node.node_id()));
+        }
+        tokio::time::sleep(LOCK_SLICE).await;
+    }
+    let node = node.clone();
+    tokio::task::spawn_blocking(move || read(&node, &scope)).await.map_err(|error| error.to_string())
+}
+
+fn read(node: &Node, scope: &Scope) -> Sample {
+    let mut sample = Sample::default();
+    match scope {
+        Scope::Buckets => {
+            let mut sums = BTreeMap::<u64, u64>::new();
+            scan(node, 0, u64::MAX, |seq, hash| {
+                *sums.entry((seq - 1) / BUCKET_TASKS * BUCKET_TASKS).or_default() ^= hash
+            });
+            sample.hashes.extend(sums.into_iter().map(|(after, sum)| (RecordKey::Task(after), sum)));
+        }
+        Scope::Tasks(buckets) => {
+            for after in buckets.iter().take(BUCKETS_AT_ONCE) {
+                scan(node, *after, after.saturating_add(BUCKET_TASKS), |seq, hash| {
+                    sample.hashes.push((RecordKey::Task(seq), hash))
+                });
+            }
+        }
+        Scope::Others => sample.hashes = node.machine().other_hashes(),
+        Scope::Record(key) => sample.record = node.machine().inspect(key),
+    }
+    Sample { index: node.machine().applied_index(), ..sample }
+}
+
+fn scan(node: &Node, mut after: u64, last: u64, mut visit: impl FnMut(u64, u64)) {
+    'slices: loop {
+        let (machine, began) = (node.machine(), Instant::now());
+        for (seq, hash) in machine.task_hashes(after).take_while(|(seq, _)| *seq <= last) {
+            visit(seq, hash);
+            if began.elapsed() >= LOCK_SLICE {
+                after = seq;
+                continue 'slices;
+            }
+        }
+        return;
+    }
+}
