@@ -14,7 +14,7 @@ use crate::audit::record::{DAEMON, Outcome, Phase, Record};
 use crate::config::Loaded;
 use crate::decide::plan::Plan;
 use crate::decide::policy::{Gate, Policy};
-use crate::decide::step::{Action, Step};
+use crate::decide::step::Step;
 use crate::decide::timing::Timing;
 use crate::decide::{Decision, Pace, PlanView, Round, Tracker, fresh_budget};
 use crate::error::RecoveryError;
@@ -23,6 +23,7 @@ use crate::observe::observation::Observation;
 use crate::observe::probes;
 use crate::observe::{Clock, Observer};
 use crate::status::{Published, Shared};
+use crate::traces::RepairTraces;
 use api::service::{CheckIn, RepairPause};
 use tokio::time::Instant;
 
@@ -54,6 +55,8 @@ pub enum Command {
         on: bool,
         /// Why.
         why: String,
+        /// Who asks.
+        by: String,
         /// The answer.
         reply: oneshot::Sender<Result<(), String>>,
     },
@@ -61,6 +64,8 @@ pub enum Command {
     Acknowledge {
         /// Its id.
         id: String,
+        /// Who asks.
+        by: String,
         /// The answer; false where there is no such fault.
         reply: oneshot::Sender<Result<bool, String>>,
     },
@@ -68,6 +73,8 @@ pub enum Command {
     Retry {
         /// Its id.
         id: String,
+        /// Who asks.
+        by: String,
         /// The answer; false where there is no such fault.
         reply: oneshot::Sender<Result<bool, String>>,
     },
@@ -128,6 +135,7 @@ pub struct Driver {
     running: JoinSet<StepResult>,
     audit: Audit,
     tracker: Tracker,
+    traces: RepairTraces,
     policy: Policy,
     lease: Option<LeaseKeeper>,
     /// Since when the audit can't be written.
@@ -179,6 +187,7 @@ impl Driver {
             lease,
             halted_since_ms: None,
             exits: None,
+            traces: RepairTraces::default(),
             shared,
         })
     }
@@ -392,13 +401,21 @@ impl Driver {
             newest.version,
             newest.why.is_some(),
             newest.why.unwrap_or_else(|| "resumed at another daemon".into()),
+            None,
         )
     }
 
-    fn set_pause(&mut self, version: u64, on: bool, why: String) -> Result<(), RecoveryError> {
+    fn set_pause(
+        &mut self,
+        version: u64,
+        on: bool,
+        why: String,
+        by: Option<String>,
+    ) -> Result<(), RecoveryError> {
         self.write(Record {
             on: Some(on),
             pause_version: Some(version),
+            by,
             ..self.record(DAEMON, Phase::Brake, why)
         })?;
         self.shared.published.write().check_in.pause = self.audit.history().pause();
@@ -421,8 +438,7 @@ impl Driver {
                 cluster_id: self.audit.history().cluster_id.clone(),
                 why: format!("recovery daemon: {} ({})", plan.incident.kind, plan.id),
             };
-            let span = otlp::context::child(name_of_span(step.action), otlp::SpanKind::Internal);
-            let mut span = span.map(|span| span.with("holdfast.node.id", step.node.clone()));
+            let mut span = self.traces.step(&plan.id, &step);
             let (executor, plan, cluster) = (self.executor.clone(), plan.clone(), look.cluster.clone());
             self.running.spawn(async move {
                 let result = executor.take(&step, &by, &sources, &cluster).await;
@@ -467,6 +483,7 @@ impl Driver {
     fn write(&mut self, record: Record) -> Result<(), RecoveryError> {
         self.audit.write(record.clone())?;
         self.shared.metrics.take(&record);
+        self.traces.take(&record);
         log(&record);
         let mut published = self.shared.published.write();
         published.brake = self.audit.history().brake.clone();
@@ -483,7 +500,7 @@ impl Driver {
 
     fn obey(&mut self, command: Command) {
         match command {
-            Command::Brake { on, why, reply } => {
+            Command::Brake { on, why, by, reply } => {
                 let version = self
                     .shared
                     .published
@@ -492,10 +509,10 @@ impl Driver {
                     .version
                     .saturating_add(1)
                     .max(self.clock.now_ms());
-                let _ = reply.send(self.set_pause(version, on, why).map_err(|e| e.to_string()));
+                let _ = reply.send(self.set_pause(version, on, why, Some(by)).map_err(|e| e.to_string()));
             }
-            Command::Acknowledge { id, reply } => drop(reply.send(self.acknowledge(&id))),
-            Command::Retry { id, reply } => {
+            Command::Acknowledge { id, by, reply } => drop(reply.send(self.acknowledge(&id, &by))),
+            Command::Retry { id, by, reply } => {
                 let open = self.audit.history().open.get(&id).cloned();
                 let answer = match open {
                     None => Ok(false),
@@ -504,7 +521,9 @@ impl Driver {
                         let generation = self.shared.published.read().generation;
                         let record =
                             fresh_budget(self.clock.now(), DAEMON, generation, open.kind, open.nodes, detail);
-                        self.write(record).map(|()| true).map_err(|e| e.to_string())
+                        self.write(Record { by: Some(by), ..record })
+                            .map(|()| true)
+                            .map_err(|e| e.to_string())
                     }
                 };
                 let _ = reply.send(answer);
@@ -513,7 +532,7 @@ impl Driver {
     }
 
     /// True where there is such a fault. One that was seen and not yet confirmed is open from now on.
-    fn acknowledge(&mut self, id: &str) -> Result<bool, String> {
+    fn acknowledge(&mut self, id: &str, by: &str) -> Result<bool, String> {
         let opened = self.audit.history().open.get(id).map(|open| (open.kind, open.nodes.clone()));
         let is_open = opened.is_some();
         let seen = || {
@@ -523,7 +542,7 @@ impl Driver {
         let Some((kind, nodes)) = opened.or_else(seen) else { return Ok(false) };
         for phase in [Phase::Seen, Phase::Acknowledged].into_iter().skip(usize::from(is_open)) {
             let mut record = self.record(id, phase, "an operator has taken over this fault".into());
-            (record.kind, record.nodes) = (Some(kind), nodes.clone());
+            (record.kind, record.nodes, record.by) = (Some(kind), nodes.clone(), Some(by.to_owned()));
             self.write(record).map_err(|e| e.to_string())?;
         }
         Ok(true)
@@ -558,16 +577,6 @@ impl Driver {
     /// Everything that was written, oldest first, as far as it is kept.
     pub fn records(&self) -> Vec<Record> {
         self.audit.tail().cloned().collect()
-    }
-}
-
-/// Names of spans are fixed texts.
-const fn name_of_span(action: Action) -> &'static str {
-    match action {
-        Action::StartProcess => "recovery.start_process",
-        Action::RestartProcess => "recovery.restart_process",
-        Action::Backup => "recovery.backup",
-        _ => "recovery.repair_call",
     }
 }
 

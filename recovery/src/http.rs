@@ -3,9 +3,10 @@
 //! An alert is a hint to look, never an order: the webhook wakes the loop and is done. So does the end of an alert:
 //! the look that follows ends what waits for a fault that is gone. Every other
 //! POST is an order. Where others than this machine reach the daemon, or a token is configured, an
-//! order needs that token. What stands before every request is [`listener::guard`].
+//! order needs that token, or an operator's. What stands before every request is [`listener::guard`].
 
 use crate::audit::record::Record;
+use crate::callers::TokenVerifier;
 use crate::driver::Command;
 use crate::status::Shared;
 use api::name::{MAX_REASON_CHARS, one_line};
@@ -16,7 +17,7 @@ use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
 use client::http::Access;
 use listener::names::Names;
 use parking_lot::Mutex;
@@ -46,6 +47,7 @@ pub struct Api {
     shared: Arc<Shared>,
     commands: mpsc::Sender<Command>,
     access: Access,
+    verifier: Option<TokenVerifier>,
     own_host: Arc<str>,
     own_names: Arc<Names>,
     known_alerts: Arc<Mutex<VecDeque<u64>>>,
@@ -61,6 +63,7 @@ impl Api {
             shared,
             commands,
             access,
+            verifier: None,
             own_host: host.into(),
             own_names: Arc::new(Names::new([host])),
             known_alerts: Arc::default(),
@@ -71,6 +74,11 @@ impl Api {
     pub fn named(self, names: &[String]) -> Self {
         self.own_names.set(names.iter().map(String::as_str).chain([&*self.own_host]));
         self
+    }
+
+    /// The same, also taking orders from the cluster's operators.
+    pub fn verifying(self, verifier: TokenVerifier) -> Self {
+        Api { verifier: Some(verifier), ..self }
     }
 
     /// Its routes.
@@ -105,15 +113,31 @@ fn refuse(code: ErrorCode, detail: impl Into<String>) -> Response {
 }
 
 /// Is the request meant for this daemon, and may whoever sent it give the order?
-async fn check(State(api): State<Api>, request: Request, next: Next) -> Response {
+async fn check(State(api): State<Api>, mut request: Request, next: Next) -> Response {
     let sound = listener::guard::check_source(&request, |name| api.own_names.has(name));
     if let Err(refusal) = sound.and_then(|()| listener::guard::check_content_type(&request)) {
         return listener::answer::refuse(&refusal);
     }
-    match api.fault_of_caller(&request) {
-        Some(why) => refuse(ErrorCode::Unauthorized, why),
-        None => next.run(request).await,
-    }
+    let token = bearer(&request).filter(|_| request.uri().path() != "/alertmanager").map(str::to_owned);
+    let name = match (api.fault_of_caller(&request), api.verifier.as_ref().zip(token)) {
+        (None, _) if api.access.token().is_some() => "the holder of the daemon's token".to_owned(),
+        (None, _) => "a local user".to_owned(),
+        (Some(why), None) => return refuse(ErrorCode::Unauthorized, why),
+        (Some(_), Some((verifier, token))) => match verifier.operator(&token).await {
+            Ok(name) => name,
+            Err(refusal) => return listener::answer::refuse(&refusal),
+        },
+    };
+    request.extensions_mut().insert(Caller(name));
+    next.run(request).await
+}
+
+/// Who sent a request, as the audit names them.
+#[derive(Clone)]
+struct Caller(String);
+
+fn bearer(request: &Request) -> Option<&str> {
+    request.headers().get(header::AUTHORIZATION)?.to_str().ok()?.strip_prefix("Bearer ")
 }
 
 fn body<T: DeserializeOwned>(bytes: &Bytes) -> Result<T, Refusal> {
@@ -177,7 +201,7 @@ struct BrakeRequest {
     why: Option<String>,
 }
 
-async fn brake(State(api): State<Api>, bytes: Bytes) -> Response {
+async fn brake(State(api): State<Api>, Extension(Caller(by)): Extension<Caller>, bytes: Bytes) -> Response {
     let request: BrakeRequest = match body(&bytes) {
         Ok(request) => request,
         Err(refusal) => return *refusal,
@@ -187,7 +211,7 @@ async fn brake(State(api): State<Api>, bytes: Bytes) -> Response {
         request.why.map_or_else(|| "an operator asked for it".into(), |why| one_line(&why, MAX_REASON_CHARS));
     let on = request.on;
     let (reply, answer) = oneshot::channel();
-    match send(&api, Command::Brake { on, why, reply }, answer).await {
+    match send(&api, Command::Brake { on, why, by, reply }, answer).await {
         Ok(()) => Json(spread_of_pause(&api, on).await).into_response(),
         Err(refusal) => *refusal,
     }
@@ -210,15 +234,23 @@ async fn spread_of_pause(api: &Api, on: bool) -> serde_json::Value {
     }
 }
 
-async fn acknowledge(State(api): State<Api>, Path(id): Path<String>) -> Response {
+async fn acknowledge(
+    State(api): State<Api>,
+    Extension(Caller(by)): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Response {
     let (reply, answer) = oneshot::channel();
-    let sent = send(&api, Command::Acknowledge { id: id.clone(), reply }, answer).await;
+    let sent = send(&api, Command::Acknowledge { id: id.clone(), by, reply }, answer).await;
     found(sent, &id, "acknowledged")
 }
 
-async fn retry(State(api): State<Api>, Path(id): Path<String>) -> Response {
+async fn retry(
+    State(api): State<Api>,
+    Extension(Caller(by)): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Response {
     let (reply, answer) = oneshot::channel();
-    let sent = send(&api, Command::Retry { id: id.clone(), reply }, answer).await;
+    let sent = send(&api, Command::Retry { id: id.clone(), by, reply }, answer).await;
     api.shared.wake.notify_one();
     found(sent, &id, "retried")
 }
@@ -259,6 +291,7 @@ async fn health(State(api): State<Api>) -> Response {
         "halted": published.halted,
         "brake": published.brake,
         "blind": published.blind,
+        "requires_token": api.access.token().is_some(),
         "last_round_at": published.last_round_at,
         "generation": published.generation,
         "nodes": published.nodes,
@@ -339,8 +372,7 @@ impl Api {
                 "others than this machine reach this daemon, and it has no token to know you by: name one in `webhook_token_file` of its config, or let it listen on 127.0.0.1",
             );
         };
-        let given = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-        let shown = given.and_then(|value| value.strip_prefix("Bearer ")).unwrap_or_default();
+        let shown = bearer(request).unwrap_or_default();
         (!same(shown, &token)).then_some(
             "the bearer token is missing or wrong: send `Authorization: Bearer` with the token of `webhook_token_file`, or of `token_file` where the daemon's config has no other",
         )

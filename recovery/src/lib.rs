@@ -11,6 +11,7 @@
 
 pub mod act;
 pub mod audit;
+pub mod callers;
 pub mod config;
 pub mod decide;
 pub mod driver;
@@ -19,5 +20,6 @@ pub mod http;
 pub mod metrics;
 pub mod observe;
 pub mod status;
+mod traces;
 
 pub use error::RecoveryError;

@@ -205,7 +205,9 @@ async fn serve(
     program::systemd::ready();
     let end = CancellationToken::new();
     let (commands, orders) = mpsc::channel(MAX_COMMANDS);
-    let api = Api::new(driver.shared(), commands, access, &listen).named(&loaded.config.host_names);
+    let api = Api::new(driver.shared(), commands, access, &listen)
+        .named(&loaded.config.host_names)
+        .verifying(recovery::callers::TokenVerifier::new(&loaded.config)?);
     if api.refuses_orders() {
         tracing::warn!(
             listen,

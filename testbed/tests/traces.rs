@@ -496,6 +496,7 @@ async fn monitor_and_daemon_tell_theirs(traced: &Traced) {
         .collect();
     let keys = json!({
         "nodes": nodes, "recovery_dir": traced.cluster.folder().join("recovery"), "listen": listen(1),
+        "recovery_options": {"auto_restart": true},
     });
     std::fs::write(&config, keys.to_string()).unwrap();
     let arguments =
@@ -513,7 +514,25 @@ async fn monitor_and_daemon_tell_theirs(traced: &Traced) {
         .collector
         .until(&traced.http, "what the recovery daemon exports", |seen| told.look(seen).map(drop))
         .await;
+    a_repair_is_one_trace(traced).await;
     daemon.kill9();
+}
+
+async fn a_repair_is_one_trace(traced: &Traced) {
+    let process = testbed::process::ProcessRef::of("node", traced.cluster.pid(0).unwrap()).unwrap();
+    testbed::chaos::faults::limit_descriptors(&process, false).await.unwrap();
+    let look = |seen: &Seen| {
+        let named = |name: &'static str| seen.list("spans").iter().filter(move |span| span["name"] == name);
+        let is_step_of = |root: &Value| {
+            named("recovery.repair_call").any(|step| step["parent_span_id"] == root["span_id"])
+        };
+        if named("recovery.repair").any(is_step_of) {
+            Ok(())
+        } else {
+            Err("no repair with a step".to_owned())
+        }
+    };
+    traced.collector.until(&traced.http, "the trace of a repair", look).await;
 }
 
 async fn the_end_of_a_node_holds_nothing_back(traced: &mut Traced, index: usize) {

@@ -32,9 +32,17 @@ pub struct Links {
     pub runbooks: Option<String>,
     /// Address of Grafana.
     pub grafana: Option<String>,
+    /// Address of the monitor's pages.
+    pub cluster_view: Option<String>,
 }
 
 impl Links {
+    fn incident(&self, alert: &Alert) -> Option<String> {
+        let page =
+            if FaultKind::parse(&alert.kind).is_some() { format!("/{}", alert.id) } else { String::new() };
+        Some(format!("{}/incidents{page}", self.cluster_view.as_ref()?.trim_end_matches('/')))
+    }
+
     /// The section on a kind of fault.
     fn runbook(&self, kind: &str) -> String {
         let alert = if kind == ForgottenVoter.as_str() { "member_forgotten" } else { kind };
@@ -98,6 +106,7 @@ impl Alert {
             ("summary", Some(format!("The recovery daemon needs an operator: {}.", self.name()))),
             ("description", Some(format!("{}.{seen}", self.why))),
             ("runbook_url", Some(links.runbook(&self.kind))),
+            ("incident_url", links.incident(self)),
             ("dashboard_url", links.grafana.as_ref().map(dashboard)),
         ];
         annotations.into_iter().filter_map(|(name, text)| Some((name, text?))).collect()
@@ -211,15 +220,13 @@ impl AlertChanges {
         let ended = self.ended.iter().map(|alert| (alert, "resolved", how_it_ended(&alert.id)));
         let all: Vec<_> = began.chain(ended).collect();
         // A chat program opens whole addresses only.
-        let link =
-            |alert: &Alert| links.runbooks.as_ref().map(|_| format!(" {}", links.runbook(&alert.kind)));
+        let link = |alert: &Alert| {
+            let runbook = links.runbooks.as_ref().map(|_| links.runbook(&alert.kind));
+            [links.incident(alert), runbook].iter().flatten().flat_map(|url| [" ", url]).collect::<String>()
+        };
         let line = |(alert, status, why): &(&Alert, &str, String)| match *status {
             "firing" => {
-                format!(
-                    "Holdfast needs an operator: {}: {why}{}",
-                    alert.name(),
-                    link(alert).unwrap_or_default()
-                )
+                format!("Holdfast needs an operator: {}: {why}{}", alert.name(), link(alert))
             }
             _ => format!("Holdfast: over: {}: {why}", alert.name()),
         };
@@ -327,12 +334,16 @@ mod tests {
     #[test]
     fn a_message_says_what_is_wrong_and_how_it_ended() {
         let news = AlertChanges { began: vec![alert("a", Some(1))], ended: vec![alert("b", Some(1))] };
-        let links = Links { runbooks: Some("https://r".into()), grafana: Some("https://g".into()) };
+        let links = Links {
+            runbooks: Some("https://r".into()),
+            grafana: Some("https://g".into()),
+            cluster_view: Some("https://m/".into()),
+        };
         let message = news.webhook(&links, |id| format!("{id} is repaired"));
         assert_eq!(message["status"], "firing");
         assert_eq!(
             message["text"],
-            "Holdfast needs an operator: not responding (n-a): look at its disk https://r#holdfastdeadlock\nHoldfast: over: not responding (n-b): b is repaired"
+            "Holdfast needs an operator: not responding (n-a): look at its disk https://m/incidents/a https://r#holdfastdeadlock\nHoldfast: over: not responding (n-b): b is repaired"
         );
         assert_eq!(message["alerts"][1]["status"], "resolved");
         let labels = BTreeMap::from([("cluster".to_owned(), "c".to_owned())]);
@@ -345,7 +356,7 @@ mod tests {
         assert_eq!((&sent[0]["labels"], &sent[1]["labels"]), (&labels("n-a"), &labels("n-b")));
         let texts = json!({"summary": "The recovery daemon needs an operator: not responding (n-a).",
             "description": "look at its disk. Seen: silence.", "runbook_url": "https://r#holdfastdeadlock",
-            "dashboard_url": "https://g/d/holdfast-recovery?var-cluster=c"});
+            "incident_url": "https://m/incidents/a", "dashboard_url": "https://g/d/holdfast-recovery?var-cluster=c"});
         assert_eq!(sent[0]["annotations"], texts);
         assert_eq!(sent[0]["endsAt"], "1970-01-01T00:06:40Z");
         assert_eq!(sent[1]["endsAt"], "1970-01-01T00:01:40Z");

@@ -111,6 +111,9 @@ pub struct Record {
     /// Milliseconds from first sight to the end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub took_ms: Option<u64>,
+    /// Who gave the order.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub by: Option<String>,
     /// The brake's new position.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on: Option<bool>,
@@ -147,6 +150,7 @@ impl Record {
             took_ms: None,
             on: None,
             cause: None,
+            by: None,
             pause_version: None,
             cluster_id: None,
             state: None,

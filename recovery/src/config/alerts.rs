@@ -31,6 +31,9 @@ pub struct AlertsConfig {
     /// Address of Grafana: each alert links to a dashboard.
     #[serde(default)]
     pub grafana: Option<String>,
+    /// Address of the monitor's pages, for a link to the incident.
+    #[serde(default)]
+    pub cluster_view: Option<String>,
 }
 
 /// Without addresses: the path of a webhook is often its password.
@@ -43,7 +46,11 @@ impl std::fmt::Debug for AlertsConfig {
 impl AlertsConfig {
     /// Where the links of alerts lead.
     pub fn links(&self) -> Links {
-        Links { runbooks: self.runbooks.clone(), grafana: self.grafana.clone() }
+        Links {
+            runbooks: self.runbooks.clone(),
+            grafana: self.grafana.clone(),
+            cluster_view: self.cluster_view.clone(),
+        }
     }
 
     /// The webhook's address.

@@ -119,7 +119,8 @@ impl Probe {
     }
 }
 
-async fn read<T: DeserializeOwned>(mut answer: reqwest::Response) -> Option<T> {
+/// Reads an answer of bounded size.
+pub(crate) async fn read<T: DeserializeOwned>(mut answer: reqwest::Response) -> Option<T> {
     let mut body = Vec::new();
     while body.len() <= MAX_ANSWER_BYTES
         && let Some(chunk) = answer.chunk().await.ok()?
@@ -170,5 +171,21 @@ async fn follow_monitor(http: reqwest::Client, url: String, shared: Arc<Shared>)
             }
         }
         tokio::time::sleep(RECONNECT).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_new_problem_in_the_monitors_stream_raises_a_suspicion() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/", listener.local_addr().unwrap());
+        let stream = || async { "event: round\ndata: {\"problems\": \"(1)\"}\n\n" };
+        tokio::spawn(axum::serve(listener, axum::Router::new().fallback(stream)).into_future());
+        let shared = Arc::new(Shared::new(Default::default(), crate::metrics::Metrics::new().unwrap()));
+        tokio::spawn(follow_monitor(client::http::marked().no_proxy().build().unwrap(), url, shared.clone()));
+        tokio::time::timeout(STREAM_SILENCE, shared.suspicion.notified()).await.expect("a suspicion");
     }
 }

@@ -1,0 +1,64 @@
+//! Who gives an order. A token that is not the daemon's own is checked by the cluster that issued it.
+
+use crate::config::Config;
+use crate::error::RecoveryError;
+use api::access::TokenHolder;
+use api::{AccessRole, ErrorCode, Problem};
+use client::http::{Access, scheme};
+use reqwest::StatusCode;
+use std::time::Duration;
+
+const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+
+/// Asks the configured nodes whom a token names.
+#[derive(Debug, Clone)]
+pub struct TokenVerifier {
+    http: reqwest::Client,
+    urls: Vec<String>,
+}
+
+impl TokenVerifier {
+    /// A verifier for the nodes of this config.
+    pub fn new(config: &Config) -> Result<Self, RecoveryError> {
+        let setup = |why: String| RecoveryError::Setup { what: "verification of tokens", why };
+        let builder = Access::from_flags(None, config.ca_path.as_deref())
+            .and_then(|access| access.builder(config.enable_tls))
+            .map_err(|e| setup(e.to_string()))?;
+        let http = builder
+            .no_proxy()
+            .redirect(reqwest::redirect::Policy::none())
+            .timeout(ANSWER_LIMIT)
+            .build()
+            .map_err(|e| setup(e.to_string()))?;
+        let urls = config
+            .nodes
+            .iter()
+            .map(|node| format!("{}://{}/api/auth/whoami", scheme(config.enable_tls), node.address()));
+        Ok(TokenVerifier { http, urls: urls.collect() })
+    }
+
+    /// The name of the operator or admin who holds this token. If no node vouches for it, it is refused.
+    pub async fn operator(&self, token: &str) -> Result<String, Problem> {
+        let forbidden =
+            || Problem::new(ErrorCode::Forbidden, "only the roles operator and admin may give orders");
+        let mut answers: tokio::task::JoinSet<_> =
+            self.urls.iter().map(|url| self.http.get(url).bearer_auth(token).send()).collect();
+        while let Some(answer) = answers.join_next().await {
+            let Ok(Ok(answer)) = answer else { continue };
+            if answer.status() == StatusCode::FORBIDDEN {
+                return Err(forbidden());
+            }
+            if let Some(TokenHolder { name, role, verified: true }) =
+                crate::observe::probes::read(answer).await
+            {
+                return matches!(role, AccessRole::Admin | AccessRole::Operator)
+                    .then_some(name)
+                    .ok_or_else(forbidden);
+            }
+        }
+        Err(Problem::new(
+            ErrorCode::Unauthorized,
+            "no node confirms this token: log in again, or send the token of the daemon's `webhook_token_file` (`token_file` if it has none)",
+        ))
+    }
+}
