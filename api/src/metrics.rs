@@ -173,6 +173,7 @@ metrics! {
     MONITOR_EVIDENCE = Gauge "holdfast.monitor.evidence" "{anomaly}" ["kind", "node", "evidence"] "1 for each finding, with what was seen when it began.";
     MONITOR_ANOMALIES = Gauge "holdfast.monitor.anomalies" "{anomaly}" ["kind", "node", "severity"] "Findings: how many there are now; 0 for an hour after one ended or got another severity.";
     MONITOR_SERVICE = Gauge "holdfast.monitor.service" "{state}" ["state"] "1 for the state that clients experience: serving, serving_without_spare, not_serving, maintenance, unknown.";
+    MONITOR_INCIDENT_START = Gauge "holdfast.monitor.incident.start.timestamp" "s" ["kind", "node", "id"] "When each incident began, until two minutes after its end. Its page is /incidents/ID.";
     MONITOR_INCIDENT = Gauge "holdfast.monitor.incident" "{incident}" ["kind", "node", "cause", "instruction"] "1 for each incident, with its cause and what an operator should do.";
     MONITOR_REPAIRING = Gauge "holdfast.monitor.repairing" "{incident}" ["kind", "node"] "1 for each incident that a recovery daemon is repairing, so that it needs no operator.";
     MONITOR_ROUND_DURATION = Histogram "holdfast.monitor.round.duration" "s" [] "Time of one round over all nodes.", LATENCY;

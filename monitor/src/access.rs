@@ -1,6 +1,6 @@
 //! Who may look: users with passwords, sessions in a cookie, a token for programs, TLS.
 //!
-//! The monitor shows and never changes anything, so there is one right: to look. Where
+//! These logins give one right: to look. To act, one logs in at the cluster ([`crate::actions`]). Where
 //! `enable_auth` is set, everything but the login page and its style asks for it. Where it is not,
 //! whoever reaches the port may look, and the start says so.
 //!
@@ -255,9 +255,7 @@ impl Gate {
             }
             LoginError::Busy => "Too many logins at once; try again.".to_owned(),
         })?;
-        let mut random = [0_u8; 32];
-        getrandom::fill(&mut random).map_err(|e| format!("No session can be made: {e}"))?;
-        let secret: String = random.iter().map(|byte| format!("{byte:02x}")).collect();
+        let secret = new_secret()?;
         let mut sessions = self.sessions.lock();
         if sessions.len() >= MAX_SESSIONS {
             let oldest = sessions.iter().min_by_key(|(_, session)| session.used).map(|(key, _)| *key);
@@ -267,7 +265,7 @@ impl Gate {
         }
         let now = Instant::now();
         sessions.insert(digest(&secret), Session { began: now, used: now, ended: CancellationToken::new() });
-        Ok(self.cookie(&secret, SESSION_LIMIT.as_secs()))
+        Ok(self.cookie(COOKIE, &secret, SESSION_LIMIT.as_secs()))
     }
 
     /// Ends a session; gives the cookie that takes its place.
@@ -275,23 +273,34 @@ impl Gate {
         if let Some(shown) = session {
             self.sessions.lock().remove(&digest(shown));
         }
-        self.cookie("", 0)
+        self.cookie(COOKIE, "", 0)
     }
 
-    fn cookie(&self, value: &str, seconds: u64) -> String {
+    pub(crate) fn cookie(&self, name: &str, value: &str, seconds: u64) -> String {
         let secure = if self.secure { "; Secure" } else { "" };
-        format!("{COOKIE}={value}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}")
+        format!("{name}={value}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}")
     }
 }
 
-fn digest(text: &str) -> [u8; 32] {
+/// The secret of a new session.
+pub(crate) fn new_secret() -> Result<String, String> {
+    let mut random = [0_u8; 32];
+    getrandom::fill(&mut random).map_err(|e| format!("No session can be made: {e}"))?;
+    Ok(random.iter().map(|byte| format!("{byte:02x}")).collect())
+}
+
+pub(crate) fn digest(text: &str) -> [u8; 32] {
     Sha256::digest(text.as_bytes()).into()
 }
 
 /// The session in a Cookie header.
 pub fn session_of(cookies: &str) -> Option<&str> {
+    cookie_of(COOKIE, cookies)
+}
+
+pub(crate) fn cookie_of<'a>(wanted: &str, cookies: &'a str) -> Option<&'a str> {
     let mut pairs = cookies.split(';').filter_map(|pair| pair.trim().split_once('='));
-    pairs.find(|(name, _)| *name == COOKIE).map(|(_, value)| value).filter(|value| !value.is_empty())
+    pairs.find(|(name, _)| *name == wanted).map(|(_, value)| value).filter(|value| !value.is_empty())
 }
 
 #[cfg(test)]

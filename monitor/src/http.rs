@@ -1,8 +1,8 @@
-//! Routes. Everything but the door (`login`) is a GET, and everything here is answered from the
+//! Routes. Everything but logins and actions is a GET, and everything here is answered from the
 //! last round or from history; only pages of tasks, workers and log lines (`view`) make the monitor
 //! ask a node, within bounds.
 
-mod history;
+pub(crate) mod history;
 mod login;
 
 use crate::access::session_of;
@@ -122,8 +122,17 @@ async fn anomalies(State(shared): State<Arc<Shared>>) -> Response {
 async fn incidents(State(shared): State<Arc<Shared>>) -> Response {
     let Some(seen) = shared.seen() else { return refuse(&not_yet()) };
     let ClusterSnapshot { round, at, service, .. } = seen.snapshot.as_ref();
-    Json(serde_json::json!({ "round": round, "at": at, "service": service, "incidents": seen.incidents }))
-        .into_response()
+    let with_id = |incident: &monitor_observe::Incident| {
+        let mut fields = serde_json::json!(incident);
+        fields["id"] = seen.record_of(&incident.finding).map(|record| record.id.as_str()).into();
+        fields
+    };
+    let incidents: Vec<_> = seen.incidents.iter().map(with_id).collect();
+    let seconds = seen.availability.seconds(*at - crate::incidents::availability::DAY, *at);
+    Json(serde_json::json!({
+        "round": round, "at": at, "service": service, "incidents": incidents, "last_24h_seconds": seconds
+    }))
+    .into_response()
 }
 
 #[derive(Debug, Deserialize)]
@@ -206,6 +215,10 @@ async fn unknown(State(shared): State<Arc<Shared>>, request: Request) -> Respons
 }
 
 async fn wrong_method(request: Request) -> Response {
-    let detail = format!("{} {}: everything here is a GET", request.method(), request.uri().path());
+    let detail = format!(
+        "{} {}: only /login, /logout and /actions take another method than GET",
+        request.method(),
+        request.uri().path()
+    );
     refuse(&Problem::new(ErrorCode::MethodNotAllowed, monitor_observe::report::shorten(&detail, 160)))
 }

@@ -1,5 +1,6 @@
 //! IO: keeps the last log lines of every node. A node that died can't be asked what it said before.
 
+use crate::incidents::NodeLine;
 use crate::shared::Shared;
 use api::cluster::{LogLine, LogLines};
 use parking_lot::Mutex;
@@ -30,6 +31,8 @@ struct Kept {
     /// Where its next lines begin.
     next: Option<u64>,
     lines: VecDeque<LogLine>,
+    /// How many of the newest have not been handed to the incident records.
+    fresh: usize,
 }
 
 impl LastLines {
@@ -42,6 +45,19 @@ impl LastLines {
         lines.into_iter().flatten().collect()
     }
 
+    /// The lines that have come since the last call.
+    pub fn take_fresh(&self, snapshot: &monitor_observe::ClusterSnapshot) -> Vec<NodeLine> {
+        let mut fresh = Vec::new();
+        for (address, kept) in self.0.lock().iter_mut() {
+            let node = snapshot.node_at(address).map_or(address.as_str(), |node| node.name());
+            let old = kept.lines.len().saturating_sub(std::mem::take(&mut kept.fresh));
+            fresh.extend(
+                kept.lines.iter().skip(old).map(|line| NodeLine { node: node.into(), line: line.clone() }),
+            );
+        }
+        fresh
+    }
+
     /// Where the next lines of that process begin; none where it is a new one.
     fn next(&self, address: &str, boot_nonce: &str) -> Option<u64> {
         self.0.lock().get(address).filter(|kept| kept.boot_nonce == boot_nonce)?.next
@@ -51,6 +67,7 @@ impl LastLines {
         let mut all = self.0.lock();
         let kept = all.entry(address.to_owned()).or_default();
         (kept.boot_nonce, kept.next) = (boot_nonce.to_owned(), Some(told.next));
+        kept.fresh += told.lines.len();
         kept.lines.extend(told.lines);
         let surplus = kept.lines.len().saturating_sub(KEPT_LINES);
         kept.lines.drain(..surplus);

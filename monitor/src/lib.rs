@@ -5,12 +5,14 @@
 //! them ([`pages`], [`http`], [`metrics`]).
 
 pub mod access;
+pub mod actions;
 pub mod audit_feed;
 pub mod cluster_history;
 pub mod config;
 pub mod discovery;
 pub mod history;
 pub mod http;
+pub mod incidents;
 pub mod journal;
 pub mod last_lines;
 pub mod metrics;

@@ -3,6 +3,7 @@
 mod series;
 
 use crate::access::tls::Tls;
+use crate::incidents::IncidentRecord;
 use crate::own::OwnState;
 use api::metrics as declared;
 use monitor_observe::NodeReport;
@@ -16,6 +17,9 @@ use parking_lot::Mutex;
 use prometheus::{Registry, TextEncoder};
 use series::{Evidence, Series, label};
 use std::sync::Arc;
+
+/// An incident is exported this long after its end, so that even the shortest is scraped.
+const SCRAPED_SECONDS: f64 = 120.0;
 
 /// Why the metrics can't be set up or shown.
 #[derive(Debug, thiserror::Error)]
@@ -72,6 +76,7 @@ impl MonitorMetrics {
             &declared::MONITOR_SERVICE,
             &declared::MONITOR_INCIDENT,
             &declared::MONITOR_REPAIRING,
+            &declared::MONITOR_INCIDENT_START,
         ] {
             observe_rows(&meter, metric, rows.clone());
         }
@@ -109,7 +114,13 @@ impl MonitorMetrics {
     }
 
     /// Counts what one round brought.
-    pub fn take(&self, reports: &[NodeReport], round: &Round, own: &OwnState) {
+    pub fn take(
+        &self,
+        reports: &[NodeReport],
+        round: &Round,
+        own: &OwnState,
+        records: &[Arc<IncidentRecord>],
+    ) {
         self.round_duration.record(own.round_ms / 1_000.0, &[]);
         self.own.lock().clone_from(own);
         for (report, node) in reports.iter().zip(&round.snapshot.nodes) {
@@ -128,10 +139,10 @@ impl MonitorMetrics {
             let delay_seconds = seconds_between(finding.since, round.snapshot.at);
             self.detection_delay.record(delay_seconds, &[KeyValue::new("kind", finding.kind.as_str())]);
         }
-        self.show(round);
+        self.show(round, records);
     }
 
-    fn show(&self, round: &Round) {
+    fn show(&self, round: &Round, records: &[Arc<IncidentRecord>]) {
         let mut rows = Vec::new();
         let mut add = |metric: &declared::Metric, labels: &[&str], value| {
             rows.push((metric.name, labels.iter().map(|text| (*text).to_owned()).collect(), value))
@@ -162,6 +173,17 @@ impl MonitorMetrics {
                 if !incident.needs_operator {
                     add(&declared::MONITOR_REPAIRING, &[kind, &node], 1);
                 }
+            }
+        }
+        for record in records.iter().filter(|record| {
+            record.ended_at.is_none_or(|end| seconds_between(end, round.snapshot.at) < SCRAPED_SECONDS)
+        }) {
+            for node in record.nodes.iter().map(String::as_str).chain(record.nodes.is_empty().then_some("")) {
+                add(
+                    &declared::MONITOR_INCIDENT_START,
+                    &[record.kind.as_str(), node, &record.id],
+                    record.started_at.as_second().unsigned_abs(),
+                );
             }
         }
         *self.rows.lock() = rows;

@@ -10,6 +10,7 @@ pub mod daemon;
 pub mod findings;
 mod format;
 pub mod found;
+pub mod incident;
 pub mod incidents;
 mod leadership;
 mod links;
@@ -18,20 +19,24 @@ pub mod logs;
 mod node;
 mod output;
 mod pace;
+pub mod postmortem;
 pub mod run;
 pub mod runs;
 mod table;
 pub mod tasks;
+mod topology;
 pub mod verdicts;
 pub mod workers;
 
 pub use charts::{Range, Subject};
 pub use daemon::AuditFeed;
-pub(crate) use format::escape_path;
+pub(crate) use format::{capital, escape_path};
 pub use login::login_page;
 
 use crate::cluster_history::ClusterHistory;
 use crate::history::Answer;
+use crate::incidents::IncidentRecord;
+use crate::incidents::availability::Availability;
 use crate::own::OwnState;
 use api::run::RunPage;
 use askama::Template;
@@ -66,9 +71,13 @@ pub struct Seen {
     pub findings: Vec<Finding>,
     /// The same, with symptoms, impact and instruction.
     pub incidents: Vec<monitor_observe::Incident>,
+    /// The incidents of the last 24 hours, the newest first.
+    pub records: Vec<Arc<IncidentRecord>>,
+    /// What clients experienced in that time.
+    pub availability: Availability,
     /// What happened, the latest first.
     pub events: Vec<Event>,
-    /// Who led, and what was wrong.
+    /// Who led.
     pub cluster_history: ClusterHistory,
     /// The newest runs as a coordinator gave them last; none where none ever did.
     pub runs: Option<Arc<RunPage>>,
@@ -80,6 +89,26 @@ pub struct Seen {
     pub interval: Duration,
     /// How the monitor itself stands.
     pub own: OwnState,
+}
+
+impl Seen {
+    /// What the recovery daemon said last, if it answers.
+    pub fn daemon(&self) -> Option<&daemon::Daemon> {
+        self.audit.as_ref()?.outcome.as_ref().ok()
+    }
+
+    /// The record of a finding of this round.
+    pub fn record_of(&self, finding: &Finding) -> Option<&IncidentRecord> {
+        let (kind, nodes) = finding.key();
+        let alike = self.records.iter().filter(|record| {
+            record.kind == kind
+                && record.nodes == nodes
+                && record.ended_at.is_none_or(|end| end >= finding.since)
+        });
+        alike
+            .min_by_key(|record| (record.ended_at.is_some(), record.cause != Some(finding.cause)))
+            .map(Arc::as_ref)
+    }
 }
 
 /// The parts of all pages, drawn anew.
@@ -113,12 +142,15 @@ pub fn cluster_page(seen: &Seen, range: Range, asides: Option<&Asides>) -> Clust
         nodes: table::nodes(seen),
         findings: findings::now(seen),
         events: events(seen),
+        topology: topology::topology(seen),
+        recovery: daemon::recovery(seen),
+        day: incidents::day(seen),
         connections: asides.is_none().then(|| connections(seen, range)),
     }
 }
 
 fn connections(seen: &Seen, range: Range) -> Connections {
-    let leadership = leadership::leadership(seen, range.duration());
+    let leadership = leadership::leadership(seen, range.duration(), range.end(seen.snapshot.at));
     Connections { leadership, links: links::links(&seen.snapshot) }
 }
 
@@ -192,7 +224,10 @@ pub fn report(seen: Option<&Seen>, interval: Duration) -> askama::Result<String>
 /// Every part that changes, for the event stream; of nodes' pages those that are watched.
 pub fn draw(seen: &Seen, watched: &BTreeSet<String>) -> Drawn {
     let snapshot = &seen.snapshot;
-    let parts: [(&'static str, askama::Result<String>); 5] = [
+    let parts: [(&'static str, askama::Result<String>); 8] = [
+        ("topology", topology::topology(seen).render()),
+        ("repair", daemon::recovery(seen).render()),
+        ("day", incidents::day(seen).render()),
         ("verdict", verdict(seen).render()),
         ("nodes", table::nodes(seen).render()),
         ("findings", findings::now(seen).render()),
@@ -253,6 +288,16 @@ fn polled(seen: &Seen, title: &str, here: Here) -> Frame {
     frame
 }
 
+/// The frame of a page with a form, which must not reload itself.
+pub fn still_frame(seen: &Seen, title: &str) -> Frame {
+    Frame { refresh_seconds: None, ..frame(seen, title, Here::Nowhere, PLAIN_STREAM.into()) }
+}
+
+/// The label and the address of a button that leads to the confirmation of an action.
+fn button(label: &'static str, action: &str, target: &str, back: &str) -> web::fragments::Button {
+    (label, format!("/actions/{action}{}", format::query(&[("target", target), ("back", back)])))
+}
+
 /// A name on the wire as words.
 fn words(name: &str) -> String {
     name.replace('_', " ")
@@ -285,6 +330,11 @@ fn verdict(seen: &Seen) -> Verdict {
         mark: Mark::new(tone, state),
         sentence: snapshot.verdict.trim_start_matches(&format!("{state}: ")).to_owned(),
         advice: snapshot.advice.clone(),
+        since: seen
+            .availability
+            .present()
+            .filter(|_| snapshot.service.is_out())
+            .map(|span| moment(span.from, snapshot.at)),
         resume: paused_repair.as_ref().and_then(|_| daemon::resume(seen)),
         paused_repair: paused_repair.unwrap_or_default(),
     }

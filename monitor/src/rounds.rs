@@ -6,6 +6,7 @@ use crate::discovery::sources::{NodesFile, NodesName, resolve};
 use crate::discovery::{Change, Roster};
 use crate::history::sample::{OwnFigures, Sampling, above_info};
 use crate::history::{Begun, Ended, HistoryError, Record};
+use crate::incidents::{Changes, Inputs, Recorder};
 use crate::journal::Journal;
 use crate::own::{OwnProcess, OwnState, Pace};
 use crate::pages::Seen;
@@ -20,7 +21,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::MissedTickBehavior;
 
-/// How far back findings of earlier runs are shown.
+/// How far back leaders of earlier runs are shown.
 const REMEMBERED_HOURS: i64 = 30 * 24;
 /// Earlier runs of which it is looked up when they ended.
 const MAX_RECALLED_RUNS: usize = 50;
@@ -82,7 +83,7 @@ pub(crate) async fn run(
     let mut log = EventLog::default();
     let mut sampling = Sampling::default();
     let mut discovery = Discovery::new(config);
-    let mut cluster_history = remembered(shared).await;
+    let (mut cluster_history, mut recorder) = remembered(shared).await;
     let (mut process, mut pace) = (OwnProcess::default(), Pace::default());
     let mut ticks = tokio::time::interval(config.interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -104,7 +105,13 @@ pub(crate) async fn run(
             journal.record(&round.snapshot, &round.events, observer.cluster());
         }
         let took = started.elapsed();
-        shared.history.record(past(&mut sampling, &round, took, late));
+        shared.history.record(past(
+            &mut sampling,
+            &round,
+            took,
+            late,
+            record_incidents(shared, &mut recorder, &round),
+        ));
         let (rounds, dropped_rounds) = pace.began(late, config.interval);
         let own = OwnState {
             interval_ms: config.interval.as_millis() as u64,
@@ -119,13 +126,16 @@ pub(crate) async fn run(
             troubles: Vec::new(),
         }
         .judge();
-        shared.metrics.take(&reports, &round, &own);
+        let records = recorder.records();
+        shared.metrics.take(&reports, &round, &own, &records);
         cluster_history.take(&round);
         log.extend(round.events);
         shared.show(Seen {
             snapshot: round.snapshot,
             findings: round.findings,
             incidents: round.incidents,
+            records,
+            availability: recorder.availability().clone(),
             events: log.latest_first().cloned().collect(),
             cluster_history: cluster_history.clone(),
             runs: shared.newest_runs.read().clone(),
@@ -138,20 +148,24 @@ pub(crate) async fn run(
 }
 
 /// What earlier runs of this monitor found.
-async fn remembered(shared: &Shared) -> ClusterHistory {
+async fn remembered(shared: &Shared) -> (ClusterHistory, Recorder) {
     let now = Timestamp::now();
     let from = now.checked_sub(SignedDuration::from_hours(REMEMBERED_HOURS)).unwrap_or(now);
-    let mut cluster_history = match shared.history.findings(from, now, cluster_history::MAX_PAST).await {
-        Ok(findings) => ClusterHistory::recall(&findings),
-        Err(error) => {
-            tracing::warn!(%error, "what was found before is not known");
-            ClusterHistory::default()
-        }
-    };
+    let stored = shared
+        .history
+        .recall_incidents(now)
+        .await
+        .inspect_err(|error| tracing::warn!(%error, "earlier incidents can't be read"));
+    let recorder = Recorder::recall(
+        stored.unwrap_or_default(),
+        SignedDuration::from_secs_f64(shared.interval.as_secs_f64()),
+        now,
+    );
+    let mut cluster_history = ClusterHistory::default();
     if let Err(error) = recall_reigns(shared, from, now, &mut cluster_history).await {
         tracing::warn!(%error, "who led before is not known");
     }
-    cluster_history
+    (cluster_history, recorder)
 }
 
 /// Who led in earlier runs of this monitor.
@@ -188,7 +202,13 @@ fn of_change(change: &Change, at: Timestamp) -> Event {
 }
 
 /// What a round leaves to history.
-fn past(sampling: &mut Sampling, round: &Round, took: Duration, late: Duration) -> Record {
+fn past(
+    sampling: &mut Sampling,
+    round: &Round,
+    took: Duration,
+    late: Duration,
+    incidents: Changes,
+) -> Record {
     let at = round.snapshot.at;
     let own = OwnFigures { round_ms: milliseconds(took), late_ms: milliseconds(late) };
     let ended = |f: &monitor_observe::Finding| Ended { kind: f.kind, nodes: f.nodes.clone(), at };
@@ -196,7 +216,21 @@ fn past(sampling: &mut Sampling, round: &Round, took: Duration, late: Duration) 
         at,
         samples: sampling.take(&round.snapshot, above_info(&round.findings), own),
         events: round.events.clone(),
+        incidents,
         begun: round.begun.iter().map(|finding| Begun { finding: finding.clone(), at }).collect(),
         ended: round.ended.iter().map(ended).collect(),
     }
+}
+
+fn record_incidents(shared: &Shared, recorder: &mut Recorder, round: &Round) -> Changes {
+    let (daemon, runs) =
+        (shared.audit().and_then(|feed| feed.outcome.ok()), shared.newest_runs.read().clone());
+    let inputs = Inputs {
+        daemon: daemon.as_ref(),
+        lines: shared.last_lines.take_fresh(&round.snapshot),
+        actions: shared.actions.take_done(),
+        divergences: std::mem::take(&mut shared.divergences.lock()),
+        runs: runs.as_ref().map_or(&[], |page| &page.runs),
+    };
+    recorder.take(round, inputs)
 }

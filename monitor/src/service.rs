@@ -127,7 +127,8 @@ impl Service {
     /// Watches and serves until `end` is cancelled.
     pub async fn run(self, end: CancellationToken) -> Result<(), ServiceError> {
         let Service { config, listener, scraper, asker, mut journal, history, gate, tls } = self;
-        let shared = Shared::new(config.interval, history.clone(), gate, asker, end.clone())?;
+        let actions = crate::actions::Actions::new(&config)?;
+        let shared = Shared::new(config.interval, history.clone(), gate, asker, actions, end.clone())?;
         if let Some(tls) = &tls {
             shared.metrics.show_certificate(tls.clone());
         }
@@ -144,6 +145,7 @@ impl Service {
             tokio::spawn(follow_audit(shared.clone(), url));
         }
         tokio::spawn(last_lines::follow(shared.clone()));
+        tokio::spawn(crate::incidents::divergences::follow(shared.clone()));
         tokio::spawn(view::runs::follow_newest(shared.clone()));
         let served = tokio::select! {
             _ = rounds::run(&shared, &config, scraper, &mut journal) => None,

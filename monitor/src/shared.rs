@@ -36,6 +36,10 @@ pub struct Shared {
     pub newest_runs: RwLock<Option<Arc<RunPage>>>,
     /// What nodes wrote into their logs last.
     pub last_lines: LastLines,
+    /// Carries out what operators ask for.
+    pub actions: crate::actions::Actions,
+    /// Comparisons that wait for the next round.
+    pub divergences: parking_lot::Mutex<Vec<api::divergence::Divergence>>,
     seen: RwLock<Option<Arc<Seen>>>,
     last_round: RwLock<Instant>,
     audit: RwLock<Option<AuditFeed>>,
@@ -48,6 +52,7 @@ impl Shared {
         history: History,
         gate: Gate,
         asker: Asker,
+        actions: crate::actions::Actions,
         end: CancellationToken,
     ) -> Result<Arc<Self>, MetricsError> {
         let boot = format!("{:x}", Timestamp::now().as_nanosecond());
@@ -61,6 +66,8 @@ impl Shared {
             asker,
             newest_runs: RwLock::default(),
             last_lines: LastLines::default(),
+            actions,
+            divergences: Default::default(),
             seen: RwLock::default(),
             last_round: RwLock::new(Instant::now()),
             audit: RwLock::default(),

@@ -41,7 +41,7 @@ impl Watched {
     /// The parts of the picture that this page has.
     const fn parts(&self) -> &'static [&'static str] {
         match self {
-            Watched::Cluster => &["verdict", "findings", "nodes", "events"],
+            Watched::Cluster => &["verdict", "findings", "topology", "nodes", "repair", "day", "events"],
             Watched::Nodes => &["verdict", "nodes", "links"],
             Watched::Node(_) | Watched::Plain => &["verdict"],
         }

@@ -3,7 +3,9 @@
 //!
 //! Invariant: a page is answered whatever the coordinators do. What could not be had is said on it.
 
+mod actions;
 mod ask;
+mod incidents;
 pub(crate) mod runs;
 
 pub use ask::Asker;
@@ -11,7 +13,7 @@ pub use ask::Asker;
 use crate::history;
 use crate::pages::logs::{self, LogQuery, NodeLines};
 use crate::pages::tasks::{self, TaskQuery};
-use crate::pages::{self, Asides, Past, Range, Seen, Subject, escape_path, findings, incidents, workers};
+use crate::pages::{self, Asides, Past, Range, Seen, Subject, escape_path, workers};
 use crate::shared::Shared;
 use api::cluster::LogLines;
 use api::task::TaskState;
@@ -48,11 +50,10 @@ pub(crate) fn routes() -> Router<Arc<Shared>> {
         .route("/tasks", get(tasks_page))
         .route("/tasks/{id}", get(task_page))
         .route("/workers", get(workers_page))
-        .route("/anomalies", get(findings_page))
-        .route("/anomalies/{id}", get(finding_page))
-        .route("/recovery/{id}", get(case_page))
         .route("/logs", get(logs_page))
         .merge(runs::routes())
+        .merge(incidents::routes())
+        .merge(actions::routes())
 }
 
 fn page(status: StatusCode, page: &impl Template) -> Response {
@@ -108,10 +109,19 @@ use or_answer;
 #[serde(default)]
 struct RangeAddress {
     range: String,
+    from: String,
+    to: String,
 }
 
 impl RangeAddress {
     fn read(&self, shared: &Shared) -> Result<Range, Box<Response>> {
+        if let [from @ Some(_), to] | [from, to @ Some(_)] =
+            [&self.from, &self.to].map(|text| Some(text.as_str()).filter(|text| !text.is_empty()))
+        {
+            let span = history::query::span(from, to, jiff::Timestamp::now())
+                .map_err(|why| bad_address(shared, &why))?;
+            return Ok(Range::between(span.0, span.1));
+        }
         Range::named(&self.range).ok_or_else(|| {
             Box::new(bad_address(
                 shared,
@@ -124,7 +134,8 @@ impl RangeAddress {
 /// What history says of a range.
 async fn past(shared: &Shared, subject: Subject<'_>, range: Range, seen: &Seen) -> Past {
     let metrics = pages::charts::metrics(subject);
-    let mut query = history::Query::last(metrics, range.seconds(), pages::charts::POINTS, seen.snapshot.at)?;
+    let mut query =
+        history::Query::last(metrics, range.seconds(), pages::charts::POINTS, range.end(seen.snapshot.at))?;
     query.node = subject.node().map(str::to_owned);
     shared.history.query(query).await.map_err(|error| error.to_string())
 }
@@ -240,35 +251,6 @@ async fn workers_page(State(shared): State<Arc<Shared>>, Query(address): Query<W
     };
     let asked = shared.asker.ask_any(&seen, "/api/workers?consistency=local", LIST_BYTES).await;
     page(StatusCode::OK, &workers::workers_page(&seen, state, &asked))
-}
-
-async fn findings_page(State(shared): State<Arc<Shared>>) -> Response {
-    let seen = or_answer!(seen(&shared));
-    page(StatusCode::OK, &findings::findings_page(&seen))
-}
-
-async fn finding_page(State(shared): State<Arc<Shared>>, Path(id): Path<String>) -> Response {
-    let seen = or_answer!(seen(&shared));
-    match findings::finding_page(&seen, &id) {
-        Some(found) => page(StatusCode::OK, &found),
-        None => not_found(
-            &shared,
-            "No such finding",
-            "This monitor keeps no finding of that name: it was before this monitor started, or too many came after it.",
-        ),
-    }
-}
-
-async fn case_page(State(shared): State<Arc<Shared>>, Path(id): Path<String>) -> Response {
-    let seen = or_answer!(seen(&shared));
-    match incidents::case_page(&seen, &id) {
-        Some(found) => page(StatusCode::OK, &found),
-        None => not_found(
-            &shared,
-            "No such record",
-            "Among the recovery daemon's last records there is none of that fault, or the daemon does not answer; its audit file has them all.",
-        ),
-    }
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -102,7 +102,7 @@ async fn the_cluster_view_shows_a_crash_and_a_return() {
     let monitor = Running::start(config(&nodes)).await;
     monitor.wait_for_text("/", "3 of 3 healthy, leader node-2, can survive 1 more node failure").await;
     let page = monitor.text("/").await;
-    for part in ["node-1", "in step", "3 of 8", "<noscript>"] {
+    for part in ["node-1", "agrees", "3 of 8", "<noscript>"] {
         assert!(page.contains(part), "{part} is missing");
     }
     assert!(monitor.text("/nodes").await.contains("Connections between nodes"));
@@ -338,7 +338,7 @@ async fn the_stream_sends_what_changed_and_nothing_else() {
     let page = monitor.wait_for_text("/", "3 of 3 healthy").await;
     let mut stream = Watch::open(&monitor, "/api/stream", None).await;
     let all = stream.batch().await;
-    assert_eq!(names(&all), ["verdict", "findings", "nodes", "events", "round"]);
+    assert_eq!(names(&all), ["verdict", "findings", "topology", "nodes", "repair", "day", "events", "round"]);
     for event in all.iter().filter(|e| e.name != "round") {
         assert!(page.contains(&format!("id=\"{}\"", event.name)), "the page has no place for {}", event.name);
     }
@@ -362,7 +362,7 @@ async fn the_stream_sends_what_changed_and_nothing_else() {
 
     let mut stream = Watch::open(&monitor, "/api/stream", Some("another-run-5")).await;
     let everything = stream.batch().await;
-    assert_eq!((names(&everything)[0], everything.len()), ("resync", 6));
+    assert_eq!((names(&everything)[0], everything.len()), ("resync", 9));
     let mut stream = Watch::open(&monitor, "/api/stream?page=nodes", None).await;
     assert_eq!(names(&stream.batch().await), ["verdict", "nodes", "links", "round"]);
     let mut stream = Watch::open(&monitor, "/api/stream?page=plain", None).await;
@@ -450,7 +450,7 @@ async fn the_recovery_daemon_is_shown_when_it_answers_and_may_be_absent() {
     let records: Vec<serde_json::Value> = (0..9)
         .map(|n| {
             serde_json::json!({"at": format!("2026-11-22T10:00:0{n}Z"), "id": format!("p{n}"), "kind": "process_crash",
-                "phase": "verified", "nodes": ["node-3"], "detail": {"step": format!("<b>restart {n}</b>")}})
+                "phase": "intent", "nodes": ["node-3"], "detail": {"step": format!("<b>restart {n}</b>")}})
         })
         .collect();
     let answer = serde_json::json!({ "records": records });
@@ -459,10 +459,11 @@ async fn the_recovery_daemon_is_shown_when_it_answers_and_may_be_absent() {
     let server = tokio::spawn(async move { axum::serve(listener, app).await });
     let recovery = Some(format!("http://{address}"));
     let monitor = Running::start(MonitorConfig { recovery, ..config(&nodes) }).await;
-    let page = monitor.wait_for_text("/anomalies", "restart 8").await;
+    let page = monitor.wait_for_text("/recovery/p8", "restart 8").await;
     assert!(page.contains("10:00:08") && page.contains("&#60;b&#62;restart 0"), "{page}");
     server.abort();
     monitor.wait_for_text("/anomalies", "does not answer").await;
+    monitor.wait_for_text("/recovery/p8", "restart 8").await;
     monitor.stop().await.unwrap();
 }
 
@@ -485,7 +486,11 @@ async fn metrics_carry_the_declared_names() {
     monitor.wait_for_text("/api/anomalies", "network_partition").await;
     let text = monitor.text("/metrics").await;
     // This finding is only news, so it is no incident to act on.
-    let of_incidents = [api::metrics::MONITOR_INCIDENT.name, api::metrics::MONITOR_REPAIRING.name];
+    let of_incidents = [
+        api::metrics::MONITOR_INCIDENT.name,
+        api::metrics::MONITOR_REPAIRING.name,
+        api::metrics::MONITOR_INCIDENT_START.name,
+    ];
     for metric in api::metrics::ALL.iter().filter(|m| m.name.starts_with("holdfast.monitor.")) {
         let name = metric.prometheus_name();
         assert_eq!(

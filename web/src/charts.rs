@@ -85,6 +85,8 @@ pub struct Chart {
 pub struct Charts {
     /// Ranges of time to choose from.
     pub ranges: Vec<Choice>,
+    /// Start and end as a form has them; empty if the charts reach up to now.
+    pub window: (String, String),
     /// The charts.
     pub charts: Vec<Chart>,
     /// When another node began to lead.

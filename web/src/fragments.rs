@@ -75,6 +75,8 @@ pub struct Verdict {
     pub mark: Mark,
     /// The sentence.
     pub sentence: String,
+    /// Since when no task is accepted.
+    pub since: Option<Moment>,
     /// What to do first; empty where nothing is to be done, or that is not certain.
     pub advice: String,
     /// That nothing is repaired, and why; empty where it is, or nobody knows.
@@ -124,6 +126,14 @@ pub struct NodeFigures {
     pub agreement: Mark,
     /// How far it is behind; empty where that is little.
     pub behind: String,
+    /// Its term, marked if another node's is higher.
+    pub term: Mark,
+    /// Its applied index.
+    pub applied: String,
+    /// The start of its checksum, and the index of that.
+    pub checksum: String,
+    /// Memory use.
+    pub memory: Share,
     /// Disk use.
     pub disk: Share,
     /// Uptime.
@@ -185,25 +195,28 @@ pub struct FindingRow {
     pub nodes: Vec<(String, String)>,
     /// Since when.
     pub since: Moment,
-    /// For how long, in words; empty where that changes all the time.
-    pub lasted: String,
     /// What was seen.
     pub evidence: Vec<String>,
-    /// What an operator does about it; empty where it is over.
-    pub remedy: String,
-    /// What the recovery daemon did or would do.
-    pub answers: Vec<Answer>,
+    /// What is done about it.
+    pub advice: Advice,
 }
 
-/// What the recovery daemon says to a finding.
-#[derive(Debug, Clone)]
-pub struct Answer {
-    /// `would do`, `did`, `denied`.
-    pub mark: Mark,
-    /// What.
-    pub text: String,
-    /// All it wrote about it; empty where there is nothing more.
-    pub href: String,
+/// The label and the address of a link that leads to an action.
+pub type Button = (&'static str, String);
+
+/// What is done about an ongoing incident, and what an operator can do.
+#[derive(Debug, Clone, Default)]
+pub struct Advice {
+    /// What the recovery daemon does, or why it does nothing.
+    pub repair: Option<Mark>,
+    /// Whether it waits for an operator.
+    pub needs_operator: bool,
+    /// What to do by hand.
+    pub instruction: Option<String>,
+    /// The command that ends the instruction.
+    pub command: Option<String>,
+    /// The actions that apply.
+    pub buttons: Vec<Button>,
 }
 
 /// What is wrong.
@@ -237,87 +250,16 @@ pub struct Events {
     pub older: usize,
 }
 
-/// A record of the recovery daemon's audit.
-#[derive(Debug, Clone)]
-pub struct ActionRow {
-    /// When.
-    pub at: Moment,
-    /// Of which kind of fault.
-    pub kind: String,
-    /// On which nodes.
-    pub nodes: String,
-    /// What phase.
-    pub phase: Mark,
-    /// More about it.
-    pub detail: String,
-    /// What showed it.
-    pub evidence: Vec<String>,
-}
-
-/// One fault that the recovery daemon dealt with, from the finding to the outcome.
-#[derive(Debug, Clone)]
-pub struct Incident {
-    /// The fault's id.
-    pub id: String,
-    /// What, and on which nodes.
-    pub title: String,
-    /// When it was first seen.
-    pub at: Moment,
-    /// How it stands, or how it ended.
-    pub state: Mark,
-    /// Finding, cause, plan, gates, steps, outcome.
-    pub parts: Vec<IncidentPart>,
-    /// Everything the daemon wrote about it.
-    pub href: String,
-}
-
-/// A part of an incident.
-#[derive(Debug, Clone)]
-pub struct IncidentPart {
-    /// Which.
-    pub name: &'static str,
-    /// What is said of it, oldest first.
-    pub lines: Vec<IncidentLine>,
-}
-
-/// A line of it.
-#[derive(Debug, Clone, Default)]
-pub struct IncidentLine {
-    /// When; none where it has no moment of its own.
-    pub at: Option<Moment>,
-    /// How it went.
-    pub mark: Option<Mark>,
-    /// In words.
-    pub text: String,
-    /// Its page; may be empty.
-    pub href: String,
-}
-
-/// The recovery daemon, as far as it answers.
+/// The recovery daemon's state, and the actions on the whole cluster.
 #[derive(Debug, Clone, Template)]
 #[template(path = "recovery.html")]
 pub struct Recovery {
-    /// Where it is; none where the monitor was not told of one.
-    pub url: Option<String>,
-    /// Whether it answers.
+    /// Whether anything repairs the cluster.
     pub mark: Mark,
-    /// The brake; none where it does not say.
-    pub brake: Option<Mark>,
-    /// More about how it stands.
-    pub facts: Vec<Fact>,
-    /// What it wrote about itself, the latest first.
-    pub rows: Vec<ActionRow>,
-}
-
-/// What the recovery daemon wrote about one fault.
-#[derive(Debug, Clone)]
-pub struct RecoveryCase {
-    /// The fault's id.
-    pub id: String,
-    /// From the finding to the outcome.
-    pub incident: Incident,
-    /// Every record, the latest first.
-    pub rows: Vec<ActionRow>,
+    /// More about that.
+    pub detail: String,
+    /// The actions that apply.
+    pub buttons: Vec<Button>,
 }
 
 /// A command for the reader's own terminal.
@@ -377,6 +319,8 @@ pub struct CheckpointRow {
 pub struct Node {
     /// The row it has in the table of nodes.
     pub row: NodeRow,
+    /// The actions that apply.
+    pub buttons: Vec<Button>,
     /// Its checks.
     pub checks: Vec<CheckRow>,
     /// The rest, in groups.

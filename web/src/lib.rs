@@ -13,10 +13,12 @@ mod assets;
 pub mod charts;
 pub mod escape;
 pub mod fragments;
+pub mod incidents;
 pub mod listings;
 pub mod login;
 pub mod pages;
 pub mod runs;
 pub mod timeline;
+pub mod topology;
 
 pub use assets::{ASSETS, Asset, asset, fingerprint};

@@ -1,10 +1,7 @@
 //! Whole pages.
 
 use crate::charts::Charts;
-use crate::fragments::{
-    Events, FindingRow, Findings, Incident, Links, Mark, Moment, Node, Nodes, Recovery, RecoveryCase, Tone,
-    Verdict,
-};
+use crate::fragments::{Events, Findings, Links, Moment, Node, Nodes, Recovery, Tone, Verdict};
 use crate::listings::{Logs, Task, Tasks, Workers};
 use crate::runs::NewestRuns;
 use crate::timeline::Leadership;
@@ -46,7 +43,7 @@ pub struct Place {
 pub const PLACES: [Place; 6] = [
     Place { here: Here::Cluster, href: "/", name: "Overview", key: 'o' },
     Place { here: Here::Runs, href: "/runs", name: "Runs", key: 'r' },
-    Place { here: Here::Findings, href: "/anomalies", name: "Problems", key: 'p' },
+    Place { here: Here::Findings, href: "/incidents", name: "Incidents", key: 'i' },
     Place { here: Here::Nodes, href: "/nodes", name: "Nodes", key: 'n' },
     Place { here: Here::Workers, href: "/workers", name: "Workers", key: 'w' },
     Place { here: Here::Logs, href: "/logs", name: "Logs", key: 'l' },
@@ -142,6 +139,12 @@ pub struct ClusterPage {
     pub charts: Option<Charts>,
     /// What happened.
     pub events: Events,
+    /// The picture of nodes and links.
+    pub topology: crate::topology::Topology,
+    /// The recovery daemon, and the actions.
+    pub recovery: Recovery,
+    /// The last 24 hours.
+    pub day: crate::incidents::Day,
     /// Who led when and who hears whom, in a file that stands alone: it has no other page.
     pub connections: Option<Connections>,
 }
@@ -220,56 +223,6 @@ pub struct LogsPage {
     pub frame: Frame,
     /// The lines.
     pub logs: Logs,
-}
-
-/// What is and was wrong.
-#[derive(Debug, Clone, Template)]
-#[template(path = "findings_page.html")]
-pub struct FindingsPage {
-    /// What is round it.
-    pub frame: Frame,
-    /// Now.
-    pub findings: Findings,
-    /// What was wrong and what was repaired, the latest first.
-    pub incidents: Vec<Incident>,
-    /// Since when this monitor would know.
-    pub since: Moment,
-    /// Incidents that are not shown.
-    pub older: usize,
-    /// The recovery daemon.
-    pub recovery: Recovery,
-}
-
-/// One finding.
-#[derive(Debug, Clone, Template)]
-#[template(path = "finding_page.html")]
-pub struct FindingPage {
-    /// What is round it.
-    pub frame: Frame,
-    /// It.
-    pub finding: FindingRow,
-    /// Until when it was seen; none while it is.
-    pub until: Option<Moment>,
-    /// What kind of failure that is.
-    pub meaning: &'static str,
-    /// Links to where more can be seen.
-    pub elsewhere: Vec<(String, String)>,
-    /// What the recovery daemon did about it.
-    pub incidents: Vec<Incident>,
-    /// Why there is nothing from the daemon.
-    pub incidents_empty: String,
-    /// Whether it goes on.
-    pub state: Mark,
-}
-
-/// Everything the recovery daemon wrote about one fault.
-#[derive(Debug, Clone, Template)]
-#[template(path = "case_page.html")]
-pub struct CasePage {
-    /// What is round it.
-    pub frame: Frame,
-    /// The fault.
-    pub case: RecoveryCase,
 }
 
 /// A page that has only a message.

@@ -256,7 +256,7 @@
     } else if (event.key === "?") {
       document.querySelector(".keys").scrollIntoView();
     } else if (event.key === "j" || event.key === "k") {
-      const rows = [...document.querySelectorAll("main tbody th > a, main .finding .what a, main .incidents summary")];
+      const rows = [...document.querySelectorAll("main tbody th > a, main .finding .what a")];
       const next = rows.indexOf(document.activeElement) + (event.key === "j" ? 1 : -1);
       if (rows[next]) rows[next].focus();
     } else if (event.key === "g") {

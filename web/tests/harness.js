@@ -13,7 +13,7 @@ import { HtmlValidate } from "html-validate";
 const require = createRequire(import.meta.url);
 const axeSource = readFileSync(require.resolve("axe-core/axe.min.js"), "utf8");
 const root = resolve(fileURLToPath(import.meta.url), "../../..");
-const programs = resolve(process.env.CARGO_TARGET_DIR ?? join(root, "target"), "debug");
+const programs = process.env.HOLDFAST_BIN_DIR ?? resolve(process.env.CARGO_TARGET_DIR ?? join(root, "target"), "debug");
 
 /** How long anything may take on a loaded machine before the test says what it awaited. */
 const PATIENCE_MS = 60000;
@@ -28,7 +28,7 @@ export const program = (name) => {
 const running = new Set();
 process.on("exit", () => running.forEach((end) => end()));
 /** `end`, done once: when it is called, or at the end of the process. */
-const onceAtTheEnd = (end) => {
+export const onceAtTheEnd = (end) => {
   const once = () => running.delete(once) && end();
   running.add(once);
   return once;
@@ -51,7 +51,7 @@ export const waitFor = async (what, ask, patience = PATIENCE_MS) => {
 };
 
 /** `count` ports in a row that nobody listens on. */
-const freePorts = async (offsets) => {
+export const freePorts = async (offsets) => {
   for (let base = 20000 + (process.pid % 400) * 100; base < 64000; base += 137) {
     const listening = [];
     try {

@@ -25,6 +25,7 @@ test("a fault is named with its evidence while one looks on", async () => {
   assert.match(await page.$eval("#problems", (e) => e.textContent), /^\([1-9]\)$/);
   assert.match(await page.$eval("#verdict", (e) => e.textContent), /state divergence on node-3/);
   assert.match(await page.$eval("#nodes", (e) => e.textContent), /≠ unequal at/);
+  await page.waitForFunction(() => document.querySelector("#topology .bad text")?.textContent === "one way");
   for (const [look, viewport] of [["wide", undefined], ["narrow", NARROW]]) {
     if (viewport) await page.setViewport(viewport);
     await shot(page, `divided-${look}`);
@@ -41,7 +42,7 @@ test("a change moves neither focus nor what was opened", async () => {
   await page.focus("#nodes [data-key='node-node-2']");
   await page.click("#leadership summary");
   await page.evaluate(() => {
-    globalThis.lastStep = () => [...document.querySelectorAll("#nodes td[data-label='In step']")].at(-1).textContent;
+    globalThis.lastStep = () => [...document.querySelectorAll("#nodes td[data-label='Checksum']")].at(-1).textContent;
     globalThis.link = document.querySelector("#nodes [data-key='node-node-2']");
     globalThis.link.focus();
     globalThis.step = globalThis.lastStep();

@@ -5,13 +5,14 @@ import assert from "node:assert/strict";
 import {
   NARROW, WIDE, accessibilityFaults, markupFaults, openPage, overflow, shot, startBrowser, startCluster, waitFor,
 } from "./harness.js";
+import { follow } from "./site.js";
 
 const HOSTILE = "<script>alert(1)</script>\"'&<img src=x onerror=alert(2)>";
 /** Every page in every look: twice the time. */
 const EVERY_LOOK = process.env.HOLDFAST_EVERY_LOOK !== undefined;
 const TURNED = "a\u202etxt.exe";
 
-let cluster, browser, findingPath, casePath;
+let cluster, browser, findingPath;
 
 /** Tasks that are as unfriendly as tasks can be. */
 const submitHostile = async () => {
@@ -49,12 +50,13 @@ before(async () => {
   await page.waitForFunction(() => document.querySelector("#findings").textContent.includes("Process crash"));
   assert.match(await page.$eval("#verdict", (e) => e.textContent), /2 of 3 healthy/);
   await page.waitForFunction(() => /Automatic repair is paused/.test(document.querySelector("#findings .answers")?.textContent));
-  findingPath = await page.$eval("#findings a[href^='/anomalies/']", (link) => link.getAttribute("href"));
-  await cluster.brake(false);
+  findingPath = await page.$eval("#findings a[href^='/incidents/']", (link) => link.getAttribute("href"));
+  // Nothing here has a login, so a local user may act.
+  await follow(page, "#findings a[href^='/actions/resume']");
+  await follow(page, "#confirm");
   await page.waitForFunction(() => /Serving\s+3 of 3 healthy/.test(document.querySelector("#verdict").textContent));
   await page.goto(`${cluster.url}/anomalies`);
   await page.waitForFunction(() => document.querySelector("#incidents").textContent.includes("repaired"));
-  casePath = await page.$eval("#incidents a[href^='/recovery/']", (link) => link.getAttribute("href"));
   assert.deepEqual(page.faults, []);
   await page.close();
 }, { timeout: 300000 });
@@ -76,7 +78,7 @@ const pages = () => ({
   workers: "/workers",
   findings: "/anomalies",
   finding: findingPath,
-  case: casePath,
+  action: "/actions/pause",
   logs: "/logs?follow=off",
   "no-page": "/no-such-page",
 });
@@ -232,13 +234,21 @@ test("one cursor goes over all charts, by pointer and by keys", async () => {
   await page.close();
 });
 
+test("charts take any window of time", async () => {
+  const page = await openPage(browser, `${cluster.url}/nodes?from=2020-02-03T05:00:00+01:00&to=2020-02-03T05:00`);
+  await follow(page, "#charts form button");
+  assert.match(await page.$eval("#chart-lag", (chart) => chart.dataset.times), /^04:00:00 .* 05:00:00$/);
+  assert.equal((await fetch(`${cluster.url}/?from=yesterday`)).status, 400);
+  await page.close();
+});
+
 test("keys lead everywhere", async () => {
   const page = await openPage(browser, `${cluster.url}/`);
   await page.keyboard.press("Tab");
   assert.equal(await page.evaluate(() => document.activeElement.textContent), "Skip to content");
   await page.keyboard.press("Enter");
   assert.equal(await page.evaluate(() => document.activeElement.id), "main");
-  for (const [key, path] of [["r", "/runs"], ["p", "/anomalies"], ["n", "/nodes"], ["w", "/workers"], ["l", "/logs"], ["o", "/"]]) {
+  for (const [key, path] of [["r", "/runs"], ["i", "/incidents"], ["n", "/nodes"], ["w", "/workers"], ["l", "/logs"], ["o", "/"]]) {
     await page.keyboard.press("g");
     await Promise.all([page.waitForNavigation(), page.keyboard.press(key)]);
     assert.equal(new URL(page.url()).pathname, path);
@@ -252,7 +262,7 @@ test("every page is whole without scripts", async () => {
     const page = await openPage(browser, cluster.url + path, { scripts: false });
     assert.ok((await page.$eval("main", (e) => e.textContent.trim().length)) > 40, name);
     const refreshes = await page.$$eval("meta[http-equiv=refresh]", (all) => all.length);
-    const stands = ["task", "task-big", "logs"].includes(name);
+    const stands = ["task", "task-big", "logs", "action"].includes(name);
     assert.equal(refreshes, stands ? 0 : 1, `${name}: refreshes by itself`);
     await page.close();
   }

@@ -54,7 +54,7 @@ causes! {
     Crashed "crashed" ProcessCrash "process crash"
         "The process is gone: its host refuses the connection and no other node hears it.";
     Stopped "stopped" ProcessCrash "shutdown"
-        "The node was stopped on purpose and has not come back.";
+        "The node was stopped on purpose.";
     DataRemoved "data_removed" LogCorruption "data removed"
         "The node's log was deleted or moved while it ran, so it no longer counts as a copy.";
     LogDamaged "log_damaged" LogCorruption "log corruption"

@@ -15,6 +15,7 @@
 //! [`prometheus`] asks it for what it has.
 
 mod error;
+mod incidents;
 pub mod metric;
 pub mod prometheus;
 pub mod query;
@@ -91,6 +92,8 @@ pub struct Record {
     pub begun: Vec<Begun>,
     /// Findings that ended.
     pub ended: Vec<Ended>,
+    /// What changed in the incident records.
+    pub incidents: crate::incidents::Changes,
 }
 
 /// An event of the past.

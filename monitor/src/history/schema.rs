@@ -231,6 +231,7 @@ fn prepare(connection: Connection) -> Result<Open, HistoryError> {
     let newest = open.newest_ms.max(0);
     let sql = "UPDATE findings SET ended_at = greatest(found_at, ?) WHERE ended_at IS NULL";
     open.connection.execute(sql, [newest]).tried("end what was found before")?;
+    super::incidents::prepare(&open.connection)?;
     Ok(open)
 }
 

@@ -17,7 +17,7 @@ fn sample(metric: &'static metric::Metric, node: Option<&str>, value: f64) -> Sa
 }
 
 fn record(at: Timestamp, samples: Vec<Sample>) -> Record {
-    Record { at, samples, events: vec![], begun: vec![], ended: vec![] }
+    Record { at, samples, incidents: Default::default(), events: vec![], begun: vec![], ended: vec![] }
 }
 
 fn finding() -> Finding {

@@ -129,6 +129,7 @@ impl Writer {
                 self.add_samples(record)?;
                 add_events(&self.open.connection, &record.events)?;
                 add_findings(&self.open.connection, &record.begun, &record.ended)?;
+                super::incidents::store(&self.open.connection, &record.incidents).tried("write incidents")?;
             }
             self.join_tiers()?;
             self.open.connection.execute_batch("COMMIT").tried("commit")
@@ -304,7 +305,10 @@ impl Writer {
         }
         self.write_tiers()?;
         let oldest_ms = newest_ms - self.settings.age_ms(tier::COUNT - 1);
-        for (table, time) in [("events", "at_ms"), ("findings", "coalesce(ended_at, found_at)")] {
+        for (table, time) in [("events", "at_ms"), ("findings", "coalesce(ended_at, found_at)")]
+            .into_iter()
+            .chain(super::incidents::AGED_BY)
+        {
             let most = self.settings.max_rows;
             let sql = format!(
                 "DELETE FROM {table} WHERE {time} < greatest(?, coalesce((SELECT {time} FROM {table}

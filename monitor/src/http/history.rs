@@ -23,6 +23,8 @@ pub(super) fn routes() -> Router<Arc<Shared>> {
         .route("/api/history/metrics", get(metrics))
         .route("/api/history/events", get(events))
         .route("/api/history/findings", get(findings))
+        .route("/api/history/incidents", get(incidents))
+        .route("/api/history/actions", get(actions))
         .route("/api/history/export", get(export))
 }
 
@@ -30,7 +32,7 @@ fn wrong(why: impl Into<String>) -> Response {
     refuse(&Problem::new(ErrorCode::Validation, why.into()))
 }
 
-fn failed(error: &HistoryError) -> Response {
+pub(crate) fn failed(error: &HistoryError) -> Response {
     let code = match error {
         HistoryError::TooLong { .. } | HistoryError::Unsupported(_) => ErrorCode::Validation,
         HistoryError::Busy | HistoryError::Slow { .. } => ErrorCode::Overloaded,
@@ -101,6 +103,26 @@ async fn findings(
     asked: Result<UrlQuery<SpanAsked>, QueryRejection>,
 ) -> Response {
     listed("findings", asked, |from, to, limit| async move { shared.history.findings(from, to, limit).await })
+        .await
+}
+
+async fn incidents(
+    State(shared): State<Arc<Shared>>,
+    asked: Result<UrlQuery<SpanAsked>, QueryRejection>,
+) -> Response {
+    listed(
+        "incidents",
+        asked,
+        |from, to, limit| async move { shared.history.incidents(from, to, limit).await },
+    )
+    .await
+}
+
+async fn actions(
+    State(shared): State<Arc<Shared>>,
+    asked: Result<UrlQuery<SpanAsked>, QueryRejection>,
+) -> Response {
+    listed("actions", asked, |from, to, limit| async move { shared.history.actions(from, to, limit).await })
         .await
 }
 

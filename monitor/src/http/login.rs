@@ -105,6 +105,7 @@ async fn log_in(
 }
 
 async fn log_out(State(shared): State<Arc<Shared>>, headers: HeaderMap) -> Response {
+    shared.actions.log_out(&headers);
     let cookie = shared.gate.log_out(text_of(&headers, header::COOKIE).and_then(session_of));
     ([(header::SET_COOKIE, cookie)], Redirect::to("/login")).into_response()
 }

@@ -16,21 +16,23 @@ pub const POINTS: u64 = 180;
 /// Lines of one chart; a cluster has seven nodes at most.
 const MAX_LINES: usize = 14;
 
-/// The stretch of time that drawings show, always up to now.
+/// The stretch of time that drawings show.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Range {
     /// Its name in addresses.
     pub name: &'static str,
     seconds: i64,
+    /// Its end; none if that is now.
+    until: Option<Timestamp>,
 }
 
 const RANGES: [Range; 6] = [
-    Range { name: "5m", seconds: 300 },
-    Range { name: "15m", seconds: 900 },
-    Range { name: "1h", seconds: 3_600 },
-    Range { name: "6h", seconds: 6 * 3_600 },
-    Range { name: "24h", seconds: 86_400 },
-    Range { name: "7d", seconds: 7 * 86_400 },
+    Range { name: "5m", seconds: 300, until: None },
+    Range { name: "15m", seconds: 900, until: None },
+    Range { name: "1h", seconds: 3_600, until: None },
+    Range { name: "6h", seconds: 6 * 3_600, until: None },
+    Range { name: "24h", seconds: 86_400, until: None },
+    Range { name: "7d", seconds: 7 * 86_400, until: None },
 ];
 
 impl Default for Range {
@@ -46,6 +48,18 @@ impl Range {
             "" => Some(Range::default()),
             name => RANGES.into_iter().find(|range| range.name == name),
         }
+    }
+
+    /// The time between these two, as far as it lies between 1970 and 2100.
+    pub fn between(from: Timestamp, to: Timestamp) -> Range {
+        let [from, to] =
+            [from, to].map(|at| at.clamp(Timestamp::UNIX_EPOCH, Timestamp::constant(4_102_444_800, 0)));
+        Range { name: "", seconds: to.duration_since(from).as_secs().max(1), until: Some(to) }
+    }
+
+    /// When it ends.
+    pub fn end(self, now: Timestamp) -> Timestamp {
+        self.until.unwrap_or(now)
     }
 
     /// How long it is.
@@ -115,6 +129,16 @@ const OF_NODE: [Sketch; 8] = [
     Sketch { id: "disk", title: "Disk used", lines: &[(&metric::DISK, "used")], whole: Some(100.0) },
 ];
 
+/// The charts of an incident's page.
+const OF_INCIDENT: [Sketch; 6] = [
+    sketch("writes", "Writes per second", &[(&metric::WRITES, "")]),
+    sketch("latency", "Write latency, p99", &[(&metric::COMMIT_P99, "")]),
+    sketch("failed", "Failed requests per second", &[(&metric::REQUESTS_FAILED, "")]),
+    sketch("lag", "Replication lag", &[(&metric::LAG, "")]),
+    sketch("memory", "Memory", &[(&metric::MEMORY, "")]),
+    Sketch { id: "disk", title: "Disk used", lines: &[(&metric::DISK, "")], whole: Some(100.0) },
+];
+
 /// What the charts of a page are about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Subject<'a> {
@@ -122,6 +146,8 @@ pub enum Subject<'a> {
     Cluster,
     /// All nodes, beside each other.
     Nodes,
+    /// All nodes, during an incident.
+    Incident,
     /// One node.
     Node(&'a str),
 }
@@ -131,6 +157,7 @@ impl<'a> Subject<'a> {
         match self {
             Subject::Cluster => &OF_CLUSTER,
             Subject::Nodes => &OF_NODES,
+            Subject::Incident => &OF_INCIDENT,
             Subject::Node(_) => &OF_NODE,
         }
     }
@@ -145,7 +172,7 @@ impl<'a> Subject<'a> {
 
     fn path(self) -> String {
         match self {
-            Subject::Cluster => "/".to_owned(),
+            Subject::Cluster | Subject::Incident => "/".to_owned(),
             Subject::Nodes => "/nodes".to_owned(),
             Subject::Node(name) => node_href(name),
         }
@@ -172,11 +199,13 @@ pub fn charts(seen: &Seen, subject: Subject<'_>, range: Range, answer: &Result<A
         href: choice.href(&path),
         chosen: choice == range,
     });
-    let ranges = ranges.collect();
+    let ranges = ranges.filter(|_| subject != Subject::Incident).collect();
+    let field = |at: Timestamp| at.strftime("%Y-%m-%dT%H:%M:%S").to_string();
+    let window = range.until.map(|end| (field(end - range.duration()), field(end))).unwrap_or_default();
     match answer {
         Err(why) => {
             let note = format!("History does not answer: {why}.");
-            Charts { ranges, charts: vec![], takeovers: vec![], note }
+            Charts { ranges, window, charts: vec![], takeovers: vec![], note }
         }
         Ok(answer) => {
             let steps = Steps::of(answer);
@@ -185,6 +214,7 @@ pub fn charts(seen: &Seen, subject: Subject<'_>, range: Range, answer: &Result<A
             let source =
                 if answer.source == "embedded" { String::new() } else { format!(" From {}.", answer.source) };
             let note = match charts.iter().all(|chart| chart.is_empty) {
+                true if range.until.is_some() => format!("Nothing was recorded in that time.{source}"),
                 true => {
                     format!("Nothing was recorded in the last {} yet.{source}", Span(range.seconds() as f64))
                 }
@@ -192,7 +222,7 @@ pub fn charts(seen: &Seen, subject: Subject<'_>, range: Range, answer: &Result<A
             };
             let takeovers = takeovers(seen, &steps.axis());
             let marked = if takeovers.is_empty() { "" } else { " Dotted: another node took over." };
-            Charts { ranges, charts, takeovers, note: format!("{note}{marked}") }
+            Charts { ranges, window, charts, takeovers, note: format!("{note}{marked}") }
         }
     }
 }

@@ -1,58 +1,32 @@
-//! PURE. What is and was wrong, with its evidence and what is done about it.
+//! PURE. What is wrong now, with its evidence and what is done about it.
 
-use super::format::{capital, escape_path, moment};
+use super::format::{capital, moment};
 use super::runs::paused;
-use super::{Seen, daemon, incidents, node_href, tone};
-use crate::cluster_history::Case;
+use super::{Seen, incident, incidents, node_href, tone};
+
 use api::run::RunRecord;
 
-use monitor_observe::report::{Span, seconds_between};
 use monitor_observe::snapshot::Standing;
 use monitor_observe::{ClusterSnapshot, Finding, NodeState, NodeView, Severity};
-use web::fragments::{Answer, FindingRow, Findings, Mark, Tone};
-use web::pages::{FindingPage, FindingsPage, Here};
+use web::fragments::{FindingRow, Findings, Mark, Tone};
 
-/// Incidents that a page shows.
-const SHOWN_INCIDENTS: usize = 100;
-
-fn href(id: &str) -> String {
-    format!("/anomalies/{}", escape_path(id))
-}
-
-fn row(seen: &Seen, finding: &Finding, case: Option<&Case>) -> FindingRow {
-    let now = seen.snapshot.at;
-    let lasted = match case.and_then(|case| case.until) {
-        Some(until) => format!("resolved after {}", Span(seconds_between(finding.since, until))),
-        None => String::new(),
-    };
-    let incident = seen.incidents.iter().find(|i| {
-        lasted.is_empty() && (i.finding.cause, &i.finding.nodes) == (finding.cause, &finding.nodes)
-    });
-    let symptoms =
-        incident.into_iter().flat_map(|i| &i.symptoms).map(|symptom| format!("As a result: {symptom}"));
-    let mut answers = case.map(|case| daemon::answers(seen, case)).unwrap_or_default();
-    if let Some(text) = incident.and_then(|i| i.repair.clone()).filter(|_| answers.is_empty()) {
-        answers.push(Answer { mark: Mark::new(Tone::Idle, "Recovery daemon"), text, href: String::new() });
-    }
+fn row(seen: &Seen, finding: &Finding) -> FindingRow {
+    let record = seen.record_of(finding);
+    let diagnosed = seen.incidents.iter().find(|incident| incident.finding == *finding);
     FindingRow {
         title: capital(&finding.title()),
-        href: case.map_or_else(|| "/anomalies".to_owned(), |case| href(&case.id)),
+        href: record.map_or("/nodes".into(), incidents::href),
         mark: Mark::new(tone(finding.severity), finding.severity.as_str()),
         nodes: finding.nodes.iter().map(|node| (node.clone(), node_href(node))).collect(),
-        since: moment(finding.since, now),
-        lasted,
-        evidence: finding.evidence.iter().cloned().chain(symptoms).collect(),
-        remedy: incident.map(|i| i.instruction.replace('`', "")).unwrap_or_default(),
-        answers,
+        since: moment(record.map_or(finding.since, |record| record.started_at), seen.snapshot.at),
+        evidence: finding.evidence.iter().take(1).cloned().chain(record.and_then(incidents::harm)).collect(),
+        advice: incident::advice(seen, record, diagnosed),
     }
 }
 
 /// Findings of this round, as rows.
 pub(super) fn findings<'a>(seen: &Seen, found: impl Iterator<Item = &'a Finding>, empty: &str) -> Findings {
-    let rows = found.map(|finding| {
-        let case = seen.cluster_history.id_of(finding).and_then(|id| seen.cluster_history.case(id));
-        row(seen, finding, case)
-    });
+    let rows = found.map(|finding| row(seen, finding));
     Findings { rows: rows.collect(), empty: empty.to_owned() }
 }
 
@@ -104,10 +78,9 @@ fn no_majority(seen: &Seen) -> FindingRow {
         mark: Mark::new(Tone::Bad, Severity::Critical.as_str()),
         nodes: Vec::new(),
         since: moment(snapshot.known_at, snapshot.at),
-        lasted: String::new(),
+
         evidence,
-        remedy: snapshot.advice.clone(),
-        answers: Vec::new(),
+        advice: Default::default(),
     }
 }
 
@@ -145,48 +118,4 @@ pub(super) fn calm_at(snapshot: &ClusterSnapshot, node: &NodeView) -> String {
         }
         _ => format!("Checking {} …", node.name()),
     }
-}
-
-/// What is and was wrong.
-pub fn findings_page(seen: &Seen) -> FindingsPage {
-    let mut incidents = incidents::all(seen);
-    let older = incidents.len().saturating_sub(SHOWN_INCIDENTS);
-    incidents.truncate(SHOWN_INCIDENTS);
-    FindingsPage {
-        frame: super::polled(seen, "Problems", Here::Findings),
-        findings: now(seen),
-        incidents,
-        since: moment(seen.cluster_history.since.unwrap_or(seen.snapshot.at), seen.snapshot.at),
-        older,
-        recovery: daemon::recovery(seen),
-    }
-}
-
-/// One finding, going on or past.
-pub fn finding_page(seen: &Seen, id: &str) -> Option<FindingPage> {
-    let case = seen.cluster_history.case(id)?;
-    let finding = row(seen, &case.finding, Some(case));
-    let state = match case.until {
-        Some(_) => Mark::new(Tone::Good, finding.lasted.clone()),
-        None => Mark::new(tone(case.finding.severity), "ongoing"),
-    };
-    let mut elsewhere: Vec<(String, String)> =
-        finding.nodes.iter().map(|(n, h)| (n.clone(), h.clone())).collect();
-    elsewhere.extend(finding.nodes.iter().map(|(name, _)| {
-        (format!("Log lines of {name}"), format!("/logs?level=WARN&node={}", escape_path(name)))
-    }));
-    Some(FindingPage {
-        frame: super::polled(seen, &finding.title, Here::Findings),
-        until: case.until.map(|until| moment(until, seen.snapshot.at)),
-        meaning: if case.finding.cause.kind() == case.finding.kind {
-            case.finding.cause.meaning()
-        } else {
-            ""
-        },
-        elsewhere,
-        incidents: incidents::of_case(seen, case),
-        incidents_empty: daemon::silence(seen),
-        state,
-        finding,
-    })
 }

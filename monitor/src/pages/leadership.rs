@@ -19,12 +19,11 @@ const SHOWN_REIGNS: usize = 50;
 /// The name of the lane of no leader.
 const NOBODY: &str = "nobody";
 
-/// The drawing of the last `range`.
-pub(super) fn leadership(seen: &Seen, range: SignedDuration) -> Leadership {
-    let now = seen.snapshot.at;
+/// The drawing of the `range` up to `now`.
+pub(super) fn leadership(seen: &Seen, range: SignedDuration, now: Timestamp) -> Leadership {
     let from = now.checked_sub(range).unwrap_or(now);
     let reigns: Vec<&Reign> =
-        seen.cluster_history.reigns.iter().filter(|reign| reign.until >= from).collect();
+        seen.cluster_history.reigns.iter().filter(|reign| reign.until >= from && reign.from <= now).collect();
     let axis = Axis { from, until: now };
     let lanes = lanes(seen, &reigns, &axis);
     Leadership {

@@ -43,7 +43,7 @@ pub(super) fn shown(snapshot: &ClusterSnapshot) -> Vec<&NodeView> {
     }
 }
 
-fn summary(snapshot: &ClusterSnapshot) -> Mark {
+pub(super) fn summary(snapshot: &ClusterSnapshot) -> Mark {
     let silent: Vec<&Link> = snapshot.links.iter().filter(|l| l.hearing == Hearing::Silent).collect();
     let unknown = snapshot.links.iter().filter(|l| l.hearing == Hearing::Unknown).count();
     if !silent.is_empty() {

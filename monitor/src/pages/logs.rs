@@ -148,7 +148,7 @@ fn nodes(seen: &Seen, wanted: &LogQuery) -> Vec<Entry> {
     all.chain(seen.snapshot.nodes.iter().map(|n| entry(n.name(), n.name(), &wanted.node))).collect()
 }
 
-fn row(seen: &Seen, node: &str, line: &LogLine) -> LogRow {
+pub(super) fn row(seen: &Seen, node: &str, line: &LogLine) -> LogRow {
     let tone = match line.level.as_str() {
         "ERROR" => Tone::Bad,
         "WARN" => Tone::Warn,

@@ -23,6 +23,19 @@ pub(super) fn page(seen: &Seen, node: &NodeView) -> Node {
     let report = shown.report.as_ref();
     Node {
         row: table::row(seen, node),
+        buttons: {
+            let offers = [
+                (node.report.is_some(), "Verify", "verify"),
+                (node.role() == Some(api::cluster::Role::Follower), "Make it the leader", "transfer"),
+            ];
+            offers
+                .into_iter()
+                .filter(|offer| offer.0)
+                .map(|(_, label, action)| {
+                    super::button(label, action, node.name(), &super::node_href(node.name()))
+                })
+                .collect()
+        },
         checks: report.map(checks).unwrap_or_default(),
         groups: report.map(|r| groups(snapshot, shown, r)).unwrap_or_default(),
         links: others.map(|to| links::cell(snapshot, node, to)).collect(),
@@ -43,7 +56,7 @@ fn checks(report: &Report) -> Vec<CheckRow> {
         .iter()
         .take(SHOWN_FACTS)
         .map(|check| CheckRow {
-            name: check.name.clone(),
+            name: super::capital(&super::words(&check.name)),
             mark: match check.status {
                 HealthStatus::Ok => Mark::new(Tone::Good, "ok"),
                 HealthStatus::Degraded => Mark::new(Tone::Warn, "degraded"),

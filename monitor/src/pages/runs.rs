@@ -266,8 +266,7 @@ pub(super) fn newest(seen: &Seen, page: Option<&RunPage>) -> NewestRuns {
 fn figures(seen: &Seen, runs: &[RunRecord]) -> Vec<Figure> {
     let snapshot = &seen.snapshot;
     let figure = |value: String, name: &str, detail: String| Figure { value, name: name.to_owned(), detail };
-    let (up, all) = (snapshot.reporting().count(), snapshot.nodes.len());
-    let mut figures = vec![figure(format!("{up} of {all}"), "nodes up", String::new())];
+    let mut figures = Vec::new();
     if let Some(work) = snapshot.work.as_ref().filter(|_| snapshot.leader.is_some()) {
         let there = [WorkerState::Active, WorkerState::Busy, WorkerState::Draining, WorkerState::Held];
         let workers: u64 = there.iter().filter_map(|state| work.workers.get(state)).sum();

@@ -13,6 +13,7 @@ const SHARE_WARN_PERCENT: f64 = 85.0;
 const SHARE_BAD_PERCENT: f64 = 95.0;
 /// Entries behind from which lag is shown.
 const LAG_SHOWN_ENTRIES: u64 = 1_000;
+const COMPARED_CHECKPOINTS: usize = 8;
 
 /// Every node.
 pub(super) fn nodes(seen: &Seen) -> Nodes {
@@ -79,7 +80,14 @@ fn figures(snapshot: &ClusterSnapshot, node: &NodeView, report: &Report) -> Node
             true => format!("{} entries behind", grouped(behind)),
             false => String::new(),
         },
-        disk: disk(&report.resources),
+        disk: share(report.resources.disk_usage, report.resources.disk_free_bytes >= DISK_PLENTY_BYTES),
+        term: Mark::new(
+            if status.term == snapshot.highest_term { Tone::Idle } else { Tone::Warn },
+            grouped(status.term),
+        ),
+        applied: grouped(status.applied_index),
+        checksum: checksum(snapshot, report),
+        memory: memory(node, &report.resources),
         uptime: Span(uptime_seconds).to_string(),
     }
 }
@@ -95,10 +103,9 @@ fn role(snapshot: &ClusterSnapshot, node: &NodeView, role: Role) -> Mark {
     Mark::new(tone, role.as_str())
 }
 
-fn disk(resources: &Resources) -> Share {
-    let value = resources.disk_usage;
+fn share(value: f64, has_plenty: bool) -> Share {
     let tone = match value {
-        _ if resources.disk_free_bytes >= DISK_PLENTY_BYTES => Tone::Idle,
+        _ if has_plenty => Tone::Idle,
         v if v >= SHARE_BAD_PERCENT => Tone::Bad,
         v if v >= SHARE_WARN_PERCENT => Tone::Warn,
         _ => Tone::Idle,
@@ -119,7 +126,7 @@ fn agreement(snapshot: &ClusterSnapshot, name: &str) -> Mark {
         let is_in = |nodes: &[String]| nodes.iter().any(|n| n == name);
         let judged = dissents(snapshot, kind);
         let against = judged.iter().find(|d| d.minority.as_deref().is_none_or(is_in));
-        let Some(against) = against else { return Mark::new(Tone::Idle, "as the majority") };
+        let Some(against) = against else { return Mark::new(Tone::Good, "agrees with the majority") };
         // The index at which that was decided, if this node stood there, too.
         let stood_there = against.camps.iter().any(|(_, nodes)| is_in(nodes));
         let at = grouped(if stood_there { against.index } else { met_at });
@@ -132,7 +139,36 @@ fn agreement(snapshot: &ClusterSnapshot, name: &str) -> Mark {
         true if snapshot.lag_entries(name) > Some(LAG_SHOWN_ENTRIES) => {
             Mark::new(Tone::Idle, "agrees so far")
         }
-        true => Mark::new(Tone::Good, "in step"),
+        true => Mark::new(Tone::Good, "agrees"),
         false => Mark::new(Tone::Idle, "not compared"),
     }
+}
+
+/// A node's checksum at the newest index that most nodes remember, so that the column can be compared by eye.
+fn checksum(snapshot: &ClusterSnapshot, report: &Report) -> String {
+    fn marks(report: &Report) -> impl Iterator<Item = (u64, &str)> {
+        let sums = &report.state_checksum;
+        sums.checkpoints
+            .iter()
+            .rev()
+            .take(COMPARED_CHECKPOINTS)
+            .map(|at| (at.index, at.checksum.as_str()))
+            .chain([(sums.applied_index, sums.checksum.as_str())])
+    }
+    let holders = |index| {
+        snapshot.reporting().take(7).filter(|(_, other)| marks(other).any(|mark| mark.0 == index)).count()
+    };
+    marks(report)
+        .max_by_key(|(index, _)| (holders(*index), *index))
+        .map(|(index, sum)| format!("{sum:.6} at {}", grouped(index)))
+        .unwrap_or_default()
+}
+
+/// Of `max_memory_mb`, or of the host if that is less.
+fn memory(node: &NodeView, resources: &Resources) -> Share {
+    let limit = node.service.as_ref().map(|service| service.memory_limit_bytes).filter(|limit| *limit > 0);
+    let value = limit
+        .map_or(0.0, |limit| resources.memory_bytes as f64 * 100.0 / limit as f64)
+        .max(resources.memory_usage);
+    share(value, false)
 }

@@ -1,9 +1,10 @@
 use super::asked::{Answered, Asked, Refused};
-use super::daemon::{AuditRecord, Daemon, Plan, Standing};
+use super::daemon::{Daemon, Plan, Standing};
 use super::logs::{LogQuery, NodeLines};
 use super::tasks::TaskQuery;
 use super::*;
 use crate::cluster_history::ClusterHistory;
+use crate::incidents::{EntryKind, IncidentReport, TimelineEntry};
 use api::cluster::{HealthStatus, LogLine};
 use api::task::{TaskPage, TaskRecord};
 use monitor_observe::FaultKind;
@@ -18,6 +19,8 @@ pub(super) fn seen() -> Seen {
     Seen {
         snapshot: Arc::new(snapshot),
         findings: vec![],
+        records: Vec::new(),
+        availability: Default::default(),
         incidents: Vec::new(),
         events: vec![],
         cluster_history: ClusterHistory::default(),
@@ -29,7 +32,7 @@ pub(super) fn seen() -> Seen {
     }
 }
 
-pub(super) fn crash(seen: &Seen) -> Finding {
+fn crash(seen: &Seen) -> Finding {
     Finding {
         kind: FaultKind::ProcessCrash,
         cause: monitor_observe::Cause::Crashed,
@@ -55,6 +58,10 @@ fn seen_crash() -> Seen {
         events: vec![],
     };
     seen.cluster_history.take(&round);
+    seen.records = vec![Arc::new(IncidentRecord {
+        repair_ids: vec!["f-1".into()],
+        ..IncidentRecord::new(&finding, finding.since)
+    })];
     seen.findings = vec![finding];
     seen
 }
@@ -193,53 +200,65 @@ fn log_lines_are_merged_by_time_and_filtered() {
 }
 
 #[test]
-fn a_finding_carries_its_evidence_and_what_recovery_does() {
+fn an_incident_says_what_the_daemon_does_and_keeps_hostile_text_as_text() {
     let mut seen = seen_crash();
-    let id = seen.cluster_history.open[0].id.clone();
-    let page = findings::finding_page(&seen, &id).unwrap();
-    assert!(page.incidents_empty.contains("--recovery"), "{}", page.incidents_empty);
-    let plan = json!({"id": "f-1", "kind": "process_crash", "nodes": ["node-3"], "standing": "denied",
-        "gate": "cooldown", "why": HOSTILE, "next_step": "start the process of node-3", "age_ms": 1200});
-    let at = seen.snapshot.at.to_string();
-    let written = json!({"at": at, "id": "f-1", "kind": "process_crash", "nodes": ["node-3"], "phase": "outcome",
-        "outcome": "repaired", "detail": HOSTILE});
-    let standing = json!({"brake": HOSTILE, "nodes": 3, "nodes_reporting": 2, "blind": false});
+    let plan = json!({"id": "f-1", "gate": "budget", "why": HOSTILE, "can_retry": true});
+    let standing = json!({"brake": HOSTILE, "nodes": 3, "nodes_reporting": 2});
     let daemon = Daemon {
-        records: vec![AuditRecord::read(&written)],
+        records: vec![],
         plans: Ok(vec![Plan::read(&plan)]),
         standing: Ok(Standing::read(&standing)),
     };
     seen.audit = Some(AuditFeed { url: "http://127.0.0.1:1".into(), outcome: Ok(daemon) });
-    let html = findings::finding_page(&seen, &id).unwrap().render().unwrap();
-    assert_harmless(&html);
-    for part in
-        ["Process crash", "Start the process of node-3", "waiting (cooldown)", "repaired", "/recovery/f-1"]
-    {
-        assert!(html.contains(part), "{part} is missing in {html}");
+    let entry = TimelineEntry {
+        by: Some("a|b\n# [c](d)".into()),
+        ..TimelineEntry::new(seen.snapshot.at, EntryKind::Operator, HOSTILE)
+    };
+    let report = IncidentReport {
+        record: (*seen.records[0]).clone(),
+        timeline: vec![entry],
+        logs: vec![],
+        truncated: false,
+    };
+    let pages = [
+        incident::page(&seen, &report, Range::default(), &Err("busy".into())).render(),
+        cluster_page(&seen, Range::default(), None).render(),
+    ];
+    for html in pages.map(Result::unwrap) {
+        assert_harmless(&html);
+        for part in [
+            "Process crash",
+            "/actions/retry?target=f-1",
+            "/incidents/process_crash-node-3-",
+            "holdfast repair resume --recovery 127.0.0.1:1",
+        ] {
+            assert!(html.contains(part), "{part} is missing in {html}");
+        }
     }
-    let html = findings::findings_page(&seen).render().unwrap();
-    assert_harmless(&html);
-    for part in
-        ["Automatic repair is paused", "2 of 3 nodes", "holdfast repair resume --recovery 127.0.0.1:1"]
-    {
-        assert!(html.contains(part), "{part} is missing in {html}");
-    }
-    let silent = AuditFeed { url: "http://127.0.0.1:1".into(), outcome: Err("its audit: refused".into()) };
-    let heard = seen.audit.replace(silent);
-    let html = findings::findings_page(&seen).render().unwrap();
-    assert!(html.contains("so what it does is not known: its audit: refused"), "{html}");
-    seen.audit = heard;
-    assert!(incidents::case_page(&seen, "f-1").is_some() && incidents::case_page(&seen, "f-2").is_none());
-    let html = cluster_page(&seen, Range::default(), None).render().unwrap();
-    assert_harmless(&html);
-    assert!(html.contains(&format!("/anomalies/{}", escape_path(&id))), "{html}");
+    let draft = postmortem::draft(&report, seen.snapshot.at);
+    assert_harmless(&draft);
+    assert!(draft.contains(r"a\|b") && draft.contains(r"\# \[c\](d) |"), "{draft}");
+}
+
+#[test]
+fn a_page_of_the_list_does_not_end_among_incidents_that_started_together() {
+    let seen = seen_crash();
+    let record = |n: i64| IncidentRecord {
+        started_at: jiff::Timestamp::from_second(1_000 - n / 3).unwrap(),
+        ..(*seen.records[0]).clone()
+    };
+    let page = incidents::page(&seen, &(0..100).map(record).collect::<Vec<_>>(), &[], true);
+    assert_eq!(
+        (page.rows.len(), page.next.unwrap().as_str()),
+        (51, "/incidents?before=1970-01-01T00%3A16%3A24Z")
+    );
 }
 
 #[test]
 fn the_pages_of_findings_and_nodes_are_drawn_with_and_without_history() {
     let seen = seen_crash();
-    let html = findings::findings_page(&seen).render().unwrap();
-    assert!(html.contains("No incidents since") && html.contains("id=\"problems\">(1)<"), "{html}");
+    let html = incidents::page(&seen, &[], &[], true).render().unwrap();
+    assert!(html.contains("No incident is on record") && html.contains("id=\"problems\">(1)<"), "{html}");
     let past: Past = Err("it is busy".into());
     let html = node_page(&seen, "node-3", Range::default(), &past).unwrap().render().unwrap();
     assert!(html.contains("it is busy") && html.contains("/logs?node=node-3"), "{html}");
@@ -263,7 +282,7 @@ fn without_a_majority_a_problem_says_whom_it_hurts_and_what_to_do() {
     run.outcomes.passed = 83;
     let runs = Some(Arc::new(RunPage { runs: vec![run], next: None }));
     let seen = Seen { snapshot: Arc::new(snapshot), runs, ..seen() };
-    let html = findings::findings_page(&seen).render().unwrap();
+    let html = incidents::page(&seen, &[], &[], true).render().unwrap();
     for part in [
         "<strong>Not accepting tasks</strong>",
         "No majority",
@@ -311,7 +330,7 @@ fn a_dead_node_is_shown_as_it_was_last() {
 
 #[test]
 fn nothing_is_called_well_before_it_was_checked() {
-    let text = |seen: &Seen| findings::findings_page(seen).render().unwrap();
+    let text = |seen: &Seen| incidents::page(seen, &[], &[], true).render().unwrap();
     assert!(text(&seen()).contains("No problems. All 3 nodes are reporting."));
     let mut seen = seen();
     let (snapshot, findings) = Scene::new(3).round(|a| {

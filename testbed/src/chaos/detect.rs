@@ -144,8 +144,8 @@ async fn undergo(injector: &FaultInjector, failure: Failure) -> Result<Outcome, 
 
 /// The page lists what is found now before what was; a finding links to itself and to its nodes.
 fn shows(page: &str, failure: Failure) -> bool {
-    let now = page.split("id=\"past\"").next().unwrap_or_default();
-    let named = now.contains(&format!("href=\"/anomalies/{}-", failure.kind));
+    let now = page.split("id=\"incidents\"").next().unwrap_or_default();
+    let named = now.contains(&format!("href=\"/incidents/{}-", failure.kind));
     named && failure.node.is_none_or(|node| now.contains(&format!("href=\"/nodes/{node}\"")))
 }
 
@@ -204,8 +204,8 @@ mod tests {
     fn what_the_page_shows_of_the_past_does_not_count() {
         let failure = FAILURES[0];
         let finding =
-            r#"<a href="/anomalies/process_crash-node-2-1">x</a> on <a href="/nodes/node-2">node-2</a>"#;
-        let (now, past) = (r#"<div id="now">"#, r#"<div id="past">"#);
+            r#"<a href="/incidents/process_crash-node-2-1">x</a> on <a href="/nodes/node-2">node-2</a>"#;
+        let (now, past) = (r#"<div id="now">"#, r#"<div id="incidents">"#);
         assert!(shows(&format!("{now}{finding}{past}"), failure));
         assert!(!shows(&format!("{now}{past}{finding}"), failure));
         assert!(!shows(&format!("{now}{}{past}", finding.replace("nodes/node-2", "nodes/node-3")), failure));

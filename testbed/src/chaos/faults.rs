@@ -7,7 +7,7 @@ mod limits;
 
 pub use damage::{Damage, newest_log};
 pub use injector::{INVALID_KEY, Injector, Way, start_coordinator};
-pub use limits::SmallDisk;
+pub use limits::{SmallDisk, limit_descriptors};
 
 use super::observed_cluster::{LIMIT, ObservedCluster};
 use crate::layout::NodePlace;

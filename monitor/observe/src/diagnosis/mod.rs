@@ -32,6 +32,8 @@ pub struct Incident {
     pub symptoms: Vec<String>,
     /// What it means for clients.
     pub impact: String,
+    /// Whether it is why no task is accepted.
+    pub stops_service: bool,
     /// What an operator should do, including the command.
     pub instruction: String,
     /// The command to run once the manual part of the instruction is done.
@@ -234,6 +236,7 @@ fn incident(mut finding: Finding, symptoms: Vec<String>, snapshot: &ClusterSnaps
         },
         symptoms,
         impact: impact.to_owned(),
+        stops_service: stops,
         instruction,
         command,
         needs_operator: finding.severity > Severity::Info && !is_in_hand,

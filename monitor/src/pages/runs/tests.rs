@@ -65,9 +65,9 @@ fn the_cluster_view_says_what_waits_and_for_how_long() {
     let newest = newest(&seen_at(60.0), Some(&page));
     let figures: Vec<String> =
         newest.figures.iter().map(|f| format!("{} {} {}", f.value, f.name, f.detail)).collect();
-    assert_eq!(figures[0], "3 of 3 nodes up ");
-    assert!(figures[1].starts_with("3 of 8 slots busy on "), "{figures:?}");
-    assert_eq!(figures[2], "1,162 tests waiting about 1m 30s");
+
+    assert!(figures[0].starts_with("3 of 8 slots busy on "), "{figures:?}");
+    assert_eq!(figures[1], "1,162 tests waiting about 1m 30s");
     let html = newest.render().unwrap();
     for part in
         ["830 of 2,000 tests", "14 failed", "about 1m 30s left", "passed", "400 tests", "51 s", "/runs/418"]

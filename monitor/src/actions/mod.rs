@@ -1,0 +1,248 @@
+//! IO: carries out what an operator confirmed on a page.
+//!
+//! Invariants:
+//! - An order carries the token of the operator's login at the cluster, never the monitor's own. The token stays
+//!   in the monitor's memory; the browser gets a session cookie.
+//! - Without a login, an order needs a loopback listener, a loopback `Host`, and no authentication anywhere.
+
+mod order;
+
+pub(crate) use order::{Action, Order};
+
+use crate::access::{digest, new_secret};
+use crate::config::MonitorConfig;
+use crate::incidents::{EntryKind, TimelineEntry};
+use crate::pages::Seen;
+use api::access::LoggedIn;
+use api::{AccessRole, Problem};
+use axum::http::{HeaderMap, header, uri::Authority};
+use client::http::{Access, scheme};
+use jiff::Timestamp;
+use monitor_observe::ScrapeFailure;
+use monitor_observe::report::shorten;
+use monitor_observe::scrape::ScraperError;
+use order::Recipient;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// The cookie of a login at the cluster.
+pub(crate) const COOKIE: &str = "holdfast_operator";
+const MAX_SESSIONS: usize = 256;
+const ANSWER_LIMIT: Duration = Duration::from_secs(30);
+const ANSWER_BYTES: usize = 256 * 1024;
+
+/// Who acts.
+#[derive(Clone)]
+pub(crate) struct Operator {
+    pub name: String,
+    login: Option<LoggedIn>,
+}
+
+impl Operator {
+    pub(crate) fn is_logged_in(&self) -> bool {
+        self.login.is_some()
+    }
+}
+
+/// Operators' sessions, and the client for their orders.
+pub struct Actions {
+    http: reqwest::Client,
+    secure: bool,
+    /// Whether the monitor listens on loopback, and neither asks for a token nor sends one.
+    is_private: bool,
+    sessions: Mutex<VecDeque<([u8; 32], Operator)>>,
+    done: Mutex<Vec<TimelineEntry>>,
+}
+
+impl std::fmt::Debug for Actions {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Actions").finish_non_exhaustive()
+    }
+}
+
+impl Actions {
+    /// Actions under this config.
+    pub fn new(config: &MonitorConfig) -> Result<Self, ScraperError> {
+        let access = Access::from_flags(config.token_file.as_deref(), config.ca.as_deref())?;
+        let http = access
+            .builder(config.secure)?
+            .https_only(false)
+            .no_proxy()
+            .redirect(reqwest::redirect::Policy::none())
+            .timeout(ANSWER_LIMIT)
+            .build()?;
+        let has_authentication = access.token().is_some()
+            || config.access.enable_auth
+            || config.access.access_token_file.is_some();
+        Ok(Actions {
+            http,
+            secure: config.secure,
+            is_private: config.listen.ip().is_loopback() && !has_authentication,
+            sessions: Mutex::default(),
+            done: Mutex::default(),
+        })
+    }
+
+    /// What was done since the last call.
+    pub fn take_done(&self) -> Vec<TimelineEntry> {
+        std::mem::take(&mut self.done.lock())
+    }
+
+    /// Who sends this request, if they may act.
+    pub(crate) fn operator(&self, headers: &HeaderMap, seen: &Seen) -> Option<Operator> {
+        let (mut sessions, key) = (self.sessions.lock(), session_key(headers));
+        sessions.retain(|(_, operator)| {
+            operator.login.as_ref().is_some_and(|login| login.expires_at > Timestamp::now())
+        });
+        let known = sessions.iter().find(|(own, _)| Some(*own) == key).map(|(_, operator)| operator.clone());
+        known.or_else(|| {
+            (self.is_private && is_local(headers) && !asks_for_tokens(seen))
+                .then(|| Operator { name: "a local user".into(), login: None })
+        })
+    }
+
+    /// Logs in at the cluster. Returns the operator, and the secret of the new session.
+    pub(crate) async fn log_in(
+        &self,
+        seen: &Seen,
+        name: &str,
+        password: &str,
+    ) -> Result<(Operator, String), String> {
+        let (node, _) = seen
+            .snapshot
+            .acting_leader()
+            .or(seen.snapshot.reporting().next())
+            .ok_or("No node answers, so the login can't be checked. Use the command below.")?;
+        let url = format!("{}://{}/api/auth/login", scheme(self.secure), node.address);
+        let answer = self
+            .post(url, &json!({"username": name, "password": password}), None)
+            .await
+            .map_err(|why| format!("The login at {} failed: {why}.", node.name()))?;
+        let login: LoggedIn =
+            serde_json::from_value(answer).map_err(|error| format!("The login can't be read: {error}."))?;
+        if !matches!(login.role, AccessRole::Admin | AccessRole::Operator) {
+            return Err(format!("{name} has the role {}. Only an operator or an admin may act.", login.role));
+        }
+        let (operator, secret) = (Operator { name: name.into(), login: Some(login) }, new_secret()?);
+        let mut sessions = self.sessions.lock();
+        sessions.push_front((digest(&secret), operator.clone()));
+        sessions.truncate(MAX_SESSIONS);
+        Ok((operator, secret))
+    }
+
+    pub(crate) fn log_out(&self, headers: &HeaderMap) {
+        self.sessions.lock().retain(|(key, _)| Some(*key) != session_key(headers));
+    }
+
+    /// Sends an order and records it. Returns what came of it, in words.
+    pub(crate) async fn carry_out(&self, order: &Order, operator: &Operator) -> Result<String, String> {
+        let urls = match &order.recipient {
+            Recipient::Daemon(url) => vec![url.clone()],
+            Recipient::Nodes(addresses) => {
+                addresses.iter().map(|address| format!("{}://{address}", scheme(self.secure))).collect()
+            }
+        };
+        let (at, token) = (Timestamp::now(), operator.login.as_ref().map(|login| login.token.as_str()));
+        let answers = futures_util::future::join_all(
+            urls.iter().map(|url| self.post(format!("{url}{}", order.path), &order.body, token)),
+        )
+        .await;
+        let said = urls.iter().zip(&answers).map(|(url, answer)| match answer {
+            Ok(answer) => describe(url, answer),
+            Err(why) => format!("Failed at {url}: {why}."),
+        });
+        let (said, is_done) = (said.collect::<Vec<_>>().join(" "), answers.iter().all(Result::is_ok));
+        tracing::warn!(by = operator.name, action = order.title, result = said, "an operator acted");
+        if !is_done || matches!(order.recipient, Recipient::Nodes(_)) {
+            self.done.lock().push(TimelineEntry {
+                by: Some(operator.name.clone()),
+                ..TimelineEntry::new(at, EntryKind::Operator, format!("{}. {said}", order.title))
+            });
+        }
+        if is_done { Ok(said) } else { Err(said) }
+    }
+
+    async fn post(&self, url: String, body: &Value, token: Option<&str>) -> Result<Value, String> {
+        let failed = |error: reqwest::Error| program::error_chain(&error.without_url());
+        let request =
+            token.into_iter().fold(self.http.post(url).json(body), reqwest::RequestBuilder::bearer_auth);
+        let (mut answer, mut bytes) = (request.send().await.map_err(failed)?, Vec::new());
+        while bytes.len() <= ANSWER_BYTES
+            && let Some(chunk) = answer.chunk().await.map_err(failed)?
+        {
+            bytes.extend_from_slice(&chunk);
+        }
+        match answer.status() {
+            status if status.is_success() => {
+                serde_json::from_slice(&bytes).map_err(|error| error.to_string())
+            }
+            status => Err(serde_json::from_slice::<Problem>(&bytes)
+                .map_or(status.to_string(), |problem| shorten(&problem.detail, 400))),
+        }
+    }
+}
+
+fn describe(url: &str, answer: &Value) -> String {
+    let unreached: Vec<&str> =
+        answer["unreached"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+    match (answer["sound"].as_bool(), answer["leader"].as_str()) {
+        (Some(true), _) => format!("{url} is sound."),
+        (Some(false), _) => format!("{url} found damage."),
+        (_, Some(leader)) => format!("{leader} leads now."),
+        _ if !unreached.is_empty() => {
+            format!("Done, but these daemons have not confirmed it: {}.", unreached.join(", "))
+        }
+        _ => "Done.".into(),
+    }
+}
+
+fn session_key(headers: &HeaderMap) -> Option<[u8; 32]> {
+    crate::access::cookie_of(COOKIE, headers.get(header::COOKIE)?.to_str().ok()?).map(digest)
+}
+
+/// Whether the browser asked for a loopback address, and no proxy says that it passed the request on.
+fn is_local(headers: &HeaderMap) -> bool {
+    let Some(authority) =
+        headers.get(header::HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok())
+    else {
+        return false;
+    };
+    let host = authority.host().trim_matches(['[', ']']);
+    let is_loopback =
+        host.parse().map_or(host == "localhost", |address: std::net::IpAddr| address.is_loopback());
+    is_loopback
+        && !["forwarded", "x-forwarded-for", "x-real-ip"].iter().any(|name| headers.contains_key(*name))
+}
+
+fn asks_for_tokens(seen: &Seen) -> bool {
+    let refuses = |node: &monitor_observe::NodeView| {
+        matches!(node.failure, Some(ScrapeFailure::HttpStatus { status: 401 | 403, .. }))
+    };
+    seen.snapshot.nodes.iter().any(refuses)
+        || seen
+            .daemon()
+            .is_some_and(|daemon| daemon.standing.as_ref().is_ok_and(|standing| standing.requires_token))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_loopback_host_without_a_proxy_is_local() {
+        let with = |pairs: &[(&str, &str)]| {
+            is_local(
+                &pairs.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap())).collect(),
+            )
+        };
+        for host in ["localhost:8090", "127.0.0.1", "[::1]:8090"] {
+            assert!(with(&[("host", host)]), "{host}");
+        }
+        for host in ["192.0.2.1:8090", "localhost.example.com", "127.0.0.1.example.com", ""] {
+            assert!(!with(&[("host", host)]), "{host}");
+        }
+        assert!(!with(&[]) && !with(&[("host", "localhost"), ("x-forwarded-for", "192.0.2.1")]));
+    }
+}

@@ -1,0 +1,255 @@
+//! The tables of incidents, their timelines, their log lines and the service's states.
+//!
+//! They are added to a file of an earlier release, which can still open it afterwards. Each row holds its value as
+//! JSON, beside the columns that it is looked up by.
+
+use super::error::{HistoryError, Tried};
+use super::{History, MAX_ENTRIES, PastEvent, QUESTION_LIMIT, reader};
+use crate::incidents::availability::DAY;
+use crate::incidents::{
+    Changes, EntryKind, IncidentOutcome, IncidentRecord, IncidentReport, MAX_RECENT, TimelineEntry,
+};
+use duckdb::{Connection, Params, params};
+use jiff::{SignedDuration, Timestamp};
+use monitor_observe::report::seconds_between;
+use monitor_observe::{Cause, FaultKind, Finding, Severity};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::sync::Arc;
+
+const TABLES: &str = "
+    CREATE TABLE incidents (id VARCHAR NOT NULL, repair_ids VARCHAR NOT NULL, started_ms BIGINT NOT NULL,
+        ended_ms BIGINT, value VARCHAR NOT NULL);
+    CREATE TABLE timeline (at_ms BIGINT NOT NULL, incident VARCHAR, value VARCHAR NOT NULL);
+    CREATE TABLE log_lines (at_ms BIGINT NOT NULL, value VARCHAR NOT NULL);
+    CREATE TABLE service (from_ms BIGINT NOT NULL, to_ms BIGINT NOT NULL, value VARCHAR NOT NULL);";
+/// Each table, and the time by which its rows grow old. An ongoing incident has none.
+pub(super) const AGED_BY: [(&str, &str); 4] =
+    [("incidents", "ended_ms"), ("timeline", "at_ms"), ("log_lines", "at_ms"), ("service", "to_ms")];
+/// A report has this many lines from each end of its timeline, and of its log.
+const END_LINES: usize = 200;
+/// What happened to the whole cluster this close to an incident is in its timeline.
+const AROUND: SignedDuration = SignedDuration::from_secs(3);
+
+/// Adds the tables if they are missing. Each finding of an earlier release becomes an incident of unknown impact.
+pub(super) fn prepare(connection: &Connection) -> Result<(), HistoryError> {
+    let sql = "SELECT count(*) > 0 FROM duckdb_tables() WHERE table_name = 'incidents'";
+    if connection.query_row(sql, [], |row| row.get(0)).tried("list the tables")? {
+        return Ok(());
+    }
+    let findings = reader::findings(connection, Timestamp::MIN, Timestamp::MAX, u32::MAX as usize)?;
+    let records = findings.into_iter().filter_map(|past| {
+        let severity = [Severity::Warning, Severity::Critical]
+            .into_iter()
+            .find(|known| known.as_str() == past.severity)
+            .unwrap_or(Severity::Info);
+        let finding = Finding {
+            kind: FaultKind::parse(&past.kind)?,
+            severity,
+            ..Finding::first_seen(Cause::Unknown, past.nodes, past.evidence, past.since)
+        };
+        let mut record = IncidentRecord::new(&finding, past.found_at);
+        record.end(past.ended_at?, IncidentOutcome::Resolved);
+        record.impact.unobserved_seconds = seconds_between(past.since, past.ended_at?);
+        Some(Arc::new(record))
+    });
+    let transaction = connection.unchecked_transaction().tried("begin a transaction")?;
+    transaction
+        .execute_batch(TABLES)
+        .and_then(|()| append_records(&transaction, &records.collect::<Vec<_>>()))
+        .and_then(|()| transaction.commit())
+        .tried("add the tables of incidents")
+}
+
+fn json(value: &impl Serialize) -> String {
+    serde_json::to_string(value).unwrap_or_default()
+}
+
+fn append_records(connection: &Connection, records: &[Arc<IncidentRecord>]) -> duckdb::Result<()> {
+    let mut table = connection.appender("incidents")?;
+    for record in records {
+        let ended_ms = record.ended_at.map(Timestamp::as_millisecond);
+        table.append_row(params![
+            record.id,
+            json(&record.repair_ids),
+            record.started_at.as_millisecond(),
+            ended_ms,
+            json(&**record)
+        ])?;
+    }
+    table.flush()
+}
+
+pub(super) fn store(connection: &Connection, changes: &Changes) -> duckdb::Result<()> {
+    for record in &changes.records {
+        let sql = "UPDATE incidents SET repair_ids = ?, started_ms = ?, ended_ms = ?, value = ? WHERE id = ?";
+        let (started_ms, ended_ms) =
+            (record.started_at.as_millisecond(), record.ended_at.map(Timestamp::as_millisecond));
+        if connection.execute(
+            sql,
+            params![json(&record.repair_ids), started_ms, ended_ms, json(&**record), record.id],
+        )? == 0
+        {
+            append_records(connection, std::slice::from_ref(record))?;
+        }
+    }
+    for span in &changes.spans {
+        let row = params![span.from.as_millisecond(), span.to.as_millisecond(), json(span)];
+        if connection.execute("UPDATE service SET to_ms = $2, value = $3 WHERE from_ms = $1", row)? == 0 {
+            connection.execute("INSERT INTO service VALUES (?, ?, ?)", row)?;
+        }
+    }
+    if changes.entries.is_empty() && changes.lines.is_empty() {
+        return Ok(());
+    }
+    let (mut timeline, mut lines) = (connection.appender("timeline")?, connection.appender("log_lines")?);
+    for entry in &changes.entries {
+        timeline.append_row(params![entry.at.as_millisecond(), entry.incident, json(entry)])?;
+    }
+    for kept in &changes.lines {
+        lines.append_row(params![kept.line.at.as_millisecond(), json(kept)])?;
+    }
+    timeline.flush().and_then(|()| lines.flush())
+}
+
+/// The values of the rows that follow `FROM`. One that a later release wrote may be unreadable, and is skipped.
+fn values<T: DeserializeOwned>(
+    connection: &Connection,
+    rows: &str,
+    params: impl Params,
+) -> Result<Vec<T>, HistoryError> {
+    let mut statement =
+        connection.prepare(&format!("SELECT value FROM {rows}")).tried("ask for incidents")?;
+    let texts: Vec<String> =
+        statement.query_map(params, |row| row.get(0)).and_then(Iterator::collect).tried("read incidents")?;
+    Ok(texts.iter().filter_map(|text| serde_json::from_str(text).ok()).collect())
+}
+
+fn between(
+    connection: &Connection,
+    from: Timestamp,
+    to: Timestamp,
+    limit: usize,
+) -> Result<Vec<IncidentRecord>, HistoryError> {
+    let rows = format!(
+        "incidents WHERE (ended_ms IS NULL OR ended_ms >= ?) AND started_ms < ? ORDER BY started_ms DESC LIMIT {limit}"
+    );
+    values(connection, &rows, [from.as_millisecond(), to.as_millisecond()])
+}
+
+fn report(
+    connection: &Connection,
+    record: IncidentRecord,
+    now: Timestamp,
+) -> Result<IncidentReport, HistoryError> {
+    let both_ends = format!(
+        "QUALIFY row_number() OVER (ORDER BY at_ms, rowid) NOT BETWEEN {END_LINES} + 1 AND count(*) OVER () - {END_LINES} ORDER BY at_ms, rowid"
+    );
+    let (from, to) = record.window(now);
+    let mut logs = values(
+        connection,
+        &format!("log_lines WHERE at_ms BETWEEN ? AND ? {both_ends}"),
+        [from.as_millisecond(), to.as_millisecond()],
+    )?;
+    let (from, to) = (record.started_at - AROUND, record.ended_at.unwrap_or(now) + AROUND);
+    let rows =
+        format!("timeline WHERE incident = ? OR (incident IS NULL AND at_ms BETWEEN ? AND ?) {both_ends}");
+    let mut timeline: Vec<TimelineEntry> =
+        values(connection, &rows, params![record.id, from.as_millisecond(), to.as_millisecond()])?;
+    let kinds =
+        ["leader_changed", "leader_lost", "node_down", "node_unknown", "node_returned", "node_restarted"];
+    let events = reader::events(connection, from, to, 2 * END_LINES, &kinds)?;
+    let truncated = [logs.len(), timeline.len(), events.len()].contains(&(2 * END_LINES));
+    timeline.extend(events.into_iter().rev().map(|PastEvent { at, kind, text, .. }| {
+        TimelineEntry::new(
+            at,
+            if kind.starts_with("leader") { EntryKind::Election } else { EntryKind::Node },
+            text,
+        )
+    }));
+    timeline.sort_by_key(|entry| entry.at);
+    // A monitor that restarts reads the nodes' last lines again.
+    logs.sort_by_key(|kept: &crate::incidents::NodeLine| kept.line.at);
+    logs.dedup();
+    Ok(IncidentReport { record, timeline, logs, truncated })
+}
+
+impl History {
+    /// What a recorder needs to continue.
+    pub async fn recall_incidents(&self, now: Timestamp) -> Result<Changes, HistoryError> {
+        self.ask(QUESTION_LIMIT, move |connection| {
+            let sql = format!("SELECT incident, value FROM timeline ORDER BY at_ms DESC LIMIT {MAX_ENTRIES}");
+            let rows: Vec<(Option<String>, String)> = connection
+                .prepare(&sql)
+                .and_then(|mut rows| rows.query_map([], |row| Ok((row.get(0)?, row.get(1)?)))?.collect())
+                .tried("read timelines")?;
+            Ok(Changes {
+                records: between(connection, now - DAY, Timestamp::MAX, MAX_RECENT)?
+                    .into_iter()
+                    .map(Arc::new)
+                    .collect(),
+                spans: values(
+                    connection,
+                    "service WHERE to_ms > ? ORDER BY from_ms",
+                    [(now - DAY).as_millisecond()],
+                )?,
+                entries: rows
+                    .into_iter()
+                    .filter_map(|(incident, value)| {
+                        Some(TimelineEntry { incident, ..serde_json::from_str(&value).ok()? })
+                    })
+                    .collect(),
+                lines: Vec::new(),
+            })
+        })
+        .await
+    }
+
+    /// Incidents that were open at any moment of that time, the newest first.
+    pub async fn incidents(
+        &self,
+        from: Timestamp,
+        to: Timestamp,
+        limit: usize,
+    ) -> Result<Vec<IncidentRecord>, HistoryError> {
+        self.ask(QUESTION_LIMIT, move |connection| between(connection, from, to, limit.min(MAX_ENTRIES)))
+            .await
+    }
+
+    /// The incident with this id, its own or the daemon's. `recent` is newer than what is stored of it.
+    pub async fn incident(
+        &self,
+        id: String,
+        recent: Option<IncidentRecord>,
+    ) -> Result<Option<IncidentReport>, HistoryError> {
+        self.ask(QUESTION_LIMIT, move |connection| {
+            let record = match recent {
+                None => values(
+                    connection,
+                    "incidents WHERE id = ? OR contains(repair_ids, ?) LIMIT 1",
+                    [&id, &json(&id)],
+                )?
+                .pop(),
+                recent => recent,
+            };
+            record.map(|record| report(connection, record, Timestamp::now())).transpose()
+        })
+        .await
+    }
+
+    /// What operators did in that time, the newest first.
+    pub async fn actions(
+        &self,
+        from: Timestamp,
+        to: Timestamp,
+        limit: usize,
+    ) -> Result<Vec<TimelineEntry>, HistoryError> {
+        let rows = format!(
+            r#"timeline WHERE at_ms BETWEEN ? AND ? AND contains(value, ',"by":') ORDER BY at_ms DESC LIMIT {limit}"#
+        );
+        self.ask(QUESTION_LIMIT, move |connection| {
+            values(connection, &rows, [from.as_millisecond(), to.as_millisecond()])
+        })
+        .await
+    }
+}

@@ -1,0 +1,120 @@
+//! PURE. What clients experienced in the last 24 hours. A gap between two spans was not observed.
+
+use jiff::{SignedDuration, Timestamp};
+use monitor_observe::ClusterSnapshot;
+use monitor_observe::report::seconds_between;
+use monitor_observe::snapshot::ServiceState;
+use serde::{Deserialize, Serialize};
+
+/// How far back it reaches.
+pub const DAY: SignedDuration = SignedDuration::from_hours(24);
+/// If a round comes this much later than the interval, the monitor stood still.
+const LATE: SignedDuration = SignedDuration::from_secs(4);
+
+/// A stretch of time in one state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServiceSpan {
+    /// Its start.
+    pub from: Timestamp,
+    /// Its end.
+    pub to: Timestamp,
+    /// The state.
+    pub state: ServiceState,
+}
+
+/// The seconds of some time, by state.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
+pub struct ServiceSeconds {
+    /// Tasks were accepted.
+    pub serving: f64,
+    /// They were not.
+    pub not_serving: f64,
+    /// An operator had turned submissions off.
+    pub maintenance: f64,
+    /// The monitor was down, or could not see the leader.
+    pub unknown: f64,
+}
+
+/// The spans, the oldest first.
+#[derive(Debug, Clone, Default)]
+pub struct Availability {
+    spans: Vec<ServiceSpan>,
+    /// False until this process has seen a round.
+    is_watching: bool,
+}
+
+impl Availability {
+    pub(super) fn recall(spans: Vec<ServiceSpan>) -> Self {
+        Availability { spans, is_watching: false }
+    }
+
+    pub(super) fn spans(&self) -> &[ServiceSpan] {
+        &self.spans
+    }
+
+    /// Takes in a round, and returns whether a span began.
+    pub(super) fn take(&mut self, snapshot: &ClusterSnapshot, interval: SignedDuration) -> bool {
+        // A round ends only when the silent nodes have timed out. The others answered earlier.
+        let at =
+            snapshot.reporting().filter_map(|(node, _)| node.last_report_at).min().unwrap_or(snapshot.at);
+        let state = match snapshot.service.state {
+            ServiceState::ServingWithoutSpare => ServiceState::Serving,
+            // A cluster that is started together with its first monitor has had no outage.
+            ServiceState::NotServing if snapshot.quorum.voters.is_empty() || snapshot.highest_commit == 0 => {
+                if self.spans.iter().all(|span| span.state == ServiceState::Unknown) {
+                    ServiceState::Unknown
+                } else {
+                    ServiceState::NotServing
+                }
+            }
+            state => state,
+        };
+        // The second condition is for a clock that was set back.
+        self.spans.retain(|span| span.to > at - DAY && span.from <= at);
+        let was_watching = std::mem::replace(&mut self.is_watching, true);
+        let mut from = at;
+        if let Some(last) = self.spans.last_mut()
+            && was_watching
+            && at.duration_since(last.to) <= interval + LATE
+        {
+            if last.state == state {
+                last.to = at;
+                return false;
+            }
+            from = at.min(last.to + at.duration_since(last.to) / 2);
+            if state == ServiceState::NotServing {
+                from = from.min(at - failing_for(snapshot));
+            }
+            from = from.max(last.from + SignedDuration::from_millis(1));
+            last.to = from;
+        }
+        self.spans.push(ServiceSpan { from, to: at.max(from), state });
+        true
+    }
+
+    /// How the time between these two was spent.
+    pub fn seconds(&self, from: Timestamp, to: Timestamp) -> ServiceSeconds {
+        let within = &self.spans[self.spans.partition_point(|span| span.to <= from)..];
+        let sum = |state| {
+            let spans = within.iter().take_while(|span| span.from < to).filter(|span| span.state == state);
+            spans.fold(0.0, |sum, span| sum + seconds_between(span.from.max(from), span.to.min(to)))
+        };
+        let [serving, not_serving, maintenance] =
+            [ServiceState::Serving, ServiceState::NotServing, ServiceState::Maintenance].map(sum);
+        let unknown = (seconds_between(from, to) - serving - not_serving - maintenance).max(0.0);
+        ServiceSeconds { serving, not_serving, maintenance, unknown }
+    }
+
+    /// The span that reaches up to the last round.
+    pub fn present(&self) -> Option<ServiceSpan> {
+        self.spans.last().copied()
+    }
+}
+
+/// For how long the leader's writes have waited or failed, by its own count.
+fn failing_for(snapshot: &ClusterSnapshot) -> SignedDuration {
+    let service = snapshot.acting_leader().and_then(|(node, _)| node.service.as_ref());
+    SignedDuration::from_millis(
+        service.map_or(0, |service| service.failing_ms.max(service.commit_wait_ms)).min(60_000) as i64,
+    )
+}

@@ -1,0 +1,40 @@
+//! IO: fetches from a diverged node which of its records differ. The node keeps that across its repair.
+
+use super::{IncidentRecord, MARGIN};
+use crate::shared::Shared;
+use api::divergence::DivergenceReport;
+use monitor_observe::{Cause, FaultKind};
+use std::sync::Arc;
+use std::time::Duration;
+
+const ASK_EVERY: Duration = Duration::from_secs(1);
+const ANSWER_BYTES: usize = 1 << 20;
+
+/// Whether this incident waits for the comparison of that node. Without a majority it names none, and takes all.
+pub(super) fn is_missing(record: &IncidentRecord, node: &str) -> bool {
+    (record.kind == FaultKind::StateDivergence || record.cause == Some(Cause::LogDiffers))
+        && (record.nodes.is_empty() || record.nodes.iter().any(|own| own == node))
+        && record.divergences.iter().all(|known| known.node != node)
+}
+
+pub(crate) async fn follow(shared: Arc<Shared>) {
+    while shared.end.run_until_cancelled(tokio::time::sleep(ASK_EVERY.max(shared.interval))).await.is_some() {
+        let Some(seen) = shared.seen() else { continue };
+        let is_recent = |record: &IncidentRecord| {
+            record.ended_at.is_none_or(|end| {
+                seen.snapshot.at <= end + MARGIN * 4 || record.impact.unobserved_seconds > 0.0
+            })
+        };
+        for (node, _) in seen.snapshot.reporting() {
+            let Some(record) =
+                seen.records.iter().find(|record| is_recent(record) && is_missing(record, node.name()))
+            else {
+                continue;
+            };
+            let path = format!("/api/health/divergence?compare={}", record.ended_at.is_none());
+            if let Ok(DivergenceReport { last }) = shared.asker.ask(node, &path, ANSWER_BYTES).await {
+                shared.divergences.lock().extend(last);
+            }
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! PURE. Charges outages and refusals to the incidents that caused them. Two that stop the service together are
+//! both charged in full; one that is merely open at the time is not.
+
+use super::availability::{Availability, DAY, ServiceSpan};
+use super::{IncidentRecord, MARGIN};
+use api::run::RunRecord;
+use api::service::Reason;
+use jiff::{SignedDuration, Timestamp};
+use monitor_observe::report::seconds_between;
+use monitor_observe::snapshot::ServiceState;
+use monitor_observe::{Cause, ClusterSnapshot};
+use std::collections::{BTreeMap, VecDeque};
+
+/// An outage or a refusal this close to an incident's first sign came with it.
+const ONSET: SignedDuration = SignedDuration::from_secs(3);
+/// Refusals are kept this long for an incident that has yet to be confirmed.
+const UNCLAIMED: SignedDuration = SignedDuration::from_secs(60);
+const MAX_RUNS: usize = 100;
+
+/// Submissions that one node refused for one reason between two rounds.
+#[derive(Debug)]
+struct Refusal {
+    at: Timestamp,
+    node: String,
+    reason: String,
+    count: u64,
+}
+
+/// Turns the nodes' totals into recent refusals.
+#[derive(Debug, Default)]
+pub(super) struct Refusals {
+    /// By node: its boot nonce and its totals.
+    totals: BTreeMap<String, (String, BTreeMap<String, u64>)>,
+    recent: VecDeque<Refusal>,
+}
+
+impl Refusals {
+    pub(super) fn take(&mut self, snapshot: &ClusterSnapshot) {
+        self.recent.retain(|refusal| refusal.at > snapshot.at - UNCLAIMED);
+        self.totals.retain(|node, _| snapshot.node(node).is_some());
+        for (node, report) in snapshot.reporting() {
+            let Some(service) = &node.service else { continue };
+            let now = (report.status.boot_nonce.clone(), service.refusals.clone());
+            let Some((boot_nonce, before)) = self.totals.insert(node.name().into(), now) else { continue };
+            for reason in Reason::ALL
+                .iter()
+                .filter(|reason| **reason != Reason::Maintenance)
+                .map(|reason| reason.as_str())
+            {
+                let before =
+                    before.get(reason).filter(|_| boot_nonce == report.status.boot_nonce).unwrap_or(&0);
+                let count = service.refusals.get(reason).map_or(0, |total| total.saturating_sub(*before));
+                self.recent.extend((count > 0).then(|| Refusal {
+                    at: snapshot.at,
+                    node: node.name().into(),
+                    reason: reason.into(),
+                    count,
+                }));
+            }
+        }
+    }
+}
+
+/// How far an incident has been charged.
+#[derive(Debug, Clone, Default)]
+pub(super) struct ImpactMeter {
+    /// The start of the last outage that the diagnosis blamed on it.
+    pub(super) blamed_for: Option<Timestamp>,
+    pub(super) outages_until: Timestamp,
+    refusals_until: Timestamp,
+}
+
+impl ImpactMeter {
+    /// The meter of an incident that an earlier process has charged.
+    pub(super) fn resuming(at: Timestamp) -> Self {
+        ImpactMeter { blamed_for: None, outages_until: at, refusals_until: at }
+    }
+
+    pub(super) fn charge(
+        &mut self,
+        record: &mut IncidentRecord,
+        availability: &Availability,
+        refusals: &Refusals,
+        runs: &[RunRecord],
+    ) {
+        let Some(present) = availability.present() else { return };
+        let spans = availability.spans();
+        let uncharged = &spans
+            [spans.partition_point(|span| span.to <= self.outages_until.max(record.started_at - ONSET))..];
+        for outage in uncharged.iter().filter(|span| span.state == ServiceState::NotServing) {
+            let came_with_it = outage.from.duration_since(record.started_at).abs() <= ONSET
+                && record.cause.is_none_or(|cause| cause <= Cause::NoLeader || cause == Cause::Unknown);
+            if came_with_it || self.blamed_for == Some(outage.from) {
+                self.charge_outage(record, outage, runs);
+            }
+        }
+        let end = record.ended_at.unwrap_or(present.to);
+        for refusal in refusals
+            .recent
+            .iter()
+            .filter(|refusal| refusal.at > self.refusals_until && refusal.at >= record.started_at)
+        {
+            let is_own = record.nodes.contains(&refusal.node) && refusal.at <= end + ONSET;
+            if is_own || refusal.at <= self.outages_until.max(record.started_at) + ONSET {
+                *record.impact.refusals.entry(refusal.reason.clone()).or_default() += refusal.count;
+            }
+        }
+        self.refusals_until = refusals.recent.back().map_or(self.refusals_until, |last| last.at);
+        let unknown = availability.seconds(record.started_at.max(end - DAY), end.min(present.to)).unknown;
+        let is_whole = record.started_at > end - DAY;
+        let unknown = (unknown * 10.0).round() / 10.0;
+        record.impact.unobserved_seconds =
+            if is_whole { unknown } else { unknown.max(record.impact.unobserved_seconds) };
+    }
+
+    fn charge_outage(&mut self, record: &mut IncidentRecord, outage: &ServiceSpan, runs: &[RunRecord]) {
+        if outage.from >= record.started_at - ONSET {
+            record.started_at = record.started_at.min(outage.from);
+        }
+        let from = outage.from.max(record.started_at).max(self.outages_until);
+        self.outages_until = record.ended_at.map_or(outage.to, |end| outage.to.min(end + MARGIN));
+        let impact = &mut record.impact;
+        impact.seconds_without_writes =
+            ((impact.seconds_without_writes + seconds_between(from, self.outages_until)) * 1e3).round() / 1e3;
+        let waiting = runs
+            .iter()
+            .filter(|run| run.started_at < outage.to && run.finished_at.is_none_or(|at| at > outage.from));
+        impact
+            .runs_delayed
+            .extend(waiting.map(|run| run.run).take(MAX_RUNS.saturating_sub(impact.runs_delayed.len())));
+    }
+}

@@ -1,0 +1,234 @@
+//! Incidents as lasting records: what happened, who was hurt, and what was done.
+//!
+//! The [`Recorder`] joins the diagnosis of each round, the daemon's audit and the nodes' log lines into one
+//! [`IncidentRecord`] for each cause. History stores its [`Changes`], and gives them back after a restart.
+//!
+//! Invariant: time that was not observed counts neither as available nor as an outage.
+
+pub mod availability;
+pub(crate) mod divergences;
+mod impact;
+mod log_capture;
+mod recorder;
+mod repairs;
+#[cfg(test)]
+mod tests;
+
+pub use recorder::{Inputs, MAX_RECENT, Recorder};
+
+use api::cluster::LogLine;
+use api::divergence::Divergence;
+use availability::ServiceSpan;
+use jiff::{SignedDuration, Timestamp};
+use monitor_observe::{Cause, FaultKind, Finding, Severity};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// How much before and after an incident belongs to its story.
+pub const MARGIN: SignedDuration = SignedDuration::from_secs(15);
+
+/// How an incident stands, or how it ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum IncidentOutcome {
+    /// It has not ended.
+    Ongoing,
+    /// The recovery daemon ended it.
+    Repaired,
+    /// The node ended it.
+    SelfRepaired,
+    /// Its cause went away, or an operator ended it.
+    Resolved,
+}
+
+/// One cause, from its first sign to its end.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct IncidentRecord {
+    /// Its name in addresses. It never changes.
+    pub id: String,
+    /// The family of its cause.
+    pub kind: FaultKind,
+    /// Its cause; none if an earlier release found it.
+    pub cause: Option<Cause>,
+    /// The cause and its nodes, in a few words.
+    pub title: String,
+    /// The nodes, sorted.
+    pub nodes: Vec<String>,
+    /// The worst that it has been.
+    pub severity: Severity,
+    /// Its first sign.
+    pub started_at: Timestamp,
+    /// When it was confirmed.
+    pub detected_at: Timestamp,
+    /// When it ended.
+    pub ended_at: Option<Timestamp>,
+    /// How.
+    pub outcome: IncidentOutcome,
+    /// What clients lost.
+    #[serde(flatten)]
+    pub impact: Impact,
+    /// What was seen last.
+    pub evidence: Vec<String>,
+    /// What an operator was told to do; none if no operator was needed.
+    pub instruction: Option<String>,
+    /// Its ids in the daemon's audit.
+    pub repair_ids: Vec<String>,
+    /// The records that differed, as each node saved them before its repair.
+    pub divergences: Vec<Divergence>,
+}
+
+/// What clients lost in an incident.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Impact {
+    /// How long no task was accepted because of it.
+    pub seconds_without_writes: f64,
+    /// How much of it the monitor did not see.
+    pub unobserved_seconds: f64,
+    /// Submissions that nodes refused, by reason. A client's retry counts again.
+    pub refusals: BTreeMap<String, u64>,
+    /// Runs that were under way while no task was accepted.
+    pub runs_delayed: BTreeSet<u64>,
+}
+
+impl IncidentRecord {
+    /// An ongoing incident that was confirmed at `detected_at`.
+    pub fn new(finding: &Finding, detected_at: Timestamp) -> Self {
+        let (kind, nodes) = finding.key();
+        let who = if nodes.is_empty() { "cluster".to_owned() } else { nodes.join("+") };
+        let mut record = IncidentRecord {
+            id: format!("{kind}-{who}-{}", finding.since.as_millisecond()),
+            kind,
+            cause: None,
+            title: String::new(),
+            nodes,
+            severity: finding.severity,
+            started_at: finding.since,
+            detected_at,
+            ended_at: None,
+            outcome: IncidentOutcome::Ongoing,
+            impact: Impact::default(),
+            evidence: Vec::new(),
+            instruction: None,
+            repair_ids: Vec::new(),
+            divergences: Vec::new(),
+        };
+        record.describe(finding);
+        record
+    }
+
+    fn describe(&mut self, finding: &Finding) {
+        (self.kind, self.nodes) = finding.key();
+        self.cause = Some(finding.cause).filter(|cause| cause.kind() == finding.kind);
+        let on = if self.nodes.is_empty() { "" } else { " on " };
+        self.title = format!("{}{on}{}", crate::pages::capital(&finding.title()), self.nodes.join(", "));
+        self.severity = self.severity.max(finding.severity);
+        self.evidence.clone_from(&finding.evidence);
+    }
+
+    /// Ends it, but not before it was confirmed.
+    pub fn end(&mut self, at: Timestamp, outcome: IncidentOutcome) {
+        (self.ended_at, self.outcome) = (Some(at.max(self.detected_at)), outcome);
+    }
+
+    /// Whether this is its own id or one of the daemon's.
+    pub fn has_id(&self, id: &str) -> bool {
+        self.id == id || self.repair_ids.iter().any(|own| own == id)
+    }
+
+    /// The time that its charts and log lines cover.
+    pub fn window(&self, now: Timestamp) -> (Timestamp, Timestamp) {
+        (
+            self.started_at - MARGIN,
+            self.ended_at.map_or(now, |end| now.min(end + MARGIN)).max(self.started_at),
+        )
+    }
+}
+
+/// What a line of a timeline tells.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum EntryKind {
+    /// The monitor or the daemon named the cause.
+    Detection,
+    /// Something followed from it.
+    Symptom,
+    /// Writes stopped or resumed.
+    Service,
+    /// Leadership changed.
+    Election,
+    /// A node went or came.
+    Node,
+    /// The daemon took a step, or held one back.
+    Repair,
+    /// A node repaired itself.
+    SelfRepair,
+    /// An operator was called for, or acted.
+    Operator,
+}
+
+/// A line of a timeline.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TimelineEntry {
+    /// When.
+    pub at: Timestamp,
+    /// Its incident; none if it belongs to every incident of that time.
+    #[serde(skip)]
+    pub incident: Option<String>,
+    /// What it tells.
+    pub kind: EntryKind,
+    /// In words.
+    pub text: String,
+    /// Who did it, if a person did.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub by: Option<String>,
+}
+
+impl TimelineEntry {
+    /// A line for every incident of that time.
+    pub fn new(at: Timestamp, kind: EntryKind, text: impl Into<String>) -> Self {
+        TimelineEntry { at, incident: None, kind, text: text.into(), by: None }
+    }
+
+    fn of(self, record: &IncidentRecord) -> Self {
+        TimelineEntry { incident: Some(record.id.clone()), ..self }
+    }
+}
+
+/// A line of a node's log.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct NodeLine {
+    /// The node.
+    pub node: String,
+    /// The line.
+    #[serde(flatten)]
+    pub line: LogLine,
+}
+
+/// What history stores of a round, and what it gives back at a start.
+#[derive(Debug, Clone, Default)]
+pub struct Changes {
+    /// Each replaces the one of its id.
+    pub records: Vec<Arc<IncidentRecord>>,
+    /// Each replaces the one that starts at the same time.
+    pub spans: Vec<ServiceSpan>,
+    /// New lines of timelines.
+    pub entries: Vec<TimelineEntry>,
+    /// New log lines.
+    pub lines: Vec<NodeLine>,
+}
+
+/// An incident with everything that happened around it.
+#[derive(Debug, Clone, Serialize)]
+pub struct IncidentReport {
+    /// The incident.
+    #[serde(flatten)]
+    pub record: IncidentRecord,
+    /// The oldest first.
+    pub timeline: Vec<TimelineEntry>,
+    /// The oldest first.
+    pub logs: Vec<NodeLine>,
+    /// Whether the middle of the timeline or of the log lines is left out.
+    pub truncated: bool,
+}

@@ -1,0 +1,312 @@
+//! PURE. Opens, continues and ends incident records, round by round.
+//!
+//! One cause stays one record when it flickers, when it gets a better name, and when the monitor restarts.
+
+use super::availability::{Availability, DAY};
+use super::impact::{ImpactMeter, Refusals};
+use super::log_capture::LogCapture;
+use super::repairs::KnownEntries;
+use super::{Changes, EntryKind, IncidentOutcome, IncidentRecord, MARGIN, NodeLine, TimelineEntry};
+use crate::pages::daemon::Daemon;
+use api::divergence::Divergence;
+use api::run::RunRecord;
+use jiff::{SignedDuration, Timestamp};
+use monitor_observe::observer::Round;
+use monitor_observe::snapshot::ServiceState;
+use monitor_observe::{Cause, ClusterSnapshot, FaultKind, Finding, Incident, Severity};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// The most records that are kept in memory.
+pub const MAX_RECENT: usize = 1_000;
+/// A cause that is back this soon was never gone.
+const FLICKER: SignedDuration = SignedDuration::from_secs(5);
+/// Between two saves of what only grows.
+const SAVE_EVERY: SignedDuration = SignedDuration::from_secs(2);
+/// An outage this long is an incident, even if it ends before anything has named a cause.
+const NOTABLE: SignedDuration = SignedDuration::from_secs(2);
+/// The most lines that the monitor itself adds to one timeline.
+const MAX_NOTES: usize = 40;
+
+/// What is known beside the round.
+#[derive(Debug, Default)]
+pub struct Inputs<'a> {
+    /// What the daemon said last, if it answers.
+    pub daemon: Option<&'a Daemon>,
+    /// Log lines since the last round.
+    pub lines: Vec<NodeLine>,
+    /// What operators did on the pages since then.
+    pub actions: Vec<TimelineEntry>,
+    /// Comparisons that nodes have saved.
+    pub divergences: Vec<Divergence>,
+    /// The newest runs.
+    pub runs: &'a [RunRecord],
+}
+
+/// A record, and what is needed to continue it.
+#[derive(Debug)]
+pub(super) struct Tracked {
+    pub(super) record: IncidentRecord,
+    saved: Option<Arc<IncidentRecord>>,
+    /// When the diagnosis last had it.
+    pub(super) seen_at: Timestamp,
+    meter: ImpactMeter,
+    /// What its timeline says already, without figures.
+    noted: BTreeSet<String>,
+}
+
+impl Tracked {
+    fn note(&mut self, at: Timestamp, kind: EntryKind, text: String) -> Option<TimelineEntry> {
+        let gist = text.replace(|c: char| !c.is_alphabetic(), "");
+        (self.noted.len() < MAX_NOTES && self.noted.insert(gist))
+            .then(|| TimelineEntry::new(at, kind, text).of(&self.record))
+    }
+
+    /// Whether this finding continues it.
+    pub(super) fn is_continued_by(&self, finding: &Finding) -> bool {
+        let record = &self.record;
+        let slack = if record.outcome == IncidentOutcome::Resolved { FLICKER } else { SignedDuration::ZERO };
+        let is_in_time = record.ended_at.is_none_or(|end| finding.since <= end + slack);
+        let shares_nodes = record.nodes.is_empty()
+            || finding.nodes.is_empty()
+            || record.nodes.iter().any(|node| finding.names(node));
+        // Why a node is silent, or why writes fail, may get a better name.
+        let is_vague =
+            matches!(record.cause, Some(Cause::Hung | Cause::Partition | Cause::Unknown | Cause::NoLeader));
+        let is_renamed = is_vague && finding.since <= self.seen_at && finding.cause <= Cause::NoLeader;
+        is_in_time && shares_nodes && (record.kind == finding.kind || is_renamed)
+    }
+}
+
+/// The records of the last 24 hours.
+#[derive(Debug, Default)]
+pub struct Recorder {
+    pub(super) tracked: Vec<Tracked>,
+    pub(super) known: KnownEntries,
+    pub(super) entries: Vec<TimelineEntry>,
+    availability: Availability,
+    refusals: Refusals,
+    logs: LogCapture,
+    interval: SignedDuration,
+    saved_at: Timestamp,
+    /// Until when outages are accounted for.
+    checked_until: Timestamp,
+}
+
+impl Recorder {
+    /// Continues from what history holds.
+    pub fn recall(stored: Changes, interval: SignedDuration, now: Timestamp) -> Self {
+        let tracked = stored.records.into_iter().rev().map(|record| {
+            let own = stored.entries.iter().filter(|entry| entry.incident.as_ref() == Some(&record.id));
+            let noted = own.map(|entry| entry.text.replace(|c: char| !c.is_alphabetic(), "")).collect();
+            Tracked {
+                record: (*record).clone(),
+                seen_at: record.started_at,
+                saved: Some(record),
+                meter: ImpactMeter::resuming(now),
+                noted,
+            }
+        });
+        Recorder {
+            tracked: tracked.collect(),
+            known: KnownEntries::recall(&stored.entries),
+            availability: Availability::recall(stored.spans),
+            interval,
+            checked_until: now,
+            ..Recorder::default()
+        }
+    }
+
+    /// The records, the newest first.
+    pub fn records(&self) -> Vec<Arc<IncidentRecord>> {
+        let mut records: Vec<_> = self.tracked.iter().filter_map(|tracked| tracked.saved.clone()).collect();
+        records.sort_by_key(|record| std::cmp::Reverse(record.started_at));
+        records
+    }
+
+    /// What clients experienced.
+    pub fn availability(&self) -> &Availability {
+        &self.availability
+    }
+
+    /// Takes in a round, and returns what history has to store.
+    pub fn take(&mut self, round: &Round, inputs: Inputs<'_>) -> Changes {
+        let (snapshot, at) = (&*round.snapshot, round.snapshot.at);
+        let span_began = self.take_service(snapshot);
+        self.refusals.take(snapshot);
+        self.entries.extend(inputs.actions);
+        for incident in round.incidents.iter().filter(|incident| incident.finding.severity > Severity::Info) {
+            self.take_incident(incident, round, inputs.daemon.is_some());
+        }
+        self.take_repairs(snapshot, inputs.daemon, &inputs.lines);
+        inputs.divergences.into_iter().for_each(|divergence| self.take_divergence(divergence));
+        self.take_unexplained_outages(at);
+        let is_due = span_began || at.duration_since(self.saved_at).abs() >= SAVE_EVERY;
+        let (mut changes, mut in_incident) = (Changes::default(), false);
+        for tracked in &mut self.tracked {
+            let record = &mut tracked.record;
+            if record.ended_at.is_none()
+                && tracked.seen_at != at
+                && !may_continue(record, snapshot, inputs.daemon)
+            {
+                record.end(at, IncidentOutcome::Resolved);
+            }
+            let has_turned = tracked.saved.as_ref().is_none_or(|saved| {
+                (saved.ended_at, saved.outcome, &saved.title)
+                    != (record.ended_at, record.outcome, &record.title)
+            });
+            if has_turned {
+                self.logs.renew_budget();
+            }
+            if has_turned || record.ended_at.is_none_or(|end| at <= end + MARGIN + self.interval) {
+                tracked.meter.charge(record, &self.availability, &self.refusals, inputs.runs);
+                in_incident = true;
+            }
+            if has_turned || (is_due && tracked.saved.as_deref() != Some(record)) {
+                changes.records.push(tracked.saved.insert(Arc::new(record.clone())).clone());
+            }
+        }
+        if is_due {
+            self.saved_at = at;
+            changes.spans.extend(self.availability.spans().iter().rev().take(1 + usize::from(span_began)));
+        }
+        self.forget(at);
+        Changes {
+            entries: std::mem::take(&mut self.entries),
+            lines: self.logs.take(inputs.lines, in_incident),
+            ..changes
+        }
+    }
+
+    fn forget(&mut self, at: Timestamp) {
+        let mut surplus = self.tracked.len().saturating_sub(MAX_RECENT);
+        self.tracked.retain(|tracked| {
+            let goes = tracked.record.ended_at.is_some_and(|end| end < at - DAY || surplus > 0);
+            surplus = surplus.saturating_sub(usize::from(goes));
+            !goes
+        });
+    }
+
+    fn take_service(&mut self, snapshot: &ClusterSnapshot) -> bool {
+        let before = self.availability.present();
+        let began = self.availability.take(snapshot, self.interval);
+        if let Some((before, span)) = before.zip(self.availability.present()).filter(|_| began) {
+            if self.availability.seconds(before.to, span.from).unknown >= 1.0
+                && before.state != ServiceState::Unknown
+            {
+                self.entries.push(TimelineEntry::new(
+                    before.to,
+                    EntryKind::Service,
+                    "Not observed: the monitor was not running",
+                ));
+            }
+            self.entries.push(TimelineEntry::new(span.from, EntryKind::Service, &snapshot.service.headline));
+        }
+        began
+    }
+
+    pub(super) fn open(&mut self, finding: &Finding, at: Timestamp) -> usize {
+        let mut record = IncidentRecord::new(finding, at);
+        if self.tracked.iter().any(|other| other.record.id == record.id) {
+            record.id = format!("{}-{}", record.id, self.tracked.len());
+        }
+        self.tracked.push(Tracked {
+            record,
+            saved: None,
+            seen_at: Timestamp::UNIX_EPOCH,
+            meter: ImpactMeter::default(),
+            noted: BTreeSet::new(),
+        });
+        self.tracked.len() - 1
+    }
+
+    fn take_incident(&mut self, incident: &Incident, round: &Round, has_audit: bool) {
+        let (finding, at) = (&incident.finding, round.snapshot.at);
+        let is_exactly = |tracked: &Tracked, finding: &Finding| {
+            tracked.record.cause == Some(finding.cause) && tracked.record.nodes == finding.key().1
+        };
+        let is_free = |tracked: &Tracked| {
+            is_exactly(tracked, finding)
+                || (tracked.seen_at != at && !round.findings.iter().any(|other| is_exactly(tracked, other)))
+        };
+        let candidates = self
+            .tracked
+            .iter()
+            .enumerate()
+            .filter(|(_, tracked)| tracked.is_continued_by(finding) && is_free(tracked));
+        let place =
+            candidates.max_by_key(|(_, tracked)| is_exactly(tracked, finding)).map(|(place, _)| place);
+        let place = place.unwrap_or_else(|| self.open(finding, at));
+        let tracked = &mut self.tracked[place];
+        tracked.seen_at = at;
+        if incident.stops_service {
+            tracked.meter.blamed_for = self.availability.present().map(|span| span.from);
+        }
+        let record = &mut tracked.record;
+        // On its way out, a crash loop looks like a crash and a full disk like a low one.
+        if record.kind != finding.kind || record.cause.is_none_or(|known| finding.cause <= known) {
+            record.describe(finding);
+        }
+        record.started_at = record.started_at.min(finding.since);
+        // The daemon may verify a repair a moment before the monitor sees it.
+        if record.outcome == IncidentOutcome::Resolved
+            || record.ended_at.is_some_and(|end| at > end + FLICKER)
+        {
+            (record.ended_at, record.outcome) = (None, IncidentOutcome::Ongoing);
+        }
+        let mut notes = vec![(EntryKind::Detection, format!("The monitor finds: {}", incident.summary))];
+        notes.extend(incident.symptoms.iter().map(|symptom| (EntryKind::Symptom, symptom.clone())));
+        notes
+            .extend(incident.repair.clone().filter(|_| !has_audit).map(|status| (EntryKind::Repair, status)));
+        if incident.needs_operator {
+            record.instruction = Some(incident.instruction.clone());
+            notes.push((EntryKind::Operator, "An operator is needed".into()));
+        }
+        self.entries.extend(notes.into_iter().filter_map(|(kind, text)| tracked.note(at, kind, text)));
+    }
+
+    fn take_divergence(&mut self, divergence: Divergence) {
+        let mut records = self.tracked.iter_mut().map(|tracked| &mut tracked.record);
+        if let Some(record) = records.rfind(|record| super::divergences::is_missing(record, &divergence.node))
+            && divergence.compared_at >= record.started_at - FLICKER
+        {
+            record.divergences.push(divergence);
+        }
+    }
+
+    fn take_unexplained_outages(&mut self, at: Timestamp) {
+        let spans =
+            self.availability.spans().iter().rev().skip(1).take_while(|span| span.to > self.checked_until);
+        let over: Vec<_> = spans
+            .filter(|span| span.state == ServiceState::NotServing && span.to + MARGIN <= at)
+            .copied()
+            .collect();
+        for outage in over {
+            self.checked_until = self.checked_until.max(outage.to);
+            let is_charged = self.tracked.iter().any(|tracked| {
+                tracked.meter.outages_until > outage.from && tracked.record.started_at <= outage.to
+            });
+            if !is_charged && outage.to.duration_since(outage.from) >= NOTABLE {
+                let evidence =
+                    vec!["no task was accepted, and that ended before a cause was confirmed".into()];
+                let place = self
+                    .open(&Finding::first_seen(Cause::Unknown, Vec::new(), evidence, outage.from), outage.to);
+                self.tracked[place].record.end(outage.to, IncidentOutcome::Resolved);
+            }
+        }
+    }
+}
+
+/// Whether an incident that the diagnosis does not have is still being repaired, or merely can't be seen.
+fn may_continue(record: &IncidentRecord, snapshot: &ClusterSnapshot, daemon: Option<&Daemon>) -> bool {
+    let is_hidden = |name: &String| {
+        let is_away = |node: &monitor_observe::NodeView| {
+            node.report.is_none() || (record.kind == FaultKind::LogCorruption && !node.takes_part())
+        };
+        snapshot.node(name).is_some_and(is_away) && !snapshot.non_members.contains(name)
+    };
+    let mut plans = daemon.into_iter().flat_map(|daemon| daemon.plans.iter().flatten());
+    snapshot.reporting().next().is_none()
+        || record.nodes.iter().any(is_hidden)
+        || plans.any(|plan| record.has_id(&plan.id))
+}

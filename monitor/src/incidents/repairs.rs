@@ -1,0 +1,162 @@
+//! PURE. Adds the daemon's repairs and the nodes' own to the records. Either may be over before the monitor has
+//! confirmed anything, so both can open a record.
+
+use super::{EntryKind, IncidentOutcome, MARGIN, NodeLine, Recorder, TimelineEntry};
+use crate::pages::capital;
+use crate::pages::daemon::{AuditRecord, Daemon};
+use jiff::{SignedDuration, Timestamp};
+use monitor_observe::{Cause, ClusterSnapshot, FaultKind, Finding};
+use std::collections::BTreeSet;
+
+/// What a node logs after a self-repair.
+const SELF_REPAIR: &str = "this node repaired itself";
+const MAX_KNOWN: usize = crate::history::MAX_ENTRIES;
+
+/// The newest entries that are stored: the audit and the nodes' logs are read again and again.
+#[derive(Debug, Default)]
+pub(super) struct KnownEntries(BTreeSet<(Timestamp, String)>);
+
+impl KnownEntries {
+    pub(super) fn recall(entries: &[TimelineEntry]) -> Self {
+        KnownEntries(entries.iter().map(|entry| (entry.at, entry.text.clone())).collect())
+    }
+
+    /// Whether it is new. One that is older than all that are remembered is not.
+    fn insert(&mut self, entry: &TimelineEntry) -> bool {
+        let key = (entry.at, entry.text.clone());
+        self.0.insert(key.clone()) && (self.0.len() <= MAX_KNOWN || self.0.pop_first() != Some(key))
+    }
+}
+
+impl Recorder {
+    pub(super) fn take_repairs(
+        &mut self,
+        snapshot: &ClusterSnapshot,
+        daemon: Option<&Daemon>,
+        lines: &[NodeLine],
+    ) {
+        match daemon {
+            Some(daemon) => daemon.records.iter().rev().for_each(|audited| self.take_audited(audited)),
+            None => self.take_check_ins(snapshot),
+        }
+        lines
+            .iter()
+            .filter(|kept| kept.line.message == SELF_REPAIR)
+            .for_each(|kept| self.take_self_repair(kept));
+    }
+
+    fn find(&self, finding: &Finding) -> Option<usize> {
+        self.tracked.iter().rposition(|tracked| {
+            tracked.record.kind == finding.kind
+                && tracked.is_continued_by(finding)
+                && tracked.record.started_at <= finding.since + MARGIN
+        })
+    }
+
+    /// Without the audit, a quick restart shows only in what the daemon tells the nodes.
+    fn take_check_ins(&mut self, snapshot: &ClusterSnapshot) {
+        let notes = snapshot.live_daemons().into_iter().flat_map(|daemon| &daemon.notes);
+        for note in notes.filter(|note| note.repairing && note.cause == Cause::Crashed.as_str()) {
+            let finding = Finding::first_seen(
+                Cause::Crashed,
+                note.nodes.clone(),
+                vec!["the recovery daemon found its process gone".into()],
+                snapshot.at,
+            );
+            // A note outlives its incident by some seconds.
+            if self.find(&Finding { since: snapshot.at - MARGIN, ..finding.clone() }).is_none() {
+                self.open(&finding, snapshot.at);
+            }
+        }
+    }
+
+    fn take_audited(&mut self, audited: &AuditRecord) {
+        let Some(entry) = entry_of(audited).filter(|entry| self.known.insert(entry)) else { return };
+        let Some(kind) = FaultKind::parse(&audited.kind) else { return self.entries.push(entry) };
+        let cause = Cause::parse(&audited.cause).unwrap_or(Cause::Unknown);
+        let since = entry.at
+            - SignedDuration::from_millis(
+                audited.took_ms.and_then(|ms| u32::try_from(ms).ok()).unwrap_or(0).into(),
+            );
+        let finding = Finding {
+            kind,
+            ..Finding::first_seen(cause, audited.nodes.clone(), audited.evidence.clone(), since)
+        };
+        // A node that is stopped for a moment on purpose is no incident.
+        let opens = matches!(audited.phase.as_str(), "intent" | "needs_person")
+            || (audited.phase == "seen" && finding.title() != Cause::Stopped.title());
+        let known = self
+            .tracked
+            .iter()
+            .rposition(|tracked| tracked.record.has_id(&audited.id))
+            .or_else(|| self.find(&finding));
+        let Some(place) = known.or_else(|| opens.then(|| self.open(&finding, entry.at))) else { return };
+        let record = &mut self.tracked[place].record;
+        if audited.is_of_fault() && !record.has_id(&audited.id) {
+            record.repair_ids.push(audited.id.clone());
+        }
+        record.started_at = record.started_at.min(since);
+        record.detected_at = record.detected_at.min(entry.at);
+        match audited.outcome.as_str() {
+            "repaired" => record.end(entry.at, IncidentOutcome::Repaired),
+            "gone" if record.ended_at.is_none() => record.end(entry.at, IncidentOutcome::Resolved),
+            _ => {}
+        }
+        self.entries.push(entry.of(record));
+    }
+
+    fn take_self_repair(&mut self, NodeLine { node, line }: &NodeLine) {
+        let field = |name| line.fields.get(name).map_or("", String::as_str);
+        let entry = TimelineEntry::new(
+            line.at,
+            EntryKind::SelfRepair,
+            format!("{node} repaired itself: {}", field("done")),
+        );
+        if !self.known.insert(&entry) {
+            return;
+        }
+        let cause = if field("part") == "snapshot" { Cause::LogDamaged } else { Cause::DatabaseDamaged };
+        let finding = Finding::first_seen(cause, vec![node.clone()], vec![entry.text.clone()], line.at);
+        // A database is also rebuilt after a full disk or a new state. That is part of the other incident.
+        let other = self.tracked.iter().map(|tracked| &tracked.record).rfind(|record| {
+            matches!(
+                record.kind,
+                FaultKind::ResourceExhaustion
+                    | FaultKind::StateDivergence
+                    | FaultKind::LogCorruption
+                    | FaultKind::SplitBrain
+            ) && record.nodes.contains(node)
+                && record.ended_at.is_none_or(|end| line.at <= end + MARGIN)
+        });
+        let place = match (self.find(&finding), other) {
+            (None, Some(other)) => return self.entries.push(entry.of(other)),
+            (place, _) => place.unwrap_or_else(|| self.open(&finding, line.at)),
+        };
+        let record = &mut self.tracked[place].record;
+        record.end(line.at, IncidentOutcome::SelfRepaired);
+        self.entries.push(entry.of(record));
+    }
+}
+
+/// The line for a record of the audit; none for the daemon's bookkeeping.
+fn entry_of(audited: &AuditRecord) -> Option<TimelineEntry> {
+    let (detail, nodes) = (&audited.detail, audited.nodes.join(", "));
+    let of = if nodes.is_empty() { nodes } else { format!(" ({nodes})") };
+    let (kind, text) = match (audited.phase.as_str(), audited.outcome.as_str()) {
+        ("seen", _) => (EntryKind::Detection, format!("The recovery daemon confirms it{of}")),
+        ("intent", _) => (EntryKind::Repair, format!("Step: {detail}")),
+        ("denied" | "needs_person", _) => (EntryKind::Repair, format!("No step{of}: {detail}")),
+        ("outcome", outcome) => (EntryKind::Repair, format!("{}{of}: {detail}", capital(outcome))),
+        ("brake", _) if audited.on == Some(true) => {
+            (EntryKind::Operator, format!("Paused automatic repair: {detail}"))
+        }
+        ("brake", _) => (EntryKind::Operator, "Resumed automatic repair".into()),
+        ("acknowledged", _) => (EntryKind::Operator, "Took over from the recovery daemon".into()),
+        ("cleared", _) if !audited.by.is_empty() => (EntryKind::Operator, "Asked for another attempt".into()),
+        _ => return None,
+    };
+    Some(TimelineEntry {
+        by: Some(audited.by.clone()).filter(|by| !by.is_empty()),
+        ..TimelineEntry::new(audited.time()?, kind, text)
+    })
+}

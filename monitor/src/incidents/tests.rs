@@ -1,0 +1,204 @@
+use super::*;
+use crate::history::{History, Record, Settings};
+use crate::pages::daemon::{AuditRecord, Daemon};
+use api::service::Reason;
+use monitor_observe::Observer;
+use monitor_observe::detectors::Limits;
+use monitor_observe::fixture::Answers;
+use monitor_observe::fixture::reports::after;
+use serde_json::{Value, json};
+
+/// A monitor without its network. node-2 leads.
+struct Watch {
+    observer: Observer,
+    recorder: Recorder,
+    history: History,
+    folder: tempfile::TempDir,
+    second: u32,
+    audit: Vec<Value>,
+    lines: Vec<NodeLine>,
+}
+
+impl Watch {
+    async fn start() -> Watch {
+        let mut watch = Watch::open(tempfile::tempdir().unwrap(), 0, Vec::new()).await;
+        watch.rounds(6, |_| {});
+        watch
+    }
+
+    async fn open(folder: tempfile::TempDir, second: u32, audit: Vec<Value>) -> Watch {
+        let (history, now) = (
+            History::open(Some(&folder.path().join("history.duckdb")), &Settings::default()).unwrap(),
+            after(second.into()),
+        );
+        let recorder =
+            Recorder::recall(history.recall_incidents(now).await.unwrap(), SignedDuration::from_secs(1), now);
+        Watch {
+            observer: Observer::new(Limits::default(), 1.0),
+            recorder,
+            history,
+            folder,
+            second,
+            audit,
+            lines: Vec::new(),
+        }
+    }
+
+    async fn restart_after(self, seconds: u32) -> Watch {
+        self.history.close();
+        Watch::open(self.folder, self.second + seconds, self.audit).await
+    }
+
+    fn rounds(&mut self, count: u32, bend: impl Fn(&mut Answers)) {
+        for _ in 0..count {
+            self.second += 1;
+            let (mut answers, at) =
+                (Answers::healthy(3, 2, 7, self.second.into()), after(self.second.into()));
+            (1..=3).for_each(|n| _ = answers.service(n));
+            bend(&mut answers);
+            let round = self.observer.take(&answers.0, at);
+            let daemon = Daemon {
+                records: self.audit.iter().rev().map(AuditRecord::read).collect(),
+                plans: Ok(vec![]),
+                standing: Ok(Default::default()),
+            };
+            let incidents = self.recorder.take(
+                &round,
+                Inputs { daemon: Some(&daemon), lines: std::mem::take(&mut self.lines), ..Inputs::default() },
+            );
+            self.history.record(Record {
+                at,
+                samples: vec![],
+                events: round.events,
+                begun: vec![],
+                ended: vec![],
+                incidents,
+            });
+        }
+    }
+
+    fn audit(&mut self, id: &str, cause: &str, phases: &[(&str, &str)]) {
+        let at = after(self.second.into());
+        self.audit.extend(phases.iter().map(|(phase, outcome)| {
+            json!({"at": at, "id": id, "kind": "process_crash", "cause": cause, "nodes": ["node-1"],
+                "phase": phase, "outcome": outcome, "detail": "start"})
+        }));
+    }
+
+    /// Title, outcome and seconds without writes, the oldest first.
+    fn summary(&self) -> Vec<String> {
+        self.recorder
+            .records()
+            .iter()
+            .rev()
+            .map(|r| format!("{}: {:?}, {}", r.title, r.outcome, r.impact.seconds_without_writes))
+            .collect()
+    }
+}
+
+fn over_memory(answers: &mut Answers) {
+    answers.service(2).refuses = Some(Reason::Memory.because("530 of 512 MiB"));
+    answers.service(2).refusals.insert("memory".into(), 207);
+}
+
+#[tokio::test]
+async fn an_outage_is_charged_to_its_cause_and_not_to_what_is_merely_open() {
+    let low = |a: &mut Answers| {
+        (a.report(3).resources.disk_usage, a.report(3).resources.disk_free_bytes) = (88.0, 1 << 20)
+    };
+    let mut watch = Watch::start().await;
+    watch.rounds(10, low);
+    watch.rounds(18, |a| {
+        low(a);
+        over_memory(a);
+    });
+    watch.rounds(30, low);
+    assert_eq!(
+        watch.summary(),
+        ["Disk nearly full on node-3: Ongoing, 0", "Out of memory on node-2: Resolved, 18"]
+    );
+    let refused: Vec<u64> =
+        watch.recorder.records().iter().map(|r| r.impact.refusals.values().sum()).collect();
+    assert_eq!(refused, [207, 0]);
+}
+
+#[tokio::test]
+async fn a_restart_of_the_monitor_leaves_one_incident_and_unknown_time() {
+    let mut watch = Watch::start().await;
+    watch.rounds(11, over_memory);
+    let id = watch.recorder.records()[0].id.clone();
+    let mut watch = watch.restart_after(99).await;
+    watch.rounds(11, over_memory);
+    watch.rounds(30, |_| {});
+    let watch = watch.restart_after(0).await;
+    assert_eq!(watch.summary(), ["Out of memory on node-2: Resolved, 21"]);
+    let stored = watch.history.incident(id, None).await.unwrap().unwrap();
+    assert_eq!(stored.record.impact.unobserved_seconds, 100.0);
+    assert_eq!(stored.timeline.iter().filter(|entry| entry.kind == EntryKind::Detection).count(), 1);
+    let spent = watch.recorder.availability().seconds(after(1.0), after(150.0));
+    assert_eq!((spent.serving, spent.not_serving, spent.unknown), (28.0, 21.0, 100.0));
+}
+
+#[tokio::test]
+async fn each_quick_repair_is_recorded_once_and_a_rolling_restart_not_at_all() {
+    let mut watch = Watch::start().await;
+    for id in ["a", "b"] {
+        watch.audit(id, "crashed", &[("seen", ""), ("intent", ""), ("outcome", "repaired")]);
+        watch.rounds(3, |_| {});
+    }
+    watch.audit("c", "stopped", &[("seen", ""), ("denied", ""), ("outcome", "gone")]);
+    let mut watch = watch.restart_after(5).await;
+    watch.rounds(3, |_| {});
+    assert_eq!(watch.summary(), ["Process crash on node-1: Repaired, 0"; 2]);
+    let watch = watch.restart_after(3 * 86_400).await;
+    let stored = watch.history.incident("b".into(), None).await.unwrap().unwrap();
+    assert_eq!(stored.timeline.iter().filter(|entry| entry.text == "Step: start").count(), 1);
+}
+
+#[tokio::test]
+async fn monitor_and_daemon_share_a_record_that_keeps_the_dead_nodes_last_words() {
+    let mut watch = Watch::start().await;
+    let line = LogLine {
+        seq: 1,
+        at: after(5.0),
+        level: "ERROR".into(),
+        target: "raft".into(),
+        message: "last words".into(),
+        fields: Default::default(),
+    };
+    watch.lines.push(NodeLine { node: "node-1".into(), line });
+    watch.rounds(4, |a| _ = a.kill(1));
+    watch.audit("a", "crashed", &[("seen", ""), ("intent", "")]);
+    watch.rounds(2, |_| {});
+    watch.audit("a", "crashed", &[("outcome", "repaired")]);
+    watch.rounds(2, |_| {});
+    let watch = watch.restart_after(0).await;
+    assert_eq!(watch.summary(), ["Process crash on node-1: Repaired, 0"]);
+    assert_eq!(
+        watch.history.incident("a".into(), None).await.unwrap().unwrap().logs[0].line.message,
+        "last words"
+    );
+}
+
+#[tokio::test]
+async fn an_outage_that_ends_before_it_has_a_cause_is_recorded() {
+    let mut watch = Watch::start().await;
+    watch.rounds(3, |a| a.service(2).commit_wait_ms = 2_000);
+    watch.rounds(30, |_| {});
+    assert_eq!(watch.summary(), ["Cause unknown: Resolved, 4.5"]);
+}
+
+#[tokio::test]
+async fn findings_of_an_earlier_release_keep_their_addresses_and_claim_no_impact() {
+    let watch = Watch::start().await;
+    watch.history.close();
+    let earlier = r#"DROP TABLE incidents; DROP TABLE timeline; DROP TABLE log_lines; DROP TABLE service;
+        INSERT INTO findings VALUES ('deadlock', '["node-1"]', 'warning', 1000, 2000, 9000, '["silence"]')"#;
+    duckdb::Connection::open(watch.folder.path().join("history.duckdb"))
+        .unwrap()
+        .execute_batch(earlier)
+        .unwrap();
+    let watch = watch.restart_after(0).await;
+    let record = watch.history.incident("deadlock-node-1-1000".into(), None).await.unwrap().unwrap().record;
+    assert_eq!((record.title.as_str(), record.impact.unobserved_seconds), ("Not responding on node-1", 8.0));
+}

@@ -1,0 +1,175 @@
+//! PURE. The page of one incident, and what to do about it.
+
+use super::format::{grouped, moment};
+use super::incidents::{counted, href, row, seconds};
+use super::{Past, Range, Seen, Subject, button, charts, logs, node_href, words};
+use crate::incidents::{EntryKind, IncidentRecord, IncidentReport, MARGIN, TimelineEntry};
+use api::divergence::Divergence;
+use jiff::Timestamp;
+use monitor_observe::Incident;
+use monitor_observe::report::{Span, seconds_between};
+use web::fragments::{Advice, Mark, Tone};
+use web::incidents::{DivergenceTable, IncidentPage, TimelineRow};
+use web::pages::Here;
+
+/// What the daemon does about an ongoing incident, and what is left for an operator.
+pub(super) fn advice(seen: &Seen, record: Option<&IncidentRecord>, diagnosed: Option<&Incident>) -> Advice {
+    let mut plans = seen.daemon().into_iter().flat_map(|daemon| daemon.plans.iter().flatten());
+    let plan = plans.find(|plan| record.is_some_and(|record| record.has_id(&plan.id)));
+    let repair = plan.map(|plan| match plan.gate.as_str() {
+        "" => Mark::new(Tone::Good, format!("Repairing. {}", plan.next_step)),
+        "contained" => Mark::new(Tone::Warn, "Contained. The recovery daemon can't remove the cause"),
+        // What follows the first sentence is the instruction, which is shown beside it.
+        _ => Mark::new(
+            Tone::Warn,
+            format!("Recovery daemon: {}", plan.why.split(". ").next().unwrap_or_default()),
+        ),
+    });
+    let is_repairing = plan.is_some_and(|plan| plan.gate.is_empty());
+    let instruction = diagnosed.filter(|_| !is_repairing);
+    let command = instruction.and_then(|incident| incident.command.clone());
+    let back = record.map(href).unwrap_or_default();
+    let buttons = plan.into_iter().flat_map(|plan| {
+        let offers = [
+            (plan.can_retry, "Retry", "retry"),
+            (plan.gate != "acknowledged", "Take over", "take-over"),
+            (plan.gate == "brake", "Resume repairs", "resume"),
+            (plan.gate != "brake", "Pause repairs", "pause"),
+        ];
+        offers
+            .into_iter()
+            .filter(|offer| offer.0)
+            .map(|(_, label, action)| button(label, action, &plan.id, &back))
+    });
+    Advice {
+        repair: repair.or_else(|| {
+            Some(Mark::new(
+                Tone::Idle,
+                format!("Recovery daemon: {}", diagnosed?.repair.as_ref()?.split(". ").next()?),
+            ))
+        }),
+        needs_operator: diagnosed.is_some_and(|incident| incident.needs_operator),
+        instruction: instruction.map(|incident| {
+            incident.instruction.replace('`', "").replace(command.as_deref().unwrap_or_default(), "")
+        }),
+        command,
+        buttons: buttons.collect(),
+    }
+}
+
+pub(super) fn timeline_row(entry: &TimelineEntry, now: Timestamp) -> TimelineRow {
+    let (tone, label) = match entry.kind {
+        EntryKind::Detection => (Tone::Warn, "detection"),
+        EntryKind::Symptom => (Tone::Idle, "symptom"),
+        EntryKind::Service if entry.text.starts_with("Serving") => (Tone::Good, "service"),
+        EntryKind::Service if entry.text.starts_with("Not accepting") => (Tone::Bad, "service"),
+        EntryKind::Service => (Tone::Idle, "service"),
+        EntryKind::Election => (Tone::Idle, "election"),
+        EntryKind::Node => (Tone::Idle, "node"),
+        EntryKind::Repair if entry.text.starts_with("Repaired") => (Tone::Good, "repair"),
+        EntryKind::Repair => (Tone::Idle, "repair"),
+        EntryKind::SelfRepair => (Tone::Good, "self-repair"),
+        EntryKind::Operator => (Tone::Warn, "operator"),
+    };
+    TimelineRow {
+        at: moment(entry.at, now),
+        mark: Mark::new(tone, label),
+        text: entry.text.clone(),
+        by: entry.by.clone(),
+    }
+}
+
+pub(super) fn divergence_table(found: &Divergence) -> DivergenceTable {
+    let since = match (found.agreed_at_index.map(grouped), found.differed_at_index.map(grouped)) {
+        (Some(agreed), Some(differed)) => {
+            format!("The checksums last agreed at index {agreed}, and differed at {differed}.")
+        }
+        (Some(agreed), None) => format!(
+            "The checksums still agreed at index {agreed}, so the log was applied correctly and the records changed in memory."
+        ),
+        (None, Some(differed)) => format!(
+            "The checksums differed already at index {differed}, the oldest that both nodes remember."
+        ),
+        (None, None) => "The nodes remember no checksum at a common index.".into(),
+    };
+    let (least, count) = (if found.complete { "" } else { "at least " }, counted(found.count, "record"));
+    let shown = if found.count > found.records.len() as u64 {
+        format!(" The first {} are listed.", found.records.len())
+    } else {
+        String::new()
+    };
+    let value = |value: &Option<String>| value.clone().unwrap_or_else(|| "(none)".into());
+    let rows = found.records.iter().flat_map(|record| {
+        record.fields.iter().map(|field| {
+            [record.name.clone(), field.field.clone(), value(&field.value), value(&field.reference_value)]
+        })
+    });
+    DivergenceTable {
+        summary: format!(
+            "{} differed from {} in {least}{count}. {since}{shown}",
+            found.node, found.reference
+        ),
+        columns: [
+            "Record".into(),
+            "Field".into(),
+            format!("On {}", found.node),
+            format!("On {}", found.reference),
+        ],
+        rows: rows.collect(),
+    }
+}
+
+/// What the key figures leave open, in sentences.
+pub(super) fn remarks(record: &IncidentRecord) -> Vec<String> {
+    let impact = &record.impact;
+    let reasons: Vec<String> = impact
+        .refusals
+        .iter()
+        .map(|(reason, count)| format!("{} ({})", words(reason), grouped(*count)))
+        .collect();
+    let remarks = [
+        record.cause.map(|cause| cause.meaning().replace('`', "")),
+        (record.detected_at > record.started_at).then(|| {
+            format!(
+                "It was confirmed {} after its first sign.",
+                Span(seconds_between(record.started_at, record.detected_at))
+            )
+        }),
+        (!reasons.is_empty()).then(|| format!("Reasons for refusals: {}.", reasons.join(", "))),
+        (impact.unobserved_seconds > 0.0).then(|| {
+            format!(
+                "For {} of it, the service was not observed.",
+                seconds(impact.unobserved_seconds.max(1.0))
+            )
+        }),
+    ];
+    remarks.into_iter().flatten().collect()
+}
+
+/// The page.
+pub fn page(seen: &Seen, report: &IncidentReport, range: Range, past: &Past) -> IncidentPage {
+    let (record, now) = (&report.record, seen.snapshot.at);
+    let diagnosed = seen
+        .incidents
+        .iter()
+        .find(|incident| seen.record_of(&incident.finding).is_some_and(|own| own.id == record.id));
+    let mut frame = super::polled(seen, &record.title, Here::Findings);
+    if record.ended_at.is_some_and(|end| now > end + MARGIN * 4) {
+        frame.poll_seconds = 0;
+    }
+    IncidentPage {
+        frame,
+        row: row(record, now),
+        ended: record.ended_at.map(|at| moment(at, now)),
+        remarks: remarks(record),
+        nodes: record.nodes.iter().map(|node| (node.clone(), node_href(node))).collect(),
+        runs: record.impact.runs_delayed.iter().copied().collect(),
+        advice: record.ended_at.is_none().then(|| advice(seen, Some(record), diagnosed)),
+        divergences: record.divergences.iter().map(divergence_table).collect(),
+        timeline: report.timeline.iter().map(|entry| timeline_row(entry, record.started_at)).collect(),
+        charts: charts::charts(seen, Subject::Incident, range, past),
+        logs: report.logs.iter().map(|kept| logs::row(seen, &kept.node, &kept.line)).collect(),
+        truncated: report.truncated,
+        evidence: record.evidence.clone(),
+    }
+}

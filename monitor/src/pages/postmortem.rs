@@ -1,0 +1,79 @@
+//! PURE. An incident as Markdown: the draft of a postmortem.
+
+use super::incident::{divergence_table, remarks, timeline_row};
+use super::incidents::row;
+use crate::incidents::IncidentReport;
+use jiff::Timestamp;
+
+const CELL_CHARS: usize = 2_000;
+
+/// Text that stays text, on one line.
+fn plain(text: &str) -> String {
+    let text = api::name::one_line(text, CELL_CHARS);
+    text.chars().flat_map(|c| r"\`*_[]<>|&~#$".contains(c).then_some('\\').into_iter().chain([c])).collect()
+}
+
+fn table<const N: usize>(columns: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
+    let line = |cells: [&str; N]| format!("| {} |", cells.map(plain).join(" | "));
+    let rows = rows.into_iter().map(|cells| line(cells.each_ref().map(String::as_str)));
+    [line(columns), line(["---"; N])].into_iter().chain(rows).collect::<Vec<_>>().join("\n")
+}
+
+/// The draft.
+pub fn draft(report: &IncidentReport, now: Timestamp) -> String {
+    let (record, row) = (&report.record, row(&report.record, now));
+    let time = |at: Timestamp| at.strftime("%Y-%m-%d %H:%M:%S UTC").to_string();
+    let runs =
+        record.impact.runs_delayed.iter().map(u64::to_string).reduce(|all, run| format!("{all}, {run}"));
+    let facts = [
+        ("Started", time(record.started_at)),
+        ("Ended", record.ended_at.map_or("not yet".into(), time)),
+        ("Lasted", row.lasted),
+        ("Outcome", row.outcome.text),
+        ("Without writes", row.without_writes.text),
+        ("Submissions refused", row.refused),
+        ("Runs delayed", runs.unwrap_or_else(|| "none".into())),
+    ];
+    let mut parts = vec![
+        format!("# {}", plain(&record.title)),
+        table(["Incident", &record.id], facts.map(|(name, value)| [name.into(), value])),
+        plain(&remarks(record).join(" ")),
+    ];
+    parts.extend(
+        record
+            .instruction
+            .iter()
+            .map(|text| format!("The operator's instruction: {}", plain(&text.replace('`', "")))),
+    );
+    for found in record.divergences.iter().map(divergence_table) {
+        parts.extend([
+            "## Records that differed".into(),
+            plain(&found.summary),
+            table(found.columns.each_ref().map(String::as_str), found.rows),
+        ]);
+    }
+    let timeline = report.timeline.iter().map(|entry| timeline_row(entry, record.started_at));
+    parts.extend([
+        "## Timeline".into(),
+        table(
+            ["UTC", "Kind", "What", "By"],
+            timeline.map(|line| [line.at.text, line.mark.text, line.text, line.by.unwrap_or_default()]),
+        ),
+    ]);
+    parts.extend(report.truncated.then(|| "The middle of the timeline or of the log is left out.".into()));
+    parts.extend([
+        "## Evidence".into(),
+        record.evidence.iter().map(|text| format!("- {}", plain(text))).collect::<Vec<_>>().join("\n"),
+    ]);
+    let logs = report.logs.iter().filter(|kept| kept.line.level != "INFO").map(|kept| {
+        let text = kept
+            .line
+            .fields
+            .iter()
+            .fold(kept.line.message.clone(), |text, (key, value)| format!("{text} {key}={value}"));
+        [kept.line.at.strftime("%H:%M:%S").to_string(), kept.node.clone(), text]
+    });
+    parts.extend(["## Warnings and errors of the nodes".into(), table(["UTC", "Node", "Line"], logs)]);
+    parts.push("## Root cause\n\n## Follow-up\n".into());
+    parts.join("\n\n")
+}

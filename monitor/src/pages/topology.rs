@@ -1,0 +1,66 @@
+//! PURE. The picture of nodes and links: nodes on a circle, a line for each pair.
+
+use super::format::without_middle;
+use super::{Seen, links, node_href};
+use monitor_observe::snapshot::Hearing;
+use monitor_observe::{NodeState, NodeView, Severity};
+use std::f64::consts::TAU;
+use web::fragments::Tone;
+use web::topology::{Edge, Topology, Vertex};
+
+/// The centre and the radii, in the picture's 300 by 190 units.
+const CENTRE: (f64, f64) = (150.0, 95.0);
+const RADII: (f64, f64) = (100.0, 58.0);
+
+pub(super) fn topology(seen: &Seen) -> Topology {
+    let (snapshot, nodes) = (&seen.snapshot, links::shown(&seen.snapshot));
+    let place = |number: usize| {
+        let (sin, cos) = (TAU * number as f64 / nodes.len() as f64).sin_cos();
+        // A triangle leaves room below it.
+        let stretch = if nodes.len() == 3 && cos < 0.0 { 2.0 } else { 1.0 };
+        ((CENTRE.0 + RADII.0 * sin).round() as i32, (CENTRE.1 - RADII.1 * cos * stretch).round() as i32)
+    };
+    let hearing = |from: &NodeView, to: &NodeView| {
+        snapshot.link(from.name(), to.name()).map_or(Hearing::Unknown, |link| link.hearing)
+    };
+    let pairs = (0..nodes.len()).flat_map(|b| (0..b).map(move |a| (a, b)));
+    let edges = pairs.map(|(a, b)| {
+        let ways = [hearing(nodes[a], nodes[b]), hearing(nodes[b], nodes[a])];
+        let (tone, label) = match (ways.contains(&Hearing::Silent), ways.contains(&Hearing::Hears)) {
+            // A node that is dead or hung says nothing about its links.
+            _ if [nodes[a], nodes[b]]
+                .iter()
+                .any(|node| matches!(node.state, NodeState::Down { .. }) || node.is_unresponsive()) =>
+            {
+                (Tone::Idle, "")
+            }
+            (true, true) => (Tone::Bad, "one way"),
+            (true, false) => (Tone::Bad, "cut"),
+            (false, true) => (Tone::Good, ""),
+            (false, false) => (Tone::Idle, ""),
+        };
+        Edge { from: place(a), to: place(b), tone, label }
+    });
+    let vertices = nodes.iter().enumerate().map(|(number, node)| {
+        let is_named = seen
+            .findings
+            .iter()
+            .any(|finding| finding.severity > Severity::Info && finding.names(node.name()));
+        let is_leader = snapshot.leaders.iter().any(|claim| claim.address == node.address);
+        let (tone, sign) = match (&node.report, is_named || !snapshot.standing(node).is_sound()) {
+            (None, _) => (Tone::Bad, "✕"),
+            (_, true) => (Tone::Warn, "!"),
+            (_, false) => (Tone::Good, ""),
+        };
+        let at = place(number);
+        Vertex {
+            name: without_middle(node.name(), 14),
+            href: node_href(node.name()),
+            at,
+            label_y: at.1 + if f64::from(at.1) < CENTRE.1 { -22 } else { 31 },
+            tone,
+            sign: if is_leader { "★" } else { sign },
+        }
+    });
+    Topology { edges: edges.collect(), vertices: vertices.collect(), summary: links::summary(snapshot) }
+}

@@ -1,0 +1,138 @@
+//! IO: the pages of actions. A GET says what will happen, and only the POST of its form does it.
+
+use super::{message, or_answer, page, seen};
+use crate::access::guard::local_path;
+use crate::actions::{Action, COOKIE, Operator, Order};
+use crate::pages::{self, Seen};
+use crate::shared::Shared;
+use axum::Router;
+use axum::extract::{Form, Path, Query, State};
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{AppendHeaders, IntoResponse, Response};
+use axum::routing::get;
+use serde::Deserialize;
+use std::sync::Arc;
+use web::incidents::ActionPage;
+
+const MAX_FORM_BYTES: usize = 16 * 1024;
+/// The token inside a session expires no later than this.
+const COOKIE_SECONDS: u64 = 86_400;
+
+pub(super) fn routes() -> Router<Arc<Shared>> {
+    Router::new()
+        .route("/actions/{action}", get(confirm).post(act))
+        .layer(axum::middleware::from_fn_with_state(MAX_FORM_BYTES, listener::body::whole))
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Fields {
+    target: String,
+    back: String,
+    note: String,
+    username: String,
+    password: String,
+}
+
+fn order(
+    shared: &Shared,
+    seen: &Seen,
+    action: Action,
+    fields: &Fields,
+    by: &str,
+) -> Result<Order, Box<Response>> {
+    action
+        .order(seen, &fields.target, &fields.note, by)
+        .map_err(|why| Box::new(message(shared, StatusCode::CONFLICT, "That can't be done now", &why)))
+}
+
+fn form(
+    seen: &Seen,
+    action: Action,
+    order: &Order,
+    fields: &Fields,
+    operator: Option<&Operator>,
+) -> ActionPage {
+    ActionPage {
+        frame: pages::still_frame(seen, &order.title),
+        effect: order.effect,
+        command: order.command.clone(),
+        target: fields.target.clone(),
+        back: local_path(&fields.back).into(),
+        note: (action == Action::Pause).then(|| fields.note.clone()),
+        operator: operator.map(|operator| operator.name.clone()),
+        is_logged_in: operator.is_some_and(Operator::is_logged_in),
+        failure: None,
+        result: None,
+    }
+}
+
+/// GET /actions/{action}
+async fn confirm(
+    State(shared): State<Arc<Shared>>,
+    Path(action): Path<Action>,
+    headers: HeaderMap,
+    Query(fields): Query<Fields>,
+) -> Response {
+    let seen = or_answer!(seen(&shared));
+    let order = or_answer!(order(&shared, &seen, action, &fields, ""));
+    page(
+        StatusCode::OK,
+        &form(&seen, action, &order, &fields, shared.actions.operator(&headers, &seen).as_ref()),
+    )
+}
+
+/// POST /actions/{action}
+async fn act(
+    State(shared): State<Arc<Shared>>,
+    Path(action): Path<Action>,
+    headers: HeaderMap,
+    Form(fields): Form<Fields>,
+) -> Response {
+    // That an origin is this monitor's own is checked before every route.
+    if !headers.contains_key(header::ORIGIN) {
+        return message(
+            &shared,
+            StatusCode::FORBIDDEN,
+            "Nothing was done",
+            "An action must come from a page of this monitor. In a script, use the holdfast command.",
+        );
+    }
+    let seen = or_answer!(seen(&shared));
+    let admitted = match shared.actions.operator(&headers, &seen) {
+        Some(operator) => Ok((operator, None)),
+        None if fields.username.is_empty() => Err("Log in to act.".to_owned()),
+        None => shared
+            .actions
+            .log_in(&seen, &fields.username, &fields.password)
+            .await
+            .map(|(operator, secret)| (operator, Some(secret))),
+    };
+    let order = or_answer!(order(
+        &shared,
+        &seen,
+        action,
+        &fields,
+        admitted.as_ref().map_or("", |(operator, _)| &operator.name)
+    ));
+    let (operator, secret) = match admitted {
+        Ok(admitted) => admitted,
+        Err(why) => {
+            tracing::warn!(action = order.title, why, "an action was refused");
+            return page(
+                StatusCode::FORBIDDEN,
+                &ActionPage { failure: Some(why), ..form(&seen, action, &order, &fields, None) },
+            );
+        }
+    };
+    let form = form(&seen, action, &order, &fields, Some(&operator));
+    let cookie =
+        secret.map(|secret| (header::SET_COOKIE, shared.gate.cookie(COOKIE, &secret, COOKIE_SECONDS)));
+    // In a task, so that it is recorded even if the browser goes away.
+    let done = tokio::spawn(async move { shared.actions.carry_out(&order, &operator).await }).await;
+    let answer = match done.unwrap_or_else(|error| Err(error.to_string())) {
+        Ok(result) => page(StatusCode::OK, &ActionPage { result: Some(result), ..form }),
+        Err(why) => page(StatusCode::BAD_GATEWAY, &ActionPage { failure: Some(why), ..form }),
+    };
+    (AppendHeaders(cookie), answer).into_response()
+}

@@ -1,0 +1,106 @@
+//! IO: incidents as pages, JSON and Markdown. `/anomalies` and `/recovery` are the addresses of earlier releases.
+
+use super::{bad_address, message, not_found, or_answer, page, past, seen};
+use crate::history::HistoryError;
+use crate::incidents::IncidentReport;
+use crate::pages::{Range, Subject, incident, incidents, postmortem};
+use crate::shared::Shared;
+use api::{ErrorCode, Problem};
+use axum::extract::{Path, Query, State};
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Json, Router};
+use jiff::Timestamp;
+use std::sync::Arc;
+
+const SHOWN_ACTIONS: usize = 20;
+const UNKNOWN: &str =
+    "This monitor has no incident with that id. Without --output-dir it keeps none across a restart.";
+
+pub(super) fn routes() -> Router<Arc<Shared>> {
+    Router::new()
+        .route("/incidents", get(list))
+        .route("/anomalies", get(list))
+        .route("/incidents/{id}", get(show))
+        .route("/anomalies/{id}", get(show))
+        .route("/recovery/{id}", get(show))
+        .route("/incidents/{id}/postmortem.md", get(markdown))
+        .route("/api/incidents/{id}", get(json))
+}
+
+#[derive(serde::Deserialize)]
+struct ListAddress {
+    before: Option<String>,
+}
+
+/// GET /incidents
+async fn list(State(shared): State<Arc<Shared>>, Query(address): Query<ListAddress>) -> Response {
+    let seen = or_answer!(seen(&shared));
+    let Ok(before) = address.before.map(|text| text.parse::<Timestamp>()).transpose() else {
+        return bad_address(&shared, "`before` must be a time such as 2026-01-31T12:00:00Z.");
+    };
+    let to = before.unwrap_or(Timestamp::MAX);
+    let records = shared.history.incidents(Timestamp::MIN, to, 2 * incidents::PAGE_ROWS).await;
+    let actions = shared.history.actions(Timestamp::MIN, to, SHOWN_ACTIONS).await;
+    match records.and_then(|records| Ok((records, actions?))) {
+        Ok((records, actions)) => {
+            page(StatusCode::OK, &incidents::page(&seen, &records, &actions, before.is_none()))
+        }
+        Err(error) => unreadable(&shared, &error),
+    }
+}
+
+fn unreadable(shared: &Shared, error: &HistoryError) -> Response {
+    message(
+        shared,
+        StatusCode::SERVICE_UNAVAILABLE,
+        "History can't be read",
+        &format!("{error}. The overview has the incidents of the last 24 hours."),
+    )
+}
+
+async fn report(shared: &Shared, id: String) -> Result<Option<IncidentReport>, HistoryError> {
+    let recent =
+        shared.seen().and_then(|seen| seen.records.iter().find(|record| record.has_id(&id)).cloned());
+    shared.history.incident(id, recent.map(Arc::unwrap_or_clone)).await
+}
+
+/// GET /incidents/{id}
+async fn show(State(shared): State<Arc<Shared>>, Path(id): Path<String>) -> Response {
+    let seen = or_answer!(seen(&shared));
+    let report = match report(&shared, id).await {
+        Ok(Some(report)) => report,
+        Ok(None) => return not_found(&shared, "No such incident", UNKNOWN),
+        Err(error) => return unreadable(&shared, &error),
+    };
+    let (from, to) = report.record.window(seen.snapshot.at);
+    let range = Range::between(from, to);
+    let past = past(&shared, Subject::Incident, range, &seen).await;
+    page(StatusCode::OK, &incident::page(&seen, &report, range, &past))
+}
+
+async fn export(shared: &Shared, id: String, write: impl FnOnce(IncidentReport) -> Response) -> Response {
+    match report(shared, id).await {
+        Ok(Some(report)) => write(report),
+        Ok(None) => listener::answer::refuse(&Problem::new(ErrorCode::UnknownFault, UNKNOWN)),
+        Err(error) => crate::http::history::failed(&error),
+    }
+}
+
+/// GET /api/incidents/{id}
+async fn json(State(shared): State<Arc<Shared>>, Path(id): Path<String>) -> Response {
+    export(&shared, id, |report| Json(report).into_response()).await
+}
+
+/// GET /incidents/{id}/postmortem.md
+async fn markdown(State(shared): State<Arc<Shared>>, Path(id): Path<String>) -> Response {
+    export(&shared, id, |report| {
+        (
+            [(header::CONTENT_TYPE, "text/markdown; charset=utf-8")],
+            postmortem::draft(&report, Timestamp::now()),
+        )
+            .into_response()
+    })
+    .await
+}

@@ -1,0 +1,155 @@
+//! Incidents, availability and actions.
+
+use crate::charts::Charts;
+use crate::fragments::{Advice, Findings, Mark, Moment, Recovery};
+use crate::listings::LogRow;
+use crate::pages::Frame;
+use askama::Template;
+
+/// An incident's key figures.
+#[derive(Debug, Clone)]
+pub struct IncidentRow {
+    /// The cause and its nodes.
+    pub title: String,
+    /// Its page.
+    pub href: String,
+    /// Its first sign.
+    pub started: Moment,
+    /// Its duration.
+    pub lasted: String,
+    /// How long no task was accepted.
+    pub without_writes: Mark,
+    /// How many submissions were refused.
+    pub refused: String,
+    /// How it ended.
+    pub outcome: Mark,
+}
+
+/// A quarter of an hour.
+#[derive(Debug, Clone)]
+pub struct DaySlot {
+    /// The worst state in it.
+    pub class: &'static str,
+    /// Up to 20; less if part of it was not observed.
+    pub height: u8,
+    /// Its tooltip.
+    pub title: String,
+}
+
+/// The last 24 hours.
+#[derive(Debug, Clone, Template)]
+#[template(path = "day.html")]
+pub struct Day {
+    /// The share of the observed time in which tasks were accepted, and that time.
+    pub available: Option<(String, String)>,
+    /// What became of the rest, and how many incidents there were.
+    pub facts: Vec<String>,
+    /// The strip, the oldest first.
+    pub slots: Vec<DaySlot>,
+    /// The newest incidents.
+    pub rows: Vec<IncidentRow>,
+}
+
+/// A line of a timeline.
+#[derive(Debug, Clone)]
+pub struct TimelineRow {
+    /// Its time.
+    pub at: Moment,
+    /// Its kind.
+    pub mark: Mark,
+    /// What happened.
+    pub text: String,
+    /// Who did it.
+    pub by: Option<String>,
+}
+
+/// The records in which two nodes differed.
+#[derive(Debug, Clone)]
+pub struct DivergenceTable {
+    /// How many, and since which index.
+    pub summary: String,
+    /// The headings.
+    pub columns: [String; 4],
+    /// Record, field and both values.
+    pub rows: Vec<[String; 4]>,
+}
+
+/// All incidents.
+#[derive(Debug, Clone, Template)]
+#[template(path = "incidents_page.html")]
+pub struct IncidentsPage {
+    /// Header and footer.
+    pub frame: Frame,
+    /// What is wrong now.
+    pub findings: Findings,
+    /// One page of the list.
+    pub rows: Vec<IncidentRow>,
+    /// The first page, unless this is it.
+    pub first: Option<String>,
+    /// The next page.
+    pub next: Option<String>,
+    /// Whether the list survives a restart of the monitor.
+    pub is_kept: bool,
+    /// The recovery daemon.
+    pub recovery: Recovery,
+    /// What operators did last.
+    pub actions: Vec<TimelineRow>,
+}
+
+/// One incident.
+#[derive(Debug, Clone, Template)]
+#[template(path = "incident_page.html")]
+pub struct IncidentPage {
+    /// Header and footer.
+    pub frame: Frame,
+    /// Its key figures.
+    pub row: IncidentRow,
+    /// Its end.
+    pub ended: Option<Moment>,
+    /// What the figures leave open.
+    pub remarks: Vec<String>,
+    /// Its nodes, each with its page.
+    pub nodes: Vec<(String, String)>,
+    /// The runs that it delayed.
+    pub runs: Vec<u64>,
+    /// What to do, while it lasts.
+    pub advice: Option<Advice>,
+    /// The records that differed.
+    pub divergences: Vec<DivergenceTable>,
+    /// The oldest first.
+    pub timeline: Vec<TimelineRow>,
+    /// What was measured around it.
+    pub charts: Charts,
+    /// The nodes' log lines around it.
+    pub logs: Vec<LogRow>,
+    /// Whether lines are left out.
+    pub truncated: bool,
+    /// What the detector saw.
+    pub evidence: Vec<String>,
+}
+
+/// The confirmation of an action, and its result.
+#[derive(Debug, Clone, Template)]
+#[template(path = "action_page.html")]
+pub struct ActionPage {
+    /// Header and footer; its title names the action.
+    pub frame: Frame,
+    /// What will happen.
+    pub effect: &'static str,
+    /// The same from a shell.
+    pub command: String,
+    /// The node or incident that it is for.
+    pub target: String,
+    /// The page to return to.
+    pub back: String,
+    /// The reason, if the action takes one.
+    pub note: Option<String>,
+    /// Who acts; none if a login is needed.
+    pub operator: Option<String>,
+    /// Whether there is a session to end.
+    pub is_logged_in: bool,
+    /// Why it was not done.
+    pub failure: Option<String>,
+    /// What came of it.
+    pub result: Option<String>,
+}

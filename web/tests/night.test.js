@@ -1,0 +1,104 @@
+// A night of six faults under an outside client, and what the pages say the next morning.
+import { rmSync } from "node:fs";
+import { test } from "node:test";
+import assert from "node:assert/strict";
+import { NARROW, WIDE, accessibilityFaults, openPage, overflow, shot, startBrowser, waitFor } from "./harness.js";
+import { alterThreeRecords, follow, sleep, startSite, textOf } from "./site.js";
+
+const skip = process.env.HOLDFAST_EVERY_LOOK === undefined && "./dev test --all";
+const NODES = ["node-1", "node-2", "node-3"];
+
+/** Each gets the nodes, the leader first, and returns the titles of the incidents that it must leave. */
+const FAULTS = {
+  async "altered records"(site, [, node]) {
+    await alterThreeRecords(site, node);
+    await site.send(`${site.node(node)}/api/admin/verify`, {});
+    return [`State divergence on ${node}`];
+  },
+  "killed leader"(site, [leader]) {
+    site.signal(leader);
+    return [`Process crash on ${leader}`];
+  },
+  "hung majority"(site, [, ...followers]) {
+    followers.forEach((node) => site.signal(node, "SIGSTOP"));
+    return followers.map((node) => `Not responding on ${node}`);
+  },
+  async "deleted database"(site, [, node]) {
+    rmSync(site.path(`${node}/coordinator.duckdb`));
+    await site.send(`${site.node(node)}/api/admin/verify`, {});
+    return [`Database corruption on ${node}`];
+  },
+  async "task limit"(site, [leader], look) {
+    await site.json(`${site.node(leader)}/api/settings`, { unfinished_tasks: 1 });
+    await sleep(6);
+    await look("outage", "/");
+    await site.json(`${site.node(leader)}/api/settings`, { unfinished_tasks: 1000000 });
+    return ["Task limit"];
+  },
+  async "stopped majority"(site, [, ...followers], look) {
+    followers.forEach((node) => site.signal(node, "SIGTERM"));
+    await sleep(8);
+    await look("no-majority", "/");
+    await look("ongoing", `/incidents/${(await site.incidents())[0].id}`);
+    followers.forEach((node) => site.start(node));
+    return followers.map((node) => `Shutdown on ${node}`);
+  },
+};
+
+/** Writes ten times a second, to each node in turn. Returns the times of the acknowledgements. */
+const startClient = (site, t) => {
+  const acknowledged = [];
+  let turn = 0;
+  const write = () => site.send(`${site.node(NODES[turn++ % 3])}/api/tasks`, { type: "noop" }, { signal: AbortSignal.timeout(2000) });
+  const timer = setInterval(() => write().then((answer) => answer.ok && acknowledged.push(Date.now()), () => {}), 100);
+  t.after(() => clearInterval(timer));
+  return acknowledged;
+};
+
+test("every incident is there once, with the seconds that a client lost", { skip }, async (t) => {
+  const [site, browser] = await Promise.all([startSite(), startBrowser()]);
+  t.after(() => browser.close().then(site.end));
+  const page = await openPage(browser, site.url);
+  const look = async (name, path) => {
+    for (const [width, viewport] of Object.entries({ narrow: NARROW, wide: WIDE })) {
+      await page.setViewport(viewport);
+      await page.goto(site.url + path);
+      for (const value of ["dark", "light"]) {
+        await page.emulateMediaFeatures([{ name: "prefers-color-scheme", value }]);
+        await shot(page, `night-${name}-${width}-${value}`);
+      }
+      assert.deepEqual([...(await overflow(page)), ...(await accessibilityFaults(page))], [], name);
+    }
+  };
+  await look("healthy", "/");
+  const [acknowledged, expected] = [startClient(site, t), new Map()];
+  for (const [name, inject] of Object.entries(FAULTS)) {
+    await sleep(20);
+    acknowledged.splice(0, acknowledged.length - 1);
+    const titles = await inject(site, await site.roles(), look);
+    await waitFor(`the incident of the ${name}`, async () => (await site.incidents()).some(({ title }) => title === titles[0]));
+    await site.healthy();
+    const gaps = acknowledged.slice(1).map((at, n) => (at - acknowledged[n]) / 1000).filter((gap) => gap > 1);
+    titles.forEach((title) => expected.set(title, gaps.reduce((sum, gap) => sum + gap, 0)));
+  }
+  await sleep(20);
+  ["monitor", "recovery"].forEach((name) => site.signal(name));
+  await sleep(3);
+  ["recovery", "monitor"].forEach((name) => site.start(name));
+  await sleep(5);
+
+  await look("morning", "/");
+  assert.deepEqual((await page.$$eval("#day th a", (links) => links.map((link) => link.textContent))).sort(), [...expected.keys()].sort());
+  for (const [title, measured] of expected) {
+    await page.goto(site.url);
+    await follow(page, `#day a::-p-text(${title})`);
+    const [, minutes = 0, seconds = 0] = (await textOf(page, "#impact")).match(/^(?:(\d+)m )?(?:(\d+) ?s )?without writes/);
+    const shown = 60 * minutes + Number(seconds);
+    t.diagnostic(`${title}: ${shown} s on the page, ${measured.toFixed(1)} s at the client`);
+    assert.ok(Math.abs(shown - measured) <= 2, title);
+    assert.match(await textOf(page, "#evidence"), /Log lines of all nodes \([1-9]/);
+    await look(title.split(" ")[0].toLowerCase(), new URL(page.url()).pathname);
+  }
+  await look("list", "/incidents");
+  await look("confirmation", "/actions/pause");
+});
