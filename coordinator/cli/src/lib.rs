@@ -7,6 +7,7 @@
 mod cluster;
 mod doctor;
 mod health;
+mod incidents;
 mod maintenance;
 mod members;
 mod node;
@@ -62,6 +63,9 @@ pub enum Command {
     /// What the recovery daemon does about faults: show it, pause and resume it, take a fault over.
     #[command(subcommand)]
     Repair(repair::RepairCommand),
+    /// Past and ongoing incidents, as the monitor recorded them.
+    #[command(subcommand)]
+    Incidents(incidents::IncidentsCommand),
     /// Read and change the replicated settings: retention, timeouts, defaults, limits.
     #[command(subcommand)]
     Settings(settings::SettingsCommand),
@@ -106,6 +110,7 @@ impl Command {
             Command::Tasks(command) => command.run().await,
             Command::Maintenance(command) => command.run().await,
             Command::Repair(command) => command.run().await,
+            Command::Incidents(command) => command.run().await,
             Command::Settings(command) => command.run().await,
             Command::Transfer(command) => command.run().await,
             Command::Doctor(command) => command.run().await,

@@ -1,0 +1,170 @@
+//! `holdfast incidents`: the monitor's lasting records from the shell.
+
+use super::{CliError, print};
+use api::Problem;
+use client::http::Access;
+use reqwest::{StatusCode, Url};
+use serde::Deserialize;
+use serde_json::Value;
+use std::path::PathBuf;
+use std::time::Duration;
+
+const ANSWER_LIMIT: Duration = Duration::from_secs(30);
+
+/// What to read.
+#[derive(Debug, clap::Subcommand)]
+pub enum IncidentsCommand {
+    /// List incidents, the newest first.
+    List {
+        #[command(flatten)]
+        monitor: MonitorArgs,
+        /// How far back: a duration such as 24h or 7d, or a time.
+        #[arg(long, default_value = "7d", value_name = "WHEN")]
+        since: String,
+        /// The most incidents to list.
+        #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=1000))]
+        limit: u16,
+    },
+    /// Print one incident as Markdown, the draft of a postmortem.
+    Show {
+        #[command(flatten)]
+        monitor: MonitorArgs,
+        /// Its id, from `incidents list` or `repair status`.
+        id: String,
+    },
+}
+
+/// Which monitor to ask.
+#[derive(Debug, clap::Args)]
+pub struct MonitorArgs {
+    /// Address of the monitor.
+    #[arg(long, env = "HOLDFAST_MONITOR", default_value = "http://127.0.0.1:8090", value_name = "URL")]
+    monitor: String,
+    /// File with the token of the monitor's `access_token_file`.
+    #[arg(long, value_name = "FILE")]
+    token_file: Option<PathBuf>,
+    /// Certificate of the authority that signed the monitor's.
+    #[arg(long, value_name = "FILE")]
+    ca: Option<PathBuf>,
+    /// Print JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Deserialize)]
+struct Row {
+    id: String,
+    title: String,
+    started_at: jiff::Timestamp,
+    ended_at: Option<jiff::Timestamp>,
+    outcome: String,
+    seconds_without_writes: f64,
+    unobserved_seconds: f64,
+}
+
+impl Row {
+    fn cells(self) -> [String; 6] {
+        let lasted =
+            self.ended_at.map(|end| print::duration(end.duration_since(self.started_at).unsigned_abs()));
+        let at_least = if self.unobserved_seconds > 0.0 { " or more" } else { "" };
+        [
+            self.started_at.strftime("%Y-%m-%d %H:%M:%S").to_string(),
+            self.title,
+            print::or_dash(lasted),
+            format!("{:.0} s{at_least}", self.seconds_without_writes),
+            self.outcome.replace('_', " "),
+            self.id,
+        ]
+        .map(|cell| print::visible(&cell))
+    }
+}
+
+impl IncidentsCommand {
+    /// Runs it, and returns the exit code.
+    pub async fn run(self) -> Result<u8, CliError> {
+        match self {
+            IncidentsCommand::Show { monitor, id } if monitor.json => {
+                print::json(&monitor.get_json(&["api", "incidents", &id], &[]).await?)
+            }
+            IncidentsCommand::Show { monitor, id } => monitor
+                .get(&["incidents", &id, "postmortem.md"], &[])
+                .await?
+                .lines()
+                .for_each(|line| print::out(&print::visible(line))),
+            IncidentsCommand::List { monitor, since, limit } => {
+                let from =
+                    if since.ends_with(['s', 'm', 'h', 'd']) { format!("-{since}") } else { since.clone() };
+                let answer = monitor
+                    .get_json(
+                        &["api", "history", "incidents"],
+                        &[("from", from), ("limit", limit.to_string())],
+                    )
+                    .await?;
+                let rows =
+                    Vec::<Row>::deserialize(&answer["incidents"]).map_err(|error| monitor.failed(error))?;
+                if rows.len() == usize::from(limit) {
+                    print::say("there may be more: raise --limit");
+                }
+                match (monitor.json, rows.is_empty()) {
+                    (true, _) => print::json(&answer),
+                    (_, true) => print::out(&format!("no incident is on record (--since {since})")),
+                    _ => print::table(
+                        ["STARTED (UTC)", "INCIDENT", "LASTED", "NO WRITES", "OUTCOME", "ID"],
+                        rows.into_iter().map(Row::cells),
+                    ),
+                }
+            }
+        }
+        Ok(0)
+    }
+}
+
+impl MonitorArgs {
+    fn failed(&self, why: impl std::fmt::Display) -> CliError {
+        CliError::CouldNotTell(format!("can't read incidents from {}: {why}; check --monitor", self.monitor))
+    }
+
+    async fn get_json(&self, path: &[&str], query: &[(&str, String)]) -> Result<Value, CliError> {
+        serde_json::from_str(&self.get(path, query).await?).map_err(|error| self.failed(error))
+    }
+
+    async fn get(&self, path: &[&str], query: &[(&str, String)]) -> Result<String, CliError> {
+        let address = self.monitor.trim();
+        let invalid = || {
+            CliError::Usage(format!("--monitor {address}: expected http://HOST:PORT or https://HOST:PORT"))
+        };
+        let mut url = Url::parse(&if address.contains("://") {
+            address.to_owned()
+        } else {
+            format!("http://{address}")
+        })
+        .map_err(|_| invalid())?;
+        url.path_segments_mut().map_err(|()| invalid())?.pop_if_empty().extend(path);
+        url.query_pairs_mut().extend_pairs(query);
+        let usage = |error: client::http::AccessError| CliError::Usage(error.to_string());
+        let access = Access::load(self.token_file.as_deref(), None, self.ca.as_deref()).map_err(usage)?;
+        let failed = |error: reqwest::Error| self.failed(program::error_chain(&error.without_url()));
+        let http = access
+            .builder(url.scheme() == "https")
+            .map_err(usage)?
+            .timeout(ANSWER_LIMIT)
+            .build()
+            .map_err(failed)?;
+        let answer = access.authorize(http.get(url)).send().await.map_err(failed)?;
+        let (status, text) = (answer.status(), answer.text().await.map_err(failed)?);
+        match serde_json::from_str::<Problem>(&text) {
+            _ if status.is_success() => Ok(text),
+            _ if status == StatusCode::UNAUTHORIZED => Err(CliError::Usage(format!(
+                "{address} requires a token: pass its `access_token_file` as --token-file"
+            ))),
+            Ok(problem) if problem.code == api::ErrorCode::UnknownFault => {
+                Err(CliError::NotSo(problem.detail))
+            }
+            Ok(problem) if problem.code == api::ErrorCode::Validation => {
+                Err(CliError::Usage(problem.detail.replace("`from`", "--since")))
+            }
+            Ok(problem) => Err(self.failed(problem)),
+            Err(_) => Err(self.failed(status)),
+        }
+    }
+}
