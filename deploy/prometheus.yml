@@ -8,6 +8,7 @@ global:
   external_labels:
     runbooks: https://docs.example.com/holdfast/runbooks.md
     grafana: https://grafana.example.com
+    cluster_view: https://monitor.example.com:8090
 
 rule_files:
   - ../alerts/rules/*.yml
@@ -15,7 +16,7 @@ rule_files:
 alerting:
   # They are in the links, and no labels of an alert.
   alert_relabel_configs:
-    - regex: runbooks|grafana
+    - regex: runbooks|grafana|cluster_view
       action: labeldrop
   alertmanagers:
     - static_configs:

@@ -40,6 +40,7 @@ groups:
           description: 'For 30 seconds no coordinator of job {{ $labels.job }} has known a leader, or none has answered. Running tasks go on, their results wait at the workers.{{ range query (printf "count(instance:holdfast_coordinator_up{cluster=''%s''} == 0)" $labels.cluster) }} {{ .Value }} of the coordinators do not answer.{{ end }}'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastnoleader'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster }}'
+          incident_url: &incident '{{ with $externalLabels.cluster_view }}{{ . }}/incidents{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=~%q, node=~%q})" $labels.cluster (or $labels.kind ".*") (or $labels.node ".*")) }}/{{ first . | label "id" }}{{ end }}{{ end }}'
 
       - alert: HoldfastInsufficientMembers
         expr: |
@@ -55,6 +56,7 @@ groups:
           description: 'Only {{ $value }} coordinators of job {{ $labels.job }} have answered for 3 minutes, fewer than a majority. The cluster can neither accept nor assign tasks until a majority runs with its old data.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastinsufficientmembers'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastMembersDown
         # Half of the time within 5 minutes: a rolling restart takes each node down for less, and one that comes and
@@ -74,6 +76,7 @@ groups:
           description: '{{ $labels.instance }} of job {{ $labels.job }} has not answered for most of the last 5 minutes. A cluster of three survives the loss of one, one of five the loss of two.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastmembersdown'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastCrashLoop
         # Each time it is started again within seconds, and no alert on its death has time to fire. Restarts on purpose are
@@ -93,6 +96,7 @@ groups:
           description: '{{ $labels.node }} was started {{ $value }} times within 10 minutes, and the monitor found its process gone in between. Each time it serves again for a while; the end of its log says why it ended.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastcrashloop'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
+          incident_url: *incident
 
       - alert: HoldfastTargetsMissing
         expr: |
@@ -109,6 +113,7 @@ groups:
           description: 'For 5 minutes no target has been a coordinator: the scrape config or the discovery is wrong, and no other alert can fire.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfasttargetsmissing'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastNotFounded
         expr: |
@@ -121,6 +126,7 @@ groups:
           description: 'For 10 minutes every coordinator of job {{ $labels.job }} that answers has been waiting for the others. A cluster is founded once all configured nodes answer with the same list.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastnotfounded'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastNodeNotServing
         expr: |
@@ -138,6 +144,7 @@ groups:
           description: '{{ $labels.node }} of job {{ $labels.job }} has been in role {{ $labels.state }} for a minute. The process runs; role_detail in its status says why.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastnodenotserving'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
+          incident_url: *incident
 
       - alert: HoldfastTooManyLeaderChanges
         # Only those that nobody asked for: who hands leadership over, as each node does that is stopped,
@@ -158,6 +165,7 @@ groups:
           description: '{{ $value | printf "%.0f" }} leader changes were seen by one coordinator of job {{ $labels.job }} within 15 minutes, and as many elections. Each one holds up writes for a moment; late heartbeats, slow disks and timers that are too short are the usual causes.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfasttoomanyleaderchanges'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastMonitorGone
         # Who watches the watcher: a silent monitor does not mean a healthy cluster. Of several clusters each has its own.
@@ -177,6 +185,7 @@ groups:
           description: 'No monitor has answered for 2 minutes. The cluster may be healthy, but it is not being watched.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastmonitorgone'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastMonitorStalled
         expr: |
@@ -189,6 +198,7 @@ groups:
           description: 'Monitor {{ $labels.instance }} has ended no round for 3 minutes; what it shows is old.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastmonitorstalled'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastRecoveryGone
         # Only where one has been scraped: a cluster can do without.
@@ -206,6 +216,7 @@ groups:
           description: 'No recovery daemon has answered for 2 minutes. The cluster may be healthy, but faults are not repaired automatically.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastrecoverygone'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-recovery?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastRecoveryStalled
         expr: |
@@ -218,6 +229,7 @@ groups:
           description: 'Recovery daemon {{ $labels.instance }} has ended no round for 7 minutes; nothing is repaired.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastrecoverystalled'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-recovery?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastWatchdog
         # The dead man's switch.
@@ -230,3 +242,4 @@ groups:
           description: 'This alert always fires. It goes to an outside service that alerts an operator when it stops arriving: then no other alert would arrive either.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastwatchdog'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident

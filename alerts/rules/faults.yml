@@ -83,6 +83,7 @@ groups:
           description: 'This alert is for the recovery daemon only. It also fires during a planned restart.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastwakeup'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-recovery?var-cluster={{ $labels.cluster }}'
+          incident_url: &incident '{{ with $externalLabels.cluster_view }}{{ . }}/incidents{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=~%q, node=~%q})" $labels.cluster (or $labels.kind ".*") (or $labels.node ".*")) }}/{{ first . | label "id" }}{{ end }}{{ end }}'
 
       - alert: HoldfastDiagnosed
         # It outlasts the incident by a minute, as symptoms may, but it ends with the monitor.
@@ -97,6 +98,7 @@ groups:
           description: 'This alert is sent to no one. It inhibits the alerts that would report the same incident again.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastdiagnosed'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-recovery?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastProcessCrash
         expr: |
@@ -112,6 +114,7 @@ groups:
           description: &instruction '{{ range query (printf "incident:holdfast_text{cluster=%q, kind=%q, node=%q, cause!=''''}" $labels.cluster $labels.kind $labels.node) | sortByLabel "cause" }}{{ .Labels.instruction }}{{ "\n" }}{{ end }}{{ range query (printf "incident:holdfast_text{cluster=%q, kind=%q, node=%q, evidence!=''''}" $labels.cluster $labels.kind $labels.node) | sortByLabel "evidence" }}Seen: {{ .Labels.evidence }}.{{ end }}'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastprocesscrash'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
+          incident_url: *incident
 
       - alert: HoldfastNetworkPartition
         expr: |
@@ -126,6 +129,7 @@ groups:
           description: *instruction
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastnetworkpartition'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastDatabaseCorruption
         expr: |
@@ -140,6 +144,7 @@ groups:
           description: *instruction
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastdatabasecorruption'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastLogCorruption
         expr: |
@@ -154,6 +159,7 @@ groups:
           description: *instruction
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastlogcorruption'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastSplitBrain
         expr: |
@@ -168,6 +174,7 @@ groups:
           description: *instruction
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastsplitbrain'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastTermDivergence
         expr: |
@@ -183,6 +190,7 @@ groups:
           description: *instruction
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfasttermdivergence'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastStateDivergence
         expr: |
@@ -197,6 +205,7 @@ groups:
           description: *instruction
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfaststatedivergence'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastDeadlock
         expr: |
@@ -212,6 +221,7 @@ groups:
           description: *instruction
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastdeadlock'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
+          incident_url: *incident
 
       - alert: HoldfastResourceExhaustion
         expr: |
@@ -226,6 +236,7 @@ groups:
           description: *instruction
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastresourceexhaustion'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
+          incident_url: *incident
 
       - alert: HoldfastSlowFollower
         expr: |
@@ -241,6 +252,7 @@ groups:
           description: *instruction
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastslowfollower'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastServiceOutage
         expr: |
@@ -255,6 +267,7 @@ groups:
           description: *instruction
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastserviceoutage'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastRecoveryDown
         expr: |
@@ -268,6 +281,7 @@ groups:
           description: *instruction
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastrecoverydown'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-recovery?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastBadReport
         expr: |
@@ -281,6 +295,7 @@ groups:
           description: *instruction
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastbadreport'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
+          incident_url: *incident
 
       # The fallback: what the nodes report of themselves.
       - alert: HoldfastNodeStuck
@@ -297,6 +312,7 @@ groups:
           description: '{{ $labels.node }} says itself that its {{ $labels.check }} thread has been in one piece of work for more than 10 seconds. Seen without the monitor.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastnodestuck'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
+          incident_url: *incident
 
       - alert: HoldfastIntegrityDamaged
         expr: |
@@ -310,6 +326,7 @@ groups:
           description: 'The last check of the {{ $labels.part }} of {{ $labels.node }} found damage. Seen without the monitor.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastintegritydamaged'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastPeersCutOff
         expr: |
@@ -324,6 +341,7 @@ groups:
           description: 'For a minute {{ $labels.node }} has had no connection to {{ $value }} of its peers, though every coordinator answers Prometheus. Seen without the monitor.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastpeerscutoff'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastFollowerLags
         expr: |
@@ -340,6 +358,7 @@ groups:
           description: 'For 2 minutes {{ $labels.node }} has been more than 1,000 entries behind the leader; it is {{ $value }} now. Seen without the monitor.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastfollowerlags'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastStoreUnhealthy
         expr: |
@@ -353,6 +372,7 @@ groups:
           description: 'For a minute the database of {{ $labels.node }} has taken no writes. Tasks go on; finished tasks can''t be looked up there.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfaststoreunhealthy'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastStoreLags
         expr: |
@@ -365,6 +385,7 @@ groups:
           description: 'For 10 minutes the database of {{ $labels.node }} has been more than 100,000 entries behind what is applied. The log can''t be shortened before it has caught up.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfaststorelags'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastClockOffset
         expr: |
@@ -377,3 +398,4 @@ groups:
           description: 'For a minute the wall clocks of {{ $labels.node }} and {{ $labels.peer }} have been {{ $value | printf "%.2f" }} s apart, more than 0.25 s. Leases and elections do not use the wall clock; timestamps, logs and tokens do.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastclockoffset'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
+          incident_url: *incident

@@ -17,6 +17,7 @@ groups:
           description: 'The last backup of job {{ $labels.job }} was sent {{ $value | printf "%.0f" }} hours ago; one a day is expected.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastbackuptooold'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster }}'
+          incident_url: &incident '{{ with $externalLabels.cluster_view }}{{ . }}/incidents{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=~%q, node=~%q})" $labels.cluster (or $labels.kind ".*") (or $labels.node ".*")) }}/{{ first . | label "id" }}{{ end }}{{ end }}'
 
       - alert: HoldfastBackupMissing
         # It was there 26 hours ago: a new cluster has a day's time.
@@ -32,6 +33,7 @@ groups:
           description: 'The coordinators of job {{ $labels.job }} have been running for more than 26 hours and have sent no backup.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastbackupmissing'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastCertificateExpires
         expr: |
@@ -44,6 +46,7 @@ groups:
           description: 'The certificate of {{ or $labels.node $labels.instance }} ends in {{ $value | printf "%.1f" }} days. A new one counts without a restart.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastcertificateexpires'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
+          incident_url: *incident
 
       - alert: HoldfastCertificateExpiresNow
         expr: |
@@ -56,6 +59,7 @@ groups:
           description: 'The certificate of {{ or $labels.node $labels.instance }} ends in {{ $value | printf "%.1f" }} days; then no client can connect to it.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastcertificateexpiresnow'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
+          incident_url: *incident
 
       - alert: HoldfastRecoveryHalted
         expr: |
@@ -68,6 +72,7 @@ groups:
           description: 'Recovery daemon {{ $labels.instance }} acts only on what it could write down first; its audit has refused writes for a minute.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastrecoveryhalted'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-recovery?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastRecoveryBrakeOn
         expr: |
@@ -80,6 +85,7 @@ groups:
           description: 'Nothing is repaired while the brake of {{ $labels.instance }} is on. It may have been forgotten.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastrecoverybrakeon'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-recovery?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastMaintenanceForgotten
         expr: |
@@ -92,6 +98,7 @@ groups:
           description: 'The cluster of job {{ $labels.job }} accepts and assigns no tasks: it has been in maintenance for 4 hours. It may have been forgotten.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastmaintenanceforgotten'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastSnapshotsFail
         expr: |
@@ -105,6 +112,7 @@ groups:
           description: '{{ $value | printf "%.0f" }} snapshots of {{ $labels.node }} have failed within 30 minutes. Its log grows until one succeeds.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastsnapshotsfail'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastMemberForgotten
         expr: |
@@ -117,6 +125,7 @@ groups:
           description: '{{ $value }} voters of job {{ $labels.job }} neither answer nor are named in a node''s config. Each one weakens the quorum until it is removed.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastmemberforgotten'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastVersionsDiffer
         expr: |
@@ -129,6 +138,7 @@ groups:
           description: '{{ $value }} versions have run in job {{ $labels.job }} for an hour. New behaviour waits until every node runs the newer one.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastversionsdiffer'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastLogLinesLost
         expr: |
@@ -142,6 +152,7 @@ groups:
           description: '{{ $value | printf "%.0f" }} lines of {{ $labels.node }} did not reach its log file within 15 minutes: it can''t be written, or not fast enough.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastloglineslost'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
+          incident_url: *incident
 
       - alert: HoldfastExportFails
         # A collector that is started again loses a message or two; this one goes on.
@@ -155,3 +166,4 @@ groups:
           description: '{{ $value | printf "%.0f" }} items ({{ $labels.signal }}) of {{ or $labels.node $labels.instance }} did not reach the OpenTelemetry collector in the last 5 minutes, and it has been so for 10 minutes. They are lost; the cluster itself is not concerned.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastexportfails'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
+          incident_url: *incident

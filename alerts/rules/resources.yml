@@ -17,6 +17,7 @@ groups:
           description: 'The 99th percentile of log syncs of {{ $labels.node }} has been above 0.5 s for 10 minutes; it is {{ $value | printf "%.2f" }} s. Every write waits for a sync on a majority.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastlogsyncslow'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster }}'
+          incident_url: &incident '{{ with $externalLabels.cluster_view }}{{ . }}/incidents{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=~%q, node=~%q})" $labels.cluster (or $labels.kind ".*") (or $labels.node ".*")) }}/{{ first . | label "id" }}{{ end }}{{ end }}'
 
       - alert: HoldfastLogSyncVerySlow
         expr: |
@@ -31,6 +32,7 @@ groups:
           description: 'The 99th percentile of log syncs of {{ $labels.node }} has been above 1 s for 10 minutes; it is {{ $value | printf "%.2f" }} s. Every write waits for a sync on a majority.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastlogsyncveryslow'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastPeerRttHigh
         expr: |
@@ -43,6 +45,7 @@ groups:
           description: 'The round trip between {{ $labels.node }} and {{ $labels.peer }} has not been below {{ $value | printf "%.2f" }} s for 5 minutes. Election time-outs must be ten times that.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastpeerrtthigh'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastDiskFillsUp
         expr: |
@@ -59,6 +62,7 @@ groups:
           description: 'As it has gone for the last hour, the disk of {{ $labels.node }} will be full within 4 hours. Below the limit on free space the node refuses writes.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastdiskfillsup'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastDiskNearlyFull
         expr: |
@@ -76,6 +80,7 @@ groups:
           description: '{{ $value | printf "%.1f" }} % of the disk of {{ $labels.node }} are free, less than 15 %.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastdisknearlyfull'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastDiskAtFloor
         expr: |
@@ -89,6 +94,7 @@ groups:
           description: 'The disk of {{ $labels.node }} has less free than disk_floor_percent or disk_reserve_mb leave. It takes no writes until there is room.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastdiskatfloor'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastMemoryHigh
         expr: |
@@ -103,6 +109,7 @@ groups:
           description: '{{ $labels.node }} uses {{ $value | printf "%.0f" }} % of max_memory_mb. At the limit it refuses new tasks.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastmemoryhigh'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
+          incident_url: *incident
 
       - alert: HoldfastDescriptorsHigh
         expr: |
@@ -119,6 +126,7 @@ groups:
           description: '{{ $labels.node }} has {{ $value | printf "%.0f" }} % of its file descriptors open.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastdescriptorshigh'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
+          incident_url: *incident
 
       - alert: HoldfastConnectionsRefused
         expr: |
@@ -132,3 +140,4 @@ groups:
           description: '{{ $labels.node }} has refused {{ $value | printf "%.0f" }} connections beyond max_concurrent_connections within 10 minutes.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastconnectionsrefused'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
+          incident_url: *incident

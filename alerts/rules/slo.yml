@@ -161,6 +161,7 @@ groups:
           description: '{{ $value | humanizePercentage }} of the submissions to job {{ $labels.job }} fail with a server''s error; 0.1 % may. At this pace the month''s budget is gone within days.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastwriteerrorsburnfast'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster }}'
+          incident_url: &incident '{{ with $externalLabels.cluster_view }}{{ . }}/incidents{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=~%q, node=~%q})" $labels.cluster (or $labels.kind ".*") (or $labels.node ".*")) }}/{{ first . | label "id" }}{{ end }}{{ end }}'
 
       - alert: HoldfastWriteErrorsBurnSlow
         expr: |
@@ -193,6 +194,7 @@ groups:
           description: '{{ $value | humanizePercentage }} of the submissions to job {{ $labels.job }} fail with a server''s error; 0.1 % may.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastwriteerrorsburnslow'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastWriteLatencyBurnFast
         expr: |
@@ -226,6 +228,7 @@ groups:
           description: '{{ $value | humanizePercentage }} of the submissions to job {{ $labels.job }} take longer than 0.25 s; 1 % may. At this pace the month''s budget is gone within days.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastwritelatencyburnfast'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastWriteLatencyBurnSlow
         expr: |
@@ -259,3 +262,4 @@ groups:
           description: '{{ $value | humanizePercentage }} of the submissions to job {{ $labels.job }} take longer than 0.25 s; 1 % may.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastwritelatencyburnslow'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident

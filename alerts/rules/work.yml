@@ -31,6 +31,7 @@ groups:
           description: '{{ $value }} tasks of job {{ $labels.job }} have waited for 2 minutes, and no worker is running.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastnoworkers'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-waiting?var-cluster={{ $labels.cluster }}'
+          incident_url: &incident '{{ with $externalLabels.cluster_view }}{{ . }}/incidents{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=~%q, node=~%q})" $labels.cluster (or $labels.kind ".*") (or $labels.node ".*")) }}/{{ first . | label "id" }}{{ end }}{{ end }}'
 
       - alert: HoldfastTasksUnplaceable
         # Without any worker all tasks are, and the alert above says it.
@@ -46,6 +47,7 @@ groups:
           description: '{{ $value }} tasks of job {{ $labels.job }} have waited for 2 minutes for a worker with {{ $labels.requirement }}. No running worker has that: they wait until one comes.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfasttasksunplaceable'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-waiting?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastBacklogGrows
         # A large run makes a long queue at once, and it gets shorter; this one gets longer.
@@ -65,6 +67,7 @@ groups:
           description: '{{ $value }} tasks of job {{ $labels.job }} wait for a free slot, and for 4 minutes there have been more and more. Every worker that could take them is busy: start more workers, or find out what holds them up.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastbackloggrows'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-waiting?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastTasksStartLate
         # For planning, and for nobody's sleep: a large run waits for its own tests.
@@ -80,6 +83,7 @@ groups:
           description: '{{ $value | humanizePercentage }} of the tasks that job {{ $labels.job }} started within the last hour had waited for more than 2 minutes; 5 % may. More slots would shorten the runs.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfasttasksstartlate'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-waiting?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastWorkerFails
         expr: |
@@ -92,6 +96,7 @@ groups:
           description: 'The last {{ $value }} tasks of worker {{ $labels.worker }} have failed, or all of their tests, while other workers had success. Stop it before it fails more runs (SIGTERM lets its tasks end), then look at its host: a variable, a service or a package is not as elsewhere.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastworkerfails'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-waiting?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
 
       - alert: HoldfastWorkerHeld
         expr: |
@@ -104,3 +109,4 @@ groups:
           description: 'A program, a directory or disk space is missing on the host of worker {{ $labels.worker }}. It gets no tasks; they run elsewhere. `holdfast doctor` says what it could not run.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastworkerheld'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-waiting?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident

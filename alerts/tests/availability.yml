@@ -46,6 +46,7 @@ tests:
               wakes: 'recovery'
             exp_annotations:
               dashboard_url: '/d/holdfast-raft?var-cluster=c1'
+              incident_url: ''
               description: 'For 30 seconds no coordinator of job coordinator has known a leader, or none has answered. Running tasks go on, their results wait at the workers.'
               runbook_url: 'docs/runbooks.md#holdfastnoleader'
               summary: 'The cluster has no leader; no task is accepted or assigned.'
@@ -79,6 +80,7 @@ tests:
               wakes: 'recovery'
             exp_annotations:
               dashboard_url: '/d/holdfast-raft?var-cluster=c1'
+              incident_url: ''
               description: 'For 30 seconds no coordinator of job coordinator has known a leader, or none has answered. Running tasks go on, their results wait at the workers. 3 of the coordinators do not answer.'
               runbook_url: 'docs/runbooks.md#holdfastnoleader'
               summary: 'The cluster has no leader; no task is accepted or assigned.'
@@ -170,6 +172,7 @@ tests:
               wakes: 'recovery'
             exp_annotations:
               dashboard_url: '/d/holdfast-overview?var-cluster=c1'
+              incident_url: ''
               description: 'Only 1 coordinators of job coordinator have answered for 3 minutes, fewer than a majority. The cluster can neither accept nor assign tasks until a majority runs with its old data.'
               runbook_url: 'docs/runbooks.md#holdfastinsufficientmembers'
               summary: 'Too few coordinators answer for a quorum.'
@@ -231,6 +234,7 @@ tests:
               wakes: 'recovery'
             exp_annotations:
               dashboard_url: '/d/holdfast-overview?var-cluster=c1'
+              incident_url: ''
               description: 'Only 2 coordinators of job coordinator have answered for 3 minutes, fewer than a majority. The cluster can neither accept nor assign tasks until a majority runs with its old data.'
               runbook_url: 'docs/runbooks.md#holdfastinsufficientmembers'
               summary: 'Too few coordinators answer for a quorum.'
@@ -261,6 +265,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-1'
+              incident_url: ''
               description: 'node-1 was started 4 times within 10 minutes, and the monitor found its process gone in between. Each time it serves again for a while; the end of its log says why it ended.'
               runbook_url: 'docs/runbooks.md#holdfastcrashloop'
               summary: 'Coordinator node-1 crashes again and again.'
@@ -294,6 +299,7 @@ tests:
               wakes: 'recovery'
             exp_annotations:
               dashboard_url: '/d/holdfast-overview?var-cluster=c1'
+              incident_url: ''
               description: 'b:9090 of job coordinator has not answered for most of the last 5 minutes. A cluster of three survives the loss of one, one of five the loss of two.'
               runbook_url: 'docs/runbooks.md#holdfastmembersdown'
               summary: 'Coordinator b:9090 is down, or comes and goes.'
@@ -331,6 +337,7 @@ tests:
               wakes: 'recovery'
             exp_annotations:
               dashboard_url: '/d/holdfast-overview?var-cluster=c2'
+              incident_url: ''
               description: 'd:9090 of job coordinator has not answered for most of the last 5 minutes. A cluster of three survives the loss of one, one of five the loss of two.'
               runbook_url: 'docs/runbooks.md#holdfastmembersdown'
               summary: 'Coordinator d:9090 is down, or comes and goes.'
@@ -353,6 +360,7 @@ tests:
               severity: 'critical'
             exp_annotations:
               dashboard_url: '/d/holdfast-overview?var-cluster='
+              incident_url: ''
               description: 'For 5 minutes no target has been a coordinator: the scrape config or the discovery is wrong, and no other alert can fire.'
               runbook_url: 'docs/runbooks.md#holdfasttargetsmissing'
               summary: 'Prometheus watches no coordinator.'
@@ -391,6 +399,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               dashboard_url: '/d/holdfast-raft?var-cluster=c1'
+              incident_url: ''
               description: 'For 10 minutes every coordinator of job coordinator that answers has been waiting for the others. A cluster is founded once all configured nodes answer with the same list.'
               runbook_url: 'docs/runbooks.md#holdfastnotfounded'
               summary: 'The cluster has not been founded.'
@@ -429,6 +438,7 @@ tests:
               wakes: 'recovery'
             exp_annotations:
               dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-1'
+              incident_url: ''
               description: 'node-1 of job coordinator has been in role failed for a minute. The process runs; role_detail in its status says why.'
               runbook_url: 'docs/runbooks.md#holdfastnodenotserving'
               summary: 'Coordinator node-1 does not take part in the cluster: it is failed.'
@@ -455,6 +465,7 @@ tests:
               wakes: 'recovery'
             exp_annotations:
               dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-1'
+              incident_url: ''
               description: 'node-1 of job coordinator has been in role suspect for a minute. The process runs; role_detail in its status says why.'
               runbook_url: 'docs/runbooks.md#holdfastnodenotserving'
               summary: 'Coordinator node-1 does not take part in the cluster: it is suspect.'
@@ -481,6 +492,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               dashboard_url: '/d/holdfast-raft?var-cluster=c1'
+              incident_url: ''
               description: '15 leader changes were seen by one coordinator of job coordinator within 15 minutes, and as many elections. Each one holds up writes for a moment; late heartbeats, slow disks and timers that are too short are the usual causes.'
               runbook_url: 'docs/runbooks.md#holdfasttoomanyleaderchanges'
               summary: 'The leader changes too often.'
@@ -535,6 +547,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               dashboard_url: '/d/holdfast-overview?var-cluster=c1'
+              incident_url: ''
               description: 'No monitor has answered for 2 minutes. The cluster may be healthy, but it is not being watched.'
               runbook_url: 'docs/runbooks.md#holdfastmonitorgone'
               summary: 'The monitor does not answer; anomalies are not seen.'
@@ -557,6 +570,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               dashboard_url: '/d/holdfast-overview?var-cluster='
+              incident_url: ''
               description: 'No monitor has answered for 2 minutes. The cluster may be healthy, but it is not being watched.'
               runbook_url: 'docs/runbooks.md#holdfastmonitorgone'
               summary: 'The monitor does not answer; anomalies are not seen.'
@@ -580,6 +594,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               dashboard_url: '/d/holdfast-overview?var-cluster=c1'
+              incident_url: ''
               description: 'Monitor m:9090 has ended no round for 3 minutes; what it shows is old.'
               runbook_url: 'docs/runbooks.md#holdfastmonitorstalled'
               summary: 'The monitor answers, but no longer looks at the cluster.'
@@ -604,6 +619,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               dashboard_url: '/d/holdfast-recovery?var-cluster=c1'
+              incident_url: ''
               description: 'No recovery daemon has answered for 2 minutes. The cluster may be healthy, but faults are not repaired automatically.'
               runbook_url: 'docs/runbooks.md#holdfastrecoverygone'
               summary: 'The recovery daemon does not answer; nothing is repaired.'
@@ -639,6 +655,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               dashboard_url: '/d/holdfast-recovery?var-cluster=c1'
+              incident_url: ''
               description: 'Recovery daemon m:9090 has ended no round for 7 minutes; nothing is repaired.'
               runbook_url: 'docs/runbooks.md#holdfastrecoverystalled'
               summary: 'The recovery daemon answers, but no longer looks at the cluster.'
@@ -658,6 +675,7 @@ tests:
               severity: 'info'
             exp_annotations:
               dashboard_url: '/d/holdfast-overview?var-cluster='
+              incident_url: ''
               description: 'This alert always fires. It goes to an outside service that alerts an operator when it stops arriving: then no other alert would arrive either.'
               runbook_url: 'docs/runbooks.md#holdfastwatchdog'
               summary: 'Prometheus and Alertmanager work.'
@@ -668,6 +686,7 @@ tests:
               severity: 'info'
             exp_annotations:
               dashboard_url: '/d/holdfast-overview?var-cluster='
+              incident_url: ''
               description: 'This alert always fires. It goes to an outside service that alerts an operator when it stops arriving: then no other alert would arrive either.'
               runbook_url: 'docs/runbooks.md#holdfastwatchdog'
               summary: 'Prometheus and Alertmanager work.'
@@ -701,6 +720,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               dashboard_url: '/d/holdfast-overview?var-cluster=c2'
+              incident_url: ''
               description: 'No monitor has answered for 2 minutes. The cluster may be healthy, but it is not being watched.'
               runbook_url: 'docs/runbooks.md#holdfastmonitorgone'
               summary: 'The monitor does not answer; anomalies are not seen.'
@@ -713,6 +733,7 @@ tests:
               severity: 'critical'
             exp_annotations:
               dashboard_url: '/d/holdfast-overview?var-cluster=c2'
+              incident_url: ''
               description: 'For 5 minutes no target has been a coordinator: the scrape config or the discovery is wrong, and no other alert can fire.'
               runbook_url: 'docs/runbooks.md#holdfasttargetsmissing'
               summary: 'Prometheus watches no coordinator.'

@@ -27,6 +27,7 @@ tests:
               description: "Do this.\n"
               runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
               dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              incident_url: ''
 
   - name: 'HoldfastNetworkPartition: news raises nothing, an incident carries its instruction'
     interval: 5s
@@ -50,6 +51,7 @@ tests:
               description: "Do this.\n"
               runbook_url: 'docs/runbooks.md#holdfastnetworkpartition'
               dashboard_url: '/d/holdfast-raft?var-cluster=c1'
+              incident_url: ''
 
   - name: 'HoldfastDatabaseCorruption: news raises nothing, an incident carries its instruction'
     interval: 5s
@@ -73,6 +75,7 @@ tests:
               description: "Do this.\n"
               runbook_url: 'docs/runbooks.md#holdfastdatabasecorruption'
               dashboard_url: '/d/holdfast-storage?var-cluster=c1'
+              incident_url: ''
 
   - name: 'HoldfastLogCorruption: news raises nothing, an incident carries its instruction'
     interval: 5s
@@ -96,6 +99,7 @@ tests:
               description: "Do this.\n"
               runbook_url: 'docs/runbooks.md#holdfastlogcorruption'
               dashboard_url: '/d/holdfast-storage?var-cluster=c1'
+              incident_url: ''
 
   - name: 'HoldfastSplitBrain: news raises nothing, an incident carries its instruction'
     interval: 5s
@@ -119,6 +123,7 @@ tests:
               description: "Do this.\n"
               runbook_url: 'docs/runbooks.md#holdfastsplitbrain'
               dashboard_url: '/d/holdfast-raft?var-cluster=c1'
+              incident_url: ''
 
   - name: 'HoldfastTermDivergence: news raises nothing, an incident carries its instruction'
     interval: 5s
@@ -142,6 +147,7 @@ tests:
               description: "Do this.\n"
               runbook_url: 'docs/runbooks.md#holdfasttermdivergence'
               dashboard_url: '/d/holdfast-raft?var-cluster=c1'
+              incident_url: ''
 
   - name: 'HoldfastStateDivergence: news raises nothing, an incident carries its instruction'
     interval: 5s
@@ -165,6 +171,7 @@ tests:
               description: "Do this.\n"
               runbook_url: 'docs/runbooks.md#holdfaststatedivergence'
               dashboard_url: '/d/holdfast-storage?var-cluster=c1'
+              incident_url: ''
 
   - name: 'HoldfastDeadlock: news raises nothing, an incident carries its instruction'
     interval: 5s
@@ -188,6 +195,7 @@ tests:
               description: "Do this.\n"
               runbook_url: 'docs/runbooks.md#holdfastdeadlock'
               dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              incident_url: ''
 
   - name: 'HoldfastResourceExhaustion: news raises nothing, an incident carries its instruction'
     interval: 5s
@@ -211,6 +219,7 @@ tests:
               description: "Do this.\n"
               runbook_url: 'docs/runbooks.md#holdfastresourceexhaustion'
               dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              incident_url: ''
 
   - name: 'HoldfastSlowFollower: news raises nothing, an incident carries its instruction'
     interval: 5s
@@ -234,6 +243,7 @@ tests:
               description: "Do this.\n"
               runbook_url: 'docs/runbooks.md#holdfastslowfollower'
               dashboard_url: '/d/holdfast-raft?var-cluster=c1'
+              incident_url: ''
 
   - name: 'HoldfastServiceOutage: news raises nothing, an incident carries its instruction'
     interval: 5s
@@ -257,6 +267,7 @@ tests:
               description: "Do this.\n"
               runbook_url: 'docs/runbooks.md#holdfastserviceoutage'
               dashboard_url: '/d/holdfast-overview?var-cluster=c1'
+              incident_url: ''
 
   - name: 'HoldfastRecoveryDown: news raises nothing, an incident carries its instruction'
     interval: 5s
@@ -280,6 +291,7 @@ tests:
               description: "Do this.\n"
               runbook_url: 'docs/runbooks.md#holdfastrecoverydown'
               dashboard_url: '/d/holdfast-recovery?var-cluster=c1'
+              incident_url: ''
 
   - name: 'HoldfastBadReport: news raises nothing, an incident carries its instruction'
     interval: 5s
@@ -303,6 +315,7 @@ tests:
               description: "Do this.\n"
               runbook_url: 'docs/runbooks.md#holdfastbadreport'
               dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              incident_url: ''
 
   - name: 'Silent until the daemon gives up; the latest instruction outlives the monitor'
     interval: 5s
@@ -333,6 +346,7 @@ tests:
               description: "holdfast repair retry node-2\nSeen: invalid config."
               runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
               dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              incident_url: ''
       - eval_time: 20m
         alertname: HoldfastProcessCrash
         exp_alerts:
@@ -342,6 +356,7 @@ tests:
               description: "holdfast repair retry node-2\nSeen: invalid config."
               runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
               dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              incident_url: ''
 
   - name: 'The repair of one node does not cover another'
     interval: 5s
@@ -362,6 +377,7 @@ tests:
               description: ""
               runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
               dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              incident_url: ''
 
   - name: 'A monitor that dies during a repair raises nothing'
     interval: 5s
@@ -395,6 +411,7 @@ tests:
               description: ""
               runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
               dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              incident_url: ''
 
   - name: 'An incident that comes and goes fires, unless it is repaired each time'
     interval: 5s
@@ -418,6 +435,7 @@ tests:
               description: ""
               runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
               dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              incident_url: ''
 
   - name: 'HoldfastWakeUp: at once without a monitor, and with news at every evaluation'
     interval: 5s
@@ -441,6 +459,7 @@ tests:
               description: "This alert is for the recovery daemon only. It also fires during a planned restart."
               runbook_url: 'docs/runbooks.md#holdfastwakeup'
               dashboard_url: '/d/holdfast-recovery?var-cluster=c1'
+              incident_url: ''
           - exp_labels: {cluster: c1, sign: reminder, severity: info, wakes: recovery}
             exp_annotations: *wake
       - eval_time: 15s
@@ -527,6 +546,7 @@ tests:
               description: "This alert is sent to no one. It inhibits the alerts that would report the same incident again."
               runbook_url: 'docs/runbooks.md#holdfastdiagnosed'
               dashboard_url: '/d/holdfast-recovery?var-cluster=c1'
+              incident_url: ''
       - eval_time: 1m
         alertname: HoldfastDiagnosed
         exp_alerts:
@@ -588,6 +608,7 @@ tests:
               wakes: 'recovery'
             exp_annotations:
               dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              incident_url: ''
               description: ''
               runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
               summary: 'Process Crash on node-2.'
@@ -603,6 +624,7 @@ tests:
               wakes: 'recovery'
             exp_annotations:
               dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              incident_url: ''
               description: ''
               runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
               summary: 'Process Crash on node-2.'
@@ -618,6 +640,7 @@ tests:
               wakes: 'recovery'
             exp_annotations:
               dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              incident_url: ''
               description: ''
               runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
               summary: 'Process Crash on node-2.'
@@ -643,6 +666,7 @@ tests:
               wakes: 'recovery'
             exp_annotations:
               dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              incident_url: ''
               description: ''
               runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
               summary: 'Process Crash on node-2.'
@@ -668,6 +692,7 @@ tests:
               wakes: 'recovery'
             exp_annotations:
               dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              incident_url: ''
               description: ''
               runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
               summary: 'Process Crash on node-2.'
@@ -695,6 +720,7 @@ tests:
               wakes: 'recovery'
             exp_annotations:
               dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              incident_url: ''
               description: ''
               runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
               summary: 'Process Crash on node-2.'
@@ -722,6 +748,7 @@ tests:
               wakes: 'recovery'
             exp_annotations:
               dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              incident_url: ''
               description: ''
               runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
               summary: 'Process Crash on node-2.'
@@ -737,6 +764,7 @@ tests:
               wakes: 'recovery'
             exp_annotations:
               dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              incident_url: ''
               description: ''
               runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
               summary: 'Process Crash on node-2.'
@@ -764,6 +792,7 @@ tests:
               wakes: 'recovery'
             exp_annotations:
               dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              incident_url: ''
               description: ''
               runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
               summary: 'Process Crash on node-2.'
@@ -790,6 +819,7 @@ tests:
               wakes: 'recovery'
             exp_annotations:
               dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-1'
+              incident_url: ''
               description: 'node-1 says itself that its log thread has been in one piece of work for more than 10 seconds. Seen without the monitor.'
               runbook_url: 'docs/runbooks.md#holdfastnodestuck'
               summary: 'The log thread of node-1 stands still.'
@@ -835,6 +865,7 @@ tests:
               wakes: 'recovery'
             exp_annotations:
               dashboard_url: '/d/holdfast-storage?var-cluster=c1'
+              incident_url: ''
               description: 'The last check of the db of node-1 found damage. Seen without the monitor.'
               runbook_url: 'docs/runbooks.md#holdfastintegritydamaged'
               summary: 'node-1 has found damage in its db.'
@@ -851,6 +882,7 @@ tests:
               wakes: 'recovery'
             exp_annotations:
               dashboard_url: '/d/holdfast-storage?var-cluster=c1'
+              incident_url: ''
               description: 'The last check of the db of node-1 found damage. Seen without the monitor.'
               runbook_url: 'docs/runbooks.md#holdfastintegritydamaged'
               summary: 'node-1 has found damage in its db.'
@@ -891,6 +923,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               dashboard_url: '/d/holdfast-raft?var-cluster=c1'
+              incident_url: ''
               description: 'For a minute node-1 has had no connection to 1 of its peers, though every coordinator answers Prometheus. Seen without the monitor.'
               runbook_url: 'docs/runbooks.md#holdfastpeerscutoff'
               summary: 'node-1 does not reach 1 of its peers.'
@@ -902,6 +935,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               dashboard_url: '/d/holdfast-raft?var-cluster=c1'
+              incident_url: ''
               description: 'For a minute node-2 has had no connection to 1 of its peers, though every coordinator answers Prometheus. Seen without the monitor.'
               runbook_url: 'docs/runbooks.md#holdfastpeerscutoff'
               summary: 'node-2 does not reach 1 of its peers.'
@@ -948,6 +982,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               dashboard_url: '/d/holdfast-raft?var-cluster=c1'
+              incident_url: ''
               description: 'For 2 minutes node-2 has been more than 1,000 entries behind the leader; it is 5000 now. Seen without the monitor.'
               runbook_url: 'docs/runbooks.md#holdfastfollowerlags'
               summary: 'node-2 is 5000 log entries behind.'
@@ -1007,6 +1042,7 @@ tests:
               wakes: 'recovery'
             exp_annotations:
               dashboard_url: '/d/holdfast-storage?var-cluster=c1'
+              incident_url: ''
               description: 'For a minute the database of node-1 has taken no writes. Tasks go on; finished tasks can''t be looked up there.'
               runbook_url: 'docs/runbooks.md#holdfaststoreunhealthy'
               summary: 'DuckDB of node-1 takes no writes.'
@@ -1031,6 +1067,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               dashboard_url: '/d/holdfast-storage?var-cluster=c1'
+              incident_url: ''
               description: 'For 10 minutes the database of node-1 has been more than 100,000 entries behind what is applied. The log can''t be shortened before it has caught up.'
               runbook_url: 'docs/runbooks.md#holdfaststorelags'
               summary: 'DuckDB of node-1 is 200000 entries behind.'
@@ -1058,6 +1095,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-1'
+              incident_url: ''
               description: 'For a minute the wall clocks of node-1 and node-2 have been 0.70 s apart, more than 0.25 s. Leases and elections do not use the wall clock; timestamps, logs and tokens do.'
               runbook_url: 'docs/runbooks.md#holdfastclockoffset'
               summary: 'The clocks of node-1 and node-2 are 0.70 s apart.'
@@ -1081,6 +1119,7 @@ tests:
               wakes: 'recovery'
             exp_annotations:
               dashboard_url: '/d/holdfast-storage?var-cluster=c1'
+              incident_url: ''
               description: 'The last check of the log of node-1 found damage. Seen without the monitor.'
               runbook_url: 'docs/runbooks.md#holdfastintegritydamaged'
               summary: 'node-1 has found damage in its log.'

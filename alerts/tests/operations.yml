@@ -25,6 +25,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               dashboard_url: '/d/holdfast-storage?var-cluster=c1'
+              incident_url: ''
               description: 'The last backup of job coordinator was sent 27 hours ago; one a day is expected.'
               runbook_url: 'docs/runbooks.md#holdfastbackuptooold'
               summary: 'The last backup is too old.'
@@ -64,6 +65,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               dashboard_url: '/d/holdfast-storage?var-cluster=c1'
+              incident_url: ''
               description: 'The coordinators of job coordinator have been running for more than 26 hours and have sent no backup.'
               runbook_url: 'docs/runbooks.md#holdfastbackupmissing'
               summary: 'No backup was ever made of this cluster.'
@@ -103,6 +105,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-1'
+              incident_url: ''
               description: 'The certificate of node-1 ends in 10.0 days. A new one counts without a restart.'
               runbook_url: 'docs/runbooks.md#holdfastcertificateexpires'
               summary: 'The certificate of node-1 expires soon.'
@@ -123,6 +126,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node='
+              incident_url: ''
               description: 'The certificate of m:8090 ends in 10.0 days. A new one counts without a restart.'
               runbook_url: 'docs/runbooks.md#holdfastcertificateexpires'
               summary: 'The certificate of m:8090 expires soon.'
@@ -160,6 +164,7 @@ tests:
               severity: 'critical'
             exp_annotations:
               dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-1'
+              incident_url: ''
               description: 'The certificate of node-1 ends in 2.0 days; then no client can connect to it.'
               runbook_url: 'docs/runbooks.md#holdfastcertificateexpiresnow'
               summary: 'The certificate of node-1 is about to expire, or has.'
@@ -196,6 +201,7 @@ tests:
               severity: 'critical'
             exp_annotations:
               dashboard_url: '/d/holdfast-recovery?var-cluster=c1'
+              incident_url: ''
               description: 'Recovery daemon r:9090 acts only on what it could write down first; its audit has refused writes for a minute.'
               runbook_url: 'docs/runbooks.md#holdfastrecoveryhalted'
               summary: 'The recovery daemon can''t write its audit, and repairs nothing.'
@@ -219,6 +225,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               dashboard_url: '/d/holdfast-recovery?var-cluster=c1'
+              incident_url: ''
               description: 'Nothing is repaired while the brake of r:9090 is on. It may have been forgotten.'
               runbook_url: 'docs/runbooks.md#holdfastrecoverybrakeon'
               summary: 'The brake of the recovery daemon has been on for an hour.'
@@ -241,6 +248,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               dashboard_url: '/d/holdfast-overview?var-cluster=c1'
+              incident_url: ''
               description: 'The cluster of job coordinator accepts and assigns no tasks: it has been in maintenance for 4 hours. It may have been forgotten.'
               runbook_url: 'docs/runbooks.md#holdfastmaintenanceforgotten'
               summary: 'The cluster has been in maintenance for 4 hours.'
@@ -265,6 +273,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               dashboard_url: '/d/holdfast-storage?var-cluster=c1'
+              incident_url: ''
               description: '2 snapshots of node-1 have failed within 30 minutes. Its log grows until one succeeds.'
               runbook_url: 'docs/runbooks.md#holdfastsnapshotsfail'
               summary: 'node-1 can''t write snapshots.'
@@ -287,6 +296,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               dashboard_url: '/d/holdfast-raft?var-cluster=c1'
+              incident_url: ''
               description: '1 voters of job coordinator neither answer nor are named in a node''s config. Each one weakens the quorum until it is removed.'
               runbook_url: 'docs/runbooks.md#holdfastmemberforgotten'
               summary: 'A voter neither answers nor stands in the configs.'
@@ -315,6 +325,7 @@ tests:
               severity: 'info'
             exp_annotations:
               dashboard_url: '/d/holdfast-overview?var-cluster=c1'
+              incident_url: ''
               description: '2 versions have run in job coordinator for an hour. New behaviour waits until every node runs the newer one.'
               runbook_url: 'docs/runbooks.md#holdfastversionsdiffer'
               summary: 'Coordinators run different versions.'
@@ -355,6 +366,7 @@ tests:
               severity: 'info'
             exp_annotations:
               dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-1'
+              incident_url: ''
               description: '12 lines of node-1 did not reach its log file within 15 minutes: it can''t be written, or not fast enough.'
               runbook_url: 'docs/runbooks.md#holdfastloglineslost'
               summary: 'node-1 loses log lines.'
@@ -383,6 +395,7 @@ tests:
               signal: 'traces'
             exp_annotations:
               dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node='
+              incident_url: ''
               description: '80 items (traces) of m:8090 did not reach the OpenTelemetry collector in the last 5 minutes, and it has been so for 10 minutes. They are lost; the cluster itself is not concerned.'
               runbook_url: 'docs/runbooks.md#holdfastexportfails'
               summary: 'm:8090 can''t export its traces.'

@@ -37,6 +37,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               dashboard_url: '/d/holdfast-storage?var-cluster=c1'
+              incident_url: ''
               description: 'The 99th percentile of log syncs of node-1 has been above 0.5 s for 10 minutes; it is 0.99 s. Every write waits for a sync on a majority.'
               runbook_url: 'docs/runbooks.md#holdfastlogsyncslow'
               summary: 'Log syncs of node-1 are slow.'
@@ -98,6 +99,7 @@ tests:
               severity: 'critical'
             exp_annotations:
               dashboard_url: '/d/holdfast-storage?var-cluster=c1'
+              incident_url: ''
               description: 'The 99th percentile of log syncs of node-1 has been above 1 s for 10 minutes; it is 2.48 s. Every write waits for a sync on a majority.'
               runbook_url: 'docs/runbooks.md#holdfastlogsyncveryslow'
               summary: 'Log syncs of node-1 are slow.'
@@ -148,6 +150,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               dashboard_url: '/d/holdfast-raft?var-cluster=c1'
+              incident_url: ''
               description: 'The round trip between node-1 and node-2 has not been below 0.30 s for 5 minutes. Election time-outs must be ten times that.'
               runbook_url: 'docs/runbooks.md#holdfastpeerrtthigh'
               summary: 'The round trip from node-1 to node-2 is long.'
@@ -187,6 +190,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               dashboard_url: '/d/holdfast-storage?var-cluster=c1'
+              incident_url: ''
               description: 'As it has gone for the last hour, the disk of node-1 will be full within 4 hours. Below the limit on free space the node refuses writes.'
               runbook_url: 'docs/runbooks.md#holdfastdiskfillsup'
               summary: 'The disk of node-1 will be full within 4 hours.'
@@ -228,6 +232,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               dashboard_url: '/d/holdfast-storage?var-cluster=c1'
+              incident_url: ''
               description: '10.0 % of the disk of node-1 are free, less than 15 %.'
               runbook_url: 'docs/runbooks.md#holdfastdisknearlyfull'
               summary: 'The disk of node-1 is nearly full.'
@@ -253,6 +258,7 @@ tests:
               wakes: 'recovery'
             exp_annotations:
               dashboard_url: '/d/holdfast-storage?var-cluster=c1'
+              incident_url: ''
               description: 'The disk of node-1 has less free than disk_floor_percent or disk_reserve_mb leave. It takes no writes until there is room.'
               runbook_url: 'docs/runbooks.md#holdfastdiskatfloor'
               summary: 'node-1 refuses writes: free disk space is below the limit.'
@@ -294,6 +300,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-1'
+              incident_url: ''
               description: 'node-1 uses 95 % of max_memory_mb. At the limit it refuses new tasks.'
               runbook_url: 'docs/runbooks.md#holdfastmemoryhigh'
               summary: 'node-1 is near its memory limit.'
@@ -327,6 +334,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-1'
+              incident_url: ''
               description: 'node-1 has 90 % of its file descriptors open.'
               runbook_url: 'docs/runbooks.md#holdfastdescriptorshigh'
               summary: 'node-1 runs out of file descriptors.'
@@ -351,6 +359,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-1'
+              incident_url: ''
               description: 'node-1 has refused 30 connections beyond max_concurrent_connections within 10 minutes.'
               runbook_url: 'docs/runbooks.md#holdfastconnectionsrefused'
               summary: 'node-1 refuses connections.'

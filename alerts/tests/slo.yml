@@ -27,6 +27,7 @@ tests:
               severity: 'critical'
             exp_annotations:
               dashboard_url: '/d/holdfast-overview?var-cluster=c1'
+              incident_url: ''
               description: '2% of the submissions to job coordinator fail with a server''s error; 0.1 % may. At this pace the month''s budget is gone within days.'
               runbook_url: 'docs/runbooks.md#holdfastwriteerrorsburnfast'
               summary: 'Writes fail: the error budget of the month is gone in days.'
@@ -83,6 +84,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               dashboard_url: '/d/holdfast-overview?var-cluster=c1'
+              incident_url: ''
               description: '0.4% of the submissions to job coordinator fail with a server''s error; 0.1 % may.'
               runbook_url: 'docs/runbooks.md#holdfastwriteerrorsburnslow'
               summary: 'Writes fail a little too often.'
@@ -123,6 +125,7 @@ tests:
               severity: 'critical'
             exp_annotations:
               dashboard_url: '/d/holdfast-overview?var-cluster=c1'
+              incident_url: ''
               description: '20% of the submissions to job coordinator take longer than 0.25 s; 1 % may. At this pace the month''s budget is gone within days.'
               runbook_url: 'docs/runbooks.md#holdfastwritelatencyburnfast'
               summary: 'Writes are slow: the latency budget of the month is gone in days.'
@@ -163,6 +166,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               dashboard_url: '/d/holdfast-overview?var-cluster=c1'
+              incident_url: ''
               description: '4% of the submissions to job coordinator take longer than 0.25 s; 1 % may.'
               runbook_url: 'docs/runbooks.md#holdfastwritelatencyburnslow'
               summary: 'Writes are a little too often slow.'

@@ -31,6 +31,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               dashboard_url: '/d/holdfast-waiting?var-cluster=c1'
+              incident_url: ''
               description: '5 tasks of job coordinator have waited for 2 minutes, and no worker is running.'
               runbook_url: 'docs/runbooks.md#holdfastnoworkers'
               summary: 'Tasks wait, and no worker is there.'
@@ -73,6 +74,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               dashboard_url: '/d/holdfast-waiting?var-cluster=c1'
+              incident_url: ''
               description: '8 tasks of job coordinator have waited for 2 minutes for a worker with gpu=a100. No running worker has that: they wait until one comes.'
               runbook_url: 'docs/runbooks.md#holdfasttasksunplaceable'
               summary: 'No worker can take tasks that want gpu=a100.'
@@ -97,6 +99,7 @@ tests:
               severity: 'warning'
             exp_annotations:
               dashboard_url: '/d/holdfast-waiting?var-cluster=c1'
+              incident_url: ''
               description: '38 tasks of job coordinator wait for a free slot, and for 4 minutes there have been more and more. Every worker that could take them is busy: start more workers, or find out what holds them up.'
               runbook_url: 'docs/runbooks.md#holdfastbackloggrows'
               summary: 'Tasks come faster than workers end them.'
@@ -138,6 +141,7 @@ tests:
               worker: 'anna'
             exp_annotations:
               dashboard_url: '/d/holdfast-waiting?var-cluster=c1'
+              incident_url: ''
               description: 'A program, a directory or disk space is missing on the host of worker anna. It gets no tasks; they run elsewhere. `holdfast doctor` says what it could not run.'
               runbook_url: 'docs/runbooks.md#holdfastworkerheld'
               summary: 'Worker anna can''t run what other workers can.'
@@ -161,6 +165,7 @@ tests:
               worker: 'anna'
             exp_annotations:
               dashboard_url: '/d/holdfast-waiting?var-cluster=c1'
+              incident_url: ''
               description: 'The last 13 tasks of worker anna have failed, or all of their tests, while other workers had success. Stop it before it fails more runs (SIGTERM lets its tasks end), then look at its host: a variable, a service or a package is not as elsewhere.'
               runbook_url: 'docs/runbooks.md#holdfastworkerfails'
               summary: 'Everything fails on worker anna.'
@@ -170,7 +175,10 @@ tests:
     external_labels:
       runbooks: https://docs.example.com/runbooks.md
       grafana: https://grafana.example.com
+      cluster_view: https://monitor.example.com
     input_series:
+      - series: 'holdfast_monitor_incident_start_timestamp_seconds{cluster="c1", kind="deadlock", node="node-1", id="deadlock-node-1-7"}'
+        values: '7+0x200'
       - series: 'holdfast_task_queue_wait_seconds_bucket{cluster="c1", job="coordinator", instance="a:9090", node="node-1", type="tests", le="120"}'
         values: '0+9x200'
       - series: 'holdfast_task_queue_wait_seconds_count{cluster="c1", job="coordinator", instance="a:9090", node="node-1", type="tests"}'
@@ -192,6 +200,7 @@ tests:
               severity: 'info'
             exp_annotations:
               dashboard_url: 'https://grafana.example.com/d/holdfast-waiting?var-cluster=c1'
+              incident_url: 'https://monitor.example.com/incidents/deadlock-node-1-7'
               description: '10% of the tasks that job coordinator started within the last hour had waited for more than 2 minutes; 5 % may. More slots would shorten the runs.'
               runbook_url: 'https://docs.example.com/runbooks.md#holdfasttasksstartlate'
               summary: 'Tasks wait long for a worker.'

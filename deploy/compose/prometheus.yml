@@ -4,13 +4,14 @@ global:
   evaluation_interval: 5s
   external_labels:
     grafana: http://127.0.0.1:3000
+    cluster_view: http://127.0.0.1:8090
 
 rule_files:
   - rules/*.yml
 
 alerting:
   alert_relabel_configs:
-    - regex: grafana
+    - regex: grafana|cluster_view
       action: labeldrop
   alertmanagers:
     - static_configs:

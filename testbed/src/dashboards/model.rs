@@ -147,10 +147,12 @@ pub fn full(expression: &str) -> String {
 const LEADER_CHANGES: &str = "increase(holdfast_raft_leader_changes_total{$m}[$__rate_interval]) > 0";
 /// When the recovery daemon last acted, as milliseconds.
 const REPAIRS: &str = "(holdfast_recovery_last_action_timestamp_seconds{$c} > 0) * 1000";
+const INCIDENTS: &str =
+    "min by (kind, node, id) (holdfast_monitor_incident_start_timestamp_seconds{$c}) * 1000";
 
 /// The queries of the marks on every chart.
-pub fn annotation_queries() -> [String; 2] {
-    [full(LEADER_CHANGES), full(REPAIRS)]
+pub fn annotation_queries() -> [String; 3] {
+    [full(LEADER_CHANGES), full(REPAIRS), full(INCIDENTS)]
 }
 
 impl Board {
@@ -430,5 +432,6 @@ fn annotations() -> Value {
     json!([
         mark("Leader changes", "orange", LEADER_CHANGES, "leader changed", false,),
         mark("Repairs", "blue", REPAIRS, "repair step", true,),
+        mark("Incidents", "red", INCIDENTS, "{{kind}} {{node}}: /incidents/{{id}}", true,),
     ])
 }

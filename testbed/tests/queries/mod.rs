@@ -8,7 +8,8 @@ use testbed::wait;
 const LIMIT: Duration = Duration::from_secs(120);
 
 /// Metrics that have no series before something goes wrong.
-const OF_FAULTS: [&str; 8] = [
+const OF_FAULTS: [&str; 9] = [
+    "holdfast_monitor_incident_start_timestamp_seconds",
     "holdfast_monitor_anomalies",
     "holdfast_monitor_detection_delay_seconds",
     "holdfast_monitor_scrape_failures_total",
