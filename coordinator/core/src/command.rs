@@ -9,6 +9,8 @@
 //! Invariant: everything that decides what `apply` does is in the entry. No clock, no config and
 //! no random source is asked when it is applied.
 
+pub(crate) mod format1;
+
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -378,7 +380,7 @@ pub enum Reply {
 pub enum DecodeError {
     /// A newer program wrote it.
     #[error(
-        "the entry has format {found}, this program reads format {BATCH_VERSION}: use the version of the program that wrote it"
+        "the entry has format {found}, this program reads formats 1 to {BATCH_VERSION}: use the version of the program that wrote it"
     )]
     Version {
         /// The version byte.
@@ -438,6 +440,8 @@ impl Command {
 /// One log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Batch {
+    /// The format it was written in, which decides the rules that apply to it.
+    pub format: u8,
     /// The leader's time.
     pub stamp: Stamp,
     /// The commands, in order.
@@ -460,7 +464,8 @@ impl Batch {
     /// The time of an entry, without decoding its commands.
     pub fn stamp(data: &[u8]) -> Option<Stamp> {
         let (version, rest) = data.split_first()?;
-        (*version == BATCH_VERSION)
+        (format1::VERSION..=BATCH_VERSION)
+            .contains(version)
             .then(|| postcard::take_from_bytes::<Stamp>(rest).ok())?
             .map(|(stamp, _)| stamp)
     }
@@ -469,7 +474,7 @@ impl Batch {
     pub fn decode(data: &[u8]) -> Result<Batch, DecodeError> {
         let malformed = |e: postcard::Error| DecodeError::Malformed(e.to_string());
         let (version, rest) = data.split_first().ok_or_else(|| DecodeError::Malformed("empty".into()))?;
-        if *version != BATCH_VERSION {
+        if !(format1::VERSION..=BATCH_VERSION).contains(version) {
             return Err(DecodeError::Version { found: *version });
         }
         let ((stamp, count), mut rest) =
@@ -484,13 +489,18 @@ impl Batch {
             if number >= Command::KINDS {
                 return Err(DecodeError::UnknownCommand { number });
             }
-            let (command, after) = postcard::take_from_bytes(rest).map_err(malformed)?;
+            let decoded = match *version {
+                format1::VERSION => postcard::take_from_bytes::<format1::CommandV1>(rest)
+                    .map(|(old, after)| (old.into(), after)),
+                _ => postcard::take_from_bytes(rest),
+            };
+            let (command, after) = decoded.map_err(malformed)?;
             commands.push(command);
             rest = after;
         }
         if !rest.is_empty() {
             return Err(DecodeError::Malformed(format!("{} bytes after the last command", rest.len())));
         }
-        Ok(Batch { stamp, commands })
+        Ok(Batch { format: *version, stamp, commands })
     }
 }

@@ -33,6 +33,16 @@ pub enum StoreError {
         /// Ours.
         known: u32,
     },
+    /// The file has an older schema, and its migration failed.
+    #[error(
+        "database {path} can't be migrated from schema 1 ({why}); it keeps its rows. The migration needs space for a copy of the file, and runs again when the node restarts"
+    )]
+    Migration {
+        /// The file.
+        path: PathBuf,
+        /// What failed.
+        why: String,
+    },
     /// The file is ours and can't be read.
     #[error("database {path} is damaged ({why}): it must be quarantined and rebuilt")]
     Corrupt {
@@ -104,7 +114,10 @@ pub enum StoreError {
 impl StoreError {
     /// True where the file is another program's or another version's.
     pub(super) fn is_not_ours(&self) -> bool {
-        matches!(self, StoreError::Foreign { .. } | StoreError::SchemaVersion { .. })
+        matches!(
+            self,
+            StoreError::Foreign { .. } | StoreError::SchemaVersion { .. } | StoreError::Migration { .. }
+        )
     }
 
     /// True where a file that can be opened can't be worked with, and neither disk nor memory is why.

@@ -23,6 +23,7 @@ mod content;
 mod error;
 mod history;
 mod maintenance;
+mod migration;
 pub mod quarantine;
 mod query;
 mod rebuild;

@@ -179,9 +179,14 @@ fn same(table: &str) -> &'static str {
 
 fn import(connection: &Connection, table: &str, file: &Path) -> Result<u64, StoreError> {
     super::history::must_be_a_slice(connection, table, file)?;
+    let file = super::history::quoted(file);
+    // In a backup of schema 1, tasks belong to no run.
+    let sql = format!("SELECT count(*) = 0 FROM parquet_schema({file}) WHERE name = 'run'");
+    let lacks_run = table == "tasks"
+        && connection.query_row(&sql, [], |row| row.get(0)).tried("read a slice's columns")?;
+    let columns = if lacks_run { "*, 0" } else { "*" };
     let sql = format!(
-        "INSERT INTO {table} SELECT * FROM read_parquet({}) s WHERE NOT EXISTS (SELECT 1 FROM {table} t WHERE {})",
-        super::history::quoted(file),
+        "INSERT INTO {table} SELECT {columns} FROM read_parquet({file}) s WHERE NOT EXISTS (SELECT 1 FROM {table} t WHERE {})",
         same(table)
     );
     Ok(connection.execute(&sql, []).tried("import a peer's history")? as u64)

@@ -44,6 +44,17 @@ CREATE TABLE results (
 CREATE TABLE reopened (
     log_index UBIGINT NOT NULL, place UINTEGER NOT NULL, seq UBIGINT NOT NULL, task_id VARCHAR NOT NULL,
     reopened_at TIMESTAMP NOT NULL);
+CREATE TABLE workers (
+    log_index UBIGINT NOT NULL, place UINTEGER NOT NULL, worker_id VARCHAR NOT NULL, state VARCHAR NOT NULL,
+    slots UINTEGER NOT NULL, labels VARCHAR NOT NULL, resources VARCHAR NOT NULL, types VARCHAR NOT NULL,
+    host VARCHAR, registered_at TIMESTAMP NOT NULL, changed_at TIMESTAMP NOT NULL);
+CREATE TABLE events (
+    log_index UBIGINT NOT NULL, place UINTEGER NOT NULL, happened_at TIMESTAMP NOT NULL,
+    kind VARCHAR NOT NULL, subject VARCHAR NOT NULL, detail VARCHAR NOT NULL);
+";
+
+/// The tables that schema 2 added.
+pub(super) const RUN_TABLES_SQL: &str = "
 CREATE TABLE tests (
     log_index UBIGINT NOT NULL, place UINTEGER NOT NULL, seq UBIGINT NOT NULL, number UINTEGER NOT NULL,
     run UBIGINT NOT NULL, task_id VARCHAR NOT NULL, test VARCHAR NOT NULL, outcome VARCHAR NOT NULL,
@@ -52,13 +63,6 @@ CREATE TABLE tests (
 CREATE TABLE runs (
     log_index UBIGINT NOT NULL, place UINTEGER NOT NULL, run UBIGINT NOT NULL, run_id VARCHAR NOT NULL,
     project VARCHAR, state VARCHAR NOT NULL, record VARCHAR NOT NULL, changed_at TIMESTAMP NOT NULL);
-CREATE TABLE workers (
-    log_index UBIGINT NOT NULL, place UINTEGER NOT NULL, worker_id VARCHAR NOT NULL, state VARCHAR NOT NULL,
-    slots UINTEGER NOT NULL, labels VARCHAR NOT NULL, resources VARCHAR NOT NULL, types VARCHAR NOT NULL,
-    host VARCHAR, registered_at TIMESTAMP NOT NULL, changed_at TIMESTAMP NOT NULL);
-CREATE TABLE events (
-    log_index UBIGINT NOT NULL, place UINTEGER NOT NULL, happened_at TIMESTAMP NOT NULL,
-    kind VARCHAR NOT NULL, subject VARCHAR NOT NULL, detail VARCHAR NOT NULL);
 ";
 
 const META_SQL: &str = "
@@ -156,10 +160,21 @@ pub(super) fn open(path: &Path, options: &StoreOptions) -> Result<Open, StoreErr
     let marked = std::fs::read_to_string(&mark_path).is_ok_and(|text| text.starts_with(APPLICATION));
     let ours = marked || bytes == 0;
     let mut mark = take_mark(path, &mark_path)?;
-    let opened = connect(path, options, ours).and_then(|connection| {
-        let (applied_index, rows) = check(&connection, path, marked)?;
-        Ok((connection, applied_index, rows))
-    });
+    let attempt = || {
+        connect(path, options, ours).and_then(|connection| {
+            let (applied_index, rows) = check(&connection, path, marked)?;
+            Ok((connection, applied_index, rows))
+        })
+    };
+    let opened = match attempt() {
+        // The path may be a link to another disk, where the file has to stay.
+        Err(StoreError::SchemaVersion { found: 1, .. }) => path
+            .canonicalize()
+            .map_err(|e| StoreError::io("resolve", path, e))
+            .and_then(|file| super::migration::from_schema_1(&file, options))
+            .and_then(|()| attempt()),
+        other => other,
+    };
     match opened {
         Ok((connection, applied_index, rows)) => {
             if !marked {
@@ -191,7 +206,7 @@ fn take_mark(path: &Path, mark_path: &Path) -> Result<File, StoreError> {
     Ok(file)
 }
 
-fn connect(path: &Path, options: &StoreOptions, ours: bool) -> Result<Connection, StoreError> {
+pub(super) fn connect(path: &Path, options: &StoreOptions, ours: bool) -> Result<Connection, StoreError> {
     let open = |why: String| StoreError::Open { path: path.to_owned(), why };
     let config = config(options).map_err(|e| open(e.to_string()))?;
     let opened = program::descriptors::with_one_free(|| Connection::open_with_flags(path, config));
@@ -246,7 +261,7 @@ fn check(
     let count = "SELECT count(*) FROM duckdb_tables() WHERE NOT temporary AND NOT internal";
     let tables: u64 = connection.query_row(count, [], |row| row.get(0)).map_err(failed)?;
     if tables == 0 {
-        let sql = format!("BEGIN; {TABLES_SQL} {META_SQL} COMMIT;");
+        let sql = format!("BEGIN; {TABLES_SQL} {RUN_TABLES_SQL} {META_SQL} COMMIT;");
         connection.execute_batch(&sql).tried("create the tables")?;
     }
     let count = "SELECT count(*) FROM duckdb_tables() WHERE NOT internal AND table_name = 'meta'";
@@ -298,7 +313,7 @@ fn mark_path(path: &Path) -> PathBuf {
     with_suffix(path, ".owner")
 }
 
-fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+pub(super) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(suffix);
     PathBuf::from(name)

@@ -244,9 +244,13 @@ impl Machine {
         let (made, attempt) = (task.attempt - task.uncounted, task.attempt);
         let not_run = end.outcome == AttemptOutcome::NotRun;
         let passed_on = not_run && self.passes_on(task, &worker_id);
-        let state = if passed_on { TaskState::Pending } else { self.state_after(task, end.outcome) };
+        let counts_as = match end.outcome {
+            AttemptOutcome::LeaseExpired if self.format1_rules => AttemptOutcome::Failed,
+            outcome => outcome,
+        };
+        let state = if passed_on { TaskState::Pending } else { self.state_after(task, counts_as) };
         let no_verdict =
-            passed_on || matches!(end.outcome, AttemptOutcome::LeaseExpired | AttemptOutcome::HandedBack);
+            passed_on || matches!(counts_as, AttemptOutcome::LeaseExpired | AttemptOutcome::HandedBack);
         let could_not = task.not_run_on.clone();
         self.leases.remove(&token);
         if let Some(worker) = self.workers.get_mut(&worker_id) {

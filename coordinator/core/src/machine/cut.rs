@@ -83,9 +83,15 @@ pub struct Cut {
     pub(crate) head: Head,
     pub(crate) workers: Vec<Worker>,
     pub(crate) runs: Vec<Run>,
+    migrating: bool,
 }
 
 impl Cut {
+    /// Whether its snapshot will replace files of format 1.
+    pub fn is_migrating(&self) -> bool {
+        self.migrating
+    }
+
     /// Index of the last entry in it.
     pub fn index(&self) -> u64 {
         self.head.applied_index
@@ -198,7 +204,7 @@ impl Machine {
 
     pub(super) fn cut_of(&self, id: u64) -> Cut {
         let (workers, runs) = (self.workers.values().cloned().collect(), self.runs.all().cloned().collect());
-        Cut { id, head: Head::of(self), workers, runs }
+        Cut { id, head: Head::of(self), workers, runs, migrating: self.migrating }
     }
 
     /// The next tasks of a cut; empty at its end, none where the cut was given up for another.

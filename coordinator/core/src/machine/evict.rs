@@ -63,7 +63,7 @@ impl Machine {
     /// True where finished tasks are more than memory may hold, or larger.
     fn has_surplus(&self) -> bool {
         self.tasks.finished_len() > self.limits.finished_tasks
-            || self.tasks.finished_bytes() > self.limits.finished_bytes
+            || self.tasks.finished_bytes() > self.limits.finished_bytes && !self.format1_rules
     }
 
     fn worker_is_due(&self, worker: &Worker, log_ms: u64) -> bool {
@@ -88,7 +88,8 @@ impl Machine {
         self.queue.release(&task.spec.demand);
         self.records = self.records.wrapping_sub(task.hash);
         self.evicted.tasks += 1;
-        self.evicted.hash = Canon::new(5).u128(self.evicted.hash).u128(task.hash).hash();
+        let hash = if self.format1_rules { super::format1::task_hash(&task) } else { task.hash };
+        self.evicted.hash = Canon::new(5).u128(self.evicted.hash).u128(hash).hash();
     }
 
     fn forget_workers(&mut self, at: Stamp, effects: &mut Vec<Effect>) {

@@ -102,16 +102,7 @@ impl Default for Limits {
 
 impl Limits {
     pub(super) fn write(&self, canon: &mut Canon) {
-        canon.u64(self.finished_tasks).u64(self.unfinished_tasks);
-        canon.u64(u64::from(self.attempts_per_task)).u64(u64::from(self.superseded_error_bytes));
-        canon.u64(u64::from(self.workers)).u64(u64::from(self.named_leases));
-        canon.u64(self.backoff_cap_ms).u64(self.lost_worker_ms);
-        canon.u64(u64::from(self.checkpoints)).u64(self.checkpoint_interval);
-        canon.u64(self.finished_retention_ms).u64(self.lease_ttl_ms);
-        canon.u64(self.heartbeat_interval_ms).u64(self.worker_lost_ms).u64(self.timeout_grace_ms);
-        canon.u64(self.default_priority).u64(self.default_timeout_ms);
-        canon.u64(self.default_max_retries).u64(self.default_retry_backoff_ms);
-        canon.u64(self.batch_tasks).u64(self.request_keys).u64(self.request_key_ttl_ms);
+        self.write_format1(canon);
         canon.u64(self.max_lost_leases).u64(self.kill_grace_ms);
         canon.u64(self.finished_runs).u64(self.unfinished_runs).u64(self.finished_bytes);
     }

@@ -20,6 +20,7 @@ pub mod checksum;
 mod cut;
 mod effect;
 mod evict;
+mod format1;
 mod held;
 pub mod inspect;
 mod keys;
@@ -105,6 +106,10 @@ pub struct Machine {
     members: Membership,
     /// The behaviour that the log may count on; see [`version`].
     version: u32,
+    /// Set only while a command of format 1 is applied.
+    format1_rules: bool,
+    /// Whether the state came from files of format 1 that no snapshot has replaced yet. Not replicated.
+    migrating: bool,
 }
 
 impl Default for Machine {
@@ -145,6 +150,8 @@ impl Machine {
             evicted: Evicted::default(),
             members: Membership::default(),
             version: 1,
+            format1_rules: false,
+            migrating: false,
         }
     }
 
@@ -165,6 +172,11 @@ impl Machine {
         self.log_ms = self.log_ms.max(stamp.log_ms);
         let at = Stamp { log_ms: self.log_ms, wall_ms: stamp.wall_ms };
         self.queue.promote(at.log_ms);
+        if self.format1_rules
+            && let Some(reply) = self.apply_format1(command, at, effects)
+        {
+            return reply;
+        }
         match command {
             Command::Submit { tasks } => self.submit(tasks, at, effects),
             Command::Cancel { task_id } => self.cancel(task_id, at, effects),

@@ -3,6 +3,8 @@
 //! Layouts are postcard's: the order of fields and of [`Item`]'s variants is the format. A change
 //! is a new [`super::snapshot::SNAPSHOT_VERSION`].
 
+pub(super) mod format1;
+
 use super::Machine;
 use super::checksum::Checkpoint;
 use super::evict::Evicted;
@@ -398,7 +400,7 @@ impl Builder {
     }
 
     /// The machine, if it is whole.
-    pub(crate) fn finish(mut self, tasks: u64) -> Result<Machine, SnapshotError> {
+    pub(crate) fn finish(mut self, tasks: u64, is_format1: bool) -> Result<Machine, SnapshotError> {
         let inconsistent = |why: String| Err(SnapshotError::Inconsistent(why));
         if tasks != self.tasks {
             return inconsistent(format!("it holds {} tasks, but should hold {tasks}", self.tasks));
@@ -407,7 +409,9 @@ impl Builder {
             return inconsistent(fault);
         }
         self.machine.records = self.machine.sum_of_records();
-        if self.machine.checksum() != self.checksum {
+        self.machine.migrating = is_format1;
+        let checksum = if is_format1 { self.machine.format1_checksum() } else { self.machine.checksum() };
+        if checksum != self.checksum {
             return inconsistent("its records do not match its checksum".into());
         }
         Ok(self.machine)

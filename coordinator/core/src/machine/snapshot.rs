@@ -17,7 +17,7 @@
 use super::Machine;
 use super::cut::{Cut, CutSum, CutTasks};
 use super::queue::Demand;
-use super::records::{Builder, Head, Item, ItemRef, TaskRef, WorkerBody};
+use super::records::{Builder, Head, Item, ItemRef, TaskRef, WorkerBody, format1};
 use super::version::MACHINE_VERSION;
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -25,7 +25,7 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64;
 
 const MAGIC: &[u8; 8] = b"HOLDFAST";
-/// The version this program writes and the only one it reads.
+/// The version this program writes. It also reads version 2, of format 1.
 pub const SNAPSHOT_VERSION: u16 = 4;
 const BLOCK_HEAD_BYTES: usize = 4 + 4 + 8;
 /// A block ends behind the record that reaches this.
@@ -198,8 +198,12 @@ impl Machine {
         while let Some(block) = blocks.next()? {
             let mut rest = block.as_slice();
             while !rest.is_empty() {
-                let (item, after) = postcard::take_from_bytes::<Item>(rest)
-                    .map_err(|error| SnapshotError::Malformed(error.to_string()))?;
+                let decoded = if blocks.is_format1 {
+                    format1::take_item(rest)
+                } else {
+                    postcard::take_from_bytes(rest)
+                };
+                let (item, after) = decoded.map_err(|error| SnapshotError::Malformed(error.to_string()))?;
                 rest = after;
                 if let Item::End { tasks } = item {
                     let Some(builder) = builder else {
@@ -209,7 +213,7 @@ impl Machine {
                         return Err(SnapshotError::Malformed(format!("{} bytes after the end", rest.len())));
                     }
                     blocks.end()?;
-                    return builder.finish(tasks);
+                    return builder.finish(tasks, blocks.is_format1);
                 }
                 if let Item::Head(head) = &item
                     && head.version > MACHINE_VERSION
@@ -246,6 +250,7 @@ fn take(builder: &mut Option<Builder>, item: Item) -> Result<(), String> {
 struct Blocks<R> {
     from: R,
     at: u64,
+    is_format1: bool,
 }
 
 impl<R: Read> Blocks<R> {
@@ -256,10 +261,12 @@ impl<R: Read> Blocks<R> {
             return Err(SnapshotError::Foreign);
         }
         let found = u16::from_le_bytes([head[8], head[9]]);
-        match found.cmp(&SNAPSHOT_VERSION) {
-            std::cmp::Ordering::Less => Err(SnapshotError::Older { found }),
-            std::cmp::Ordering::Equal => Ok(Blocks { from, at: 10 }),
-            std::cmp::Ordering::Greater => Err(SnapshotError::Newer { found }),
+        match found {
+            SNAPSHOT_VERSION | format1::SNAPSHOT_VERSION => {
+                Ok(Blocks { from, at: 10, is_format1: found == format1::SNAPSHOT_VERSION })
+            }
+            _ if found < SNAPSHOT_VERSION => Err(SnapshotError::Older { found }),
+            _ => Err(SnapshotError::Newer { found }),
         }
     }
 

@@ -146,7 +146,7 @@ impl Attempt {
         }
     }
 
-    fn write(&self, canon: &mut Canon) {
+    pub(super) fn write(&self, canon: &mut Canon) {
         canon.u64(u64::from(self.attempt)).text(&self.worker_id).u64(self.token);
         canon.u64(self.assigned_log_ms).i64(self.assigned_wall_ms).u8(u8::from(self.delivered));
         canon.maybe_i64(self.started_wall_ms).maybe_i64(self.finished_wall_ms);

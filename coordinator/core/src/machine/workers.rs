@@ -239,7 +239,7 @@ impl Machine {
             );
         }
         // A process that names itself keeps its leases when it registers again. One that does not was restarted.
-        if spec.instance.is_none() {
+        if spec.instance.is_none() && !self.format1_rules {
             self.lose_leases(id, "was restarted", at, effects);
         }
         let known = self.workers.remove(id);

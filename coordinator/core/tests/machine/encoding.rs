@@ -165,7 +165,7 @@ fn every_command_comes_back() {
     assert_eq!(commands.len(), Command::KINDS as usize);
     let stamp = Stamp { log_ms: u64::MAX, wall_ms: i64::MIN };
     let encoded: Vec<_> = commands.iter().map(Command::encode).collect();
-    assert_eq!(Batch::decode(&Batch::pack(stamp, &encoded)).unwrap(), Batch { stamp, commands });
+    assert_eq!(Batch::decode(&Batch::pack(stamp, &encoded)).unwrap(), Batch { format: 2, stamp, commands });
 }
 
 #[test]
@@ -354,7 +354,7 @@ proptest! {
     ) {
         let stamp = Stamp { log_ms, wall_ms };
         let encoded: Vec<_> = commands.iter().map(Command::encode).collect();
-        prop_assert_eq!(Batch::decode(&Batch::pack(stamp, &encoded)).unwrap(), Batch { stamp, commands });
+        prop_assert_eq!(Batch::decode(&Batch::pack(stamp, &encoded)).unwrap(), Batch { format: 2, stamp, commands });
     }
 
     #[test]

@@ -309,7 +309,7 @@ impl Applier {
             for (position, command) in batch.commands.iter().enumerate() {
                 machine.admit(command).map_err(|why| format!("entry {index}: {why}"))?;
                 let (span, first) = (traces.begin(&applying, position), effects.len());
-                replies.push(machine.apply(index, term, batch.stamp, command, &mut effects));
+                replies.push(machine.apply_logged(index, term, &batch, command, &mut effects));
                 if let Some(span) = span {
                     applying.applied(span, first..effects.len());
                 }
@@ -404,6 +404,7 @@ impl SnapshotThread {
                     took_ms = began.elapsed().as_millis(),
                     "wrote a snapshot"
                 );
+                self.machine.write().finish_migration();
                 self.telemetry.snapshot_written(began.elapsed(), name.bytes);
                 self.tell(cut.term(), "snapshot_written", format!("index {index}, {} bytes", name.bytes));
                 self.state_bytes.store(name.bytes, Ordering::Relaxed);

@@ -177,15 +177,22 @@ impl Snapshots {
                 abandoned(e.to_string())
             })?;
             out.write_all(&end).map_err(error)?;
-            out.inner.sync_all().map_err(error)
+            out.inner.sync_all().map_err(error)?;
+            let name = SnapshotName {
+                file,
+                index: cut.index(),
+                term: cut.term(),
+                bytes: out.bytes,
+                hash: out.hash(),
+            };
+            if cut.is_migrating() {
+                // The old snapshot and log go once this one counts, so prove that it opens.
+                read_verified(&path.with_extension("part"), &name)?;
+            }
+            Ok(name)
         })();
-        if let Err(error) = written {
-            // What a failed attempt leaves must not fill the disk.
-            let _ = std::fs::remove_file(path.with_extension("part"));
-            return Err(error);
-        }
-        let (index, term) = (cut.index(), cut.term());
-        let name = SnapshotName { file, index, term, bytes: out.bytes, hash: out.hash() };
+        // What a failed attempt leaves must not fill the disk.
+        let name = written.inspect_err(|_| drop(std::fs::remove_file(path.with_extension("part"))))?;
         self.finish(&path.with_extension("part"), &path)?;
         self.note(&name);
         Ok(name)

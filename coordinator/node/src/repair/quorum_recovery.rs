@@ -239,7 +239,7 @@ fn replay(
                 let batch = Batch::decode(&entry.data).map_err(|e| format!("entry {}: {e}", entry.index))?;
                 for command in &batch.commands {
                     machine.admit(command)?;
-                    machine.apply(entry.index, entry.term, batch.stamp, command, &mut Vec::new());
+                    machine.apply_logged(entry.index, entry.term, &batch, command, &mut Vec::new());
                 }
             }
             machine.finish_entry(entry.index, entry.term, &entry.data);
