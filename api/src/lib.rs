@@ -1,54 +1,32 @@
-//! The contract that every Holdfast program shares.
+//! What a Rust program needs to talk to a Holdfast cluster: the wire types and a client that follows the leader.
 //!
-//! Wire types, error codes and metric declarations stand here once. Nothing in this crate decides
-//! anything: a type says what may cross a socket, not what to do about it.
-//!
-//! Invariant: a field or code that was released keeps its name and meaning; new ones are added.
+//! Invariant: a path that was released stays. `testbed/tests/compatibility` compiles a client of each release.
 
-pub mod access;
-pub mod admin;
-pub mod cluster;
-pub mod divergence;
-pub mod error;
-pub mod event;
-pub mod failpoint;
-pub mod metrics;
-pub mod metrics_page;
-pub mod name;
-pub mod openmetrics;
-pub mod performance;
-pub mod run;
-pub mod service;
-pub mod task;
-pub mod unique;
-pub mod worker;
+pub use api_types::*;
+pub use client::{self, Client, ClientError, http};
 
-pub use access::Role as AccessRole;
-pub use error::{ErrorCode, Problem};
+/// Reads JSON config files, with the path of the key in every error.
+pub mod config {
+    pub use program::config::*;
+    use serde_json::{Map, Value};
 
-/// The version that programs, reports and build info name.
-pub const VERSION: &str = env!("CARGO_PKG_VERSION");
-
-/// What `--version` prints: of a release, with the commit.
-pub const BUILD: &str = match option_env!("HOLDFAST_BUILD") {
-    Some(build) => build,
-    None => VERSION,
-};
-
-/// Marks a request of one of our programs. They ask one another by whatever name leads there: a load
-/// balancer's, an alias, the one that another node's config has. Others may only use names that the
-/// program asked knows for its own, since a page of any site can have its name lead there. No page can send
-/// this: browsers keep headers that begin with `sec-` to themselves.
-pub const BY_PROGRAM: &str = "sec-holdfast-program";
-
-/// Header in which a follower says that it forwarded the request, naming itself.
-pub const FORWARDED_BY: &str = "x-holdfast-forwarded-by";
-
-/// Header in which a write without a natural id carries the client's key: sent twice, done once.
-pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
-
-/// Header in which an answer says that the request had been done before.
-pub const IDEMPOTENCY_REPLAYED: &str = "idempotency-replayed";
-
-/// Header in which an answer names the leader that made it.
-pub const SERVED_BY: &str = "x-holdfast-served-by";
+    /// Lays environment variables over `object`: each of `keys` in upper case.
+    ///
+    /// A value that reads as a JSON number, boolean, list or object is taken as that, anything else
+    /// as a string. Keys in `strings` are always strings (a node id of `7` stays text).
+    pub fn overlay_env(
+        object: &mut Map<String, Value>,
+        keys: &[&str],
+        strings: &[&str],
+        env: impl Fn(&str) -> Option<String>,
+    ) {
+        for key in keys {
+            let Some(text) = env(&key.to_uppercase()) else { continue };
+            let parsed = match serde_json::from_str::<Value>(&text) {
+                Ok(value) if !strings.contains(key) && !value.is_string() && !value.is_null() => value,
+                _ => Value::String(text),
+            };
+            object.insert((*key).to_owned(), parsed);
+        }
+    }
+}

@@ -9,10 +9,11 @@ pub mod files;
 pub mod http;
 mod proxy;
 
+pub use program::{error_chain, last_link};
+
 use crate::http::{Access, AccessError};
 use crate::proxy::Proxies;
 use api::{ErrorCode, Problem};
-use program::error_chain;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::atomic::{AtomicUsize, Ordering};

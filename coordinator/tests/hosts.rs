@@ -75,6 +75,7 @@ fn idle_clients_take_no_descriptor_that_the_log_needs() {
 fn a_node_that_root_starts_leaves_its_files_to_the_owner_of_the_directory() {
     const SERVICE: u32 = 12_345;
     if !rustix::process::geteuid().is_root() {
+        println!("SKIPPED: starting a node for another user needs root");
         return;
     }
     let folder = tempfile::tempdir().unwrap();

@@ -7,6 +7,7 @@
 pub mod access;
 pub mod actions;
 pub mod audit_feed;
+pub mod cli;
 pub mod cluster_history;
 pub mod config;
 pub mod discovery;

@@ -12,6 +12,7 @@
 pub mod act;
 pub mod audit;
 pub mod callers;
+pub mod cli;
 pub mod config;
 pub mod decide;
 pub mod driver;

@@ -10,29 +10,19 @@
 //! It needs Linux: processes are told apart by their start times in `/proc`.
 
 pub mod bench;
-pub mod binaries;
 pub mod chaos;
 pub mod cluster;
 pub mod containers;
 pub mod dashboards;
-pub mod down;
-pub mod error;
 pub mod forge;
 pub mod incidents;
 pub mod judge;
-pub mod layout;
 pub mod links;
-pub mod load;
-pub mod observability;
 pub mod ports;
-pub mod process;
-pub mod prometheus;
-pub mod record;
 pub mod scrape;
-pub mod suite;
-pub mod up;
-pub mod wait;
 pub mod whole;
 
 pub use cluster::Cluster;
-pub use error::Error;
+pub use stack::{
+    Error, binaries, down, error, layout, load, observability, process, prometheus, record, up, wait,
+};

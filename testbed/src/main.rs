@@ -16,8 +16,7 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Start coordinators, monitor, recovery daemon and workers, run the shipped suite through
-    /// them, print the URLs and stay until Ctrl-C
+    /// As `holdfast up`, for tests: other commands do not find this stack without flags
     Up(UpArguments),
     /// End what `up` started
     Down {
@@ -46,7 +45,7 @@ enum Profile {
 
 #[derive(Args)]
 struct UpArguments {
-    /// Return when the suite is done and leave everything running
+    /// Return when it is ready and leave everything running
     #[arg(long)]
     detach: bool,
     /// How many coordinators
@@ -67,7 +66,7 @@ struct UpArguments {
     /// Go on with the data of the last run in this folder
     #[arg(long)]
     keep: bool,
-    /// Which build to run; `./dev up` builds it first
+    /// Which build to run
     #[arg(long, value_enum)]
     profile: Option<Profile>,
     /// Start Prometheus and Alertmanager too, on the shipped rules and routes
@@ -114,7 +113,7 @@ async fn start(arguments: UpArguments) -> anyhow::Result<()> {
         }
     };
     let layout = Layout {
-        data: std::path::absolute(&arguments.data)?,
+        data: stack::registry::resolve(&arguments.data)?,
         nodes: arguments.nodes,
         base_port: arguments.base_port,
     };
@@ -125,6 +124,8 @@ async fn start(arguments: UpArguments) -> anyhow::Result<()> {
         observability: arguments.observability,
         detach: arguments.detach,
         keep: arguments.keep,
+        drill: false,
+        register: false,
     };
     Ok(up::run(options, &binaries).await?)
 }

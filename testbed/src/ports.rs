@@ -75,7 +75,7 @@ pub async fn serve(router: axum::Router) -> Result<(u16, AbortOnDropHandle<()>),
 }
 
 fn lock_folder() -> Result<PathBuf, Error> {
-    let folder = std::env::temp_dir().join("holdfast-ports");
+    let folder = std::env::temp_dir().join(format!("holdfast-ports-{}", rustix::process::getuid().as_raw()));
     std::fs::create_dir_all(&folder).map_err(Error::io(format!("create {}", folder.display())))?;
     Ok(folder)
 }

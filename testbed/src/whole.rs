@@ -9,12 +9,13 @@ use crate::ports::Ports;
 use crate::process::{Lifetime, ProcessRef, Started, end, last_lines};
 use crate::record::Record;
 use crate::{Error, wait};
-use client::Client;
+use api::task::{Submitted, TaskRecord};
+use client::{Client, Repeat};
 use std::path::Path;
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// How long `up` may take until everything runs and the suite is through.
+/// How long `up` may take until everything runs.
 const UP_LIMIT: Duration = Duration::from_secs(240);
 /// How long it may take to end everything.
 const END_LIMIT: Duration = Duration::from_secs(60);
@@ -66,6 +67,27 @@ impl Whole {
             }
         });
         stays.await?
+    }
+
+    /// Runs tasks that complete, fail, are retried and time out, so that their metrics have series.
+    pub async fn run_sample_tasks(&self) -> Result<(), Error> {
+        let client = self.client()?;
+        // One of two workers gets at least ten, from which on it has a mean time.
+        let samples = [("true", 60.0); 20].into_iter().chain([("false", 60.0), ("sleep 60", 0.2)]);
+        for (number, (command, timeout)) in samples.enumerate() {
+            let id = format!("sample-{number}");
+            let task = serde_json::json!({"task_id": id, "type": "command", "config": {"command": command},
+                "timeout_seconds": timeout, "max_retries": 1, "retry_backoff_seconds": 0});
+            let submitted = client.post::<_, Submitted>("/api/tasks", &task, Repeat::Idempotent).await;
+            submitted.map_err(Error::client("submit a task"))?;
+            wait::until("a sample task to end", UP_LIMIT, || async {
+                let task: TaskRecord =
+                    client.get(&format!("/api/tasks/{id}")).await.map_err(|e| e.to_string())?;
+                if task.state.is_final() { Ok(()) } else { Err(task.state.to_string()) }
+            })
+            .await?;
+        }
+        Ok(())
     }
 
     /// Where everything lies.

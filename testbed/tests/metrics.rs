@@ -62,7 +62,8 @@ fn every_declared_metric_is_produced() {
         let (http, client, places) = (wait::http(), whole.client().unwrap(), whole.places());
         let mut seen = BTreeSet::new();
 
-        // The suite has run. More: a cancelled task, a linearizable read, a change of leaders, a
+        whole.run_sample_tasks().await.unwrap();
+        // More: a cancelled task, a linearizable read, a change of leaders, a
         // snapshot, a check of everything, a backup.
         let waits = task("never", "nobody-runs-this", json!({}));
         client.post::<_, Value>("/api/tasks", &waits, Repeat::Never).await.unwrap();

@@ -55,6 +55,7 @@ fn everything_is_scraped_every_rule_works_and_every_dashboard_has_something_to_s
         assert!(working.faults.is_empty(), "{:?}", working.faults);
         assert_eq!(working.targets_up, target_count(&layout, true));
 
+        whole.run_sample_tasks().await.unwrap();
         // Load, a change of leaders, a snapshot, a check, a backup: what dashboards tell of.
         let addresses: Vec<String> = whole.places().iter().map(|place| place.address()).collect();
         let writers = Writers::start(&addresses, 4, Duration::from_millis(50), judge::task).unwrap();

@@ -8,7 +8,7 @@ const MAX_LINES: usize = 700;
 
 /// Modules that are pure: values in, values out. A name may be a file or a folder.
 const PURE: &[&str] = &[
-    "api/src/name.rs",
+    "api/types/src/name.rs",
     "coordinator/telemetry/src/traces/entry.rs",
     "coordinator/telemetry/src/traces/tasks.rs",
     "listener/src/guard.rs",

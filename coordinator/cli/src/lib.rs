@@ -8,6 +8,7 @@ mod cluster;
 mod doctor;
 mod health;
 mod incidents;
+mod local_stack;
 mod maintenance;
 mod members;
 mod node;
@@ -39,6 +40,14 @@ pub const EXIT_UNKNOWN: u8 = 2;
 /// The subcommands that talk to a cluster.
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
+    /// Start a whole stack on this machine: coordinators, monitor, recovery daemon and a worker.
+    Up(local_stack::UpCommand),
+    /// Stop what `up` started; its data stays.
+    Down(local_stack::StackArgs),
+    /// Cause a fault in the stack that `up` started, and watch it being repaired.
+    ///
+    /// Exit code 0: it was repaired, and no write was lost. 1: it was not. 2: the drill could not be run.
+    Drill(local_stack::DrillCommand),
     /// Run tasks: lease them, run them as processes, report their results.
     Worker(worker::WorkerCommand),
     /// Run a project's test suite on the workers, with its own runner.
@@ -100,6 +109,9 @@ impl Command {
     /// Does it, and says what went wrong on standard error.
     pub async fn run(self) -> ExitCode {
         let outcome = match self {
+            Command::Up(command) => command.run().await,
+            Command::Down(stack) => stack.down(),
+            Command::Drill(command) => command.run().await,
             Command::Worker(command) => command.run().await,
             Command::Test(command) => command.run().await,
             Command::Runs(command) => command.run().await,

@@ -1,6 +1,7 @@
 //! A command as the whole of a process: the programs `coordinator` and `holdfast` begin and end alike.
 
 use crate::{Command, submit};
+use clap::CommandFactory;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -8,15 +9,36 @@ use std::time::Duration;
 /// up by then.
 const END_LIMIT: Duration = Duration::from_secs(1);
 
+/// Runs test suites on a Holdfast cluster, and operates it.
+#[derive(Debug, clap::Parser)]
+#[command(name = "holdfast", version = api::BUILD)]
+struct HoldfastArguments {
+    #[command(subcommand)]
+    command: Command,
+}
+
+/// The program `holdfast`.
+pub fn main() -> ExitCode {
+    program::begin();
+    let declared = crate::local_stack::with_its_addresses(HoldfastArguments::command());
+    parse_as::<HoldfastArguments>(declared).command.run_as_process()
+}
+
 /// The command line; a wrong one ends the process, and an old report with it.
 pub fn parse<Arguments: clap::Parser>() -> Arguments {
-    Arguments::try_parse().unwrap_or_else(|error| {
-        if error.use_stderr() {
-            let arguments: Vec<_> = std::env::args_os().collect();
-            submit::refuse(&arguments, &error.to_string());
-        }
-        error.exit()
-    })
+    parse_as(Arguments::command())
+}
+
+fn parse_as<Arguments: clap::Parser>(declared: clap::Command) -> Arguments {
+    declared.try_get_matches().and_then(|matches| Arguments::from_arg_matches(&matches)).unwrap_or_else(
+        |error| {
+            if error.use_stderr() {
+                let arguments: Vec<_> = std::env::args_os().collect();
+                submit::refuse(&arguments, &error.to_string());
+            }
+            error.exit()
+        },
+    )
 }
 
 /// Runs the whole of a program on threads of its own.
@@ -43,7 +65,7 @@ impl Command {
             return ExitCode::from(code);
         }
         // A worker's tests get the umask it was started with, and a report is for others to read.
-        if !matches!(self, Command::Worker(_) | Command::Submit(_) | Command::Test(_)) {
+        if !matches!(self, Command::Worker(_) | Command::Submit(_) | Command::Test(_) | Command::Up(_)) {
             program::private::keep_private();
         }
         program::owner::create_for_owner_of(|| self.output());

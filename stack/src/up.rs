@@ -1,8 +1,7 @@
-//! `testbed up`: the whole product on this machine, from nothing to a finished suite.
+//! `holdfast up`: the whole product on this machine.
 //!
-//! The order is that of need: coordinators, monitor, recovery daemon, workers, suite. Each stage
-//! waits for a condition with a deadline, and what is awaited is printed. If a stage fails, or the
-//! user stops it, everything that was started is ended again.
+//! The coordinators start first; once they serve, the recovery daemon, the monitor and the workers start together.
+//! If a stage fails, or the user interrupts it, everything that was started is stopped again.
 
 use crate::binaries::Binaries;
 use crate::layout::{Layout, write_node_configs};
@@ -10,10 +9,11 @@ use crate::observability::{self, Tools};
 use crate::process::{Lifetime, ProcessRef, Started, listener_on};
 use crate::prometheus::Prometheus;
 use crate::record::Record;
-use crate::{Error, down, suite, wait};
+use crate::{Error, data_dir, down, drill, registry, wait};
+use api::worker::WorkerState;
 use client::Client;
 use std::net::TcpListener;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -24,7 +24,7 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 /// How long Prometheus may take until it has scraped and evaluated everything; some rules are
 /// evaluated twice a minute.
 const OBSERVED_LIMIT: Duration = Duration::from_secs(90);
-/// Tasks that each worker runs at once, at least: the shipped suite has some that wait.
+/// Tasks that each worker runs at once, at least.
 const MIN_SLOTS: usize = 2;
 /// Workers at most.
 const MAX_WORKERS: usize = 26;
@@ -44,6 +44,10 @@ pub struct Options {
     pub detach: bool,
     /// Go on with the data of an earlier run.
     pub keep: bool,
+    /// Run a crash drill once everything is ready.
+    pub drill: bool,
+    /// Let other commands find the stack without flags.
+    pub register: bool,
 }
 
 /// The command.
@@ -53,43 +57,80 @@ pub async fn run(options: Options, binaries: &Binaries) -> Result<(), Error> {
         return Err(Error::Setting(format!("--workers {}: at most {MAX_WORKERS}", options.workers)));
     }
     let mut stop = Stop::listen()?;
-    refuse_twin(&options.layout.data)?;
-    for (port, purpose) in options.layout.ports(options.recovery, options.observability) {
-        if TcpListener::bind(("127.0.0.1", port)).is_err() {
-            return Err(Error::PortTaken { port, purpose, holder: listener_on(port) });
-        }
-    }
+    let (began, layout) = (std::time::Instant::now(), &options.layout);
     let programs = Programs::find(binaries, &options)?;
-    prepare_folder(&options)?;
-    let mut running = Running { record: Record::new(options.layout.clone()), children: Vec::new() };
-    running.record.supervisor = ProcessRef::of("testbed", std::process::id());
+    data_dir::refuse_twin(&layout.data)?;
+    check_ports(&options)?;
+    let lock = data_dir::prepare(layout, options.keep)?;
+    let mut running = Running { record: Record::new(layout.clone()), children: Vec::new() };
+    running.record.supervisor = ProcessRef::of("holdfast up", std::process::id());
     running.record.write()?;
+    drop(lock);
+    if options.register
+        && let Err(why) = registry::add(layout)
+    {
+        say!(
+            "warning: other commands will need --data or --coordinators to find this stack ({why}); set XDG_STATE_HOME to a folder that you can write to"
+        );
+    }
 
-    let staged = tokio::select! {
-        staged = running.start_all(&options, &programs) => staged,
+    let start = async {
+        running.start_all(&options, &programs).await?;
+        say!("ready in {:.1} s", began.elapsed().as_secs_f64());
+        print_urls(&options);
+        // A drill that fails leaves the stack running, to be looked at.
+        Ok(if options.drill { running.crash_drill().await } else { Ok(()) })
+    };
+    let started = tokio::select! {
+        started = start => started,
         why = stop.recv() => Err(Error::Interrupted(why)),
     };
-    let outcome = match staged {
-        Ok(summary) => {
-            summary.print();
-            print_urls(&options);
-            summary.verdict()
-        }
+    let outcome = match started {
+        Ok(outcome) => outcome,
         Err(error) => {
             running.end().await?;
             return Err(error);
         }
     };
+    if options.recovery && !options.drill {
+        say!("see it repair itself: {}", advice("drill crash", layout));
+    }
     if options.detach {
         running.record.supervisor = None;
         running.record.write()?;
-        println!("running; stop it with: ./dev down{}", data_argument(&options.layout.data));
+        say!("running; stop it with: {}", advice("down", layout));
         return outcome;
     }
-    println!("running until Ctrl-C");
+    if let Err(error) = &outcome {
+        say!("{error}");
+    }
+    say!("running until Ctrl-C");
     running.watch(&mut stop).await;
     running.end().await?;
     outcome
+}
+
+/// A command for this stack that the user can paste.
+fn advice(command: &str, layout: &Layout) -> String {
+    let started_as = std::env::args_os().next().unwrap_or_default();
+    let program = registry::quoted(&Path::new(&started_as).with_file_name("holdfast"));
+    match layout.data == registry::default_data() {
+        true => format!("{program} {command}"),
+        false => format!("{program} {command} --data {}", registry::quoted(&layout.data)),
+    }
+}
+
+fn check_ports(options: &Options) -> Result<(), Error> {
+    let taken = |base_port| {
+        let ports =
+            Layout { base_port, ..options.layout.clone() }.ports(options.recovery, options.observability);
+        ports.into_iter().find(|(port, _)| TcpListener::bind(("127.0.0.1", *port)).is_err())
+    };
+    let base_port = options.layout.base_port;
+    let Some((port, purpose)) = taken(base_port) else { return Ok(()) };
+    let mut others = (base_port..=65_000).chain(8080..base_port).step_by(200);
+    let free_base_port = others.find(|base_port| taken(*base_port).is_none()).unwrap_or(base_port);
+    Err(Error::PortTaken { port, purpose, holder: listener_on(port), free_base_port })
 }
 
 /// The programs that are started.
@@ -112,27 +153,31 @@ impl Programs {
 }
 
 /// The user's wish to stop.
-pub(crate) struct Stop {
+pub struct Stop {
     interrupt: tokio::signal::unix::Signal,
     terminate: tokio::signal::unix::Signal,
     hang_up: tokio::signal::unix::Signal,
+    under_nohup: bool,
 }
 
 impl Stop {
-    pub(crate) fn listen() -> Result<Stop, Error> {
+    /// Takes over the signals that would end the process.
+    pub fn listen() -> Result<Stop, Error> {
         let on = |kind| signal(kind).map_err(Error::io("listen for signals"));
         Ok(Stop {
+            under_nohup: program::ignores_hangup(),
             interrupt: on(SignalKind::interrupt())?,
             terminate: on(SignalKind::terminate())?,
             hang_up: on(SignalKind::hangup())?,
         })
     }
 
-    pub(crate) async fn recv(&mut self) -> &'static str {
+    /// Waits for one, and names it.
+    pub async fn recv(&mut self) -> &'static str {
         tokio::select! {
             _ = self.interrupt.recv() => "Ctrl-C",
             _ = self.terminate.recv() => "SIGTERM",
-            _ = self.hang_up.recv() => "SIGHUP",
+            _ = self.hang_up.recv(), if !self.under_nohup => "SIGHUP",
         }
     }
 }
@@ -144,7 +189,7 @@ struct Running {
 }
 
 impl Running {
-    async fn start_all(&mut self, options: &Options, programs: &Programs) -> Result<suite::Summary, Error> {
+    async fn start_all(&mut self, options: &Options, programs: &Programs) -> Result<(), Error> {
         let layout = &options.layout;
         let nodes = layout.node_places();
         write_node_configs(&nodes)?;
@@ -162,32 +207,28 @@ impl Running {
             let url = node.url("/api/health/ready");
             self.await_answer(&node.id, &url, &http, READY_LIMIT, &node.log_file).await?;
         }
-        self.start_monitor(options, programs, &http).await?;
         if let Some(program) = &programs.recovery {
-            self.start_recovery(options, program, &programs.coordinator, &http).await?;
+            self.start_recovery(options, program, &programs.coordinator)?;
         }
-        let client = Client::new(nodes.iter().map(|n| n.address()))
-            .map_err(Error::client("make a client"))?
-            .with_deadline(Duration::from_secs(30));
-        self.start_workers(options, programs, &client).await?;
+        self.start_monitor(options, programs)?;
+        self.start_workers(options, programs)?;
+        let recovery = options.recovery.then(|| ("recovery", layout.recovery_url("/api/plans")));
+        for (name, url) in recovery.into_iter().chain([("monitor", layout.monitor_url("/api/cluster"))]) {
+            self.await_answer(name, &url, &http, ANSWER_LIMIT, &layout.log_file(name)).await?;
+        }
+        self.await_workers(options).await?;
         if options.observability {
             self.await_observability(options, &http).await?;
         }
-        let run_id = std::time::SystemTime::now()
-            .duration_since(std::time::UNIX_EPOCH)
-            .map(|d| format!("{:x}", d.as_millis()))
-            .unwrap_or_default();
-        let mut cases = suite::shipped()?;
-        let shipped = cases.len();
-        cases.retain(|case| zone_exists(case, options.workers));
-        if cases.len() < shipped {
-            println!("skipping {} commands of the suite: no worker can run them", shipped - cases.len());
-        }
-        if cases.is_empty() {
-            return Ok(suite::Summary::default());
-        }
-        println!("running the shipped suite: {} commands", cases.len());
-        suite::run(&client, cases, &layout.data.join("suite").join(&run_id), &run_id).await
+        Ok(())
+    }
+
+    async fn crash_drill(&mut self) -> Result<(), Error> {
+        // The node that is killed must not stay a zombie.
+        self.children.drain(..self.record.coordinators.len()).for_each(Started::detach);
+        let report = drill::run(&self.record.layout.data, drill::Fault::Crash).await?;
+        say!("{report}\n");
+        report.outcome()
     }
 
     /// Alertmanager first, so that Prometheus finds it; both before what they watch, so that they
@@ -212,7 +253,7 @@ impl Running {
     /// All targets up, all rules evaluated, none in error.
     async fn await_observability(&self, options: &Options, http: &reqwest::Client) -> Result<(), Error> {
         let prometheus = Prometheus::on_port(options.layout.prometheus_port(), http.clone());
-        println!("waiting for Prometheus to see every target and to have evaluated every rule");
+        say!("waiting for Prometheus to see every target and to have evaluated every rule");
         let wanted = observability::target_count(&options.layout, options.recovery);
         let what = "every target to be up and every rule to be evaluated";
         let working = wait::until(what, OBSERVED_LIMIT, || async {
@@ -221,38 +262,27 @@ impl Running {
             if whole { Ok(working) } else { Err(format!("{working:?}")) }
         });
         let working = working.await?;
-        println!("{} targets up, {} rules loaded, none in error", working.targets_up, working.rules_ok);
+        say!("{} targets up, {} rules loaded, none in error", working.targets_up, working.rules_ok);
         Ok(())
     }
 
-    async fn start_monitor(
-        &mut self,
-        options: &Options,
-        programs: &Programs,
-        http: &reqwest::Client,
-    ) -> Result<(), Error> {
+    fn start_monitor(&mut self, options: &Options, programs: &Programs) -> Result<(), Error> {
         let layout = &options.layout;
         let address = format!("127.0.0.1:{}", layout.monitor_port());
         let mut arguments = vec!["--nodes".to_owned()];
         arguments.extend(layout.node_places().iter().map(|n| n.address()));
         arguments.extend(["--interval", "1", "--listen", &address].map(str::to_owned));
+        arguments.extend(["--output-dir".into(), layout.data.join("monitor").display().to_string()]);
         if options.recovery {
             arguments.push("--recovery".into());
-            arguments.push(format!("http://127.0.0.1:{}", layout.recovery_port()));
+            arguments.push(layout.recovery_url(""));
         }
         let log = layout.log_file("monitor");
         self.record.monitor = Some(self.start("monitor", &programs.monitor, &arguments, &log)?);
-        self.record.write()?;
-        self.await_answer("monitor", &format!("http://{address}/api/cluster"), http, ANSWER_LIMIT, &log).await
+        self.record.write()
     }
 
-    async fn start_recovery(
-        &mut self,
-        options: &Options,
-        program: &Path,
-        coordinator: &Path,
-        http: &reqwest::Client,
-    ) -> Result<(), Error> {
+    fn start_recovery(&mut self, options: &Options, program: &Path, coordinator: &Path) -> Result<(), Error> {
         let layout = &options.layout;
         let token_file = options.observability.then(|| observability::token_file(layout));
         layout.write_recovery_config(coordinator, token_file.as_deref())?;
@@ -260,17 +290,10 @@ impl Running {
         let arguments = ["--config", &config, "--interval", "1", "--daemon"].map(str::to_owned);
         let log = layout.log_file("recovery");
         self.record.recovery = Some(self.start("recovery", program, &arguments, &log)?);
-        self.record.write()?;
-        let url = format!("http://127.0.0.1:{}/api/plans", layout.recovery_port());
-        self.await_answer("recovery", &url, http, ANSWER_LIMIT, &log).await
+        self.record.write()
     }
 
-    async fn start_workers(
-        &mut self,
-        options: &Options,
-        programs: &Programs,
-        client: &Client,
-    ) -> Result<(), Error> {
+    fn start_workers(&mut self, options: &Options, programs: &Programs) -> Result<(), Error> {
         let layout = &options.layout;
         let addresses: Vec<String> = layout.node_places().iter().map(|n| n.address()).collect();
         let addresses = addresses.join(",");
@@ -296,11 +319,21 @@ impl Running {
             self.record.workers.push(process);
             self.record.write()?;
         }
-        println!("waiting for {} workers to register", options.workers);
+        Ok(())
+    }
+
+    async fn await_workers(&self, options: &Options) -> Result<(), Error> {
+        let layout = &options.layout;
+        let client = Client::new(layout.node_places().iter().map(|n| n.address()))
+            .map_err(Error::client("make a client"))?;
         let awaited = wait::until("every worker to register", ANSWER_LIMIT, || async {
             let seen: api::worker::WorkerList =
                 client.get("/api/workers").await.map_err(|e| e.to_string())?;
-            let active = seen.workers.iter().filter(|w| w.state == api::worker::WorkerState::Active).count();
+            let active = seen
+                .workers
+                .iter()
+                .filter(|w| matches!(w.state, WorkerState::Active | WorkerState::Busy))
+                .count();
             if active >= options.workers { Ok(()) } else { Err(format!("{active} active")) }
         });
         let awaited = awaited.await;
@@ -314,9 +347,18 @@ impl Running {
         arguments: &[String],
         log_file: &Path,
     ) -> Result<ProcessRef, Error> {
-        let started = Started::spawn(name, program, arguments, log_file, Lifetime::OwnSession)?;
+        let mut command = std::process::Command::new(program);
+        command.args(arguments);
+        // They override config files: HOLDFAST_DATA_DIR would send these nodes to the data of another cluster.
+        for (variable, _) in std::env::vars_os() {
+            let key = variable.to_str().and_then(|variable| variable.strip_prefix("HOLDFAST_"));
+            if key.is_some_and(|key| !["LOG_LEVEL", "LOG_FORMAT"].contains(&key)) {
+                command.env_remove(variable);
+            }
+        }
+        let started = Started::spawn_command(name, command, log_file, Lifetime::OwnSession)?;
         let process = started.process.clone();
-        println!("started {name} (pid {})", process.pid);
+        say!("started {name} (pid {})", process.pid);
         self.children.push(started);
         Ok(process)
     }
@@ -330,7 +372,6 @@ impl Running {
         limit: Duration,
         log_file: &Path,
     ) -> Result<(), Error> {
-        println!("waiting for {name}: {url}");
         let children = std::cell::RefCell::new(&mut self.children);
         let ended = std::cell::RefCell::new(None);
         let awaited = wait::until(name, limit, || async {
@@ -360,7 +401,7 @@ impl Running {
         loop {
             tokio::select! {
                 why = stop.recv() => {
-                    println!("{why}: stopping everything");
+                    say!("{why}: stopping everything");
                     return;
                 }
                 _ = tick.tick() => {
@@ -368,7 +409,7 @@ impl Running {
                     self.children.retain_mut(|child| {
                         let alive = child.is_alive();
                         if !alive {
-                            println!("{} (pid {}) exited", child.process.name, child.process.pid);
+                            say!("{} (pid {}) exited", child.process.name, child.process.pid);
                         }
                         alive
                     });
@@ -388,7 +429,7 @@ impl Running {
         .await
         .map_err(|e| Error::Setting(format!("stopping the processes panicked: {e}")))??;
         for process in &ended {
-            println!("stopped {} (pid {})", process.name, process.pid);
+            say!("stopped {} (pid {})", process.name, process.pid);
         }
         Ok(())
     }
@@ -398,141 +439,20 @@ fn zone_name(index: usize) -> char {
     char::from(b'a' + u8::try_from(index).unwrap_or(25).min(25))
 }
 
-/// With fewer than two workers there is no zone b; its cases would wait for ever.
-fn zone_exists(case: &suite::Case, workers: usize) -> bool {
-    case.labels
-        .get("zone")
-        .map_or(workers > 0, |zone| (0..workers).any(|i| zone_name(i).to_string() == *zone))
-}
-
-fn refuse_twin(data: &Path) -> Result<(), Error> {
-    let Some(record) = Record::read(data)? else { return Ok(()) };
-    let mut running = record.running();
-    running.extend(record.supervisor.filter(ProcessRef::is_alive));
-    if running.is_empty() {
-        return Ok(());
-    }
-    let names: Vec<String> = running.iter().map(|p| format!("{} pid {}", p.name, p.pid)).collect();
-    Err(Error::AlreadyRunning { data: data.to_owned(), running: names.join(", ") })
-}
-
-/// Makes the data folder: afresh, or, with `--keep`, as the earlier run left it.
-fn prepare_folder(options: &Options) -> Result<(), Error> {
-    let data = &options.layout.data;
-    let earlier = Record::read(data)?;
-    match earlier {
-        Some(record) if options.keep => {
-            let kept = record.layout;
-            if (kept.nodes, kept.base_port) != (options.layout.nodes, options.layout.base_port) {
-                return Err(Error::KeptDiffers {
-                    data: data.clone(),
-                    nodes: kept.nodes,
-                    base_port: kept.base_port,
-                });
-            }
-            println!("continuing with the data in {}", data.display());
-        }
-        Some(_) => {
-            println!(
-                "starting afresh in {} (--keep continues with the data of the last run)",
-                data.display()
-            );
-            for path in content(data) {
-                let removed =
-                    if path.is_dir() { std::fs::remove_dir_all(&path) } else { std::fs::remove_file(&path) };
-                removed.map_err(Error::io(format!("clear {}", path.display())))?;
-            }
-        }
-        None if content(data).next().is_some() => {
-            return Err(Error::ForeignFolder { data: data.clone() });
-        }
-        None => {}
-    }
-    std::fs::create_dir_all(data).map_err(Error::io(format!("create {}", data.display())))
-}
-
-/// What lies in the folder, without what is at the top of a volume: `lost+found` and hidden files.
-fn content(folder: &Path) -> impl Iterator<Item = PathBuf> {
-    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
-    let is_content =
-        |name: std::ffi::OsString| name != "lost+found" && !name.as_encoded_bytes().starts_with(b".");
-    entries.filter(move |entry| is_content(entry.file_name())).map(|entry| entry.path())
-}
-
 fn print_urls(options: &Options) {
     let layout = &options.layout;
-    println!();
+    say!();
     for node in layout.node_places() {
-        println!("{}       {}", node.id, node.url("/api/status"));
-        println!("  its metrics http://127.0.0.1:{}/metrics", node.prometheus_port);
+        say!("{}       {}", node.id, node.url("/api/status"));
     }
-    println!("cluster view http://127.0.0.1:{}/", layout.monitor_port());
-    println!("  its metrics http://127.0.0.1:{}/metrics", layout.monitor_port());
+    say!("cluster view http://127.0.0.1:{}/", layout.monitor_port());
     if options.recovery {
-        println!("recovery     http://127.0.0.1:{}/api/audit", layout.recovery_port());
-        println!("  its metrics http://127.0.0.1:{}/metrics", layout.recovery_port());
+        say!("recovery     http://127.0.0.1:{}/api/audit", layout.recovery_port());
     }
     if options.observability {
-        println!("prometheus   http://127.0.0.1:{}/", layout.prometheus_port());
-        println!("alertmanager http://127.0.0.1:{}/api/v2/alerts", layout.alertmanager_port());
+        say!("prometheus   http://127.0.0.1:{}/", layout.prometheus_port());
+        say!("alertmanager http://127.0.0.1:{}/api/v2/alerts", layout.alertmanager_port());
     }
-    println!("logs         {}", layout.data.join("logs").display());
-}
-
-fn data_argument(data: &Path) -> String {
-    let usual = std::env::current_dir().is_ok_and(|here| here.join(".holdfast") == data);
-    if usual { String::new() } else { format!(" --data {}", data.display()) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn options(data: &Path) -> Options {
-        Options {
-            layout: Layout { data: data.to_owned(), nodes: 3, base_port: 8080 },
-            workers: 2,
-            recovery: true,
-            observability: false,
-            detach: true,
-            keep: false,
-        }
-    }
-
-    #[test]
-    fn a_foreign_folder_is_left_alone() {
-        let folder = tempfile::tempdir().unwrap();
-        let precious = folder.path().join("thesis.txt");
-        std::fs::write(&precious, "years of work").unwrap();
-        let error = prepare_folder(&options(folder.path())).unwrap_err().to_string();
-        assert!(error.contains("nothing was changed"), "{error}");
-        assert!(precious.exists());
-    }
-
-    #[test]
-    fn data_is_kept_only_where_the_settings_fit() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut options = options(folder.path());
-        Record::new(options.layout.clone()).write().unwrap();
-        let kept = folder.path().join("node-1");
-        std::fs::write(&kept, "").unwrap();
-        options.keep = true;
-        prepare_folder(&options).unwrap();
-        assert!(kept.exists());
-        options.layout.base_port = 9000;
-        assert!(prepare_folder(&options).unwrap_err().to_string().contains("--base-port 8080"));
-        options.keep = false;
-        prepare_folder(&options).unwrap();
-        assert!(!kept.exists());
-    }
-
-    #[test]
-    fn a_running_cluster_is_not_started_twice() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut record = Record::new(options(folder.path()).layout);
-        record.monitor = ProcessRef::of("monitor", std::process::id());
-        record.write().unwrap();
-        let error = refuse_twin(folder.path()).unwrap_err().to_string();
-        assert!(error.contains("stop it with: ./dev down"), "{error}");
-    }
+    say!("logs         {}", layout.data.join("logs").display());
+    say!();
 }

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-/// Why the testbed could not do what it was asked to.
+/// Why a local stack, or the testbed on top of it, could not do what it was asked to.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The system refused something.
@@ -14,7 +14,7 @@ pub enum Error {
         source: std::io::Error,
     },
     /// A port that is needed is taken.
-    #[error("port {port}, needed for {purpose}, is in use{}; stop that process, or choose other ports with --base-port", holder.as_ref().map(|h| format!(" by {h}")).unwrap_or_default())]
+    #[error("port {port}, needed for {purpose}, is in use{}; stop that process, or use free ports: --base-port {free_base_port}", holder.as_ref().map(|h| format!(" by {h}")).unwrap_or_default())]
     PortTaken {
         /// The port.
         port: u16,
@@ -22,6 +22,8 @@ pub enum Error {
         purpose: String,
         /// Who listens on it, where that can be seen.
         holder: Option<String>,
+        /// A base port at which all ports are free.
+        free_base_port: u16,
     },
     /// No free ports were found.
     #[error("no {wanted} free ports found between {from} and {to}")]
@@ -35,7 +37,7 @@ pub enum Error {
     },
     /// A program is not built.
     #[error(
-        "program `{name}` is not in {folder}; build it with ./dev build, or name its folder in HOLDFAST_BIN_DIR"
+        "program `{name}` is not in {folder}; install all four programs together (in a checkout: ./dev build), or name their folder in HOLDFAST_BIN_DIR"
     )]
     ProgramMissing {
         /// The program.
@@ -45,7 +47,7 @@ pub enum Error {
     },
     /// A program of others is not there.
     #[error(
-        "`{name}` is neither on the path nor in .tools/usr/bin; `./dev up --observability` fetches it from the Debian package {package} where it can, else install that package"
+        "`{name}` is not on PATH; install it (Debian package {package}), or let `./dev up --observability` fetch it in a checkout"
     )]
     ToolMissing {
         /// The program.
@@ -84,7 +86,10 @@ pub enum Error {
         pid: u32,
     },
     /// A cluster runs from this folder already.
-    #[error("a cluster is already running from {data} ({running}); stop it with: ./dev down --data {data}")]
+    #[error(
+        "a cluster is already running from {data} ({running}); stop it with: holdfast down --data {}",
+        crate::registry::quoted(data)
+    )]
     AlreadyRunning {
         /// The folder.
         data: PathBuf,
@@ -93,45 +98,28 @@ pub enum Error {
     },
     /// The folder is not one that the testbed made.
     #[error(
-        "{data} is not empty and was not created by the testbed: nothing was changed; choose another folder with --data"
+        "{data} is not empty and was not created by `holdfast up`: nothing was changed; choose another folder with --data"
     )]
     ForeignFolder {
         /// The folder.
         data: PathBuf,
     },
-    /// `--keep` with settings that don't fit what is kept.
+    /// Settings that don't fit what is kept.
     #[error(
-        "--keep: {data} was created with --nodes {nodes} --base-port {base_port}; use the same options, or omit --keep to start afresh"
+        "{data} holds a cluster of {nodes} nodes; use --nodes {nodes}, another folder with --data, or delete its data with --fresh"
     )]
     KeptDiffers {
         /// The folder.
         data: PathBuf,
         /// Nodes then.
         nodes: usize,
-        /// Base port then.
-        base_port: u16,
     },
     /// A setting can't be used.
     #[error("{0}")]
     Setting(String),
-    /// A file of the suite can't be read.
-    #[error("suite/{file}, line {line}: {why}")]
-    SuiteFile {
-        /// The file.
-        file: String,
-        /// The line.
-        line: usize,
-        /// What is wrong there.
-        why: String,
-    },
-    /// The suite ran, and not everything came out as it should.
-    #[error("the suite: {unexpected} of {total} tasks did not end as expected")]
-    SuiteUnexpected {
-        /// How many.
-        unexpected: usize,
-        /// Of how many.
-        total: usize,
-    },
+    /// A fault was not repaired, or writes were lost.
+    #[error("the drill failed: {0}")]
+    DrillFailed(String),
     /// The cluster refused or did not answer.
     #[error("{what}: {source}")]
     Client {

@@ -44,8 +44,12 @@ fn missing(name: &'static str, package: &'static str) -> Error {
 fn find(name: &'static str) -> Result<PathBuf, Error> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let mut folders: Vec<PathBuf> = std::env::split_paths(&path).collect();
-    let here = std::env::current_dir().unwrap_or_default();
-    folders.extend(here.ancestors().map(|folder| folder.join(".tools/usr/bin")));
+    let here = std::env::current_exe().unwrap_or_default();
+    folders.extend(
+        here.ancestors()
+            .filter(|folder| folder.join("dev").is_file())
+            .map(|folder| folder.join(".tools/usr/bin")),
+    );
     let found = folders.into_iter().map(|folder| folder.join(name)).find(|file| file.is_file());
     found.ok_or_else(|| missing(name, name))
 }

@@ -1,17 +1,17 @@
 //! `recovery`: wiring only.
 
+use crate::act::Actuators;
+use crate::act::lease::LeaseKeeper;
+use crate::audit::Audit;
+use crate::config::Loaded;
+use crate::driver::{Driver, Options, Summary};
+use crate::error::RecoveryError;
+use crate::http::Api;
+use crate::observe::Clock;
 use anyhow::Context;
 use clap::Parser;
 use listener::connections::{self, Limit};
 use otlp::{Export, Origin, Settings};
-use recovery::act::Actuators;
-use recovery::act::lease::LeaseKeeper;
-use recovery::audit::Audit;
-use recovery::config::Loaded;
-use recovery::driver::{Driver, Options, Summary};
-use recovery::error::RecoveryError;
-use recovery::http::Api;
-use recovery::observe::Clock;
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -70,7 +70,8 @@ fn seconds(text: &str) -> Result<Duration, String> {
     }
 }
 
-fn main() -> ExitCode {
+/// The program.
+pub fn main() -> ExitCode {
     program::begin();
     program::private::keep_private();
     let arguments = Arguments::parse();
@@ -207,7 +208,7 @@ async fn serve(
     let (commands, orders) = mpsc::channel(MAX_COMMANDS);
     let api = Api::new(driver.shared(), commands, access, &listen)
         .named(&loaded.config.host_names)
-        .verifying(recovery::callers::TokenVerifier::new(&loaded.config)?);
+        .verifying(crate::callers::TokenVerifier::new(&loaded.config)?);
     if api.refuses_orders() {
         tracing::warn!(
             listen,
@@ -217,7 +218,7 @@ async fn serve(
     let limit = Limit::new(MAX_CONNECTIONS);
     let server = tokio::spawn(connections::serve(listener, api.router(), limit, None, end.clone()));
     if !driver.is_dry_run() {
-        recovery::act::alerts::start(loaded, &driver.shared(), clock, &end)?;
+        crate::act::alerts::start(loaded, &driver.shared(), clock, &end)?;
     }
     let running = tokio::spawn(driver.run(orders, reload.clone(), end.clone()));
     signals.until_end(&reload).await;

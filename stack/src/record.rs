@@ -1,6 +1,6 @@
-//! What a running `testbed up` writes down, so that `testbed down` can end it: `testbed.json`.
+//! What a running `holdfast up` writes down, so that `holdfast down` can end it: `testbed.json`.
 //!
-//! The file is written after every start, before the next one: a testbed that dies half-way leaves
+//! The file is written after every start, before the next one: a start that dies half-way leaves
 //! a file that names everything it had started. The file also marks the folder as ours.
 
 use crate::Error;
@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 pub struct Record {
     /// Where everything lies.
     pub layout: Layout,
-    /// The `testbed up` that stays in the foreground, while it does.
+    /// The `holdfast up` that stays in the foreground, while it does.
     pub supervisor: Option<ProcessRef>,
     /// The recovery daemon.
     pub recovery: Option<ProcessRef>,
@@ -56,18 +56,26 @@ impl Record {
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             Err(e) => return Err(Error::io(format!("read {}", path.display()))(e)),
         };
-        serde_json::from_slice(&text)
-            .map(Some)
-            .map_err(|e| Error::Setting(format!("{} can't be read: {e}", path.display())))
+        let invalid = |why: String| {
+            Error::Setting(format!(
+                "{} can't be read: {why}; restore it, or choose another folder with --data",
+                path.display()
+            ))
+        };
+        let record: Record = serde_json::from_slice(&text).map_err(|e| invalid(e.to_string()))?;
+        record.layout.check().map_err(|e| invalid(e.to_string()))?;
+        let data = crate::registry::resolve(data)?;
+        // In a copy of the folder, the record names the processes and files of the original.
+        let is_original = record.layout.data.canonicalize().is_ok_and(|original| original == data);
+        Ok(Some(if is_original { record } else { Record::new(Layout { data, ..record.layout }) }))
     }
 
     /// Writes it, whole or not at all.
     pub fn write(&self) -> Result<(), Error> {
         let path = Record::path(&self.layout.data);
-        let draft = path.with_extension("json.new");
+
         let text = serde_json::to_vec_pretty(self).map_err(std::io::Error::other);
-        text.and_then(|text| std::fs::write(&draft, text))
-            .and_then(|()| std::fs::rename(&draft, &path))
+        text.and_then(|text| program::durable::replace(&path, &text))
             .map_err(Error::io(format!("write {}", path.display())))
     }
 

@@ -1,9 +1,9 @@
 //! The monitor's command line. Wiring only.
 
+use crate::config::{DEFAULT_LISTEN, Flags};
+use crate::{MonitorConfig, Service};
 use anyhow::Context;
 use clap::Parser;
-use monitor::config::{DEFAULT_LISTEN, Flags};
-use monitor::{MonitorConfig, Service};
 use otlp::{Export, Origin, Settings};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -17,7 +17,8 @@ const EXIT_USAGE: u8 = 2;
 /// How long the last figures, lines and spans may take to their collector.
 const FLUSH: Duration = Duration::from_secs(3);
 
-fn main() -> ExitCode {
+/// The program.
+pub fn main() -> ExitCode {
     program::begin();
     program::private::keep_private();
     let flags = Flags::parse();

@@ -87,14 +87,14 @@ mod tests {
 
     #[test]
     fn the_page_is_current() {
-        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/metrics.md");
+        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/metrics.md");
         if std::env::var_os("UPDATE").is_some() {
             std::fs::write(&path, page()).unwrap();
         }
         let stands = std::fs::read_to_string(&path).unwrap_or_default();
         assert!(
             stands == page(),
-            "docs/metrics.md is not current: UPDATE=1 cargo test -p api the_page_is_current"
+            "docs/metrics.md is not current: UPDATE=1 cargo test -p api-types the_page_is_current"
         );
     }
 

@@ -1,4 +1,4 @@
-//! `testbed down`: ends a cluster, in the order in which nothing is started again behind us.
+//! `holdfast down`: ends a cluster, in the order in which nothing is started again behind us.
 //!
 //! The recovery daemon goes first, or it would start what is ended. Then Prometheus and Alertmanager,
 //! which would call it an outage; then the workers, which report
@@ -10,7 +10,7 @@ use crate::record::Record;
 use std::path::Path;
 use std::time::Duration;
 
-/// How long a foreground `testbed up` may take to end what it started.
+/// How long a foreground `holdfast up` may take to end what it started.
 const SUPERVISOR_GRACE: Duration = Duration::from_secs(60);
 
 /// Ends everything that `record` names and all coordinators that run from its config files.
@@ -33,6 +33,7 @@ pub fn end_all(record: &mut Record) -> Result<Vec<ProcessRef>, Error> {
     record.coordinators.clear();
     record.supervisor = None;
     record.write()?;
+    crate::registry::remove(&record.layout);
     match failure {
         None => Ok(ended),
         Some(error) => Err(error),
@@ -43,19 +44,19 @@ pub fn end_all(record: &mut Record) -> Result<Vec<ProcessRef>, Error> {
 pub fn run(data: &Path) -> Result<(), Error> {
     let data = std::path::absolute(data).map_err(Error::io(format!("find {}", data.display())))?;
     let Some(mut record) = Record::read(&data)? else {
-        println!("nothing is running from {}: there is no testbed.json", data.display());
+        say!("nothing is running from {}", data.display());
         return Ok(());
     };
     if let Some(supervisor) = record.supervisor.clone().filter(ProcessRef::is_alive) {
-        println!("stopping the foreground testbed (pid {}) and what it started", supervisor.pid);
+        say!("stopping the foreground `holdfast up` (pid {}) and what it started", supervisor.pid);
         end(&[supervisor], SUPERVISOR_GRACE)?;
         // It has rewritten the file by now.
         record = Record::read(&data)?.unwrap_or(record);
     }
     let ended = end_all(&mut record)?;
     for process in &ended {
-        println!("stopped {} (pid {})", process.name, process.pid);
+        say!("stopped {} (pid {})", process.name, process.pid);
     }
-    println!("nothing is running from {} any more; logs and data are kept", data.display());
+    say!("nothing is running from {} any more; logs and data are kept", data.display());
     Ok(())
 }

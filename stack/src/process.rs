@@ -201,17 +201,27 @@ impl Started {
         log_file: &Path,
         lifetime: Lifetime,
     ) -> Result<Started, Error> {
+        let mut command = Command::new(program);
+        command.args(arguments).envs(environment.iter().map(|(name, value)| (name, value)));
+        Started::spawn_command(name, command, log_file, lifetime)
+    }
+
+    pub(crate) fn spawn_command(
+        name: &str,
+        mut command: Command,
+        log_file: &Path,
+        lifetime: Lifetime,
+    ) -> Result<Started, Error> {
         let log = OpenOptions::new()
             .create(true)
             .append(true)
             .open(log_file)
             .map_err(Error::io(format!("open {}", log_file.display())))?;
         let errors = log.try_clone().map_err(Error::io("share a log file"))?;
-        let mut command = Command::new(program);
-        command.args(arguments).stdin(Stdio::null()).stdout(log).stderr(errors);
-        command.envs(environment.iter().map(|(name, value)| (name, value)));
+        command.stdin(Stdio::null()).stdout(log).stderr(errors);
         set_lifetime(&mut command, lifetime);
-        let child = command.spawn().map_err(Error::io(format!("start {}", program.display())))?;
+        let child =
+            command.spawn().map_err(Error::io(format!("start {}", command.get_program().display())))?;
         let pid = child.id();
         // A child that is gone already is a zombie until it is waited for: its start time is there.
         let start_ticks = Stat::read(pid).map(|s| s.start_ticks).unwrap_or_default();

@@ -165,6 +165,12 @@ metrics! {
     PROCESS_FDS_LIMIT = Gauge "process.max.fds" "{fd}" [] "The limit on open file descriptors.";
     PROCESS_MEMORY_LIMIT = Gauge "holdfast.memory.limit" "By" [] "Resident memory at which this node refuses new tasks (max_memory_mb).";
     PROCESS_THREADS = Gauge "process.threads" "{thread}" [] "Threads of this process.";
+    FORMER_PROCESS_CPU = Counter "holdfast.process.cpu.time" "s" [] "An earlier name of `process_cpu_seconds_total`.";
+    FORMER_PROCESS_MEMORY = Gauge "holdfast.process.memory" "By" [] "An earlier name of `process_resident_memory_bytes`.";
+    FORMER_PROCESS_FDS = Gauge "holdfast.process.open.fds" "{fd}" [] "An earlier name of `process_open_fds`.";
+    FORMER_PROCESS_FDS_LIMIT = Gauge "holdfast.process.max.fds" "{fd}" [] "An earlier name of `process_max_fds`.";
+    FORMER_PROCESS_MEMORY_LIMIT = Gauge "holdfast.process.memory.limit" "By" [] "An earlier name of `holdfast_memory_limit_bytes`.";
+    FORMER_PROCESS_THREADS = Gauge "holdfast.process.threads" "{thread}" [] "An earlier name of `process_threads`.";
     DISK_FREE = Gauge "holdfast.disk.free" "By" [] "Free bytes on the data directory's file system.";
     DISK_SIZE = Gauge "holdfast.disk.size" "By" [] "Size of the data directory's file system, without what is reserved for the superuser.";
     DATA_SIZE = Gauge "holdfast.data.size" "By" [] "Bytes in the data directory.";

@@ -81,11 +81,12 @@ pub fn write_node_configs(nodes: &[NodePlace]) -> Result<(), Error> {
     nodes.iter().try_for_each(|node| node.write_config(nodes))
 }
 
-pub(crate) fn write_json(path: &Path, value: &serde_json::Value) -> Result<(), Error> {
+/// Writes a config file.
+pub fn write_json(path: &Path, value: &serde_json::Value) -> Result<(), Error> {
     std::fs::write(path, format!("{value:#}\n")).map_err(Error::io(format!("write {}", path.display())))
 }
 
-/// The settings from which all places of `testbed up` follow.
+/// The settings from which all places of `holdfast up` follow.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layout {
     /// Folder of everything, absolute.
@@ -127,6 +128,16 @@ impl Layout {
     /// Port of the monitor.
     pub fn monitor_port(&self) -> u16 {
         self.base_port + 10
+    }
+
+    /// The URL of a path of the monitor.
+    pub fn monitor_url(&self, path: &str) -> String {
+        format!("http://127.0.0.1:{}{path}", self.monitor_port())
+    }
+
+    /// The URL of a path of the recovery daemon.
+    pub fn recovery_url(&self, path: &str) -> String {
+        format!("http://127.0.0.1:{}{path}", self.recovery_port())
     }
 
     /// Port of the recovery daemon.
@@ -202,7 +213,7 @@ impl Layout {
                 "max_restart_attempts": 5,
                 "restart_cooldown": 5,
             },
-            "monitor_url": format!("http://127.0.0.1:{}", self.monitor_port()),
+            "monitor_url": self.monitor_url(""),
             "listen": format!("127.0.0.1:{}", self.recovery_port()),
         });
         if let Some(file) = token_file {

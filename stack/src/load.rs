@@ -11,8 +11,6 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
-static STARTS: AtomicU64 = AtomicU64::new(0);
-
 /// Tasks that one writer submits at most.
 const MAX_TASKS_PER_WRITER: u64 = 100_000;
 
@@ -46,15 +44,26 @@ impl Writers {
         pace: Duration,
         make: impl Fn(u64) -> NewTask + Send + Sync + 'static,
     ) -> Result<Writers, ClientError> {
+        Writers::with_deadline(Duration::from_secs(5), addresses, count, pace, make)
+    }
+
+    /// As [`Writers::start`]; a write is given up after `deadline`.
+    pub fn with_deadline(
+        deadline: Duration,
+        addresses: &[String],
+        count: usize,
+        pace: Duration,
+        make: impl Fn(u64) -> NewTask + Send + Sync + 'static,
+    ) -> Result<Writers, ClientError> {
         let stop = Arc::new(AtomicBool::new(false));
         let acknowledged = Arc::new(AtomicU64::new(0));
         let moments = Arc::new(Mutex::new(Vec::new()));
         let make = Arc::new(make);
         // Of several starts against one cluster, each has ids of its own.
-        let start = STARTS.fetch_add(1, Ordering::Relaxed);
+        let start = rand::random::<u32>();
         let mut tasks = Vec::new();
         for writer in 0..count {
-            let client = Client::new(addresses.to_vec())?.with_deadline(Duration::from_secs(5));
+            let client = Client::new(addresses.to_vec())?.with_deadline(deadline);
             let (stop, acknowledged, make) = (stop.clone(), acknowledged.clone(), make.clone());
             let moments = moments.clone();
             tasks.push(tokio::spawn(async move {
@@ -66,7 +75,7 @@ impl Writers {
                     if stop.load(Ordering::Relaxed) {
                         break;
                     }
-                    let id = format!("w{start}-{writer}-{number}");
+                    let id = format!("w{start:08x}-{writer}-{number}");
                     let task = NewTask { task_id: Some(id.clone()), ..make(number) };
                     if told.hear(id, client.post("/api/tasks", &task, Repeat::Never).await) {
                         acknowledged.fetch_add(1, Ordering::Relaxed);
@@ -99,10 +108,10 @@ impl Writers {
     }
 
     /// Lets the writers finish what they are at, and gives what they were told.
-    pub async fn finish(self) -> Told {
+    pub async fn finish(mut self) -> Told {
         self.stop.store(true, Ordering::Relaxed);
         let mut all = Told::default();
-        for task in self.tasks {
+        for task in self.tasks.drain(..) {
             if let Ok(told) = task.await {
                 all.acknowledged.extend(told.acknowledged);
                 all.unknown.extend(told.unknown);
@@ -113,9 +122,15 @@ impl Writers {
     }
 }
 
+impl Drop for Writers {
+    fn drop(&mut self) {
+        self.stop.store(true, Ordering::Relaxed);
+    }
+}
+
 impl Told {
     /// Sorts an answer in; true where it was an acknowledgement.
-    pub(crate) fn hear(&mut self, id: String, answer: Result<Submitted, ClientError>) -> bool {
+    pub fn hear(&mut self, id: String, answer: Result<Submitted, ClientError>) -> bool {
         match answer {
             Ok(submitted) => {
                 self.acknowledged.push((id, submitted.index));

@@ -1,0 +1,151 @@
+//! `up`, `down` and `drill`, and how the other commands find the stack that `up` started.
+
+use super::{CliError, print};
+use stack::binaries::Binaries;
+use stack::drill::{self, Fault};
+use stack::layout::{Layout, NodePlace};
+use stack::record::Record;
+use stack::{Error, registry, up};
+use std::path::PathBuf;
+
+#[derive(Debug, clap::Args)]
+#[command(args_override_self = true)]
+pub struct UpCommand {
+    /// Return once everything is ready, and leave it running.
+    #[arg(long, short)]
+    detach: bool,
+    /// Number of coordinators, 1 to 7; by default as last time, or 3.
+    #[arg(long, value_name = "N")]
+    nodes: Option<usize>,
+    /// Port of the first coordinator; by default as last time, or 8080. The monitor takes PORT+10, the recovery
+    /// daemon PORT+11, and the coordinators' metrics start at PORT+100.
+    #[arg(long, value_name = "PORT")]
+    base_port: Option<u16>,
+    /// Directory for configs, data and logs; by default `~/.local/state/holdfast/stack`.
+    #[arg(long, value_name = "DIR")]
+    data: Option<PathBuf>,
+    /// Number of workers; they carry the labels zone=a, zone=b and so on.
+    #[arg(long, default_value_t = 1, value_name = "N")]
+    workers: usize,
+    /// Delete the data of the last start first.
+    #[arg(long)]
+    fresh: bool,
+    /// Leave out the recovery daemon.
+    #[arg(long)]
+    no_recovery: bool,
+    /// Also start Prometheus and Alertmanager, from PATH, with the shipped rules.
+    #[arg(long)]
+    observability: bool,
+    /// Run a crash drill once everything is ready.
+    #[arg(long, conflicts_with = "no_recovery")]
+    drill: bool,
+}
+
+impl UpCommand {
+    pub async fn run(self) -> Result<u8, CliError> {
+        let data = registry::resolve(&self.data.unwrap_or_else(registry::default_data))?;
+        let kept = Record::read(&data)?.filter(|_| !self.fresh);
+        let (nodes, base_port) = kept.map_or((3, 8080), |kept| (kept.layout.nodes, kept.layout.base_port));
+        let options = up::Options {
+            layout: Layout {
+                data,
+                nodes: self.nodes.unwrap_or(nodes),
+                base_port: self.base_port.unwrap_or(base_port),
+            },
+            workers: self.workers,
+            recovery: !self.no_recovery,
+            observability: self.observability,
+            detach: self.detach,
+            keep: !self.fresh,
+            drill: self.drill,
+            register: true,
+        };
+        up::run(options, &Binaries::find()?).await?;
+        Ok(0)
+    }
+}
+
+#[derive(Debug, clap::Args)]
+#[command(args_override_self = true)]
+pub struct StackArgs {
+    /// The directory that was given to `up`; by default that of the running stack that you started last.
+    #[arg(long, value_name = "DIR")]
+    data: Option<PathBuf>,
+}
+
+impl StackArgs {
+    fn data(self) -> PathBuf {
+        self.data.or_else(|| Some(registry::running()?.layout.data)).unwrap_or_else(registry::default_data)
+    }
+
+    pub fn down(self) -> Result<u8, CliError> {
+        stack::down::run(&self.data())?;
+        Ok(0)
+    }
+}
+
+#[derive(Debug, clap::Args)]
+pub struct DrillCommand {
+    /// What happens to the leader: crash, hang, database or log.
+    fault: Fault,
+    #[command(flatten)]
+    stack: StackArgs,
+    /// Print one JSON document instead of text.
+    #[arg(long)]
+    json: bool,
+}
+
+impl DrillCommand {
+    pub async fn run(self) -> Result<u8, CliError> {
+        let (mut stop, data) = (up::Stop::listen()?, self.stack.data());
+        let report = tokio::select! {
+            report = drill::run(&data, self.fault) => report?,
+            why = stop.recv() => return Err(Error::Interrupted(why).into()),
+        };
+        if self.json {
+            print::json(&report)
+        } else {
+            print::out(&print::visible(&report.to_string()))
+        }
+        report.outcome()?;
+        Ok(0)
+    }
+}
+
+impl From<Error> for CliError {
+    fn from(error: Error) -> CliError {
+        match error {
+            Error::Setting(_) | Error::Interrupted(_) | Error::Client { .. } => {
+                CliError::CouldNotTell(error.to_string())
+            }
+            _ => CliError::NotSo(error.to_string()),
+        }
+    }
+}
+
+/// Makes the addresses of the running stack the defaults of every command, unless the user names a cluster.
+pub fn with_its_addresses(command: clap::Command) -> clap::Command {
+    let names_a_cluster = std::env::var_os("HOLDFAST_COORDINATORS").is_some()
+        || std::env::args_os().any(|word| word.as_encoded_bytes().starts_with(b"--coordinators"));
+    if names_a_cluster {
+        return command;
+    }
+    let Some(Record { layout, .. }) = registry::running() else { return command };
+    let nodes: Vec<String> = layout.node_places().iter().map(NodePlace::address).collect();
+    let defaults = [
+        ("HOLDFAST_COORDINATORS", nodes.join(",")),
+        ("HOLDFAST_RECOVERY", format!("127.0.0.1:{}", layout.recovery_port())),
+        ("HOLDFAST_MONITOR", layout.monitor_url("")),
+    ];
+    with_defaults(command, &defaults.map(|(variable, value)| (variable, &*value.leak())))
+}
+
+/// Sets the defaults of the options that read these variables.
+fn with_defaults(command: clap::Command, defaults: &[(&str, &'static str)]) -> clap::Command {
+    command.mut_subcommands(|below| with_defaults(below, defaults)).mut_args(|arg| {
+        match defaults.iter().find(|(variable, _)| arg.get_env().is_some_and(|name| name == *variable)) {
+            Some((_, value)) => arg.default_value(*value),
+            None => arg,
+        }
+    })
+}

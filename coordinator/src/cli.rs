@@ -1,0 +1,145 @@
+//! The coordinator's command line: a node, a worker, or one of the operator's hands.
+
+use crate::commands::{self, Arguments, Command};
+use crate::server::{self, Ended, ServeOptions};
+use anyhow::Context;
+use coordinator_cli::process;
+use coordinator_config::live::Live;
+use coordinator_config::{Config, Grade};
+use std::os::unix::process::CommandExt;
+use std::process::ExitCode;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio_util::sync::CancellationToken;
+
+/// The program. `trim_allocator` returns free memory to the system.
+pub fn main(trim_allocator: fn()) -> ExitCode {
+    program::begin();
+    let mut arguments: Arguments = process::parse();
+    let command = match arguments.command.take() {
+        Some(Command::Client(command)) => return command.run_as_process(),
+        other => other,
+    };
+    program::private::keep_private();
+    coordinator_node::capacity::TRIM_ALLOCATOR.get_or_init(|| trim_allocator);
+    program::owner::create_for_owner_of(|| match &command {
+        Some(command) => command.output(),
+        None => arguments.data_dir(),
+    });
+    process::block_on(async {
+        let outcome = match command {
+            Some(command) => Ok(command.run().await),
+            None => run_node(arguments).await,
+        };
+        outcome.unwrap_or_else(|error| {
+            eprintln!("coordinator: {}", program::error_chain(error.as_ref()));
+            ExitCode::FAILURE
+        })
+    })
+}
+
+async fn run_node(arguments: Arguments) -> anyhow::Result<ExitCode> {
+    let environment = coordinator_config::environment::of_this_process();
+    if arguments.config.is_none()
+        && !["HOLDFAST_NODE_ID", "NODE_ID"].iter().any(|name| environment.contains_key(*name))
+    {
+        anyhow::bail!(
+            "give --config FILE (or HOLDFAST_NODE_ID, HOLDFAST_HOST, HOLDFAST_DATA_DIR and HOLDFAST_PEERS in the environment), or a subcommand; --help lists them"
+        );
+    }
+    if arguments.check_config {
+        return Ok(commands::check_config(Config::read(arguments.config.as_deref(), &environment)).await);
+    }
+    let (config, remarks) = Config::load(arguments.config.as_deref(), &environment)?;
+    if arguments.check_peers {
+        return Ok(commands::check_peers(&config, arguments.json).await);
+    }
+    // Before anything slow: until then a signal would end the process like a crash.
+    let signals = Signals::listen()?;
+    let origin = otlp::Origin {
+        service: coordinator_telemetry::SERVICE,
+        instance: config.node_id.clone(),
+        node_id: Some(config.node_id.clone()),
+    };
+    let started = config.export().map_err(Into::into).and_then(|wanted| otlp::Export::start(wanted, &origin));
+    // A node serves, whether somebody watches it or not.
+    let (export, unwatched) = match started {
+        Ok(export) => (export, None),
+        Err(error) => (otlp::Export::off(), Some(error)),
+    };
+    let (logs, guard, control) = coordinator_telemetry::logs::init(&config, &export)?;
+    for remark in &remarks {
+        match remark.grade {
+            Grade::Warning => tracing::warn!("{remark}"),
+            Grade::Note => tracing::info!("{remark}"),
+        }
+    }
+    if let Some(error) = unwatched {
+        tracing::warn!(
+            "nothing is exported by OTLP until this node is restarted: {}",
+            program::error_chain(&error)
+        );
+    }
+    let data_dir = config.data_dir.clone();
+    let live = Live::new(config, arguments.config, environment);
+    live.follow(move |config| control.take_config(config));
+    let stop = CancellationToken::new();
+    signals.watch(&live, &stop);
+    let options = ServeOptions { force_sync: arguments.force_sync };
+    let ended = server::serve(live, logs, guard, export.clone(), stop.clone(), options).await;
+    if let Err(error) = &ended {
+        tracing::error!(%error, "the node exits with an error");
+    }
+    export.shutdown(server::FLUSH).await;
+    match ended? {
+        Ended::Stopped => Ok(ExitCode::SUCCESS),
+        // A stop that arrives while the node restarts is a stop.
+        Ended::Restart if stop.is_cancelled() => {
+            server::mark_stop(&data_dir);
+            Ok(ExitCode::SUCCESS)
+        }
+        Ended::Restart => begin_anew(),
+    }
+}
+
+/// Replaces this process by a fresh one of the same program with the same arguments: same process id, so that
+/// a supervisor notices nothing. Files and sockets close with it.
+fn begin_anew() -> anyhow::Result<ExitCode> {
+    let mut arguments = std::env::args_os();
+    let named = arguments.next().unwrap_or_else(|| "coordinator".into());
+    // A program that was replaced on the disk since it was started has no path any more.
+    let program = std::env::current_exe().ok().filter(|path| path.exists());
+    let program = program.map_or_else(|| named.clone(), std::path::PathBuf::into_os_string);
+    let error = std::process::Command::new(program).arg0(named).args(arguments).exec();
+    Err(anyhow::Error::new(error).context("the program can't restart itself; start it again"))
+}
+
+/// SIGTERM and SIGINT stop the node, SIGHUP reads its config again.
+struct Signals {
+    terminate: Signal,
+    interrupt: Signal,
+    hangup: Signal,
+}
+
+impl Signals {
+    fn listen() -> anyhow::Result<Self> {
+        Ok(Signals {
+            terminate: signal(SignalKind::terminate()).context("can't watch for SIGTERM")?,
+            interrupt: signal(SignalKind::interrupt()).context("can't watch for SIGINT")?,
+            hangup: signal(SignalKind::hangup()).context("can't watch for SIGHUP")?,
+        })
+    }
+
+    fn watch(mut self, live: &Live, stop: &CancellationToken) {
+        let (live, stop) = (live.clone(), stop.clone());
+        tokio::spawn(async move {
+            loop {
+                tokio::select! {
+                    _ = self.terminate.recv() => break,
+                    _ = self.interrupt.recv() => break,
+                    _ = self.hangup.recv() => drop(live.reload()),
+                }
+            }
+            stop.cancel();
+        });
+    }
+}

@@ -1,0 +1,5 @@
+//! The program `monitor`.
+
+fn main() -> std::process::ExitCode {
+    monitor::cli::main()
+}

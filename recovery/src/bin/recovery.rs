@@ -1,0 +1,5 @@
+//! The program `recovery`.
+
+fn main() -> std::process::ExitCode {
+    recovery::cli::main()
+}

@@ -1,0 +1,128 @@
+//! The folder of a local stack: it belongs to one stack, and only that stack's files are ever deleted from it.
+
+use crate::Error;
+use crate::layout::{Layout, MAX_NODES};
+use crate::process::ProcessRef;
+use crate::record::Record;
+use std::fs::File;
+use std::path::{Path, PathBuf};
+
+pub(crate) fn refuse_twin(data: &Path) -> Result<(), Error> {
+    let Some(record) = Record::read(data)? else { return Ok(()) };
+    let mut running = record.running();
+    running.extend(record.supervisor.filter(ProcessRef::is_alive));
+    if running.is_empty() {
+        return Ok(());
+    }
+    let names: Vec<String> = running.iter().map(|p| format!("{} pid {}", p.name, p.pid)).collect();
+    Err(Error::AlreadyRunning { data: data.to_owned(), running: names.join(", ") })
+}
+
+/// Keeps other starts and drills away from the folder.
+#[derive(Debug)]
+pub(crate) struct FolderLock(File);
+
+impl Drop for FolderLock {
+    fn drop(&mut self) {
+        // Closing is not enough while a forked child still shares the descriptor.
+        let _ = self.0.unlock();
+    }
+}
+
+pub(crate) fn lock(data: &Path) -> Result<FolderLock, Error> {
+    let folder = File::open(data).map_err(Error::io(format!("open {}", data.display())))?;
+    match folder.try_lock() {
+        Err(std::fs::TryLockError::WouldBlock) => Err(Error::Setting(format!(
+            "another start or drill is using {}; wait until it has finished",
+            data.display()
+        ))),
+        // Some network file systems can't lock a folder; each node still locks its own files.
+        _ => Ok(FolderLock(folder)),
+    }
+}
+
+/// Creates and locks the folder. Deletes the data of the last start, unless `keep` is set.
+pub(crate) fn prepare(layout: &Layout, keep: bool) -> Result<FolderLock, Error> {
+    let data = &layout.data;
+    let failed = || Error::io(format!("create {} (--data chooses another folder)", data.display()));
+    std::fs::create_dir_all(data).map_err(failed())?;
+    let lock = lock(data)?;
+    refuse_twin(data)?;
+    match Record::read(data)? {
+        Some(Record { layout: Layout { nodes, .. }, .. }) if keep && nodes != layout.nodes => {
+            return Err(Error::KeptDiffers { data: data.clone(), nodes });
+        }
+        Some(_) if keep => say!("continuing with the data in {}", data.display()),
+        Some(_) => clear(layout)?,
+        None if content(data).next().is_some() => return Err(Error::ForeignFolder { data: data.clone() }),
+        None => {}
+    }
+    program::private::folder(data).map_err(failed())?;
+    Ok(lock)
+}
+
+fn clear(layout: &Layout) -> Result<(), Error> {
+    say!("deleting the data of the last start in {}", layout.data.display());
+    let nodes = Layout { nodes: MAX_NODES, ..layout.clone() }.node_places();
+    let others = ["logs", "monitor", "observability", "recovery"].map(|name| layout.data.join(name));
+    for path in nodes
+        .into_iter()
+        .flat_map(|node| [node.data_dir, node.config])
+        .chain(others)
+        .filter(|path| path.exists())
+    {
+        let removed =
+            if path.is_dir() { std::fs::remove_dir_all(&path) } else { std::fs::remove_file(&path) };
+        removed.map_err(Error::io(format!("delete {}", path.display())))?;
+    }
+    Ok(())
+}
+
+/// What lies in the folder, without what is at the top of a volume: `lost+found` and hidden files.
+fn content(folder: &Path) -> impl Iterator<Item = PathBuf> {
+    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    let is_content =
+        |name: std::ffi::OsString| name != "lost+found" && !name.as_encoded_bytes().starts_with(b".");
+    entries.filter(move |entry| is_content(entry.file_name())).map(|entry| entry.path())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn layout(data: &Path) -> Layout {
+        Layout { data: data.to_owned(), nodes: 3, base_port: 8080 }
+    }
+
+    #[test]
+    fn only_the_files_of_a_stack_are_deleted_and_only_on_request() {
+        let folder = tempfile::tempdir().unwrap();
+        let layout = layout(folder.path());
+        let [foreign, node] = ["thesis.txt", "node-1"].map(|name| folder.path().join(name));
+        std::fs::write(&foreign, "years of work").unwrap();
+        std::fs::create_dir(&node).unwrap();
+        assert!(prepare(&layout, false).unwrap_err().to_string().contains("nothing was changed"));
+        Record::new(layout.clone()).write().unwrap();
+        assert!(
+            prepare(&Layout { nodes: 5, ..layout.clone() }, true)
+                .unwrap_err()
+                .to_string()
+                .contains("use --nodes 3")
+        );
+        assert!(node.exists());
+        prepare(&layout, false).unwrap();
+        assert!(foreign.exists() && !node.exists());
+    }
+
+    #[test]
+    fn a_running_stack_is_not_started_twice_and_a_copy_of_it_runs_nothing() {
+        let [folder, copy] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let mut record = Record::new(layout(folder.path()));
+        record.monitor = ProcessRef::of("monitor", std::process::id());
+        record.write().unwrap();
+        let error = refuse_twin(folder.path()).unwrap_err().to_string();
+        assert!(error.contains("stop it with: holdfast down"), "{error}");
+        std::fs::copy(Record::path(folder.path()), Record::path(copy.path())).unwrap();
+        assert_eq!(Record::read(copy.path()).unwrap().unwrap().running(), []);
+    }
+}

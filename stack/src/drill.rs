@@ -1,0 +1,421 @@
+//! `holdfast drill`: causes a fault on the leader of a local stack under a light load, and reports what came of it.
+//!
+//! The drill repairs nothing. Detection and steps come from the monitor and the recovery daemon's audit; the end
+//! of the fault and the writes are measured from outside.
+//!
+//! Invariant: it touches only the processes and files of a stack's own folder, and only while that stack is healthy.
+
+use crate::layout::{Layout, NodePlace};
+use crate::load::Writers;
+use crate::process::ProcessRef;
+use crate::record::Record;
+use crate::{Error, damage, data_dir, wait};
+use api::ErrorCode;
+use api::cluster::{Report, Role};
+use api::task::{NewTask, TaskRecord};
+use client::{Client, Repeat};
+use jiff::Timestamp;
+use rustix::process::Signal;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::path::Path;
+use std::sync::OnceLock;
+use std::time::{Duration, Instant};
+
+/// A write that waits for a frozen leader hides that the cluster has a new one.
+const WRITE_DEADLINE: Duration = Duration::from_secs(1);
+const WRITE_INTERVAL: Duration = Duration::from_millis(50);
+/// Writes that must be acknowledged before the fault, and again after the repair.
+const WRITES_AROUND: u64 = 10;
+const HEALTH_LIMIT: Duration = Duration::from_secs(30);
+const REPAIR_LIMIT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(80);
+
+/// What happens to the leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, clap::ValueEnum)]
+#[serde(rename_all = "snake_case")]
+pub enum Fault {
+    /// Its process is killed.
+    Crash,
+    /// Its process is frozen.
+    Hang,
+    /// Bits flip in its database.
+    Database,
+    /// Bits flip in its Raft log.
+    Log,
+}
+
+impl Fault {
+    /// What the monitor and the daemon must call it.
+    const fn kind(self) -> &'static str {
+        match self {
+            Fault::Crash => "process_crash",
+            Fault::Hang => "deadlock",
+            Fault::Database => "database_corruption",
+            Fault::Log => "log_corruption",
+        }
+    }
+}
+
+/// What came of a drill. Times count from the fault.
+#[derive(Debug, Serialize)]
+pub struct DrillReport {
+    fault: Fault,
+    node: String,
+    detected_seconds: Option<f64>,
+    detected_as: Option<&'static str>,
+    repaired_seconds: Option<f64>,
+    steps: Vec<String>,
+    /// Why the fault was not repaired.
+    failure: Option<String>,
+    /// The longest time between two acknowledged writes.
+    seconds_without_writes: f64,
+    writes_acknowledged: usize,
+    writes_lost: usize,
+    incident_url: Option<String>,
+}
+
+impl DrillReport {
+    /// An error unless the fault was repaired and every acknowledged write is there.
+    pub fn outcome(&self) -> Result<(), Error> {
+        match (&self.failure, self.writes_lost) {
+            (None, 0) if self.detected_as.is_none() => Err(Error::DrillFailed(format!(
+                "neither the monitor nor the daemon reported {}",
+                self.fault.kind()
+            ))),
+            (None, 0) => Ok(()),
+            (Some(why), 0) => Err(Error::DrillFailed(why.clone())),
+            (_, lost) => Err(Error::DrillFailed(format!("{lost} acknowledged writes were lost"))),
+        }
+    }
+}
+
+impl std::fmt::Display for DrillReport {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let after = |seconds: Option<f64>, what: &str| {
+            seconds.map_or("no".into(), |seconds| format!("after {seconds:.1} s: {what}"))
+        };
+        let steps =
+            if self.steps.is_empty() { "the node repaired itself".into() } else { self.steps.join("; ") };
+        writeln!(
+            f,
+            "detected        {}",
+            after(self.detected_seconds, self.detected_as.unwrap_or_default())
+        )?;
+        writeln!(f, "repaired        {}", after(self.repaired_seconds, &steps))?;
+        writeln!(f, "without writes  {:.2} s", self.seconds_without_writes)?;
+        writeln!(f, "writes lost     {} of {}", self.writes_lost, self.writes_acknowledged)?;
+        write!(f, "incident        {}", self.incident_url.as_deref().unwrap_or("none was recorded"))
+    }
+}
+
+#[derive(Deserialize)]
+struct Audit {
+    records: Vec<AuditRecord>,
+}
+
+#[derive(Deserialize)]
+struct AuditRecord {
+    at: Timestamp,
+    id: String,
+    phase: String,
+    detail: String,
+    kind: Option<String>,
+
+    #[serde(default)]
+    nodes: Vec<String>,
+}
+
+/// Thaws the process when the drill ends, so that an interrupted drill leaves nothing frozen.
+struct Victim(ProcessRef);
+
+impl Drop for Victim {
+    fn drop(&mut self) {
+        self.0.signal(Signal::CONT);
+    }
+}
+
+struct Drill<'a> {
+    layout: &'a Layout,
+    http: reqwest::Client,
+    fault: Fault,
+    /// When the monitor first reported the fault, and the path of that finding's page.
+    finding: OnceLock<(Timestamp, String)>,
+}
+
+/// Runs a drill on the stack in `data`. Progress goes to standard error.
+pub async fn run(data: &Path, fault: Fault) -> Result<DrillReport, Error> {
+    let record = suitable_stack(data, fault)?;
+    let _only_drill = data_dir::lock(data)?;
+    let drill = Drill { layout: &record.layout, http: wait::http(), fault, finding: OnceLock::new() };
+    drill.refuse_if_paused().await?;
+    let unfit = |error| Error::Setting(format!("no fault was caused: {error}; see: holdfast repair plan"));
+    let leader = wait::until("a healthy stack", HEALTH_LIMIT, || drill.calm_leader()).await.map_err(unfit)?;
+    let process = record.running_coordinators().into_iter().find(|process| process.name == leader.id);
+    let victim = Victim(
+        process
+            .ok_or_else(|| Error::Setting(format!("{} is not a process of this stack", leader.address())))?,
+    );
+
+    let addresses: Vec<String> = record.layout.node_places().iter().map(NodePlace::address).collect();
+    let writers = Writers::with_deadline(WRITE_DEADLINE, &addresses, 1, WRITE_INTERVAL, noop)
+        .map_err(Error::client("start the load"))?;
+    more_writes(&writers).await?;
+    let began = drill.cause(&leader, &victim).await?;
+    let repaired = drill.await_repair(&leader, began).await;
+    drop(victim);
+    let resumed = more_writes(&writers).await;
+    let mut moments = writers.moments();
+    moments.push(Instant::now());
+    let acknowledged = writers.finish().await.acknowledged;
+
+    let records = drill.audit(&leader, began).await.unwrap_or_default();
+    let seen = records.iter().find(|record| record.kind.as_deref() == Some(fault.kind()));
+    let (found_at, finding_page) = drill.finding.get().cloned().unzip();
+    let detected = seen.map(|seen| seen.at).into_iter().chain(found_at).min();
+    let steps: Vec<_> = records.iter().filter(|record| record.phase == "intent").collect();
+    let page = seen.map(|seen| format!("/recovery/{}", seen.id)).or(finding_page);
+    let incident_url = page.map(|page| record.layout.monitor_url(&page));
+    if let Some(url) = &incident_url {
+        // The monitor reads the audit once a round. The figures hold without it.
+        let _ = wait::until("the incident's page", HEALTH_LIMIT, || wait::answers(&drill.http, url)).await;
+    }
+    let seconds = |at: Timestamp| at.duration_since(began).as_secs_f64();
+    Ok(DrillReport {
+        fault,
+        node: leader.id,
+        detected_seconds: detected.map(seconds),
+        detected_as: detected.map(|_| fault.kind()),
+        repaired_seconds: repaired.as_ref().ok().copied().map(seconds),
+        steps: steps.iter().map(|step| step.detail.clone()).collect(),
+        failure: repaired.err().or(resumed.err()).map(|error| error.to_string()),
+        seconds_without_writes: moments
+            .windows(2)
+            .map(|pair| pair[1] - pair[0])
+            .max()
+            .unwrap_or_default()
+            .as_secs_f64(),
+        writes_acknowledged: acknowledged.len(),
+        writes_lost: count_lost(addresses, &acknowledged, record.workers.is_empty()).await?,
+        incident_url,
+    })
+}
+
+fn suitable_stack(data: &Path, fault: Fault) -> Result<Record, Error> {
+    let Some(record) = Record::read(data)?.filter(|record| !record.running().is_empty()) else {
+        return Err(Error::Setting(format!(
+            "a drill runs only on a local stack, and none is running from {}; start one with: holdfast up --detach",
+            data.display()
+        )));
+    };
+    if ![&record.recovery, &record.monitor]
+        .iter()
+        .all(|process| process.as_ref().is_some_and(ProcessRef::is_alive))
+    {
+        return Err(Error::Setting("a drill needs the recovery daemon and the monitor; stop the stack and start it without --no-recovery".into()));
+    }
+    if fault != Fault::Crash && record.layout.nodes < 3 {
+        return Err(Error::Setting(
+            "this drill needs a healthy majority to repair from; start a stack with --nodes 3".into(),
+        ));
+    }
+    Ok(record)
+}
+
+impl Drill<'_> {
+    async fn refuse_if_paused(&self) -> Result<(), Error> {
+        let get = async |url: String| wait::get::<Value>(&self.http, &url).await.unwrap_or_default();
+        if get(self.layout.recovery_url("/api/health")).await["brake"].is_string() {
+            return Err(Error::Setting(
+                "automatic repair is paused; first run: holdfast repair resume".into(),
+            ));
+        }
+        if get(self.layout.node_places()[0].url("/api/maintenance")).await["enabled"] == true {
+            return Err(Error::Setting("maintenance is on; first run: holdfast maintenance disable".into()));
+        }
+        Ok(())
+    }
+
+    /// As [`Drill::healthy_leader`], once the finding of an earlier drill has cleared.
+    async fn calm_leader(&self) -> Result<NodePlace, String> {
+        let leader = self.healthy_leader().await?;
+        match self.finding_page(&leader).await {
+            Some(_) => Err(format!("the monitor reports {}", self.fault.kind())),
+            None => Ok(leader),
+        }
+    }
+
+    /// The leader, if every node serves and votes with a sound log and database, and no repair is under way.
+    async fn healthy_leader(&self) -> Result<NodePlace, String> {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let mut leader = Err("there is no leader".to_owned());
+        for node in self.layout.node_places() {
+            let report: Report = wait::get(&self.http, &node.url("/api/report")).await?;
+            wait::answers(&self.http, &node.url("/api/health/ready")).await?;
+            match report.status.role {
+                _ if !report.db.healthy || !report.log.healthy => {
+                    return Err(format!("{} has a damaged log or database", node.id));
+                }
+                Role::Leader => leader = Ok(node),
+                Role::Follower => {}
+                role => return Err(format!("{} is {role}", node.id)),
+            }
+        }
+        let plans: Value = wait::get(&self.http, &self.layout.recovery_url("/api/plans")).await?;
+        let is_repair = |plan: &&Value| plan["standing"] == "allowed" || plan["standing"] == "verifying";
+        if let Some(plan) = plans["plans"].as_array().into_iter().flatten().find(is_repair) {
+            return Err(format!("a repair is under way: {}", plan["why"]));
+        }
+        leader
+    }
+
+    /// Returns when the fault began.
+    async fn cause(&self, node: &NodePlace, Victim(process): &Victim) -> Result<Timestamp, Error> {
+        let announce =
+            |what: &str| progress(&format!("drill: {what} the leader, {} (pid {})", node.id, process.pid));
+        let signal = |signal| {
+            let now = Timestamp::now();
+            process
+                .signal(signal)
+                .then_some(now)
+                .ok_or_else(|| Error::Setting(format!("can't signal {} (pid {})", node.id, process.pid)))
+        };
+        match self.fault {
+            Fault::Crash => {
+                announce("killing");
+                signal(Signal::KILL)
+            }
+            Fault::Hang => {
+                announce("freezing");
+                signal(Signal::STOP)
+            }
+            Fault::Log => {
+                announce("damaging the log of");
+                self.damage(node, &damage::newest_log(&node.data_dir.join("raft"))?).await
+            }
+            Fault::Database => {
+                announce("damaging the database of");
+                let file = node.data_dir.join("coordinator.duckdb");
+                let began = self.damage(node, &file).await?;
+                if self.await_repair(node, began).await.is_err() || self.finding.get().is_some() {
+                    return Ok(began);
+                }
+                let seconds = Timestamp::now().duration_since(began).as_secs_f64();
+                progress(&format!(
+                    "drill: the node rebuilt it in {seconds:.1} s, too fast for an incident; damaging it again"
+                ));
+                self.damage(node, &file).await
+            }
+        }
+    }
+
+    /// Flips bits, and has the node check its files now: its own scrub takes up to an hour to get there.
+    async fn damage(&self, node: &NodePlace, file: &Path) -> Result<Timestamp, Error> {
+        let began = Timestamp::now();
+        damage::flip(file).map_err(Error::io(format!("damage {}", file.display())))?;
+        // A node that can't answer is a fault for the daemon, too.
+        let _ =
+            self.http.post(node.url("/api/admin/verify")).timeout(REPAIR_LIMIT).json(&json!({})).send().await;
+        Ok(began)
+    }
+
+    /// What the recovery daemon has recorded about the node since `began`, oldest first.
+    async fn audit(&self, node: &NodePlace, began: Timestamp) -> Result<Vec<AuditRecord>, String> {
+        let Audit { mut records } = wait::get(&self.http, &self.layout.recovery_url("/api/audit")).await?;
+        records.retain(|record| {
+            record.at.as_millisecond() >= began.as_millisecond() && record.nodes.contains(&node.id)
+        });
+        Ok(records)
+    }
+
+    /// The page of the monitor's finding of the fault, if it has one.
+    async fn finding_page(&self, node: &NodePlace) -> Option<String> {
+        let answer: Value = wait::get(&self.http, &self.layout.monitor_url("/api/anomalies")).await.ok()?;
+        let kind = self.fault.kind();
+        let finding = answer["anomalies"]
+            .as_array()?
+            .iter()
+            .find(|one| one["kind"] == kind && one["nodes"] == json!([node.id]))?;
+        let since: Timestamp = finding["since"].as_str()?.parse().ok()?;
+        Some(format!("/anomalies/{kind}-{}-{}", node.id, since.as_millisecond()))
+    }
+
+    /// Returns when the stack was healthy again, with the daemon's repair verified.
+    async fn await_repair(&self, node: &NodePlace, began: Timestamp) -> Result<Timestamp, Error> {
+        let repair = wait::until("the repair", REPAIR_LIMIT, || async {
+            let mut records = self.audit(node, began).await?;
+            records.retain(|record| record.kind.as_deref() == Some(self.fault.kind()));
+            if let Some(last) = records.last().filter(|last| last.phase == "needs_person") {
+                let (why, id) = (&last.detail, &last.id);
+                return Ok(Err(Error::Setting(format!(
+                    "the recovery daemon asks for an operator: {why}; to try again: holdfast repair retry {id}"
+                ))));
+            }
+            self.healthy_leader().await.map(|_| Ok(Timestamp::now()))
+        });
+        // Side by side, since a frozen node holds up each look at it.
+        let watch = async {
+            loop {
+                if let Some(page) = self.finding_page(node).await {
+                    self.finding.get_or_init(|| (Timestamp::now(), page));
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            repaired = repair => repaired?,
+            never = watch => never,
+        }
+    }
+}
+
+fn noop(_number: u64) -> NewTask {
+    NewTask {
+        kind: "noop".into(),
+        task_id: None,
+        priority: None,
+        config: None,
+        requirements: None,
+        timeout_seconds: None,
+        max_retries: None,
+        retry_backoff_seconds: None,
+        run: None,
+    }
+}
+
+fn progress(text: &str) {
+    use std::io::Write;
+    let _ = writeln!(std::io::stderr(), "{text}");
+}
+
+async fn more_writes(writers: &Writers) -> Result<(), Error> {
+    let wanted = writers.acknowledged() + WRITES_AROUND;
+    wait::until("the cluster to accept writes", HEALTH_LIMIT, || async {
+        let count = writers.acknowledged();
+        if count >= wanted { Ok(()) } else { Err(format!("{count} of {wanted} acknowledged")) }
+    })
+    .await
+}
+
+/// Reads every acknowledged task back. With `cancel`, none is left waiting for a worker.
+async fn count_lost(
+    addresses: Vec<String>,
+    acknowledged: &[(String, u64)],
+    cancel: bool,
+) -> Result<usize, Error> {
+    let client = Client::new(addresses).map_err(Error::client("make a client"))?;
+    let mut lost = 0;
+    for (id, _) in acknowledged {
+        match client.get::<TaskRecord>(&format!("/api/tasks/{id}")).await {
+            Ok(_) if cancel => drop(
+                client
+                    .post::<_, Value>(&format!("/api/tasks/{id}/cancel"), &json!({}), Repeat::Idempotent)
+                    .await,
+            ),
+            Ok(_) => {}
+            Err(error) if error.code() == Some(ErrorCode::UnknownTask) => lost += 1,
+            Err(error) => return Err(Error::client("read the drill's writes back")(error)),
+        }
+    }
+    Ok(lost)
+}

@@ -1,0 +1,30 @@
+//! A whole Holdfast stack on one Linux machine: `holdfast up`, `down` and `drill`. The testbed builds on it.
+//!
+//! Invariant: whatever is started here is stopped here, after a failed start too. That includes processes that the
+//! recovery daemon started in place of ours, and never one that merely reuses a pid.
+
+/// `println!` that survives a closed pipe, which must not leave a stack half started.
+macro_rules! say {
+    ($($text:tt)*) => {{
+        use std::io::Write;
+        let _ = writeln!(std::io::stdout(), $($text)*);
+    }};
+}
+
+pub mod binaries;
+pub mod damage;
+mod data_dir;
+pub mod down;
+pub mod drill;
+pub mod error;
+pub mod layout;
+pub mod load;
+pub mod observability;
+pub mod process;
+pub mod prometheus;
+pub mod record;
+pub mod registry;
+pub mod up;
+pub mod wait;
+
+pub use error::Error;

@@ -1,0 +1,68 @@
+//! How commands find a stack without flags: `up` links its folder in the user's state directory, by base port.
+
+use crate::Error;
+use crate::layout::Layout;
+use crate::record::Record;
+use std::path::{Path, PathBuf};
+
+fn state_dir() -> Option<PathBuf> {
+    let given = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
+    let home = || Some(std::env::home_dir().filter(|home| home.is_dir())?.join(".local/state"));
+    Some(given.or_else(home)?.join("holdfast"))
+}
+
+fn links_dir() -> Option<PathBuf> {
+    Some(state_dir()?.join("running"))
+}
+
+/// The folder of a stack without `--data`; `.holdfast` for a user without a home.
+pub fn default_data() -> PathBuf {
+    state_dir().map_or_else(|| ".holdfast".into(), |state| state.join("stack"))
+}
+
+/// The absolute path of a stack's folder, which need not exist.
+pub fn resolve(data: &Path) -> Result<PathBuf, Error> {
+    let found = data.canonicalize().or_else(|_| std::path::absolute(data));
+    let found = found.map_err(Error::io(format!("find {}", data.display())))?;
+    match found.to_str() {
+        Some(_) => Ok(found),
+        None => Err(Error::Setting(format!(
+            "{} is not UTF-8; choose another folder with --data",
+            found.display()
+        ))),
+    }
+}
+
+/// The running stack that this user started last.
+pub fn running() -> Option<Record> {
+    let links = links_dir().and_then(|folder| folder.read_dir().ok()).into_iter().flatten().flatten();
+    let mut links: Vec<_> = links.collect();
+    links.sort_by_cached_key(|link| link.metadata().and_then(|link| link.modified()).ok());
+    let folders = links.iter().rev().map(std::fs::DirEntry::path).chain([default_data()]);
+    folders.filter_map(|data| Record::read(&data).ok()?).find(|record| !record.running().is_empty())
+}
+
+/// The caller has checked that the ports are free, so an existing link is stale.
+pub(crate) fn add(layout: &Layout) -> std::io::Result<()> {
+    let folder = links_dir().ok_or_else(|| std::io::Error::other("this user has no home directory"))?;
+    std::fs::create_dir_all(&folder)?;
+    let link = folder.join(layout.base_port.to_string());
+    let _ = std::fs::remove_file(&link);
+    std::os::unix::fs::symlink(&layout.data, link)
+}
+
+pub(crate) fn remove(layout: &Layout) {
+    let link = links_dir().map(|folder| folder.join(layout.base_port.to_string()));
+    if let Some(link) = link.filter(|link| link.read_link().is_ok_and(|data| data == layout.data)) {
+        let _ = std::fs::remove_file(link);
+    }
+}
+
+/// A path as one word of a shell.
+pub(crate) fn quoted(path: &Path) -> String {
+    let text = path.to_string_lossy();
+    match text.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c)) {
+        true => text.into_owned(),
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
+}

@@ -1,0 +1,120 @@
+//! The package that `cargo install` builds, and `holdfast up`, `drill` and `down` as a new user runs them.
+
+use serde_json::Value;
+use std::path::Path;
+use std::process::Command;
+use testbed::binaries::Binaries;
+use testbed::layout::Layout;
+use testbed::ports::Ports;
+use testbed::{process, wait};
+
+#[test]
+fn the_install_package_is_current_and_alone_in_compiling_duckdb() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+    let features = |folder: &str, option: &str| {
+        let mut tree = Command::new(env!("CARGO"));
+        tree.args(["tree", option, "--invert", "libduckdb-sys", "--depth", "0", "--format", "{f}"]);
+        process::run(tree.current_dir(root.join(folder))).expect("UPDATE=1 rewrites install/Cargo.lock")
+    };
+    if std::env::var_os("UPDATE").is_some() {
+        std::fs::copy(root.join("Cargo.lock"), root.join("install/Cargo.lock")).unwrap();
+        features("install", "--quiet");
+    }
+    let installed = features("install", "--locked");
+    assert!(
+        installed.contains("bundled") && installed.contains("parquet"),
+        "backups need Parquet: {installed}"
+    );
+    assert!(!features("", "--locked").contains("bundled"));
+
+    let read = |file| std::fs::read_to_string(root.join(file)).unwrap();
+    let tested = read("Cargo.lock");
+    for package in read("install/Cargo.lock").split("[[package]]\n").filter(|text| text.contains("checksum"))
+    {
+        let (name, _) = package.split_once("version").unwrap();
+        let (with_version, _) = package.split_once("source").unwrap();
+        assert!(tested.contains(with_version) || !tested.contains(name), "run with UPDATE=1: {with_version}");
+    }
+    assert!(read("install/Cargo.toml").contains(&format!("version = \"{}\"", api::VERSION)));
+}
+
+/// A user with an empty home; whatever was started is stopped with it.
+struct User {
+    home: tempfile::TempDir,
+    base_port: u16,
+    _ports: Ports,
+}
+
+impl User {
+    fn new() -> User {
+        let ports = |base_port| Layout { data: "".into(), nodes: 3, base_port }.ports(true, false);
+        let twice = |base| [base, base + 200].into_iter().flat_map(ports).map(|(port, _)| port).collect();
+        let (base_port, _ports) = Ports::take_laid_out(twice).unwrap();
+        User { home: tempfile::Builder::new().prefix("it's a home ").tempdir().unwrap(), base_port, _ports }
+    }
+
+    fn run(&self, line: &str) -> Result<String, String> {
+        let mut command = Command::new(Binaries::find().unwrap().path("holdfast").unwrap());
+        command.args(line.split(' ')).current_dir(&self.home).env("HOME", self.home.path());
+        for variable in ["XDG_STATE_HOME", "HOLDFAST_COORDINATORS", "HOLDFAST_RECOVERY"] {
+            command.env_remove(variable);
+        }
+        // Meant for another cluster: three nodes could not share it.
+        process::run(command.env("HOLDFAST_DATA_DIR", "elsewhere"))
+    }
+
+    #[track_caller]
+    fn refused(&self, line: &str, advice: &str) {
+        let error = self.run(line).unwrap_err();
+        assert!(error.contains(advice), "{error}");
+    }
+
+    async fn drill(&self, fault: &str, kind: &str) {
+        let report: Value =
+            serde_json::from_str(&self.run(&format!("drill {fault} --json")).unwrap()).unwrap();
+        assert!(report["detected_as"] == kind && report["repaired_seconds"].is_number(), "{report}");
+        assert!(report["writes_lost"] == 0 && report["writes_acknowledged"].as_u64() >= Some(20), "{report}");
+        wait::answers(&wait::http(), report["incident_url"].as_str().unwrap()).await.unwrap();
+    }
+}
+
+impl Drop for User {
+    fn drop(&mut self) {
+        let _ = self.run("down");
+    }
+}
+
+#[tokio::test]
+async fn a_stack_is_found_repairs_a_crash_and_keeps_its_data_on_other_ports() {
+    let user = User::new();
+    user.refused("drill crash", "holdfast up");
+    user.run(&format!("up --detach --base-port {}", user.base_port)).unwrap();
+    user.refused("up --detach", "holdfast down");
+    assert!(user.run("status").unwrap().contains(&user.base_port.to_string()));
+    user.drill("crash", "process_crash").await;
+    user.run("settings set workers=4321").unwrap();
+    user.run("repair pause").unwrap();
+    user.refused("drill crash", "holdfast repair resume");
+    user.run("down").unwrap();
+
+    let _taken = std::net::TcpListener::bind(("127.0.0.1", user.base_port + 10)).unwrap();
+    let remedy = format!("--base-port {}", user.base_port + 200);
+    user.refused("up --detach", &remedy);
+    user.run(&format!("up --detach {remedy}")).unwrap();
+    assert!(user.run("settings get workers").unwrap().contains("4321"));
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_other_drills_are_repaired_one_after_another() {
+        let user = User::new();
+        user.run(&format!("up --detach --data here --base-port {}", user.base_port)).unwrap();
+        for (fault, kind) in
+            [("hang", "deadlock"), ("database", "database_corruption"), ("log", "log_corruption")]
+        {
+            user.drill(fault, kind).await;
+        }
+    }
+}
