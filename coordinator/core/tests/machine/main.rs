@@ -4,6 +4,7 @@
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod encoding;
+mod format1;
 mod golden;
 mod lessons;
 mod memory;

@@ -1,0 +1,60 @@
+//! What each release stored still opens, and what was written against it still works (`docs/upgrading.md`).
+//!
+//! `record.py` made each fixture with the release's own programs. `check.py` knows today's programs only from outside,
+//! so that no change to a Rust type can change the check along with it.
+
+mod client_7f9347b;
+mod client_f4b3bc8;
+
+use std::process::Command;
+use testbed::Cluster;
+use testbed::binaries::Binaries;
+use testbed::ports::Ports;
+
+fn check(release: &str, name: &str) {
+    let coordinator = Binaries::find().unwrap().path("coordinator").unwrap();
+    let (base_port, _ports) = Ports::take_laid_out(|base| (base..base + 6).collect()).unwrap();
+    let mut python = Command::new("python3");
+    python.args(["-B", "tests/compatibility/check.py"]).arg(coordinator.parent().unwrap());
+    python.args([&format!("tests/compatibility/{release}.tar.xz"), &base_port.to_string(), name]);
+    match python.status() {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => println!("SKIPPED: python3 is missing"),
+        status => assert!(status.unwrap().success(), "`{name}` failed for release {release}"),
+    }
+}
+
+macro_rules! release {
+    ($module:ident, $commit:literal) => {
+        mod $module {
+            #[test]
+            fn its_data_opens_whole() {
+                super::check($commit, "data");
+            }
+
+            #[test]
+            fn a_kill_during_the_first_start_loses_nothing() {
+                super::check($commit, "interrupted");
+            }
+
+            #[test]
+            fn its_backup_is_restored() {
+                super::check($commit, "backup");
+            }
+
+            #[test]
+            fn its_interfaces_audit_and_history_are_kept() {
+                super::check($commit, "interfaces");
+            }
+        }
+    };
+}
+
+release!(release_f4b3bc8, "f4b3bc8");
+release!(release_7f9347b, "7f9347b");
+
+#[tokio::test]
+async fn the_rust_client_of_each_release_works() {
+    let cluster = Cluster::start(1).await.unwrap();
+    client_f4b3bc8::run(cluster.addresses()).await.unwrap();
+    client_7f9347b::run(cluster.addresses()).await.unwrap();
+}
