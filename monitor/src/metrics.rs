@@ -231,8 +231,11 @@ fn observe_own(meter: &Meter, own: &Arc<Mutex<OwnState>>) {
         own.sources.iter().filter(|source| source.error.is_some()).count() as u64
     });
     number(&declared::PROCESS_MEMORY, |own| own.process.memory_bytes);
+    number(&declared::FORMER_PROCESS_MEMORY, |own| own.process.memory_bytes);
     number(&declared::PROCESS_FDS, |own| own.process.open_fds);
+    number(&declared::FORMER_PROCESS_FDS, |own| own.process.open_fds);
     number(&declared::PROCESS_THREADS, |own| own.process.threads);
+    number(&declared::FORMER_PROCESS_THREADS, |own| own.process.threads);
     let count = |metric: &'static declared::Metric, read: fn(&OwnState) -> u64| {
         let own = own.clone();
         meter
@@ -251,13 +254,15 @@ fn observe_own(meter: &Meter, own: &Arc<Mutex<OwnState>>) {
         .with_description(declared::MONITOR_ROUND_LATE.help)
         .with_callback(move |observer| observer.observe(late.lock().late_ms / 1_000.0, &[]))
         .build();
-    let cpu = own.clone();
-    meter
-        .f64_observable_counter(declared::PROCESS_CPU.name)
-        .with_unit(declared::PROCESS_CPU.unit)
-        .with_description(declared::PROCESS_CPU.help)
-        .with_callback(move |observer| observer.observe(cpu.lock().process.cpu_seconds, &[]))
-        .build();
+    for metric in [&declared::PROCESS_CPU, &declared::FORMER_PROCESS_CPU] {
+        let cpu = own.clone();
+        meter
+            .f64_observable_counter(metric.name)
+            .with_unit(metric.unit)
+            .with_description(metric.help)
+            .with_callback(move |observer| observer.observe(cpu.lock().process.cpu_seconds, &[]))
+            .build();
+    }
 }
 
 fn gauge(meter: &Meter, metric: &declared::Metric) -> Gauge<u64> {

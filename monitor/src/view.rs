@@ -6,6 +6,7 @@
 mod actions;
 mod ask;
 mod incidents;
+mod moved_pages;
 pub(crate) mod runs;
 
 pub use ask::Asker;
@@ -54,6 +55,7 @@ pub(crate) fn routes() -> Router<Arc<Shared>> {
         .merge(runs::routes())
         .merge(incidents::routes())
         .merge(actions::routes())
+        .merge(moved_pages::routes())
 }
 
 fn page(status: StatusCode, page: &impl Template) -> Response {

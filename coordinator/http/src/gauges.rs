@@ -49,8 +49,10 @@ fn verdicts(meter: &Meter, app: &App) {
         };
         checks.iter().flat_map(|check| HealthStatus::ALL.map(|state| one_hot(check, state))).collect()
     });
-    let limited = app.live.clone();
-    gauge(meter, &metrics::PROCESS_MEMORY_LIMIT, move || plain(limited.config().memory_limit_bytes()));
+    for metric in [&metrics::PROCESS_MEMORY_LIMIT, &metrics::FORMER_PROCESS_MEMORY_LIMIT] {
+        let limited = app.live.clone();
+        gauge(meter, metric, move || plain(limited.config().memory_limit_bytes()));
+    }
     let maintained = app.node.clone();
     gauge(meter, &metrics::MAINTENANCE, move || plain(u64::from(maintained.machine().maintenance().enabled)));
 }
@@ -212,16 +214,22 @@ fn store(meter: &Meter, node: &Node, store: &Arc<Store>) {
 }
 
 fn process(meter: &Meter, sampler: &Sampler) {
-    let cpu = sampler.clone();
-    counter_f64(meter, &metrics::PROCESS_CPU, move || Some(cpu.cpu_seconds()));
+    for metric in [&metrics::PROCESS_CPU, &metrics::FORMER_PROCESS_CPU] {
+        let cpu = sampler.clone();
+        counter_f64(meter, metric, move || Some(cpu.cpu_seconds()));
+    }
     let of_process = |metric: &'static Metric, read: fn(&api::cluster::Resources) -> u64| {
         let sampler = sampler.clone();
         gauge(meter, metric, move || plain(read(&sampler.resources())));
     };
     of_process(&metrics::PROCESS_MEMORY, |resources| resources.memory_bytes);
+    of_process(&metrics::FORMER_PROCESS_MEMORY, |resources| resources.memory_bytes);
     of_process(&metrics::PROCESS_FDS, |resources| resources.open_fds);
+    of_process(&metrics::FORMER_PROCESS_FDS, |resources| resources.open_fds);
     of_process(&metrics::PROCESS_THREADS, |resources| resources.threads);
+    of_process(&metrics::FORMER_PROCESS_THREADS, |resources| resources.threads);
     of_process(&metrics::PROCESS_FDS_LIMIT, |resources| resources.max_fds);
+    of_process(&metrics::FORMER_PROCESS_FDS_LIMIT, |resources| resources.max_fds);
     of_process(&metrics::DISK_FREE, |resources| resources.disk_free_bytes);
     of_process(&metrics::DISK_SIZE, |resources| resources.disk_total_bytes);
     of_process(&metrics::DATA_SIZE, |resources| resources.data_dir_bytes);

@@ -261,7 +261,10 @@ pub fn verify(archive: &Path, scratch: &Path) -> Result<Verified, BackupError> {
         return Err(damaged(format!("`{}` is missing: the archive is truncated", missing.name)));
     }
     let machine = verified.machine()?;
-    let sums = machine.state_checksum();
+    let mut sums = machine.state_checksum();
+    if verified.manifest.schema_version == 1 {
+        sums.checksum = format!("{:032x}", machine.format1_checksum());
+    }
     if (sums.applied_index, &sums.checksum) != (verified.manifest.index, &verified.manifest.checksum) {
         return Err(damaged("its state does not match the manifest".into()));
     }
@@ -281,7 +284,7 @@ fn parse(text: &[u8]) -> Result<Manifest, BackupError> {
         return Err(BackupError::Damaged(format!("its format is `{}`", head.format)));
     }
     let (tables, schema) = Store::tables();
-    let of_ours = |part, found, known| match found == known {
+    let of_ours = |part, found, known| match (1..=known).contains(&found) {
         true => Ok(()),
         false => Err(BackupError::Version { part, found, known }),
     };

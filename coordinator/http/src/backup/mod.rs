@@ -32,6 +32,7 @@ pub struct Manifest {
     /// When.
     pub created_at: jiff::Timestamp,
     /// The cluster it is of.
+    #[serde(default = "unknown_cluster")]
     pub cluster_id: String,
     /// The log index of everything in it.
     pub index: u64,
@@ -105,4 +106,9 @@ pub enum BackupError {
 
 pub(crate) fn io(path: &std::path::Path) -> impl FnOnce(std::io::Error) -> BackupError + '_ {
     |source| BackupError::Io { path: path.to_owned(), source: program::owner::explained(path, source) }
+}
+
+/// Backups of format 1 do not name their cluster.
+fn unknown_cluster() -> String {
+    "(unknown)".into()
 }
