@@ -226,7 +226,10 @@ fn incident(mut finding: Finding, symptoms: Vec<String>, snapshot: &ClusterSnaps
     let notes = notes(&finding, snapshot);
     let note =
         notes.iter().max_by_key(|note| (note.repairing, note.retry.is_some(), note.host_evidence.is_some()));
-    let is_in_hand = note.map_or_else(|| will_be_picked_up(&finding, snapshot), |note| note.repairing);
+    // The daemon waits out a planned stop, so only an operator ends an outage that one causes.
+    let is_planned_outage = finding.cause == Stopped && stops && !is_election;
+    let is_in_hand = !is_planned_outage
+        && note.map_or_else(|| will_be_picked_up(&finding, snapshot), |note| note.repairing);
     let (instruction, command) =
         instruction::of(&finding, snapshot, note.and_then(|note| note.retry.clone()));
     Incident {

@@ -226,3 +226,22 @@ fn a_restart_for_a_repair_is_no_crash_unless_the_node_stays_down() {
         assert_eq!(diagnose(&snapshot, findings)[0].finding.severity, severity);
     }
 }
+
+#[test]
+fn a_planned_stop_needs_an_operator_once_it_costs_the_majority() {
+    let note = |node: &str| IncidentNote {
+        cause: "stopped".into(),
+        nodes: vec![node.into()],
+        host_evidence: Some("it was stopped with SIGTERM".into()),
+        repairing: true,
+        ..IncidentNote::default()
+    };
+    let (_, one) = after(|a| a.kill(3).service(1).daemons = daemon(500, vec![note("node-3")]));
+    assert!(!one[0].needs_operator);
+    let (_, two) =
+        after(|a| a.kill(2).kill(3).service(1).daemons = daemon(500, vec![note("node-2"), note("node-3")]));
+    assert!(
+        two.iter().any(|incident| incident.finding.cause == Stopped && incident.needs_operator),
+        "{two:?}"
+    );
+}
