@@ -19,7 +19,6 @@ use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::path::Path;
-use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 /// A write that waits for a frozen leader hides that the cluster has a new one.
@@ -121,9 +120,22 @@ struct AuditRecord {
     phase: String,
     detail: String,
     kind: Option<String>,
-
     #[serde(default)]
     nodes: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct Incidents {
+    incidents: Vec<Incident>,
+}
+
+#[derive(Deserialize)]
+struct Incident {
+    id: String,
+    kind: String,
+    nodes: Vec<String>,
+    detected_at: Timestamp,
+    ended_at: Option<Timestamp>,
 }
 
 /// Thaws the process when the drill ends, so that an interrupted drill leaves nothing frozen.
@@ -139,15 +151,13 @@ struct Drill<'a> {
     layout: &'a Layout,
     http: reqwest::Client,
     fault: Fault,
-    /// When the monitor first reported the fault, and the path of that finding's page.
-    finding: OnceLock<(Timestamp, String)>,
 }
 
 /// Runs a drill on the stack in `data`. Progress goes to standard error.
 pub async fn run(data: &Path, fault: Fault) -> Result<DrillReport, Error> {
     let record = suitable_stack(data, fault)?;
     let _only_drill = data_dir::lock(data)?;
-    let drill = Drill { layout: &record.layout, http: wait::http(), fault, finding: OnceLock::new() };
+    let drill = Drill { layout: &record.layout, http: wait::http(), fault };
     drill.refuse_if_paused().await?;
     let unfit = |error| Error::Setting(format!("no fault was caused: {error}; see: holdfast repair plan"));
     let leader = wait::until("a healthy stack", HEALTH_LIMIT, || drill.calm_leader()).await.map_err(unfit)?;
@@ -171,15 +181,16 @@ pub async fn run(data: &Path, fault: Fault) -> Result<DrillReport, Error> {
 
     let records = drill.audit(&leader, began).await.unwrap_or_default();
     let seen = records.iter().find(|record| record.kind.as_deref() == Some(fault.kind()));
-    let (found_at, finding_page) = drill.finding.get().cloned().unzip();
+    let incident = wait::until("the incident", HEALTH_LIMIT, || drill.incident(&leader, began)).await.ok();
+    // A fault that comes back at once continues the earlier incident.
+    let found_at = incident
+        .iter()
+        .flat_map(|one| [Some(one.detected_at), one.ended_at])
+        .flatten()
+        .find(|at| *at >= began);
     let detected = seen.map(|seen| seen.at).into_iter().chain(found_at).min();
     let steps: Vec<_> = records.iter().filter(|record| record.phase == "intent").collect();
-    let page = seen.map(|seen| format!("/recovery/{}", seen.id)).or(finding_page);
-    let incident_url = page.map(|page| record.layout.monitor_url(&page));
-    if let Some(url) = &incident_url {
-        // The monitor reads the audit once a round. The figures hold without it.
-        let _ = wait::until("the incident's page", HEALTH_LIMIT, || wait::answers(&drill.http, url)).await;
-    }
+    let incident_url = incident.map(|one| record.layout.monitor_url(&format!("/incidents/{}", one.id)));
     let seconds = |at: Timestamp| at.duration_since(began).as_secs_f64();
     Ok(DrillReport {
         fault,
@@ -236,10 +247,10 @@ impl Drill<'_> {
         Ok(())
     }
 
-    /// As [`Drill::healthy_leader`], once the finding of an earlier drill has cleared.
+    /// As [`Drill::healthy_leader`], once the incident of an earlier drill has ended.
     async fn calm_leader(&self) -> Result<NodePlace, String> {
         let leader = self.healthy_leader().await?;
-        match self.finding_page(&leader).await {
+        match self.incident(&leader, Timestamp::now()).await.ok() {
             Some(_) => Err(format!("the monitor reports {}", self.fault.kind())),
             None => Ok(leader),
         }
@@ -295,16 +306,7 @@ impl Drill<'_> {
             }
             Fault::Database => {
                 announce("damaging the database of");
-                let file = node.data_dir.join("coordinator.duckdb");
-                let began = self.damage(node, &file).await?;
-                if self.await_repair(node, began).await.is_err() || self.finding.get().is_some() {
-                    return Ok(began);
-                }
-                let seconds = Timestamp::now().duration_since(began).as_secs_f64();
-                progress(&format!(
-                    "drill: the node rebuilt it in {seconds:.1} s, too fast for an incident; damaging it again"
-                ));
-                self.damage(node, &file).await
+                self.damage(node, &node.data_dir.join("coordinator.duckdb")).await
             }
         }
     }
@@ -328,16 +330,16 @@ impl Drill<'_> {
         Ok(records)
     }
 
-    /// The page of the monitor's finding of the fault, if it has one.
-    async fn finding_page(&self, node: &NodePlace) -> Option<String> {
-        let answer: Value = wait::get(&self.http, &self.layout.monitor_url("/api/anomalies")).await.ok()?;
-        let kind = self.fault.kind();
-        let finding = answer["anomalies"]
-            .as_array()?
-            .iter()
-            .find(|one| one["kind"] == kind && one["nodes"] == json!([node.id]))?;
-        let since: Timestamp = finding["since"].as_str()?.parse().ok()?;
-        Some(format!("/anomalies/{kind}-{}-{}", node.id, since.as_millisecond()))
+    /// The monitor's record of the fault on this node, unless it ended before `since`.
+    async fn incident(&self, node: &NodePlace, since: Timestamp) -> Result<Incident, String> {
+        let Incidents { incidents } =
+            wait::get(&self.http, &self.layout.monitor_url("/api/history/incidents")).await?;
+        let is_of_drill = |one: &Incident| {
+            one.kind == self.fault.kind()
+                && one.nodes.contains(&node.id)
+                && one.ended_at.is_none_or(|end| end >= since)
+        };
+        incidents.into_iter().find(is_of_drill).ok_or_else(|| "the monitor has none".into())
     }
 
     /// Returns when the stack was healthy again, with the daemon's repair verified.
@@ -353,19 +355,7 @@ impl Drill<'_> {
             }
             self.healthy_leader().await.map(|_| Ok(Timestamp::now()))
         });
-        // Side by side, since a frozen node holds up each look at it.
-        let watch = async {
-            loop {
-                if let Some(page) = self.finding_page(node).await {
-                    self.finding.get_or_init(|| (Timestamp::now(), page));
-                }
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
-        };
-        tokio::select! {
-            repaired = repair => repaired?,
-            never = watch => never,
-        }
+        repair.await?
     }
 }
 
