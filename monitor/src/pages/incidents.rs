@@ -39,8 +39,14 @@ pub(super) fn outcome(record: &IncidentRecord) -> Mark {
 
 /// How long no task was accepted, as far as that is known.
 pub(super) fn without_writes(record: &IncidentRecord) -> Mark {
-    let lost = record.impact.seconds_without_writes;
-    match (lost >= 0.5, record.impact.unobserved_seconds > 0.0) {
+    let (lost, unobserved) = (record.impact.seconds_without_writes, record.impact.unobserved_seconds);
+    // The round in which a leader vanishes can't tell whether writes succeed.
+    let is_one_round = unobserved < 2.0;
+    match (lost >= 0.5, unobserved > 0.0) {
+        (true, true) if is_one_round => Mark::new(Tone::Bad, format!("up to {}", seconds(lost + unobserved))),
+        (false, true) if is_one_round => {
+            Mark::new(Tone::Idle, format!("up to {}", seconds((lost + unobserved).max(1.0))))
+        }
         (true, true) => Mark::new(Tone::Bad, format!("at least {}", seconds(lost))),
         (true, false) => Mark::new(Tone::Bad, seconds(lost)),
         (false, true) => Mark::new(Tone::Idle, "unknown"),
