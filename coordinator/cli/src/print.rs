@@ -118,11 +118,18 @@ pub fn visible(text: &str) -> String {
     for c in without_escapes(text).chars() {
         match c {
             '\n' | '\t' => shown.push(c),
-            c if c.is_control() => shown.extend(c.escape_unicode()),
+            c if c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}') => {
+                shown.extend(c.escape_unicode())
+            }
             c => shown.push(c),
         }
     }
     shown
+}
+
+/// Like [`visible`], for a name: a line feed in it can't begin a line.
+pub fn name(text: &str) -> String {
+    visible(text).replace('\n', r"\n")
 }
 
 #[cfg(test)]

@@ -4,10 +4,10 @@
 //! environment that cargo gives each program and asks it for its tests. A batch runs the programs directly in that
 //! environment, so that no worker waits for a build. A place is one test program, and a test is named after its package,
 //! its program and itself: `bytes::test_bytes roundtrip`. Tests in documentation are compiled while they run, and only
-//! `cargo test --doc` runs them.
+//! `cargo test --doc` runs them. A program with `harness = false` that lists no tests is one test, judged by its exit code.
 
 use super::verdicts::settle;
-use super::{Broken, Ended, ListError, Listed, Listing, Start, end_of, environment, last_lines};
+use super::{Broken, Ended, ListError, Listed, Listing, Start, end_of, environment, last_lines, read_toml};
 use api::run::{BatchResult, TestBatch, TestOutcome, TestResult};
 use serde::Deserialize;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -16,8 +16,6 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-/// Bytes of a compiler's or a test's output that are kept.
-const SHOWN_BYTES: usize = 16 * 1024;
 /// Between a package's or program's name and the test's.
 const SEPARATOR: char = ' ';
 /// What a batch costs beside its tests: a program is loaded.
@@ -26,6 +24,7 @@ const LOADED: Duration = Duration::from_millis(10);
 const NOTE: &str = r#"at="${0%/*}/$(($(ls "${0%/*}" | wc -l) + 10000))" && mkdir "$at" || exit
 pwd >"$at/cwd"; env -0 >"$at/environment"; printf %s "$1" >"$at/program"
 program=$1; shift
+for argument; do printf '%s\0' "$argument"; done >"$at/arguments"
 "$program" --list --format terse "$@" >"$at/tests" 2>"$at/said"; echo $? >"$at/code"
 "#;
 /// Behind the name of a program: a script with the environment that cargo gives it.
@@ -50,6 +49,7 @@ const IGNORED: [&str; 2] = ["--ignored", "--include-ignored"];
 #[derive(Deserialize)]
 struct Built {
     executable: PathBuf,
+    package_id: String,
     manifest_path: PathBuf,
     target: Target,
 }
@@ -62,7 +62,39 @@ struct Target {
 
 impl Target {
     fn is_library(&self) -> bool {
-        self.kind.iter().any(|kind| kind == "lib" || kind == "rlib" || kind == "proc-macro")
+        self.kind.iter().any(|kind| kind.ends_with("lib") || kind == "proc-macro")
+    }
+
+    /// The table of a manifest that declares it.
+    fn section(&self) -> &str {
+        self.kind.first().filter(|_| !self.is_library()).map_or("lib", String::as_str)
+    }
+}
+
+impl Built {
+    /// A package id is `URL#name@version`, `URL#version` if the URL ends with the name, or `name version (URL)`.
+    fn package(&self) -> &str {
+        let id = self.package_id.as_str();
+        let (url, fragment) = id.rsplit_once('#').unwrap_or((id, ""));
+        let named = id.split_once(' ').or(fragment.split_once('@')).map(|(name, _)| name);
+        named.or(url.rsplit('/').next()).unwrap_or(id)
+    }
+
+    /// The library's name, or `package::program`.
+    fn short_name(&self) -> String {
+        let name = &self.target.name;
+        if self.target.is_library() { name.clone() } else { format!("{}::{name}", self.package()) }
+    }
+
+    fn has_own_harness(&self) -> bool {
+        let manifest = read_toml(&self.manifest_path);
+        let is_this =
+            |table: &&toml::Value| table.get("name").and_then(toml::Value::as_str) == Some(&self.target.name);
+        let table = match manifest.as_ref().and_then(|manifest| manifest.get(self.target.section())) {
+            Some(toml::Value::Array(tables)) => tables.iter().find(is_this),
+            library => library,
+        };
+        table.and_then(|table| table.get("harness")?.as_bool()) == Some(false)
     }
 }
 
@@ -98,29 +130,47 @@ pub fn list(program: &Path, arguments: &[String], cwd: &Path, folder: &Path) -> 
         return Err(refused("cargo says above why"));
     }
     let mut listing = Listing { start: Some(LOADED), ..Listing::default() };
-    let mut names = HashMap::new();
+    let mut programs = HashMap::new();
     let lines = built.stdout.split(|byte| *byte == b'\n');
     for built in lines.filter_map(|line| serde_json::from_slice::<Built>(line).ok()) {
         if built.target.is_library() && !chooses {
             listing.remark = Some("tests in documentation are not included: `cargo test --doc` runs them");
         }
-        names.insert(built.executable, binary(&built.manifest_path, &built.target));
+        programs.insert(built.executable.clone(), built);
     }
     let entries = std::fs::read_dir(folder).map_err(start)?.flatten().map(|entry| entry.path());
     let mut noted: Vec<PathBuf> = entries.filter(|path| path.is_dir()).collect();
     noted.sort();
-    if noted.is_empty() && !names.is_empty() {
+    if noted.is_empty() && !programs.is_empty() {
         return Err(refused(
             "it did not start the programs as asked: does its configuration name a `runner`?",
         ));
     }
-    for at in noted {
-        let noted = Noted::read(&at).map_err(start)?;
-        let place = noted.program.display().to_string();
-        let binary = names.remove(&noted.program).unwrap_or_else(|| place.clone());
+    let noted: io::Result<Vec<Noted>> = noted.iter().map(|at| Noted::read(at)).collect();
+    add_tests(&mut listing, &noted.map_err(start)?, &programs).map_err(start)?;
+    Ok(listing)
+}
+
+/// Adds the tests of each program. Programs that would share a name are called `package::kind/program`.
+fn add_tests(listing: &mut Listing, noted: &[Noted], programs: &HashMap<PathBuf, Built>) -> io::Result<()> {
+    let mut uses: HashMap<String, usize> = HashMap::new();
+    let with_tests = noted.iter().filter_map(|noted| {
+        programs.get(&noted.program).filter(|built| !noted.listed.is_empty() || built.has_own_harness())
+    });
+    with_tests.for_each(|built| *uses.entry(built.short_name()).or_default() += 1);
+    for noted in noted {
+        let (place, built) = (noted.program.display().to_string(), programs.get(&noted.program));
+        let binary = built.map_or(place.clone(), |built| match uses.get(&built.short_name()) {
+            Some(2..) => format!("{}::{}/{}", built.package(), built.target.section(), built.target.name),
+            _ => built.short_name(),
+        });
+        noted.keep_environment()?;
+        let lists_tests = noted.tests().is_ok_and(|mut tests| tests.next().is_some());
         match noted.tests() {
+            _ if !lists_tests && built.is_some_and(Built::has_own_harness) => {
+                listing.tests.push(Listed { test: binary, place });
+            }
             Ok(tests) => {
-                noted.keep_environment().map_err(start)?;
                 let listed = tests.map(|test| format!("{binary}{SEPARATOR}{test}"));
                 listing.tests.extend(listed.map(|test| Listed { test, place: place.clone() }));
             }
@@ -129,14 +179,12 @@ pub fn list(program: &Path, arguments: &[String], cwd: &Path, folder: &Path) -> 
             }
         }
     }
-    Ok(listing)
+    Ok(())
 }
 
-/// `package` for the tests of a library, `package::program` for others.
-fn binary(manifest: &Path, target: &Target) -> String {
-    let folder = manifest.parent().and_then(Path::file_name);
-    let package = folder.map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
-    if target.is_library() { target.name.clone() } else { format!("{package}::{}", target.name) }
+/// Whether these tests stand for a whole program, which has its own harness.
+fn is_whole_program(tests: &[&str]) -> bool {
+    matches!(tests, [only] if !only.contains(SEPARATOR))
 }
 
 /// What was noted of a test program.
@@ -145,6 +193,7 @@ struct Noted {
     program: PathBuf,
     cwd: String,
     environment: String,
+    arguments: String,
     code: String,
     listed: String,
     said: String,
@@ -158,6 +207,7 @@ impl Noted {
             program: PathBuf::from(text("program")?),
             cwd: text("cwd")?.trim_end_matches('\n').to_owned(),
             environment: text("environment")?,
+            arguments: text("arguments")?,
             code: text("code")?.trim().to_owned(),
             listed: text("tests")?,
             said: text("said")?,
@@ -168,10 +218,7 @@ impl Noted {
         let is_list =
             self.listed.lines().all(|line| line.ends_with(": test") || line.ends_with(": benchmark"));
         if self.code != "0" || !is_list {
-            return Err(format!(
-                "it does not list its tests (--list ended with {}); a program with a harness of its own runs with `cargo test`",
-                self.code
-            ));
+            return Err(format!("it does not list its tests (--list ended with {})", self.code));
         }
         Ok(self.listed.lines().filter_map(|line| line.strip_suffix(": test")))
     }
@@ -185,6 +232,10 @@ impl Noted {
             if is_name && is_new && !OF_THE_LISTING.contains(&name) {
                 script.push_str(&format!("export {name}={}\n", quoted(value)));
             }
+        }
+        if !self.arguments.is_empty() {
+            let arguments: Vec<String> = self.arguments.split_terminator('\0').map(quoted).collect();
+            script.push_str(&format!("set -- {}\n", arguments.join(" ")));
         }
         std::fs::write(environment_of(&self.program), script)
     }
@@ -212,12 +263,15 @@ pub fn start(batch: &TestBatch, folder: &Path) -> io::Result<Start> {
             return Err(io::Error::other(why));
         }
         let names: Vec<String> = tests.iter().map(|test| quoted(own_name(test))).collect();
+        let arguments = match is_whole_program(&tests) {
+            true => "\"$@\"".to_owned(),
+            false => format!("--exact --color never --test-threads 1 {ignored}{}", names.join(" ")),
+        };
+        let [kept, output] =
+            [kept, folder.join(at.to_string())].map(|file| quoted(&file.display().to_string()));
+        let program = quoted(program);
         script.push_str(&format!(
-            "(. {} && exec {} --exact --color never --test-threads 1 {ignored}{}) >{} 2>&1\n",
-            quoted(&kept.display().to_string()),
-            quoted(program),
-            names.join(" "),
-            quoted(&folder.join(at.to_string()).display().to_string()),
+            "(. {kept} && exec {program} {arguments}) >{output} 2>&1; echo $? >{output}.code\n"
         ));
     }
     let file = folder.join("run.sh");
@@ -245,7 +299,7 @@ fn own_name(test: &str) -> &str {
 
 /// As nextest has them: the program, and the test in it.
 pub fn junit_names(test: &str) -> (String, String) {
-    let (binary, name) = test.split_once(SEPARATOR).unwrap_or(("", test));
+    let (binary, name) = test.split_once(SEPARATOR).unwrap_or((test, test));
     (binary.to_owned(), name.to_owned())
 }
 
@@ -269,17 +323,30 @@ pub fn running(batch: &TestBatch, folder: &Path) -> Option<String> {
 /// The verdicts that the programs printed.
 pub fn read(batch: &TestBatch, folder: &Path, ended: &Ended) -> BatchResult {
     let mut tests = Vec::new();
+    let mut failed_program = None;
     let mut why = format!("its program did not begin ({})", ended.text);
     for (at, (place, wanted)) in by_place(batch).into_iter().enumerate() {
         let Ok(output) = std::fs::read(folder.join(at.to_string())) else { continue };
         let output = String::from_utf8_lossy(&output);
-        let found = verdicts(&output, &wanted, ended);
+        let code = std::fs::read_to_string(folder.join(format!("{at}.code"))).ok();
+        let code: Option<i32> = code.and_then(|code| code.trim().parse().ok());
+        let text = code.map_or(ended.text.clone(), |code| format!("exit code {code}"));
+        let ended = Ended { code, text, output: output.to_string() };
+        let found = match is_whole_program(&wanted) {
+            true => ended.verdict(wanted[0]).into_iter().collect(),
+            false => verdicts(&output, &wanted, &ended),
+        };
+        if code != Some(0) && !found.iter().any(|test| test.outcome.is_bad()) {
+            failed_program = Some(super::failed_command(place, &ended));
+        }
         if found.len() < wanted.len() {
             why = format!("{place} said last: {}", last_line(&output));
         }
         tests.extend(found);
     }
-    settle(batch, tests, &why)
+    let mut result = settle(batch, tests, &why);
+    result.error = result.error.or(failed_program.map(|how| format!("no test failed, but {how}")));
+    result
 }
 
 /// What libtest printed of each test. It says how long all took together, so each gets an equal share.
@@ -336,7 +403,7 @@ fn section(output: &str, name: &str) -> String {
     let Some(at) = output.find(&head) else { return String::new() };
     let rest = &output[at + head.len()..];
     let end = rest.find("\n---- ").or_else(|| rest.find("\n\nfailures:")).unwrap_or(rest.len());
-    rest[..end].trim().chars().take(SHOWN_BYTES).collect()
+    rest[..end].trim().to_owned()
 }
 
 /// The panic's message, which stands on the line after its place.

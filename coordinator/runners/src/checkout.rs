@@ -6,10 +6,11 @@
 use api::run::Checkout;
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use xxhash_rust::xxh3::xxh3_64;
 
-/// Changed files that are compared.
+/// Changed files that are compared one by one. The others share a fingerprint.
 const MAX_CHANGES: usize = 64;
 /// Of those that differ, this many are named.
 const SHOWN: usize = 3;
@@ -21,6 +22,11 @@ const SHORT: usize = 10;
 /// In CI, a folder often belongs to another user than the one that looks at it. Its tests run anyway.
 pub fn git(cwd: &Path, arguments: &[&str]) -> Option<String> {
     let mut git = Command::new("git");
+    let config = trusting_config();
+    if let Ok(folder) = &config {
+        // Before 2.32, git knows only the second variable.
+        git.env("GIT_CONFIG_GLOBAL", folder.path().join("git/config")).env("XDG_CONFIG_HOME", folder.path());
+    }
     // The project's own settings name programs that git starts.
     let own = ["-c", "safe.directory=*", "-c", "core.fsmonitor=false"];
     crate::secrets::withhold(&mut git).args(own).args(arguments).current_dir(cwd);
@@ -28,42 +34,136 @@ pub fn git(cwd: &Path, arguments: &[&str]) -> Option<String> {
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// The checkout that `cwd` is in, if it is in one.
-pub fn of(cwd: &Path) -> Option<Checkout> {
-    other_than(cwd, "")
+/// The user's configuration, with every folder marked as safe. Git before 2.38 ignores that on its command line.
+fn trusting_config() -> std::io::Result<tempfile::TempDir> {
+    let variable = |name| std::env::var_os(name).map(PathBuf::from);
+    let home = variable("HOME").unwrap_or_else(|| "/".into());
+    let xdg = variable("XDG_CONFIG_HOME").unwrap_or_else(|| home.join(".config"));
+    let usual = vec![xdg.join("git/config"), home.join(".gitconfig")];
+    let mut text = String::new();
+    for file in variable("GIT_CONFIG_GLOBAL").map_or(usual, |file| vec![file]) {
+        if std::fs::File::open(&file).is_ok() {
+            let path = file.display().to_string().replace('\\', r"\\").replace('"', "\\\"");
+            text.push_str(&format!("[include]\npath = \"{path}\"\n"));
+        }
+    }
+    let folder = tempfile::Builder::new().prefix("holdfast-git-").tempdir()?;
+    std::fs::create_dir(folder.path().join("git"))?;
+    std::fs::write(folder.path().join("git/config"), text + "[safe]\ndirectory = *\n")?;
+    Ok(folder)
 }
 
-/// The same, unless it is the one at this place: then nobody has to compare files.
-fn other_than(cwd: &Path, place: &str) -> Option<Checkout> {
+/// The top folder of the work tree that `cwd` is in.
+pub fn work_tree(cwd: &Path) -> Option<&Path> {
+    cwd.ancestors().find(|folder| folder.join(".git").exists())
+}
+
+/// The checkout that `cwd` is in, if it is in one.
+pub fn of(cwd: &Path) -> Option<Checkout> {
     let told = git(cwd, &["rev-parse", "--show-toplevel", "--absolute-git-dir", "HEAD"])?;
     let mut lines = told.lines();
     let (tree, folder, commit) = (Path::new(lines.next()?), Path::new(lines.next()?), lines.next()?);
-    let head = folder.join("HEAD").metadata().ok()?;
-    let here = format!("{}-{}.{:09}", head.ino(), head.mtime(), head.mtime_nsec());
-    if here == place {
-        return None;
+    let changes = hashes(tree, changed(tree)?.chunks(MAX_CHANGES).next().unwrap_or_default())?;
+    Some(Checkout { commit: commit.to_owned(), changes, place: place_of(folder)? })
+}
+
+fn place_of(git_folder: &Path) -> Option<String> {
+    let head = git_folder.join("HEAD").metadata().ok()?;
+    Some(format!("{}-{}.{:09}", head.ino(), head.mtime(), head.mtime_nsec()))
+}
+
+/// Tracked files that are not as committed.
+fn changed(tree: &Path) -> Option<Vec<String>> {
+    let names = git(tree, &["diff", "--name-only", "--no-renames", "-z", "HEAD", "--"])?;
+    Some(names.split_terminator('\0').map(str::to_owned).collect())
+}
+
+/// The hash of each file's content, or an empty one if the file is gone.
+fn hashes(tree: &Path, names: &[String]) -> Option<BTreeMap<String, String>> {
+    let mut all: BTreeMap<_, _> = names.iter().map(|name| (name.clone(), String::new())).collect();
+    let there: Vec<&str> =
+        names.iter().map(String::as_str).filter(|name| tree.join(name).is_file()).collect();
+    for names in there.chunks(MAX_CHANGES) {
+        let hashes = git(tree, &[&["hash-object", "--"], names].concat())?;
+        all.extend(
+            names.iter().zip(hashes.lines()).map(|(name, hash)| ((*name).to_owned(), hash.to_owned())),
+        );
     }
-    Some(Checkout { commit: commit.to_owned(), changes: changes(tree)?, place: here })
+    Some(all)
 }
 
-/// Tracked files that are not as committed, each with the hash of its content; without one where it is gone.
-fn changes(tree: &Path) -> Option<BTreeMap<String, String>> {
-    let names = git(tree, &["diff", "--name-only", "--no-renames", "-z", "HEAD"])?;
-    let names = names.split_terminator('\0').take(MAX_CHANGES);
-    let (there, gone): (Vec<&str>, Vec<&str>) = names.partition(|name| tree.join(name).is_file());
-    let hashes = match there.is_empty() {
-        true => String::new(),
-        false => git(tree, &[&["hash-object", "--"], &there[..]].concat())?,
+/// What a [`Checkout`] leaves out, by its description: each fetched submodule's commit and edits, whatever its `ignore`
+/// setting, and the changed files beyond the first 64.
+pub fn fingerprints(cwd: &Path) -> Option<BTreeMap<String, String>> {
+    let (top, mut all) = (work_tree(cwd)?, BTreeMap::new());
+    let digest = |tree: &Path, names: &[String]| {
+        Some(format!("{:x}", xxh3_64(&serde_json::to_vec(&hashes(tree, names)?).ok()?)))
     };
-    let hashes = hashes.lines().chain(std::iter::repeat(""));
-    Some(there.into_iter().chain(gone).map(str::to_owned).zip(hashes.map(str::to_owned)).collect())
+    if let Some(rest) = changed(top)?.get(MAX_CHANGES..).filter(|rest| !rest.is_empty()) {
+        all.insert(format!("a changed file after the first {MAX_CHANGES}"), digest(top, rest)?);
+    }
+    let mut trees = vec![top.to_owned()];
+    while let Some(tree) = trees.pop() {
+        if !tree.join(".gitmodules").exists() {
+            continue;
+        }
+        let index = git(&tree, &["ls-files", "--stage", "-z"])?;
+        let links = index.split('\0').filter_map(|entry| entry.strip_prefix("160000 ")?.split_once('\t'));
+        for module in links.map(|(_, path)| tree.join(path)).filter(|module| module.join(".git").exists()) {
+            let name = format!("submodule {}", module.strip_prefix(top).ok()?.display());
+            let edits = changed(&module)?;
+            if !edits.is_empty() {
+                all.insert(format!("a file in {name}"), digest(&module, &edits)?);
+            }
+            all.insert(name, git(&module, &["rev-parse", "HEAD"])?.trim().to_owned());
+            trees.push(module);
+        }
+    }
+    Some(all)
 }
 
-/// Why the files at `cwd` are not those of the client; none where they are, or where git can't tell.
+/// Why the files at `cwd` can't be taken for those of the client, whose [`fingerprints`] are `theirs`.
 ///
 /// Tests may change tracked files, so only the `first` look at a run's files minds changes that the client has not.
-pub fn difference(cwd: &Path, client: &Checkout, first: bool) -> Option<String> {
-    let here = other_than(cwd, &client.place)?;
+pub fn difference(
+    cwd: &Path,
+    client: &Checkout,
+    theirs: Option<&BTreeMap<String, String>>,
+    first: bool,
+) -> Option<String> {
+    // The client's own folder needs no comparison, and so no git.
+    if work_tree(cwd).and_then(|tree| place_of(&tree.join(".git"))).as_ref() == Some(&client.place) {
+        return None;
+    }
+    let unknown = format!(
+        "git can't tell which commit {} has on this worker: install git there, and make `git status` work in that folder",
+        cwd.display()
+    );
+    let Some(here) = of(cwd) else { return Some(unknown) };
+    if here.place == client.place {
+        return None;
+    }
+    other_files(cwd, &here, client, first).or_else(|| {
+        let theirs = theirs?;
+        fingerprints(cwd).map_or(Some(unknown), |ours| other_fingerprint(&ours, theirs, first))
+    })
+}
+
+fn other_fingerprint(
+    ours: &BTreeMap<String, String>,
+    theirs: &BTreeMap<String, String>,
+    first: bool,
+) -> Option<String> {
+    let is_module = |what: &str| what.starts_with("submodule ");
+    let own = ours.keys().filter(|what| first && !is_module(what));
+    let what = theirs.keys().rev().chain(own).find(|what| ours.get(*what) != theirs.get(*what))?;
+    Some(match is_module(what) && !ours.contains_key(what) {
+        true => format!("{what} is empty: run `git submodule update --init --recursive` on this worker"),
+        false => format!("{what} is not as where the run was started"),
+    })
+}
+
+fn other_files(cwd: &Path, here: &Checkout, client: &Checkout, first: bool) -> Option<String> {
     if here.commit != client.commit {
         let short = |commit: &str| commit.chars().take(SHORT).collect::<String>();
         return Some(format!(
@@ -112,7 +212,7 @@ mod tests {
         run(&client, "add .");
         run(&client, "commit -qm one");
         run(folder.path(), "clone -q client worker");
-        let difference = |first| difference(&worker, &of(&client).unwrap(), first).unwrap_or_default();
+        let difference = |first| difference(&worker, &of(&client).unwrap(), None, first).unwrap_or_default();
         assert_eq!(difference(true), "");
 
         // Untracked files, such as reports, don't count.
@@ -132,8 +232,60 @@ mod tests {
 
         run(&client, "commit -qam two");
         assert!(difference(false).contains("is at commit"), "{}", difference(false));
-        assert_eq!(super::difference(&client, &of(&client).unwrap(), true), None);
-        assert_eq!(super::difference(folder.path(), &of(&client).unwrap(), true), None, "git can't tell");
+        assert_eq!(super::difference(&client, &of(&client).unwrap(), None, true), None);
+        let no_clone = super::difference(folder.path(), &of(&client).unwrap(), None, true);
+        assert!(no_clone.unwrap().starts_with("git can't tell which commit"));
+    }
+
+    fn repository(parent: &Path, name: &str, files: usize) -> PathBuf {
+        run(parent, &format!("init -q {name}"));
+        let tree = parent.join(name);
+        (0..files).for_each(|n| write(tree.join(format!("{n:02}")), "1").unwrap());
+        run(&tree, "add .");
+        run(&tree, "commit -qm one");
+        tree
+    }
+
+    fn compare(client: &Path, worker: &Path) -> String {
+        difference(worker, &of(client).unwrap(), fingerprints(client).as_ref(), true).unwrap_or_default()
+    }
+
+    #[test]
+    fn an_empty_edited_or_stale_submodule_is_noticed_even_if_git_ignores_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let [_, client] = ["lib", "client"].map(|name| repository(folder.path(), name, 1));
+        run(&client, "-c protocol.file.allow=always submodule add ../lib lib");
+        run(&client, "commit -qm two");
+        run(&client, "config -f .gitmodules submodule.lib.ignore all");
+        run(&client, "commit -qam three");
+        run(folder.path(), "clone -q client worker");
+        let worker = folder.path().join("worker");
+        assert!(compare(&client, &worker).starts_with("submodule lib is empty"));
+        run(&worker, "-c protocol.file.allow=always submodule update --init --recursive");
+        assert_eq!(compare(&client, &worker), "");
+        write(worker.join("lib/00"), "2").unwrap();
+        assert!(compare(&client, &worker).starts_with("a file in submodule lib is not as"));
+        run(&worker.join("lib"), "commit -qam other");
+        assert!(compare(&client, &worker).starts_with("submodule lib is not as"));
+    }
+
+    #[test]
+    fn the_last_of_many_changed_files_is_compared() {
+        let folder = tempfile::tempdir().unwrap();
+        let (client, worker) = (repository(folder.path(), "client", 70), folder.path().join("worker"));
+        run(folder.path(), "clone -q client worker");
+        for tree in [&client, &worker] {
+            (0..70).for_each(|n| write(tree.join(format!("{n:02}")), "22").unwrap());
+        }
+        assert_eq!(compare(&client, &worker), "");
+        write(client.join("69"), "333").unwrap();
+        assert!(compare(&client, &worker).starts_with("a changed file after the first 64"));
+    }
+
+    #[test]
+    fn every_folder_is_safe_in_the_configuration_that_old_git_reads() {
+        let global = git(Path::new("/"), &["config", "--global", "--get", "safe.directory"]);
+        assert_eq!(global.as_deref(), Some("*\n"));
     }
 
     #[test]
@@ -158,6 +310,6 @@ mod tests {
         let client = of(folder.path()).unwrap();
         write(folder.path().join("a.py"), "2").unwrap();
         run(folder.path(), "commit -qam two");
-        assert_eq!(difference(folder.path(), &client, true), None);
+        assert_eq!(difference(folder.path(), &client, None, true), None);
     }
 }

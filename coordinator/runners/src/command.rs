@@ -7,13 +7,12 @@
 //!
 //! Invariant: a command that failed never leaves only tests that passed.
 
-use super::verdicts::{MAX_RESULT_BYTES, bare_bytes, settle, shown};
-use super::{Ended, ListError, Listed, Listing, Start, end_of, environment};
+use super::junit::{self, JunitReport, ReportedCase};
+use super::result::{MAX_RESULT_BYTES, MAX_TEXT_BYTES, bare_bytes};
+use super::verdicts::{Numbering, settle, shown};
+use super::{Ended, ListError, Listed, Listing, Start, Supplement, end_of, environment, placeholder};
 use api::run::{BatchResult, Case, TestBatch, TestOutcome, TestResult};
-use quick_xml::escape::resolve_predefined_entity;
-use quick_xml::events::{BytesStart, Event};
-use quick_xml::{Reader, XmlVersion};
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -32,8 +31,6 @@ const SEPARATORS: [&str; 6] = ["::", ": ", ".", " ", "#", "/"];
 const MAX_REPORT_BYTES: u64 = 64 * 1024 * 1024;
 /// Reports of one batch that are read.
 const MAX_REPORTS: usize = 10_000;
-/// Bytes of a case's text that are kept.
-const MAX_TEXT_BYTES: usize = 64 * 1024;
 
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Options {
@@ -71,6 +68,13 @@ fn options(arguments: &[String]) -> Result<Options, String> {
             options.run
         ));
     }
+    if !placeholder::is_bare(&options.run, TESTS) {
+        return Err(format!(
+            "--run {:?} has {TESTS} inside quotes, a comment or a here-document. Each test is quoted already, so write \
+             {TESTS} without them; for another shell: sh -c 'COMMAND \"$@\"' sh {TESTS}",
+            options.run
+        ));
+    }
     if options.reports.is_empty() {
         options.reports.push(REPORTS.to_owned());
     }
@@ -96,7 +100,15 @@ pub fn list(shell: &Path, arguments: &[String], cwd: &Path) -> Result<Listing, L
     let lines = text.lines().map(str::trim_end).filter(|line| !line.trim().is_empty());
     let cwd = cwd.display().to_string();
     let listed = |line: &str| Listed { test: plain(line, &cwd).to_owned(), place: line.to_owned() };
-    let tests = lines.map(listed).collect();
+    let tests: Vec<Listed> = lines.map(listed).collect();
+    if let Some(option) = tests.iter().find(|listed| listed.place.starts_with('-'))
+        && !options.run.contains(&format!(" -- {TESTS}"))
+    {
+        return Err(ListError::Usage(format!(
+            "--list names the test {:?}, which --run would take for an option: list it with ./ in front, or write -- before {TESTS}",
+            shown(&option.place)
+        )));
+    }
     Ok(Listing { tests, ..Listing::default() })
 }
 
@@ -124,49 +136,55 @@ pub fn start(batch: &TestBatch, shell: &Path, folder: &Path) -> io::Result<Start
 }
 
 /// The verdicts that the reports hold.
-pub fn read(batch: &TestBatch, folder: &Path, ended: &Ended) -> BatchResult {
-    let mut found = Found::default();
-    let mut torn = None;
-    for file in reports(batch, folder) {
-        let read = std::fs::File::open(&file).and_then(|from| {
-            let mut text = Vec::new();
-            io::Read::read_to_end(&mut io::Read::take(from, MAX_REPORT_BYTES), &mut text).map(|_| text)
-        });
-        let mut entries = Vec::new();
-        let broken = match read {
-            Ok(text) => parse(&String::from_utf8_lossy(&text), &mut entries).err(),
-            Err(error) => Some(error.to_string()),
-        };
+pub fn read(batch: &TestBatch, folder: &Path, ended: &Ended, supplement: &mut Supplement) -> BatchResult {
+    let mut found = Found::new(batch);
+    let files = reports(batch, folder);
+    let mut torn = (files.len() > MAX_REPORTS).then(|| format!("there are more than {MAX_REPORTS} reports"));
+    // An unreadable report of this very batch may hide a failure.
+    let mut may_hide_failure = torn.is_some();
+    for file in files {
+        let report = read_file(&file)
+            .unwrap_or_else(|e| JunitReport { error: Some(e.to_string()), ..JunitReport::default() });
         // In the project's folder, other batches may have left theirs.
         let is_own = file.starts_with(folder);
-        found.has_failure |=
-            is_own && entries.iter().any(|entry| entry.outcome.is_some_and(TestOutcome::is_bad));
-        found.take(batch, entries, broken.is_some());
-        if let Some(why) = broken {
+        if let Some(why) = &report.error {
+            may_hide_failure |= is_own;
             torn.get_or_insert_with(|| {
                 format!("the report {} can't be read to its end: {why}", file.display())
             });
         }
+        found.take(report, is_own, supplement);
     }
-    let has_failure = found.has_failure;
-    let mut tests = found.verdicts(batch);
-    let is_answered = |name: &String| tests.iter().any(|test| test.asked_as(|asked| asked == name).is_some());
-    let is_unexplained = !has_failure && ended.code != Some(0) && batch.tests.iter().all(is_answered);
-    let no_failure = || format!("no test failed, but the command ended with {}", ended.text);
+    let unexplained = match &found.stray_failure {
+        _ if found.has_failure => None,
+        Some(failure) => Some(format!("the report has a failure that belongs to no listed test: {failure}")),
+        None if ended.code == Some(0) => torn.clone().filter(|_| may_hide_failure),
+        None => Some(format!("no test failed, but the command ended with {}", ended.text)),
+    };
+    let has_no_pass = found.has_own_report && !found.has_stray_pass;
+    let mut tests = found.verdicts(supplement);
+    let answered: HashSet<&String> =
+        tests.iter().flat_map(|test| test.case.iter().map(|case| &case.of).chain([&test.test])).collect();
+    let is_answered = batch.tests.iter().all(|name| answered.contains(name));
     let mut why = format!("no report speaks of it, and the command ended with {}", ended.text);
-    match (&batch.tests[..], &torn) {
-        ([only], Some(torn)) if tests.is_empty() && ended.code == Some(0) => {
-            tests.push(ended.error(only, torn.clone()));
-        }
-        ([only], _) if tests.is_empty() => tests.extend(ended.verdict(only)),
+    match (&batch.tests[..], unexplained) {
+        ([only], unexplained) if tests.is_empty() => match torn.clone().or(unexplained) {
+            _ if ended.code != Some(0) => tests.extend(ended.verdict(only)),
+            Some(why) => tests.push(ended.error(only, why)),
+            // The exit code speaks for what was listed. It does not clear a test that has left the report.
+            None if is_part_of_file(batch, only) || (batch.again.is_some() && has_no_pass) => {}
+            None => tests.extend(ended.verdict(only)),
+        },
         // A runner can fail beside its tests, for instance in what it does after the last one. Which file is at fault
         // shows when each runs alone.
-        ([only], _) if is_unexplained => {
-            tests.retain(|test| test.test != *only);
-            tests.push(ended.error(only, no_failure()));
+        ([only], Some(unexplained)) => {
+            for verdicts in [&mut tests, &mut supplement.verdicts].into_iter().filter(|all| !all.is_empty()) {
+                verdicts.retain(|test| test.test != *only);
+                verdicts.push(ended.error(only, unexplained.clone()));
+            }
         }
-        _ if is_unexplained => {
-            why = no_failure();
+        (_, Some(unexplained)) if is_answered => {
+            why = unexplained;
             tests.clear();
         }
         _ => {}
@@ -177,9 +195,23 @@ pub fn read(batch: &TestBatch, folder: &Path, ended: &Ended) -> BatchResult {
     settle(batch, tests, &why)
 }
 
+fn is_part_of_file(batch: &TestBatch, test: &str) -> bool {
+    batch
+        .places
+        .iter()
+        .any(|place| test.strip_prefix(plain(place, &batch.cwd)).is_some_and(|rest| rest.starts_with("::")))
+}
+
+fn read_file(file: &Path) -> io::Result<JunitReport> {
+    if file.metadata()?.len() > MAX_REPORT_BYTES {
+        return Err(io::Error::other(format!("it has more than {MAX_REPORT_BYTES} bytes")));
+    }
+    Ok(junit::parse(&std::fs::read(file)?))
+}
+
 /// Reports that were written since the batch began: one of an earlier run says nothing about this one.
-fn reports(batch: &TestBatch, folder: &Path) -> Vec<PathBuf> {
-    let Ok(options) = options(&batch.arguments) else { return Vec::new() };
+fn reports(batch: &TestBatch, folder: &Path) -> BTreeSet<PathBuf> {
+    let Ok(options) = options(&batch.arguments) else { return BTreeSet::new() };
     let modified = |file: &Path| file.metadata().and_then(|found| found.modified()).ok();
     let began = modified(&folder.join(BEGAN));
     let patterns = options.reports.iter().map(|pattern| {
@@ -187,147 +219,121 @@ fn reports(batch: &TestBatch, folder: &Path) -> Vec<PathBuf> {
         Path::new(&batch.cwd).join(pattern).display().to_string()
     });
     let files = patterns.flat_map(|pattern| glob::glob(&pattern).into_iter().flatten().flatten());
-    files.filter(|file| file.starts_with(folder) || modified(file) >= began).take(MAX_REPORTS).collect()
-}
-
-/// A test case of a report.
-#[derive(Debug, Default, Clone, PartialEq)]
-struct Entry {
-    suite: String,
-    class: String,
-    name: String,
-    file: String,
-    seconds: f64,
-    outcome: Option<TestOutcome>,
-    message: String,
-    text: String,
-}
-
-/// Adds the complete cases of a report, also where its end is missing.
-fn parse(xml: &str, entries: &mut Vec<Entry>) -> Result<(), String> {
-    let mut reader = Reader::from_str(xml);
-    let (mut suite, mut suite_file, mut entry, mut in_verdict) =
-        (String::new(), String::new(), None::<Entry>, false);
-    let mut depth = 0_usize;
-    loop {
-        let event = reader.read_event().map_err(|e| e.to_string())?;
-        let is_open = matches!(event, Event::Start(_));
-        match event {
-            Event::Start(element) | Event::Empty(element) => {
-                depth += usize::from(is_open);
-                let of = |name: &str| attribute(&element, name);
-                match (element.local_name().as_ref(), &mut entry) {
-                    ("testsuite", _) => (suite, suite_file) = (of("name"), of("file")),
-                    ("testcase", _) => {
-                        let seconds = of("time").replace(',', "").parse().unwrap_or(0.0);
-                        let file = Some(of("file")).filter(|file| !file.is_empty());
-                        let begun = Entry {
-                            suite: suite.clone(),
-                            class: of("classname"),
-                            name: of("name"),
-                            file: file.unwrap_or_else(|| suite_file.clone()),
-                            seconds,
-                            ..Entry::default()
-                        };
-                        if is_open { entry = Some(begun) } else { entries.push(begun) }
-                    }
-                    (tag @ ("failure" | "error" | "skipped"), Some(entry)) => {
-                        entry.outcome = Some(match tag {
-                            "failure" => TestOutcome::Failed,
-                            "error" => TestOutcome::Error,
-                            _ => TestOutcome::Skipped,
-                        });
-                        entry.message = of("message");
-                        in_verdict = is_open;
-                    }
-                    _ => {}
-                }
-            }
-            Event::Text(text) if in_verdict => add(&mut entry, &text),
-            Event::CData(text) if in_verdict => add(&mut entry, &text),
-            Event::GeneralRef(name) if in_verdict => {
-                let character = name.resolve_char_ref().ok().flatten().map(String::from);
-                let named = || resolve_predefined_entity(&name).map(str::to_owned);
-                add(&mut entry, &character.or_else(named).unwrap_or_default());
-            }
-            Event::End(element) => {
-                depth = depth.saturating_sub(1);
-                match element.local_name().as_ref() {
-                    "testcase" => entries.extend(entry.take()),
-                    "failure" | "error" | "skipped" => in_verdict = false,
-                    _ => {}
-                }
-            }
-            Event::Eof if depth > 0 => return Err("it ends in the middle".to_owned()),
-            Event::Eof => return Ok(()),
-            _ => {}
-        }
-    }
-}
-
-fn add(entry: &mut Option<Entry>, text: &str) {
-    if let Some(entry) = entry.as_mut().filter(|entry| entry.text.len() < MAX_TEXT_BYTES) {
-        entry.text.push_str(text);
-    }
-}
-
-fn attribute(element: &BytesStart<'_>, name: &str) -> String {
-    let found = element.try_get_attribute(name).ok().flatten();
-    found
-        .and_then(|found| found.normalized_value(XmlVersion::default()).ok())
-        .map(|value| value.into_owned())
-        .unwrap_or_default()
+    files
+        .filter(|file| file.starts_with(folder) || modified(file) >= began)
+        .filter(|file| file.is_file())
+        .take(MAX_REPORTS + 1)
+        .collect()
 }
 
 /// What the reports say of a batch.
-#[derive(Default)]
-struct Found {
+struct Found<'a> {
+    batch: &'a TestBatch,
+    listed: HashSet<&'a str>,
+    asked: HashSet<&'a str>,
+    names: Numbering,
+    /// The name without its number, for each test that runs again.
+    repeated: HashMap<String, String>,
+    /// A verdict other than a pass, by the name without its number.
+    not_passed: HashMap<String, TestResult>,
     tests: Together,
     /// Files and packages of which a report has some tests, and may lack others.
-    torn: HashSet<String>,
+    torn: HashSet<&'a str>,
     /// A test of these files failed, be it asked for or not.
     has_failure: bool,
+    has_own_report: bool,
+    /// A failed case in the batch's own reports that matches nothing in the list.
+    stray_failure: Option<String>,
+    has_stray_pass: bool,
 }
 
-impl Found {
+impl<'a> Found<'a> {
+    fn new(batch: &'a TestBatch) -> Found<'a> {
+        Found {
+            batch,
+            listed: listed(batch).into_iter().map(|name| plain(name, &batch.cwd)).collect(),
+            asked: batch.tests.iter().map(String::as_str).collect(),
+            names: Numbering::default(),
+            repeated: HashMap::new(),
+            not_passed: HashMap::new(),
+            tests: Together::default(),
+            torn: HashSet::new(),
+            has_failure: false,
+            has_own_report: false,
+            stray_failure: None,
+            has_stray_pass: false,
+        }
+    }
+
+    /// The name of a case as a test, and the entry of the list that it belongs to.
+    fn identify(&self, case: &ReportedCase) -> Option<(String, &'a str)> {
+        let listed = |name: &String| {
+            self.listed.get(plain(name, &self.batch.cwd)).copied().filter(|name| !name.is_empty())
+        };
+        let ReportedCase { class, name, details, .. } = case;
+        let joined = SEPARATORS.map(|between| format!("{class}{between}{name}"));
+        if let Some(own) = joined.iter().chain([name]).find_map(listed) {
+            return Some((own.to_owned(), own));
+        }
+        let of = [&details.file, class, &details.suite].into_iter().find_map(listed)?;
+        Some((name_of(&Case { of: of.to_owned(), class: class.clone() }, name), of))
+    }
+
     /// Takes the test cases of one report.
-    fn take(&mut self, batch: &TestBatch, entries: Vec<Entry>, is_torn: bool) {
-        let cwd = batch.cwd.as_str();
-        let listed: HashSet<&str> = listed(batch).into_iter().map(|name| plain(name, cwd)).collect();
-        let listed = |name: &String| listed.get(plain(name, cwd)).copied().filter(|name| !name.is_empty());
-        let asked: HashSet<&str> = batch.tests.iter().map(String::as_str).collect();
-        for entry in entries {
-            let Entry { suite, class, name, file, .. } = &entry;
-            let joined = SEPARATORS.map(|between| format!("{class}{between}{name}"));
-            let own = joined.iter().chain([name]).find_map(listed);
-            let Some(of) = own.or_else(|| [file, class, suite].into_iter().find_map(listed)) else {
+    fn take(&mut self, report: JunitReport, is_own: bool, supplement: &mut Supplement) {
+        self.has_own_report |= is_own;
+        supplement.suites.extend(report.suites);
+        let is_rerun = self.batch.again.is_some();
+        for case in report.cases {
+            let Some((name, of)) = self.identify(&case) else {
+                self.has_stray_pass |= is_own && case.outcome.is_none();
+                if is_own && case.is_bad() {
+                    self.stray_failure = Some(shown(&format!("{}: {}", case.name, case.reason())));
+                }
                 continue;
             };
-            self.has_failure |= entry.outcome.is_some_and(TestOutcome::is_bad);
-            let case = Case { of: of.to_owned(), class: class.clone() };
-            let test = if own.is_some() { of.to_owned() } else { name_of(&case, name) };
-            let is_asked = asked.contains(test.as_str());
-            let verdict = entry.verdict(test, case);
-            if is_asked {
+            self.has_failure |= case.is_bad();
+            let test = self.names.unique(&name);
+            if self.asked.contains(test.as_str()) && (is_rerun || !self.asked.contains(of)) {
+                self.repeated.insert(test.clone(), name.clone());
+            }
+            if case.outcome.is_some() {
+                self.not_passed.entry(name).or_insert_with(|| verdict(&case, String::new(), of));
+            }
+            let verdict = verdict(&case, test.clone(), of);
+            if self.asked.contains(test.as_str()) {
                 self.tests.add(verdict);
-            } else if asked.contains(of) {
-                if is_torn {
-                    self.torn.insert(of.to_owned());
+            } else if self.asked.contains(of) {
+                if report.error.is_some() {
+                    self.torn.insert(of);
                 }
                 // Where a file runs again, one verdict had been given for all of it.
-                self.tests.add(if batch.again.is_some() { as_part_of(verdict, of) } else { verdict });
+                self.tests.add(if is_rerun { as_part_of(verdict, of) } else { verdict });
+            } else {
+                continue;
             }
+            supplement.details.insert(test, case.details);
         }
     }
 
     /// Those that count. A file whose report is torn has none.
-    fn verdicts(self, batch: &TestBatch) -> Vec<TestResult> {
-        let Found { tests: Together { mut tests, .. }, torn, .. } = self;
-        let asked: HashSet<&str> = batch.tests.iter().map(String::as_str).collect();
+    fn verdicts(self, supplement: &mut Supplement) -> Vec<TestResult> {
+        let Found { tests: Together { mut tests, .. }, torn, asked, repeated, not_passed, .. } = self;
+        // Namesakes may have changed places since the first try, so none passes unless all do.
+        for test in tests.iter_mut().filter(|test| test.outcome == TestOutcome::Passed) {
+            if let Some(other) = repeated.get(&test.test).and_then(|name| not_passed.get(name)) {
+                *test = TestResult { test: test.test.clone(), ..other.clone() };
+            }
+        }
         tests.retain(|test| {
             test.asked_as(|name| asked.contains(name)).is_some_and(|name| !torn.contains(name))
         });
-        fit(tests, batch.tests.len() == 1, MAX_RESULT_BYTES * 3 / 4)
+        let is_alone = asked.len() == 1;
+        let limit = if is_alone { MAX_RESULT_BYTES * 5 / 6 } else { MAX_RESULT_BYTES / 2 };
+        if is_alone && tests.iter().map(bare_bytes).sum::<usize>() > limit {
+            supplement.verdicts.clone_from(&tests);
+        }
+        fit(tests, is_alone, limit)
     }
 }
 
@@ -357,7 +363,8 @@ fn fit(mut tests: Vec<TestResult>, is_alone: bool, limit: usize) -> Vec<TestResu
         bytes -= size;
         let (parts, others): (Vec<_>, Vec<_>) =
             tests.into_iter().partition(|test| file(test).as_ref() == Some(&largest));
-        let mut kept = Together { tests: others, ..Together::default() };
+        let mut kept = Together::default();
+        others.into_iter().for_each(|test| kept.add(test));
         if is_alone {
             parts.into_iter().for_each(|test| kept.add(as_part_of(test, &largest)));
         }
@@ -398,19 +405,15 @@ fn says_more(case: &Case, name: &str) -> bool {
     !case.class.is_empty() && case.class != name && case.class != case.of
 }
 
-impl Entry {
-    fn verdict(self, test: String, case: Case) -> TestResult {
-        let outcome = self.outcome.unwrap_or(TestOutcome::Passed);
-        let first = self.text.lines().find(|line| !line.trim().is_empty()).unwrap_or_default().trim();
-        let message = if self.message.is_empty() { first.to_owned() } else { self.message };
-        TestResult {
-            test,
-            outcome,
-            seconds: self.seconds,
-            message: (outcome != TestOutcome::Passed).then_some(message),
-            output: Some(self.text).filter(|text| outcome.is_bad() && !text.is_empty()),
-            case: Some(case),
-        }
+fn verdict(case: &ReportedCase, test: String, of: &str) -> TestResult {
+    let has_failed = case.is_bad() || case.details.was_rerun;
+    TestResult {
+        test,
+        outcome: case.outcome.unwrap_or(TestOutcome::Passed),
+        seconds: case.seconds,
+        message: (has_failed || case.outcome.is_some()).then(|| case.reason()),
+        output: (has_failed && !case.text.is_empty()).then(|| case.text.clone()),
+        case: Some(Case { of: of.to_owned(), class: case.class.clone() }),
     }
 }
 

@@ -12,6 +12,10 @@ fn batch(tests: &[&str], cwd: &Path) -> TestBatch {
     }
 }
 
+fn read(batch: &TestBatch, folder: &Path, ended: &Ended) -> BatchResult {
+    super::read(batch, folder, ended, &mut Supplement::default())
+}
+
 fn ended(code: i32) -> Ended {
     Ended { code: Some(code), text: format!("exit code {code}"), output: "printed".into() }
 }
@@ -57,7 +61,7 @@ fn each_test_of_a_go_package_has_its_verdict() {
         outcomes(&result),
         [
             ("example.com/cart::TestTotal", Passed, None),
-            ("example.com/cart::TestRounding/half", Failed, Some("Failed")),
+            ("example.com/cart::TestRounding/half", Failed, Some("cart_test.go:9: 10.01 < 10")),
             ("example.com/mail::TestSend", Passed, None),
             ("example.com/mail::TestLater", Skipped, Some("no network")),
         ]
@@ -145,7 +149,7 @@ fn a_test_of_a_file_runs_again_with_its_file() {
 #[test]
 fn a_file_with_more_tests_than_a_result_holds_runs_alone_and_has_one_verdict() {
     let case = |file: &str, n: usize| format!(r#"<testcase classname="{file}" name="{n:0100}"/>"#);
-    let large: String = (0..2_000).map(|n| case("large", n)).collect();
+    let large: String = (0..3_000).map(|n| case("large", n)).collect();
     let report = format!("<testsuite>{large}{}{}</testsuite>", case("small", 1), case("small", 2));
     let both = read_report(&["large", "small"], &report);
     assert_eq!(both.tests.len(), 2);

@@ -12,16 +12,24 @@
 mod cargo;
 pub mod checkout;
 mod command;
+mod context;
+mod junit;
 mod nextest;
+mod nextest_config;
+mod placeholder;
 pub mod program;
 mod pytest;
+mod result;
 pub mod secrets;
+pub mod text;
 mod verdicts;
 
+pub use context::BatchContext;
+pub use result::{BatchReport, Properties, Supplement, TestDetails};
 pub use verdicts::cause;
 
 use api::run::{BatchResult, Case, TestBatch, TestOutcome, TestResult};
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
@@ -31,6 +39,10 @@ use std::time::Duration;
 const LAST_LINES_BYTES: u64 = 16 * 1024;
 /// Bytes of a runner's output that an error shows.
 const SHOWN_BYTES: usize = 4096;
+/// The most names of unset variables that a batch reports.
+const MAX_UNSET: usize = 100;
+/// Begins the message of a test under which its runner ended.
+pub const RUNNER_ENDED: &str = "the runner ended while this test ran";
 
 /// A runner that Holdfast knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,6 +62,8 @@ pub enum Runner {
 pub struct Listing {
     /// The tests, in the runner's order.
     pub tests: Vec<Listed>,
+    /// The group of each test that has one. A group runs in one process, in the order of the listing.
+    pub groups: HashMap<String, usize>,
     /// What could not be collected.
     pub broken: Vec<Broken>,
     /// Files that are skipped as a whole, and why.
@@ -62,6 +76,21 @@ pub struct Listing {
     pub start: Option<Duration>,
     /// What the user should know of the list.
     pub remark: Option<&'static str>,
+}
+
+impl Listing {
+    /// Numbers tests that share a name, and groups them: only one process can tell them apart.
+    fn number_namesakes(&mut self) {
+        let mut names = verdicts::Numbering::default();
+        for (at, listed) in self.tests.iter_mut().enumerate() {
+            let unique = names.unique(&listed.test);
+            if unique != listed.test {
+                let group = *self.groups.entry(listed.test.clone()).or_insert(at);
+                self.groups.insert(unique.clone(), group);
+                listed.test = unique;
+            }
+        }
+    }
 }
 
 /// One test of a suite.
@@ -150,8 +179,7 @@ impl Ended {
 
     /// The verdict on the test that ran when the process ended.
     fn while_running(&self, test: String) -> TestResult {
-        let message = Some(format!("the runner ended while this test ran: {}", self.text));
-        TestResult { test, outcome: TestOutcome::Error, seconds: 0.0, message, output: None, case: None }
+        self.error(&test, failed_command(RUNNER_ENDED, self))
     }
 
     /// An error beside the tests of a process.
@@ -204,22 +232,22 @@ impl Runner {
         named.into_iter().filter_map(is_there).collect()
     }
 
-    /// The tests that these arguments select, each once. `folder` is empty and lasts for the call.
+    /// The tests that these arguments select, each under a unique name. `folder` is empty and lasts for the call.
     pub fn list(
         self,
         program: &Path,
         arguments: &[String],
         cwd: &Path,
         folder: &Path,
+        variables: Vec<(String, String)>,
     ) -> Result<Listing, ListError> {
         let mut listing = match self {
-            Runner::Pytest => pytest::list(program, arguments, cwd, folder),
+            Runner::Pytest => pytest::list(program, arguments, cwd, folder, variables),
             Runner::Nextest => nextest::list(program, arguments, cwd),
             Runner::Cargo => cargo::list(program, arguments, cwd, folder),
             Runner::Command => command::list(program, arguments, cwd),
         }?;
-        let mut seen = HashSet::new();
-        listing.tests.retain(|listed| seen.insert(listed.test.clone()));
+        listing.number_namesakes();
         Ok(listing)
     }
 
@@ -276,13 +304,19 @@ impl Runner {
     }
 
     /// The verdicts of a batch whose process has ended.
-    pub fn read(self, batch: &TestBatch, folder: &Path, ended: &Ended) -> BatchResult {
-        match self {
+    pub fn read(self, batch: &TestBatch, folder: &Path, ended: &Ended) -> BatchReport {
+        let mut supplement = Supplement::default();
+        let mut result = match self {
             Runner::Pytest => pytest::read(batch, folder, ended),
-            Runner::Nextest => nextest::read(batch, folder, ended),
+            Runner::Nextest => nextest::read(batch, folder, ended, &mut supplement),
             Runner::Cargo => cargo::read(batch, folder, ended),
-            Runner::Command => command::read(batch, folder, ended),
+            Runner::Command => command::read(batch, folder, ended, &mut supplement),
+        };
+        if result.error.is_some() {
+            result.output.clone_from(&ended.output);
         }
+        supplement.unset = unset_variables(batch, &result);
+        BatchReport { result, supplement }
     }
 
     /// The names that a test has in the runner's own JUnit file: class and test. `case` is that of its verdict.
@@ -302,6 +336,7 @@ fn environment(batch: &TestBatch) -> BTreeMap<String, String> {
     let mut seen = HashSet::new();
     let path: Vec<&str> = paths.filter(|folder| seen.insert(*folder)).collect();
     let mut env = batch.env.clone();
+    env.remove(context::VARIABLE);
     env.insert("PATH".to_owned(), path.join(":"));
     env
 }
@@ -327,4 +362,33 @@ fn last_lines(file: &Path) -> Option<String> {
 fn end_of(output: &[u8]) -> String {
     let text = String::from_utf8_lossy(&output[output.len().saturating_sub(SHOWN_BYTES)..]).into_owned();
     text.trim().to_owned()
+}
+
+/// Words in the failures of a batch that look like variables, and that its tests did not have.
+fn unset_variables(batch: &TestBatch, result: &BatchResult) -> BTreeSet<String> {
+    let failures = || result.tests.iter().filter(|test| test.outcome.is_bad());
+    let texts = result.error.iter().chain(failures().flat_map(|test| &test.message));
+    let texts = texts.chain([&result.output]).chain(failures().flat_map(|test| &test.output));
+    let mut seen = HashSet::new();
+    texts
+        .flat_map(|text| text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_'))
+        .filter(|word| (2..100).contains(&word.len()) && word.starts_with(|c: char| c.is_ascii_uppercase()))
+        .filter(|word| !word.contains(|c: char| c.is_ascii_lowercase()) && seen.insert(*word))
+        .filter(|word| !batch.env.contains_key(*word) && std::env::var_os(word).is_none())
+        .take(MAX_UNSET)
+        .map(str::to_owned)
+        .collect()
+}
+
+/// A TOML file that the runner has accepted, if it exists.
+fn read_toml(file: &Path) -> Option<toml::Value> {
+    toml::from_str(&std::fs::read_to_string(file).ok()?).ok()
+}
+
+/// Property tests take their seed from `HOLDFAST_SEED`.
+#[cfg(test)]
+fn seeded(cases: u32) -> proptest::test_runner::Config {
+    use proptest::test_runner::{Config, RngSeed};
+    let seed = std::env::var("HOLDFAST_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1);
+    Config { rng_seed: RngSeed::Fixed(seed), ..Config::with_cases(cases) }
 }

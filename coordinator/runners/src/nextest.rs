@@ -5,8 +5,11 @@
 //! as JSON are read, so that a batch that was ended early leaves its verdicts and the test that ran.
 
 use super::cargo::panic_message;
-use super::verdicts::settle;
-use super::{Ended, ListError, Listed, Listing, Start, environment, failed_command, last_lines};
+use super::verdicts::{blame_runner, settle};
+use super::{
+    Ended, ListError, Listed, Listing, Start, Supplement, environment, failed_command, last_lines,
+    nextest_config,
+};
 use api::run::{BatchResult, TestBatch, TestOutcome, TestResult};
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -95,6 +98,27 @@ struct Event {
     stdout: String,
     #[serde(default)]
     reason: Option<String>,
+    /// Set in the events of a suite.
+    nextest: Option<Binary>,
+}
+
+#[derive(Deserialize)]
+struct Binary {
+    #[serde(rename = "crate")]
+    package: String,
+    test_binary: String,
+    kind: String,
+}
+
+impl Binary {
+    fn id(self) -> String {
+        let Binary { package, test_binary, kind } = self;
+        match kind.as_str() {
+            "lib" | "proc-macro" => package,
+            "test" => format!("{package}::{test_binary}"),
+            _ => format!("{package}::{kind}/{test_binary}"),
+        }
+    }
 }
 
 /// The arguments without these options.
@@ -140,7 +164,11 @@ pub fn list(program: &Path, arguments: &[String], cwd: &Path) -> Result<Listing,
     }
     let suites: Suites = serde_json::from_slice(&listed.stdout)
         .map_err(|e| refused(format!("its list can't be read: {e}")))?;
-    let mut listing = Listing { max_failures: max_failures(arguments), ..Listing::default() };
+    let mut listing = Listing {
+        max_failures: max_failures(arguments),
+        junit: nextest_config::junit_path(program, arguments, cwd),
+        ..Listing::default()
+    };
     for (id, suite) in suites.rust_suites {
         let place = format!("{id}{PLACE_SEPARATOR}{}::{}", suite.package_name, suite.binary_name);
         let chosen = suite.testcases.iter().filter(|(_, case)| case.filter_match.status == "matches");
@@ -212,37 +240,57 @@ fn events(folder: &Path) -> Vec<Event> {
     String::from_utf8_lossy(&text).lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
 }
 
-/// The tests by their names in the events.
-fn by_event(batch: &TestBatch) -> BTreeMap<String, &str> {
-    let name = |(place, test): (&String, &'_ String)| {
+/// The tests by their names in the events, where a library and a program of one package look alike.
+fn by_event(batch: &TestBatch) -> BTreeMap<String, Vec<&str>> {
+    let mut tests: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    for (place, test) in batch.places.iter().zip(&batch.tests) {
         let binary = place.split_once(PLACE_SEPARATOR).map_or(place.as_str(), |(_, binary)| binary);
         let name = test.split_once(SEPARATOR).map_or("", |(_, name)| name);
-        format!("{binary}${name}")
-    };
-    batch.places.iter().zip(&batch.tests).map(|pair| (name(pair), pair.1.as_str())).collect()
+        tests.entry(format!("{binary}${name}")).or_default().push(test);
+    }
+    tests
 }
 
 /// The test that runs now.
 pub fn running(batch: &TestBatch, folder: &Path) -> Option<String> {
     let end = last_lines(&folder.join(EVENTS))?;
     let last: Event = serde_json::from_str(end.strip_suffix('\n')?.rsplit('\n').next()?).ok()?;
-    by_event(batch).get(&last.name).filter(|_| last.event == "started").map(|test| (*test).to_owned())
+    by_event(batch)
+        .get(&last.name)?
+        .first()
+        .filter(|_| last.event == "started")
+        .map(|test| (*test).to_owned())
 }
 
 /// The verdicts that nextest printed.
-pub fn read(batch: &TestBatch, folder: &Path, ended: &Ended) -> BatchResult {
+pub fn read(batch: &TestBatch, folder: &Path, ended: &Ended, supplement: &mut Supplement) -> BatchResult {
     let names = by_event(batch);
     let mut tests = Vec::new();
     let mut running = None;
-    for event in events(folder).into_iter().filter(|event| event.kind == "test") {
-        let test = names.get(&event.name).map_or(event.name.clone(), |name| (*name).to_owned());
+    let mut binary = String::new();
+    for event in events(folder) {
+        if event.kind != "test" {
+            binary = event.nextest.map(Binary::id).unwrap_or_default();
+            continue;
+        }
+        // After a retry, the name ends with the number of the attempt.
+        let retried = event.name.rsplit_once('#').filter(|_| !names.contains_key(&event.name));
+        let alike =
+            names.get(retried.map_or(event.name.as_str(), |(name, _)| name)).map_or(&[][..], Vec::as_slice);
+        let asked =
+            alike.iter().find(|test| alike.len() == 1 || test.split(SEPARATOR).next() == Some(&binary));
+        let test = asked.map_or(event.name.clone(), |name| (*name).to_owned());
+        if retried.is_some() {
+            supplement.details.entry(test.clone()).or_default().was_rerun = true;
+        }
         let outcome = match event.event.as_str() {
             "started" => {
-                running = names.contains_key(&event.name).then_some(test);
+                running = asked.map(|_| test);
                 continue;
             }
             "ok" => TestOutcome::Passed,
-            "ignored" => TestOutcome::Skipped,
+            // Listed tests are never ignored: this is a namesake in another binary.
+            "ignored" => continue,
             _ => TestOutcome::Failed,
         };
         running = None;
@@ -255,7 +303,12 @@ pub fn read(batch: &TestBatch, folder: &Path, ended: &Ended) -> BatchResult {
     if let Some(test) = running.filter(|_| ended.code.is_none()) {
         tests.push(ended.while_running(test));
     }
-    settle(batch, tests, &failed_command("cargo nextest", ended))
+    let how = failed_command("cargo nextest", ended);
+    let mut result = settle(batch, tests, &how);
+    if ended.code != Some(0) {
+        blame_runner(&mut result, &how);
+    }
+    result
 }
 
 #[cfg(test)]
@@ -284,7 +337,7 @@ mod tests {
         std::fs::write(folder.path().join(EVENTS), printed).unwrap();
         let batch = batch("sample::other", &["a", "b", "c", "d"]);
         let ended = Ended { code: None, text: "ended by signal 9".into(), output: String::new() };
-        let result = read(&batch, folder.path(), &ended);
+        let result = read(&batch, folder.path(), &ended, &mut Supplement::default());
         let seen: Vec<_> = result.tests.iter().map(|t| (t.test.as_str(), t.outcome, t.seconds)).collect();
         use TestOutcome::{Error, Failed, Passed};
         let expected = [

@@ -97,7 +97,13 @@ fn command(program: &Path, arguments: &[String]) -> Vec<String> {
 }
 
 /// The tests that these arguments select.
-pub fn list(program: &Path, arguments: &[String], cwd: &Path, folder: &Path) -> Result<Listing, ListError> {
+pub fn list(
+    program: &Path,
+    arguments: &[String],
+    cwd: &Path,
+    folder: &Path,
+    variables: Vec<(String, String)>,
+) -> Result<Listing, ListError> {
     if let Some(option) = arguments.iter().find(|given| ONLY_TELL.contains(&given.as_str())) {
         return Err(ListError::Usage(format!("{option} runs no test: give it to pytest itself")));
     }
@@ -110,6 +116,7 @@ pub fn list(program: &Path, arguments: &[String], cwd: &Path, folder: &Path) -> 
         .args(&command[1..])
         .arg("--collect-only")
         .current_dir(cwd)
+        .envs(variables)
         .envs(env)
         .stdin(Stdio::null())
         .output()

@@ -7,8 +7,6 @@ use api::name::without_escapes;
 use api::run::{BatchResult, TestBatch, TestResult};
 use std::collections::{HashMap, HashSet};
 
-/// JSON bytes of a batch's result, which is one entry of the cluster's log.
-pub const MAX_RESULT_BYTES: usize = 256 * 1024;
 /// Stands between the name of the first test that did not run, and the reason.
 const FIRST: &str = " first: ";
 /// Characters of a test's name in a message.
@@ -50,7 +48,7 @@ pub fn settle(batch: &TestBatch, reported: Vec<TestResult>, why: &str) -> BatchR
             *text = without_escapes(text);
         }
     }
-    fit(&mut tests);
+
     BatchResult { tests, error, ..BatchResult::default() }
 }
 
@@ -67,39 +65,27 @@ pub fn shown(name: &str) -> String {
     }
 }
 
-/// JSON bytes of a text in a result.
-fn bytes(text: &str) -> usize {
-    serde_json::to_string(text).map_or(text.len(), |json| json.len()) + 12
-}
-
-/// JSON bytes of a verdict alone.
-pub fn bare_bytes(test: &TestResult) -> usize {
-    let case = test.case.as_ref().map_or(0, |case| bytes(&case.of) + bytes(&case.class) + 12);
-    bytes(&test.test) + case + 64
-}
-
-/// Cuts what was said of the tests until the result fits: every message to the same length, then the last outputs
-/// go. A verdict is never cut.
-fn fit(tests: &mut [TestResult]) {
-    let bare: usize = tests.iter().map(bare_bytes).sum();
-    let mut left = MAX_RESULT_BYTES.saturating_sub(bare);
-    let messages = tests.iter().filter(|test| test.message.is_some()).count();
-    let longest = left / 2 / messages.max(1);
-    for message in tests.iter_mut().filter_map(|test| test.message.as_mut()) {
-        // Escaping can make a character six times longer.
-        while bytes(message) > longest && !message.is_empty() {
-            let end = message.len().min(longest) / 2;
-            message.truncate(message.floor_char_boundary(end));
-        }
-        left = left.saturating_sub(bytes(message));
+/// Makes it an error that a runner failed although none of its tests did, for instance in a search for leaks.
+pub fn blame_runner(result: &mut BatchResult, how: &str) {
+    if result.error.is_none() && !result.tests.iter().any(|test| test.outcome.is_bad()) {
+        result.error = Some(format!("no test failed, but {how}"));
     }
-    for test in tests {
-        let needed = test.output.as_deref().map_or(0, bytes);
-        if needed > left {
-            test.output = None;
-        } else {
-            left -= needed;
+}
+
+/// Gives tests of one name distinct names: `a`, `a #2`, `a #3`.
+#[derive(Default)]
+pub struct Numbering(HashMap<String, usize>);
+
+impl Numbering {
+    pub fn unique(&mut self, name: &str) -> String {
+        let mut unique = name.to_owned();
+        while self.0.contains_key(&unique) {
+            let count = self.0.entry(name.to_owned()).or_default();
+            *count += 1;
+            unique = format!("{name} #{count}");
         }
+        self.0.insert(unique.clone(), 1);
+        unique
     }
 }
 
@@ -107,7 +93,6 @@ fn fit(tests: &mut [TestResult]) {
 mod tests {
     use super::*;
     use api::run::TestOutcome::{self, Failed, Passed};
-    use proptest::prelude::*;
 
     fn result(test: &str, outcome: TestOutcome) -> TestResult {
         TestResult { test: test.into(), outcome, seconds: 0.0, message: None, output: None, case: None }
@@ -136,24 +121,5 @@ mod tests {
             error.starts_with("3 of 3 tests did not run, a first: exit code 0; instead it reported t[0x3]"),
             "{error}"
         );
-    }
-
-    proptest! {
-        #![proptest_config(ProptestConfig::with_cases(16))]
-
-        #[test]
-        fn a_result_fits_and_keeps_every_verdict(
-            names in prop::collection::hash_set("[a-z\u{1}\"🙂]{0,300}", 1..30),
-            message in "[a-c\u{1}\n\"é]{0,300}",
-            copies in 1..60_usize,
-        ) {
-            let names: Vec<String> = names.into_iter().collect();
-            let batch = TestBatch { tests: names.clone(), ..TestBatch::default() };
-            let said = Some(message.repeat(copies));
-            let bad = |test: &String| TestResult { message: said.clone(), output: said.clone(), ..result(test, Failed) };
-            let settled = settle(&batch, names.iter().map(bad).collect(), "");
-            prop_assert_eq!(settled.tests.len(), names.len());
-            prop_assert!(serde_json::to_string(&settled).unwrap().len() <= MAX_RESULT_BYTES);
-        }
     }
 }

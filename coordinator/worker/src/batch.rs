@@ -11,15 +11,15 @@ use super::work::{self, Done, MAX_ERROR_BYTES};
 use api::run::{BatchResult, DEFAULT_STUCK_AFTER_SECONDS, TestBatch};
 use api::task::ReportedStatus;
 use api::worker::LeasedTask;
-use coordinator_runners::{Ended, Runner, Start, checkout, program};
+use coordinator_runners::{BatchContext, BatchReport, Ended, Runner, Start, checkout, program};
 use otlp::{Context, SpanKind};
-use serde_json::value::to_raw_value;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tempfile::TempDir;
+use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 
 /// Bytes of what a runner printed that stand beside missing verdicts.
@@ -37,6 +37,7 @@ struct Batch<'a> {
     runner: Runner,
     program: PathBuf,
     config: Arc<TestBatch>,
+    context: BatchContext,
 }
 
 /// Runs a `tests` task. None when it was stopped from outside.
@@ -64,7 +65,7 @@ async fn run_here(
     batch.has_the_files(only_begins).await?;
     let collection = batch.collection();
     if only_begins {
-        return Ok(Some(judge(&BatchResult::default(), None)));
+        return Ok(Some(judge(BatchReport::default(), None)));
     }
     let done = batch.run(collection, taken_back).await?;
     if done.is_some() {
@@ -94,14 +95,25 @@ impl<'a> Batch<'a> {
                 config.program
             )
         })?;
-        Ok(Batch { session, task, place, runner, program, config: Arc::new(config) })
+        Ok(Batch {
+            session,
+            task,
+            place,
+            runner,
+            program,
+            context: BatchContext::of(&config)?,
+            config: Arc::new(config),
+        })
     }
 
     /// Fails where the files here are not those that are to be tested.
     async fn has_the_files(&self, first: bool) -> Result<(), String> {
         let config = Arc::clone(&self.config);
-        let look = move || checkout::difference(Path::new(&config.cwd), config.checkout.as_ref()?, first);
-        let difference = tokio::task::spawn_blocking(look).await.map_err(|e| e.to_string())?;
+        let theirs = self.context.fingerprints.clone();
+        let look = move || {
+            checkout::difference(Path::new(&config.cwd), config.checkout.as_ref()?, theirs.as_ref(), first)
+        };
+        let difference = spawn_blocking(look).await.map_err(|e| e.to_string())?;
         difference.map_or(Ok(()), Err)
     }
 
@@ -171,17 +183,17 @@ impl<'a> Batch<'a> {
             false => work::failure(&ran, None, self.task).unwrap_or_else(|| "exit code 0".into()),
         };
         let ended = Ended { code: ran.exit_code.filter(|_| !is_stuck), text, output: end_of(&ran) };
-        let mut result = self.runner.read(&self.config, folder.path(), &ended);
-        result.duration_seconds = ran.duration.as_secs_f64();
-        if result.error.is_some() && result.output.is_empty() {
-            result.output = ended.output;
-        }
+        let (runner, batch, at) = (self.runner, Arc::clone(&self.config), folder.path().to_owned());
+        // Large reports take long enough to hold up the worker's heartbeats.
+        let mut report = spawn_blocking(move || runner.read(&batch, &at, &ended)).await.ok()?;
+        report.set_duration(ran.duration.as_secs_f64());
         // A copy's time is not that of the process that stood for it here.
         let of_copy = std::fs::read_to_string(folder.path().join("cpu_ms")).ok();
         let cpu_ms = of_copy.and_then(|text| text.trim().parse().ok());
         let resources = cpu_ms.map(|cpu_ms| BTreeMap::from([("cpu_ms".to_owned(), cpu_ms)]));
-        self.tell(&result);
-        let done = judge(&result, resources.or_else(|| work::resources(&ran)));
+        self.tell(&report.result);
+        let done =
+            spawn_blocking(move || judge(report, resources.or_else(|| work::resources(&ran)))).await.ok()?;
         let run = self.config.session.clone().map(|run| ("cicd.pipeline.run.id", run.into()));
         Some(Done { attributes: done.attributes.into_iter().chain(run).collect(), ..done })
     }
@@ -240,7 +252,8 @@ async fn stuck(spec: &Spec, folder: &Path, limit_seconds: f64) {
 }
 
 /// A batch is completed when every test has a verdict, whichever it is: the run counts those.
-fn judge(result: &BatchResult, resources: Option<BTreeMap<String, u64>>) -> Done {
+fn judge(report: BatchReport, resources: Option<BTreeMap<String, u64>>) -> Done {
+    let result = &report.result;
     let error = result.error.as_ref().map(|error| super::output::shorten(error, MAX_ERROR_BYTES).text);
     let status = if error.is_none() { ReportedStatus::Completed } else { ReportedStatus::Failed };
     let bad = result.tests.iter().filter(|test| test.outcome.is_bad()).count();
@@ -250,7 +263,7 @@ fn judge(result: &BatchResult, resources: Option<BTreeMap<String, u64>>) -> Done
         ("holdfast.tests", (result.tests.len() as i64).into()),
         ("holdfast.tests.failed", (bad as i64).into()),
     ];
-    Done { status, result: to_raw_value(result).ok(), error, resources, attributes }
+    Done { status, result: report.encode().ok(), error, resources, attributes }
 }
 
 fn end_of(ran: &Ran) -> String {

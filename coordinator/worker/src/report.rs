@@ -40,6 +40,14 @@ struct Waiting {
 }
 
 impl Waiting {
+    /// Replaces a result that the cluster will never accept with a failure that says so.
+    fn fail(&mut self, error: &dyn std::fmt::Display) {
+        tracing::error!(task_id = %self.report.task_id, %error, "the result was refused; reporting without its output");
+        self.report.result = None;
+        self.report.status = ReportedStatus::Failed;
+        self.report.error = Some(format!("the coordinator refused the result: {error}"));
+    }
+
     fn bytes(&self) -> usize {
         256 + self.report.result.as_ref().map_or(0, |json| json.get().len())
             + self.report.error.as_ref().map_or(0, String::len)
@@ -176,6 +184,10 @@ fn judge(waiting: &mut Waiting, verdict: ResultVerdict) -> Option<bool> {
     let Some(problem) = verdict.problem else { return Some(true) };
     let (task_id, token) = (&waiting.report.task_id, waiting.report.token);
     match problem.code {
+        ErrorCode::Validation if waiting.report.result.is_some() => {
+            waiting.fail(&problem);
+            None
+        }
         ErrorCode::StaleToken | ErrorCode::UnknownTask => {
             tracing::warn!(task_id, token, %problem, "the result is no longer needed");
             Some(false)
@@ -209,10 +221,7 @@ async fn refused(
         }
         Some(ErrorCode::Validation | ErrorCode::MalformedJson | ErrorCode::BodyTooLarge) => {
             for waiting in batch.iter_mut().filter(|waiting| waiting.report.result.is_some()) {
-                tracing::error!(task_id = %waiting.report.task_id, %error, "the result was refused; reporting without its output");
-                waiting.report.result = None;
-                waiting.report.status = ReportedStatus::Failed;
-                waiting.report.error = Some(format!("the coordinator refused the result: {error}"));
+                waiting.fail(error);
             }
         }
         _ => {}
@@ -222,4 +231,24 @@ async fn refused(
         tracing::warn!(task_id = %waiting.report.task_id, %error, "the result can't be delivered yet; keeping it");
     }
     batch
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_result_that_the_cluster_finds_invalid_fails_its_task() {
+        let at = "2026-01-02T03:04:05Z";
+        let report = json!({"task_id": "t", "token": 1, "status": "completed", "result": 1, "started_at": at, "finished_at": at});
+        let report = serde_json::from_str(&report.to_string()).unwrap();
+        let mut waiting = Waiting { report, settled: oneshot::channel().0, said: false, alone: false };
+        let problem = Some(api::Problem::new(ErrorCode::Validation, "not a batch"));
+        assert_eq!(
+            judge(&mut waiting, ResultVerdict { task_id: "t".into(), token: 1, state: None, problem }),
+            None
+        );
+        assert_eq!((waiting.report.status, waiting.report.result.is_none()), (ReportedStatus::Failed, true));
+    }
 }

@@ -73,7 +73,7 @@ impl Difference {
         let mut lines = Vec::new();
         for (what, tests) in kinds.into_iter().filter(|(_, tests)| !tests.is_empty()) {
             lines.push(format!("{what}: {}", print::counted(tests.len(), "test")));
-            lines.extend(tests.iter().take(SHOWN).map(|test| format!("  {}", print::visible(test))));
+            lines.extend(tests.iter().take(SHOWN).map(|test| format!("  {}", print::name(test))));
             if tests.len() > SHOWN {
                 lines.push(format!("  and {} more", tests.len() - SHOWN));
             }

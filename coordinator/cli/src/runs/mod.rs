@@ -247,7 +247,7 @@ impl RunArgs {
         for place in &run.spec.not_collected {
             print::out(&format!(
                 "ERROR  {}   can't be collected: {}",
-                print::visible(&place.place),
+                print::name(&place.place),
                 print::visible(&place.message)
             ));
         }
@@ -263,11 +263,7 @@ impl RunArgs {
             let running: RunningBatches = client.get(&format!("/api/runs/{}/running", run.run)).await?;
             for batch in running.batches {
                 let what = batch.test.unwrap_or(batch.task_id);
-                print::out(&format!(
-                    "runs on {}: {}",
-                    print::visible(&batch.worker_id),
-                    print::visible(&what)
-                ));
+                print::out(&format!("runs on {}: {}", print::visible(&batch.worker_id), print::name(&what)));
             }
         }
         Ok(0)
@@ -278,7 +274,7 @@ fn line(test: &RunTest) -> String {
     let result = &test.result;
     let message = result.message.as_deref().unwrap_or_default().lines().next().unwrap_or_default();
     let what = if test.flaky { "flaky" } else { result.outcome.as_str() };
-    let (name, worker) = (print::visible(&result.test), print::visible(&test.worker_id));
+    let (name, worker) = (print::name(&result.test), print::visible(&test.worker_id));
     format!(
         "{:<7} {name}   {}   {worker}, {:.2} s",
         what.to_uppercase(),
@@ -415,7 +411,7 @@ impl SlowCommand {
         }
         let row = |test: &RunTest| {
             let seconds = print::duration(Duration::from_secs_f64(test.result.seconds.max(0.0)));
-            [seconds, test.result.test.clone(), test.worker_id.clone()]
+            [seconds, print::name(&test.result.test), test.worker_id.clone()]
         };
         print::table(["TOOK", "TEST", "WORKER"], page.tests.iter().map(row));
         Ok(0)
@@ -450,7 +446,7 @@ impl FlakyCommand {
         let row = |test: &TestHistory| {
             let numbers = [test.flaky, test.failed, test.runs].map(|count| count.to_string());
             let [flaky, failed, runs] = numbers;
-            [flaky, failed, runs, test.last_run.to_string(), test.test.clone()]
+            [flaky, failed, runs, test.last_run.to_string(), print::name(&test.test)]
         };
         print::table(["FLAKY", "FAILED", "OF RUNS", "LAST IN", "TEST"], page.tests.iter().map(row));
         Ok(0)

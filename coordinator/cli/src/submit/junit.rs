@@ -4,20 +4,31 @@
 //! anything else is done, with one that holds an error, and the real one takes its place at the end. Cases wait
 //! in an unnamed spool file, so that memory holds one offset a task however much they printed.
 //!
-//! The readers are strict: Jenkins' xUnit plugin takes no attribute that its schema does not know.
+//! The readers are strict: Jenkins' xUnit plugin takes no attribute that its schema does not know. So `file`, `line`
+//! and the properties of a case appear only if the runner's own report has them.
 
 use super::target::Target;
 use super::verdict::{Kind, Verdict};
 use api::name::without_escapes;
+use coordinator_runners::text::{CUT, fair_share};
+use coordinator_runners::{Properties, TestDetails};
 use coordinator_worker::output;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufWriter, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Bytes of each output stream that a case carries, head and tail; the task's own record has more.
 pub const MAX_OUTPUT_BYTES: usize = 64 * 1024;
+
+/// Messages and outputs are cut to keep the file within this size. GitLab ignores a report of 30 MB.
+const MAX_FILE_BYTES: usize = 25_000_000;
+/// No text is cut to less than this.
+const MIN_TEXT_BYTES: usize = 64;
+/// Jenkins finds the history of a test by the name of its suite, so that is the same in every run.
+const DEFAULT_SUITE: &str = "holdfast";
 
 const DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
 
@@ -28,15 +39,20 @@ pub struct Junit {
     spool: BufWriter<File>,
     end: u64,
     cases: BTreeMap<usize, Case>,
+    /// The properties of the runner's suites.
+    pub suites: BTreeMap<String, Properties>,
     /// Why the spool takes no more; the run is followed to its end all the same.
     broken: Option<io::Error>,
 }
 
 /// Where a case stands in the spool, and how it counts.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 struct Case {
     at: u64,
     bytes: u64,
+    suite: String,
+    /// The ranges of its XML that hold a message or an output, which may be cut.
+    texts: Vec<Range<usize>>,
     outcome: Outcome,
     seconds: f64,
 }
@@ -65,6 +81,7 @@ pub struct Test<'a> {
     pub text: &'a str,
     pub out: &'a str,
     pub err: &'a str,
+    pub details: Option<&'a TestDetails>,
 }
 
 /// What stands in the report's head.
@@ -89,7 +106,7 @@ impl Junit {
         }
         let spool = tempfile::tempfile().or_else(|_| tempfile::tempfile_in("."))?;
         let (end, cases, broken) = (0, BTreeMap::new(), None);
-        Ok(Junit { target, spool: BufWriter::new(spool), end, cases, broken })
+        Ok(Junit { target, spool: BufWriter::new(spool), end, cases, broken, suites: BTreeMap::new() })
     }
 
     /// True where nothing else may be printed on standard output.
@@ -107,9 +124,9 @@ impl Junit {
         if self.broken.is_some() || self.cases.contains_key(&number) {
             return;
         }
-        let text = test.xml();
+        let (case, text) = test.render(self.end);
         self.broken = self.spool.write_all(text.as_bytes()).err();
-        let case = test.case(self.end, &text);
+
         self.end += case.bytes;
         self.cases.insert(number, case);
     }
@@ -136,15 +153,31 @@ impl Junit {
 
     fn write(&mut self, head: &Head<'_>) -> io::Result<()> {
         self.spool.flush()?;
-        let (spool, cases) = (self.spool.get_mut(), &self.cases);
-        document(&self.target, head, cases.values().copied(), |to| {
-            for case in cases.values() {
-                spool.seek(SeekFrom::Start(case.at))?;
-                io::copy(&mut Read::take(&mut *spool, case.bytes), to)?;
+        let (spool, cases) = (self.spool.get_mut(), self.cases.values().collect::<Vec<_>>());
+        let sizes: Vec<usize> = cases.iter().flat_map(|case| &case.texts).map(Range::len).collect();
+        let markup = self.end as usize - sizes.iter().sum::<usize>();
+        let limit = fair_share(sizes, MAX_FILE_BYTES.saturating_sub(markup)).max(MIN_TEXT_BYTES);
+        document(&self.target, head, &cases, &self.suites, |case, to| {
+            let (mut xml, mut written) = (String::new(), 0);
+            spool.seek(SeekFrom::Start(case.at))?;
+            Read::take(&mut *spool, case.bytes).read_to_string(&mut xml)?;
+            for long in case.texts.iter().filter(|text| text.len() > limit) {
+                write!(to, "{}{}", &xml[written..long.start], shorten_escaped(&xml[long.clone()], limit))?;
+                written = long.end;
             }
-            Ok(())
+            to.write_all(&xml.as_bytes()[written..])
         })
     }
+}
+
+/// Removes the middle of escaped text that is longer than `limit`, without tearing an entity apart.
+fn shorten_escaped(xml: &str, limit: usize) -> String {
+    let outside_entity = |at: usize| {
+        let before = &xml[..xml.floor_char_boundary(at)];
+        before.rfind('&').filter(|start| !before[*start..].contains(';')).unwrap_or(before.len())
+    };
+    let half = (limit - CUT.len()) / 2;
+    format!("{}{CUT}{}", &xml[..outside_entity(half)], &xml[outside_entity(xml.len() - half)..])
 }
 
 /// Overwrites an old report when the command line itself is refused, before there is a run.
@@ -156,50 +189,63 @@ pub fn refuse_old(path: PathBuf, why: &str) -> io::Result<()> {
 fn refuse(target: &Target, why: &str) -> io::Result<()> {
     let verdict = Verdict { kind: Kind::Error("not_run"), ..Verdict::unknown(why) };
     let test = test("holdfast", &verdict);
-    let text = test.xml();
+    let (case, text) = test.render(0);
     let head = Head { run_id: "holdfast", started_at: jiff::Timestamp::now(), took: Duration::ZERO };
-    document(target, &head, [test.case(0, &text)], |to| to.write_all(text.as_bytes()))
+    document(target, &head, &[&case], &BTreeMap::new(), |_, to| to.write_all(text.as_bytes()))
 }
 
-/// Writes a whole document around the `write`n cases.
+/// Writes a whole document, with a `<testsuite>` around the cases of each suite.
 fn document(
     target: &Target,
     head: &Head<'_>,
-    cases: impl IntoIterator<Item = Case>,
-    write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    cases: &[&Case],
+    of_suites: &BTreeMap<String, Properties>,
+    mut write: impl FnMut(&Case, &mut dyn Write) -> io::Result<()>,
 ) -> io::Result<()> {
-    let (mut tests, mut failures, mut errors, mut skipped, mut seconds) = (0, 0, 0, 0, 0.0);
-    for case in cases {
-        tests += 1;
-        match case.outcome {
-            Outcome::Passed | Outcome::Flaky => {}
-            Outcome::Failed(_) => failures += 1,
-            Outcome::Error(_) => errors += 1,
-            Outcome::Skipped => skipped += 1,
-        }
-        seconds += case.seconds;
+    let mut suites: BTreeMap<&str, Vec<&Case>> = BTreeMap::new();
+    cases.iter().for_each(|case| suites.entry(&case.suite).or_default().push(case));
+    if suites.is_empty() {
+        suites.insert(DEFAULT_SUITE, Vec::new());
     }
-    let totals = format!(r#"tests="{tests}" failures="{failures}" errors="{errors}" time="{seconds:.3}""#);
+    let of_run = [
+        ("wall_seconds".to_owned(), format!("{:.3}", head.took.as_secs_f64())),
+        ("run_id".to_owned(), head.run_id.to_owned()),
+    ];
+    let host = attribute(&coordinator_worker::host_name());
     target.write(|to| {
         if target.is_file() {
             to.write_all(DECLARATION.as_bytes())?;
         }
-        writeln!(to, r#"<testsuites name="holdfast" {totals}>"#)?;
-        writeln!(
-            to,
-            r#"<testsuite name="{}" timestamp="{}" hostname="{}" skipped="{skipped}" {totals}>"#,
-            attribute(head.run_id),
-            head.started_at.strftime("%Y-%m-%dT%H:%M:%SZ"),
-            attribute(&coordinator_worker::host_name()),
-        )?;
-        writeln!(
-            to,
-            r#"<properties><property name="wall_seconds" value="{:.3}"/></properties>"#,
-            head.took.as_secs_f64()
-        )?;
-        write(to)?;
-        writeln!(to, "</testsuite>\n</testsuites>")
+        writeln!(to, r#"<testsuites name="holdfast" {}>"#, totals(cases))?;
+        for (name, cases) in suites {
+            writeln!(
+                to,
+                r#"<testsuite name="{}" timestamp="{}" hostname="{host}" skipped="{}" {}>"#,
+                attribute(name),
+                head.started_at.strftime("%Y-%m-%dT%H:%M:%SZ"),
+                cases.iter().filter(|case| case.outcome == Outcome::Skipped).count(),
+                totals(&cases),
+            )?;
+            writeln!(to, "{}", properties(of_run.iter().chain(of_suites.get(name).into_iter().flatten())))?;
+            cases.iter().try_for_each(|case| write(case, to))?;
+            writeln!(to, "</testsuite>")?;
+        }
+        writeln!(to, "</testsuites>")
     })
+}
+
+fn totals(cases: &[&Case]) -> String {
+    let failures = cases.iter().filter(|case| matches!(case.outcome, Outcome::Failed(_))).count();
+    let errors = cases.iter().filter(|case| matches!(case.outcome, Outcome::Error(_))).count();
+    let seconds = cases.iter().fold(0.0, |sum, case| sum + case.seconds);
+    format!(r#"tests="{}" failures="{failures}" errors="{errors}" time="{seconds:.3}""#, cases.len())
+}
+
+fn properties<'a>(all: impl Iterator<Item = &'a (String, String)>) -> String {
+    let each = all.map(|(name, value)| {
+        format!(r#"<property name="{}" value="{}"/>"#, attribute(name), attribute(value))
+    });
+    format!("<properties>{}</properties>", each.collect::<String>())
 }
 
 /// A task's line and verdict as a test.
@@ -219,48 +265,57 @@ fn test<'a>(line: &'a str, verdict: &'a Verdict) -> Test<'a> {
         text: if out.trim().is_empty() { err } else { out },
         out,
         err,
+        details: None,
     }
 }
 
 impl Test<'_> {
-    fn case(&self, at: u64, text: &str) -> Case {
-        Case { at, bytes: text.len() as u64, outcome: self.outcome, seconds: self.seconds }
-    }
-
-    fn xml(&self) -> String {
-        let mut xml = format!(
-            r#"<testcase name="{}" classname="{}" time="{:.3}">"#,
-            attribute(self.name),
-            attribute(&self.class),
-            self.seconds
-        );
+    /// The case as XML, for the offset `at` of the spool.
+    fn render(&self, at: u64) -> (Case, String) {
+        let none = TestDetails::default();
+        let details = self.details.unwrap_or(&none);
+        let (name, class) = (attribute(self.name), attribute(&self.class));
+        let mut xml = format!(r#"<testcase name="{name}" classname="{class}" time="{:.3}""#, self.seconds);
+        for (key, value) in [("file", &details.file), ("line", &details.line)] {
+            if !value.is_empty() {
+                xml.push_str(&format!(r#" {key}="{}""#, attribute(value)));
+            }
+        }
+        xml.push('>');
+        if !details.properties.is_empty() {
+            xml.push_str(&properties(details.properties.iter()));
+        }
+        let mut texts = Vec::new();
+        let mut add = |before: &str, text: String, after: &str| {
+            xml.push_str(before);
+            texts.push(xml.len()..xml.len() + text.len());
+            xml.extend([&text, after]);
+        };
         let shown = |raw: &str| text(&output::shorten(raw, MAX_OUTPUT_BYTES).text);
-        let message = attribute(self.message);
-        match self.outcome {
-            Outcome::Passed => {}
-            Outcome::Flaky => {
-                let body = shown(self.text);
-                xml.push_str(&format!(
-                    r#"<flakyFailure message="{message}" type="flaky">{body}</flakyFailure>"#
-                ));
-            }
-            Outcome::Failed(kind) => {
-                let body = shown(self.text);
-                xml.push_str(&format!(r#"<failure message="{message}" type="{kind}">{body}</failure>"#));
-            }
-            Outcome::Error(kind) => {
-                let body = shown(self.text);
-                xml.push_str(&format!(r#"<error message="{message}" type="{kind}">{body}</error>"#));
-            }
-            Outcome::Skipped => xml.push_str(&format!(r#"<skipped message="{message}"/>"#)),
+        let failure = match self.outcome {
+            Outcome::Passed | Outcome::Skipped => None,
+            Outcome::Flaky => Some(("flakyFailure", "flaky")),
+            Outcome::Failed(kind) => Some(("failure", kind)),
+            Outcome::Error(kind) => Some(("error", kind)),
+        };
+        if let Some((element, kind)) = failure {
+            add(&format!("<{element} message=\""), attribute(self.message), "\"");
+            add(&format!(" type=\"{kind}\">"), shown(self.text), &format!("</{element}>"));
+        } else if self.outcome == Outcome::Skipped {
+            add("<skipped message=\"", attribute(self.message), "\"/>");
         }
         for (element, stream) in [("system-out", self.out), ("system-err", self.err)] {
-            if !stream.is_empty() {
-                xml.push_str(&format!("<{element}>{}</{element}>", shown(stream)));
+            let is_in_failure = failure.is_some() && stream == self.text;
+            if !stream.is_empty() && !is_in_failure {
+                add(&format!("<{element}>"), shown(stream), &format!("</{element}>"));
             }
         }
         xml.push_str("</testcase>\n");
-        xml
+        let suite = if details.suite.is_empty() { DEFAULT_SUITE } else { &details.suite }.to_owned();
+        (
+            Case { at, bytes: xml.len() as u64, suite, texts, outcome: self.outcome, seconds: self.seconds },
+            xml,
+        )
     }
 }
 

@@ -128,7 +128,8 @@ fn skipped_and_flaky_tests_are_no_failures_and_say_why() {
             .enumerate()
     {
         let (class, text) = ("tests.test_a".to_owned(), "assert 0");
-        let test = Test { class, name: "a", seconds: 0.5, outcome, message, text, out: "", err: "" };
+        let test =
+            Test { class, name: "a", seconds: 0.5, outcome, message, text, out: "", err: "", details: None };
         junit.add_test(number, &test);
     }
     junit.finish(&HEAD).unwrap();
@@ -154,7 +155,8 @@ fn every_task_is_there_once_in_order_with_right_totals() {
     ]);
     for part in [
         r#"<testsuites name="holdfast" tests="4" failures="1" errors="2" time="5.000">"#,
-        r#"<testsuite name="run-&lt;1&gt;" timestamp="1970-01-01T00:00:00Z""#,
+        r#"<property name="run_id" value="run-&lt;1&gt;"/>"#,
+        r#"<testsuite name="holdfast" timestamp="1970-01-01T00:00:00Z""#,
         r#"<testcase name="tests/test_a.py::test_a" classname="tests.test_a" time="1.250">"#,
         r#"<failure message="exit code &quot;1&quot;&#10;second" type="exit_code">a &lt; b ]]&gt; c</failure>"#,
         r#"<error message="timed out after 5 s" type="timeout"></error>"#,
@@ -291,4 +293,15 @@ fn a_place_that_takes_no_report_is_refused_at_once() {
         assert!(open(&folder.path().join(name)).is_err(), "{name}");
     }
     drop(socket);
+}
+
+#[test]
+fn a_large_report_stays_below_gitlabs_limit_and_has_each_output_once() {
+    let output = format!("first{}last", "&".repeat(60_000));
+    let failure = |number| (number, "a", verdict(Kind::Failed("exit_code"), "no", &output));
+    let xml = written(&(0..110).map(failure).collect::<Vec<_>>());
+    assert!(xml.len() < MAX_FILE_BYTES + 1_000, "{} bytes", xml.len());
+    for part in ["first&amp;", &format!("&amp;{CUT}&amp;"), "&amp;last"] {
+        assert_eq!(xml.matches(part).count(), 110, "{part}");
+    }
 }

@@ -25,7 +25,7 @@ use api::name::one_line;
 use api::run::{DEFAULT_GRACE_SECONDS, DEFAULT_STUCK_AFTER_SECONDS, NewRun, NotCollected, RunRecord};
 use api::task::MAX_PRIORITY;
 use client::Client;
-use coordinator_runners::{Listing, Runner, checkout, program};
+use coordinator_runners::{Listing, Runner, program};
 use history::History;
 use origin::{Choice, Origin, Repeated};
 use report::Report;
@@ -42,6 +42,7 @@ const MIN_START_SECONDS: f64 = 0.05;
 const SHOWN_GONE: usize = 5;
 /// Characters of a run's name where the user gave none.
 const MAX_NAME_CHARS: usize = 80;
+const HASH_SEED: &str = "PYTHONHASHSEED";
 
 /// Run a project's test suite on the workers, with its own runner.
 ///
@@ -77,6 +78,12 @@ pub struct TestCommand {
     /// End with an error where no worker can run the tests, instead of waiting for one.
     #[arg(long)]
     fail_if_unplaceable: bool,
+    /// Exit with 1 if a test passed only at its second try.
+    #[arg(long, conflicts_with = "detach")]
+    fail_on_flaky: bool,
+    /// `PYTHONHASHSEED` of the listing and of every batch, so that sets have one order in all of them.
+    #[arg(skip)]
+    hash_seed: Option<u32>,
     /// Stop a runner that has neither printed nor reported anything for this long; the test that ran counts as an error.
     #[arg(long, default_value_t = DEFAULT_STUCK_AFTER_SECONDS, value_parser = crate::submit::seconds, value_name = "SECONDS")]
     stuck_after_seconds: f64,
@@ -119,7 +126,7 @@ impl Known {
         if self.gone.is_empty() {
             return;
         }
-        let names: Vec<_> = self.gone.iter().take(SHOWN_GONE).map(|test| print::visible(test)).collect();
+        let names: Vec<_> = self.gone.iter().take(SHOWN_GONE).map(|test| print::name(test)).collect();
         let gone = print::counted(self.gone.len(), "test");
         screen.remark(&format!("{gone} can't run again, not found any more: {}", names.join(", ")));
     }
@@ -134,9 +141,19 @@ impl TestCommand {
     }
 
     /// Runs the chosen tests of the suite in this folder, which may be those of another run.
-    pub async fn run_in(self, cwd: &Path, choice: Choice, repeats: Option<Repeated>) -> Result<u8, CliError> {
+    pub async fn run_in(
+        mut self,
+        cwd: &Path,
+        choice: Choice,
+        repeats: Option<Repeated>,
+    ) -> Result<u8, CliError> {
         if self.cluster.json && self.junit.as_ref().is_some_and(|path| path == Path::new("-")) {
             return Err(CliError::Usage("--json and --junit can't both use standard output".into()));
+        }
+        if self.runner == Runner::Pytest {
+            let given = self.env.iter().rfind(|(name, _)| name == HASH_SEED).map(|(_, seed)| seed.clone());
+            let given = given.or_else(|| std::env::var(HASH_SEED).ok()).and_then(|seed| seed.parse().ok());
+            self.hash_seed = self.hash_seed.or(given).or(Some(ulid::Ulid::generate().random() as u32));
         }
         let mut reports = Vec::new();
         if let Some(path) = &self.junit {
@@ -176,6 +193,7 @@ impl TestCommand {
             reports.push(ReportFile::open(path).await?);
         }
         let mut report = Report::new(&known.listing);
+        report.fails_on_flaky = self.fail_on_flaky;
         report.tell_broken(&screen);
         let record = self.record(&run, &known, repeats);
         let record = StartedRun::start(&client, &record, run::GIVE_UP, &screen).await?;
@@ -184,7 +202,7 @@ impl TestCommand {
         screen.remark(format!("run {}  {}", record.number, page.as_deref().unwrap_or_default()).trim_end());
         let trace = RunSpan::begin(&run.run_id)?;
         run.traced = trace.client(&client);
-        let batches = run.plan(&known.listing.tests, &known.history, self.start_seconds(&known));
+        let batches = run.plan(&known.listing, &known.history, self.start_seconds(&known));
         screen.remark(&run.describe(&known.listing.tests, batches.len(), &known.history));
         known.say_what_to_know(&screen);
         if self.detach {
@@ -227,6 +245,12 @@ impl TestCommand {
         Ok(code)
     }
 
+    /// The variables that this command sets for the tests.
+    fn variables(&self) -> Vec<(String, String)> {
+        let seed = self.hash_seed.map(|seed| (HASH_SEED.to_owned(), seed.to_string()));
+        self.env.iter().cloned().chain(seed).collect()
+    }
+
     /// A run of which nothing has been sent.
     fn begin<'a>(&'a self, client: &'a Client, screen: &'a Screen, cwd: &Path) -> Result<Run<'a>, CliError> {
         let name = self.runner.program();
@@ -242,7 +266,7 @@ impl TestCommand {
     /// Lists the tests, and meanwhile learns all that the cluster can tell and has the workers begin.
     async fn look(&self, run: &mut Run<'_>, cwd: &Path, choice: &Choice) -> Result<Known, CliError> {
         let project = self.project.clone().unwrap_or_else(|| project_of(cwd));
-        run.checkout = checkout::of(cwd);
+        run.note_checkout();
         let program = PathBuf::from(&run.program);
         let client = run.client;
         let (listing, prepared, history, pages) = tokio::join!(
@@ -299,11 +323,14 @@ impl TestCommand {
         let folder = tempfile::Builder::new().prefix("holdfast-list-").tempdir();
         let folder =
             folder.map_err(|source| CliError::Io { what: "making a temporary folder".into(), source })?;
+        let variables = self.variables();
         let (runner, arguments) = (self.runner, self.arguments.clone());
         let (program, cwd) = (program.to_owned(), cwd.to_owned());
         let began = Instant::now();
-        let listing =
-            tokio::task::spawn_blocking(move || runner.list(&program, &arguments, &cwd, folder.path())).await;
+        let listing = tokio::task::spawn_blocking(move || {
+            runner.list(&program, &arguments, &cwd, folder.path(), variables)
+        })
+        .await;
         let listing = listing.map_err(|e| CliError::Usage(e.to_string()))?;
         Ok((listing.map_err(|e| CliError::Usage(e.to_string()))?, began.elapsed()))
     }

@@ -107,6 +107,11 @@ pub struct Origin {
     stuck_after_seconds: f64,
     project: Option<String>,
     priority: Option<u8>,
+    #[serde(default)]
+    fail_on_flaky: bool,
+    /// Keeps numbered parameters on the same values when tests run again.
+    #[serde(default)]
+    hash_seed: Option<u32>,
     /// Set where it was started to run tests again.
     pub repeats: Option<Repeated>,
 }
@@ -123,6 +128,8 @@ impl Origin {
             stuck_after_seconds: command.stuck_after_seconds,
             project: command.project.clone(),
             priority: command.priority,
+            fail_on_flaky: command.fail_on_flaky,
+            hash_seed: command.hash_seed,
             repeats,
         }
     }
@@ -151,6 +158,8 @@ impl Origin {
             priority: self.priority,
             env: self.env,
             detach: false,
+            fail_on_flaky: self.fail_on_flaky,
+            hash_seed: self.hash_seed,
             fail_if_unplaceable: false,
             stuck_after_seconds: self.stuck_after_seconds,
             junit: None,

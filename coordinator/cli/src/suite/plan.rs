@@ -3,7 +3,10 @@
 //!
 //! Of total time T on k slots, with a start cost of s, about √(T / (2·k·s)) batches a slot cost the least
 //! together. The first batches have twice the mean size and the last ones a quarter. The tests of a file stay
-//! together, since they share fixtures, unless the file is too long for one batch.
+//! together, since they share fixtures, unless the file is too long for one batch. A group stays together however
+//! long it takes.
+
+use std::collections::{BTreeMap, BinaryHeap};
 
 /// The most tests of one batch, and the most bytes of their names: its result, with a verdict for each, is one entry of
 /// the cluster's log.
@@ -26,6 +29,7 @@ pub struct Expected<'a> {
     pub seconds: f64,
     /// Bytes of its name.
     pub bytes: usize,
+    pub group: Option<usize>,
 }
 
 /// Tests that stay together.
@@ -61,21 +65,27 @@ pub fn plan(tests: &[Expected<'_>], slots: usize, start_seconds: f64) -> Vec<Vec
     let least = tests.len().div_ceil(MAX_TESTS).max((total / longest_mean).ceil() as usize);
     let count = (slots * a_slot).min(worth_it).max(least).min(tests.len());
     let mut pieces = pieces(tests, total / count as f64);
+    let (groups, parts_of_groups) = groups(tests);
+    pieces.extend(groups);
     pieces.sort_by(|a, b| b.seconds.total_cmp(&a.seconds));
-    let mut batches: Vec<(f64, Piece)> =
-        targets(count, slots, total).map(|room| (room, Piece::default())).collect();
+    let micros = |seconds: f64| (seconds * 1e6) as i64;
+    let mut batches: Vec<Piece> = (0..count).map(|_| Piece::default()).collect();
+    // The time that each batch has left, and its position. A full batch leaves the heap.
+    let mut open: BinaryHeap<(i64, usize)> = targets(count, slots, total).map(micros).zip(0..).collect();
     for piece in pieces {
-        let fitting = batches.iter_mut().filter(|(_, batch)| batch.has_room(&piece));
-        match fitting.max_by(|(a, one), (b, other)| (a - one.seconds).total_cmp(&(b - other.seconds))) {
-            Some((_, batch)) => batch.add(piece),
-            None => batches.push((0.0, piece)),
-        }
+        let fitting = std::iter::from_fn(|| open.pop()).find(|(_, at)| batches[*at].has_room(&piece));
+        let (left, at) = fitting.unwrap_or_else(|| {
+            batches.push(Piece::default());
+            (0, batches.len() - 1)
+        });
+        open.push((left.saturating_sub(micros(piece.seconds)), at));
+        batches[at].add(piece);
     }
-    let mut batches: Vec<Piece> =
-        batches.into_iter().map(|(_, batch)| batch).filter(|batch| !batch.tests.is_empty()).collect();
+    batches.retain(|batch| !batch.tests.is_empty());
     batches.sort_by(|a, b| b.seconds.total_cmp(&a.seconds));
-    batches
+    parts_of_groups
         .into_iter()
+        .chain(batches)
         .map(|mut batch| {
             // In the runner's order, for which fixtures are made.
             batch.tests.sort_unstable();
@@ -93,25 +103,37 @@ fn targets(count: usize, slots: usize, total: f64) -> impl Iterator<Item = f64> 
     (0..count).map(move |n| mean * scale * (first - step * n as f64))
 }
 
-/// Whole files, and parts of those that are longer than `longest`.
+/// The tests outside of groups: whole files, and parts of those that are longer than `longest`.
 fn pieces(tests: &[Expected<'_>], longest: f64) -> Vec<Piece> {
-    let mut files: std::collections::BTreeMap<&str, Vec<usize>> = std::collections::BTreeMap::new();
-    for (at, test) in tests.iter().enumerate() {
+    let mut files: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
+    for (at, test) in tests.iter().enumerate().filter(|(_, test)| test.group.is_none()) {
         files.entry(test.place).or_default().push(at);
     }
-    let mut pieces = Vec::new();
-    for file in files.into_values() {
-        let mut piece = Piece::default();
-        for test in file {
-            let Expected { seconds, bytes, .. } = tests[test];
-            let next = Piece { seconds, bytes, tests: vec![test] };
-            let is_full = piece.seconds + seconds > longest || !piece.has_room(&next);
-            if is_full && !piece.tests.is_empty() {
-                pieces.push(std::mem::take(&mut piece));
-            }
-            piece.add(next);
+    files.into_values().flat_map(|file| split(tests, file, longest)).collect()
+}
+
+/// The groups that fit into a batch, and the parts of the others, in order.
+fn groups(tests: &[Expected<'_>]) -> (Vec<Piece>, Vec<Piece>) {
+    let mut groups: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
+    for (at, group) in tests.iter().enumerate().filter_map(|(at, test)| Some((at, test.group?))) {
+        groups.entry(group).or_default().push(at);
+    }
+    let (mut whole, mut parts) = (Vec::new(), Vec::new());
+    for pieces in groups.into_values().map(|group| split(tests, group, f64::INFINITY)) {
+        if pieces.len() == 1 { whole.extend(pieces) } else { parts.extend(pieces) }
+    }
+    (whole, parts)
+}
+
+fn split(tests: &[Expected<'_>], chosen: Vec<usize>, longest: f64) -> Vec<Piece> {
+    let mut pieces: Vec<Piece> = Vec::new();
+    for test in chosen {
+        let Expected { seconds, bytes, .. } = tests[test];
+        let next = Piece { seconds, bytes, tests: vec![test] };
+        match pieces.last_mut() {
+            Some(piece) if piece.seconds + seconds <= longest && piece.has_room(&next) => piece.add(next),
+            _ => pieces.push(next),
         }
-        pieces.push(piece);
     }
     pieces
 }
@@ -139,7 +161,10 @@ mod tests {
     }
 
     fn expected(tests: &[(String, f64)]) -> Vec<Expected<'_>> {
-        tests.iter().map(|(place, seconds)| Expected { place, seconds: *seconds, bytes: 50 }).collect()
+        tests
+            .iter()
+            .map(|(place, seconds)| Expected { place, seconds: *seconds, bytes: 50, group: None })
+            .collect()
     }
 
     #[test]
@@ -157,7 +182,7 @@ mod tests {
         assert_eq!(plan(&expected(&tests), 2, 0.5).len(), 2);
         assert_eq!(plan(&expected(&tests[..1]), 8, 0.5), [vec![0]]);
         assert!(plan(&[], 8, 0.5).is_empty());
-        let short = ["f", "g"].map(|place| Expected { place, seconds: 0.01, bytes: 50 });
+        let short = ["f", "g"].map(|place| Expected { place, seconds: 0.01, bytes: 50, group: None });
         assert_eq!(plan(&short, 8, 0.5), [vec![0, 1]]);
     }
 
@@ -197,9 +222,16 @@ mod tests {
     }
 
     #[test]
+    fn a_group_is_split_only_at_the_limit_of_a_batch_and_then_in_order() {
+        let test = |n: usize| Expected { place: "f", seconds: n as f64, bytes: 9, group: Some(n / 1_900) };
+        let batches = plan(&(0..2_000).map(test).collect::<Vec<_>>(), 8, 0.1);
+        assert_eq!(batches, [0..1_000, 1_000..1_900, 1_900..2_000].map(Vec::from_iter));
+    }
+
+    #[test]
     fn long_names_make_smaller_batches() {
         let tests: Vec<Expected<'_>> =
-            (0..100).map(|_| Expected { place: "f", seconds: 0.01, bytes: 10_000 }).collect();
+            (0..100).map(|_| Expected { place: "f", seconds: 0.01, bytes: 10_000, group: None }).collect();
         assert!(plan(&tests, 1, 0.5).iter().all(|batch| batch.len() <= 8));
     }
 

@@ -1,11 +1,12 @@
 //! The verdicts of a run: what is printed while they come, and at the end.
 
+mod junit;
+
 use super::run::Ended;
-use crate::submit::junit::{Junit, Outcome, Test};
 use crate::submit::screen::{Counts, Screen};
 use crate::{EXIT_NOT_SO, EXIT_UNKNOWN, print};
 use api::run::{TestOutcome, TestResult};
-use coordinator_runners::{Broken, Listed, Listing, Runner};
+use coordinator_runners::{Broken, Listed, Listing, Properties, Runner, Supplement, TestDetails};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
@@ -50,6 +51,17 @@ pub struct Report {
     repeated: BTreeSet<String>,
     /// How many batches have ended.
     batches: usize,
+    /// Kept current with each verdict, so that showing progress takes constant time.
+    running: Tally,
+    /// Entries of the listing that have no verdict yet.
+    unanswered: HashSet<String>,
+    /// Tests that get no rerun: their runner gave them one, or the cluster knows only their file's verdict.
+    settled: HashSet<String>,
+    pub details: HashMap<String, TestDetails>,
+    suites: BTreeMap<String, Properties>,
+    /// Variables of this shell that failures mention, and that their workers lack.
+    unset: BTreeSet<String>,
+    pub fails_on_flaky: bool,
 }
 
 /// How many tests ended in which way. Each counts once.
@@ -65,6 +77,15 @@ pub struct Tally {
 }
 
 impl Tally {
+    fn of(&mut self, outcome: TestOutcome) -> &mut usize {
+        match outcome {
+            TestOutcome::Passed => &mut self.passed,
+            TestOutcome::Failed => &mut self.failed,
+            TestOutcome::Error => &mut self.errors,
+            TestOutcome::Skipped => &mut self.skipped,
+        }
+    }
+
     /// `1,812 passed, 1 failed, 1 flaky`: what is zero is left out.
     pub fn describe(&self) -> String {
         let counts = [
@@ -108,18 +129,70 @@ impl Report {
             first_of_cause: Vec::new(),
             repeated: BTreeSet::new(),
             batches: 0,
+            running: Tally { skipped: listing.skipped.len(), ..Tally::default() },
+            unanswered: listing.tests.iter().map(|listed| listed.test.clone()).collect(),
+            settled: HashSet::new(),
+            details: HashMap::new(),
+            suites: BTreeMap::new(),
+            unset: BTreeSet::new(),
+            fails_on_flaky: false,
         }
     }
 
-    /// What is taken now is of another batch.
-    pub fn next_batch(&mut self) {
+    /// Takes the verdicts of a batch; `is_repeat` if its tests failed before.
+    pub fn take_batch(
+        &mut self,
+        mut verdicts: Vec<TestResult>,
+        supplement: Supplement,
+        worker: &str,
+        is_repeat: bool,
+        screen: &Screen,
+    ) {
         self.batches += 1;
+        if supplement.is_truncated {
+            screen.remark("a batch's report exceeds 512 KiB compressed: its properties are lost, and a file may count as one test");
+        }
+        if !supplement.verdicts.is_empty() {
+            if supplement.verdicts.len() > verdicts.len() {
+                self.settled.extend(supplement.verdicts.iter().map(|verdict| verdict.test.clone()));
+            }
+            verdicts = supplement.verdicts;
+        }
+        if !is_repeat {
+            self.details.extend(supplement.details);
+            self.suites.extend(supplement.suites);
+        }
+        let is_ours = |name: &String| !name.starts_with("HOLDFAST_") && std::env::var_os(name).is_some();
+        self.unset.extend(supplement.unset.into_iter().filter(is_ours));
+        for verdict in verdicts {
+            let was_rerun = self.details.get(&verdict.test).is_some_and(|details| details.was_rerun);
+            let (test, outcome) = (verdict.test.clone(), verdict.outcome);
+            self.take(verdict, worker, is_repeat, screen);
+            if was_rerun && self.settled.insert(test.clone()) && outcome == TestOutcome::Passed {
+                self.mark_flaky(&test, worker, screen);
+            }
+        }
+    }
+
+    fn mark_flaky(&mut self, test: &str, worker: &str, screen: &Screen) {
+        let Some(seen) = self.seen.get_mut(test) else { return };
+        seen.passed_on = Some(worker.to_owned());
+        *self.running.of(seen.result.outcome) -= 1;
+        self.running.flaky += 1;
+        let first = if seen.worker == worker { "the same worker" } else { &seen.worker };
+        screen.say(&format!("FLAKY  {}   passed on {worker} after failing on {first}", print::name(test)));
     }
 
     /// A runner that ended with an error although no test of its batch did.
     pub fn blame_runner(&mut self, runner: Runner, why: &str, screen: &Screen) {
-        let own = Listed { test: runner.name().to_owned(), place: String::new() };
-        if !self.order.contains(&own.test) {
+        let mut own = Listed { test: runner.name().to_owned(), place: String::new() };
+        // A test may have the runner's name.
+        while self.unanswered.contains(&own.test)
+            || self.seen.get(&own.test).is_some_and(|seen| seen.worker != NOBODY)
+        {
+            own.test.push_str(" (runner)");
+        }
+        if !self.seen.contains_key(&own.test) {
             self.order.push(own.test.clone());
         }
         self.give_up(&[own], why, screen);
@@ -127,70 +200,14 @@ impl Report {
 
     /// How the run stands.
     pub fn counts(&self) -> Counts {
-        let tally = self.tally();
+        let tally = self.running;
         Counts {
-            total: (self.seen.len() + tally.not_run) as u64,
+            total: (self.seen.len() + self.unanswered.len()) as u64,
             passed: tally.passed as u64,
             failed: (tally.failed + tally.errors) as u64,
             flaky: tally.flaky as u64,
             skipped: tally.skipped as u64,
             ..Counts::default()
-        }
-    }
-
-    /// Writes every test into a JUnit report, under the runner's own names.
-    pub fn write_into(&self, junit: &mut Junit, runner: Runner, ended: &Ended) {
-        // It may have run: the verdicts of a batch come when all of it has ended.
-        let no_result = match ended {
-            Ended::Complete => "no result".to_owned(),
-            Ended::Enough => "no result: enough other tests had failed".to_owned(),
-            Ended::Signal(what) => format!("no result: the run was {what}"),
-            Ended::Cancelled(why) => format!("no result: the run was cancelled: {why}"),
-            Ended::Unknown(why) => format!("no result: {why}"),
-        };
-        let mut count = 0;
-        for (number, (test, seen)) in self.entries().enumerate() {
-            count = number + 1;
-            let case = seen.and_then(|seen| seen.result.case.as_ref());
-            let (class, name) = runner.junit_names(test, case);
-            let outcome = match seen {
-                None => Outcome::Error("not_run"),
-                Some(seen) if seen.passed_on.is_some() => Outcome::Flaky,
-                Some(seen) => match seen.result.outcome {
-                    TestOutcome::Passed => Outcome::Passed,
-                    TestOutcome::Failed => Outcome::Failed("failed"),
-                    TestOutcome::Error => Outcome::Error("error"),
-                    TestOutcome::Skipped => Outcome::Skipped,
-                },
-            };
-            let result = seen.map(|seen| &seen.result);
-            let text = |of: fn(&TestResult) -> &Option<String>| result.and_then(|r| of(r).as_deref());
-            junit.add_test(
-                number,
-                &Test {
-                    class,
-                    name: &name,
-                    seconds: result.map_or(0.0, |result| result.seconds),
-                    outcome,
-                    message: text(|r| &r.message).unwrap_or(if seen.is_some() { "" } else { &no_result }),
-                    text: text(|r| &r.output).unwrap_or_default(),
-                    out: "",
-                    err: "",
-                },
-            );
-        }
-        for (number, broken) in self.broken.iter().enumerate() {
-            let test = Test {
-                class: runner.name().to_owned(),
-                name: &broken.place,
-                seconds: 0.0,
-                outcome: Outcome::Error("not_collected"),
-                message: &broken.message,
-                text: &broken.output,
-                out: "",
-                err: "",
-            };
-            junit.add_test(count + number, &test);
         }
     }
 
@@ -211,7 +228,7 @@ impl Report {
 
     /// How many tests make the run red so far.
     pub fn failed(&self) -> usize {
-        self.seen.values().filter(|seen| seen.is_bad()).count()
+        self.running.failed + self.running.errors
     }
 
     /// What could not be collected: those tests are missing in everything that follows.
@@ -219,7 +236,7 @@ impl Report {
         for broken in &self.broken {
             screen.say(&format!(
                 "ERROR  {}   can't be collected: {}\n{}",
-                print::visible(&broken.place),
+                print::name(&broken.place),
                 print::visible(&broken.message),
                 print::visible(&broken.output)
             ));
@@ -242,18 +259,16 @@ impl Report {
             if !is_repeat || !seen.is_bad() {
                 return;
             }
-            if result.outcome.is_bad() {
-                seen.failed_on = Some(worker.to_owned());
-                return;
+            match result.outcome {
+                TestOutcome::Passed => self.mark_flaky(&result.test, worker, screen),
+                // Only a pass clears a failure.
+                TestOutcome::Skipped => {}
+                TestOutcome::Failed | TestOutcome::Error => seen.failed_on = Some(worker.to_owned()),
             }
-            seen.passed_on = Some(worker.to_owned());
-            let first = if seen.worker == worker { "the same worker" } else { &seen.worker };
-            screen.say(&format!(
-                "FLAKY  {}   passed on {worker} after failing on {first}",
-                print::visible(&result.test)
-            ));
             return;
         }
+        *self.running.of(result.outcome) += 1;
+        let is_listed = self.unanswered.remove(&result.test);
         if result.outcome.is_bad() {
             let message = print::visible(first_line(result.message.as_deref()));
             let same = self.causes.entry(message.clone()).or_default();
@@ -263,11 +278,12 @@ impl Report {
             }
             if *same <= SHOWN_OF_ONE_CAUSE {
                 let label = if result.outcome == TestOutcome::Error { "ERROR " } else { "FAILED" };
-                let test = print::visible(&result.test);
+                let test = print::name(&result.test);
                 screen.say(&format!("{label} {test}   {message}   {worker}, {:.2} s", result.seconds));
             }
         }
-        if let Some(case) = result.case.as_ref().filter(|case| case.of != result.test) {
+        if let Some(case) = result.case.as_ref().filter(|case| !is_listed && case.of != result.test) {
+            self.unanswered.remove(&case.of);
             self.cases.entry(case.of.clone()).or_default().push(result.test.clone());
         }
         let seen =
@@ -324,7 +340,8 @@ impl Report {
         self.repeat(left)
     }
 
-    fn repeat(&mut self, tests: Vec<String>) -> BTreeMap<String, String> {
+    fn repeat(&mut self, mut tests: Vec<String>) -> BTreeMap<String, String> {
+        tests.retain(|test| !self.settled.contains(test));
         self.repeated.extend(tests.iter().cloned());
         let with_worker = |test: String| {
             let worker = self.seen.get(&test)?.worker.clone();
@@ -360,19 +377,17 @@ impl Report {
 
     /// How many tests ended in which way.
     pub fn tally(&self) -> Tally {
-        let count = |wanted: fn(&Seen) -> bool| self.seen.values().filter(|seen| wanted(seen)).count();
         // What failed on a faulty worker and passed elsewhere says nothing about the tests.
         let faulty = self.faulty_workers();
-        let is_cleared = |seen: &&Seen| seen.passed_on.is_some() && faulty.contains(&seen.worker);
+        let is_cleared =
+            |seen: &&Seen| !self.fails_on_flaky && seen.passed_on.is_some() && faulty.contains(&seen.worker);
         let cleared = self.seen.values().filter(is_cleared).count();
         Tally {
-            passed: count(|seen| seen.result.outcome == TestOutcome::Passed) + cleared,
-            failed: count(|seen| seen.is_bad() && seen.result.outcome == TestOutcome::Failed),
-            errors: count(|seen| seen.is_bad() && seen.result.outcome == TestOutcome::Error),
-            flaky: count(|seen| seen.passed_on.is_some()) - cleared,
-            skipped: count(|seen| seen.result.outcome == TestOutcome::Skipped),
+            passed: self.running.passed + cleared,
+            flaky: self.running.flaky - cleared,
             not_collected: self.broken.len(),
-            not_run: self.entries().filter(|(_, seen)| seen.is_none()).count(),
+            not_run: self.unanswered.len(),
+            ..self.running
         }
     }
 
@@ -380,6 +395,7 @@ impl Report {
     pub fn is_green(&self) -> bool {
         let tally = self.tally();
         tally.failed + tally.errors + tally.not_collected + tally.not_run == 0
+            && !(self.fails_on_flaky && tally.flaky > 0)
     }
 
     /// The tests that make the run red, in the order of the listing.
@@ -411,6 +427,14 @@ impl Report {
         for worker in &self.faulty_workers() {
             out(&format!("{} fails tests that pass on other workers: look at it", print::visible(worker)));
         }
+        for name in self.unset.iter().filter(|_| self.failed() > 0) {
+            print::say(&format!(
+                "{name} is set in this shell, but not on the workers: if the tests need it, pass --env {name}=\"${name}\""
+            ));
+        }
+        if self.fails_on_flaky && self.running.flaky > 0 {
+            print::say("flaky tests fail this run (--fail-on-flaky)");
+        }
         match ended {
             Ended::Complete => {}
             Ended::Cancelled(why) => print::say(&format!("the run was cancelled: {}", print::visible(why))),
@@ -427,13 +451,14 @@ impl Report {
 
     /// Messages that so many tests had that not all of them were named, and how many failed with each.
     fn unnamed_causes(&self) -> impl Iterator<Item = (&str, usize)> {
-        let many = self.causes.iter().filter(|(_, count)| **count > SHOWN_OF_ONE_CAUSE);
-        let counted = many.map(|(message, _)| {
-            let has_it =
-                |result: &&TestResult| print::visible(first_line(result.message.as_deref())) == *message;
-            (message.as_str(), self.failures().filter(has_it).count())
-        });
-        counted.filter(|(_, count)| *count > 0)
+        let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+        for failure in self.failures() {
+            let cause = self.causes.get_key_value(&print::visible(first_line(failure.message.as_deref())));
+            if let Some((message, _)) = cause.filter(|(_, count)| **count > SHOWN_OF_ONE_CAUSE) {
+                *counts.entry(message).or_default() += 1;
+            }
+        }
+        counts.into_iter()
     }
 
     /// One output for each cause.
@@ -443,11 +468,7 @@ impl Report {
         let first = bad.filter(|seen| told.insert(first_line(seen.result.message.as_deref())));
         for seen in first.take(DETAILED_FAILURES) {
             if let Some(output) = &seen.result.output {
-                out(&format!(
-                    "\n____ {} ____\n{}",
-                    print::visible(&seen.result.test),
-                    print::visible(output)
-                ));
+                out(&format!("\n____ {} ____\n{}", print::name(&seen.result.test), print::visible(output)));
             }
         }
     }
@@ -575,7 +596,7 @@ mod tests {
         let mut report = report(60);
         for n in 0..60 {
             if n % 20 == 0 {
-                report.next_batch();
+                report.batches += 1;
             }
             let message = format!("reason {}", n.min(5));
             report.take(

@@ -13,11 +13,11 @@ use crate::submit::send::{self, Job};
 use crate::submit::waiting::Wanted;
 use crate::submit::watch::{End, Observer, Running, Stopped, Watch};
 use crate::{CliError, print};
-use api::run::{BatchResult, Checkout, TESTS, TestBatch, TestOutcome, TestResult};
+use api::run::{Checkout, TESTS, TestBatch, TestOutcome, TestResult};
 use api::task::{AttemptOutcome, MAX_PRIORITY, NewTask, Requirements, TaskRecord, TaskStanding, TaskState};
 use api::worker::{ID_LABEL, WorkerList, WorkerState, satisfies};
 use client::{Client, ClientError, Repeat};
-use coordinator_runners::{Listed, Listing, Runner};
+use coordinator_runners::{BatchContext, BatchReport, Listed, Listing, Runner, checkout};
 use futures_util::StreamExt;
 use serde_json::json;
 use serde_json::value::to_raw_value;
@@ -42,8 +42,8 @@ const MAX_TIMEOUT_SECONDS: f64 = 604_800.0;
 /// Batches are planned for so many slots where no worker is there yet.
 const EXPECTED_SLOTS: usize = 2;
 /// Variables of the user's shell by which a runner finds and builds code.
-const OF_SHELL: [&str; 6] =
-    ["PATH", "PYTHONPATH", "PYTEST_ADDOPTS", "NODE_PATH", "CARGO_TARGET_DIR", "RUSTFLAGS"];
+const OF_SHELL: [&str; 7] =
+    ["PATH", "PYTHONPATH", "PYTEST_ADDOPTS", "NODE_PATH", "CARGO_TARGET_DIR", "RUSTFLAGS", "NEXTEST_PROFILE"];
 /// Workers that collect the suite before their first batch comes.
 const MAX_PREPARED: usize = 500;
 /// Workers that a batch may name: the cluster takes no more alternatives.
@@ -63,6 +63,7 @@ pub struct Run<'a> {
     pub cwd: String,
     /// The files in it, where git knows them.
     pub checkout: Option<Checkout>,
+    pub context: BatchContext,
     requirements: Requirements,
     /// The client's name for it, with which its tasks begin.
     pub run_id: String,
@@ -120,6 +121,7 @@ impl<'a> Run<'a> {
             program,
             cwd,
             checkout: None,
+            context: BatchContext::default(),
             requirements: Requirements { labels, ..Requirements::default() },
             run_id,
             number: 0,
@@ -130,19 +132,32 @@ impl<'a> Run<'a> {
         }
     }
 
+    /// Notes which files are tested, for the workers to compare.
+    pub fn note_checkout(&mut self) {
+        let cwd = std::path::Path::new(&self.cwd);
+        self.checkout = checkout::of(cwd);
+        self.context.fingerprints = checkout::fingerprints(cwd);
+        if self.context.fingerprints.is_none() && checkout::work_tree(cwd).is_some() {
+            self.screen
+                .remark("git can't read a commit in this folder, so workers may test other files unnoticed");
+        }
+    }
+
     fn slots(&self) -> usize {
         let slots: usize = self.workers.iter().map(|(_, slots)| slots).sum();
         if slots == 0 { EXPECTED_SLOTS } else { slots }
     }
 
     /// The suite in batches.
-    pub fn plan(&self, tests: &[Listed], history: &History, start_seconds: f64) -> Vec<Vec<Listed>> {
+    pub fn plan(&self, listing: &Listing, history: &History, start_seconds: f64) -> Vec<Vec<Listed>> {
+        let tests = &listing.tests;
         let expected: Vec<Expected<'_>> = tests
             .iter()
             .map(|test| Expected {
                 place: &test.place,
                 seconds: history.expected(&test.test),
                 bytes: history.bytes_of(&test.test),
+                group: listing.groups.get(&test.test).copied(),
             })
             .collect();
         let batches = plan(&expected, self.slots(), start_seconds);
@@ -347,7 +362,7 @@ impl<'a> Run<'a> {
     fn job(&self, name: &str, batch: &Batch, stuck_after_seconds: f64) -> Job {
         let task_id = format!("{}-{name}", self.run_id);
         let of_shell = |name: &&str| Some(((*name).to_owned(), std::env::var(name).ok()?));
-        let given = self.command.env.iter().cloned();
+        let given = self.command.variables().into_iter().chain([self.context.variable()]);
         let has_places = batch.tests.iter().any(|listed| listed.place != listed.test);
         let config = TestBatch {
             runner: self.command.runner.name().to_owned(),
@@ -500,24 +515,25 @@ impl<'a> Flow<'a> {
 
     fn take(&mut self, batch: &Batch, task: TaskRecord) {
         let worker = task.worker_id.clone().unwrap_or_default();
-        let result =
-            task.result.as_ref().and_then(|text| serde_json::from_str::<BatchResult>(text.get()).ok());
+        let result = task.result.as_ref().and_then(|text| BatchReport::decode(text.get()));
         let last = task.attempts.last().and_then(|attempt| attempt.outcome);
         let is_lost = matches!(last, Some(AttemptOutcome::LeaseExpired | AttemptOutcome::TimedOut));
         let error = match &result {
-            Some(result) => result.error.clone(),
+            Some(report) => report.result.error.clone(),
             None => Some(task.error.unwrap_or_else(|| format!("the batch was {}", task.state))),
         };
-        let verdicts = result.map(|result| result.tests).unwrap_or_default();
+        let BatchReport { result, supplement } = result.unwrap_or_default();
+        let verdicts = result.tests;
         let asked: HashSet<&str> = batch.tests.iter().map(|test| test.test.as_str()).collect();
         let answered =
             |verdict: &TestResult| verdict.asked_as(|name| asked.contains(name)).map(str::to_owned);
         let seen: HashSet<String> = verdicts.iter().filter_map(answered).collect();
-        self.vain_in_a_row = if seen.is_empty() { self.vain_in_a_row + 1 } else { 0 };
-        self.report.next_batch();
-        for verdict in verdicts {
-            self.report.take(verdict, &worker, batch.repeats.is_some(), self.screen);
-        }
+        // A command without a report gives verdicts only when its tests run alone.
+        let may_be_silent =
+            (self.runner == Runner::Command && batch.tests.len() > 1) || batch.repeats.is_some();
+        self.vain_in_a_row =
+            if seen.is_empty() { self.vain_in_a_row + usize::from(!may_be_silent) } else { 0 };
+        self.report.take_batch(verdicts, supplement, &worker, batch.repeats.is_some(), self.screen);
         let new = self.report.new_causes();
         self.repeat(new);
         let Some(error) = error.filter(|_| !self.has_enough_failures()) else { return };
@@ -534,7 +550,7 @@ impl<'a> Flow<'a> {
         match again.filter(|_| self.vain_in_a_row < MAX_VAIN_BATCHES) {
             Some(again) => {
                 let place = if worker.is_empty() { String::new() } else { format!("{worker}: ") };
-                self.screen.remark(&format!("{place}{}; they run again", print::visible(&error)));
+                self.screen.remark(&format!("{place}{}; they run again", print::name(&error)));
                 self.next.extend(again);
             }
             // A test that failed keeps its first verdict.

@@ -1,0 +1,69 @@
+//! The verdicts of a run as JUnit cases.
+
+use super::{Ended, Report, Seen};
+use crate::submit::junit::{Junit, Outcome, Test};
+use api::run::TestOutcome;
+use coordinator_runners::Runner;
+
+impl Report {
+    /// Writes every test into a JUnit report, under the runner's own names.
+    pub fn write_into(&self, junit: &mut Junit, runner: Runner, ended: &Ended) {
+        // It may have run: the verdicts of a batch come when all of it has ended.
+        let no_result = match ended {
+            Ended::Complete => "no result".to_owned(),
+            Ended::Enough => "no result: enough other tests had failed".to_owned(),
+            Ended::Signal(what) => format!("no result: the run was {what}"),
+            Ended::Cancelled(why) => format!("no result: the run was cancelled: {why}"),
+            Ended::Unknown(why) => format!("no result: {why}"),
+        };
+        junit.suites.clone_from(&self.suites);
+        let mut count = 0;
+        for (test, seen) in self.entries() {
+            let result = seen.map(|seen| &seen.result);
+            let (class, name) = runner.junit_names(test, result.and_then(|result| result.case.as_ref()));
+            let mut details = self.details.get(test).cloned().unwrap_or_default();
+            if runner == Runner::Nextest {
+                details.suite.clone_from(&class);
+            }
+            let test = Test {
+                class,
+                name: &name,
+                seconds: result.map_or(0.0, |result| result.seconds),
+                outcome: seen.map_or(Outcome::Error("not_run"), |seen| self.junit_outcome(seen)),
+                message: result.map_or(&no_result, |result| result.message.as_deref().unwrap_or_default()),
+                text: result.and_then(|result| result.output.as_deref()).unwrap_or_default(),
+                out: &details.out,
+                err: &details.err,
+                details: Some(&details),
+            };
+            junit.add_test(count, &test);
+            count += 1;
+        }
+        let others = self.broken.iter().map(|broken| (broken, "not_collected"));
+        for (number, (broken, kind)) in others.enumerate() {
+            let test = Test {
+                class: runner.name().to_owned(),
+                name: &broken.place,
+                seconds: 0.0,
+                outcome: Outcome::Error(kind),
+                message: &broken.message,
+                text: &broken.output,
+                out: "",
+                err: "",
+                details: None,
+            };
+            junit.add_test(count + number, &test);
+        }
+    }
+
+    fn junit_outcome(&self, seen: &Seen) -> Outcome {
+        match seen.result.outcome {
+            _ if seen.passed_on.is_some() && self.fails_on_flaky => Outcome::Failed("flaky"),
+            _ if seen.passed_on.is_some() => Outcome::Flaky,
+            TestOutcome::Passed => Outcome::Passed,
+            TestOutcome::Failed => Outcome::Failed("failed"),
+            TestOutcome::Error => Outcome::Error("error"),
+            TestOutcome::Skipped => Outcome::Skipped,
+        }
+    }
+}

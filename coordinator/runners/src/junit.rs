@@ -1,0 +1,244 @@
+//! PURE. Reads the JUnit reports of other runners, including those that end in the middle.
+
+use crate::result::{MAX_TEXT_BYTES, Properties, TestDetails};
+use crate::text::shorten;
+use api::run::TestOutcome;
+use quick_xml::escape::resolve_predefined_entity;
+use quick_xml::events::{BytesStart, Event};
+use quick_xml::{Reader, XmlVersion};
+use std::collections::BTreeMap;
+
+/// The longest name or file of a suite. Each of its cases holds a copy.
+const MAX_SUITE_BYTES: usize = 1024;
+const MAX_CASES: usize = 200_000;
+
+/// A `<testcase>`.
+#[derive(Debug, Default, Clone, PartialEq)]
+pub struct ReportedCase {
+    pub class: String,
+    pub name: String,
+    pub seconds: f64,
+    /// None if it passed.
+    pub outcome: Option<TestOutcome>,
+    pub message: String,
+    pub text: String,
+    pub details: TestDetails,
+}
+
+impl ReportedCase {
+    pub fn is_bad(&self) -> bool {
+        self.outcome.is_some_and(TestOutcome::is_bad)
+    }
+
+    /// Why it did not pass. Some runners give every failure the same message; then the text has the reason.
+    pub fn reason(&self) -> String {
+        let is_generic =
+            ["", "failed", "failure", "error"].contains(&self.message.trim().to_lowercase().as_str());
+        let is_telling =
+            |line: &&str| !line.is_empty() && !line.starts_with("=== ") && !line.starts_with("--- ");
+        let line = self.text.lines().map(str::trim).find(is_telling).filter(|_| is_generic);
+        line.unwrap_or(&self.message).to_owned()
+    }
+}
+
+/// The complete cases of a report.
+#[derive(Debug, Default)]
+pub struct JunitReport {
+    pub cases: Vec<ReportedCase>,
+    pub suites: BTreeMap<String, Properties>,
+    /// Why it could not be read to its end.
+    pub error: Option<String>,
+}
+
+pub fn parse(bytes: &[u8]) -> JunitReport {
+    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
+        String::from_utf16_lossy(&rest.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>())
+    };
+    let xml = match bytes {
+        [0xFF, 0xFE, rest @ ..] => utf16(rest, u16::from_le_bytes).into(),
+        [0xFE, 0xFF, rest @ ..] => utf16(rest, u16::from_be_bytes).into(),
+        _ => String::from_utf8_lossy(bytes),
+    };
+    let mut parser = Parser::default();
+    parser.report.error = parser.read(&xml).err();
+    parser.report
+}
+
+/// The part of a case that an element's text belongs to.
+#[derive(Clone, Copy, PartialEq)]
+enum Part {
+    Nothing,
+    Text,
+    Out,
+    Err,
+    Property,
+}
+
+#[derive(Default)]
+struct Parser {
+    report: JunitReport,
+    /// Name and file of each open suite.
+    suites: Vec<(String, String)>,
+    /// One for each open element.
+    parts: Vec<Part>,
+    /// The open case, and the depth of its element.
+    case: Option<(ReportedCase, usize)>,
+}
+
+impl Parser {
+    fn read(&mut self, xml: &str) -> Result<(), String> {
+        let mut reader = Reader::from_str(xml);
+        reader.config_mut().expand_empty_elements = true;
+        while self.report.cases.len() <= MAX_CASES {
+            match reader.read_event().map_err(|e| e.to_string())? {
+                Event::Start(element) => {
+                    let part = self.open(&element);
+                    self.parts.push(part);
+                }
+                Event::End(element) => self.close(element.local_name().as_ref()),
+                Event::Text(text) => self.add(&text),
+                Event::CData(text) => self.add(&text),
+                Event::GeneralRef(name) => {
+                    let character = name.resolve_char_ref().ok().flatten().map(String::from);
+                    self.add(character.as_deref().or(resolve_predefined_entity(&name)).unwrap_or_default());
+                }
+                Event::Eof if self.parts.is_empty() => return Ok(()),
+                Event::Eof => return Err("it ends in the middle".to_owned()),
+                _ => {}
+            }
+        }
+        Err(format!("it has more than {MAX_CASES} cases"))
+    }
+
+    fn open(&mut self, element: &BytesStart<'_>) -> Part {
+        let of = |name: &str| attribute(element, name);
+        let local_name = element.local_name();
+        let tag: &str = local_name.as_ref();
+        if tag == "testsuite" {
+            let [name, file] = ["name", "file"].map(|key| shorten(&of(key), MAX_SUITE_BYTES, char::len_utf8));
+            let outer = self.suites.last().filter(|_| file.is_empty()).map(|(_, file)| file.clone());
+            self.suites.push((name, outer.unwrap_or(file)));
+        }
+        // A failure outside of any case, as of a suite's setup, becomes a case.
+        if self.case.is_none() && matches!(tag, "testcase" | "failure" | "error") {
+            let (suite, suite_file) = self.suites.last().cloned().unwrap_or_default();
+            let file = Some(of("file")).filter(|file| !file.is_empty()).unwrap_or(suite_file);
+            let case = ReportedCase {
+                class: of("classname"),
+                name: if tag == "testcase" { of("name") } else { suite.clone() },
+                seconds: seconds(&of("time")),
+                outcome: matches!(of("status").as_str(), "notrun" | "disabled" | "skipped")
+                    .then_some(TestOutcome::Skipped),
+                details: TestDetails { suite, file, line: of("line"), ..TestDetails::default() },
+                ..ReportedCase::default()
+            };
+            self.case = Some((case, self.parts.len()));
+        }
+        let Some((case, _)) = &mut self.case else {
+            if let ("property", Some((suite, _))) = (tag, self.suites.last()) {
+                self.report.suites.entry(suite.clone()).or_default().push((of("name"), of("value")));
+            }
+            return Part::Nothing;
+        };
+        let outcome = match tag {
+            "failure" => Some(TestOutcome::Failed),
+            "error" => Some(TestOutcome::Error),
+            "skipped" => Some(TestOutcome::Skipped),
+            "flakyFailure" | "flakyError" | "rerunFailure" | "rerunError" => {
+                case.details.was_rerun = true;
+                case.outcome
+            }
+            _ if self.parts.last() == Some(&Part::Text) => return Part::Text,
+            "system-out" => return Part::Out,
+            "system-err" => return Part::Err,
+            "property" => {
+                case.details.properties.push((of("name"), of("value")));
+                return if of("value").is_empty() { Part::Property } else { Part::Nothing };
+            }
+            _ => return Part::Nothing,
+        };
+        if case.is_bad() {
+            case.text.push_str(&format!("\n{}\n", of("message")));
+        } else {
+            (case.outcome, case.message) = (outcome, of("message"));
+        }
+        Part::Text
+    }
+
+    fn close(&mut self, tag: &str) {
+        self.parts.pop();
+        if tag == "testsuite" {
+            self.suites.pop();
+        }
+        if let Some((mut case, _)) = self.case.take_if(|(_, depth)| *depth == self.parts.len()) {
+            for text in [&mut case.text, &mut case.details.out, &mut case.details.err] {
+                *text = shorten(text, MAX_TEXT_BYTES, char::len_utf8);
+            }
+            self.report.cases.push(case);
+        }
+    }
+
+    fn add(&mut self, text: &str) {
+        let Some((case, _)) = &mut self.case else { return };
+        match (self.parts.last(), case.details.properties.last_mut()) {
+            (Some(Part::Text), _) => case.text.push_str(text),
+            (Some(Part::Out), _) => case.details.out.push_str(text),
+            (Some(Part::Err), _) => case.details.err.push_str(text),
+            (Some(Part::Property), Some((_, value))) => value.push_str(text),
+            _ => {}
+        }
+    }
+}
+
+/// A duration in any locale: the last point or comma begins the fraction. Returns 0 for anything else.
+fn seconds(text: &str) -> f64 {
+    let number = match text.rsplit_once(['.', ',']) {
+        Some((whole, fraction)) => format!("{}.{fraction}", whole.replace(['.', ','], "")),
+        None => text.to_owned(),
+    };
+    number.trim().parse().ok().filter(|seconds: &f64| seconds.is_finite() && *seconds > 0.0).unwrap_or(0.0)
+}
+
+fn attribute(element: &BytesStart<'_>, name: &str) -> String {
+    let found = element.try_get_attribute(name).ok().flatten();
+    found
+        .and_then(|found| found.normalized_value(XmlVersion::default()).ok())
+        .map(|value| value.into_owned())
+        .unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    const REPORT: &str = r#"<testsuite name="outer" file="f"><testsuite name="inner"><testcase name="é"/></testsuite>
+        <testcase name="b"><failure message="one"/><failure message="two"/><skipped/></testcase>
+        <error message="teardown"/></testsuite>"#;
+
+    #[test]
+    fn no_failure_is_lost_wherever_it_stands() {
+        let cases = parse(REPORT.as_bytes()).cases;
+        let seen: Vec<_> = cases.iter().map(|case| (case.details.suite.as_str(), case.is_bad())).collect();
+        assert_eq!(seen, [("inner", false), ("outer", true), ("outer", true)]);
+        assert_eq!((cases[1].message.as_str(), cases[1].text.trim()), ("one", "two"));
+        let wide: Vec<u8> = format!("\u{feff}{REPORT}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+        assert_eq!(parse(&wide).cases, cases);
+    }
+
+    #[test]
+    fn durations_are_read_in_any_locale() {
+        let read = ["NaN", "inf", "-1", "", "0,5", "1,200.5", "1.200,5", "2e1"].map(seconds);
+        assert_eq!(read, [0.0, 0.0, 0.0, 0.0, 0.5, 1200.5, 1200.5, 20.0]);
+    }
+
+    proptest! {
+        #![proptest_config(crate::seeded(256))]
+
+        #[test]
+        fn a_torn_report_says_so_and_has_only_whole_cases(end in 1..REPORT.len()) {
+            let torn = parse(&REPORT.as_bytes()[..end]);
+            prop_assert!(torn.error.is_some() && parse(REPORT.as_bytes()).cases.starts_with(&torn.cases));
+        }
+    }
+}

@@ -1,0 +1,232 @@
+//! PURE. The result of a batch on the wire: verdicts that the cluster reads, and a compressed supplement for the client.
+//!
+//! Invariant: to make a result fit, texts are cut, never a verdict.
+
+use crate::text::{fair_share, shorten};
+use api::run::{BatchResult, TestResult};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use flate2::Compression;
+use flate2::read::{ZlibDecoder, ZlibEncoder};
+use serde::{Deserialize, Serialize};
+use serde_json::value::{RawValue, to_raw_value};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Read;
+
+/// JSON bytes of a result. The cluster accepts 512 KiB.
+pub(crate) const MAX_RESULT_BYTES: usize = 508 * 1024;
+/// The longest output of one test.
+pub(crate) const MAX_TEXT_BYTES: usize = 64 * 1024;
+/// Room for the uncompressed texts of a batch, which the cluster's history shows.
+const PLAIN_TEXT_BYTES: std::ops::Range<usize> = 32 * 1024..224 * 1024;
+const MAX_UNPACKED_BYTES: usize = 64 * 1024 * 1024;
+/// Runners round their durations, some to whole seconds.
+const ROUNDING_SECONDS: f64 = 1.0;
+
+/// Names and values, as in a JUnit report.
+pub type Properties = Vec<(String, String)>;
+
+/// What a runner reports about a test besides its verdict. Unknown parts are empty.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TestDetails {
+    /// The name of its `<testsuite>`.
+    pub suite: String,
+    /// Its source file.
+    pub file: String,
+    /// Its line in that file.
+    pub line: String,
+    /// The properties that it recorded.
+    pub properties: Properties,
+    /// Its standard output.
+    pub out: String,
+    /// Its standard error.
+    pub err: String,
+    /// Whether the runner itself ran it again after a failure.
+    pub was_rerun: bool,
+}
+
+/// The part of a result that only the client reads.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Supplement {
+    /// All verdicts, if the plain result had to shorten or merge some.
+    pub verdicts: Vec<TestResult>,
+    /// Details by test name.
+    pub details: BTreeMap<String, TestDetails>,
+    /// Properties by suite name.
+    pub suites: BTreeMap<String, Properties>,
+    /// Words in the failures that could name a variable, and that are not set on the worker.
+    pub unset: BTreeSet<String>,
+    /// Whether `verdicts`, `details` and `suites` were dropped for their size.
+    pub is_truncated: bool,
+}
+
+/// Everything that a batch reports.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct BatchReport {
+    /// What the cluster counts and keeps in the history of tests.
+    pub result: BatchResult,
+    /// Empty if the worker is an older one.
+    pub supplement: Supplement,
+}
+
+#[derive(Serialize, Deserialize)]
+struct WireResult {
+    #[serde(flatten)]
+    result: BatchResult,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    supplement: String,
+}
+
+impl BatchReport {
+    /// Sets the duration of the batch. No test took longer, whatever a frozen clock made its runner believe.
+    pub fn set_duration(&mut self, seconds: f64) {
+        self.result.duration_seconds = seconds;
+        for test in self.result.tests.iter_mut().chain(&mut self.supplement.verdicts) {
+            if !test.seconds.is_finite() || test.seconds < 0.0 {
+                test.seconds = 0.0;
+            } else if test.seconds > seconds + ROUNDING_SECONDS {
+                test.seconds = seconds;
+            }
+        }
+    }
+
+    /// The task's result, within the cluster's limit.
+    pub fn encode(self) -> serde_json::Result<Box<RawValue>> {
+        let BatchReport { mut result, mut supplement } = self;
+        cut(texts(&mut result.tests), MAX_TEXT_BYTES);
+        cut(result.error.iter_mut().chain([&mut result.output]), MAX_TEXT_BYTES / 4);
+        let sizes: Vec<usize> =
+            texts(&mut result.tests).map(|text| text.chars().map(json_bytes).sum()).collect();
+        let text_bytes: usize = sizes.iter().sum();
+        let room =
+            MAX_RESULT_BYTES.saturating_sub(serde_json::to_vec(&result)?.len().saturating_sub(text_bytes));
+        if text_bytes > PLAIN_TEXT_BYTES.start && supplement.verdicts.is_empty() {
+            supplement.verdicts.clone_from(&result.tests);
+        }
+        let supplement = supplement.pack(room.saturating_sub(text_bytes.min(PLAIN_TEXT_BYTES.start)));
+        let left = room.saturating_sub(supplement.len()).min(PLAIN_TEXT_BYTES.end);
+        cut(texts(&mut result.tests), fair_share(sizes, left));
+        to_raw_value(&WireResult { result, supplement })
+    }
+
+    /// Reads a task's result. Without a readable supplement, the plain verdicts still count.
+    pub fn decode(json: &str) -> Option<BatchReport> {
+        let WireResult { result, supplement } = serde_json::from_str(json).ok()?;
+        Some(BatchReport { result, supplement: Supplement::unpack(&supplement).unwrap_or_default() })
+    }
+}
+
+impl Supplement {
+    fn pack(mut self, room: usize) -> String {
+        if self == Supplement::default() {
+            return String::new();
+        }
+        for limit in [MAX_TEXT_BYTES, 16_384, 4_096, 1_024, 256, 64] {
+            let streams = self.details.values_mut().flat_map(|details| [&mut details.out, &mut details.err]);
+            cut(texts(&mut self.verdicts).chain(streams), limit);
+            if let Some(packed) = self.compress(room) {
+                return packed;
+            }
+        }
+        (self.verdicts, self.details, self.suites) = Default::default();
+        self.is_truncated = true;
+        self.compress(room).unwrap_or_default()
+    }
+
+    fn compress(&self, room: usize) -> Option<String> {
+        let json = serde_json::to_vec(self).ok().filter(|json| json.len() <= MAX_UNPACKED_BYTES)?;
+        let mut packed = Vec::new();
+        ZlibEncoder::new(&json[..], Compression::default())
+            .take(room as u64)
+            .read_to_end(&mut packed)
+            .ok()?;
+        Some(BASE64_STANDARD.encode(packed)).filter(|text| text.len() < room)
+    }
+
+    fn unpack(text: &str) -> Option<Supplement> {
+        let (packed, mut json) = (BASE64_STANDARD.decode(text).ok()?, Vec::new());
+        ZlibDecoder::new(&packed[..]).take(MAX_UNPACKED_BYTES as u64).read_to_end(&mut json).ok()?;
+        serde_json::from_slice(&json).ok()
+    }
+}
+
+fn texts(tests: &mut [TestResult]) -> impl Iterator<Item = &mut String> {
+    tests.iter_mut().flat_map(|test| [&mut test.message, &mut test.output]).flatten()
+}
+
+fn cut<'a>(texts: impl Iterator<Item = &'a mut String>, limit: usize) {
+    texts.for_each(|text| *text = shorten(text, limit, json_bytes));
+}
+
+fn json_bytes(c: char) -> usize {
+    match c {
+        '"' | '\\' | '\n' | '\r' | '\t' | '\u{8}' | '\u{c}' => 2,
+        '\0'..' ' => 6,
+        _ => c.len_utf8(),
+    }
+}
+
+/// JSON bytes of a verdict whose texts are empty, at most.
+pub(crate) fn bare_bytes(test: &TestResult) -> usize {
+    let bytes = |text: &str| text.chars().map(json_bytes).sum::<usize>();
+    let case = test.case.as_ref().map_or(0, |case| bytes(&case.of) + bytes(&case.class) + 28);
+    let keys = test.message.iter().chain(&test.output).count() * 13;
+    bytes(&test.test) + case + keys + 64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::text::CUT;
+    use api::run::TestOutcome;
+    use proptest::prelude::*;
+
+    fn failures(count: usize, text: &str) -> BatchReport {
+        let failure = |n: usize| TestResult {
+            test: n.to_string(),
+            outcome: TestOutcome::Failed,
+            seconds: 0.0,
+            message: Some("no".into()),
+            output: Some(format!("first{text}last")),
+            case: None,
+        };
+        let result = BatchResult { tests: (0..count).map(failure).collect(), ..BatchResult::default() };
+        BatchReport { result, ..BatchReport::default() }
+    }
+
+    #[test]
+    fn every_long_output_keeps_its_beginning_and_its_end() {
+        for (count, bytes) in [(1, 270_000), (1_000, 4_000)] {
+            let sent = failures(count, &"x".repeat(bytes)).encode().unwrap();
+            let received = BatchReport::decode(sent.get()).unwrap();
+            for output in received.result.tests.iter().map(|test| test.output.as_ref().unwrap()) {
+                assert!(output.starts_with("first") && output.contains(CUT) && output.ends_with("last"));
+            }
+            assert!(received.supplement.verdicts[count - 1].output.as_ref().unwrap().len() > 4_000);
+        }
+    }
+
+    #[test]
+    fn no_test_takes_longer_than_its_batch() {
+        for (reported, believed) in
+            [(1.5e9, 2.0), (-1.5e9, 0.0), (f64::NAN, 0.0), (f64::INFINITY, 0.0), (0.5, 0.5)]
+        {
+            let mut report = failures(1, "");
+            report.result.tests[0].seconds = reported;
+            report.set_duration(2.0);
+            assert_eq!(report.result.tests[0].seconds, believed);
+        }
+    }
+
+    proptest! {
+        #![proptest_config(crate::seeded(12))]
+
+        #[test]
+        fn a_result_fits_and_keeps_every_verdict(count in 1..40_usize, text in "[a-c\u{1}\n\"é]{0,300}", copies in 1..90_usize) {
+            let sent = failures(count, &text.repeat(copies)).encode().unwrap();
+            prop_assert!(sent.get().len() <= MAX_RESULT_BYTES);
+            prop_assert_eq!(serde_json::from_str::<BatchResult>(sent.get()).unwrap().tests.len(), count);
+        }
+    }
+}

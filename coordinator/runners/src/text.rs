@@ -1,0 +1,48 @@
+//! PURE. Fits many texts into one budget, so that each keeps its beginning and its end.
+
+/// Marks the place where a text was cut.
+pub const CUT: &str = "\n[… cut …]\n";
+
+/// The largest limit at which these sizes, each cut to it, add up to at most `budget`.
+pub fn fair_share(mut sizes: Vec<usize>, mut budget: usize) -> usize {
+    sizes.sort_unstable();
+    for (at, size) in sizes.iter().enumerate() {
+        let share = budget / (sizes.len() - at);
+        if *size > share {
+            return share;
+        }
+        budget -= size;
+    }
+    usize::MAX
+}
+
+/// Removes the middle of `text` if it is larger than `limit`. `size` measures a character in the target format.
+pub fn shorten(text: &str, limit: usize, size: fn(char) -> usize) -> String {
+    let fitting = |chars: &mut dyn Iterator<Item = char>, limit: usize| -> usize {
+        let mut used = 0;
+        let fits = |c: &char| {
+            used += size(*c);
+            used <= limit
+        };
+        chars.take_while(fits).map(char::len_utf8).sum()
+    };
+    if fitting(&mut text.chars(), limit) == text.len() {
+        return text.to_owned();
+    }
+    let Some(room) = limit.checked_sub(CUT.chars().map(size).sum()) else { return String::new() };
+    let (head, tail) = (fitting(&mut text.chars(), room / 2), fitting(&mut text.chars().rev(), room / 2));
+    format!("{}{CUT}{}", &text[..head], &text[text.len() - tail..])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_texts_leave_their_share_to_long_ones() {
+        assert_eq!(fair_share(vec![500, 10, 900], 210), 100);
+        assert_eq!(fair_share(vec![5, 10], 15), usize::MAX);
+        let long = format!("aé{}éz", "x".repeat(99));
+        assert_eq!(shorten(&long, CUT.len() + 6, char::len_utf8), format!("aé{CUT}éz"));
+    }
+}

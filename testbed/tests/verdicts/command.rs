@@ -1,0 +1,86 @@
+use super::{Project, assert_has};
+
+/// Reports `first.xml` at the first try and `second.xml` afterwards.
+const REPORTING: &str = "rm -rf tried; holdfast test --junit out.xml $OPTION command --list 'echo f' \
+    --run 'if mkdir tried; then cp first.xml {batch}; else cp second.xml {batch}; fi; : {tests}'";
+const PASSES: &str = r#"<testcase name="a"/>"#;
+const FAILS: &str = r#"<testcase name="a"><failure message="no"/></testcase>"#;
+
+fn report(project: &Project, first: &str, second: &str) {
+    for (file, cases) in [("first.xml", first), ("second.xml", second)] {
+        project.write(file, &format!(r#"<testsuite name="f">{cases}</testsuite>"#));
+    }
+}
+
+#[test]
+fn only_a_pass_of_the_same_test_clears_a_failure() {
+    let project = Project::with(&[]);
+    for second in [r#"<testcase name="a"><skipped/></testcase>"#, r#"<testcase name="b"/>"#, ""] {
+        report(&project, FAILS, second);
+        project.expect(REPORTING, 1, &["\n1 failed in "]);
+    }
+    report(&project, &[FAILS, PASSES].concat(), &[PASSES, FAILS].concat());
+    project.expect(REPORTING, 1, &["\n1 passed, 1 failed in "]);
+    report(&project, FAILS, PASSES);
+    project.expect(REPORTING, 0, &["\n1 flaky in "]);
+    project.expect(&format!("OPTION=--fail-on-flaky; {REPORTING}"), 1, &["\n1 flaky in "]);
+}
+
+#[test]
+fn a_failure_that_matches_no_listed_test_is_not_green() {
+    let project = Project::with(&[]);
+    let cases = format!(r#"{PASSES}<testsuite name="other">{FAILS}</testsuite>"#);
+    report(&project, &cases, &cases);
+    project.expect(REPORTING, 1, &["belongs to no listed test: a: no"]);
+}
+
+#[test]
+fn names_stay_names() {
+    let project = Project::with(&[]);
+    project.expect(
+        r#"holdfast test command --list 'echo false' --run "sh -c '{tests}'""#,
+        2,
+        &["inside quotes"],
+    );
+    project.expect(
+        "holdfast test command --list 'echo --version' --run 'cat {tests}'",
+        2,
+        &["\"--version\""],
+    );
+    project.expect(
+        "holdfast test command --list 'echo a; echo a' --run 'true {tests}'",
+        0,
+        &["\n2 passed in "],
+    );
+    let forged = r#"<testcase name="a&#10;9 passed&#x202E;"><failure/></testcase>"#;
+    report(&project, forged, forged);
+    project.expect(REPORTING, 1, &[r"FAILED f::a\n9 passed\u{202e}"]);
+}
+
+#[test]
+fn many_tests_without_a_report_all_get_their_exit_code() {
+    Project::with(&[]).expect(
+        "holdfast test command --list 'seq 500' --run 'true {tests}'",
+        0,
+        &["\n500 passed in "],
+    );
+}
+
+#[test]
+fn a_report_arrives_whole() {
+    let project = Project::with(&[]);
+    let cases = r#"<properties><property name="go" value="1"/></properties><testcase name="n" time="NaN"/>
+        <testcase name="a" time="0,5" file="a.go" line="7"><properties><property name="k" value="v"/></properties>
+        <system-out>said</system-out></testcase>"#;
+    report(&project, cases, "");
+    project.expect(REPORTING, 0, &["\n2 passed in "]);
+    let case = r#"time="0.500" file="a.go" line="7"><properties><property name="k" value="v"/></properties><system-out>said<"#;
+    assert_has(&project.read("out.xml"), &[r#"<testsuite name="f""#, r#"name="go" value="1""#, case]);
+    for (count, end) in [(2_000, "\n1,996 passed, 4 failed in "), (9_000, "\n8,996 passed, 4 failed in ")] {
+        let case =
+            |n| format!(r#"<testcase name="{n:040}">{}</testcase>"#, if n < 4 { "<failure/>" } else { "" });
+        let cases: String = (0..count).map(case).collect();
+        report(&project, &cases, &cases);
+        project.expect(REPORTING, 1, &[end]);
+    }
+}
