@@ -120,7 +120,7 @@ fn a_pytest_suite_has_its_runners_verdicts_whatever_happens_to_a_test() {
         let ran =
             test(&cluster, project.path(), &folder, &["pytest", "test_hard.py", "-k", "names or skipped"]);
         let out = String::from_utf8_lossy(&ran.stdout);
-        assert!(ran.status.success() && out.starts_with("6 passed, 1 skipped in "), "{out}");
+        assert!(ran.status.success() && out.contains("\n6 passed, 1 skipped in "), "{out}");
     });
 }
 

@@ -132,6 +132,20 @@ pub fn name(text: &str) -> String {
     visible(text).replace('\n', r"\n")
 }
 
+/// Like [`visible`], but colours stay.
+pub fn visible_in_colour(text: &str) -> String {
+    let (mut shown, mut done) = (String::with_capacity(text.len()), 0);
+    for (start, opening) in text.match_indices("\u{1b}[") {
+        let rest = text[start + opening.len()..].trim_start_matches(|c: char| c.is_ascii_digit() || c == ';');
+        if let Some(rest) = rest.strip_prefix('m') {
+            shown.push_str(&visible(&text[done..start]));
+            done = text.len() - rest.len();
+            shown.push_str(&text[start..done]);
+        }
+    }
+    shown + &visible(&text[done..])
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -25,6 +25,7 @@ pub mod text;
 mod verdicts;
 
 pub use context::BatchContext;
+pub use pytest::controller::{Conclusion, Controller};
 pub use result::{BatchReport, Properties, Supplement, TestDetails};
 pub use verdicts::cause;
 
@@ -57,6 +58,25 @@ pub enum Runner {
     Command,
 }
 
+/// Which suite to list, and for what kind of run.
+#[derive(Debug, Clone)]
+pub struct ListRequest {
+    /// The runner's program.
+    pub program: PathBuf,
+    /// What the user gave the runner.
+    pub arguments: Vec<String>,
+    /// The working directory.
+    pub cwd: PathBuf,
+    /// The run's variables, which may decide what pytest collects.
+    pub variables: Vec<(String, String)>,
+    /// See [`BatchContext::slot_count`].
+    pub slot_count: u64,
+    /// Whether the client ends before the tests do.
+    pub is_detached: bool,
+    /// Whether only some of the listed tests will run, so that a coverage minimum does not apply.
+    pub is_partial: bool,
+}
+
 /// What a suite consists of.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Listing {
@@ -64,6 +84,12 @@ pub struct Listing {
     pub tests: Vec<Listed>,
     /// The group of each test that has one. A group runs in one process, in the order of the listing.
     pub groups: HashMap<String, usize>,
+    /// What a batch recognizes a test by, if its name may mean another test there.
+    pub identities: HashMap<String, String>,
+    /// The name of the `<testsuite>`, if the runner has one for all tests.
+    pub suite: String,
+    /// What goes before each class name in a JUnit report.
+    pub class_prefix: Option<String>,
     /// What could not be collected.
     pub broken: Vec<Broken>,
     /// Files that are skipped as a whole, and why.
@@ -94,7 +120,7 @@ impl Listing {
 }
 
 /// One test of a suite.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Listed {
     /// The runner's name of it.
     pub test: String,
@@ -103,7 +129,7 @@ pub struct Listed {
 }
 
 /// Something that could not be collected.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Deserialize)]
 pub struct Broken {
     /// What: a file, for instance.
     pub place: String,
@@ -232,23 +258,21 @@ impl Runner {
         named.into_iter().filter_map(is_there).collect()
     }
 
-    /// The tests that these arguments select, each under a unique name. `folder` is empty and lasts for the call.
-    pub fn list(
-        self,
-        program: &Path,
-        arguments: &[String],
-        cwd: &Path,
-        folder: &Path,
-        variables: Vec<(String, String)>,
-    ) -> Result<Listing, ListError> {
+    /// The tests that the request selects, each under a unique name. pytest stays alive to report on them.
+    pub fn list(self, request: &ListRequest) -> Result<(Listing, Option<Controller>), ListError> {
+        let ListRequest { program, arguments, cwd, .. } = request;
+        let folder = tempfile::Builder::new().prefix("holdfast-list-").tempdir();
+        let folder = folder.map_err(|e| ListError::Usage(format!("can't make a temporary folder: {e}")))?;
         let mut listing = match self {
-            Runner::Pytest => pytest::list(program, arguments, cwd, folder, variables),
+            Runner::Pytest => {
+                return Controller::start(request, folder).map(|(listing, alive)| (listing, Some(alive)));
+            }
             Runner::Nextest => nextest::list(program, arguments, cwd),
-            Runner::Cargo => cargo::list(program, arguments, cwd, folder),
+            Runner::Cargo => cargo::list(program, arguments, cwd, folder.path()),
             Runner::Command => command::list(program, arguments, cwd),
         }?;
         listing.number_namesakes();
-        Ok(listing)
+        Ok((listing, None))
     }
 
     /// True where a list may name files or packages, whose tests only the reports know.
@@ -268,8 +292,8 @@ impl Runner {
     }
 
     /// How to run a batch as a copy of that process, whose folder is `session`.
-    pub fn start_in(self, session: &Path, batch: &TestBatch, folder: &Path) -> io::Result<Start> {
-        pytest::start_in(session, batch, folder)
+    pub fn start_in(self, session: &Path, batch: &TestBatch, folder: &Path, slot: u64) -> io::Result<Start> {
+        pytest::start_in(session, batch, folder, slot)
     }
 
     /// Why that process ended before any batch could be a copy of it, where it said so.
@@ -282,10 +306,11 @@ impl Runner {
         pytest::end_session(session);
     }
 
-    /// How to run a batch with `program`. `folder` is empty and lasts until the batch was read.
-    pub fn start(self, batch: &TestBatch, program: &Path, folder: &Path) -> io::Result<Start> {
+    /// How to run a batch with `program`. `folder` is empty and lasts until the batch was read. No other running batch has
+    /// the number `slot`.
+    pub fn start(self, batch: &TestBatch, program: &Path, folder: &Path, slot: u64) -> io::Result<Start> {
         match self {
-            Runner::Pytest => pytest::start(batch, program, folder),
+            Runner::Pytest => pytest::start(batch, program, folder, slot),
             Runner::Nextest => nextest::start(batch, program, folder),
             Runner::Cargo => cargo::start(batch, folder),
             Runner::Command => command::start(batch, program, folder),
@@ -307,7 +332,7 @@ impl Runner {
     pub fn read(self, batch: &TestBatch, folder: &Path, ended: &Ended) -> BatchReport {
         let mut supplement = Supplement::default();
         let mut result = match self {
-            Runner::Pytest => pytest::read(batch, folder, ended),
+            Runner::Pytest => pytest::read(batch, folder, ended, &mut supplement),
             Runner::Nextest => nextest::read(batch, folder, ended, &mut supplement),
             Runner::Cargo => cargo::read(batch, folder, ended),
             Runner::Command => command::read(batch, folder, ended, &mut supplement),

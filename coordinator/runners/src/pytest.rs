@@ -1,4 +1,4 @@
-//! pytest, through a small plugin of ours (`holdfast_pytest.py`) that the user's own pytest loads.
+//! pytest, through a plugin of ours (`python/holdfast_plugin`) that the user's own pytest loads.
 //!
 //! The plugin writes one JSON line for each thing it knows, as it happens. So a process that dies leaves the
 //! verdicts of all tests before, and the name of the test that killed it.
@@ -7,22 +7,43 @@
 //! collects, and each batch is a copy of it. A shell stands for the copy at the worker: it leads the process group
 //! that the copy joins, lends it its output, and ends as the copy did.
 
-use super::verdicts::settle;
+pub mod controller;
+
+use super::result::MAX_RESULT_BYTES;
+use super::verdicts::{blame_runner, settle};
 use super::{
-    Broken, Ended, ListError, Listed, Listing, Start, end_of, environment, failed_command, last_lines,
-    program,
+    BatchContext, Ended, Listed, Start, Supplement, environment, failed_command, last_lines, program,
 };
-use api::run::{BatchResult, TestBatch, TestOutcome, TestResult};
+use api::run::{BatchResult, TestBatch, TestResult};
 use rustix::fs::{FileType, Mode, OFlags};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::ffi::OsStr;
 use std::io;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::path::Path;
 
-const PLUGIN: &str = include_str!("holdfast_pytest.py");
+macro_rules! sources {
+    ($($file:literal),* $(,)?) => { &[$(($file, include_str!(concat!("../python/", $file)))),*] };
+}
+
+const PLUGIN: &[(&str, &str)] = sources![
+    "holdfast_pytest.py",
+    "holdfast_plugin/__init__.py",
+    "holdfast_plugin/artifacts.py",
+    "holdfast_plugin/batch.py",
+    "holdfast_plugin/controller.py",
+    "holdfast_plugin/groups.py",
+    "holdfast_plugin/identity.py",
+    "holdfast_plugin/nodes.py",
+    "holdfast_plugin/reports.py",
+    "holdfast_plugin/sharing.py",
+    "holdfast_plugin/wire.py"
+];
+/// Bytes of a result that a recording leaves free: in all, and for each verdict besides its name.
+const RESERVED_BYTES: usize = 80 * 1024;
+const VERDICT_BYTES: usize = 90;
 const REPORT: &str = "report.jsonl";
 /// Where the process of a session hears of its batches.
 const JOBS: &str = "jobs";
@@ -38,36 +59,24 @@ echo "$cpu_ms" >"$1/cpu_ms"
 ulimit -c 0
 kill "-$what" $$"#;
 
-/// Where the coverage is.
-const COVERAGE: &str =
-    "each batch measures its coverage; afterwards, `coverage combine .` joins it for `coverage report`";
-/// Options with which pytest runs no test.
-const ONLY_TELL: [&str; 8] =
-    ["--collect-only", "--co", "--fixtures", "--markers", "--version", "-V", "--help", "-h"];
-/// Why a test that was listed did not run.
-const GONE: &str = "pytest does not find it again; a name that changes with each start can't be distributed";
-
-/// One line of the plugin's report. Which fields are there says what it is.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Line {
-    maxfail: Option<usize>,
-    junit: Option<PathBuf>,
-    covers: bool,
-    broken: Option<String>,
-    skipped: Option<String>,
-    gone: Option<String>,
-    unshareable: Option<String>,
-    began: Option<String>,
-    test: Option<String>,
-    place: Option<String>,
-    outcome: Option<TestOutcome>,
-    seconds: f64,
-    message: Option<String>,
-    output: Option<String>,
+/// One line of a batch's journal.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum BatchEvent {
+    Began(String),
+    /// The running test has not failed, and now tears down fixtures that it shares with earlier tests.
+    EndsScope(String),
+    Ended(Option<TestResult>),
+    Recorded(String),
+    Deferred(bool),
+    /// Why tests can't run.
+    Trouble(String),
+    /// `pytest.exit` or an interrupt.
+    Exited(String),
+    Unshareable(String),
 }
 
-fn lines(folder: &Path) -> Vec<Line> {
+fn journal<Event: DeserializeOwned>(folder: &Path) -> Vec<Event> {
     let text = std::fs::read(folder.join(REPORT)).unwrap_or_default();
     // The last line may be cut off where the process died.
     String::from_utf8_lossy(&text).lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
@@ -75,10 +84,10 @@ fn lines(folder: &Path) -> Vec<Line> {
 
 /// Writes the plugin and its job; gives the variables that make pytest find both.
 fn install(folder: &Path, mut job: Value, python_path: Option<&str>) -> io::Result<BTreeMap<String, String>> {
-    std::fs::write(folder.join("holdfast_pytest.py"), PLUGIN)?;
+    std::fs::create_dir(folder.join("holdfast_plugin"))?;
+    PLUGIN.iter().try_for_each(|(file, source)| std::fs::write(folder.join(file), source))?;
     job["folder"] = json!(folder);
     job["python_path"] = json!(python_path);
-    job["report"] = json!(folder.join(REPORT));
     let file = folder.join("job.json");
     std::fs::write(&file, job.to_string())?;
     let path = match python_path {
@@ -96,91 +105,53 @@ fn command(program: &Path, arguments: &[String]) -> Vec<String> {
     std::iter::once(program.display().to_string()).chain(own).chain(arguments.iter().cloned()).collect()
 }
 
-/// The tests that these arguments select.
-pub fn list(
-    program: &Path,
-    arguments: &[String],
-    cwd: &Path,
-    folder: &Path,
-    variables: Vec<(String, String)>,
-) -> Result<Listing, ListError> {
-    if let Some(option) = arguments.iter().find(|given| ONLY_TELL.contains(&given.as_str())) {
-        return Err(ListError::Usage(format!("{option} runs no test: give it to pytest itself")));
+/// What the plugin needs to run a batch.
+fn job(batch: &TestBatch, folder: &Path, slot: u64) -> io::Result<Value> {
+    let BatchContext { from_controller, whole_group: mut tests, traits, .. } =
+        BatchContext::of(batch).map_err(io::Error::other)?;
+    if tests.is_empty() {
+        let places = if batch.places.is_empty() { &batch.tests } else { &batch.places };
+        tests.extend(
+            batch
+                .tests
+                .iter()
+                .zip(places)
+                .map(|(test, place)| Listed { test: test.clone(), place: place.clone() }),
+        );
     }
-    let name = || program.display().to_string();
-    let start = |source| ListError::Start { program: name(), source };
-    let python_path = std::env::var("PYTHONPATH").ok();
-    let env = install(folder, json!({ "does": "list" }), python_path.as_deref()).map_err(start)?;
-    let command = command(program, arguments);
-    let output = Command::new(&command[0])
-        .args(&command[1..])
-        .arg("--collect-only")
-        .current_dir(cwd)
-        .envs(variables)
-        .envs(env)
-        .stdin(Stdio::null())
-        .output()
-        .map_err(start)?;
-    let lines = lines(folder);
-    let listing = listing(lines);
-    // 2: something could not be collected; 5: there is no test. Both are in the listing.
-    let is_listed = matches!(output.status.code(), Some(0 | 2 | 5));
-    if !is_listed
-        || (listing.tests.is_empty() && listing.broken.is_empty() && output.status.code() == Some(2))
-    {
-        let printed = if output.stderr.is_empty() { &output.stdout } else { &output.stderr };
-        let ended = output.status.to_string();
-        return Err(ListError::Refused { program: name(), ended, output: end_of(printed) });
-    }
-    Ok(listing)
-}
-
-fn listing(lines: Vec<Line>) -> Listing {
-    let mut listing = Listing::default();
-    let mut places: HashMap<String, String> = HashMap::new();
-    for line in lines {
-        if let Some(place) = line.broken {
-            let (message, output) = (line.message.unwrap_or_default(), line.output.unwrap_or_default());
-            listing.broken.push(Broken { place, message, output });
-        } else if let Some(test) = line.test {
-            let place = line.place.unwrap_or_default();
-            let first = places.entry(test.clone()).or_insert_with(|| place.clone());
-            if *first == place {
-                listing.tests.push(Listed { test, place });
-            } else if listing.broken.iter().all(|broken| broken.place != place) {
-                let message =
-                    format!("its tests have the names of those in {first}: choose a --rootdir above both");
-                listing.broken.push(Broken { place, message, output: String::new() });
-            }
-        } else if let Some(place) = line.skipped {
-            listing.skipped.push((place, line.message.unwrap_or_default()));
-        } else if line.covers {
-            listing.remark = Some(COVERAGE);
-        } else if let Some(max_failures) = line.maxfail {
-            (listing.max_failures, listing.junit) = (max_failures, line.junit);
-        }
-    }
-    listing
+    let asked: HashSet<&String> = batch.tests.iter().collect();
+    let traits = traits.into_iter().chain(std::iter::repeat_with(Default::default));
+    let tests = tests.iter().zip(traits).map(|(Listed { test, place }, (identity, group))| {
+        json!({ "name": test, "place": place, "identity": identity, "group": group, "is_asked": asked.contains(test) })
+    });
+    let verdicts = json!(batch.tests).to_string().len() + batch.tests.len() * VERDICT_BYTES;
+    Ok(json!({
+        "role": "batch",
+        "folder": folder,
+        "tests": tests.collect::<Value>(),
+        "run": from_controller,
+        "worker_number": slot,
+        // Base64 takes the rest.
+        "recording_bytes": (MAX_RESULT_BYTES - RESERVED_BYTES).saturating_sub(verdicts) * 7 / 10,
+    }))
 }
 
 /// How to run a batch in a process of its own.
-pub fn start(batch: &TestBatch, program: &Path, folder: &Path) -> io::Result<Start> {
-    let mut files = batch.places.clone();
-    files.dedup();
-    process(batch, program, folder, json!({ "does": "run", "tests": batch.tests, "places": files }))
+pub fn start(batch: &TestBatch, program: &Path, folder: &Path, slot: u64) -> io::Result<Start> {
+    process(batch, program, folder, job(batch, folder, slot)?)
 }
 
 /// The process that collects for all batches with these arguments.
 pub fn start_session(batch: &TestBatch, program: &Path, folder: &Path) -> io::Result<Start> {
-    let jobs = folder.join(JOBS);
-    fifo(&jobs)?;
-    process(batch, program, folder, json!({ "does": "share", "jobs": jobs }))
+    fifo(&folder.join(JOBS))?;
+    let has_controller = BatchContext::of(batch).map_err(io::Error::other)?.slot_count > 0;
+    process(batch, program, folder, json!({ "role": "shared", "has_controller": has_controller }))
 }
 
 /// How to run a batch as a copy of that process.
-pub fn start_in(session: &Path, batch: &TestBatch, folder: &Path) -> io::Result<Start> {
+pub fn start_in(session: &Path, batch: &TestBatch, folder: &Path, slot: u64) -> io::Result<Start> {
     fifo(&folder.join(ENDED))?;
-    let job = json!({ "report": folder.join(REPORT), "tests": batch.tests });
+    let job = job(batch, folder, slot)?;
     std::fs::write(folder.join("job.json"), job.to_string())?;
     let [session, folder] = [session, folder].map(|path| path.display().to_string());
     Ok(Start {
@@ -214,52 +185,69 @@ fn process(batch: &TestBatch, program: &Path, folder: &Path, job: Value) -> io::
 pub fn running(folder: &Path) -> Option<String> {
     let end = last_lines(&folder.join(REPORT))?;
     let line = end.strip_suffix('\n')?.rsplit('\n').next()?;
-    serde_json::from_str::<Line>(line).ok()?.began
+    match serde_json::from_str(line).ok()? {
+        BatchEvent::Began(test) | BatchEvent::EndsScope(test) => Some(test),
+        _ => None,
+    }
 }
 
 /// The verdicts of a batch.
-pub fn read(batch: &TestBatch, folder: &Path, ended: &Ended) -> BatchResult {
-    let mut tests: Vec<TestResult> = Vec::new();
-    let mut failed = HashSet::new();
-    let mut running = None;
-    let mut broken = Vec::new();
-    for line in lines(folder) {
-        match line {
-            Line { began: Some(test), .. } => running = Some(test),
-            Line { test: Some(test), outcome: Some(outcome), .. } => {
+pub fn read(batch: &TestBatch, folder: &Path, ended: &Ended, supplement: &mut Supplement) -> BatchResult {
+    let (mut tests, mut failed) = (Vec::new(), HashSet::new());
+    let (mut running, mut trouble) = (None, None);
+    for event in journal(folder) {
+        match event {
+            BatchEvent::Began(test) => running = Some(test),
+            BatchEvent::EndsScope(test) => supplement.no_rerun.push(test),
+            BatchEvent::Ended(verdict) => {
                 running = None;
-                let Line { seconds, message, output, .. } = line;
-                // Parameters can give two tests one name. The one that failed counts.
-                if outcome.is_bad() {
-                    failed.insert(test.clone());
-                } else if failed.contains(&test) {
+                // An older client lists namesakes as one test. The one that failed counts.
+                let Some(verdict) = verdict.filter(|verdict| !failed.contains(&verdict.test)) else {
                     continue;
-                }
-                tests.push(TestResult { test, outcome, seconds, message, output, case: None });
+                };
+                failed.extend(verdict.outcome.is_bad().then(|| verdict.test.clone()));
+                tests.push(verdict);
             }
-            Line { gone: Some(_), .. } if broken.is_empty() => broken.push(GONE.to_owned()),
-            Line { broken: Some(place), .. } => {
-                broken.push(format!("{place} can't be collected here: {}", line.message.unwrap_or_default()));
+            BatchEvent::Recorded(chunk) => supplement.recording.push(chunk),
+            BatchEvent::Deferred(has_deferred) => supplement.has_deferred = has_deferred,
+            BatchEvent::Trouble(why) | BatchEvent::Unshareable(why) => {
+                tests.extend(
+                    running.take().map(|test| ended.error(&test, format!("{}: {why}", super::RUNNER_ENDED))),
+                );
+                trouble.get_or_insert(why);
             }
-            _ => {}
+            BatchEvent::Exited(why) => {
+                tests.extend(running.take().map(|test| ended.error(&test, why.clone())));
+                // Before the first test, it may concern this worker alone.
+                supplement.stop_reason = (!tests.is_empty()).then(|| why.clone());
+                trouble = Some(why);
+            }
         }
     }
     tests.extend(running.map(|test| ended.while_running(test)));
-    let why = if broken.is_empty() { failed_command("pytest", ended) } else { broken.join("; ") };
-    let mut result = settle(batch, tests, &why);
-    // Such as a search for leaks when all tests have ended.
-    if result.error.is_none()
-        && ended.code != Some(0)
-        && !result.tests.iter().any(|test| test.outcome.is_bad())
-    {
-        result.error = Some(format!("no test failed, but {}", failed_command("pytest", ended)));
+    let how = trouble.unwrap_or_else(|| failed_command("pytest", ended));
+    let mut result = settle(batch, tests, &how);
+    let has_failure = result.tests.iter().any(|test| test.outcome.is_bad());
+    match ended.code {
+        Some(0) => {}
+        _ if has_failure || result.tests.is_empty() => {}
+        // Something else failed in this rerun, such as another test of the group, so it clears nothing.
+        _ if batch.again.is_some() => result.tests.clear(),
+        _ => {
+            // The tests that are left run again, which must not hide this.
+            supplement.runner_failure = supplement.has_deferred.then(|| format!("no test failed, but {how}"));
+            blame_runner(&mut result, &how);
+        }
     }
     result
 }
 
 /// Why a session has ended before any batch could share it.
 pub fn why_unshareable(session: &Path) -> Option<String> {
-    lines(session).into_iter().find_map(|line| line.unshareable)
+    journal(session).into_iter().find_map(|event| match event {
+        BatchEvent::Unshareable(why) => Some(why),
+        _ => None,
+    })
 }
 
 /// The names that pytest gives a test in its own JUnit file: class and test.
@@ -278,6 +266,15 @@ pub fn junit_names(test: &str) -> (String, String) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use api::run::TestOutcome;
+
+    fn read(batch: &TestBatch, folder: &Path, ended: &Ended) -> BatchResult {
+        super::read(batch, folder, ended, &mut Supplement::default())
+    }
+
+    fn line(outcome: &str) -> String {
+        format!("{}\n", json!({"ended": {"test": "a", "outcome": outcome, "seconds": 0.1}}))
+    }
 
     fn batch(tests: &[&str]) -> TestBatch {
         TestBatch { tests: tests.iter().map(|test| (*test).to_owned()).collect(), ..TestBatch::default() }
@@ -293,7 +290,7 @@ mod tests {
         let report = concat!(
             r#"{"began":"a"}"#,
             "\n",
-            r#"{"test":"a","outcome":"passed","seconds":0.5,"message":null,"output":null}"#,
+            r#"{"ended":{"test":"a","outcome":"passed","seconds":0.5}}"#,
             "\n",
             r#"{"began":"b"}"#,
             "\n",
@@ -310,24 +307,15 @@ mod tests {
     #[test]
     fn of_two_tests_with_one_name_the_one_that_failed_counts() {
         let folder = tempfile::tempdir().unwrap();
-        let line = |outcome: &str| format!("{{\"test\":\"a\",\"outcome\":\"{outcome}\",\"seconds\":0.1}}\n");
         std::fs::write(folder.path().join(REPORT), line("failed") + &line("passed")).unwrap();
         let result = read(&batch(&["a"]), folder.path(), &ended("exit code 1"));
         assert_eq!((result.tests.len(), result.tests[0].outcome), (1, TestOutcome::Failed));
-        let test = |place: &str| Line {
-            test: Some("test_a.py::test".into()),
-            place: Some(place.into()),
-            ..Line::default()
-        };
-        let listed = listing(vec![test("x/test_a.py"), test("x/test_a.py"), test("y/test_a.py")]);
-        assert_eq!((listed.tests.len(), listed.broken.len()), (2, 1));
-        assert!(listed.broken[0].message.contains("x/test_a.py"), "{:?}", listed.broken);
     }
 
     #[test]
     fn an_error_after_the_last_test_is_no_success() {
         let folder = tempfile::tempdir().unwrap();
-        let passed = "{\"test\":\"a\",\"outcome\":\"passed\",\"seconds\":0.1}\n";
+        let passed = &line("passed");
         std::fs::write(folder.path().join(REPORT), passed).unwrap();
         let error = |code| {
             let ended = Ended { code, text: "exit code 1".into(), output: "2 files leaked".into() };
@@ -348,7 +336,7 @@ mod tests {
     fn a_copy_finds_its_outputs_and_its_end_becomes_that_of_its_stand_in() {
         let (session, folder) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         fifo(&session.path().join(JOBS)).unwrap();
-        let start = start_in(session.path(), &batch(&["a"]), folder.path()).unwrap();
+        let start = start_in(session.path(), &batch(&["a"]), folder.path(), 0).unwrap();
         let mut command = Command::new(&start.command[0]);
         let mut stand_in = command.args(&start.command[1..]).stdout(Stdio::piped()).spawn().unwrap();
         let job = std::fs::read_to_string(session.path().join(JOBS)).unwrap();

@@ -59,6 +59,16 @@ pub struct Supplement {
     pub unset: BTreeSet<String>,
     /// Whether `verdicts`, `details` and `suites` were dropped for their size.
     pub is_truncated: bool,
+    /// pytest's own reports, for the controller. Only the plugin reads them.
+    pub recording: Vec<String>,
+    /// Tests whose failure a rerun by themselves can't clear.
+    pub no_rerun: Vec<String>,
+    /// Why a test asked for the whole run to end.
+    pub stop_reason: Option<String>,
+    /// Whether the batch left tests to a later one on purpose, as when its result is full.
+    pub has_deferred: bool,
+    /// How the runner failed beside its tests, if the result's error is about deferred tests.
+    pub runner_failure: Option<String>,
 }
 
 /// Everything that a batch reports.
@@ -130,8 +140,10 @@ impl Supplement {
             }
         }
         (self.verdicts, self.details, self.suites) = Default::default();
-        self.is_truncated = true;
-        self.compress(room).unwrap_or_default()
+        self.is_truncated = self.recording.is_empty();
+        self.compress(room)
+            .or_else(|| Supplement { recording: Vec::new(), is_truncated: true, ..self }.compress(room))
+            .unwrap_or_default()
     }
 
     fn compress(&self, room: usize) -> Option<String> {

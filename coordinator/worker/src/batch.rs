@@ -137,9 +137,16 @@ impl<'a> Batch<'a> {
         collection: Option<Arc<Collection>>,
         taken_back: &CancellationToken,
     ) -> Result<Option<Done>, String> {
+        let slot =
+            self.session.slot_numbers.take(&self.context, &self.session.config.worker_id, self.task.token);
         if let Some(collection) = collection.filter(|collection| !collection.has_ended()) {
             let folder = folder()?;
-            let spec = self.spec(self.runner.start_in(collection.folder(), &self.config, folder.path()))?;
+            let spec = self.spec(self.runner.start_in(
+                collection.folder(),
+                &self.config,
+                folder.path(),
+                slot.number,
+            ))?;
             let done = tokio::select! {
                 biased;
                 done = self.run_process(spec, &folder, taken_back) => Some(done),
@@ -150,7 +157,7 @@ impl<'a> Batch<'a> {
             }
         }
         let folder = folder()?;
-        let spec = self.spec(self.runner.start(&self.config, &self.program, folder.path()))?;
+        let spec = self.spec(self.runner.start(&self.config, &self.program, folder.path(), slot.number))?;
         Ok(self.run_process(spec, &folder, taken_back).await)
     }
 

@@ -30,6 +30,7 @@ pub mod process;
 pub mod report;
 pub mod secrets;
 pub mod session;
+mod slot_numbers;
 pub mod work;
 
 use client::ClientError;

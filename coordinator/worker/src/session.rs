@@ -5,6 +5,7 @@ use super::figures::{self, Figures};
 use super::guard::Guard;
 use super::held::{Admission, Held};
 use super::report::Reporter;
+use super::slot_numbers::SlotNumbers;
 use super::{Shutdown, WorkerConfig, WorkerError, host_name, path_segment, random_part, work};
 use api::ErrorCode;
 use api::run::TestBatch;
@@ -58,6 +59,8 @@ pub struct Session {
     pub guard: Guard,
     /// Runners that have collected a suite.
     pub collections: Collections,
+    /// The worker ids that running batches of pytest have.
+    pub slot_numbers: SlotNumbers,
     /// Its figures.
     pub figures: Figures,
     held: Mutex<Held>,
@@ -111,6 +114,7 @@ impl Session {
             shutdown,
             guard: Guard::default(),
             collections: Collections::default(),
+            slot_numbers: SlotNumbers::default(),
             held: Mutex::new(Held::new(slots)),
             freed: Notify::new(),
             reporter: Reporter::default(),

@@ -1,10 +1,11 @@
 //! Projects that tempt a parallel run into a wrong verdict, through a real cluster and the real runners.
 
 mod command;
+mod plugins;
 mod pytest;
 mod rust;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use testbed::Cluster;
 use testbed::binaries::Binaries;
@@ -13,6 +14,8 @@ use testbed::binaries::Binaries;
 struct Project {
     cluster: Cluster,
     folder: tempfile::TempDir,
+    /// The programs of its Python environment.
+    python: PathBuf,
     _runtime: tokio::runtime::Runtime,
 }
 
@@ -36,9 +39,25 @@ impl Project {
             testbed::wait::until("two workers", std::time::Duration::from_secs(60), both).await.unwrap();
             cluster
         });
-        let project = Project { cluster, folder: tempfile::tempdir().unwrap(), _runtime: runtime };
+        let project = Project {
+            cluster,
+            folder: tempfile::tempdir().unwrap(),
+            python: PathBuf::from("."),
+            _runtime: runtime,
+        };
         files.iter().for_each(|(name, text)| project.write(name, text));
         project
+    }
+
+    /// With a Python environment that `./dev test` installs. None if that is missing, which CI does not allow.
+    fn with_python(environment: &str, files: &[(&str, &str)]) -> Option<Project> {
+        let python = Path::new(env!("CARGO_MANIFEST_DIR")).join("../.tools").join(environment).join("bin");
+        if python.join("pytest").is_file() {
+            return Some(Project { python, ..Project::with(files) });
+        }
+        assert!(std::env::var_os("CI").is_none(), "no pytest in {}", python.display());
+        println!("SKIPPED: no {environment}; `./dev test` installs it");
+        None
     }
 
     fn write(&self, name: &str, text: &str) {
@@ -55,7 +74,7 @@ impl Project {
     #[track_caller]
     fn expect(&self, line: &str, code: i32, parts: &[&str]) -> String {
         let holdfast = Binaries::find().unwrap().path("holdfast").unwrap();
-        let (own, python) = (holdfast.parent().unwrap(), Path::new(pytest::ENVIRONMENT));
+        let (own, python) = (holdfast.parent().unwrap(), &self.python);
         let ran = Command::new("sh")
             .args(["-c", &format!("exec 2>&1; {line}")])
             .current_dir(self.folder.path())

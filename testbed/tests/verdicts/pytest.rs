@@ -1,15 +1,9 @@
-use super::Project;
+//! pytest without any plugin, not even xdist.
 
-/// pytest and its plugins, as `./dev test` installs them.
-pub const ENVIRONMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../.tools/pytest/bin");
+use super::{Project, assert_has};
 
 fn project(files: &[(&str, &str)]) -> Option<Project> {
-    if std::path::Path::new(ENVIRONMENT).join("pytest").is_file() {
-        return Some(Project::with(files));
-    }
-    assert!(std::env::var_os("CI").is_none(), "no pytest in {ENVIRONMENT}");
-    println!("SKIPPED: no pytest; `./dev test` installs it");
-    None
+    Project::with_python("pytest", files)
 }
 
 #[test]
@@ -22,4 +16,157 @@ def test_valid(file): assert file.name != "7"
     let Some(project) = project(&[("test_a.py", tests)]) else { return };
     project.expect("holdfast test pytest", 1, &["\n11 passed, 1 failed in "]);
     project.expect("holdfast runs retry 1 --failed", 1, &["\n1 failed in "]);
+}
+
+#[test]
+fn a_numbered_parameter_keeps_its_value_on_a_worker_with_another_order() {
+    let tests = r#"
+import dataclasses, datetime, os, pathlib, uuid, pytest
+Case = dataclasses.make_dataclass("Case", ["name", "noise"])
+NAMES = ["bad", "good"] if "HOLDFAST_TASK_ID" in os.environ else ["good", "bad"]
+@pytest.mark.parametrize("x", [Case(name, datetime.datetime.now()) for name in NAMES])
+def test_object(x): assert x.name == "good"
+@pytest.mark.parametrize("x", [(pathlib.Path(name), str(uuid.uuid4())) for name in NAMES])
+def test_file(x): assert x[0].name == "good"
+@pytest.mark.parametrize("x", [pathlib.Path(NAMES[0])])
+def test_other_file(x): pass
+"#;
+    let Some(project) = project(&[("test_a.py", tests), ("good", ""), ("bad", "")]) else { return };
+    let parts = [
+        "FAILED test_a.py::test_object[x1]  ",
+        "FAILED test_a.py::test_file[x1]  ",
+        "ERROR  test_a.py::test_other_file[x0]   pytest does not find it on the worker",
+        "\n2 passed, 2 failed, 1 with an error in ",
+    ];
+    project.expect("holdfast test pytest", 1, &parts);
+}
+
+#[test]
+fn two_tests_of_one_name_are_two_tests() {
+    let tests = r#"
+import pytest
+@pytest.mark.parametrize("b", ["y-z", "z"])
+@pytest.mark.parametrize("a", ["x", "x-y"])
+def test_a(a, b): assert (a, b) != ("x-y", "z")
+"#;
+    let Some(project) = project(&[("test_a.py", tests)]) else { return };
+    project.expect(
+        "holdfast test pytest",
+        1,
+        &["FAILED test_a.py::test_a[x-y-z] #2", "\n3 passed, 1 failed in "],
+    );
+}
+
+#[test]
+fn a_rerun_that_proves_nothing_clears_nothing() {
+    let tests = r#"
+import os, pytest
+def test_upload():
+    if os.path.exists("uploaded"): pytest.skip("already uploaded")
+    os.mkdir("uploaded")
+    assert 0
+@pytest.fixture(scope="session")
+def server():
+    yield
+    raise OSError("it leaks")
+def test_uses(server): pass
+for n in range(50): globals()[f"test_{n}"] = lambda: None
+"#;
+    let Some(project) = project(&[("test_a.py", tests)]) else { return };
+    project.expect("holdfast test pytest", 1, &["it leaks", "\n50 passed, 1 failed, 1 with an error in "]);
+}
+
+#[test]
+fn batches_at_the_same_time_have_different_worker_ids_and_one_temporary_folder() {
+    let tests = r#"
+import os, time, pytest
+WORKER = os.environ["PYTEST_XDIST_WORKER"]
+@pytest.fixture(scope="session", autouse=True)
+def meeting(request, tmp_path_factory):
+    assert request.config.workerinput["workerid"] == WORKER and os.environ["PYTEST_XDIST_WORKER_COUNT"] == "2"
+    shared = tmp_path_factory.getbasetemp().parent
+    (shared / WORKER).touch()
+    while not ((shared / "gw0").exists() and (shared / "gw1").exists()): time.sleep(0.01)
+# Two such files are more than one batch holds.
+for n in range(501): globals()[f"test_{n}"] = lambda: None
+"#;
+    let Some(project) = project(&[("test_a.py", tests), ("test_b.py", tests)]) else { return };
+    project.expect("holdfast test --stuck-after-seconds 30 pytest", 0, &["\n1,002 passed in "]);
+}
+
+#[test]
+fn reports_and_the_cache_are_pytests_own() {
+    let tests = r#"
+import os, warnings
+def test_login(record_property):
+    record_property("requirement", "REQ-17")
+    warnings.warn("soon gone")
+def test_url(): os.environ["SHOP_URL"]
+"#;
+    let ini =
+        "[pytest]\naddopts = --continue-on-collection-errors\njunit_family = xunit1\njunit_suite_name = shop";
+    let Some(project) = project(&[("test_a.py", tests), ("test_b.py", "("), ("pytest.ini", ini)]) else {
+        return;
+    };
+    let parts = [
+        "UserWarning: soon gone",
+        "1 failed, 1 passed, 1 warning, 1 error in ",
+        r#"--env SHOP_URL="$SHOP_URL""#,
+    ];
+    project.expect(
+        "SHOP_URL=x holdfast test --junit ours.xml pytest --junitxml own.xml --junitprefix py",
+        1,
+        &parts,
+    );
+    for file in ["ours.xml", "own.xml"] {
+        let parts = [
+            "REQ-17",
+            r#"<testsuite name="shop""#,
+            r#"classname="py.test_a""#,
+            r#"file="test_a.py" line="2""#,
+        ];
+        assert_has(&project.read(file), &parts);
+    }
+    project.expect("holdfast test --env SHOP_URL=x pytest --lf test_a.py", 0, &["\n1 passed in "]);
+}
+
+#[test]
+fn a_runner_that_ends_each_time_ends_the_run() {
+    let tests = |end: &str| {
+        format!(
+            r#"
+import os, pytest
+@pytest.fixture(scope="session")
+def database(): {end}
+@pytest.mark.parametrize("n", range(40))
+def test_reads(database, n): pass
+"#
+        )
+    };
+    let Some(project) = project(&[("test_a.py", &tests("pytest.exit('run make db', returncode=0)"))]) else {
+        return;
+    };
+    project.expect("holdfast test --junit out.xml pytest", 2, &["ended early: pytest.exit: run make db"]);
+    assert_has(&project.read("out.xml"), &["run make db"]);
+    project.write("test_a.py", &tests("os.write(2, b'no licence'); os._exit(9)"));
+    let output =
+        project.expect("holdfast test pytest -s", 1, &["it said last: no licence", "\n40 with an error in "]);
+    assert!(output.matches("they run again").count() < 7, "{output}");
+}
+
+#[test]
+fn output_beyond_the_limit_of_a_result_arrives() {
+    let tests = r#"
+import os, pytest
+@pytest.mark.parametrize("size", [12_000] * 60 + [600_000])
+def test_prints(size): print(os.urandom(size).hex(), "the end")
+"#;
+    let Some(project) = project(&[("test_a.py", tests)]) else { return };
+    project.expect(
+        "holdfast test pytest --junitxml out.xml -o junit_logging=system-out",
+        0,
+        &["\n61 passed in "],
+    );
+    let report = project.read("out.xml");
+    assert_eq!((report.matches("the end").count(), report.contains("cut")), (61, false));
 }

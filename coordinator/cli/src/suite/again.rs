@@ -6,6 +6,7 @@
 
 use api::run::TestOutcome;
 use coordinator_runners::{Listed, Runner};
+use std::collections::HashMap;
 
 /// How often tests are sent in vain.
 const MAX_VAIN: u32 = 3;
@@ -22,6 +23,8 @@ pub struct Batch {
     pub only: Vec<String>,
     /// How often they were sent without any verdict.
     pub in_vain: u32,
+    /// In a rerun, all tests of their group, which run with them.
+    pub whole_group: Vec<Listed>,
 }
 
 impl Batch {
@@ -37,6 +40,7 @@ impl Batch {
         is_lost: bool,
         runner: Runner,
         slots: usize,
+        groups: &HashMap<String, usize>,
     ) -> Option<Vec<Batch>> {
         let in_vain = if missing.len() < self.tests.len() { 0 } else { self.in_vain + 1 };
         let size = match missing.len() {
@@ -48,8 +52,28 @@ impl Batch {
             count if in_vain == 0 => count.div_ceil(slots.max(1)).max(MIN_TESTS),
             count => count,
         };
-        let part = |tests: &[Listed]| Batch { tests: tests.to_vec(), in_vain, ..self.clone() };
-        Some(missing.chunks(size).map(part).collect())
+        let mut parts: Vec<Vec<Listed>> = Vec::new();
+        let mut part_of_group = HashMap::new();
+        for test in missing {
+            let open = parts.len() - usize::from(parts.last().is_some_and(|part| part.len() < size));
+            let group = groups.get(&test.test).filter(|_| runner != Runner::Command);
+            let at = group.map_or(open, |group| *part_of_group.entry(group).or_insert(open));
+            parts.resize_with(parts.len().max(at + 1), Vec::new);
+            parts[at].push(test);
+        }
+        // A group can't be halved.
+        if in_vain >= MAX_VAIN && parts.len() == 1 {
+            return None;
+        }
+        let Batch { repeats, only, whole_group, .. } = self;
+        let part = |tests| Batch {
+            tests,
+            in_vain,
+            repeats: *repeats,
+            only: only.clone(),
+            whole_group: whole_group.clone(),
+        };
+        Some(parts.into_iter().map(part).collect())
     }
 }
 
@@ -69,16 +93,17 @@ mod tests {
     #[test]
     fn what_stood_behind_a_culprit_runs_again_on_all_slots() {
         let batch = batch(100);
-        let again = batch.again(batch.tests[20..].to_vec(), false, Runner::Pytest, 4).unwrap();
+        let again =
+            batch.again(batch.tests[20..].to_vec(), false, Runner::Pytest, 4, &HashMap::new()).unwrap();
         assert!(again.iter().all(|batch| batch.in_vain == 0));
         assert_eq!(sizes(Some(again)), [20, 20, 20, 20]);
-        assert_eq!(batch.again(Vec::new(), false, Runner::Pytest, 4), Some(Vec::new()));
+        assert_eq!(batch.again(Vec::new(), false, Runner::Pytest, 4, &HashMap::new()), Some(Vec::new()));
     }
 
     #[test]
     fn a_runner_that_never_begins_is_given_up_soon() {
         let (mut batch, mut starts) = (batch(100), 0);
-        while let Some(again) = batch.again(batch.tests.clone(), false, Runner::Pytest, 4) {
+        while let Some(again) = batch.again(batch.tests.clone(), false, Runner::Pytest, 4, &HashMap::new()) {
             (starts, batch) = (starts + again.len(), again[0].clone());
         }
         assert_eq!(starts, 2);
@@ -94,7 +119,7 @@ mod tests {
             if !batch.tests.iter().any(|test| test.test == "37") {
                 continue;
             }
-            match batch.again(batch.tests.clone(), true, Runner::Cargo, 2) {
+            match batch.again(batch.tests.clone(), true, Runner::Cargo, 2, &HashMap::new()) {
                 Some(again) => open.extend(again),
                 None => given_up.extend(batch.tests),
             }
@@ -104,9 +129,24 @@ mod tests {
     }
 
     #[test]
+    fn a_group_stays_whole_even_if_it_loses_its_workers() {
+        let mut batch = batch(60);
+        let groups = batch.tests.iter().map(|listed| (listed.test.clone(), 0)).collect();
+        assert_eq!(sizes(batch.again(batch.tests[1..].to_vec(), false, Runner::Pytest, 4, &groups)), [59]);
+        batch.in_vain = MAX_VAIN - 1;
+        assert_eq!(batch.again(batch.tests.clone(), true, Runner::Pytest, 4, &groups), None);
+    }
+
+    #[test]
     fn what_no_report_speaks_of_runs_alone() {
         let batch = batch(5);
-        assert_eq!(sizes(batch.again(batch.tests[2..].to_vec(), false, Runner::Command, 9)), [1, 1, 1]);
-        assert_eq!(sizes(batch.again(batch.tests.clone(), false, Runner::Command, 9)), [1; 5]);
+        assert_eq!(
+            sizes(batch.again(batch.tests[2..].to_vec(), false, Runner::Command, 9, &HashMap::new())),
+            [1, 1, 1]
+        );
+        assert_eq!(
+            sizes(batch.again(batch.tests.clone(), false, Runner::Command, 9, &HashMap::new())),
+            [1; 5]
+        );
     }
 }

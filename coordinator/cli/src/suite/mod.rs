@@ -10,6 +10,7 @@ mod again;
 mod history;
 pub mod origin;
 mod plan;
+mod replay;
 mod report;
 mod run;
 mod run_span;
@@ -25,7 +26,7 @@ use api::name::one_line;
 use api::run::{DEFAULT_GRACE_SECONDS, DEFAULT_STUCK_AFTER_SECONDS, NewRun, NotCollected, RunRecord};
 use api::task::MAX_PRIORITY;
 use client::Client;
-use coordinator_runners::{Listing, Runner, program};
+use coordinator_runners::{Controller, ListRequest, Listing, Runner, program};
 use history::History;
 use origin::{Choice, Origin, Repeated};
 use report::Report;
@@ -112,6 +113,7 @@ fn runner(text: &str) -> Result<Runner, String> {
 struct Known {
     listing: Listing,
     listed_in: Duration,
+    controller: Option<Controller>,
     history: History,
     project: String,
     /// Address of the runs' pages.
@@ -181,16 +183,13 @@ impl TestCommand {
         let (started_at, began) = (jiff::Timestamp::now(), Instant::now());
         let client = self.cluster.client()?;
         let mut run = self.begin(&client, &screen, cwd)?;
-        let known = tokio::select! {
+        let mut known = tokio::select! {
             biased;
             signal = &mut stop => return Err(CliError::CouldNotTell(format!("{signal} before any test ran"))),
             known = self.look(&mut run, cwd, &choice) => known?,
         };
-        let is_new = |path: &&PathBuf| !reports.iter().any(|file| file.path == **path) && !self.detach;
-        if let Some(path) = known.listing.junit.as_ref().filter(is_new) {
-            // As pytest does. Where that fails, so does the next step.
-            let _ = path.parent().map(std::fs::create_dir_all);
-            reports.push(ReportFile::open(path).await?);
+        if let Some(path) = known.listing.junit.as_ref().filter(|_| !self.detach) {
+            ReportFile::add_runners(path, reports).await?;
         }
         let mut report = Report::new(&known.listing);
         report.fails_on_flaky = self.fail_on_flaky;
@@ -206,26 +205,28 @@ impl TestCommand {
         screen.remark(&run.describe(&known.listing.tests, batches.len(), &known.history));
         known.say_what_to_know(&screen);
         if self.detach {
-            run.send_all(batches).await?;
+            run.send_all(&known.listing, batches).await?;
             record.end(None).await?;
             trace.end(&known.project, record.number, 0).await;
             return Ok(0);
         }
         screen.begin(known.listing.tests.len() as u64);
+        let following = async {
+            let ended = run.follow(&known.listing, batches, &mut report, known.controller.as_ref()).await;
+            replay::conclude(known.controller.as_mut(), ended, &mut report).await
+        };
         let ended = tokio::select! {
             biased;
             signal = &mut stop => Ended::Signal(signal),
             why = record.attend() => Ended::Cancelled(why),
-            ended = run.follow(&known.listing, batches, &mut report) => ended,
+            ended = following => ended,
             never = screen.break_silence() => match never {},
         };
-        let ended = finish(&record, ended, report.why_not_run()).await;
+        let ended = finish(&record, ended, &report).await;
         screen.end();
         let took = began.elapsed();
         let again = format!("holdfast runs retry {} --failed", record.number);
-        let has_document =
-            self.cluster.json || reports.iter().any(|file| file.report.is_on_standard_output());
-        let out = if has_document { print::say } else { print::out };
+        let out = self.printer(reports);
         let code = report.conclude(took, &ended, out);
         trace.end(&known.project, record.number, code).await;
         let hint = if code == 0 { String::new() } else { format!("      again: {again}") };
@@ -235,7 +236,7 @@ impl TestCommand {
         }
         let head = Head { run_id: &run.run_id, started_at, took };
         for file in reports.drain(..) {
-            file.finish(&head, &report, self.runner, &ended)?;
+            file.finish(&head, &report, self.runner, &known.listing, &ended)?;
         }
         if let Some(path) = &self.summary {
             let about = summary::About { number: record.number, page: page.as_deref(), took, again: &again };
@@ -243,6 +244,13 @@ impl TestCommand {
                 .map_err(|source| writing(path, source))?;
         }
         Ok(code)
+    }
+
+    /// Text for people goes to standard error if a document takes standard output.
+    fn printer(&self, reports: &[ReportFile]) -> fn(&str) {
+        let has_document =
+            self.cluster.json || reports.iter().any(|file| file.report.is_on_standard_output());
+        if has_document { print::say } else { print::out }
     }
 
     /// The variables that this command sets for the tests.
@@ -267,25 +275,36 @@ impl TestCommand {
     async fn look(&self, run: &mut Run<'_>, cwd: &Path, choice: &Choice) -> Result<Known, CliError> {
         let project = self.project.clone().unwrap_or_else(|| project_of(cwd));
         run.note_checkout();
-        let program = PathBuf::from(&run.program);
+        run.find_workers().await?;
+        let request = ListRequest {
+            program: PathBuf::from(&run.program),
+            arguments: self.arguments.clone(),
+            cwd: cwd.to_owned(),
+            variables: [replay::terminal_variables(), self.variables()].concat(),
+            slot_count: run.context.slot_count,
+            is_detached: self.detach,
+            is_partial: !choice.is_all(),
+        };
         let client = run.client;
-        let (listing, prepared, history, pages) = tokio::join!(
-            self.list(&program, cwd),
+        let (listing, (), history, pages) = tokio::join!(
+            self.list(request),
             run.prepare(),
             History::of(client, &project, self.runner),
             self.pages.find(client),
         );
-        let (mut listing, listed_in) = listing?;
-        prepared?;
+        let (mut listing, controller, listed_in) = listing?;
+        if let Some(controller) = &controller {
+            run.context.from_controller.clone_from(&controller.for_batches);
+        }
         run.leave_out_unable().await?;
         let history = if self.runner.finds_tests() { history.of_files(&listing.tests, cwd) } else { history };
         let gone = choice.gone(&listing.tests);
-        listing.tests = choice.pick(listing.tests, self.runner.finds_tests());
+        choice.apply(&mut listing, self.runner.finds_tests());
         if listing.tests.is_empty() && listing.broken.is_empty() {
             let which = if choice.is_all() { "no tests" } else { "none of these tests any more" };
             return Err(CliError::Usage(format!("{} found {which}", self.runner.name())));
         }
-        Ok(Known { listing, listed_in, history, project, pages, gone })
+        Ok(Known { listing, listed_in, controller, history, project, pages, gone })
     }
 
     /// What the cluster keeps of the run.
@@ -319,32 +338,27 @@ impl TestCommand {
     }
 
     /// The tests, and how long it took to list them.
-    async fn list(&self, program: &Path, cwd: &Path) -> Result<(Listing, Duration), CliError> {
-        let folder = tempfile::Builder::new().prefix("holdfast-list-").tempdir();
-        let folder =
-            folder.map_err(|source| CliError::Io { what: "making a temporary folder".into(), source })?;
-        let variables = self.variables();
-        let (runner, arguments) = (self.runner, self.arguments.clone());
-        let (program, cwd) = (program.to_owned(), cwd.to_owned());
-        let began = Instant::now();
-        let listing = tokio::task::spawn_blocking(move || {
-            runner.list(&program, &arguments, &cwd, folder.path(), variables)
-        })
-        .await;
-        let listing = listing.map_err(|e| CliError::Usage(e.to_string()))?;
-        Ok((listing.map_err(|e| CliError::Usage(e.to_string()))?, began.elapsed()))
+    async fn list(&self, request: ListRequest) -> Result<(Listing, Option<Controller>, Duration), CliError> {
+        let (runner, began) = (self.runner, Instant::now());
+        let listed = tokio::task::spawn_blocking(move || runner.list(&request)).await;
+        let listed = listed.map_err(|e| CliError::Usage(e.to_string()))?;
+        let (listing, controller) = listed.map_err(|e| CliError::Usage(e.to_string()))?;
+        Ok((listing, controller, began.elapsed()))
     }
 }
 
 /// Has the cluster end the run as it ended here. The process may be killed soon, so that takes a moment at most; what
 /// the cluster does not learn, it finds out by the client's silence.
-async fn finish(record: &StartedRun, ended: Ended, why_not_run: Option<String>) -> Ended {
+async fn finish(record: &StartedRun, ended: Ended, report: &Report) -> Ended {
+    let gate = report.gate.as_ref().map(|gate| gate.message.clone());
     let reason = match &ended {
         // The cluster has no verdict of what could not run; the run's page gives this reason.
-        Ended::Complete => why_not_run,
+        Ended::Complete => report.why_not_run().or(gate),
         Ended::Enough => Some("enough tests have failed".to_owned()),
         Ended::Signal(what) => Some(format!("its client was {what}")),
-        Ended::Cancelled(why) => Some(why.clone()),
+        Ended::ByTest(why) | Ended::Cancelled(why) => Some(why.clone()),
+
+        Ended::Unknown(_) if gate.is_some() => gate,
         Ended::Unknown(_) => return ended,
     };
     let _ = tokio::time::timeout(END_LIMIT, record.end(reason.as_deref())).await;
@@ -356,12 +370,24 @@ async fn finish(record: &StartedRun, ended: Ended, why_not_run: Option<String>) 
 struct ReportFile {
     path: PathBuf,
     report: Junit,
+    /// Whether the runner's own options ask for it.
+    is_runners: bool,
 }
 
 impl ReportFile {
     async fn open(path: &Path) -> Result<ReportFile, CliError> {
         let report = Junit::open(path).await.map_err(|source| writing(path, source))?;
-        Ok(ReportFile { path: path.to_owned(), report })
+        Ok(ReportFile { path: path.to_owned(), report, is_runners: false })
+    }
+
+    /// Adds the report that the runner's options ask for. It holds an error until the run has ended, like any other.
+    async fn add_runners(path: &Path, reports: &mut Vec<ReportFile>) -> Result<(), CliError> {
+        if !reports.iter().any(|file| file.path == path) {
+            // As pytest does. Where that fails, so does the next step.
+            let _ = path.parent().map(std::fs::create_dir_all);
+            reports.push(ReportFile { is_runners: true, ..ReportFile::open(path).await? });
+        }
+        Ok(())
     }
 
     fn finish(
@@ -369,9 +395,13 @@ impl ReportFile {
         head: &Head<'_>,
         report: &Report,
         runner: Runner,
+        listing: &Listing,
         ended: &Ended,
     ) -> Result<(), CliError> {
-        report.write_into(&mut self.report, runner, ended);
+        if self.is_runners && report.conclusion.as_ref().is_some_and(|conclusion| conclusion.wrote_junit) {
+            return Ok(());
+        }
+        report.write_into(&mut self.report, runner, listing, ended);
         self.report.finish(head).map_err(|source| writing(&self.path, source))
     }
 }

@@ -5,7 +5,7 @@ use super::history::listed_name;
 use crate::run_record::PagesArgs;
 use crate::{CliError, ClusterArgs};
 use api::run::MAX_ORIGIN_BYTES;
-use coordinator_runners::{Listed, Runner};
+use coordinator_runners::{Listed, Listing, Runner};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -53,9 +53,24 @@ impl Choice {
         gone
     }
 
+    /// Narrows a listing to the chosen tests and the rest of their groups.
+    pub fn apply(&self, listing: &mut Listing, has_files: bool) {
+        let Listing { tests, groups, .. } = listing;
+        let chosen = self.pick(tests.clone(), has_files);
+        if has_files {
+            *tests = chosen;
+            return;
+        }
+        let names: HashSet<String> = chosen.into_iter().map(|listed| listed.test).collect();
+        let wanted: HashSet<&usize> = names.iter().filter_map(|test| groups.get(test)).collect();
+        tests.retain(|Listed { test, .. }| {
+            names.contains(test) || groups.get(test).is_some_and(|group| wanted.contains(group))
+        });
+    }
+
     /// The chosen ones of a list. Where that names files, single tests of a file may be chosen: only their verdicts are
     /// wanted then.
-    pub fn pick(&self, tests: Vec<Listed>, has_files: bool) -> Vec<Listed> {
+    fn pick(&self, tests: Vec<Listed>, has_files: bool) -> Vec<Listed> {
         let is_wanted = |test: &String| {
             self.only.as_ref().is_none_or(|only| only.contains(test)) && !self.done.contains(test)
         };

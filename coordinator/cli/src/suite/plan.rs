@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 
 /// The most tests of one batch, and the most bytes of their names: its result, with a verdict for each, is one entry of
 /// the cluster's log.
-const MAX_TESTS: usize = 1_000;
+pub const MAX_TESTS: usize = 1_000;
 const MAX_NAME_BYTES: usize = 80 * 1024;
 /// The mean batch takes no longer than this, so that other runs get their turn soon, or than so many starts, so that
 /// starting does not take most of the time.
@@ -42,7 +42,7 @@ struct Piece {
 
 impl Piece {
     fn has_room(&self, other: &Piece) -> bool {
-        self.tests.len() + other.tests.len() <= MAX_TESTS && self.bytes + other.bytes <= MAX_NAME_BYTES
+        fits_one_batch(self.tests.len() + other.tests.len(), self.bytes + other.bytes)
     }
 
     fn add(&mut self, other: Piece) {
@@ -50,6 +50,10 @@ impl Piece {
         self.bytes += other.bytes;
         self.tests.extend(other.tests);
     }
+}
+
+pub fn fits_one_batch(tests: usize, name_bytes: usize) -> bool {
+    tests <= MAX_TESTS && name_bytes <= MAX_NAME_BYTES
 }
 
 /// The batches, longest first, each with the positions of its tests in `tests`.

@@ -6,7 +6,7 @@ use super::run::Ended;
 use crate::submit::screen::{Counts, Screen};
 use crate::{EXIT_NOT_SO, EXIT_UNKNOWN, print};
 use api::run::{TestOutcome, TestResult};
-use coordinator_runners::{Broken, Listed, Listing, Properties, Runner, Supplement, TestDetails};
+use coordinator_runners::{Broken, Conclusion, Listed, Listing, Properties, Runner, Supplement, TestDetails};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
@@ -55,13 +55,17 @@ pub struct Report {
     running: Tally,
     /// Entries of the listing that have no verdict yet.
     unanswered: HashSet<String>,
-    /// Tests that get no rerun: their runner gave them one, or the cluster knows only their file's verdict.
+    /// Tests that get no rerun: their runner gave them one, it would prove nothing, or the cluster knows only their file.
     settled: HashSet<String>,
     pub details: HashMap<String, TestDetails>,
     suites: BTreeMap<String, Properties>,
     /// Variables of this shell that failures mention, and that their workers lack.
     unset: BTreeSet<String>,
     pub fails_on_flaky: bool,
+    /// What fails the run although no test did.
+    pub gate: Option<Broken>,
+    /// pytest's own account of the run.
+    pub conclusion: Option<Conclusion>,
 }
 
 /// How many tests ended in which way. Each counts once.
@@ -136,6 +140,8 @@ impl Report {
             suites: BTreeMap::new(),
             unset: BTreeSet::new(),
             fails_on_flaky: false,
+            gate: None,
+            conclusion: None,
         }
     }
 
@@ -161,6 +167,7 @@ impl Report {
         if !is_repeat {
             self.details.extend(supplement.details);
             self.suites.extend(supplement.suites);
+            self.settled.extend(supplement.no_rerun);
         }
         let is_ours = |name: &String| !name.starts_with("HOLDFAST_") && std::env::var_os(name).is_some();
         self.unset.extend(supplement.unset.into_iter().filter(is_ours));
@@ -395,6 +402,7 @@ impl Report {
     pub fn is_green(&self) -> bool {
         let tally = self.tally();
         tally.failed + tally.errors + tally.not_collected + tally.not_run == 0
+            && self.gate.is_none()
             && !(self.fails_on_flaky && tally.flaky > 0)
     }
 
@@ -419,7 +427,10 @@ impl Report {
 
     /// Prints the end and gives the exit code.
     pub fn conclude(&self, took: Duration, ended: &Ended, out: fn(&str)) -> u8 {
-        self.print_outputs(out);
+        self.conclusion.iter().for_each(|conclusion| super::replay::show(conclusion, out));
+        if !self.conclusion.as_ref().is_some_and(|conclusion| conclusion.is_complete) {
+            self.print_outputs(out);
+        }
         for (message, count) in self.unnamed_causes() {
             out(&format!("{} failed with: {message}", print::counted(count, "test")));
         }
@@ -435,15 +446,17 @@ impl Report {
         if self.fails_on_flaky && self.running.flaky > 0 {
             print::say("flaky tests fail this run (--fail-on-flaky)");
         }
+        self.gate.iter().for_each(|gate| print::say(&gate.message));
         match ended {
             Ended::Complete => {}
+            Ended::ByTest(why) => print::say(&format!("ended early: {}", print::name(why))),
             Ended::Cancelled(why) => print::say(&format!("the run was cancelled: {}", print::visible(why))),
             Ended::Enough => print::say("ended early: enough tests have failed"),
             Ended::Signal(what) => print::say(&format!("{what}; what had not ended was cancelled")),
             Ended::Unknown(why) => print::say(&format!("the end of the run is unknown: {why}")),
         }
         match ended {
-            Ended::Signal(_) | Ended::Unknown(_) | Ended::Cancelled(_) => EXIT_UNKNOWN,
+            Ended::Signal(_) | Ended::Unknown(_) | Ended::ByTest(_) | Ended::Cancelled(_) => EXIT_UNKNOWN,
             Ended::Complete if self.is_green() => 0,
             Ended::Complete | Ended::Enough => EXIT_NOT_SO,
         }

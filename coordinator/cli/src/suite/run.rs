@@ -3,29 +3,30 @@
 //! What follows from a batch goes out while the others still run: its tests without a verdict ([`super::again`]), and the
 //! second try of those that failed.
 
+mod flow;
+
 use super::TestCommand;
 use super::again::Batch;
 use super::history::History;
 use super::plan::{Expected, plan};
-use super::report::{MAX_REPEATED, Report};
+use super::report::Report;
 use crate::submit::screen::Screen;
 use crate::submit::send::{self, Job};
 use crate::submit::waiting::Wanted;
-use crate::submit::watch::{End, Observer, Running, Stopped, Watch};
+use crate::submit::watch::{Stopped, Watch};
 use crate::{CliError, print};
-use api::run::{Checkout, TESTS, TestBatch, TestOutcome, TestResult};
-use api::task::{AttemptOutcome, MAX_PRIORITY, NewTask, Requirements, TaskRecord, TaskStanding, TaskState};
+use api::run::{Checkout, TESTS, TestBatch};
+use api::task::{MAX_PRIORITY, NewTask, Requirements, TaskRecord, TaskStanding, TaskState};
 use api::worker::{ID_LABEL, WorkerList, WorkerState, satisfies};
-use client::{Client, ClientError, Repeat};
-use coordinator_runners::{BatchContext, BatchReport, Listed, Listing, Runner, checkout};
+use client::{Client, Repeat};
+use coordinator_runners::{BatchContext, Controller, Listed, Listing, Runner, checkout};
+use flow::Flow;
 use futures_util::StreamExt;
 use serde_json::json;
 use serde_json::value::to_raw_value;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::{Duration, Instant};
 
-/// Batches in a row without any verdict that end a run: nothing works.
-const MAX_VAIN_BATCHES: usize = 20;
 /// How long a cluster that does not answer is asked to start a run.
 pub const GIVE_UP: Duration = Duration::from_secs(120);
 /// The same once tests run: without its client, the cluster would cancel the run when it is back.
@@ -64,6 +65,8 @@ pub struct Run<'a> {
     /// The files in it, where git knows them.
     pub checkout: Option<Checkout>,
     pub context: BatchContext,
+    /// The workers that had no free slot when they were found.
+    busy: HashSet<String>,
     requirements: Requirements,
     /// The client's name for it, with which its tasks begin.
     pub run_id: String,
@@ -94,6 +97,8 @@ pub enum Ended {
     Complete,
     /// Enough tests have failed.
     Enough,
+    /// A test ended it, as with `pytest.exit`: why.
+    ByTest(String),
     /// Somebody cancelled it: why.
     Cancelled(String),
     /// A signal ended it, in words.
@@ -122,6 +127,7 @@ impl<'a> Run<'a> {
             cwd,
             checkout: None,
             context: BatchContext::default(),
+            busy: HashSet::new(),
             requirements: Requirements { labels, ..Requirements::default() },
             run_id,
             number: 0,
@@ -161,6 +167,18 @@ impl<'a> Run<'a> {
             })
             .collect();
         let batches = plan(&expected, self.slots(), start_seconds);
+        let mut batch_of_group = BTreeMap::new();
+        let mut placed =
+            batches.iter().enumerate().flat_map(|(number, batch)| batch.iter().map(move |at| (number, *at)));
+        let is_apart = |(number, at): &(usize, usize)| {
+            expected[*at].group.is_some_and(|group| batch_of_group.entry(group).or_insert(*number) != number)
+        };
+        if let Some((_, at)) = placed.find(is_apart) {
+            let test = print::name(&tests[at].test);
+            self.screen.remark(&format!(
+                "the group of {test} is too large for one batch, so it runs in several processes"
+            ));
+        }
         batches.into_iter().map(|batch| batch.into_iter().map(|at| tests[at].clone()).collect()).collect()
     }
 
@@ -183,20 +201,40 @@ impl<'a> Run<'a> {
         format!("{tests} in {batches} on {workers} ({slots}){about}")
     }
 
-    /// Finds the workers, and has each look for the runner, and collect the suite, while it is listed here.
-    pub async fn prepare(&mut self) -> Result<(), CliError> {
-        let list: WorkerList = self.client.get("/api/workers").await?;
-        let able = list.workers.into_iter().filter(|worker| {
+    /// Finds the workers that can run the tests.
+    pub async fn find_workers(&mut self) -> Result<(), CliError> {
+        let WorkerList { mut workers, .. } = self.client.get("/api/workers").await?;
+        workers.retain(|worker| {
             matches!(worker.state, WorkerState::Active | WorkerState::Busy)
                 && worker.types.iter().any(|kind| kind == TESTS)
-                && satisfies(&self.requirements, &worker.labels, &worker.resources)
         });
-        let able: Vec<_> = able.collect();
-        let busy: Vec<bool> = able.iter().map(|worker| worker.state == WorkerState::Busy).collect();
-        self.workers = able.into_iter().map(|worker| (worker.worker_id, worker.slots as usize)).collect();
+        workers.sort_by(|a, b| a.worker_id.cmp(&b.worker_id));
+        // All workers count, whatever their labels, so that runs at the same time agree on the numbers of the slots.
+        let mut count = 0;
+        for worker in workers {
+            let numbers = count..count + u64::from(worker.slots);
+            count = numbers.end;
+            if satisfies(&self.requirements, &worker.labels, &worker.resources) {
+                if self.command.runner == Runner::Pytest && self.workers.len() < MAX_PREPARED {
+                    self.context.slots.insert(worker.worker_id.clone(), numbers);
+                }
+                self.busy.extend((worker.state == WorkerState::Busy).then(|| worker.worker_id.clone()));
+                self.workers.push((worker.worker_id, worker.slots as usize));
+            }
+        }
+        self.context.slot_count = count.max(self.slots() as u64);
+        Ok(())
+    }
+
+    /// Has each worker look for the runner, and collect the suite, while it is listed here.
+    pub async fn prepare(&mut self) {
         let task = |(number, (worker, _)): (usize, &(String, usize))| {
-            let mut job =
-                self.job(&format!("begin-{number}"), &Batch::default(), self.command.stuck_after_seconds);
+            let mut job = self.job(
+                &format!("begin-{number}"),
+                &Batch::default(),
+                &Listing::default(),
+                self.command.stuck_after_seconds,
+            );
             let mut requirements = self.requirements.clone();
             requirements.labels.insert(ID_LABEL.to_owned(), worker.clone());
             job.body.requirements = Some(requirements);
@@ -204,13 +242,16 @@ impl<'a> Run<'a> {
             job
         };
         let jobs: Vec<Job> = self.workers.iter().take(MAX_PREPARED).enumerate().map(task).collect();
-        let begun = jobs.iter().zip(self.names()).zip(busy);
+        let begun = jobs.iter().zip(self.names());
         self.begun = begun
-            .map(|((job, worker), is_busy)| Begun { task_id: job.task_id.clone(), worker, is_busy })
+            .map(|(job, worker)| Begun {
+                task_id: job.task_id.clone(),
+                is_busy: self.busy.contains(&worker),
+                worker,
+            })
             .collect();
         // It only saves time: whatever is wrong shows when the batches are sent.
         let _ = send::send(self.client, &jobs, PREPARE_LIMIT, &Screen::new(true)).await;
-        Ok(())
     }
 
     fn names(&self) -> Vec<String> {
@@ -267,9 +308,9 @@ impl<'a> Run<'a> {
     }
 
     /// Sends the batches and leaves them to the cluster.
-    pub async fn send_all(&mut self, plan: Vec<Vec<Listed>>) -> Result<(), CliError> {
+    pub async fn send_all(&mut self, listing: &Listing, plan: Vec<Vec<Listed>>) -> Result<(), CliError> {
         let limit = self.command.stuck_after_seconds;
-        let job = |(at, batch): (usize, &Batch)| self.job(&format!("{:05}", at + 1), batch, limit);
+        let job = |(at, batch): (usize, &Batch)| self.job(&format!("{:05}", at + 1), batch, listing, limit);
         let jobs: Vec<Job> = self.batches(plan).iter().enumerate().map(job).collect();
         let sent = send::send(&self.traced, &jobs, GIVE_UP, self.screen).await;
         sent.map(drop).map_err(|source| CliError::NotSubmitted {
@@ -280,7 +321,13 @@ impl<'a> Run<'a> {
     }
 
     /// Runs everything to its end.
-    pub async fn follow(&mut self, listing: &Listing, plan: Vec<Vec<Listed>>, report: &mut Report) -> Ended {
+    pub async fn follow(
+        &mut self,
+        listing: &Listing,
+        plan: Vec<Vec<Listed>>,
+        report: &mut Report,
+        controller: Option<&Controller>,
+    ) -> Ended {
         let wanted = Wanted { kind: TESTS.to_owned(), requirements: self.requirements.clone() };
         if self.command.fail_if_unplaceable
             && let Err(error) = wanted.is_offered(self.client).await
@@ -289,7 +336,7 @@ impl<'a> Run<'a> {
         }
         let mut watch =
             Watch::new(self.client, [], wanted, self.command.fail_if_unplaceable).of_run(self.number);
-        let mut flow = Flow::new(self, listing, report);
+        let mut flow = Flow::new(self, listing, report, controller);
         flow.next = self.batches(plan);
         loop {
             if let Err(error) = self.send(&mut watch, &mut flow).await {
@@ -303,6 +350,9 @@ impl<'a> Run<'a> {
                     return Ended::Unknown(format!("{error}; the cluster cancels the rest when it is back"));
                 }
                 Err(error) => return Ended::Unknown(error.to_string()),
+            }
+            if let Some(why) = flow.stop_reason.take() {
+                return Ended::ByTest(why);
             }
             if flow.has_enough_failures() {
                 return Ended::Enough;
@@ -326,18 +376,16 @@ impl<'a> Run<'a> {
 
     /// Sends what is next.
     async fn send(&mut self, watch: &mut Watch, flow: &mut Flow<'_>) -> Result<(), String> {
-        let batches = std::mem::take(&mut flow.next);
+        let batches = flow.take_ready();
         let first = flow.sent.len();
         let job = |(at, batch): (usize, &Batch)| {
-            let first_try = batch
-                .tests
-                .first()
-                .filter(|_| batch.repeats.is_some())
-                .map(|test| flow.report.seconds(&test.test));
+            let seconds =
+                batch.tests.iter().chain(&batch.whole_group).map(|test| flow.report.seconds(&test.test));
+            let first_try = seconds.reduce(f64::max).filter(|_| batch.repeats.is_some());
             let limit = first_try.map_or(self.command.stuck_after_seconds, |seconds| {
                 (3.0 * seconds).max(MIN_STUCK_SECONDS).min(self.command.stuck_after_seconds)
             });
-            self.job(&format!("{:05}", first + at + 1), batch, limit)
+            self.job(&format!("{:05}", first + at + 1), batch, flow.listing, limit)
         };
         let jobs: Vec<Job> = batches.iter().enumerate().map(job).collect();
         let ids = jobs.iter().map(|job| job.task_id.clone());
@@ -359,10 +407,10 @@ impl<'a> Run<'a> {
         bound
     }
 
-    fn job(&self, name: &str, batch: &Batch, stuck_after_seconds: f64) -> Job {
+    fn job(&self, name: &str, batch: &Batch, listing: &Listing, stuck_after_seconds: f64) -> Job {
         let task_id = format!("{}-{name}", self.run_id);
         let of_shell = |name: &&str| Some(((*name).to_owned(), std::env::var(name).ok()?));
-        let given = self.command.variables().into_iter().chain([self.context.variable()]);
+        let given = self.command.variables().into_iter().chain([self.context_of(batch, listing).variable()]);
         let has_places = batch.tests.iter().any(|listed| listed.place != listed.test);
         let config = TestBatch {
             runner: self.command.runner.name().to_owned(),
@@ -398,6 +446,21 @@ impl<'a> Run<'a> {
         Job { task_id, line: String::new(), body }
     }
 
+    fn context_of(&self, batch: &Batch, listing: &Listing) -> BatchContext {
+        let mut context = self.context.clone();
+        if batch.tests.is_empty() {
+            context.slots.clear();
+        } else if self.command.runner == Runner::Pytest {
+            let tests = if batch.whole_group.is_empty() { &batch.tests } else { &batch.whole_group };
+            let traits = |Listed { test, .. }: &Listed| {
+                (listing.identities.get(test).cloned().unwrap_or_default(), listing.groups.get(test).copied())
+            };
+            context.traits = tests.iter().map(traits).collect();
+            context.whole_group.clone_from(&batch.whole_group);
+        }
+        context
+    }
+
     /// Each worker carries its id as a label.
     fn requirements_of(&self, batch: &Batch) -> Requirements {
         let label = |id: &String| BTreeMap::from([(ID_LABEL.to_owned(), id.clone())]);
@@ -410,199 +473,5 @@ async fn cancel(client: &Client, task_id: &str) {
     let path = format!("/api/tasks/{}/cancel", coordinator_worker::path_segment(task_id));
     if let Err(error) = client.post::<_, TaskStanding>(&path, &json!({}), Repeat::Idempotent).await {
         tracing::debug!(%error, task_id, "the task was not cancelled");
-    }
-}
-
-/// What is known while batches run, and what follows from it.
-struct Flow<'a> {
-    screen: &'a Screen,
-    runner: Runner,
-    slots: usize,
-    report: &'a mut Report,
-    listing: &'a Listing,
-    /// By their number; none where it has ended.
-    sent: Vec<Option<Batch>>,
-    next: Vec<Batch>,
-    vain_in_a_row: usize,
-    is_cancelled: bool,
-    /// The workers that batches wait for are gone or busy for long.
-    is_stalled: bool,
-    /// Those of them that were cancelled for that, to run anywhere.
-    freed: BTreeSet<usize>,
-    /// The workers that can run the tests, and whether there are others, which can't.
-    workers: Vec<String>,
-    is_choosy: bool,
-    why_idle: Option<String>,
-}
-
-impl<'a> Flow<'a> {
-    fn new(run: &Run<'a>, listing: &'a Listing, report: &'a mut Report) -> Flow<'a> {
-        Flow {
-            screen: run.screen,
-            runner: run.command.runner,
-            slots: run.slots(),
-            report,
-            listing,
-            sent: Vec::new(),
-            next: Vec::new(),
-            vain_in_a_row: 0,
-            is_cancelled: false,
-            is_stalled: false,
-            freed: BTreeSet::new(),
-            workers: run.names(),
-            is_choosy: run.is_choosy,
-            why_idle: None,
-        }
-    }
-
-    fn has_enough_failures(&self) -> bool {
-        self.listing.max_failures > 0 && self.report.failed() >= self.listing.max_failures
-    }
-
-    /// These batches may run anywhere: the workers that they waited for are not to be counted on.
-    fn free(&mut self, freed: BTreeSet<usize>) {
-        let waited_for = freed.iter().filter_map(|number| self.sent[*number].as_ref());
-        let absent: HashSet<&String> = waited_for.flat_map(|batch| &batch.only).collect();
-        self.workers.retain(|worker| !absent.contains(worker));
-        self.freed.extend(freed);
-    }
-
-    fn is_bound(&self, number: usize) -> bool {
-        self.sent.get(number).and_then(Option::as_ref).is_some_and(|batch| !batch.only.is_empty())
-    }
-
-    /// A second try goes to another worker where there is one.
-    fn others(&self, worker: &str) -> Vec<String> {
-        let others: Vec<String> =
-            self.workers.iter().filter(|id| *id != worker).take(MAX_NAMED).cloned().collect();
-        if others.is_empty() { self.able() } else { others }
-    }
-
-    /// Whoever can run the tests; none are named where that is everybody.
-    fn able(&self) -> Vec<String> {
-        if self.is_choosy { self.workers.iter().take(MAX_NAMED).cloned().collect() } else { Vec::new() }
-    }
-
-    /// These failed tests run once more, each by itself unless they are very many. The worker of each stands beside it.
-    fn repeat(&mut self, failed: BTreeMap<String, String>) {
-        if failed.is_empty() || self.has_enough_failures() {
-            return;
-        }
-        // To run a test of a file again, the whole file runs again: once for all of them.
-        let has_files = self.runner.finds_tests();
-        let mut alike: BTreeMap<(&str, TestOutcome, &str), Vec<Listed>> = BTreeMap::new();
-        for Listed { test, place } in &self.listing.tests {
-            let file = if has_files { place.as_str() } else { "" };
-            for test in self.report.tests_of(test) {
-                if let (Some(worker), Some(outcome)) = (failed.get(test), self.report.outcome(test)) {
-                    let test = Listed { test: test.to_owned(), place: place.clone() };
-                    alike.entry((worker, outcome, file)).or_default().push(test);
-                }
-            }
-        }
-        let size = if has_files { failed.len() } else { failed.len().div_ceil(MAX_REPEATED) };
-        for ((worker, outcome, _), tests) in alike {
-            let others = self.others(worker);
-            let batch = |tests: &[Listed]| Batch {
-                tests: tests.to_vec(),
-                repeats: Some(outcome),
-                only: others.clone(),
-                in_vain: 0,
-            };
-            self.next.extend(tests.chunks(size).map(batch));
-        }
-    }
-
-    fn take(&mut self, batch: &Batch, task: TaskRecord) {
-        let worker = task.worker_id.clone().unwrap_or_default();
-        let result = task.result.as_ref().and_then(|text| BatchReport::decode(text.get()));
-        let last = task.attempts.last().and_then(|attempt| attempt.outcome);
-        let is_lost = matches!(last, Some(AttemptOutcome::LeaseExpired | AttemptOutcome::TimedOut));
-        let error = match &result {
-            Some(report) => report.result.error.clone(),
-            None => Some(task.error.unwrap_or_else(|| format!("the batch was {}", task.state))),
-        };
-        let BatchReport { result, supplement } = result.unwrap_or_default();
-        let verdicts = result.tests;
-        let asked: HashSet<&str> = batch.tests.iter().map(|test| test.test.as_str()).collect();
-        let answered =
-            |verdict: &TestResult| verdict.asked_as(|name| asked.contains(name)).map(str::to_owned);
-        let seen: HashSet<String> = verdicts.iter().filter_map(answered).collect();
-        // A command without a report gives verdicts only when its tests run alone.
-        let may_be_silent =
-            (self.runner == Runner::Command && batch.tests.len() > 1) || batch.repeats.is_some();
-        self.vain_in_a_row =
-            if seen.is_empty() { self.vain_in_a_row + usize::from(!may_be_silent) } else { 0 };
-        self.report.take_batch(verdicts, supplement, &worker, batch.repeats.is_some(), self.screen);
-        let new = self.report.new_causes();
-        self.repeat(new);
-        let Some(error) = error.filter(|_| !self.has_enough_failures()) else { return };
-        let missing: Vec<Listed> =
-            batch.tests.iter().filter(|test| !seen.contains(&test.test)).cloned().collect();
-        if missing.is_empty() {
-            // All have a verdict, and their runner ended with an error all the same.
-            if batch.repeats.is_none() {
-                self.report.blame_runner(self.runner, &error, self.screen);
-            }
-            return;
-        }
-        let again = batch.again(missing.clone(), is_lost, self.runner, self.slots);
-        match again.filter(|_| self.vain_in_a_row < MAX_VAIN_BATCHES) {
-            Some(again) => {
-                let place = if worker.is_empty() { String::new() } else { format!("{worker}: ") };
-                self.screen.remark(&format!("{place}{}; they run again", print::name(&error)));
-                self.next.extend(again);
-            }
-            // A test that failed keeps its first verdict.
-            None if batch.repeats.is_some() => {}
-            None => self.report.give_up(&missing, coordinator_runners::cause(&error), self.screen),
-        }
-    }
-}
-
-impl Observer for Flow<'_> {
-    fn ended(&mut self, number: usize, end: End) {
-        let Some(batch) = self.sent.get_mut(number).and_then(Option::take) else { return };
-        match end {
-            End::Final(task) if task.state == TaskState::Cancelled && self.freed.contains(&number) => {
-                self.next.push(Batch { only: self.able(), ..batch });
-            }
-            End::Final(task) if task.state == TaskState::Cancelled => self.is_cancelled = true,
-            End::Final(task) => self.take(&batch, task),
-            End::NotThere => {
-                let again = batch.again(batch.tests.clone(), false, self.runner, self.slots);
-                let why = "the cluster does not know its task any more";
-                match again {
-                    Some(again) => self.next.extend(again),
-                    None => self.report.give_up(&batch.tests, why, self.screen),
-                }
-            }
-        }
-        self.screen.progress(&self.report.counts());
-    }
-
-    fn looked(&mut self, running: &Running, why: Option<&str>) {
-        let progress = self.report.counts().progress();
-        let idle = why.map(|why| format!("nothing starts: {}", print::visible(why)));
-        self.screen.doing(match &idle {
-            Some(idle) => format!("{progress}; {idle}"),
-            None => format!("{progress}; {} running", print::counted_as(running.len(), "batch", "batches")),
-        });
-        self.is_stalled = idle.is_some() && (0..self.sent.len()).any(|number| self.is_bound(number));
-        if let Some(idle) = idle.filter(|_| !self.is_stalled && self.why_idle.as_deref() != why) {
-            self.screen.remark(&idle);
-        }
-        self.why_idle = why.map(str::to_owned);
-    }
-
-    fn unreachable(&mut self, silent_for: Duration, error: &ClientError) {
-        let left = print::duration(GIVE_UP_RUNNING.saturating_sub(silent_for));
-        self.screen.doing(format!(
-            "paused: the cluster has no leader or can't be reached; still trying for {left}: {error}"
-        ));
-    }
-
-    fn is_enough(&self) -> bool {
-        !self.next.is_empty() || self.is_stalled || self.is_cancelled || self.has_enough_failures()
     }
 }

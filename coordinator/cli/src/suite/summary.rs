@@ -52,6 +52,7 @@ pub fn markdown(report: &Report, about: &About<'_>) -> String {
     if failures.len() > MAX_FAILURES {
         let _ = writeln!(text, "and {} more failures\n", failures.len() - MAX_FAILURES);
     }
+    list(&mut text, "The whole run", report.gate.iter().map(|gate| gate.message.as_str()));
     list(&mut text, "Flaky", report.flaky());
     list(&mut text, "Not collected", report.not_collected());
     text

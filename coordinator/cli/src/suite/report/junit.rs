@@ -3,18 +3,18 @@
 use super::{Ended, Report, Seen};
 use crate::submit::junit::{Junit, Outcome, Test};
 use api::run::TestOutcome;
-use coordinator_runners::Runner;
+use coordinator_runners::{Listing, Runner, TestDetails};
 
 impl Report {
     /// Writes every test into a JUnit report, under the runner's own names.
-    pub fn write_into(&self, junit: &mut Junit, runner: Runner, ended: &Ended) {
+    pub fn write_into(&self, junit: &mut Junit, runner: Runner, listing: &Listing, ended: &Ended) {
         // It may have run: the verdicts of a batch come when all of it has ended.
         let no_result = match ended {
             Ended::Complete => "no result".to_owned(),
             Ended::Enough => "no result: enough other tests had failed".to_owned(),
             Ended::Signal(what) => format!("no result: the run was {what}"),
             Ended::Cancelled(why) => format!("no result: the run was cancelled: {why}"),
-            Ended::Unknown(why) => format!("no result: {why}"),
+            Ended::ByTest(why) | Ended::Unknown(why) => format!("no result: {why}"),
         };
         junit.suites.clone_from(&self.suites);
         let mut count = 0;
@@ -24,9 +24,11 @@ impl Report {
             let mut details = self.details.get(test).cloned().unwrap_or_default();
             if runner == Runner::Nextest {
                 details.suite.clone_from(&class);
+            } else if details.suite.is_empty() {
+                details.suite.clone_from(&listing.suite);
             }
             let test = Test {
-                class,
+                class: listing.class_prefix.iter().fold(class, |class, prefix| format!("{prefix}.{class}")),
                 name: &name,
                 seconds: result.map_or(0.0, |result| result.seconds),
                 outcome: seen.map_or(Outcome::Error("not_run"), |seen| self.junit_outcome(seen)),
@@ -40,6 +42,8 @@ impl Report {
             count += 1;
         }
         let others = self.broken.iter().map(|broken| (broken, "not_collected"));
+        let others = others.chain(self.gate.iter().map(|gate| (gate, "gate")));
+        let details = TestDetails { suite: listing.suite.clone(), ..TestDetails::default() };
         for (number, (broken, kind)) in others.enumerate() {
             let test = Test {
                 class: runner.name().to_owned(),
@@ -50,7 +54,7 @@ impl Report {
                 text: &broken.output,
                 out: "",
                 err: "",
-                details: None,
+                details: Some(&details),
             };
             junit.add_test(count + number, &test);
         }

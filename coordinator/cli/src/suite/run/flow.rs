@@ -1,0 +1,297 @@
+//! What follows from each batch that ends: its verdicts, reruns of its failures, and batches for the tests that it left.
+
+use super::{GIVE_UP_RUNNING, MAX_NAMED, Run};
+use crate::print;
+use crate::submit::screen::Screen;
+use crate::submit::watch::{End, Observer, Running};
+use crate::suite::again::Batch;
+use crate::suite::plan::{MAX_TESTS, fits_one_batch};
+use crate::suite::report::{MAX_REPEATED, Report};
+use api::run::{TestOutcome, TestResult};
+use api::task::{AttemptOutcome, TaskRecord, TaskState};
+use client::ClientError;
+use coordinator_runners::{BatchReport, Controller, Listed, Listing, RUNNER_ENDED, Runner, Supplement};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::time::Duration;
+
+/// Batches in a row without any verdict that end a run: nothing works.
+const MAX_VAIN_BATCHES: usize = 20;
+/// If no test has passed and this many starts have died in their first test, so will the others.
+const MAX_DEAD_STARTS: usize = 6;
+
+/// What is known while batches run, and what follows from it.
+pub struct Flow<'a> {
+    screen: &'a Screen,
+    runner: Runner,
+    slots: usize,
+    pub report: &'a mut Report,
+    pub listing: &'a Listing,
+    /// By their number; none where it has ended.
+    pub sent: Vec<Option<Batch>>,
+    pub next: Vec<Batch>,
+    vain_in_a_row: usize,
+    pub is_cancelled: bool,
+    /// The workers that batches wait for are gone or busy for long.
+    pub is_stalled: bool,
+    /// Those of them that were cancelled for that, to run anywhere.
+    freed: BTreeSet<usize>,
+    /// The workers that can run the tests, and whether there are others, which can't.
+    workers: Vec<String>,
+    is_choosy: bool,
+    why_idle: Option<String>,
+    controller: Option<&'a Controller>,
+    /// The groups of the batches that are out, and the batches that wait for one of them.
+    busy_groups: HashSet<usize>,
+    waiting: Vec<Batch>,
+    dead_starts: usize,
+    pub stop_reason: Option<String>,
+}
+
+impl<'a> Flow<'a> {
+    pub fn new(
+        run: &Run<'a>,
+        listing: &'a Listing,
+        report: &'a mut Report,
+        controller: Option<&'a Controller>,
+    ) -> Flow<'a> {
+        Flow {
+            screen: run.screen,
+            runner: run.command.runner,
+            slots: run.slots(),
+            report,
+            listing,
+            sent: Vec::new(),
+            next: Vec::new(),
+            vain_in_a_row: 0,
+            is_cancelled: false,
+            is_stalled: false,
+            freed: BTreeSet::new(),
+            workers: run.names(),
+            is_choosy: run.is_choosy,
+            why_idle: None,
+            controller,
+            busy_groups: HashSet::new(),
+            waiting: Vec::new(),
+            dead_starts: 0,
+            stop_reason: None,
+        }
+    }
+
+    fn groups_of(&self, batch: &Batch) -> HashSet<usize> {
+        batch.tests.iter().filter_map(|listed| self.listing.groups.get(&listed.test)).copied().collect()
+    }
+
+    /// The batches to send now. Tests of one group never run in two batches at once.
+    pub fn take_ready(&mut self) -> Vec<Batch> {
+        let mut ready = Vec::new();
+        for batch in std::mem::take(&mut self.next) {
+            let groups = self.groups_of(&batch);
+            if groups.is_disjoint(&self.busy_groups) {
+                self.busy_groups.extend(groups);
+                ready.push(batch);
+            } else {
+                self.waiting.push(batch);
+            }
+        }
+        ready
+    }
+
+    pub fn has_enough_failures(&self) -> bool {
+        self.listing.max_failures > 0 && self.report.failed() >= self.listing.max_failures
+    }
+
+    /// These batches may run anywhere: the workers that they waited for are not to be counted on.
+    pub fn free(&mut self, freed: BTreeSet<usize>) {
+        let waited_for = freed.iter().filter_map(|number| self.sent[*number].as_ref());
+        let absent: HashSet<&String> = waited_for.flat_map(|batch| &batch.only).collect();
+        self.workers.retain(|worker| !absent.contains(worker));
+        self.freed.extend(freed);
+    }
+
+    pub fn is_bound(&self, number: usize) -> bool {
+        self.sent.get(number).and_then(Option::as_ref).is_some_and(|batch| !batch.only.is_empty())
+    }
+
+    /// A second try goes to another worker where there is one.
+    fn others(&self, worker: &str) -> Vec<String> {
+        let others: Vec<String> =
+            self.workers.iter().filter(|id| *id != worker).take(MAX_NAMED).cloned().collect();
+        if others.is_empty() { self.able() } else { others }
+    }
+
+    /// Whoever can run the tests; none are named where that is everybody.
+    fn able(&self) -> Vec<String> {
+        if self.is_choosy { self.workers.iter().take(MAX_NAMED).cloned().collect() } else { Vec::new() }
+    }
+
+    /// These failed tests run once more, each by itself unless they are very many. The worker of each stands beside it.
+    pub fn repeat(&mut self, failed: BTreeMap<String, String>) {
+        if failed.is_empty() || self.has_enough_failures() {
+            return;
+        }
+        // To run a test of a file again, the whole file runs again: once for all of them.
+        let has_files = self.runner.finds_tests();
+        let mut alike: BTreeMap<(&str, TestOutcome, &str, Option<usize>), Vec<Listed>> = BTreeMap::new();
+        let mut members: HashMap<Option<usize>, Vec<Listed>> = HashMap::new();
+        for listed @ Listed { test, place } in &self.listing.tests {
+            let group = self.listing.groups.get(test).copied();
+            if group.is_some() {
+                members.entry(group).or_default().push(listed.clone());
+            }
+            let file = if has_files { place.as_str() } else { "" };
+            for test in self.report.tests_of(test) {
+                if let (Some(worker), Some(outcome)) = (failed.get(test), self.report.outcome(test)) {
+                    let test = Listed { test: test.to_owned(), place: place.clone() };
+                    alike.entry((worker, outcome, file, group)).or_default().push(test);
+                }
+            }
+        }
+        let size = if has_files { failed.len() } else { failed.len().div_ceil(MAX_REPEATED) }.min(MAX_TESTS);
+        for ((worker, outcome, _, group), tests) in alike {
+            let whole_group = members.get(&group).map_or(&[][..], Vec::as_slice);
+            // Without its whole group, a pass would prove nothing.
+            if !fits_one_batch(whole_group.len(), whole_group.iter().map(|listed| listed.test.len()).sum()) {
+                continue;
+            }
+            let others = self.others(worker);
+            let batch = |tests: &[Listed]| Batch {
+                tests: tests.to_vec(),
+                repeats: Some(outcome),
+                only: others.clone(),
+                in_vain: 0,
+                whole_group: whole_group.to_vec(),
+            };
+            self.next.extend(tests.chunks(size.max(whole_group.len())).map(batch));
+        }
+    }
+
+    fn take_verdicts(
+        &mut self,
+        verdicts: Vec<TestResult>,
+        mut supplement: Supplement,
+        worker: &str,
+        is_rerun: bool,
+    ) {
+        // With --fail-on-flaky, pytest's reports keep the failure.
+        if let Some(controller) = self.controller.filter(|_| !(is_rerun && self.report.fails_on_flaky)) {
+            controller.replay(&supplement.recording, &verdicts, is_rerun);
+        }
+        if !is_rerun {
+            self.stop_reason = self.stop_reason.take().or(supplement.stop_reason.take());
+            let died =
+                |test: &TestResult| test.message.as_ref().is_some_and(|why| why.starts_with(RUNNER_ENDED));
+            self.dead_starts += usize::from(verdicts.first().is_some_and(died));
+            if let Some(why) = &supplement.runner_failure {
+                self.report.blame_runner(self.runner, why, self.screen);
+            }
+        }
+        self.report.take_batch(verdicts, supplement, worker, is_rerun, self.screen);
+    }
+
+    fn take(&mut self, batch: &Batch, task: TaskRecord) {
+        let worker = task.worker_id.clone().unwrap_or_default();
+        let result = task.result.as_ref().and_then(|text| BatchReport::decode(text.get()));
+        let last = task.attempts.last().and_then(|attempt| attempt.outcome);
+        let is_lost = matches!(last, Some(AttemptOutcome::LeaseExpired | AttemptOutcome::TimedOut));
+        let error = match &result {
+            Some(report) => report.result.error.clone(),
+            None => Some(task.error.unwrap_or_else(|| format!("the batch was {}", task.state))),
+        };
+        let BatchReport { result, supplement } = result.unwrap_or_default();
+        let verdicts = result.tests;
+        let asked: HashSet<&str> = batch.tests.iter().map(|test| test.test.as_str()).collect();
+        let answered =
+            |verdict: &TestResult| verdict.asked_as(|name| asked.contains(name)).map(str::to_owned);
+        let seen: HashSet<String> = verdicts.iter().filter_map(answered).collect();
+        // A command without a report gives verdicts only when its tests run alone.
+        let may_be_silent =
+            (self.runner == Runner::Command && batch.tests.len() > 1) || batch.repeats.is_some();
+        self.vain_in_a_row =
+            if seen.is_empty() { self.vain_in_a_row + usize::from(!may_be_silent) } else { 0 };
+        let has_deferred = supplement.has_deferred;
+        self.take_verdicts(verdicts, supplement, &worker, batch.repeats.is_some());
+        let new = self.report.new_causes();
+        self.repeat(new);
+        let Some(error) = error.filter(|_| !self.has_enough_failures() && self.stop_reason.is_none()) else {
+            return;
+        };
+        let missing: Vec<Listed> =
+            batch.tests.iter().filter(|test| !seen.contains(&test.test)).cloned().collect();
+        if missing.is_empty() {
+            // All have a verdict, and their runner ended with an error all the same.
+            if batch.repeats.is_none() {
+                self.report.blame_runner(self.runner, &error, self.screen);
+            }
+            return;
+        }
+        let again = batch.again(missing.clone(), is_lost, self.runner, self.slots, &self.listing.groups);
+        let always_dies = self.dead_starts >= MAX_DEAD_STARTS && self.report.counts().passed == 0;
+        match again.filter(|_| self.vain_in_a_row < MAX_VAIN_BATCHES && !always_dies) {
+            Some(again) if has_deferred => self.next.extend(again),
+            Some(again) => {
+                let place = if worker.is_empty() { String::new() } else { format!("{worker}: ") };
+                self.screen.remark(&format!("{place}{}; they run again", print::name(&error)));
+                self.next.extend(again);
+            }
+            // A test that failed keeps its first verdict.
+            None if batch.repeats.is_some() => {}
+            None => self.report.give_up(&missing, coordinator_runners::cause(&error), self.screen),
+        }
+    }
+}
+
+impl Observer for Flow<'_> {
+    fn ended(&mut self, number: usize, end: End) {
+        let Some(batch) = self.sent.get_mut(number).and_then(Option::take) else { return };
+        for group in self.groups_of(&batch) {
+            self.busy_groups.remove(&group);
+        }
+        match end {
+            End::Final(task) if task.state == TaskState::Cancelled && self.freed.contains(&number) => {
+                self.next.push(Batch { only: self.able(), ..batch });
+            }
+            End::Final(task) if task.state == TaskState::Cancelled => self.is_cancelled = true,
+            End::Final(task) => self.take(&batch, task),
+            End::NotThere => {
+                let again =
+                    batch.again(batch.tests.clone(), false, self.runner, self.slots, &self.listing.groups);
+                let why = "the cluster does not know its task any more";
+                match again {
+                    Some(again) => self.next.extend(again),
+                    None => self.report.give_up(&batch.tests, why, self.screen),
+                }
+            }
+        }
+        self.next.append(&mut self.waiting);
+        self.screen.progress(&self.report.counts());
+    }
+
+    fn looked(&mut self, running: &Running, why: Option<&str>) {
+        let progress = self.report.counts().progress();
+        let idle = why.map(|why| format!("nothing starts: {}", print::visible(why)));
+        self.screen.doing(match &idle {
+            Some(idle) => format!("{progress}; {idle}"),
+            None => format!("{progress}; {} running", print::counted_as(running.len(), "batch", "batches")),
+        });
+        self.is_stalled = idle.is_some() && (0..self.sent.len()).any(|number| self.is_bound(number));
+        if let Some(idle) = idle.filter(|_| !self.is_stalled && self.why_idle.as_deref() != why) {
+            self.screen.remark(&idle);
+        }
+        self.why_idle = why.map(str::to_owned);
+    }
+
+    fn unreachable(&mut self, silent_for: Duration, error: &ClientError) {
+        let left = print::duration(GIVE_UP_RUNNING.saturating_sub(silent_for));
+        self.screen.doing(format!(
+            "paused: the cluster has no leader or can't be reached; still trying for {left}: {error}"
+        ));
+    }
+
+    fn is_enough(&self) -> bool {
+        !self.next.is_empty()
+            || self.is_stalled
+            || self.stop_reason.is_some()
+            || self.is_cancelled
+            || self.has_enough_failures()
+    }
+}

@@ -1,0 +1,37 @@
+"""Runs a pytest suite through Holdfast, in the roles that projects and plugins know from pytest-xdist.
+
+The process on the client lists the tests and stays alive as the `controller`. Each `batch` looks like an xdist worker
+and records pytest's reports, which the controller replays. pytest, its configuration and its plugins are the user's.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+from typing import Any
+
+
+def pytest_addoption(pluginmanager: Any) -> None:
+    """Takes the role that the job names. This is the first hook, so no conftest has been imported yet."""
+    with open(os.environ.pop("HOLDFAST_PYTEST"), encoding="utf-8") as file:
+        job = json.load(file)
+    # The tests get the environment that pytest has without us.
+    sys.path[:] = [path for path in sys.path if path != job["folder"]]
+    if job["python_path"] is None:
+        os.environ.pop("PYTHONPATH", None)
+    else:
+        os.environ["PYTHONPATH"] = job["python_path"]
+
+    if job["role"] == "controller":
+        from .controller import Controller
+
+        pluginmanager.register(Controller(job))
+    elif job["role"] == "shared":
+        from .sharing import SharedCollection
+
+        pluginmanager.register(SharedCollection(job))
+    else:
+        from .batch import Batch
+
+        pluginmanager.register(Batch(job))

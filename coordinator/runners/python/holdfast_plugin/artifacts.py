@@ -1,0 +1,102 @@
+"""Files that belong to the whole run: coverage data, the log file, Allure results and the temporary folder.
+
+A batch writes the first three into its own folder and records them. The controller puts them where the user asked.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import shutil
+import tempfile
+from pathlib import Path
+from typing import Any
+
+from .wire import Recording
+
+KEPT_TEMPORARY_FOLDERS = 3
+
+
+def override(options: Any, **values: Any) -> None:
+    """Sets those of the options that this pytest and its plugins have."""
+    for name, value in values.items():
+        if hasattr(options, name):
+            setattr(options, name, value)
+
+
+def without_xdist(options: Any) -> None:
+    override(options, numprocesses=None, maxprocesses=None, distload=False, dist="no", tx=[], looponfail=False)
+
+
+def coverage_of(config: Any) -> Any:
+    return getattr(config.pluginmanager.get_plugin("_cov"), "cov_controller", None)
+
+
+def expect_partial_coverage(config: Any) -> None:
+    if coverage_of(config):
+        override(coverage_of(config).cov, _warn_no_data=False, _warn_unimported_source=False)
+
+
+def log_file(config: Any) -> Any:
+    return hasattr(config.option, "log_file") and (config.option.log_file or config.getini("log_file"))
+
+
+class BatchFiles:
+    def __init__(self, config: Any, folder: str) -> None:
+        self.log = Path(folder, "log") if log_file(config) else None
+        self.allure = Path(folder, "allure") if getattr(config.option, "allure_report_dir", None) else None
+        self.log_offset = 0
+        override(config.option, log_file=self.log and str(self.log), allure_report_dir=self.allure and str(self.allure))
+
+    def record_new(self, recording: Recording) -> None:
+        if self.log and self.log.exists():
+            with self.log.open("rb") as file:
+                file.seek(self.log_offset)
+                lines = file.read()
+            self.log_offset += len(lines)
+            if lines:
+                recording.add("log", lines.decode("utf-8", "replace"))
+        for result in list(self.allure.glob("*")) if self.allure else ():
+            recording.add("allure", [result.name, result.read_bytes()])
+            result.unlink()
+
+
+def restore(config: Any, kind: str, content: Any) -> None:
+    """Adds a batch's file to those of the controller."""
+    if kind == "log":
+        config.pluginmanager.get_plugin("logging-plugin").log_file_handler.stream.write(content)
+    elif kind == "allure":
+        folder = Path(config.invocation_params.dir, config.option.allure_report_dir)
+        folder.joinpath(os.path.basename(content[0])).write_bytes(content[1])
+    elif kind == "coverage" and coverage_of(config):
+        Path(f"{coverage_of(config).combining_cov.config.data_file}.{os.urandom(8).hex()}").write_bytes(content)
+
+
+def temporary_folder(given: str | None, run: str, worker: str) -> Path:
+    """A batch's `basetemp`. As with xdist, its parent is new in each run and shared by the batches on this machine."""
+    parent = Path(given) if given and os.access(given, os.W_OK) else folder_of_run(run)
+    own = parent / f"popen-{worker}"
+    try:
+        own.mkdir(mode=0o700)
+    except FileExistsError:
+        own = Path(tempfile.mkdtemp(prefix=f"{own.name}-", dir=parent))
+    return own.resolve()
+
+
+def folder_of_run(run: str) -> Path:
+    root = Path(tempfile.gettempdir(), f"holdfast-pytest-of-{os.getuid()}")
+    root.mkdir(mode=0o700, exist_ok=True)
+    if root.lstat().st_uid != os.getuid():
+        raise OSError(f"{root} belongs to another user: remove it, or set TMPDIR for the worker")
+    (root / run).mkdir(exist_ok=True)
+    # Held until this process ends, so that no other run removes the folder.
+    fcntl.flock(os.open(root / run, os.O_RDONLY), fcntl.LOCK_SH)
+    with contextlib.suppress(FileNotFoundError):
+        for old in sorted(root.iterdir(), key=os.path.getmtime)[:-KEPT_TEMPORARY_FOLDERS]:
+            lock = os.open(old, os.O_RDONLY)
+            with contextlib.suppress(BlockingIOError):
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                shutil.rmtree(old, ignore_errors=True)
+            os.close(lock)
+    return root / run

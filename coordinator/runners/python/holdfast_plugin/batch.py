@@ -1,0 +1,245 @@
+"""A batch: runs chosen tests as an xdist worker would, journals each verdict and records the reports.
+
+If the run is detached, nothing is recorded. If an older client started it, there is no `workerinput` either.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from . import artifacts, reports
+from .artifacts import override
+from .identity import Identities
+from .wire import MAX_MESSAGE, Journal, Recording, decode, last_line
+
+GONE = (
+    "pytest does not find it on the worker with the name and parameters that it was listed with; "
+    "they must be the same in each start and on each machine"
+)
+
+
+class RunningTest:
+    def __init__(self, item: Any, wanted: dict[str, Any], position: int) -> None:
+        self.name: str = wanted["name"]
+        # A rerun brings the rest of its group along, whose verdicts are known already.
+        self.is_asked: bool = wanted["is_asked"]
+        self.position = position
+        self.keywords = set(item.keywords)
+        self.reports: list[Any] = []
+        self.warnings: list[Any] = []
+
+
+class Batch:
+    def __init__(self, job: dict[str, Any]) -> None:
+        self.config: Any = None
+        self.collected: list[Any] = []
+        self.uncollected: list[str] = []
+        self.by_item: dict[int, RunningTest] = {}
+        self.by_nodeid: dict[str, RunningTest] = {}
+        self.current: RunningTest | None = None
+        # For each position, the last position of any group that has begun by then.
+        self.group_ends: list[int] = []
+        self.files: artifacts.BatchFiles | None = None
+        self.has_wide_fixtures = False
+        self.open(job)
+
+    def open(self, job: dict[str, Any]) -> None:
+        self.job = job
+        self.journal = Journal(job["folder"])
+        self.run = decode(job["run"]) if job.get("run") else {}
+        overflow = self.run.get("overflow")
+        self.recording = Recording(self.journal, job["recording_bytes"], overflow) if overflow else None
+        self.workerinput: dict[str, Any] = {}
+        if self.run:
+            own = self.run["own_inputs"][job["worker_number"] % len(self.run["own_inputs"])]
+            self.workerinput = {**self.run["common_input"], **own, "workerid": f"gw{job['worker_number']}"}
+            os.environ["PYTEST_XDIST_WORKER"] = self.workerinput["workerid"]
+            os.environ["PYTEST_XDIST_WORKER_COUNT"] = str(self.workerinput["workercount"])
+            os.environ["PYTEST_XDIST_TESTRUNUID"] = self.workerinput["testrunuid"]
+        if self.recording:
+            about = {"sysplatform": sys.platform, "version_info": sys.version_info, "executable": sys.executable}
+            self.recording.add("worker", {"id": self.workerinput["workerid"], **about})
+
+    @pytest.hookimpl(hookwrapper=True)
+    def pytest_load_initial_conftests(self, early_config: Any) -> Any:
+        """pytest-cov starts here. It measures as in a serial run, into a file of this batch."""
+        self.config, options = early_config, early_config.known_args_namespace
+        artifacts.without_xdist(options)
+        if getattr(options, "cov_source", None):
+            override(options, cov_report={"": None}, cov_fail_under=0)
+            folder = Path(self.job["folder"])
+            is_for_user = not self.recording and "tests" in self.job
+            data = Path.cwd() / f".coverage.{folder.name}" if is_for_user else folder / "coverage"
+            os.environ["COVERAGE_FILE"] = str(data)
+        yield
+        override(early_config.pluginmanager.get_plugin("_cov"), _is_worker=lambda session: False)
+        artifacts.expect_partial_coverage(early_config)
+
+    @pytest.hookimpl(hookwrapper=True)
+    def pytest_cmdline_main(self, config: Any) -> Any:
+        options = config.option
+        artifacts.without_xdist(options)
+        # The controller selects the tests, reports what can't be collected, and writes the reports of the run.
+        override(options, lf=False, failedfirst=False, newfirst=False, cacheclear=False, usepdb=False)
+        override(options, stepwise=False, stepwise_skip=False, stepwise_reset=False, continue_on_collection_errors=True)
+        override(options, xmlpath=None, basetemp=None, durations=None, pastebin=None, clean_alluredir=False)
+        override(options, log_file_mode="a")
+        self.maxfail, options.maxfail = options.maxfail, 0
+        if "tests" in self.job:
+            config.args = list(dict.fromkeys(test["place"] for test in self.job["tests"]))
+            options.pyargs = False
+        self.identities = Identities(str(config.rootpath))
+        config.pluginmanager.register(self.identities)
+        self.become_worker()
+        yield
+
+    def become_worker(self) -> None:
+        if self.run:
+            self.config.workerinput, self.config.workeroutput = self.workerinput, {}
+        if self.recording:
+            override(self.config.option, max_warnings=sys.maxsize, no_summary=True)
+            self.files = artifacts.BatchFiles(self.config, self.job["folder"])
+        # pytest-rerunfailures would connect to a port on the controller's machine.
+        reruns: Any = sys.modules.get("pytest_rerunfailures")
+        override(reruns, ClientStatusDB=lambda *address: reruns.StatusDB())
+
+    @pytest.hookimpl(hookwrapper=True)
+    def pytest_sessionstart(self, session: Any) -> Any:
+        self.session = session
+        self.use_temporary_folder()
+        for name in "lfplugin", "nfplugin":
+            if self.config.pluginmanager.has_plugin(name):
+                self.config.pluginmanager.unregister(name=name)
+        yield
+
+    def use_temporary_folder(self) -> None:
+        if self.run and hasattr(self.config, "_tmp_path_factory"):
+            own = artifacts.temporary_folder(self.run["basetemp"], self.run["id"], self.workerinput["workerid"])
+            self.config._tmp_path_factory._basetemp = own
+
+    def pytest_collectreport(self, report: Any) -> None:
+        if report.failed:
+            self.uncollected.append(f"{report.nodeid} can't be collected here: {last_line(str(report.longrepr))}")
+        elif report.skipped:
+            self.uncollected.append(f"{report.nodeid} is skipped here: {reports.skip_reason(report)}")
+
+    @pytest.hookimpl(hookwrapper=True, tryfirst=True)
+    def pytest_collection_modifyitems(self, items: list[Any]) -> Any:
+        # A plugin that selects by position would drop other tests here than it did in the listing.
+        self.collected = list(items)
+        yield
+
+    @pytest.hookimpl(hookwrapper=True, tryfirst=True)
+    def pytest_collection_finish(self) -> Any:
+        if "tests" in self.job:
+            self.choose()
+        yield
+
+    def choose(self) -> None:
+        """Leaves the session with the tests of the batch, in the order of the listing."""
+        items, wanted = self.session.items, self.job["tests"]
+        candidates = list({id(item): item for item in items + self.collected}.values())
+        items.clear()
+        groups = []
+        for test, found in zip(wanted, self.identities.find(wanted, candidates)):
+            if not found:
+                file = test["name"].partition("::")[0]
+                causes = (why for why in self.uncollected if file.startswith(why.partition(" ")[0].split("::")[0]))
+                self.journal.write(trouble=next(causes, GONE))
+            for item in found:
+                if id(item) in self.by_item:
+                    # It was listed twice, and an item runs only once in a process.
+                    self.journal.write(deferred=True)
+                    continue
+                self.by_item[id(item)] = self.by_nodeid[item.nodeid] = RunningTest(item, test, len(items))
+                items.append(item)
+                groups.append(test["group"])
+        last = {group: at for at, group in enumerate(groups) if group is not None}
+        for at, group in enumerate(groups):
+            self.group_ends.append(max([last.get(group, at), *self.group_ends[-1:]]))
+        self.session.testscollected, self.session.testsfailed = len(items), 0
+        self.config.option.maxfail = self.maxfail
+
+    @pytest.hookimpl(hookwrapper=True, tryfirst=True)
+    def pytest_runtest_protocol(self, item: Any) -> Any:
+        test = self.current = self.by_item.get(id(item))
+        if test:
+            self.journal.write(began=test.name)
+        outcome = yield
+        self.current = None
+        if test and not outcome.excinfo:
+            self.finish(test)
+            self.end_early_if_full(test.position + 1)
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_fixture_setup(self, fixturedef: Any) -> None:
+        self.has_wide_fixtures |= fixturedef.scope != "function"
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_runtest_teardown(self, item: Any, nextitem: Any) -> None:
+        """pytest blames the last test of a scope if other tests' fixtures fail to end. Alone, it would pass."""
+        test, is_last = self.current, nextitem is None or nextitem.parent is not item.parent
+        if test and test.position and is_last and self.has_wide_fixtures:
+            if not any(report.failed for report in test.reports):
+                self.journal.write(ends_scope=test.name)
+
+    def end_early_if_full(self, following: int) -> None:
+        """pytest has kept fixtures for the following test, so that one still runs and tears them down."""
+        items = self.session.items
+        if self.recording and self.recording.is_filling_up() and following + 1 < len(items):
+            if self.group_ends[following] == following:
+                del items[following + 1 :]
+                self.journal.write(deferred=True)
+
+    @pytest.hookimpl(trylast=True)
+    def pytest_runtest_logreport(self, report: Any) -> None:
+        test = self.by_nodeid.get(report.nodeid)
+        if self.current and (test is None or self.session.items[self.current.position].nodeid == report.nodeid):
+            test = self.current
+        if test is None:
+            return
+        if report.outcome == "rerun":
+            test.reports = [earlier for earlier in test.reports if not reports.is_subtest(earlier)]
+        test.reports.append(report)
+        # Plugins that run tests concurrently report them outside of their protocol.
+        if test is not self.current and report.when == "teardown":
+            self.finish(test)
+
+    def pytest_warning_recorded(self, warning_message: Any) -> None:
+        # The controller has its own warnings from configuration and collection.
+        if self.current:
+            self.current.warnings.append(reports.pack_warning(warning_message))
+
+    def finish(self, test: RunningTest) -> None:
+        verdict = reports.verdict(test.reports)
+        if self.recording and verdict and test.is_asked:
+            packed = [reports.pack(self.config, report, test.keywords) for report in test.reports]
+            self.recording.add("test", [test.name, packed, test.warnings])
+        if self.recording and self.files:
+            self.files.record_new(self.recording)
+        self.journal.write(ended=verdict and {"test": test.name, **verdict})
+
+    def pytest_keyboard_interrupt(self, excinfo: Any) -> None:
+        is_exit = isinstance(excinfo.value, pytest.exit.Exception)
+        reason = f"pytest.exit: {excinfo.value.msg}" if is_exit else excinfo.exconly()
+        self.journal.write(exited=reason[:MAX_MESSAGE])
+
+    def pytest_internalerror(self, excrepr: Any) -> None:
+        self.journal.write(trouble=f"internal error of pytest: {last_line(str(excrepr))}")
+
+    @pytest.hookimpl(hookwrapper=True, tryfirst=True)
+    def pytest_sessionfinish(self, session: Any, exitstatus: int) -> Any:
+        output = getattr(self.config, "workeroutput", {})
+        output.update(exitstatus=int(exitstatus), shouldfail=session.shouldfail, shouldstop=session.shouldstop)
+        yield
+        if self.recording and self.files:
+            self.files.record_new(self.recording)
+            self.recording.add("workeroutput", output)
+            coverage = Path(self.job["folder"], "coverage")
+            if coverage.exists():
+                self.recording.add("coverage", coverage.read_bytes())

@@ -1,0 +1,249 @@
+"""The controller: lists the tests, then replays what the batches recorded, so that all reports are pytest's own.
+
+Holdfast sends one JSON line for each batch on standard input, and a last one when the run is over. A failure is held
+back until then, because its rerun may pass.
+"""
+
+from __future__ import annotations
+
+import collections
+import json
+import os
+import shutil
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from . import artifacts, groups, reports
+from .artifacts import override
+from .identity import Identities, is_named_by_value, place_of
+from .nodes import Node, Nodes
+from .wire import MAX_MESSAGE, MAX_OUTPUT, Journal, encode, last_line, records, shorten
+
+XDIST_VARIABLES = ("PYTEST_XDIST_WORKER", "PYTEST_XDIST_WORKER_COUNT", "PYTEST_XDIST_TESTRUNUID")
+
+
+class ReplayLoop:
+    """Registered last, so that it comes before any plugin that would run the tests in this process."""
+
+    def __init__(self, controller: Controller) -> None:
+        self.controller = controller
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_runtestloop(self, session: Any) -> bool:
+        self.controller.run(session)
+        return True
+
+
+class Controller:
+    def __init__(self, job: dict[str, Any]) -> None:
+        self.job = job
+        self.journal = Journal(job["folder"])
+        self.messages = os.dup(0)
+        with open(os.devnull, "rb") as nothing:
+            os.dup2(nothing.fileno(), 0)
+        self.id = os.urandom(16).hex()
+        # Position and item of each test that has not been replayed.
+        self.pending: dict[str, tuple[int, Any]] = {}
+        self.held: dict[str, tuple[Any, Any, Node | None]] = {}
+        self.nodes: Nodes | None = None
+        self.overflow = ""
+        self.has_ended = False
+        self.has_gaps = False
+        for name in XDIST_VARIABLES:
+            os.environ.pop(name, None)
+
+    @pytest.hookimpl(hookwrapper=True)
+    def pytest_load_initial_conftests(self, early_config: Any) -> Any:
+        options = early_config.known_args_namespace
+        artifacts.without_xdist(options)
+        if self.job["is_partial"]:
+            override(options, cov_fail_under=0)
+        self.covers = bool(getattr(options, "cov_source", None))
+        if self.covers:
+            for old in Path().glob(".coverage.holdfast-tests-*"):
+                old.unlink()
+            options.no_cov = options.no_cov or self.job["is_detached"]
+        yield
+        artifacts.expect_partial_coverage(early_config)
+
+    @pytest.hookimpl(hookwrapper=True)
+    def pytest_cmdline_main(self, config: Any) -> Any:
+        self.config, options = config, config.option
+        mode = getattr(options, "dist", "no")
+        artifacts.without_xdist(options)
+        # With a mode but no `tx`, xdist starts nothing, and `is_xdist_controller` is true.
+        override(options, dist="load" if mode == "no" else mode, usepdb=False)
+        override(options, stepwise=False, stepwise_skip=False, stepwise_reset=False)
+        self.maxfail, options.maxfail = options.maxfail or 0, 0
+        self.junit = getattr(options, "xmlpath", None)
+        self.junit = self.junit and os.path.abspath(os.path.expanduser(os.path.expandvars(self.junit)))
+        # This process has not the client's streams, so the client writes a report that goes to one.
+        if self.junit and (self.junit.startswith("/dev/") or Path(self.junit).is_fifo()):
+            options.xmlpath = None
+        if self.job["is_detached"]:
+            override(options, htmlpath=None)
+        self.identities = Identities(str(config.rootpath))
+        config.pluginmanager.register(self.identities)
+        yield
+
+    @pytest.hookimpl(hookwrapper=True)
+    def pytest_collection(self) -> Any:
+        """With xdist only workers import test modules, so those may rely on a worker's variables."""
+        count = self.job["worker_count"]
+        self.run_uid = getattr(self.config.option, "testrunuid", None) or self.id
+        self.nodes = Nodes(self.config, count, self.run_uid)
+        os.environ.update(zip(XDIST_VARIABLES, ("gw0", str(count), self.run_uid)))
+        yield
+        for name in XDIST_VARIABLES:
+            os.environ.pop(name, None)
+
+    def pytest_collectreport(self, report: Any) -> None:
+        if report.failed:
+            text = shorten(str(report.longrepr), MAX_OUTPUT)
+            self.journal.write(broken={"place": report.nodeid, "message": last_line(text), "output": text})
+        elif report.skipped:
+            self.journal.write(skipped=[report.nodeid, reports.skip_reason(report)[:MAX_MESSAGE]])
+
+    def pytest_collection_finish(self) -> None:
+        self.config.pluginmanager.register(ReplayLoop(self))
+
+    def run(self, session: Any) -> None:
+        assert self.nodes
+        self.list_tests(session.items, self.nodes)
+        self.nodes.announce([item.nodeid for item in session.items])
+        terminal = self.config.pluginmanager.get_plugin("terminalreporter")
+        if terminal:
+            terminal.showfspath = False
+        is_over = False
+        with open(self.messages, "rb") as messages:
+            for message in (json.loads(line) for line in messages if line.endswith(b"\n")):
+                if "batch" in message:
+                    self.take(self.nodes, **message["batch"])
+                    continue
+                for verdict in message["failures"]:
+                    self.held.setdefault(verdict["test"], (verdict, None, None))
+                is_over = True
+                break
+        for name in [name for name in self.pending if name in self.held]:
+            self.replay(*self.held[name])
+        if not self.job["is_detached"]:
+            self.nodes.shut_down()
+        self.has_ended = is_over
+        if not is_over:
+            raise session.Interrupted("the run has no result here")
+        if self.pending and 0 < self.maxfail <= session.testsfailed:
+            session.shouldfail = f"stopping after {session.testsfailed} failures"
+            raise session.Failed(session.shouldfail)
+
+    def list_tests(self, items: list[Any], nodes: Nodes) -> None:
+        config = self.config
+        tests: list[dict[str, Any]] = []
+        names = [item.nodeid.encode("utf-8", "replace").decode() for item in items]
+        uses, numbers = collections.Counter(names), dict.fromkeys(names, 1)
+        for item, plain, group in zip(items, names, groups.assign(config, items, self.job["worker_count"])):
+            name = plain
+            while name in self.pending or (name != plain and name in uses):
+                numbers[plain] += 1
+                name = f"{plain} #{numbers[plain]}"
+            self.pending[name] = len(tests), item
+            is_clear = uses[plain] == 1 and is_named_by_value(item)
+            identity = "" if is_clear else " ".join(self.identities.keys(item))
+            tests.append({"name": name, "place": place_of(item), "identity": identity, "group": group})
+        if not self.job["is_detached"]:
+            self.make_overflow_folder()
+        has_basetemp = config.option.basetemp and hasattr(config, "_tmp_path_factory")
+        basetemp = str(config._tmp_path_factory.getbasetemp()) if has_basetemp else None
+        has_junit = hasattr(config.option, "xmlpath")
+        listed = {
+            "tests": tests,
+            "run": encode({"id": self.id, "overflow": self.overflow, "basetemp": basetemp, **nodes.inputs()}),
+            "max_failures": self.maxfail,
+            "covers": self.covers,
+            "junit": self.junit,
+            "writes_junit": bool(has_junit and config.option.xmlpath),
+            "suite": config.getini("junit_suite_name") if has_junit else "",
+            "class_prefix": getattr(config.option, "junitprefix", None),
+        }
+        self.journal.write(listed=listed)
+
+    def make_overflow_folder(self) -> None:
+        """For records beyond a result's limit. It is in pytest's cache, which workers that share the project see."""
+        try:
+            self.overflow = str(self.config.cache.mkdir(f"holdfast-{self.id}"))
+            self.config.add_cleanup(lambda: shutil.rmtree(self.overflow, ignore_errors=True))
+        except (AttributeError, OSError):
+            self.overflow = self.job["folder"]
+
+    def take(self, nodes: Nodes, recording: list[str], verdicts: list[Any], is_rerun: bool) -> None:
+        node, output, recorded = None, None, {}
+        for kind, content in records(recording, self.overflow):
+            if kind == "worker":
+                node = nodes.get(content["id"])
+                node.workerinfo = content
+            elif kind == "test":
+                recorded[content[0]] = content[1:]
+            elif kind == "workeroutput":
+                output = content
+            elif kind == "lost":
+                self.journal.write(lost=content)
+            elif not is_rerun or kind != "log":
+                artifacts.restore(self.config, kind, content)
+        # A rerun counts only if it passes.
+        verdicts = [verdict for verdict in verdicts if not is_rerun or verdict["outcome"] == "passed"]
+        if verdicts:
+            self.has_gaps |= output is None
+            if node:
+                node.outputs.append(output)
+        for verdict in verdicts:
+            if verdict["outcome"] in ("failed", "error"):
+                self.held.setdefault(verdict["test"], (verdict, recorded.get(verdict["test"]), node))
+            elif verdict["test"] in self.pending:
+                self.replay(verdict, recorded.get(verdict["test"]), node)
+
+    def replay(self, verdict: dict[str, Any], recorded: Any, node: Node | None) -> None:
+        position, item = self.pending.pop(verdict["test"])
+        hook, address = self.config.hook, reports.address(item)
+        of_item = {**address, "keywords": list(item.keywords), "item_index": position, "testrun_uid": self.run_uid}
+        if node:
+            of_item.update(node=node, worker_id=node.gateway.id)
+        packed, warnings = recorded or ((), ())
+        replayed = [reports.unpack(self.config, short, of_item) for short in packed]
+        replayed = replayed or reports.from_verdict(verdict, of_item)
+        hook.pytest_runtest_logstart(**address)
+        for report in replayed:
+            hook.pytest_runtest_logreport(report=report)
+        hook.pytest_runtest_logfinish(**address)
+        for warning in warnings:
+            about = {"when": "runtest", "nodeid": address["nodeid"], "location": None}
+            message = reports.unpack_warning(*warning)
+            hook.pytest_warning_recorded.call_historic(kwargs={"warning_message": message, **about})
+        self.journal_details(verdict, replayed[-1])
+
+    def journal_details(self, verdict: dict[str, Any], report: Any) -> None:
+        """What pytest's own JUnit file has of a test, for the one that Holdfast writes."""
+        details: dict[str, Any] = {"properties": [[str(name), str(value)] for name, value in report.user_properties]}
+        if hasattr(self.config.option, "xmlpath"):
+            ini, (file, line, _) = self.config.getini, report.location
+            if ini("junit_family") != "xunit2":
+                details.update(file=file, line="" if line is None else str(line))
+            # The text of a failure has the output already.
+            wanted = ini("junit_logging") if "output" not in verdict and ini("junit_log_passing_tests") else "no"
+            log = report.caplog if wanted in ("log", "all") else ""
+            details["out"] = log + (report.capstdout if wanted in ("system-out", "out-err", "all") else "")
+            details["err"] = report.capstderr if wanted in ("system-err", "out-err", "all") else ""
+        if any(details.values()):
+            self.journal.write(details=[verdict["test"], details])
+
+    @pytest.hookimpl(hookwrapper=True, tryfirst=True)
+    def pytest_sessionfinish(self) -> Any:
+        if self.pending or self.has_gaps or not self.has_ended:
+            # syrupy would take the snapshots of unreported tests for unused, and delete them.
+            options = self.config.option
+            override(options, disable_unused_snapshots=True, warn_unused_snapshots=True, update_snapshots=False)
+        for plugin in () if self.has_ended else self.config.pluginmanager.get_plugins():
+            if type(plugin).__name__ == "LogXML":
+                plugin.logfile = os.devnull  # a report of half a run would look green
+        outcome = yield
+        self.journal.write(replayed=self.has_ended and not outcome.excinfo)

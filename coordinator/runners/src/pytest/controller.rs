@@ -1,0 +1,223 @@
+//! The pytest process on the client. It lists the tests, then replays the reports that batches have recorded.
+//!
+//! Its output goes to files and is shown when the run ends, so that it doesn't mix with the run's progress.
+
+use super::{REPORT, command, install, journal};
+use crate::{Broken, ListError, ListRequest, Listed, Listing, TestDetails, end_of};
+use api::run::TestResult;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Write};
+use std::path::PathBuf;
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
+use tempfile::TempDir;
+
+const COVERAGE: &str =
+    "each batch measures its coverage; afterwards, `coverage combine .` joins it for `coverage report`";
+/// Options with which pytest runs no test.
+const ONLY_TELL: [&str; 9] =
+    ["--collect-only", "--collectonly", "--co", "--fixtures", "--markers", "--version", "-V", "--help", "-h"];
+/// How long a client that ends early waits for the controller, which otherwise finishes its cleanup alone.
+const EXIT_LIMIT: Duration = Duration::from_millis(700);
+
+/// One line of the controller's journal.
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum ControllerEvent {
+    Broken(Broken),
+    Skipped(String, String),
+    Listed(Collection),
+    Details(String, TestDetails),
+    Lost(String),
+    Replayed(bool),
+}
+
+#[derive(Deserialize)]
+struct Collection {
+    tests: Vec<CollectedTest>,
+    run: String,
+    max_failures: usize,
+    covers: bool,
+    junit: Option<PathBuf>,
+    writes_junit: bool,
+    suite: String,
+    class_prefix: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct CollectedTest {
+    name: String,
+    place: String,
+    identity: String,
+    group: Option<usize>,
+}
+
+/// A running controller.
+#[derive(Debug)]
+pub struct Controller {
+    child: Child,
+    folder: TempDir,
+    /// To a thread that writes its input, so that a slow plugin does not hold up the run.
+    messages: Option<mpsc::Sender<Value>>,
+    writes_junit: bool,
+    /// For [`crate::BatchContext::from_controller`].
+    pub for_batches: String,
+}
+
+/// What a controller leaves behind.
+#[derive(Debug)]
+pub struct Conclusion {
+    /// pytest's verdict on the whole run.
+    pub status: ExitStatus,
+    /// Whether it replayed every test and finished its reports.
+    pub is_complete: bool,
+    /// Whether it wrote [`Listing::junit`].
+    pub wrote_junit: bool,
+    /// Its standard output.
+    pub out: String,
+    /// Its standard error.
+    pub err: String,
+    /// Details by test name.
+    pub details: Vec<(String, TestDetails)>,
+    /// Kinds of records that were too large to reach it.
+    pub lost: BTreeSet<String>,
+}
+
+impl Controller {
+    /// Between two looks at a controller.
+    pub const POLL: Duration = Duration::from_millis(5);
+
+    /// Returns once the tests are listed.
+    pub(crate) fn start(request: &ListRequest, folder: TempDir) -> Result<(Listing, Controller), ListError> {
+        if let Some(option) = request.arguments.iter().find(|given| ONLY_TELL.contains(&given.as_str())) {
+            return Err(ListError::Usage(format!("{option} runs no test: give it to pytest itself")));
+        }
+        let program = || request.program.display().to_string();
+        let failed = |source| ListError::Start { program: program(), source };
+        let mut journal = BufReader::new(File::create_new(folder.path().join(REPORT)).map_err(failed)?);
+        let mut controller = Controller::spawn(request, folder).map_err(failed)?;
+        let (mut listing, mut line) = (Listing::default(), Vec::new());
+        loop {
+            journal.read_until(b'\n', &mut line).map_err(failed)?;
+            if line.ends_with(b"\n") {
+                match serde_json::from_slice(&std::mem::take(&mut line)).map_err(|e| failed(e.into()))? {
+                    ControllerEvent::Broken(broken) => listing.broken.push(broken),
+                    ControllerEvent::Skipped(place, reason) => listing.skipped.push((place, reason)),
+                    ControllerEvent::Listed(collection) => {
+                        listing.remark = (collection.covers && request.is_detached).then_some(COVERAGE);
+                        return Ok((controller.complete(listing, collection), controller));
+                    }
+                    _ => {}
+                }
+            } else if let Some(Conclusion { status, out, err, .. }) =
+                controller.conclusion().map_err(failed)?
+            {
+                let output = end_of((out + &err).as_bytes());
+                return Err(ListError::Refused { program: program(), ended: status.to_string(), output });
+            } else {
+                std::thread::sleep(Self::POLL);
+            }
+        }
+    }
+
+    fn spawn(request: &ListRequest, folder: TempDir) -> io::Result<Controller> {
+        let ListRequest { program, arguments, cwd, variables, slot_count, is_detached, is_partial } = request;
+        let given = variables.iter().rfind(|(name, _)| name == "PYTHONPATH").map(|(_, path)| path.clone());
+        let python_path = given.or_else(|| std::env::var("PYTHONPATH").ok());
+        let job = json!({
+            "role": "controller", "worker_count": slot_count, "is_detached": is_detached, "is_partial": is_partial,
+        });
+        let mut child = Command::new(program)
+            .args(&command(program, arguments)[1..])
+            .current_dir(cwd)
+            .envs(variables.iter().cloned())
+            .envs(install(folder.path(), job, python_path.as_deref())?)
+            .stdin(Stdio::piped())
+            .stdout(File::create(folder.path().join("out"))?)
+            .stderr(File::create(folder.path().join("err"))?)
+            .spawn()?;
+        let (messages, queue) = mpsc::channel::<Value>();
+        if let Some(mut input) = child.stdin.take() {
+            std::thread::spawn(move || {
+                queue.iter().try_for_each(|message| input.write_all(format!("{message}\n").as_bytes()))
+            });
+        }
+        Ok(Controller {
+            child,
+            folder,
+            messages: Some(messages),
+            writes_junit: false,
+            for_batches: String::new(),
+        })
+    }
+
+    fn complete(&mut self, mut listing: Listing, collection: Collection) -> Listing {
+        let Collection { tests, run, max_failures, junit, writes_junit, suite, class_prefix, .. } =
+            collection;
+        (self.for_batches, self.writes_junit) = (run, writes_junit);
+        for CollectedTest { name, place, identity, group } in tests {
+            listing.groups.extend(group.map(|group| (name.clone(), group)));
+            listing.identities.extend((!identity.is_empty()).then(|| (name.clone(), identity)));
+            listing.tests.push(Listed { test: name, place });
+        }
+        Listing { max_failures, junit, suite, class_prefix, ..listing }
+    }
+
+    /// Passes on what a batch has reported.
+    pub fn replay(&self, recording: &[String], verdicts: &[TestResult], is_rerun: bool) {
+        self.send(json!({ "batch": { "recording": recording, "verdicts": verdicts, "is_rerun": is_rerun } }));
+    }
+
+    /// Says that the run is over. The `failures` include those of tests that no batch could run.
+    pub fn end(&self, failures: &[&TestResult]) {
+        self.send(json!({ "failures": failures }));
+    }
+
+    fn send(&self, message: Value) {
+        // If the controller has died, its conclusion says so.
+        let _ = self.messages.as_ref().map(|messages| messages.send(message));
+    }
+
+    /// None while the controller runs.
+    pub fn conclusion(&mut self) -> io::Result<Option<Conclusion>> {
+        let Some(status) = self.child.try_wait()? else { return Ok(None) };
+        let text = |name| {
+            std::fs::read(self.folder.path().join(name))
+                .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+        };
+        let (mut details, mut lost, mut is_complete) = (Vec::new(), BTreeSet::new(), false);
+        for event in journal(self.folder.path()) {
+            match event {
+                ControllerEvent::Details(test, of_test) => details.push((test, of_test)),
+                ControllerEvent::Lost(kind) => drop(lost.insert(kind)),
+                ControllerEvent::Replayed(all) => is_complete = all,
+                _ => {}
+            }
+        }
+        let wrote_junit = self.writes_junit && is_complete;
+        Ok(Some(Conclusion {
+            status,
+            is_complete,
+            wrote_junit,
+            out: text("out")?,
+            err: text("err")?,
+            details,
+            lost,
+        }))
+    }
+}
+
+impl Drop for Controller {
+    fn drop(&mut self) {
+        // The end of its input ends it.
+        self.messages = None;
+        let began = Instant::now();
+        while matches!(self.child.try_wait(), Ok(None)) && began.elapsed() < EXIT_LIMIT {
+            std::thread::sleep(Self::POLL);
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! The numbers behind pytest's worker ids (`gw0`, `gw1`), after which projects name databases and ports.
+//!
+//! Two batches that run at the same time never share a number, and later batches use the same numbers again.
+
+use coordinator_runners::BatchContext;
+use parking_lot::Mutex;
+use std::sync::Arc;
+
+/// For each slot that was used, the fencing token of its first batch. A running batch holds a clone.
+#[derive(Debug, Default)]
+pub struct SlotNumbers(Mutex<Vec<Arc<u64>>>);
+
+/// A number that is taken until this is dropped.
+pub struct SlotNumber {
+    pub number: u64,
+    _slot: Arc<u64>,
+}
+
+impl SlotNumbers {
+    /// The client gives each worker a range. One that joined later counts on from a token, which is unique in the cluster.
+    pub fn take(&self, context: &BatchContext, worker_id: &str, token: u64) -> SlotNumber {
+        let mut slots = self.0.lock();
+        let free = slots.iter().position(|slot| Arc::strong_count(slot) == 1).unwrap_or(slots.len());
+        if free == slots.len() {
+            slots.push(Arc::new(token));
+        }
+        let given = context.slots.get(worker_id).and_then(|range| range.clone().nth(free));
+        let number = given.unwrap_or(context.slot_count.saturating_add(*slots[free]));
+        SlotNumber { number, _slot: Arc::clone(&slots[free]) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_differ_while_in_use_and_come_back() {
+        let context =
+            BatchContext { slots: [("known".into(), 2..4)].into(), slot_count: 4, ..BatchContext::default() };
+        for (worker, expected) in [("known", [2, 3]), ("late", [14, 15])] {
+            let slots = SlotNumbers::default();
+            let [first, second] = [10, 11].map(|token| slots.take(&context, worker, token));
+            assert_eq!([first.number, second.number], expected);
+            drop(first);
+            assert_eq!(slots.take(&context, worker, 12).number, expected[0]);
+        }
+    }
+}
