@@ -21,6 +21,8 @@ def test_it(n, snapshot, request):
         )
     };
     let conftest = r#"
+import logging.config
+def pytest_sessionstart(): logging.config.dictConfig({"version": 1})
 counts = []
 def pytest_configure_node(node): node.workerinput["key"] = b"\xff", 1
 def pytest_testnodedown(node): counts.append(node.workeroutput["count"])

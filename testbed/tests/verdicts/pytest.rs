@@ -39,6 +39,8 @@ def test_other_file(x): pass
         "\n2 passed, 2 failed, 1 with an error in ",
     ];
     project.expect("holdfast test pytest", 1, &parts);
+    project.write("test_a.py", &tests.replace(" in os.environ", " not in os.environ"));
+    project.expect("holdfast runs retry 1 --failed", 1, &["FAILED test_a.py::test_object[x0]  "]);
 }
 
 #[test]
@@ -169,4 +171,33 @@ def test_prints(size): print(os.urandom(size).hex(), "the end")
     );
     let report = project.read("out.xml");
     assert_eq!((report.matches("the end").count(), report.contains("cut")), (61, false));
+}
+
+#[test]
+fn batches_inherit_what_the_controller_sets_up_once() {
+    let conftest = r#"
+import os
+def pytest_configure(config):
+    if not hasattr(config, "workerinput"):
+        os.mkdir("once")
+        os.environ["SHOP_URL"] = "up"
+"#;
+    let tests = "import os\nURL = os.getenv('SHOP_URL')\ndef test_a(): assert URL == 'up'";
+    let Some(project) = project(&[("conftest.py", conftest), ("test_a.py", tests)]) else { return };
+    project.expect("holdfast test pytest", 0, &["\n1 passed in "]);
+}
+
+#[test]
+fn what_a_module_made_at_import_belongs_to_the_process_that_runs_its_tests() {
+    let Some(project) = project(&[]) else { return };
+    for (at_import, check) in [
+        ("made = logging.makeLogRecord({})", "made.process == os.getpid()"),
+        ("random.seed(1)", "random.random() == random.Random(1).random()"),
+    ] {
+        project.write(
+            "test_a.py",
+            &format!("import logging, os, random\n{at_import}\ndef test_a(): assert {check}"),
+        );
+        project.expect("holdfast test pytest", 0, &["\n1 passed in "]);
+    }
 }

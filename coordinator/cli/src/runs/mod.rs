@@ -6,10 +6,12 @@ use super::run_record::{PagesArgs, end, project_of};
 use super::suite::origin::{Choice, Origin, Repeated};
 use super::{CliError, ClusterArgs, EXIT_NOT_SO, print};
 use api::run::{
-    RunPage, RunRecord, RunState, RunTest, RunTestPage, RunningBatches, TestHistory, TestHistoryPage,
+    RunPage, RunRecord, RunState, RunTest, RunTestPage, RunningBatches, TestBatch, TestHistory,
+    TestHistoryPage,
 };
-use api::task::{PAGE_MAX, TaskPage, TaskStanding, TaskState};
+use api::task::{PAGE_MAX, TaskPage, TaskRecord, TaskStanding, TaskState};
 use client::{Client, Repeat};
+use coordinator_runners::BatchContext;
 use coordinator_worker::path_segment;
 use serde_json::json;
 use std::collections::HashSet;
@@ -298,7 +300,10 @@ impl RetryCommand {
             return put_back(&client, &run, self.failed).await;
         }
         let origin = origin(&run)?;
-        let choice = again(&client, &run, &origin, self.failed).await?;
+        let mut choice = again(&client, &run, &origin, self.failed).await?;
+        if self.failed {
+            choice.identities = identities_of_failures(&client, run.run).await?;
+        }
         let number = run.run;
         if choice.is_empty() {
             print::out(&format!("no test of run {number} failed"));
@@ -353,6 +358,25 @@ async fn again(client: &Client, run: &RunRecord, origin: &Origin, failed: bool) 
     let bad = names("&outcome=bad").await?;
     let done = names("").await?.difference(&bad).cloned().collect();
     Ok(wanted.without(done, bad))
+}
+
+/// What the batches of a run recognized its failed tests by, as far as the cluster still has those batches.
+async fn identities_of_failures(client: &Client, run: u64) -> Result<Vec<String>, CliError> {
+    let failures = tests(client, &run.to_string(), "&outcome=bad").await?;
+    let (names, tasks): (HashSet<_>, HashSet<_>) =
+        failures.iter().map(|test| (&test.result.test, &test.task_id)).unzip();
+    let mut identities = Vec::new();
+    for task in tasks {
+        let task: TaskRecord = match client.get(&format!("/api/tasks/{}", path_segment(task))).await {
+            Err(error) if error.code() == Some(api::ErrorCode::UnknownTask) => continue,
+            answer => answer?,
+        };
+        let Ok(batch) = serde_json::from_str::<TestBatch>(task.config.get()) else { continue };
+        let BatchContext { whole_group, traits, .. } = BatchContext::of(&batch).unwrap_or_default();
+        let ran = whole_group.iter().map(|listed| &listed.test).chain(&batch.tests).zip(traits);
+        identities.extend(ran.filter(|(test, _)| names.contains(test)).map(|(_, (identity, _))| identity));
+    }
+    Ok(identities)
 }
 
 /// Puts the tasks of a run of single commands back into the queue.

@@ -225,7 +225,7 @@ impl TestCommand {
         let ended = finish(&record, ended, &report).await;
         screen.end();
         let took = began.elapsed();
-        let again = format!("holdfast runs retry {} --failed", record.number);
+        let again = report.retry_command(record.number);
         let out = self.printer(reports);
         let code = report.conclude(took, &ended, out);
         trace.end(&known.project, record.number, code).await;

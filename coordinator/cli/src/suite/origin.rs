@@ -19,6 +19,8 @@ pub struct Choice {
     done: HashSet<String>,
     /// These in any case: they failed beside others of their file that are done.
     failed: HashSet<String>,
+    /// Also the tests with these identities: a numbered parameter that failed may have another number now.
+    pub identities: Vec<String>,
 }
 
 impl Choice {
@@ -55,14 +57,20 @@ impl Choice {
 
     /// Narrows a listing to the chosen tests and the rest of their groups.
     pub fn apply(&self, listing: &mut Listing, has_files: bool) {
-        let Listing { tests, groups, .. } = listing;
+        let Listing { tests, groups, identities, .. } = listing;
         let chosen = self.pick(tests.clone(), has_files);
         if has_files {
             *tests = chosen;
             return;
         }
-        let names: HashSet<String> = chosen.into_iter().map(|listed| listed.test).collect();
-        let wanted: HashSet<&usize> = names.iter().filter_map(|test| groups.get(test)).collect();
+        let by_key: HashMap<&str, &String> =
+            identities.iter().flat_map(|(test, keys)| keys.split(' ').map(move |key| (key, test))).collect();
+        let renumbered = self
+            .identities
+            .iter()
+            .filter_map(|keys| keys.split(' ').find_map(|key| by_key.get(key).copied()));
+        let names: HashSet<&String> = chosen.iter().map(|listed| &listed.test).chain(renumbered).collect();
+        let wanted: HashSet<&usize> = names.iter().filter_map(|test| groups.get(*test)).collect();
         tests.retain(|Listed { test, .. }| {
             names.contains(test) || groups.get(test).is_some_and(|group| wanted.contains(group))
         });

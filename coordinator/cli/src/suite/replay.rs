@@ -29,7 +29,8 @@ pub async fn conclude(controller: Option<&mut Controller>, ended: Ended, report:
     let (Some(controller), Ended::Complete | Ended::Enough | Ended::ByTest(_)) = (controller, &ended) else {
         return ended;
     };
-    controller.end(&report.failures().collect::<Vec<_>>());
+    let stop_reason = if let Ended::ByTest(why) = &ended { Some(why) } else { None };
+    controller.end(&report.failures().collect::<Vec<_>>(), stop_reason);
     let mut conclusion = loop {
         match controller.conclusion() {
             Ok(Some(conclusion)) => break conclusion,

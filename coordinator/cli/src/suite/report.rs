@@ -406,6 +406,12 @@ impl Report {
             && !(self.fails_on_flaky && tally.flaky > 0)
     }
 
+    /// The command that runs again what made the run red: everything, if that was a gate or a flaky test.
+    pub fn retry_command(&self, run: u64) -> String {
+        let has_failures = self.failed() + self.broken.len() + self.unanswered.len() > 0;
+        format!("holdfast runs retry {run}{}", if has_failures { " --failed" } else { "" })
+    }
+
     /// The tests that make the run red, in the order of the listing.
     pub fn failures(&self) -> impl Iterator<Item = &TestResult> {
         self.in_order().filter(|seen| seen.is_bad()).map(|seen| &seen.result)

@@ -65,7 +65,10 @@ class BatchFiles:
 def restore(config: Any, kind: str, content: Any) -> None:
     """Adds a batch's file to those of the controller."""
     if kind == "log":
-        config.pluginmanager.get_plugin("logging-plugin").log_file_handler.stream.write(content)
+        handler = config.pluginmanager.get_plugin("logging-plugin").log_file_handler
+        # `logging.config`, as Django uses it, closes every handler.
+        handler.stream = handler.stream or open(handler.baseFilename, "a", encoding="utf-8")
+        handler.stream.write(content)
     elif kind == "allure":
         folder = Path(config.invocation_params.dir, config.option.allure_report_dir)
         folder.joinpath(os.path.basename(content[0])).write_bytes(content[1])

@@ -58,6 +58,7 @@ class Batch:
         if self.run:
             own = self.run["own_inputs"][job["worker_number"] % len(self.run["own_inputs"])]
             self.workerinput = {**self.run["common_input"], **own, "workerid": f"gw{job['worker_number']}"}
+            os.environ.update(self.run["environment"])
             os.environ["PYTEST_XDIST_WORKER"] = self.workerinput["workerid"]
             os.environ["PYTEST_XDIST_WORKER_COUNT"] = str(self.workerinput["workercount"])
             os.environ["PYTEST_XDIST_TESTRUNUID"] = self.workerinput["testrunuid"]
@@ -234,6 +235,9 @@ class Batch:
 
     @pytest.hookimpl(hookwrapper=True, tryfirst=True)
     def pytest_sessionfinish(self, session: Any, exitstatus: int) -> Any:
+        error = sys.exc_info()[1]
+        if isinstance(error, pytest.UsageError):
+            self.journal.write(trouble="; ".join(map(str, error.args))[:MAX_MESSAGE])
         output = getattr(self.config, "workeroutput", {})
         output.update(exitstatus=int(exitstatus), shouldfail=session.shouldfail, shouldstop=session.shouldstop)
         yield

@@ -18,7 +18,7 @@ import pytest
 from . import artifacts, groups, reports
 from .artifacts import override
 from .identity import Identities, is_named_by_value, place_of
-from .nodes import Node, Nodes
+from .nodes import Node, Nodes, sets_up_for_workers
 from .wire import MAX_MESSAGE, MAX_OUTPUT, Journal, encode, last_line, records, shorten
 
 XDIST_VARIABLES = ("PYTEST_XDIST_WORKER", "PYTEST_XDIST_WORKER_COUNT", "PYTEST_XDIST_TESTRUNUID")
@@ -71,6 +71,7 @@ class Controller:
     @pytest.hookimpl(hookwrapper=True)
     def pytest_cmdline_main(self, config: Any) -> Any:
         self.config, options = config, config.option
+        self.environment = dict(os.environ)
         mode = getattr(options, "dist", "no")
         artifacts.without_xdist(options)
         # With a mode but no `tx`, xdist starts nothing, and `is_xdist_controller` is true.
@@ -94,6 +95,9 @@ class Controller:
         count = self.job["worker_count"]
         self.run_uid = getattr(self.config.option, "testrunuid", None) or self.id
         self.nodes = Nodes(self.config, count, self.run_uid)
+        # xdist's workers inherit what the controller's hooks have set. Only projects that count on it send it along.
+        changed = os.environ.items() - self.environment.items()
+        self.inherited = dict(changed) if sets_up_for_workers(self.config) else {}
         os.environ.update(zip(XDIST_VARIABLES, ("gw0", str(count), self.run_uid)))
         yield
         for name in XDIST_VARIABLES:
@@ -116,7 +120,7 @@ class Controller:
         terminal = self.config.pluginmanager.get_plugin("terminalreporter")
         if terminal:
             terminal.showfspath = False
-        is_over = False
+        is_over, stop_reason = False, "the run has no result here"
         with open(self.messages, "rb") as messages:
             for message in (json.loads(line) for line in messages if line.endswith(b"\n")):
                 if "batch" in message:
@@ -124,15 +128,15 @@ class Controller:
                     continue
                 for verdict in message["failures"]:
                     self.held.setdefault(verdict["test"], (verdict, None, None))
-                is_over = True
+                is_over, stop_reason = True, message["stop_reason"]
                 break
         for name in [name for name in self.pending if name in self.held]:
             self.replay(*self.held[name])
         if not self.job["is_detached"]:
             self.nodes.shut_down()
         self.has_ended = is_over
-        if not is_over:
-            raise session.Interrupted("the run has no result here")
+        if stop_reason:
+            raise session.Interrupted(stop_reason)
         if self.pending and 0 < self.maxfail <= session.testsfailed:
             session.shouldfail = f"stopping after {session.testsfailed} failures"
             raise session.Failed(session.shouldfail)
@@ -156,9 +160,10 @@ class Controller:
         has_basetemp = config.option.basetemp and hasattr(config, "_tmp_path_factory")
         basetemp = str(config._tmp_path_factory.getbasetemp()) if has_basetemp else None
         has_junit = hasattr(config.option, "xmlpath")
+        run = {"id": self.id, "overflow": self.overflow, "basetemp": basetemp, "environment": self.inherited}
         listed = {
             "tests": tests,
-            "run": encode({"id": self.id, "overflow": self.overflow, "basetemp": basetemp, **nodes.inputs()}),
+            "run": encode({**run, **nodes.inputs()}),
             "max_failures": self.maxfail,
             "covers": self.covers,
             "junit": self.junit,

@@ -4,13 +4,23 @@ from __future__ import annotations
 
 import contextlib
 import copy
+import re
 import sys
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 # These plugins expect their hooks to have run whenever there is a `workerinput`, but register them only beside xdist.
 HOOKS_BESIDE_XDIST = {"pytest_randomly": "XdistHooks", "random_order.xdist": "XdistHooks", "syrupy": "DeferXDist"}
 IN_EVERY_OUTPUT = {"exitstatus", "shouldfail", "shouldstop", "metadata"}
+
+
+def sets_up_for_workers(config: Any) -> bool:
+    """Whether the project has a setup hook in a file that tells the controller from its workers."""
+    hooks = config.hook.pytest_configure.get_hookimpls() + config.hook.pytest_sessionstart.get_hookimpls()
+    files = {Path(hook.function.__code__.co_filename) for hook in hooks if hasattr(hook.function, "__code__")}
+    own = (file for file in files if not {"site-packages", "dist-packages", "holdfast_plugin"} & set(file.parts))
+    return any(file.is_file() and re.search(b"(?i)worker|xdist|is_master", file.read_bytes()) for file in own)
 
 
 class Node:

@@ -11,7 +11,7 @@ import atexit
 import contextlib
 import json
 import os
-import re
+import random
 import socket
 import subprocess
 import sys
@@ -24,8 +24,9 @@ import pytest
 
 from . import artifacts
 from .batch import Batch
+from .nodes import sets_up_for_workers
 
-# What a project makes with these during collection, all forks would have in common.
+# What is made with these during collection, all forks would have in common.
 PER_PROCESS = (
     (tempfile, "mkdtemp"),
     (tempfile, "mkstemp"),
@@ -33,6 +34,8 @@ PER_PROCESS = (
     (uuid, "uuid4"),
     (os, "getpid"),
     (os, "system"),
+    (os, "urandom"),
+    (random, "_urandom"),
     (socket.socket, "bind"),
     (subprocess.Popen, "__init__"),
 )
@@ -52,6 +55,21 @@ def is_unnamed_file(target: str) -> bool:
     return target.startswith("/") and target.endswith(" (deleted)")
 
 
+def is_trusted(frame: Any, trusts_libraries: bool) -> bool:
+    """Whether only code that is known to survive a fork led to this frame, since the last import or call by pytest."""
+    while frame:
+        file, package = frame.f_code.co_filename, frame.f_globals.get("__name__", "").partition(".")[0]
+        if package in ("_pytest", "importlib", "execnet", "hypothesis"):
+            return True
+        if "-packages/" in file:
+            if not trusts_libraries:
+                return False
+        elif package != __package__ and not file.startswith((os.path.dirname(random.__file__), "<frozen")):
+            return False
+        frame = frame.f_back
+    return True
+
+
 class UnknownInput(Mapping[str, Any]):
     def __init__(self, collection: SharedCollection) -> None:
         self.collection = collection
@@ -68,6 +86,7 @@ class SharedCollection(Batch):
         self.open_before = {target for _, target in open_files()}
         self.is_fork = self.has_given_up = False
         self.is_watching = True
+        self.random_state = random.getstate()
         self.patches = contextlib.ExitStack()
         for owner, name in PER_PROCESS:
             self.watch(owner, name)
@@ -84,15 +103,11 @@ class SharedCollection(Batch):
 
     def watch(self, owner: Any, name: str) -> None:
         original = getattr(owner, name)
-        module = owner.__module__ if isinstance(owner, type) else owner.__name__
+        # Libraries start programs to look at the system when they are imported.
+        trusts_libraries = owner is subprocess.Popen
 
         def watched(*arguments: Any, **keywords: Any) -> Any:
-            caller = sys._getframe(1)
-            while caller.f_back and caller.f_globals.get("__name__") == module:
-                caller = caller.f_back
-            # Libraries are written to survive a fork.
-            is_library = re.search("/(lib(64)?/python[0-9.]+|site-packages)/|^<", caller.f_code.co_filename)
-            if self.is_watching and not is_library:
+            if self.is_watching and not is_trusted(sys._getframe(1), trusts_libraries):
                 self.give_up(f"{owner.__name__}.{name} was called during collection")
             return original(*arguments, **keywords)
 
@@ -117,6 +132,8 @@ class SharedCollection(Batch):
         if artifacts.log_file(self.config) or getattr(self.config.option, "allure_report_dir", None):
             self.give_up("each batch writes files of its own")
         if self.job["has_controller"]:
+            if sets_up_for_workers(self.config):
+                self.give_up("workers may need variables that the controller has not set yet")
             self.config.workerinput, self.config.workeroutput = UnknownInput(self), {}
 
     def check_plugins(self) -> None:
@@ -129,6 +146,9 @@ class SharedCollection(Batch):
     def check_process(self) -> None:
         if self.has_given_up or getattr(self.config, "workeroutput", None):
             self.give_up("the project acted as a worker during collection")
+        # A fork loses the seed of `random`, and repeats NumPy's numbers.
+        if random.getstate() != self.random_state or "numpy.random" in sys.modules:
+            self.give_up("random numbers were seeded or drawn during collection")
         if len(os.listdir("/proc/self/task")) > 1:
             self.give_up("threads run after collection")
         if getattr(getattr(self.config, "_tmp_path_factory", None), "_basetemp", None):

@@ -173,8 +173,8 @@ impl Controller {
     }
 
     /// Says that the run is over. The `failures` include those of tests that no batch could run.
-    pub fn end(&self, failures: &[&TestResult]) {
-        self.send(json!({ "failures": failures }));
+    pub fn end(&self, failures: &[&TestResult], stop_reason: Option<&String>) {
+        self.send(json!({ "failures": failures, "stop_reason": stop_reason }));
     }
 
     fn send(&self, message: Value) {
