@@ -170,7 +170,7 @@ def test_prints(size): print(os.urandom(size).hex(), "the end")
         &["\n61 passed in "],
     );
     let report = project.read("out.xml");
-    assert_eq!((report.matches("the end").count(), report.contains("cut")), (61, false));
+    assert_eq!((report.matches("the end").count(), report.contains("… cut …")), (61, false));
 }
 
 #[test]

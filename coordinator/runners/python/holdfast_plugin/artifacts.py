@@ -49,16 +49,17 @@ class BatchFiles:
         self.log_offset = 0
         override(config.option, log_file=self.log and str(self.log), allure_report_dir=self.allure and str(self.allure))
 
-    def record_new(self, recording: Recording) -> None:
+    def record_new(self, recording: Recording, is_wanted: bool = True) -> None:
         if self.log and self.log.exists():
             with self.log.open("rb") as file:
                 file.seek(self.log_offset)
                 lines = file.read()
             self.log_offset += len(lines)
-            if lines:
+            if lines and is_wanted:
                 recording.add("log", lines.decode("utf-8", "replace"))
         for result in list(self.allure.glob("*")) if self.allure else ():
-            recording.add("allure", [result.name, result.read_bytes()])
+            if is_wanted:
+                recording.add("allure", [result.name, result.read_bytes()])
             result.unlink()
 
 

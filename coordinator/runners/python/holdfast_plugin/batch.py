@@ -222,7 +222,7 @@ class Batch:
             packed = [reports.pack(self.config, report, test.keywords) for report in test.reports]
             self.recording.add("test", [test.name, packed, test.warnings])
         if self.recording and self.files:
-            self.files.record_new(self.recording)
+            self.files.record_new(self.recording, test.is_asked)
         self.journal.write(ended=verdict and {"test": test.name, **verdict})
 
     def pytest_keyboard_interrupt(self, excinfo: Any) -> None:

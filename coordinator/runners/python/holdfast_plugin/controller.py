@@ -182,6 +182,10 @@ class Controller:
             self.overflow = self.job["folder"]
 
     def take(self, nodes: Nodes, recording: list[str], verdicts: list[Any], is_rerun: bool) -> None:
+        # A rerun counts only if it passes.
+        verdicts = [verdict for verdict in verdicts if not is_rerun or verdict["outcome"] == "passed"]
+        if is_rerun and not verdicts:
+            return
         node, output, recorded = None, None, {}
         for kind, content in records(recording, self.overflow):
             if kind == "worker":
@@ -193,10 +197,8 @@ class Controller:
                 output = content
             elif kind == "lost":
                 self.journal.write(lost=content)
-            elif not is_rerun or kind != "log":
+            else:
                 artifacts.restore(self.config, kind, content)
-        # A rerun counts only if it passes.
-        verdicts = [verdict for verdict in verdicts if not is_rerun or verdict["outcome"] == "passed"]
         if verdicts:
             self.has_gaps |= output is None
             if node:
