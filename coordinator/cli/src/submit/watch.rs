@@ -34,6 +34,9 @@ const SHORT_PAUSE: Duration = Duration::from_millis(100);
 const LONG_PAUSE: Duration = Duration::from_secs(1);
 /// So few tasks are looked at often: their sweeps are small, and somebody waits for the last one.
 const FEW_TASKS: usize = 64;
+/// Between sweeps while the last few batches of a run end, one after the other.
+const LAST_PAUSE: Duration = Duration::from_millis(30);
+const LAST_TASKS: usize = 3;
 /// One request. Short, because a leader that hangs takes all of it.
 const CALL_LIMIT: Duration = Duration::from_secs(5);
 /// So many wrong guesses in one sweep mean that the remembered place in the list is of no use.
@@ -145,10 +148,14 @@ impl Watch {
         let mut silent_since: Option<Instant> = None;
         let mut idle_since = Instant::now();
         let mut why = None;
+        let mut last_end = Instant::now();
         while !self.open.is_empty() && !observer.is_enough() {
             match self.sweep(observer).await {
                 Ok(found) => {
                     silent_since = None;
+                    if found > 0 {
+                        last_end = Instant::now();
+                    }
                     let longest = if self.open.len() <= FEW_TASKS { SHORT_PAUSE } else { LONG_PAUSE };
                     pause = if found > 0 { SHORT_PAUSE } else { (pause * 2).min(longest) };
                     if found > 0 || !self.running.is_empty() {
@@ -168,7 +175,9 @@ impl Watch {
                 }
             }
             if !self.open.is_empty() {
-                tokio::time::sleep(pause).await;
+                let is_ending =
+                    self.run.is_some() && self.open.len() <= LAST_TASKS && last_end.elapsed() < LONG_PAUSE;
+                tokio::time::sleep(if is_ending { LAST_PAUSE } else { pause }).await;
             }
         }
         Ok(())

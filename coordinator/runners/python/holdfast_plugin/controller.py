@@ -7,6 +7,7 @@ back until then, because its rerun may pass.
 from __future__ import annotations
 
 import collections
+import gc
 import json
 import os
 import shutil
@@ -39,6 +40,8 @@ class ReplayLoop:
 class Controller:
     def __init__(self, job: dict[str, Any]) -> None:
         self.job = job
+        # This process runs no test and keeps nearly all that it allocates, so looking for garbage only delays the run.
+        gc.set_threshold(200_000)
         self.journal = Journal(job["folder"])
         self.messages = os.dup(0)
         with open(os.devnull, "rb") as nothing:
@@ -135,6 +138,7 @@ class Controller:
         if not self.job["is_detached"]:
             self.nodes.shut_down()
         self.has_ended = is_over
+        gc.freeze()
         if stop_reason:
             raise session.Interrupted(stop_reason)
         if self.pending and 0 < self.maxfail <= session.testsfailed:

@@ -29,7 +29,7 @@ SAFE_REPR = ("builtins", "datetime", "decimal", "numpy", "operator", "re", "zone
 
 
 def without_addresses(text: str) -> str:
-    return re.sub("0x[0-9a-f]{6,}", "0x", text)
+    return re.sub("0x[0-9a-f]{6,}", "0x", text) if "0x" in text else text
 
 
 def digest(*parts: object) -> str:
@@ -102,6 +102,12 @@ def relative(path: object, start: object) -> str:
     return os.path.relpath(str(path), str(start)).encode("utf-8", "replace").decode()
 
 
+@functools.lru_cache(maxsize=None)
+def tag(function: str) -> str:
+    """Begins an identity, so that a batch inspects only the families that it needs."""
+    return digest(function)[:4]
+
+
 def place_of(item: Any) -> str:
     return relative(getattr(item, "path", None) or item.fspath, item.config.invocation_params.dir)
 
@@ -143,9 +149,10 @@ class Identities:
         values = [[self.digests(value) for _, value in sorted(parameters(item).items())] for item in family]
         for level in NUMBER, TEXT, FILE:
             own = [[digests[level] for digests in each] for each in values]
+            prefix = f"{tag(function_name(first))}-" if level == NUMBER else ""
             whole = digest(function, level, sorted(own), sorted(names))
             for rank, (_, _, at) in enumerate(sorted(zip(own, names, itertools.count()))):
-                self.known.setdefault(id(family[at]), []).append(digest(whole, rank))
+                self.known.setdefault(id(family[at]), []).append(prefix + digest(whole, rank))
         # If the families differ, a test with the same name and the same values is still the same test.
         seen: collections.Counter[str] = collections.Counter()
         for item, name, each in zip(family, names, values):
@@ -166,15 +173,16 @@ class Identities:
     def find(self, wanted: list[dict[str, Any]], items: list[Any]) -> Iterator[list[Any]]:
         """The items of each wanted test: one, or none if it is gone. An older client lists namesakes as one test."""
         places = {test["place"] for test in wanted}
-        need_keys = {test["place"] for test in wanted if test["identity"]}
+        need_keys = {test["identity"].partition("-")[0] for test in wanted if test["identity"]}
         exact, alike = collections.defaultdict(list), collections.defaultdict(list)
         by_key: dict[str, Any] = {}
         for item in items:
             place = place_of(item)
-            if place in places:
-                exact[place, item.nodeid].append(item)
-                alike[place, name_in_file(item.nodeid)].append(item)
-            for key in self.keys(item) if place in need_keys else ():
+            if place not in places:
+                continue
+            exact[place, item.nodeid].append(item)
+            alike[place, name_in_file(item.nodeid)].append(item)
+            for key in self.keys(item) if tag(function_name(item)) in need_keys else ():
                 by_key.setdefault(key, item)
         for test in wanted:
             if test["identity"]:

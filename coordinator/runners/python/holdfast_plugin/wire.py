@@ -10,7 +10,7 @@ import base64
 import contextlib
 import os
 import zlib
-from json import dumps, loads
+from json import JSONEncoder, loads
 from typing import Any, Iterator
 
 MAX_MESSAGE = 1000
@@ -18,6 +18,8 @@ MAX_OUTPUT = 64 * 1024
 MAX_RECORD_BYTES = 256 * 1024 * 1024
 TAG = "$holdfast"
 CONTAINERS = {"tuple": tuple, "set": set, "frozenset": frozenset, "dict": dict}
+as_json = JSONEncoder(ensure_ascii=False).encode
+as_ascii_json = JSONEncoder(separators=(",", ":")).encode
 
 
 class Journal:
@@ -29,7 +31,7 @@ class Journal:
 
     def write(self, **event: Any) -> None:
         # A lone surrogate, from output that is not UTF-8, must not cost the verdict.
-        self.file.write((dumps(event, ensure_ascii=False) + "\n").encode("utf-8", "replace"))
+        self.file.write((as_json(event) + "\n").encode("utf-8", "replace"))
 
 
 def shorten(text: str, limit: int) -> str:
@@ -51,8 +53,8 @@ def tagged(value: Any, limit: int) -> Any:
         return [tagged(part, limit) for part in value]
     if isinstance(value, bytes):
         return {TAG: "bytes", "value": value.decode("latin-1")}
-    if isinstance(value, dict) and all(type(key) is str and key != TAG for key in value):
-        return {key: tagged(part, limit) for key, part in value.items()}
+    if isinstance(value, dict) and TAG not in value and set(map(type, value)) <= {str}:
+        return {key: part if type(part) is float else tagged(part, limit) for key, part in value.items()}
     for name, kind in CONTAINERS.items():
         if isinstance(value, kind):
             parts: Any = value.items() if isinstance(value, dict) else value
@@ -67,7 +69,7 @@ def untagged(fields: dict[str, Any]) -> Any:
 
 
 def encode(value: Any, limit: int = MAX_RECORD_BYTES) -> str:
-    return dumps(tagged(value, limit), separators=(",", ":"))
+    return as_ascii_json(tagged(value, limit))
 
 
 def decode(text: str | bytes) -> Any:
@@ -79,7 +81,7 @@ class Recording:
 
     def __init__(self, journal: Journal, budget: int, overflow: str) -> None:
         self.journal, self.budget, self.overflow = journal, budget, overflow
-        self.stream = zlib.compressobj()
+        self.stream = zlib.compressobj(3)
         self.used = 0
 
     def is_filling_up(self) -> bool:
