@@ -267,6 +267,7 @@ pub fn junit_names(test: &str) -> (String, String) {
 mod tests {
     use super::*;
     use api::run::TestOutcome;
+    use std::process::{Command, Stdio};
 
     fn read(batch: &TestBatch, folder: &Path, ended: &Ended) -> BatchResult {
         super::read(batch, folder, ended, &mut Supplement::default())
