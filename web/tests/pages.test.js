@@ -49,7 +49,7 @@ before(async () => {
   // Live: nobody reloads this page.
   await page.waitForFunction(() => document.querySelector("#findings").textContent.includes("Process crash"));
   assert.match(await page.$eval("#verdict", (e) => e.textContent), /2 of 3 healthy/);
-  await page.waitForFunction(() => /Automatic repair is paused/.test(document.querySelector("#findings .answers")?.textContent));
+  await page.waitForFunction(() => /Recovery daemon: automatic repair is paused/.test(document.querySelector("#findings .answers")?.textContent));
   findingPath = await page.$eval("#findings a[href^='/incidents/']", (link) => link.getAttribute("href"));
   // Nothing here has a login, so a local user may act.
   await follow(page, "#findings a[href^='/actions/resume']");
