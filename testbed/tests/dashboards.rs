@@ -62,7 +62,7 @@ fn every_dashboard_keeps_to_the_conventions() {
         assert_eq!(variables, ["datasource", "cluster", "job", "node"], "{name}");
         let link = &board["links"][0];
         assert!(link["keepTime"] == true && link["includeVars"] == true, "{name}");
-        assert_eq!(board["annotations"]["list"].as_array().unwrap().len(), 2, "{name}");
+        assert_eq!(board["annotations"]["list"].as_array().unwrap().len(), 3, "{name}");
         let (mut ids, mut places) = (BTreeSet::new(), Vec::new());
         for panel in panels(&board) {
             let title = panel["title"].as_str().unwrap_or_default().to_owned();
@@ -85,7 +85,7 @@ fn every_dashboard_keeps_to_the_conventions() {
 fn query_is_well_made(place: &str, query: &str) {
     let count = |names: &[&str]| names.iter().map(|name| query.matches(name).count()).sum::<usize>();
     let metrics = count(&["holdfast_", "http_server_", "process_"]);
-    let of_no_node = ["recovery_", "monitor_nodes", "monitor_round", "monitor_detection"];
+    let of_no_node = ["recovery_", "monitor_nodes", "monitor_round", "monitor_detection", "monitor_service"];
     let of_nodes =
         metrics - count(&of_no_node.map(|name| format!("holdfast_{name}")).each_ref().map(String::as_str));
     let matchers = [("cluster", metrics), ("job", metrics), ("node", of_nodes)];
