@@ -81,6 +81,7 @@ pub struct TokenHolder {
     /// The name that the token was issued to.
     pub name: String,
     /// Its role.
+    #[schema(value_type = String)]
     pub role: crate::AccessRole,
     /// False if this node requires no token, and so has checked none.
     pub verified: bool,
