@@ -6,7 +6,7 @@
 use super::{Cause, Finding, Limits, Window};
 use crate::finding::Severity;
 use crate::report::shorten;
-use crate::snapshot::{ClusterSnapshot, NodeView};
+use crate::snapshot::{ClusterSnapshot, NodeState, NodeView};
 
 /// The time that the other detectors get to name a cause.
 const HOLD_SECONDS: f64 = 8.0;
@@ -19,8 +19,8 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
     let held = window.held(now, |s| s.service.is_out() && !(s.quorum.is_met() && s.leaders.is_empty()));
     // A cluster that is starting gets longer, and one whose voters have just come back gets a moment.
     let has_served = window.recent(now, RETURN_SECONDS).any(|s| s.leader.is_some());
-    let is_recovering =
-        window.recent(now, HOLD_SECONDS).any(|s| s.quorum.copies.len() < now.quorum.copies.len());
+    let is_recovering = window.recent(now, HOLD_SECONDS).any(|then| has_improved(then, now))
+        || !now.quorum.is_met() && now.nodes.iter().any(|node| node.starting_since.is_some());
     let seconds = if has_served { HOLD_SECONDS } else { RETURN_SECONDS };
     if held.at_least(limits.confirmations, seconds) && !is_recovering && !now.quorum.voters.is_empty() {
         let errors = now.nodes.iter().filter_map(error_of).take(8);
@@ -47,6 +47,15 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
         })
     };
     now.nodes.iter().filter_map(of_node).collect()
+}
+
+/// Whether a voter has come back since `then`, or one that the quorum lacked is on its way.
+fn has_improved(then: &ClusterSnapshot, now: &ClusterSnapshot) -> bool {
+    let down = |s: &ClusterSnapshot| {
+        s.nodes.iter().filter(|node| matches!(node.state, NodeState::Down { .. })).count()
+    };
+    let is_starting = down(now) < down(then) || now.reporting().count() > then.reporting().count();
+    now.quorum.copies.len() > then.quorum.copies.len() || !then.quorum.is_met() && is_starting
 }
 
 /// What clients of this node are told, if it fails them.

@@ -4,7 +4,7 @@
 //! round, because it becomes a metric label and an audit record.
 
 use crate::cause::Cause::*;
-use crate::finding::Finding;
+use crate::finding::{Finding, Severity};
 use crate::snapshot::{ClusterSnapshot, NodeView};
 use api::cluster::Role;
 
@@ -90,6 +90,9 @@ fn with_command(finding: &Finding, snapshot: &ClusterSnapshot) -> Option<(String
             format!("Start {name} and name it in `peers`. If it is not coming back"),
             format!("members remove {} {cluster}", quoted(name)),
         ),
+        UnplaceableTasks if finding.evidence.iter().all(|line| line.ends_with("no worker is running")) => {
+            ("Start a worker on a host that can run the tasks".into(), format!("worker {cluster}"))
+        }
         UnplaceableTasks => (
             "Start such a worker, or cancel the tasks and submit them with the right label; to list them"
                 .into(),
@@ -117,6 +120,9 @@ fn by_hand(finding: &Finding) -> &'static str {
         StaleLeader => "Stop NODE, and keep its data directory.",
         CrashLoop => "Fix what the last error of NODE names, then start it.",
         Crashed => "Start the process of NODE again with its old data directory.",
+        Stopped if finding.severity == Severity::Critical => {
+            "Start NODE: the cluster has no majority without it."
+        }
         Stopped => "Start NODE when you are done with it.",
         DataRemoved | LogDamaged => {
             "Do not restart NODE: it would not vote again. First bring back the nodes that the evidence names."

@@ -53,6 +53,8 @@ pub fn diagnose(snapshot: &ClusterSnapshot, mut findings: Vec<Finding>) -> Vec<I
     for finding in findings {
         match causes.iter_mut().find(|(cause, _)| explains(cause, &finding, snapshot)) {
             Some((same, _)) if same.cause == finding.cause => same.evidence.extend(finding.evidence),
+            // The headline says this already.
+            Some(_) if finding.cause == Unknown && finding.nodes.is_empty() => {}
             Some((_, symptoms)) => symptoms.extend(finding.evidence.into_iter().take(1)),
             None => causes.push((finding, Vec::new())),
         }

@@ -245,3 +245,17 @@ fn a_planned_stop_needs_an_operator_once_it_costs_the_majority() {
         "{two:?}"
     );
 }
+
+#[test]
+fn a_majority_that_is_starting_again_is_no_unknown_cause() {
+    let mut scene = Scene::new(3);
+    scene.calm(2).rounds(15, |a| _ = a.kill(1).kill(3));
+    let mut has_unknown_cause = |rounds| {
+        let (_, findings) = scene.rounds(rounds, |a| {
+            [1, 3].into_iter().for_each(|n| a.report(n).status.role = api::cluster::Role::Uninitialised)
+        });
+        findings.iter().any(|finding| finding.cause == Unknown)
+    };
+    assert!(!has_unknown_cause(2));
+    assert!(has_unknown_cause(12), "unless it gets no further");
+}
