@@ -217,7 +217,7 @@ fn deadlock(node: &str, incident: &Incident, look: &Observation) -> Remedy {
     if let Some(operation) = report.and_then(overdue) {
         if only_slow && LONG_OPERATIONS.contains(&operation.kind.as_str()) {
             return operator(format!(
-                "{node} works on {} for long, and everything else on it goes on",
+                "{node} is taking long over {}, but is otherwise making progress",
                 operation.kind
             ));
         }

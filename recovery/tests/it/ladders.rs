@@ -121,7 +121,7 @@ fn only_what_hangs_is_cancelled_and_nobody_is_restarted_for_it() {
         let sighting = found(Cause::OperationOverdue, &["n2"]);
         Observation { findings: vec![sighting], ..look(1, n2(|r| r.operations.operations = vec![operation])) }
     };
-    assert!(next_after(&busy("backup"), &[], 0).starts_with("operator: n2 works on backup"));
+    assert!(next_after(&busy("backup"), &[], 0).starts_with("operator: n2 is taking long over backup"));
     assert_eq!(next_after(&busy("store_write"), &[], 0), "cancel store_write-7 on n2");
     let next = next_after(&busy("store_write"), &[failed(Action::CancelOperation, "n2")], 0);
     assert!(next.starts_with("operator: "), "{next}");
