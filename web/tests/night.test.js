@@ -92,7 +92,7 @@ test("every incident is there once, with the seconds that a client lost", { skip
   for (const [title, measured] of expected) {
     await page.goto(site.url);
     await follow(page, `#day a::-p-text(${title})`);
-    const [, minutes = 0, seconds = 0] = (await textOf(page, "#impact")).match(/^(?:up to )?(?:(\d+)m )?(?:(\d+) ?s )?without writes/);
+    const [, minutes = 0, seconds = 0] = (await textOf(page, "#impact")).match(/^(?:up to |under )?(?:(\d+)m )?(?:(\d+) ?s )?without writes/);
     const shown = 60 * minutes + Number(seconds);
     t.diagnostic(`${title}: ${shown} s on the page, ${measured.toFixed(1)} s at the client`);
     assert.ok(Math.abs(shown - measured) <= 2, title);

@@ -42,7 +42,7 @@ pub(super) fn now(seen: &Seen) -> Findings {
 /// How many problems there are, as the navigation shows it.
 pub(super) fn count(seen: &Seen) -> String {
     let found = seen.findings.iter().filter(|finding| finding.severity > Severity::Info).count();
-    match found + usize::from(is_without_majority(&seen.snapshot)) {
+    match found.max(usize::from(is_without_majority(&seen.snapshot))) {
         0 => String::new(),
         problems => format!("({problems})"),
     }

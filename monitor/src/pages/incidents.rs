@@ -5,6 +5,7 @@ use super::{Seen, daemon, findings, incident, tone};
 use crate::incidents::availability::{DAY, ServiceSeconds};
 use crate::incidents::{IncidentOutcome, IncidentRecord, MAX_RECENT, TimelineEntry};
 use jiff::Timestamp;
+use monitor_observe::FaultKind;
 use monitor_observe::report::{Span, seconds_between};
 use web::fragments::{Mark, Tone};
 use web::incidents::{Day, DaySlot, IncidentRow, IncidentsPage};
@@ -50,6 +51,12 @@ pub(super) fn without_writes(record: &IncidentRecord) -> Mark {
         (true, true) => Mark::new(Tone::Bad, format!("at least {}", seconds(lost))),
         (true, false) => Mark::new(Tone::Bad, seconds(lost)),
         (false, true) => Mark::new(Tone::Idle, "unknown"),
+        // A failover is over between two rounds.
+        (false, false)
+            if lost > 0.0 || !record.impact.refusals.is_empty() || record.kind == FaultKind::ProcessCrash =>
+        {
+            Mark::new(Tone::Good, "under 1 s")
+        }
         (false, false) => Mark::new(Tone::Good, "0 s"),
     }
 }
@@ -74,7 +81,11 @@ pub(super) fn row(record: &IncidentRecord, now: Timestamp) -> IncidentRow {
         title: record.title.clone(),
         href: href(record),
         started: moment(record.started_at, now),
-        lasted: seconds(seconds_between(record.started_at, record.ended_at.unwrap_or(now)).max(1.0)),
+        lasted: seconds(
+            seconds_between(record.started_at, record.ended_at.unwrap_or(now))
+                .max(record.impact.seconds_without_writes)
+                .max(1.0),
+        ),
         without_writes: without_writes(record),
         refused: grouped(record.impact.refusals.values().sum()),
         outcome: outcome(record),

@@ -246,7 +246,7 @@ pub fn runs_page(seen: &Seen, wanted: &RunQuery, asked: &Asked<RunPage>) -> Runs
     }
 }
 
-const NO_RUNS: &str = "No run yet. In a project's folder, `holdfast test pytest` starts one.";
+const NO_RUNS: &str = "No run yet. To start one, run this in a project's folder: holdfast test pytest";
 
 /// The newest runs and the first figures, for the cluster view; none where no coordinator ever gave a list.
 pub(super) fn newest(seen: &Seen, page: Option<&RunPage>) -> NewestRuns {
