@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
     Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema,
 )]
 #[serde(rename_all = "snake_case")]
+#[schema(as = AccessRole)]
 pub enum Role {
     /// Everything, membership and settings included.
     Admin,
@@ -81,8 +82,7 @@ pub struct TokenHolder {
     /// The name that the token was issued to.
     pub name: String,
     /// Its role.
-    #[schema(value_type = String)]
-    pub role: crate::AccessRole,
+    pub role: Role,
     /// False if this node requires no token, and so has checked none.
     pub verified: bool,
 }
