@@ -153,6 +153,8 @@ pub fn status(app: &App) -> Status {
 
 /// `GET /api/report`.
 pub fn report(app: &App) -> Report {
+    // Read first, so that a report which shows a reload also shows its effects.
+    let config = app.live.standing();
     let vitals = vitals(app);
     Report {
         now: Timestamp::now(),
@@ -166,7 +168,7 @@ pub fn report(app: &App) -> Report {
         progress: vitals.progress,
         totals: app.telemetry.totals(),
         performance: app.telemetry.performance(),
-        config: app.live.standing(),
+        config,
         config_differs: config_differs(app),
         unplaceable: app.node.machine().unplaceable(),
     }
