@@ -158,7 +158,7 @@ pub async fn run(data: &Path, fault: Fault) -> Result<DrillReport, Error> {
     let record = suitable_stack(data, fault)?;
     let _only_drill = data_dir::lock(data)?;
     let drill = Drill { layout: &record.layout, http: wait::http(), fault };
-    drill.refuse_if_paused().await?;
+    drill.refuse_if_unfit().await?;
     let unfit = |error| Error::Setting(format!("no fault was caused: {error}; see: holdfast repair plan"));
     let leader = wait::until("a healthy stack", HEALTH_LIMIT, || drill.calm_leader()).await.map_err(unfit)?;
     let process = record.running_coordinators().into_iter().find(|process| process.name == leader.id);
@@ -181,7 +181,7 @@ pub async fn run(data: &Path, fault: Fault) -> Result<DrillReport, Error> {
 
     let records = drill.audit(&leader, began).await.unwrap_or_default();
     let seen = records.iter().find(|record| record.kind.as_deref() == Some(fault.kind()));
-    let incident = wait::until("the incident", HEALTH_LIMIT, || drill.incident(&leader, began)).await.ok();
+    let incident = drill.settled_incident(&leader, began, repaired.is_ok()).await;
     // A fault that comes back at once continues the earlier incident.
     let found_at = incident
         .iter()
@@ -234,7 +234,8 @@ fn suitable_stack(data: &Path, fault: Fault) -> Result<Record, Error> {
 }
 
 impl Drill<'_> {
-    async fn refuse_if_paused(&self) -> Result<(), Error> {
+    /// Refuses at once where waiting would not make the stack healthy.
+    async fn refuse_if_unfit(&self) -> Result<(), Error> {
         let get = async |url: String| wait::get::<Value>(&self.http, &url).await.unwrap_or_default();
         if get(self.layout.recovery_url("/api/health")).await["brake"].is_string() {
             return Err(Error::Setting(
@@ -243,6 +244,14 @@ impl Drill<'_> {
         }
         if get(self.layout.node_places()[0].url("/api/maintenance")).await["enabled"] == true {
             return Err(Error::Setting("maintenance is on; first run: holdfast maintenance disable".into()));
+        }
+        let plans = get(self.layout.recovery_url("/api/plans")).await;
+        let stays_down = |plan: &&Value| {
+            plan["kind"] == "process_crash" && (plan["needs_operator"] == true || plan["cause"] == "stopped")
+        };
+        if let Some(plan) = plans["plans"].as_array().into_iter().flatten().find(stays_down) {
+            let why = plan["why"].as_str().unwrap_or_default();
+            return Err(Error::Setting(format!("a drill needs a healthy stack, but: {why}")));
         }
         Ok(())
     }
@@ -262,7 +271,9 @@ impl Drill<'_> {
         let mut leader = Err("there is no leader".to_owned());
         for node in self.layout.node_places() {
             let report: Report = wait::get(&self.http, &node.url("/api/report")).await?;
-            wait::answers(&self.http, &node.url("/api/health/ready")).await?;
+            wait::answers(&self.http, &node.url("/api/health/ready"))
+                .await
+                .map_err(|_| format!("{} is not ready", node.id))?;
             match report.status.role {
                 _ if !report.db.healthy || !report.log.healthy => {
                     return Err(format!("{} has a damaged log or database", node.id));
@@ -340,6 +351,27 @@ impl Drill<'_> {
                 && one.ended_at.is_none_or(|end| end >= since)
         };
         incidents.into_iter().find(is_of_drill).ok_or_else(|| "the monitor has none".into())
+    }
+
+    /// The same once the monitor has caught up: the link that the drill prints must not say "ongoing" after a repair.
+    async fn settled_incident(
+        &self,
+        node: &NodePlace,
+        since: Timestamp,
+        is_repaired: bool,
+    ) -> Option<Incident> {
+        let settled = wait::until("the incident", HEALTH_LIMIT, || async {
+            let incident = self.incident(node, since).await?;
+            if is_repaired && incident.ended_at.is_none() {
+                Err("it is ongoing".into())
+            } else {
+                Ok(incident)
+            }
+        });
+        match settled.await {
+            Ok(incident) => Some(incident),
+            Err(_) => self.incident(node, since).await.ok(),
+        }
     }
 
     /// Returns when the stack was healthy again, with the daemon's repair verified.

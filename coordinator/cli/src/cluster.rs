@@ -164,6 +164,9 @@ fn show(seen: &[Seen]) {
         let between = if at == 0 { "\n" } else { "" };
         print::out(&format!("{between}{}: {}", addresses.join(", "), print::visible(why)));
     }
+    if !reasons.is_empty() && seen.iter().any(|node| node.status.is_some()) {
+        print::out("to see what the recovery daemon does about it: holdfast repair status");
+    }
     // The leader's counts are the newest; any other node's are a moment old.
     let newest = seen.iter().filter_map(|s| s.status.as_ref()).max_by_key(|s| s.applied_index);
     if let Some(status) = newest {
