@@ -117,6 +117,12 @@ impl Daemon {
     }
 }
 
+impl Drop for Daemon {
+    fn drop(&mut self) {
+        self.process.kill9();
+    }
+}
+
 /// A cluster, and a daemon that looks after it. Nodes that the daemon started end with it.
 struct Scene {
     cluster: Cluster,
