@@ -9,13 +9,57 @@ pub(super) const OVERVIEW: Board = Board {
     description: "Is the cluster well, and if not, where to look.",
     one_node: false,
     rows: &[
-        row("Service", &[
-            stat("Available", "percentunit", "Share of the observed time in which tasks were accepted. Maintenance and time without a monitor are left out.", &[("sum(sum_over_time(holdfast_monitor_service{$c, state=~\"serving.*\"}[24h])) / sum(sum_over_time(holdfast_monitor_service{$c, state=~\"serving.*|not_serving\"}[24h]))", "last 24 h")]).red_below(0.999),
-            stat("Time to detect", "s", "Mean from the first sign of a fault to its finding, since the monitor started.", &[("sum(holdfast_monitor_detection_delay_seconds_sum{$c}) / sum(holdfast_monitor_detection_delay_seconds_count{$c})", "")]),
-            stat("Time to repair", "s", "Mean from the first sight of a fault to its outcome, since the recovery daemon started.", &[("sum(holdfast_recovery_duration_seconds_sum{$c}) / sum(holdfast_recovery_duration_seconds_count{$c})", "")]),
-            lines("Service state", "short", "What clients experienced. A gap was not observed.", &[("max by (state) (holdfast_monitor_service{$c})", "{{state}}")]),
-            lines("Refusals by reason", "reqps", "Submissions that a node refused. Mistakes of clients are not counted.", &[("sum by (reason) (rate(holdfast_submissions_refused_total{$m}[$__rate_interval]))", "{{reason}}")]),
-        ]),
+        row(
+            "Service",
+            &[
+                stat(
+                    "Available",
+                    "percentunit",
+                    "Share of the observed time in which tasks were accepted. Maintenance and time without a monitor are left out.",
+                    &[(
+                        "sum(sum_over_time(holdfast_monitor_service{$c, state=~\"serving.*\"}[24h])) / sum(sum_over_time(holdfast_monitor_service{$c, state=~\"serving.*|not_serving\"}[24h]))",
+                        "last 24 h",
+                    )],
+                )
+                .red_below(0.999),
+                stat(
+                    "Time to detect",
+                    "s",
+                    "Mean from the first sign of a fault to its finding, since the monitor started.",
+                    &[(
+                        "sum(holdfast_monitor_detection_delay_seconds_sum{$c}) / sum(holdfast_monitor_detection_delay_seconds_count{$c})",
+                        "",
+                    )],
+                ),
+                stat(
+                    "Time to repair",
+                    "s",
+                    "Mean from the first sight of a fault to its outcome, since the recovery daemon started.",
+                    &[(
+                        "sum(holdfast_recovery_duration_seconds_sum{$c}) / sum(holdfast_recovery_duration_seconds_count{$c})",
+                        "",
+                    )],
+                ),
+                lines(
+                    "Service state",
+                    "short",
+                    "What clients experienced. A gap was not observed.",
+                    &[(
+                        "max by (state) (holdfast_monitor_service{$c})",
+                        "{{state}}",
+                    )],
+                ),
+                lines(
+                    "Refusals by reason",
+                    "reqps",
+                    "Submissions that a node refused. Mistakes of clients are not counted.",
+                    &[(
+                        "sum by (reason) (rate(holdfast_submissions_refused_total{$m}[$__rate_interval]))",
+                        "{{reason}}",
+                    )],
+                ),
+            ],
+        ),
         row(
             "Status",
             &[
