@@ -356,31 +356,42 @@ pub fn misfit(kind: &str, requirements: &Requirements, workers: &[WorkerRecord])
     if workers.iter().filter(runs).any(|worker| fits(&worker)) {
         return None;
     }
-    let wanted = wishes(kind, requirements);
+    let asked_for = wanted(kind, requirements);
     if let Some(gone) = workers.iter().filter(fits).max_by_key(|worker| worker.registered_at) {
         return Some(format!(
-            "no running worker has {}; {} has, but is {}",
-            wanted.join(", "),
+            "no running worker has {asked_for}; {} has, but is {}",
             gone.worker_id,
             gone.state.as_str()
         ));
     }
-    let like = |want: &str, has: &String| strsim::jaro(want, has);
+    let wanted: Vec<String> = wishes(kind, requirements).into_iter().take(MAX_TRAITS).collect();
+    let like = |want: &str, has: &String| {
+        strsim::jaro(
+            &want[..want.floor_char_boundary(COMPARED_BYTES)],
+            &has[..has.floor_char_boundary(COMPARED_BYTES)],
+        )
+    };
     let likeness = |worker: &WorkerRecord| -> f64 {
         let traits = traits(worker);
         wanted.iter().map(|want| traits.iter().map(|has| like(want, has)).fold(0.0, f64::max)).sum()
     };
-    let closest = workers.iter().filter(runs).max_by(|a, b| likeness(a).total_cmp(&likeness(b)));
-    let Some(closest) = closest else { return Some("no worker is running".to_owned()) };
+    let closest = workers
+        .iter()
+        .filter(runs)
+        .map(|worker| (likeness(worker), worker))
+        .max_by(|a, b| a.0.total_cmp(&b.0));
+    let Some((_, closest)) = closest else { return Some("no worker is running".to_owned()) };
     let mut traits = traits(closest);
     let relevance = |has: &String| wanted.iter().map(|want| like(want, has)).fold(0.0, f64::max);
-    traits.sort_by(|a, b| relevance(b).total_cmp(&relevance(a)));
+    traits.sort_by_cached_key(|has| std::cmp::Reverse((relevance(has) * 1e9) as u64));
     traits.truncate(MAX_TRAITS);
-    Some(format!("no worker has {}; closest: {} {}", wanted.join(", "), closest.worker_id, traits.join(", ")))
+    Some(format!("no worker has {asked_for}; closest: {} {}", closest.worker_id, traits.join(", ")))
 }
 
 /// So much is said of one worker.
 const MAX_TRAITS: usize = 8;
+/// Comparing two labels takes time in the square of their length.
+const COMPARED_BYTES: usize = 32;
 
 /// Characters of [`wanted`].
 const MAX_WANTED_CHARS: usize = 160;

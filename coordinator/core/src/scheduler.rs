@@ -20,6 +20,7 @@
 //!
 //! The plan is a wish. The machine checks every pair again when it applies the `Assign`.
 
+use crate::machine::fleet::Fleet;
 use crate::machine::{Demand, Lane, Machine, Terms, Worker};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -76,7 +77,7 @@ pub fn plan(machine: &Machine, now_log_ms: u64, offers: &[Offer], limit: usize) 
     }
     let mut seats = seats(machine, now_log_ms, offers);
     let pending = machine.pending();
-    let (mut classes, mut heads) = look_at_queue(machine, now_log_ms);
+    let (mut classes, mut heads) = look_at_queue(machine, now_log_ms, &seats);
     let kept = kept_free(machine, &heads, &mut classes, &seats);
     // Most free slots first, then by id; a full seat leaves. The one that is kept free is the last
     // choice while it is empty, and none before.
@@ -127,11 +128,15 @@ pub fn plan(machine: &Machine, now_log_ms: u64, offers: &[Offer], limit: usize) 
     pairs
 }
 
-/// The classes of the queue, and the first task of each lane.
-fn look_at_queue(machine: &Machine, now_log_ms: u64) -> (Vec<Class<'_>>, Heads) {
+/// The classes that a worker on offer could run, and the first task of each lane.
+fn look_at_queue<'a>(machine: &'a Machine, now_log_ms: u64, seats: &[Seat<'a>]) -> (Vec<Class<'a>>, Heads) {
+    let on_offer = Fleet::new(seats.iter().map(|seat| seat.worker.spec()));
     let mut classes = Vec::new();
     let mut heads = Heads { heap: BinaryHeap::new(), running: BTreeMap::new() };
     for ready in machine.pending().classes(now_log_ms) {
+        if on_offer.find(ready.demand).is_none() {
+            continue;
+        }
         let mut class = Class::new(ready.demand, ready.terms, machine, now_log_ms);
         for lane in ready.lanes {
             let running = heads.running.entry(lane.run).or_insert_with(|| machine.running_tasks_of(lane.run));

@@ -155,6 +155,7 @@ pub fn status(app: &App) -> Status {
 pub fn report(app: &App) -> Report {
     // Read first, so that a report which shows a reload also shows its effects.
     let config = app.live.standing();
+    let backlog = app.node.machine().backlog(0);
     let vitals = vitals(app);
     Report {
         now: Timestamp::now(),
@@ -170,7 +171,7 @@ pub fn report(app: &App) -> Report {
         performance: app.telemetry.performance(),
         config,
         config_differs: config_differs(app),
-        unplaceable: app.node.machine().unplaceable(),
+        unplaceable: backlog.unplaceable(),
     }
 }
 

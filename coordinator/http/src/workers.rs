@@ -174,7 +174,8 @@ pub(crate) async fn list(
     Params(query): Params<Freshness>,
 ) -> ApiResult<Json<WorkerList>> {
     app.catch_up(query.consistency, query.min_index).await?;
-    let mut workers = app.node.machine().workers();
+    let workers = app.node.machine().worker_views();
+    let mut workers: Vec<_> = workers.iter().map(|worker| worker.record()).collect();
     for worker in &mut workers {
         worker.last_seen_ms = app.dispatch.last_seen_ms(&worker.worker_id);
     }

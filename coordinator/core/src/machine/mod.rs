@@ -16,10 +16,12 @@
 //! If one of them is broken, replicas part silently, or a test is run twice and believed once.
 
 mod attempts;
+mod backlog;
 pub mod checksum;
 mod cut;
 mod effect;
 mod evict;
+pub(crate) mod fleet;
 mod format1;
 mod held;
 pub mod inspect;
@@ -40,6 +42,7 @@ pub mod version;
 mod view;
 mod workers;
 
+pub use backlog::{Backlog, Waiting};
 pub use checksum::Checkpoint;
 pub use cut::{Cut, CutSum, CutTasks};
 pub use effect::{Effect, EventKind};
@@ -51,8 +54,8 @@ pub use runs::{RunFilter, RunningTask};
 pub use settings::{SETTINGS, Setting};
 pub use snapshot::{SNAPSHOT_VERSION, SnapshotEncoder, SnapshotError};
 pub use tasks::{Attempt, Spec};
-pub use view::{PageSoFar, Pending, StateSummary, TaskFilter, Waiting};
-pub use workers::{Worker, WorkerStatus};
+pub use view::{PageSoFar, Pending, StateSummary, TaskFilter};
+pub use workers::{Worker, WorkerStatus, WorkerView};
 
 use crate::command::{Command, Reply, Stamp};
 use api::ErrorCode;

@@ -183,6 +183,20 @@ impl Queue {
         self.delayed.first_key_value().map(|((at, _), _)| *at)
     }
 
+    /// How many tasks are due, for about `limit` demands.
+    pub(crate) fn due_by_demand(&self, now_log_ms: u64, limit: usize) -> BTreeMap<Arc<Demand>, u64> {
+        let count = |class: &Class| {
+            class.ready.values().flat_map(BTreeMap::values).map(|lane| lane.len() as u64).sum()
+        };
+        let ready = self.classes.iter().filter(|(_, class)| !class.ready.is_empty()).take(limit);
+        let mut due: BTreeMap<_, u64> =
+            ready.map(|(demand, class)| (Arc::clone(demand), count(class))).collect();
+        for (_, task) in self.delayed.range(..=(now_log_ms, u64::MAX)).take(limit) {
+            *due.entry(Arc::clone(&task.demand)).or_default() += 1;
+        }
+        due
+    }
+
     /// The classes that have something ready at `now_log_ms`.
     pub(crate) fn ready(&self, now_log_ms: u64) -> Vec<ReadyClass<'_>> {
         // Their retry time has come since the last entry.

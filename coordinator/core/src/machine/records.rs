@@ -177,7 +177,7 @@ pub(crate) struct TaskBody {
 impl WorkerBody {
     pub(crate) fn of(worker: &Worker) -> Self {
         WorkerBody {
-            spec: worker.spec.clone(),
+            spec: worker.spec().clone(),
             standing: worker.standing,
             registered_wall_ms: worker.registered_wall_ms,
             changed_log_ms: worker.changed_log_ms,

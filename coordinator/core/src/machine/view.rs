@@ -3,44 +3,20 @@
 use super::checksum::{Checkpoint, hex};
 use super::effect::Effect;
 use super::leases::LeaseView;
-use super::queue::{Demand, ReadyClass};
+use super::queue::ReadyClass;
 use super::run::Run;
 use super::tasks::{Task, raw_json, seconds, state_index};
-use super::workers::{Worker, WorkerStatus};
+use super::workers::{Worker, WorkerStatus, WorkerView};
 use super::{Cut, CutTasks, Limits, Machine, wall};
-use api::cluster::{CheckpointRecord, Maintenance, StateChecksum, Unplaceable};
+use api::cluster::{CheckpointRecord, Maintenance, StateChecksum};
 use api::task::{PAGE_MAX, TaskPage, TaskRecord, TaskState};
-use api::worker::{LeasedTask, WorkerRecord, WorkerState, misfit, wanted};
+use api::worker::{LeasedTask, WorkerRecord, WorkerState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
 /// Workers held back that a status names.
 const SHOWN_HELD: usize = 20;
-/// Classes of pending tasks that one look for unplaceable ones reads, and those it names.
-const MAX_CLASSES_LOOKED_AT: usize = 1_000;
-const MAX_UNPLACEABLE: usize = 20;
-
-/// Demands that [`Waiting`] names; the others are counted together.
-const MAX_NAMED_DEMANDS: usize = 5;
-const OTHER_DEMANDS: &str = "other";
-
-/// Pending tasks by what they wait for.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Waiting {
-    /// For how long the one has been due that has waited longest.
-    pub longest_ms: u64,
-    /// For a worker that could take them: none that runs ever could.
-    pub no_worker: u64,
-    /// What these ask for, and how many do.
-    pub asked_for: BTreeMap<String, u64>,
-    /// For a free slot of a worker that could.
-    pub free_slot: u64,
-    /// For the time of their next attempt.
-    pub retry_time: u64,
-    /// For the end of maintenance.
-    pub maintenance: u64,
-}
 
 /// Which tasks a list shows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -217,61 +193,6 @@ impl Machine {
         held.take(SHOWN_HELD).map(|worker| (worker.id().to_owned(), worker.not_run.why.clone())).collect()
     }
 
-    /// What tasks ask for that are due, though no worker that runs could ever take them, and how many ask for it.
-    fn misfits(&self, now_log_ms: u64) -> BTreeMap<&Demand, u64> {
-        let mut found: BTreeMap<&Demand, u64> = BTreeMap::new();
-        let active = |worker: &&Worker| worker.standing() == WorkerStatus::Active;
-        for class in self.queue.ready(now_log_ms).into_iter().take(MAX_CLASSES_LOOKED_AT) {
-            let demand = class.demand;
-            if !self.workers.values().filter(active).any(|worker| worker.could_run(demand)) {
-                *found.entry(demand).or_default() += class.tasks();
-            }
-        }
-        found
-    }
-
-    /// Tasks that are due, though no worker that runs could ever take them.
-    pub fn unplaceable(&self) -> Vec<Unplaceable> {
-        let found = self.misfits(self.log_ms);
-        let workers = if found.is_empty() { Vec::new() } else { self.workers() };
-        let named = |(demand, tasks): (&Demand, u64)| {
-            let why = misfit(&demand.kind, &demand.requirements(), &workers)?;
-            Some(Unplaceable { tasks, why })
-        };
-        found.into_iter().take(MAX_UNPLACEABLE).filter_map(named).collect()
-    }
-
-    /// Why pending tasks wait, and for how long.
-    pub fn waiting(&self, now_log_ms: u64) -> Waiting {
-        let pending = self.tasks.in_state(TaskState::Pending).len() as u64;
-        let not_due = self.queue.not_due(now_log_ms);
-        let mut waiting = Waiting {
-            longest_ms: self
-                .queue
-                .waits_since_ms(now_log_ms)
-                .map_or(0, |since| now_log_ms.saturating_sub(since)),
-            ..Waiting::default()
-        };
-        if self.maintenance {
-            waiting.maintenance = pending;
-            return waiting;
-        }
-        let misfits = self.misfits(now_log_ms);
-        waiting.retry_time = not_due;
-        waiting.no_worker = misfits.values().sum();
-        waiting.free_slot = pending.saturating_sub(not_due + waiting.no_worker);
-        let mut asked_for: BTreeMap<String, u64> = BTreeMap::new();
-        for (demand, tasks) in misfits {
-            let text = wanted(&demand.kind, &demand.requirements());
-            let is_new = !asked_for.contains_key(&text);
-            let text =
-                if is_new && asked_for.len() >= MAX_NAMED_DEMANDS { OTHER_DEMANDS.into() } else { text };
-            *asked_for.entry(text).or_default() += tasks;
-        }
-        waiting.asked_for = asked_for;
-        waiting
-    }
-
     /// Slots of the workers that run: those in use, and all.
     pub fn slots(&self) -> (u64, u64) {
         let active = self.workers.values().filter(|worker| worker.standing() == WorkerStatus::Active);
@@ -283,6 +204,11 @@ impl Machine {
     /// Every worker, by id.
     pub fn workers(&self) -> Vec<WorkerRecord> {
         self.workers.values().map(Worker::record).collect()
+    }
+
+    /// The same without copying their texts, for callers that hold the lock.
+    pub fn worker_views(&self) -> Vec<WorkerView> {
+        self.workers.values().map(Worker::view).collect()
     }
 
     /// A worker.

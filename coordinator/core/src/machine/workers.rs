@@ -43,7 +43,7 @@ impl WorkerStatus {
 #[derive(Debug, Clone)]
 pub struct Worker {
     pub(crate) id: Arc<str>,
-    pub(crate) spec: WorkerSpec,
+    pub(crate) spec: Arc<WorkerSpec>,
     pub(crate) standing: WorkerStatus,
     pub(crate) registered_wall_ms: i64,
     /// Log time of the last change of standing or registration; while it is held back, of the last task that it
@@ -63,7 +63,7 @@ impl Worker {
     pub(crate) fn new(spec: WorkerSpec, wall_ms: i64, log_ms: u64) -> Self {
         let mut worker = Worker {
             id: Arc::from(spec.worker_id.as_str()),
-            spec,
+            spec: Arc::new(spec),
             standing: WorkerStatus::Active,
             registered_wall_ms: wall_ms,
             changed_log_ms: log_ms,
@@ -127,10 +127,7 @@ impl Worker {
 
     /// True where type and labels fit and it has the resources at all, be they taken or not.
     pub fn could_run(&self, demand: &Demand) -> bool {
-        self.spec.types.contains(&demand.kind)
-            && carries(&self.spec.labels, &demand.labels)
-            && (demand.any_of.is_empty() || demand.any_of.iter().any(|set| carries(&self.spec.labels, set)))
-            && demand.resources.iter().all(|(k, n)| self.spec.resources.get(k).is_some_and(|have| have >= n))
+        self.spec.could_run(demand)
     }
 
     /// True where it may be given a task of this demand now, which perhaps must run alone.
@@ -153,22 +150,20 @@ impl Worker {
         }
     }
 
-    /// As the wire shows it; `last_seen_ms` is the leader's to fill.
-    pub fn record(&self) -> WorkerRecord {
-        WorkerRecord {
-            worker_id: self.id.to_string(),
+    /// A copy that is cheap to make.
+    pub fn view(&self) -> WorkerView {
+        WorkerView {
+            spec: Arc::clone(&self.spec),
             state: self.state(),
-            labels: self.spec.labels.clone(),
-            resources: self.spec.resources.clone(),
-            slots: self.spec.slots,
             running: self.running(),
-            types: self.spec.types.clone(),
-            host: self.spec.host.clone(),
-            instance: self.spec.instance.clone(),
             held_because: (self.standing == WorkerStatus::Held).then(|| self.not_run.why.clone()),
-            registered_at: wall(self.registered_wall_ms),
-            last_seen_ms: None,
+            registered_wall_ms: self.registered_wall_ms,
         }
+    }
+
+    /// As the wire shows it.
+    pub fn record(&self) -> WorkerRecord {
+        self.view().record()
     }
 
     pub(crate) fn take(&mut self, token: u64, task: &Task) {
@@ -216,9 +211,37 @@ impl Worker {
     }
 }
 
-/// True where `labels` has every one of `wanted`.
-fn carries(labels: &BTreeMap<String, String>, wanted: &BTreeMap<String, String>) -> bool {
-    wanted.iter().all(|(key, value)| labels.get(key) == Some(value))
+/// A worker at one moment, for use outside the machine's lock.
+#[derive(Debug, Clone, PartialEq)]
+pub struct WorkerView {
+    /// What it registered as.
+    pub spec: Arc<WorkerSpec>,
+    /// Where it stands.
+    pub state: WorkerState,
+    pub(super) registered_wall_ms: i64,
+    running: u32,
+    held_because: Option<String>,
+}
+
+impl WorkerView {
+    /// As the wire shows it; `last_seen_ms` is the leader's to fill.
+    pub fn record(&self) -> WorkerRecord {
+        let WorkerSpec { worker_id, labels, resources, slots, types, host, instance } = (*self.spec).clone();
+        WorkerRecord {
+            worker_id,
+            state: self.state,
+            labels,
+            resources,
+            slots,
+            running: self.running,
+            types,
+            host,
+            instance,
+            held_because: self.held_because.clone(),
+            registered_at: wall(self.registered_wall_ms),
+            last_seen_ms: None,
+        }
+    }
 }
 
 impl Machine {

@@ -101,7 +101,8 @@ fn requirements_are_never_dropped() {
     log.submit("needs-both priority=9 labels=os:linux,arch:arm");
     log.submit("needs-type priority=9 kind=fuzz");
     assert_eq!(log.plan(9), [], "nobody fits");
-    let unplaceable = |log: &Log| log.machine.unplaceable().iter().map(|some| some.tasks).sum::<u64>();
+    let unplaceable =
+        |log: &Log| log.machine.backlog(0).unplaceable().iter().map(|some| some.tasks).sum::<u64>();
     assert_eq!(unplaceable(&log), 4, "and that is said");
     for task in ["needs-mac", "needs-much", "needs-both", "needs-type"] {
         for worker in ["plain", "linux", "gpu"] {
@@ -138,18 +139,18 @@ fn what_tasks_wait_for_is_known_while_they_wait() {
     };
     assert_eq!(log.apply(&failed), Reply::Task { state: TaskState::Pending });
     // No entry is needed for time to pass.
-    let waiting = log.machine.waiting(15_000);
+    let waiting = log.machine.backlog(15_000).waiting();
     assert_eq!((waiting.longest_ms, waiting.free_slot), (5_000, 3));
     assert_eq!((waiting.no_worker, waiting.retry_time, waiting.maintenance), (7, 1, 0));
     assert_eq!((waiting.asked_for.len(), waiting.asked_for["other"]), (6, 2));
     assert_eq!(waiting.asked_for["os=mac-0"], 1);
-    assert_eq!(log.machine.waiting(17_000).free_slot, 4, "its retry time has come");
+    assert_eq!(log.machine.backlog(17_000).waiting().free_slot, 4, "its retry time has come");
     assert_eq!(log.machine.slots(), (0, 1));
     log.assign("busy-0", "linux").unwrap();
     assert_eq!(log.machine.slots(), (1, 1));
-    assert_eq!(log.machine.waiting(17_000).longest_ms, 7_000);
+    assert_eq!(log.machine.backlog(17_000).waiting().longest_ms, 7_000);
     log.apply(&Command::Maintenance { enabled: true, by: None });
-    let waiting = log.machine.waiting(17_000);
+    let waiting = log.machine.backlog(17_000).waiting();
     assert_eq!((waiting.maintenance, waiting.free_slot, waiting.no_worker), (10, 0, 0));
 }
 
@@ -249,4 +250,17 @@ fn a_page_with_few_of_many_tasks_is_put_together_in_pieces() {
     assert_eq!((first, pieces), (vec!["rare0".to_owned(), "rare1".to_owned()], 4));
     assert!(next.is_some());
     assert_eq!(read(next, 2), (vec!["rare2".to_owned()], None, 2));
+}
+
+#[test]
+fn the_one_worker_that_fits_or_nearly_fits_is_found_among_a_thousand() {
+    let mut log = Log::default();
+    (0..1_000).for_each(|n| log.register(&format!("w{n} slots=1 labels=os:linux,worker:w{n}")));
+    log.register("z slots=1 labels=gpu:a100");
+    (0..30).for_each(|n| log.submit(&format!("typo-{n} labels=gpu:a{n}")));
+    log.submit("fits labels=gpu:a100");
+    let backlog = log.machine.backlog(0);
+    assert_eq!((backlog.waiting().no_worker, backlog.waiting().free_slot), (30, 1));
+    assert!(backlog.unplaceable()[0].why.contains("closest: z gpu=a100"), "{:?}", backlog.unplaceable());
+    assert_eq!(log.plan(9), [("fits".to_owned(), "z".to_owned())]);
 }

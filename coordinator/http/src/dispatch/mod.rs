@@ -260,7 +260,8 @@ impl Dispatch {
     pub fn waiting_tasks(&self) -> Waiting {
         let log_ms = self.node().machine().log_ms();
         let now_log_ms = self.now_log_ms(log_ms);
-        self.node().machine().waiting(now_log_ms)
+        let backlog = self.node().machine().backlog(now_log_ms);
+        backlog.waiting()
     }
 
     /// How many lease calls wait.

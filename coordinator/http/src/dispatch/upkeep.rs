@@ -8,6 +8,7 @@ use api::worker::WorkerState;
 use coordinator_core::command::{Command, Reply};
 use coordinator_core::ledger::Overdue;
 use coordinator_core::machine::LeaseView;
+use coordinator_core::machine::WorkerView;
 use coordinator_node::Applied;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -112,9 +113,13 @@ impl Dispatch {
     fn held(&self) -> (Vec<LeaseView>, BTreeMap<String, Option<String>>, u64) {
         let machine = self.node().machine();
         let gone = [WorkerState::Lost, WorkerState::Stopped];
-        let present = |worker: &api::worker::WorkerRecord| !gone.contains(&worker.state);
-        let workers =
-            machine.workers().into_iter().filter(present).map(|w| (w.worker_id, w.instance)).collect();
+        let present = |worker: &WorkerView| !gone.contains(&worker.state);
+        let workers = machine
+            .worker_views()
+            .into_iter()
+            .filter(present)
+            .map(|w| (w.spec.worker_id.clone(), w.spec.instance.clone()))
+            .collect();
         (machine.all_leases(), workers, machine.log_ms())
     }
 

@@ -1,0 +1,134 @@
+//! Why pending tasks wait.
+//!
+//! Invariant: under the machine's lock, only references are copied. Demands are compared with workers after it is
+//! released, so that reports and metrics hold up neither the applier nor heartbeats.
+
+use super::Machine;
+use super::fleet::Fleet;
+use super::queue::Demand;
+use super::workers::WorkerView;
+use api::cluster::Unplaceable;
+use api::task::TaskState;
+use api::worker::{ID_LABEL, WorkerRecord, WorkerState, misfit, wanted};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Different demands that are examined, and unplaceable ones that are explained.
+const MAX_DEMANDS: usize = 1_000;
+const MAX_UNPLACEABLE: usize = 20;
+/// Different kinds of worker among which the closest is named.
+const MAX_COMPARED: usize = 16;
+/// Demands that [`Waiting`] names; the others are counted together.
+const MAX_NAMED_DEMANDS: usize = 5;
+const OTHER_DEMANDS: &str = "other";
+
+/// Pending tasks by what they wait for.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Waiting {
+    /// For how long the one has been due that has waited longest.
+    pub longest_ms: u64,
+    /// For a worker that could take them: none that runs ever could.
+    pub no_worker: u64,
+    /// What these ask for, and how many do.
+    pub asked_for: BTreeMap<String, u64>,
+    /// For a free slot of a worker that could.
+    pub free_slot: u64,
+    /// For the time of their next attempt.
+    pub retry_time: u64,
+    /// For the end of maintenance.
+    pub maintenance: u64,
+}
+
+/// The queue and the workers at one moment.
+pub struct Backlog {
+    due: BTreeMap<Arc<Demand>, u64>,
+    workers: Vec<WorkerView>,
+    pending: u64,
+    not_due: u64,
+    longest_ms: u64,
+    maintenance: bool,
+}
+
+impl Machine {
+    /// The backlog at that log time, or at the last entry's if that is later.
+    pub fn backlog(&self, now_log_ms: u64) -> Backlog {
+        let now_log_ms = now_log_ms.max(self.log_ms);
+        let due = self.queue.due_by_demand(now_log_ms, MAX_DEMANDS);
+        Backlog {
+            workers: if due.is_empty() { Vec::new() } else { self.worker_views() },
+            due,
+            pending: self.tasks.in_state(TaskState::Pending).len() as u64,
+            not_due: self.queue.not_due(now_log_ms),
+            longest_ms: self
+                .queue
+                .waits_since_ms(now_log_ms)
+                .map_or(0, |since| now_log_ms.saturating_sub(since)),
+            maintenance: self.maintenance,
+        }
+    }
+}
+
+impl Backlog {
+    /// The demands that no running worker could ever meet, with the number of tasks that are due.
+    fn misfits(&self) -> impl Iterator<Item = (&Demand, u64)> {
+        let running = Fleet::new(self.workers.iter().filter(is_running).map(|worker| &*worker.spec));
+        self.due
+            .iter()
+            .map(|(demand, tasks)| (&**demand, *tasks))
+            .filter(move |(demand, _)| running.find(demand).is_none())
+    }
+
+    /// Tasks that are due, though no running worker could ever take them.
+    pub fn unplaceable(&self) -> Vec<Unplaceable> {
+        let misfits: Vec<_> = self.misfits().take(MAX_UNPLACEABLE).collect();
+        if misfits.is_empty() {
+            return Vec::new();
+        }
+        let mut gone: Vec<_> = self.workers.iter().filter(|worker| !is_running(worker)).collect();
+        gone.sort_by_key(|worker| std::cmp::Reverse(worker.registered_wall_ms));
+        let (former, compared) =
+            (Fleet::new(gone.iter().map(|worker| &*worker.spec)), self.kinds_of_worker());
+        let explained = misfits.into_iter().filter_map(|(demand, tasks)| {
+            let fitted = former.find(demand).map(|at| vec![gone[at].record()]);
+            Some(Unplaceable {
+                tasks,
+                why: misfit(&demand.kind, &demand.requirements(), fitted.as_ref().unwrap_or(&compared))?,
+            })
+        });
+        explained.collect()
+    }
+
+    /// Running workers that differ in more than their names.
+    fn kinds_of_worker(&self) -> Vec<WorkerRecord> {
+        let mut kinds = BTreeSet::new();
+        let different = self.workers.iter().filter(is_running).filter(|worker| {
+            let spec = &*worker.spec;
+            let labels = spec.labels.iter().filter(|(key, _)| ![ID_LABEL, "host"].contains(&key.as_str()));
+            self.workers.len() <= MAX_COMPARED
+                || kinds.insert((Vec::from_iter(labels), &spec.resources, &spec.types))
+        });
+        different.take(MAX_COMPARED).map(WorkerView::record).collect()
+    }
+
+    /// Why pending tasks wait, and for how long.
+    pub fn waiting(&self) -> Waiting {
+        let mut waiting = Waiting { longest_ms: self.longest_ms, ..Waiting::default() };
+        if self.maintenance {
+            return Waiting { maintenance: self.pending, ..waiting };
+        }
+        for (demand, tasks) in self.misfits() {
+            let text = wanted(&demand.kind, &demand.requirements());
+            let is_named =
+                waiting.asked_for.len() < MAX_NAMED_DEMANDS || waiting.asked_for.contains_key(&text);
+            *waiting.asked_for.entry(if is_named { text } else { OTHER_DEMANDS.into() }).or_default() +=
+                tasks;
+            waiting.no_worker += tasks;
+        }
+        let free_slot = self.pending.saturating_sub(self.not_due + waiting.no_worker);
+        Waiting { retry_time: self.not_due, free_slot, ..waiting }
+    }
+}
+
+fn is_running(worker: &&WorkerView) -> bool {
+    matches!(worker.state, WorkerState::Active | WorkerState::Busy)
+}

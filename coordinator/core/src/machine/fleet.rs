@@ -1,0 +1,124 @@
+//! Which worker could run a demand, found without comparing every demand with every worker.
+
+use super::queue::Demand;
+use crate::command::WorkerSpec;
+use std::cell::OnceCell;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+/// Most workers are alike, so this many are tried before an index is built.
+const TRIED_FIRST: usize = 8;
+
+/// A set of workers, indexed on demand.
+pub(crate) struct Fleet<'a> {
+    workers: Vec<&'a WorkerSpec>,
+    index: OnceCell<BTreeMap<Trait<'a>, Vec<usize>>>,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Trait<'a> {
+    Type(&'a str),
+    Label(&'a str, &'a str),
+    Resource(&'a str),
+}
+
+impl<'a> Fleet<'a> {
+    pub(crate) fn new(workers: impl Iterator<Item = &'a WorkerSpec>) -> Self {
+        Fleet { workers: workers.collect(), index: OnceCell::new() }
+    }
+
+    /// The position of a worker that could run the demand. Only those with its rarest trait are examined.
+    pub(crate) fn find(&self, demand: &'a Demand) -> Option<usize> {
+        let fits = |at: &usize| self.workers[*at].could_run(demand);
+        let first = (0..self.workers.len().min(TRIED_FIRST)).find(fits);
+        if first.is_some() || self.workers.len() <= TRIED_FIRST {
+            return first;
+        }
+        let index = self.index.get_or_init(|| self.build_index());
+        let having = |wanted: Trait<'a>| index.get(&wanted).map_or(&[][..], Vec::as_slice);
+        let having_enough = |(name, amount): (&'a String, &u64)| {
+            let all = having(Trait::Resource(name));
+            &all[..all.partition_point(|at| self.workers[*at].resources.get(name) >= Some(amount))]
+        };
+        let with_labels = |more: &'a BTreeMap<String, String>| {
+            let labels =
+                demand.labels.iter().chain(more).map(|(key, value)| having(Trait::Label(key, value)));
+            let lists = labels
+                .chain(demand.resources.iter().map(having_enough))
+                .chain([having(Trait::Type(&demand.kind))]);
+            lists.min_by_key(|list| list.len())?.iter().copied().find(fits)
+        };
+        match demand.any_of.is_empty() {
+            true => with_labels(&demand.labels),
+            false => demand.any_of.iter().find_map(with_labels),
+        }
+    }
+
+    /// The workers with each trait; for a resource, those with the most of it first.
+    fn build_index(&self) -> BTreeMap<Trait<'a>, Vec<usize>> {
+        let mut index: BTreeMap<Trait<'a>, Vec<usize>> = BTreeMap::new();
+        for (at, worker) in self.workers.iter().enumerate() {
+            let types = worker.types.iter().map(|kind| Trait::Type(kind));
+            let labels = worker.labels.iter().map(|(key, value)| Trait::Label(key, value));
+            for one in types.chain(labels).chain(worker.resources.keys().map(|name| Trait::Resource(name))) {
+                index.entry(one).or_default().push(at);
+            }
+        }
+        for (one, workers) in &mut index {
+            if let Trait::Resource(name) = one {
+                workers.sort_by_cached_key(|at| Reverse(self.workers[*at].resources.get(*name)));
+            }
+        }
+        index
+    }
+}
+
+impl WorkerSpec {
+    /// Whether type and labels fit and it has the resources, taken or not.
+    pub(crate) fn could_run(&self, demand: &Demand) -> bool {
+        let carries = |wanted: &BTreeMap<String, String>| {
+            wanted.iter().all(|(key, value)| self.labels.get(key) == Some(value))
+        };
+        self.types.contains(&demand.kind)
+            && carries(&demand.labels)
+            && (demand.any_of.is_empty() || demand.any_of.iter().any(carries))
+            && demand.resources.iter().all(|(name, amount)| self.resources.get(name) >= Some(amount))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::collection::{btree_map, vec};
+    use proptest::prelude::*;
+
+    fn demand() -> impl Strategy<Value = Demand> {
+        let labels = || btree_map("[a-c]", "[1-3]", 0..3);
+        ("[xy]", labels(), btree_map("[mn]", 0..4_u64, 0..2), vec(labels(), 0..3))
+            .prop_map(|(kind, labels, resources, any_of)| Demand { kind, labels, resources, any_of })
+    }
+
+    fn offering(Demand { kind, labels, resources, .. }: Demand) -> WorkerSpec {
+        WorkerSpec {
+            worker_id: "w".into(),
+            labels,
+            resources,
+            slots: 1,
+            types: vec![kind],
+            host: None,
+            instance: None,
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), cases: 48, ..ProptestConfig::default() })]
+
+        #[test]
+        fn the_index_agrees_with_a_full_scan(workers in vec(demand().prop_map(offering), 0..60), demands in vec(demand(), 30)) {
+            let fleet = Fleet::new(workers.iter());
+            for demand in &demands {
+                prop_assert_eq!(fleet.find(demand).is_some(), workers.iter().any(|worker| worker.could_run(demand)));
+            }
+        }
+    }
+}
