@@ -183,7 +183,8 @@ impl Problem {
             kind: "about:blank".into(),
             title: code.title().into(),
             status: code.status(),
-            detail: detail.into(),
+            // It may quote the request.
+            detail: crate::name::abridged(detail.into(), 4_096),
             code,
             retryable: code.retryable(),
             leader: None,

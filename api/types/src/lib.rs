@@ -7,6 +7,7 @@
 
 pub mod access;
 pub mod admin;
+mod bounded;
 pub mod cluster;
 pub mod divergence;
 pub mod error;

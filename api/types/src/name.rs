@@ -64,6 +64,18 @@ pub fn one_line(text: &str, most_chars: usize) -> String {
     line.chars().take(most_chars.saturating_sub(1)).chain(['…']).collect()
 }
 
+/// The text without its middle if it is longer than about `most_bytes`. The end of a message says what to do.
+pub fn abridged(mut text: String, most_bytes: usize) -> String {
+    if text.len() > most_bytes {
+        text.replace_range(
+            text.floor_char_boundary(most_bytes / 2)..text.ceil_char_boundary(text.len() - most_bytes / 2),
+            "…",
+        );
+        text.shrink_to_fit();
+    }
+    text
+}
+
 /// The text without colours, links and whatever else only a terminal understands. An escape character that begins no
 /// such sequence stays, and so does what follows it.
 pub fn without_escapes(text: &str) -> String {

@@ -17,6 +17,8 @@ pub const DEFAULT_MAX_RETRIES: u32 = 2;
 pub const DEFAULT_RETRY_BACKOFF_SECONDS: f64 = 1.0;
 /// The most tasks one batch may carry.
 pub const MAX_BATCH_TASKS: usize = 10_000;
+/// The most sets of labels of which a worker must carry one.
+pub const MAX_ALTERNATIVES: usize = 16;
 /// The longest task id, in bytes.
 pub const MAX_TASK_ID_BYTES: usize = 256;
 /// Rows of a list when the request names no limit, and the most it may ask for.
@@ -95,7 +97,11 @@ pub struct Requirements {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "crate::unique::map")]
     pub resources: BTreeMap<String, u64>,
     /// Sets of labels: the worker must carry every label of at least one of them.
-    #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "crate::unique::maps")]
+    #[serde(
+        default,
+        skip_serializing_if = "Vec::is_empty",
+        deserialize_with = "crate::unique::alternatives"
+    )]
     pub any_of: Vec<BTreeMap<String, String>>,
 }
 
@@ -222,6 +228,7 @@ pub struct Submitted {
 #[serde(deny_unknown_fields)]
 pub struct NewBatch {
     /// The tasks; all are taken or none.
+    #[serde(deserialize_with = "crate::bounded::list::<MAX_BATCH_TASKS, _, _>")]
     pub tasks: Vec<NewTask>,
 }
 

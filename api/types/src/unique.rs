@@ -8,6 +8,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
 
+/// Parsing stops here. Most maps have a lower limit, which is checked later.
+const MAX_KEYS: usize = 50_000;
+
 /// A map whose keys differ.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unique<V>(pub BTreeMap<String, V>);
@@ -37,6 +40,14 @@ where
     Ok(maps.into_iter().map(|Unique(map)| map).collect())
 }
 
+/// The same for the alternatives of a task's requirements.
+pub(crate) fn alternatives<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Vec<BTreeMap<String, String>>, D::Error> {
+    let maps = crate::bounded::list::<{ crate::task::MAX_ALTERNATIVES }, _, _>(deserializer)?;
+    Ok(maps.into_iter().map(|Unique(map)| map).collect())
+}
+
 struct Keys<V>(PhantomData<V>);
 
 impl<'de, V: Deserialize<'de>> Visitor<'de> for Keys<V> {
@@ -51,6 +62,11 @@ impl<'de, V: Deserialize<'de>> Visitor<'de> for Keys<V> {
         while let Some((key, value)) = access.next_entry::<String, V>()? {
             if map.contains_key(&key) {
                 return Err(A::Error::custom(format_args!("duplicate key `{}`", key.escape_debug())));
+            }
+            if map.len() == MAX_KEYS {
+                return Err(A::Error::custom(format_args!(
+                    "has more than {MAX_KEYS} entries, which is too many"
+                )));
             }
             map.insert(key, value);
         }

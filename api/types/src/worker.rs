@@ -25,6 +25,8 @@ pub const WORKER_LOST_MS: u64 = 15_000;
 pub const MAX_LEASE_WAIT_MS: u64 = 30_000;
 /// The most slots one worker may have.
 pub const MAX_SLOTS: u32 = 1024;
+/// The most types a worker may run.
+pub const MAX_TYPES: usize = 64;
 
 /// Where a worker stands.
 #[derive(
@@ -89,7 +91,7 @@ pub struct Register {
     /// How many tasks it runs at once.
     pub slots: u32,
     /// Task types it runs; `command` and `noop` where it is missing.
-    #[serde(default = "default_types")]
+    #[serde(default = "default_types", deserialize_with = "crate::bounded::list::<MAX_TYPES, _, _>")]
     pub types: Vec<String>,
     /// The host it runs on, for people.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -194,6 +196,7 @@ pub struct ResultBatch {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub instance: Option<String>,
     /// The results.
+    #[serde(deserialize_with = "crate::bounded::list::<MAX_RESULTS, _, _>")]
     pub results: Vec<FinishedAttempt>,
 }
 

@@ -133,7 +133,7 @@ fn show(seen: &[Seen]) {
             status.applied_index.to_string(),
             print::or_dash(status.current_leader.as_ref()),
             print::duration(Duration::try_from_secs_f64(status.uptime_seconds).unwrap_or_default()),
-            status.version.clone(),
+            api::name::one_line(&status.version, 40),
         ],
         None => {
             let dash = || "-".to_owned();

@@ -6,7 +6,7 @@
 use api::name;
 use api::run::{MAX_ORIGIN_BYTES, NewRun, NotCollected, TESTS, TestBatch, TestOutcome};
 use api::task::{self, CommandConfig, CommandLine, NewTask, TaskState};
-use api::worker::{MAX_SLOTS, Register};
+use api::worker::{MAX_SLOTS, MAX_TYPES, Register};
 use coordinator_core::command::{RetryFilter, RunSpec, TaskSpec, WorkerSpec};
 use coordinator_core::machine::Limits;
 use serde::de::DeserializeOwned;
@@ -17,8 +17,6 @@ use std::fmt::Display;
 pub const MAX_CONFIG_BYTES: usize = 1024 * 1024;
 /// The longest type name.
 pub const MAX_KIND_BYTES: usize = 64;
-/// The most sets of labels of which a worker must carry one.
-pub const MAX_ALTERNATIVES: usize = 16;
 /// The most labels or resources one task or worker may name.
 pub const MAX_ENTRIES: usize = 64;
 /// The longest key or value of a label, and the longest name of a resource.
@@ -36,8 +34,6 @@ pub const MAX_RETRIES: u32 = 1000;
 pub const MAX_DEPTH: usize = 100;
 /// The longest error text of an attempt.
 pub const MAX_ERROR_BYTES: usize = 1024 * 1024;
-/// The most types a worker may run.
-pub const MAX_TYPES: usize = 64;
 /// The most output of a `command` task that may be kept.
 pub const MAX_OUTPUT_BYTES: usize = 4 * 1024 * 1024;
 /// The longest name of a run.
@@ -168,7 +164,7 @@ pub fn new_run(run: NewRun) -> Result<RunSpec, Faults> {
 fn bounded(not_collected: Vec<NotCollected>) -> Vec<(String, String)> {
     let (all, mut bytes) = (not_collected.len(), 0);
     let fits = |one: &NotCollected| {
-        bytes += one.place.len() + one.message.len();
+        bytes += (one.place.len() + one.message.len()).max(size_of::<NotCollected>());
         bytes <= MAX_NOT_COLLECTED_BYTES
     };
     let kept = not_collected.into_iter().take_while(fits);
@@ -188,10 +184,10 @@ pub fn worker(register: Register) -> Result<WorkerSpec, Faults> {
     if register.slots == 0 || register.slots > MAX_SLOTS {
         faults.add("slots", format!("is {}; must be 1 to {MAX_SLOTS}", register.slots));
     }
-    if register.types.is_empty() || register.types.len() > MAX_TYPES {
+    if register.types.is_empty() {
         faults.add("types", format!("has {} entries; must have 1 to {MAX_TYPES}", register.types.len()));
     }
-    for (place, kind) in register.types.iter().take(MAX_TYPES).enumerate() {
+    for (place, kind) in register.types.iter().enumerate() {
         text(format!("types[{place}]"), kind, MAX_KIND_BYTES, &mut faults);
     }
     for (name, value) in [("host", &register.host), ("instance", &register.instance)] {
@@ -356,10 +352,7 @@ fn check_task(
 }
 
 fn alternatives(path: impl Display + Copy, sets: &[BTreeMap<String, String>], faults: &mut Faults) {
-    if sets.len() > MAX_ALTERNATIVES {
-        faults.add(path, format!("has {} sets; at most {MAX_ALTERNATIVES} are allowed", sets.len()));
-    }
-    for (place, set) in sets.iter().take(MAX_ALTERNATIVES).enumerate() {
+    for (place, set) in sets.iter().enumerate() {
         let path = format!("{path}[{place}]");
         if set.is_empty() {
             faults.add(&path, "is empty, so it matches every worker; omit `any_of` instead");
@@ -560,8 +553,6 @@ mod tests {
         assert_eq!(any_of(json!([{"os": "linux"}, {"os": "mac"}])).unwrap().any_of.len(), 2);
         assert!(any_of(json!([{}])).unwrap_err().contains("`requirements.any_of[0]` is empty"));
         assert!(any_of(json!([{"": "x"}])).unwrap_err().contains("any_of[0]."));
-        let many: Vec<_> = (0..17).map(|n| json!({"n": n.to_string()})).collect();
-        assert!(any_of(json!(many)).unwrap_err().contains("has 17 sets"));
     }
 
     #[test]

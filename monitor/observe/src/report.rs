@@ -18,6 +18,8 @@ const MAX_CHECKPOINTS: usize = 256;
 const MAX_OPERATIONS: usize = 1_000;
 /// The longest node id or cluster id, bytes.
 const MAX_ID_BYTES: usize = 256;
+/// The longest text that is kept of a report, bytes.
+const MAX_TEXT_BYTES: usize = 4_096;
 
 /// One node's answer in one round.
 #[derive(Debug, Clone)]
@@ -95,6 +97,30 @@ impl ScrapeFailure {
     pub const fn answered(&self) -> bool {
         matches!(self, ScrapeFailure::HttpStatus { .. } | ScrapeFailure::Malformed { .. })
     }
+}
+
+/// The JSON with every string cut to about [`MAX_TEXT_BYTES`]: reports are kept, shown and stored round after round.
+pub(crate) fn with_short_texts(json: &[u8]) -> Vec<u8> {
+    let (mut kept, mut rest) = (Vec::with_capacity(json.len()), json);
+    // Where the string that is being read begins in `kept`.
+    let mut opened_at = None;
+    while !rest.is_empty() {
+        let length = match rest {
+            [b'\\', b'u', b'd' | b'D', b'8' | b'9' | b'a' | b'b' | b'A' | b'B', ..] => 12,
+            [b'\\', b'u', ..] => 6,
+            [b'\\', ..] => 2,
+            _ => (rest[0].leading_ones() as usize).max(1),
+        };
+        let (character, after) = rest.split_at(length.min(rest.len()));
+        if character == b"\"" {
+            opened_at = opened_at.xor(Some(kept.len()));
+        }
+        if opened_at.is_none_or(|at| kept.len() - at < MAX_TEXT_BYTES) {
+            kept.extend_from_slice(character);
+        }
+        rest = after;
+    }
+    kept
 }
 
 /// Reads a report, and refuses one whose lists are longer than any node's can be.
@@ -207,5 +233,23 @@ mod tests {
     fn a_long_or_broken_text_becomes_one_short_line() {
         assert_eq!(shorten("a\r\n b\tc", 10), "a b c");
         assert_eq!(shorten("abcdefgh", 4), "abc…");
+    }
+
+    #[test]
+    fn long_texts_are_cut_between_characters_wherever_the_limit_falls() {
+        for (character, offset) in ["a", "é", "😀", r"\\", r#"\""#, r"\u00e9", r"\ud83d\ude00"]
+            .into_iter()
+            .flat_map(|c| (0..12).map(move |n| (c, n)))
+        {
+            let json = format!(r#"["{}{}", "short"]"#, "x".repeat(offset), character.repeat(5_000));
+            let whole: [String; 2] = serde_json::from_str(&json).unwrap();
+            let [long, short]: [String; 2] =
+                serde_json::from_slice(&with_short_texts(json.as_bytes())).unwrap();
+            assert!(
+                whole[0].starts_with(&long)
+                    && (1_000..MAX_TEXT_BYTES + 12).contains(&long.len())
+                    && short == "short"
+            );
+        }
     }
 }

@@ -158,6 +158,7 @@ impl Scraper {
             let text = report::shorten(&text, ERROR_TEXT_CHARS);
             return Err(ScrapeFailure::HttpStatus { status: status.as_u16(), text });
         }
+        let body = report::with_short_texts(&body);
         Ok(ServiceReport { report: report::parse(&body)?, service: report::parse_service(&body)? })
     }
 

@@ -69,3 +69,37 @@ async fn a_disk_at_its_floor_refuses_writes_and_comes_back() {
     .await;
     live.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_list_is_refused_at_its_limit_before_the_rest_is_parsed() {
+    let live = Live::leading().await;
+    for (path, opening, item, limit) in [
+        ("/api/tasks", r#"{"type": "noop", "requirements": {"any_of": ["#, r#"{"a": "b"},"#, 16),
+        ("/api/tasks/batch", r#"{"tasks": ["#, r#"{"type": "noop"},"#, 10_000),
+        ("/api/workers/register", r#"{"types": ["#, r#""","#, 64),
+    ] {
+        let answer = live
+            .post_text(path, "application/json", &format!("{opening}{} never read", item.repeat(limit + 1)))
+            .await;
+        assert!(
+            answer.status == 422 && answer.body.to_string().contains(&format!("at most {limit}")),
+            "{}",
+            answer.body
+        );
+    }
+    live.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_request_makes_no_large_answer() {
+    let live = Live::leading().await;
+    let refused = live.post("/api/tasks", json!({"k".repeat(1 << 20): 1})).await.body.to_string();
+    assert!(refused.len() < 5_000 && refused.contains("expected one of"));
+    let empty = vec![json!({"place": "", "message": ""}); 30_000];
+    assert_eq!(
+        live.post("/api/runs", json!({"run_id": "r", "name": "n", "not_collected": empty})).await.status,
+        201
+    );
+    assert!(live.get("/api/runs").await.body.to_string().len() < 64 << 10);
+    live.end().await;
+}
