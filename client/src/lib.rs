@@ -5,6 +5,7 @@
 //! answer says that nothing was done (`retryable`), or when the caller declares the request
 //! idempotent. Everything else comes back as [`ClientError::UnknownOutcome`].
 
+pub mod body;
 pub mod files;
 pub mod http;
 mod proxy;
@@ -284,7 +285,7 @@ impl Client {
                 Ok(Ok(answer)) if answer.status().is_success() => return Ok(answer),
                 Ok(Ok(answer)) => {
                     let status = answer.status();
-                    let bytes = answer.bytes().await.unwrap_or_default();
+                    let bytes = body::excerpt(answer).await;
                     match serde_json::from_slice::<Problem>(&bytes) {
                         Ok(problem) => ClientError::Problem(problem),
                         Err(_) => {
@@ -339,15 +340,21 @@ impl Client {
         let status = response.status();
         let served_by =
             response.headers().get(api::SERVED_BY).and_then(|v| v.to_str().ok()).map(str::to_owned);
-        let bytes = response.bytes().await.map_err(|e| {
-            let out_of_time = e.is_timeout();
-            Failed::Broken { why: error_chain(&e), out_of_time }
+        // Every node is asked for these at once.
+        let is_small = matches!(path, "/api/status" | "/api/report") || path.starts_with("/api/health");
+        let read = body::read(response, if is_small { body::MAX_BYTES } else { body::MAX_PAGE_BYTES });
+        let bytes = read.await.map_err(|error| match error {
+            body::BodyError::Broken(e) => {
+                Failed::Broken { why: error_chain(&e), out_of_time: e.is_timeout() }
+            }
+            other => Failed::Malformed(other.to_string()),
         })?;
         if status.is_success() {
             if let Some(leader) = served_by {
                 self.follow(&leader);
             }
-            return serde_json::from_slice(&bytes).map_err(|e| Failed::Malformed(e.to_string()));
+            return serde_json::from_slice(&bytes)
+                .map_err(|e| Failed::Malformed(api::name::abridged(e.to_string(), 600)));
         }
         match serde_json::from_slice::<Problem>(&bytes) {
             Ok(problem) => Err(Failed::Problem(problem)),

@@ -4,12 +4,10 @@
 pub use crate::pages::daemon::AuditFeed;
 use crate::pages::daemon::{AuditRecord, Daemon, Plan, Standing};
 use jiff::Timestamp;
-use monitor_observe::report::shorten;
+
 use serde_json::Value;
 use std::time::Duration;
 
-/// The largest answer that is read.
-const MAX_BODY_BYTES: usize = 4 * 1024 * 1024;
 /// How many records are asked for.
 const ASKED_RECORDS: usize = 200;
 /// How many plans are shown.
@@ -40,20 +38,13 @@ async fn fetch(http: &reqwest::Client, url: &str) -> Result<Daemon, String> {
 
 /// One answer; a failing daemon says why in a 503, which is an answer, too.
 async fn answer(http: &reqwest::Client, url: &str, may_fail: bool) -> Result<Value, String> {
-    let mut response = http.get(url).send().await.map_err(describe)?;
+    let response = http.get(url).send().await.map_err(|error| program::root_cause(&error))?;
     let status = response.status();
     let is_answer = status.is_success() || may_fail && status.as_u16() == 503;
     if !is_answer {
         return Err(format!("answered with status {}", status.as_u16()));
     }
-    let mut body = Vec::new();
-    while let Some(chunk) = response.chunk().await.map_err(describe)? {
-        if body.len() + chunk.len() > MAX_BODY_BYTES {
-            return Err(format!("its answer is longer than {} MiB", MAX_BODY_BYTES >> 20));
-        }
-        body.extend_from_slice(&chunk);
-    }
-    serde_json::from_slice(&body).map_err(|e| format!("its answer can't be read: {e}"))
+    client::body::json(response).await.map_err(|error| error.to_string())
 }
 
 fn list<'a>(value: &'a Value, key: &str) -> impl Iterator<Item = &'a Value> {
@@ -67,13 +58,4 @@ fn records(answer: &Value) -> Vec<AuditRecord> {
     records.sort_by_key(|record| std::cmp::Reverse(record.at.parse::<Timestamp>().ok()));
     records.truncate(ASKED_RECORDS);
     records
-}
-
-/// The last cause says what happened; those before it only where in the client.
-fn describe(error: reqwest::Error) -> String {
-    let mut cause: &dyn std::error::Error = &error;
-    while let Some(inner) = cause.source() {
-        cause = inner;
-    }
-    shorten(&cause.to_string(), 160)
 }

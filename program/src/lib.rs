@@ -99,6 +99,11 @@ pub fn error_chain(error: &dyn std::error::Error) -> String {
     text + hint
 }
 
+/// The last cause of an error, with its hint. The earlier ones only say where in a library it happened.
+pub fn root_cause(error: &dyn std::error::Error) -> String {
+    last_link(&error_chain(error)).to_owned()
+}
+
 /// The last link of an [`error_chain`]. A colon between brackets or backticks separates no links.
 pub fn last_link(chain: &str) -> &str {
     let (mut depth, mut quoted, mut from) = (0_usize, false, 0);

@@ -43,7 +43,9 @@ pub fn http() -> reqwest::Client {
 pub async fn get<T: serde::de::DeserializeOwned>(http: &reqwest::Client, url: &str) -> Result<T, String> {
     let response = http.get(url).send().await.map_err(|e| format!("{url}: {}", program::error_chain(&e)))?;
     let status = response.status();
-    let body = response.bytes().await.map_err(|e| format!("{url}: {}", program::error_chain(&e)))?;
+    let body = client::body::read(response, client::body::MAX_PAGE_BYTES)
+        .await
+        .map_err(|e| format!("{url}: {}", program::error_chain(&e)))?;
     if !status.is_success() {
         return Err(format!("{url}: {status}: {}", excerpt(&body)));
     }
@@ -57,7 +59,7 @@ pub async fn answers(http: &reqwest::Client, url: &str) -> Result<(), String> {
     if status.is_success() {
         return Ok(());
     }
-    let body = response.bytes().await.unwrap_or_default();
+    let body = client::body::excerpt(response).await;
     Err(format!("{url}: {status}: {}", excerpt(&body)))
 }
 

@@ -35,7 +35,9 @@ impl HealthCommand {
         let no_answer = |error: reqwest::Error| CliError::CouldNotTell(program::error_chain(&error));
         let response = http.map_err(no_answer)?.get(&url).send().await.map_err(no_answer)?;
         let is_healthy = response.status().is_success();
-        let said = response.text().await.map_err(no_answer)?;
+        let said = client::body::text(response, client::body::MAX_BYTES)
+            .await
+            .map_err(|e| CliError::CouldNotTell(e.to_string()))?;
         if is_healthy {
             print::out(said.trim());
             return Ok(0);

@@ -151,7 +151,9 @@ impl MonitorArgs {
             .build()
             .map_err(failed)?;
         let answer = access.authorize(http.get(url)).send().await.map_err(failed)?;
-        let (status, text) = (answer.status(), answer.text().await.map_err(failed)?);
+        let status = answer.status();
+        let text =
+            client::body::text(answer, client::body::MAX_PAGE_BYTES).await.map_err(|e| self.failed(e))?;
         match serde_json::from_str::<Problem>(&text) {
             _ if status.is_success() => Ok(text),
             _ if status == StatusCode::UNAUTHORIZED => Err(CliError::Usage(format!(

@@ -97,9 +97,12 @@ async fn post_once(
         access.builder(secure).map_err(ClientError::from)?.timeout(CALL_LIMIT).build().map_err(failed)?;
     let url = format!("{}://{}{path}", scheme(secure), node.addresses().concat());
     let answer = access.authorize(http.post(url)).json(body).send().await.map_err(failed)?;
+    let unreadable = |error: client::body::BodyError| CliError::CouldNotTell(error.to_string());
     match answer.status().is_success() {
-        true => answer.json().await.map_err(failed),
-        false => Err(CliError::NotSo(answer.json::<api::Problem>().await.map_err(failed)?.detail)),
+        true => client::body::json(answer).await.map_err(unreadable),
+        false => {
+            Err(CliError::NotSo(client::body::json::<api::Problem>(answer).await.map_err(unreadable)?.detail))
+        }
     }
 }
 

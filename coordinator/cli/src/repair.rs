@@ -245,7 +245,8 @@ impl DaemonArgs {
         }
         let answer = request.send().await.map_err(|e| silent(program::error_chain(&e.without_url())))?;
         let status = answer.status();
-        let text = answer.text().await.map_err(|e| silent(program::error_chain(&e.without_url())))?;
+        let text =
+            client::body::text(answer, client::body::MAX_BYTES).await.map_err(|e| silent(e.to_string()))?;
         // One that repairs nothing says so with 503, and says the rest as well.
         if (status.is_success() || status == StatusCode::SERVICE_UNAVAILABLE)
             && let Ok(answer) = serde_json::from_str(&text)

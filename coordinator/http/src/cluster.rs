@@ -86,7 +86,7 @@ pub(crate) async fn add(
     let peers = app.node.outbound().map_err(|why| ApiError::new(ErrorCode::Internal, why))?;
     let card = async {
         let answer = peers.get(&body.address, IDENTITY_PATH, Some(CARD_LIMIT)).await?;
-        Ok::<_, PeerError>(answer.error_for_status()?.json::<IdentityCard>().await?)
+        Ok::<_, PeerError>(client::body::json::<IdentityCard>(answer.error_for_status()?).await?)
     };
     let card = card.await.map_err(|e| unasked(ErrorCode::InvalidState, e.to_string()))?;
     let own_cluster = app.node.cluster_id();

@@ -316,9 +316,14 @@ async fn send(app: &App, kept: &Kept, leader: &str) -> ApiResult<Response> {
 
 /// The leader's refusal, read: whether to wait for another depends on its code.
 async fn refusal(answer: reqwest::Response, leader: &str) -> Response {
-    match answer.json::<Problem>().await {
+    match client::body::json::<Problem>(answer).await {
         Ok(problem) => ApiError(problem).into_response(),
-        Err(error) => of_failure(&error, leader).into_response(),
+        Err(error) => {
+            let why = format!(
+                "can't read the response of the leader at {leader} ({error}): the request may have happened or not"
+            );
+            ApiError::new(ErrorCode::UnknownOutcome, why).with_leader(Some(leader.to_owned())).into_response()
+        }
     }
 }
 

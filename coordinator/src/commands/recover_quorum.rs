@@ -131,7 +131,7 @@ async fn refuse_while_one_runs(examined: &[Examined], cluster_id: &str) -> Resul
         let url = format!("http://{address}{IDENTITY_PATH}");
         let card = async {
             let client = client::http::marked().no_proxy().timeout(ASK_LIMIT).build().ok()?;
-            client.get(url).send().await.ok()?.json::<IdentityCard>().await.ok()
+            client::body::json::<IdentityCard>(client.get(url).send().await.ok()?).await.ok()
         };
         match card.await {
             Some(card) if card.founding.as_ref().is_none_or(|f| f.cluster_id != cluster_id) => None,

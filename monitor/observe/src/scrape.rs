@@ -6,6 +6,7 @@
 
 use crate::report::{self, NodeReport, ScrapeFailure};
 use api::service::ServiceReport;
+use client::body::{self, BodyError};
 use client::http::Access;
 use futures_util::{StreamExt, stream};
 use jiff::Timestamp;
@@ -13,13 +14,11 @@ use otlp::SpanKind;
 use std::time::{Duration, Instant};
 
 /// The largest report that is read.
-pub const MAX_BODY_BYTES: usize = 8 * 1024 * 1024;
+pub const MAX_BODY_BYTES: usize = body::MAX_BYTES;
 /// Questions in flight at once.
 pub const MAX_IN_FLIGHT: usize = 256;
 /// How much of an error's body is kept, characters.
 const ERROR_TEXT_CHARS: usize = 200;
-/// How much of an error's body is read for it.
-const ERROR_BODY_BYTES: usize = 16 * 1024;
 
 /// Why there is no scraper.
 #[derive(Debug, thiserror::Error)]
@@ -135,22 +134,10 @@ impl Scraper {
         if let Some(place) = place {
             request = request.header(otlp::context::TRACEPARENT, place);
         }
-        let mut response = request.send().await.map_err(|error| self.classify(&error))?;
+        let response = request.send().await.map_err(|error| self.classify(&error))?;
         let status = response.status();
-        let limit = if status.is_success() { MAX_BODY_BYTES } else { ERROR_BODY_BYTES };
-        let mut body: Vec<u8> = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(|error| self.classify(&error))? {
-            if body.len() + chunk.len() > limit {
-                if !status.is_success() {
-                    break;
-                }
-                return Err(ScrapeFailure::Malformed {
-                    why: format!("larger than {} MiB", MAX_BODY_BYTES / 1024 / 1024),
-                });
-            }
-            body.extend_from_slice(&chunk);
-        }
         if !status.is_success() {
+            let body = body::excerpt(response).await;
             let text = match serde_json::from_slice::<api::Problem>(&body) {
                 Ok(problem) => problem.to_string(),
                 Err(_) => String::from_utf8_lossy(&body).into_owned(),
@@ -158,6 +145,10 @@ impl Scraper {
             let text = report::shorten(&text, ERROR_TEXT_CHARS);
             return Err(ScrapeFailure::HttpStatus { status: status.as_u16(), text });
         }
+        let body = body::read(response, MAX_BODY_BYTES).await.map_err(|error| match error {
+            BodyError::Broken(error) => self.classify(&error),
+            other => ScrapeFailure::Malformed { why: other.to_string() },
+        })?;
         let body = report::with_short_texts(&body);
         Ok(ServiceReport { report: report::parse(&body)?, service: report::parse_service(&body)? })
     }

@@ -168,13 +168,10 @@ impl Actions {
         let failed = |error: reqwest::Error| program::error_chain(&error.without_url());
         let request =
             token.into_iter().fold(self.http.post(url).json(body), reqwest::RequestBuilder::bearer_auth);
-        let (mut answer, mut bytes) = (request.send().await.map_err(failed)?, Vec::new());
-        while bytes.len() <= ANSWER_BYTES
-            && let Some(chunk) = answer.chunk().await.map_err(failed)?
-        {
-            bytes.extend_from_slice(&chunk);
-        }
-        match answer.status() {
+        let answer = request.send().await.map_err(failed)?;
+        let status = answer.status();
+        let bytes = client::body::read(answer, ANSWER_BYTES).await.map_err(|error| error.to_string())?;
+        match status {
             status if status.is_success() => {
                 serde_json::from_slice(&bytes).map_err(|error| error.to_string())
             }

@@ -144,15 +144,9 @@ impl Server {
             .header("content-type", "application/x-www-form-urlencoded")
             .body(body.join("&"));
         let answer = self.access.authorize(request).send().await;
-        let mut answer = answer.map_err(|e| failed(program::error_chain(&e)))?;
+        let answer = answer.map_err(|e| failed(program::error_chain(&e)))?;
         let status = answer.status();
-        let mut body = Vec::new();
-        while let Some(chunk) = answer.chunk().await.map_err(|e| failed(program::error_chain(&e)))? {
-            if body.len() + chunk.len() > MAX_BODY_BYTES {
-                return Err(failed(format!("its answer is larger than {} MiB", MAX_BODY_BYTES >> 20)));
-            }
-            body.extend_from_slice(&chunk);
-        }
+        let body = client::body::read(answer, MAX_BODY_BYTES).await.map_err(|e| failed(e.to_string()))?;
         let answer: Answer = serde_json::from_slice(&body).map_err(|_| {
             failed(format!("it answered with status {} and no Prometheus JSON", status.as_u16()))
         })?;

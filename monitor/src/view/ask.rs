@@ -6,6 +6,7 @@
 use crate::pages::Seen;
 use crate::pages::asked::{Answered, Asked, Refused};
 use api::{ErrorCode, Problem};
+use client::body::{self, BodyError};
 use client::http::Access;
 use monitor_observe::report::shorten;
 use monitor_observe::scrape::ScraperError;
@@ -18,8 +19,6 @@ use tokio::sync::Semaphore;
 pub const TIMEOUT: Duration = Duration::from_secs(2);
 /// Questions under way at once.
 const MAX_QUESTIONS: usize = 12;
-/// How much of an error's body is read.
-const ERROR_BODY_BYTES: usize = 16 * 1024;
 
 /// Why a node gave no answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -124,25 +123,18 @@ impl Asker {
         let name = || node.name().to_owned();
         let failed = |error: reqwest::Error| match error.is_timeout() {
             true => AskError::TimedOut { node: name() },
-            false => AskError::Unreachable { node: name(), why: cause(&error) },
+            false => AskError::Unreachable { node: name(), why: program::root_cause(&error) },
         };
         let url = format!("{}://{}{path}", client::http::scheme(self.secure), node.address);
-        let mut response = self.access.authorize(self.http.get(url)).send().await.map_err(failed)?;
+        let response = self.access.authorize(self.http.get(url)).send().await.map_err(failed)?;
         let status = response.status();
-        let limit = if status.is_success() { most_bytes } else { ERROR_BODY_BYTES };
-        let mut body: Vec<u8> = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(failed)? {
-            if body.len() + chunk.len() > limit {
-                if !status.is_success() {
-                    break;
-                }
-                return Err(AskError::TooLong { node: name(), most_mib: most_bytes >> 20 });
-            }
-            body.extend_from_slice(&chunk);
-        }
         if status.is_success() {
-            return Ok(body);
+            return body::read(response, most_bytes).await.map_err(|error| match error {
+                BodyError::Broken(error) => failed(error),
+                _ => AskError::TooLong { node: name(), most_mib: most_bytes >> 20 },
+            });
         }
+        let body = body::excerpt(response).await;
         let (why, code) = match serde_json::from_slice::<Problem>(&body) {
             Ok(problem) => (problem.to_string(), Some(problem.code)),
             Err(_) => (format!("status {}", status.as_u16()), None),
@@ -168,15 +160,6 @@ impl Asker {
         missing.extend(silent(seen));
         Asked { outcome: Err(if unknown { Refused::Unknown } else { Refused::Nobody }), missing }
     }
-}
-
-/// The last cause says what happened; those before it only where in the client.
-fn cause(error: &reqwest::Error) -> String {
-    let mut cause: &dyn std::error::Error = error;
-    while let Some(inner) = cause.source() {
-        cause = inner;
-    }
-    shorten(&cause.to_string(), 160)
 }
 
 /// Reporting nodes, the leader first, then by what they have applied.

@@ -130,7 +130,7 @@ impl AdminCalls {
             Err(e) => return Ok(format!("no answer: {}", error_chain(&e.without_url()))),
         };
         let done = answer.status().is_success();
-        let text = answer.text().await.unwrap_or_default();
+        let text = String::from_utf8_lossy(&client::body::excerpt(answer).await).into_owned();
         if done {
             return Ok(text.chars().take(ANSWER_CHARS).collect());
         }

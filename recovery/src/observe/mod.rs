@@ -131,7 +131,7 @@ impl Observer {
     async fn ask_monitor(&self) -> Vec<String> {
         let Some((client, url)) = &self.monitor else { return Vec::new() };
         let Ok(answer) = client.get(url).send().await else { return Vec::new() };
-        let Ok(body) = answer.json::<serde_json::Value>().await else { return Vec::new() };
+        let Ok(body) = client::body::json::<serde_json::Value>(answer).await else { return Vec::new() };
         let list = body.as_array().or_else(|| body.get("anomalies").and_then(|a| a.as_array()));
         list.into_iter()
             .flatten()
@@ -140,7 +140,7 @@ impl Observer {
                 let kind = anomaly.get("kind")?.as_str()?;
                 let nodes: Vec<&str> =
                     anomaly.get("nodes")?.as_array()?.iter().filter_map(|node| node.as_str()).collect();
-                Some(format!("the monitor sees {kind} of {}", nodes.join(", ")))
+                Some(api::name::one_line(&format!("the monitor sees {kind} of {}", nodes.join(", ")), 300))
             })
             .collect()
     }

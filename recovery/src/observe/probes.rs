@@ -120,13 +120,8 @@ impl Probe {
 }
 
 /// Reads an answer of bounded size.
-pub(crate) async fn read<T: DeserializeOwned>(mut answer: reqwest::Response) -> Option<T> {
-    let mut body = Vec::new();
-    while body.len() <= MAX_ANSWER_BYTES
-        && let Some(chunk) = answer.chunk().await.ok()?
-    {
-        body.extend_from_slice(&chunk);
-    }
+pub(crate) async fn read<T: DeserializeOwned>(answer: reqwest::Response) -> Option<T> {
+    let body = client::body::read(answer, MAX_ANSWER_BYTES).await.ok()?;
     serde_json::from_slice(&body).ok()
 }
 

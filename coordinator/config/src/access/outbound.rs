@@ -35,6 +35,12 @@ pub enum PeerError {
     Own(String),
 }
 
+impl From<client::body::BodyError> for PeerError {
+    fn from(error: client::body::BodyError) -> Self {
+        PeerError::Unreachable(error.to_string())
+    }
+}
+
 impl From<reqwest::Error> for PeerError {
     fn from(error: reqwest::Error) -> Self {
         let why = program::error_chain(&error);

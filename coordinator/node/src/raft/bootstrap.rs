@@ -471,9 +471,9 @@ impl Bootstrap {
             let answer = peers.post(address, FOUND_PATH, founding, Some(ANSWER_LIMIT)).await;
             let refused = match answer {
                 Ok(answer) if answer.status().is_success() => continue,
-                Ok(answer) => {
-                    answer.json::<api::Problem>().await.map_or_else(|e| e.to_string(), |p| p.detail)
-                }
+                Ok(answer) => client::body::json::<api::Problem>(answer)
+                    .await
+                    .map_or_else(|e| e.to_string(), |p| p.detail),
                 Err(e) => e.to_string(),
             };
             return Err(wait(format!(
@@ -488,7 +488,7 @@ impl Bootstrap {
 /// Asks the node at `address` who it is.
 pub async fn card_at(peers: &Outbound, address: &str) -> Result<IdentityCard, PeerError> {
     let answer = peers.get(address, IDENTITY_PATH, Some(ANSWER_LIMIT)).await?;
-    Ok(answer.error_for_status()?.json().await?)
+    Ok(client::body::json(answer.error_for_status()?).await?)
 }
 
 /// The warning for a member of a larger cluster whose config describes a single node.

@@ -56,10 +56,13 @@ pub async fn ask(peers: &Outbound, address: &str, request: &JoinRequest) -> Resu
         let sent = peers.post(&address, JOIN_PATH, request, Some(ANSWER_LIMIT)).await;
         let answer = sent.map_err(|e| format!("{address}: {e}"))?;
         if answer.status().is_success() {
-            return answer.json().await.map_err(|e| format!("{address}: can't read the response: {e}"));
+            return client::body::json(answer)
+                .await
+                .map_err(|e| format!("{address}: can't read the response: {e}"));
         }
         let status = answer.status();
-        let problem = answer.json::<api::Problem>().await.map_err(|_| format!("{address}: {status}"))?;
+        let problem =
+            client::body::json::<api::Problem>(answer).await.map_err(|_| format!("{address}: {status}"))?;
         match problem.leader {
             Some(leader) if hop == 0 && leader != address => address = leader,
             _ => return Err(problem.detail),

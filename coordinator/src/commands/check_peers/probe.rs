@@ -132,7 +132,7 @@ async fn who(http: &Asking, address: &str) -> Answer {
         Ok(answer) if matches!(answer.status().as_u16(), 401 | 403) => Answer::Closed(why(answer).await),
         Ok(answer) => {
             let status = answer.status();
-            match answer.json::<IdentityCard>().await {
+            match client::body::json::<IdentityCard>(answer).await {
                 Ok(card) => Answer::Node(card.node_id),
                 Err(_) => Answer::Foreign(format!("status {status}")),
             }
@@ -143,7 +143,7 @@ async fn who(http: &Asking, address: &str) -> Answer {
 /// What a refusal says.
 async fn why(answer: reqwest::Response) -> String {
     let status = answer.status();
-    let problem = answer.json::<api::Problem>().await;
+    let problem = client::body::json::<api::Problem>(answer).await;
     problem.map_or_else(|_| format!("status {status}"), |problem| problem.detail)
 }
 
@@ -151,7 +151,7 @@ async fn why(answer: reqwest::Response) -> String {
 async fn clock_offset_ms(http: &Asking, address: &str) -> Option<i64> {
     let sent_ms = Timestamp::now().as_millisecond();
     let answer = http.get(address, "/api/report").await.ok()?;
-    let report: serde_json::Value = answer.error_for_status().ok()?.json().await.ok()?;
+    let report: serde_json::Value = client::body::json(answer.error_for_status().ok()?).await.ok()?;
     let middle_ms = (sent_ms + Timestamp::now().as_millisecond()) / 2;
     let theirs: Timestamp = report["now"].as_str()?.parse().ok()?;
     Some(theirs.as_millisecond() - middle_ms)

@@ -66,7 +66,7 @@ impl Docker {
 
     async fn ask<T: DeserializeOwned>(&self, method: Method, path: &str) -> Result<T, String> {
         let response = self.send(method, path).await?;
-        response.json().await.map_err(|e| format!("docker: {}", program::error_chain(&e)))
+        client::body::json(response).await.map_err(|e| format!("docker: {}", program::error_chain(&e)))
     }
 
     async fn send(&self, method: Method, path: &str) -> Result<reqwest::Response, String> {
@@ -80,7 +80,7 @@ impl Docker {
             // Not modified: it was started already.
             status if status.is_success() || status == StatusCode::NOT_MODIFIED => Ok(response),
             StatusCode::NOT_FOUND => Err(format!("docker has no container {}", self.container)),
-            status => Err(format!("docker: {status}: {}", response.text().await.unwrap_or_default().trim())),
+            _ => Err(format!("docker: {}", client::body::refusal(response).await)),
         }
     }
 }

@@ -116,7 +116,10 @@ impl Pod {
         if response.status() == StatusCode::NOT_FOUND {
             return Ok(None);
         }
-        response.json().await.map(Some).map_err(|e| format!("kubernetes: {}", program::error_chain(&e)))
+        client::body::json(response)
+            .await
+            .map(Some)
+            .map_err(|e| format!("kubernetes: {}", program::error_chain(&e)))
     }
 
     async fn send(
@@ -145,9 +148,7 @@ impl Pod {
         match response.status() {
             status if status.is_success() || status == StatusCode::NOT_FOUND => Ok(response),
             StatusCode::CONFLICT => Err("another pod has taken its place already".into()),
-            status => {
-                Err(format!("kubernetes: {status}: {}", response.text().await.unwrap_or_default().trim()))
-            }
+            _ => Err(format!("kubernetes: {}", client::body::refusal(response).await)),
         }
     }
 }
