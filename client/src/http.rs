@@ -29,7 +29,7 @@ const MAX_TOKEN_BYTES: u64 = 16 * 1024;
 #[derive(Debug, thiserror::Error)]
 pub enum AccessError {
     /// A file can't be read.
-    #[error("{what} {path}: {source}; check that it exists and that this user may read it")]
+    #[error("{what} {path}: {source}{}", source.raw_os_error().map_or("", |_| "; check that it exists and that this user may read it"))]
     File {
         /// What the file is for.
         what: &'static str,
@@ -190,8 +190,8 @@ impl Access {
                 program::private::warn_if_exposed("token_file", path);
                 Some(Token::File(token))
             }
-            (None, Some(text)) if !text.trim().is_empty() => {
-                let text = text.trim().to_owned();
+            (None, Some(text)) if !program::input::unquoted(&text).is_empty() => {
+                let text = program::input::unquoted(&text).to_owned();
                 check_token(&text).map_err(AccessError::Variable)?;
                 Some(Token::Fixed(text))
             }
@@ -270,13 +270,9 @@ pub const fn scheme(secure: bool) -> &'static str {
 }
 
 fn read_token(path: &Path) -> Result<String, AccessError> {
-    use std::io::Read;
     const WHAT: &str = "token file";
     let failed = |source| AccessError::File { what: WHAT, path: path.to_owned(), source };
-    let mut text = String::new();
-    let file = std::fs::File::open(path).map_err(failed)?;
-    file.take(MAX_TOKEN_BYTES + 1).read_to_string(&mut text).map_err(failed)?;
-    let token = text.trim().to_owned();
+    let token = program::input::unquoted(&program::input::read_text(path).map_err(failed)?).to_owned();
     match check_token(&token) {
         Ok(()) => Ok(token),
         Err(why) => Err(AccessError::Content { what: WHAT, path: path.to_owned(), why }),
@@ -300,7 +296,7 @@ fn read_ca(path: &Path) -> Result<Arc<WebPkiServerVerifier>, AccessError> {
     const WHAT: &str = "certificate authority";
     let failed = |source| AccessError::File { what: WHAT, path: path.to_owned(), source };
     let content = |why: String| AccessError::Content { what: WHAT, path: path.to_owned(), why };
-    let pem = std::fs::read(path).map_err(failed)?;
+    let pem = program::input::read(path).map_err(failed)?;
     let mut roots = RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(&pem) {
         let certificate = certificate.map_err(|e| content(e.to_string()))?;

@@ -165,7 +165,7 @@ impl Gate {
     pub fn new(config: &AccessConfig) -> Result<Gate, GateError> {
         let program = config.access_token_file.as_ref().map(|path| {
             let failed = |why: String| GateError::File { key: "access_token_file", path: path.clone(), why };
-            let text = std::fs::read_to_string(path).map_err(|e| failed(e.to_string()))?;
+            let text = program::input::read_text(path).map_err(|e| failed(e.to_string()))?;
             let text = text.trim();
             match TOKEN_BYTES.contains(&text.len()) {
                 true => Access::load(Some(path), None, None).map_err(|e| failed(e.to_string())),

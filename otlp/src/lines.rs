@@ -32,8 +32,8 @@ impl FromStr for LogFormat {
     type Err = String;
 
     fn from_str(text: &str) -> Result<LogFormat, String> {
-        match text.trim().to_ascii_lowercase().as_str() {
-            "text" => Ok(LogFormat::Text),
+        match program::input::unquoted(text).to_ascii_lowercase().as_str() {
+            "text" | "" => Ok(LogFormat::Text),
             "json" => Ok(LogFormat::Json),
             _ => Err(format!("`{text}` is no format of log lines: must be text or json")),
         }

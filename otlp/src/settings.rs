@@ -12,8 +12,6 @@ pub const RATIO_VARIABLE: &str = "OTEL_TRACES_SAMPLER_ARG";
 pub const INTERVAL_VARIABLE: &str = "OTEL_METRIC_EXPORT_INTERVAL";
 /// Seconds between two exports of metrics.
 pub const METRICS_INTERVAL_SECONDS: u64 = 15;
-/// Bytes of a file with headers.
-const MAX_HEADERS_BYTES: u64 = 64 * 1024;
 
 /// Which signals are exported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -162,11 +160,8 @@ pub fn check_endpoint(endpoint: &str) -> Result<(), SettingsError> {
 
 /// Reads headers, one `name: value` a line; empty lines and those with `#` in front say nothing.
 pub fn read_headers(path: &Path) -> Result<HashMap<String, String>, SettingsError> {
-    use std::io::Read;
     let failed = |source| SettingsError::HeadersFile { path: path.to_owned(), source };
-    let mut text = String::new();
-    let file = std::fs::File::open(path).map_err(failed)?;
-    file.take(MAX_HEADERS_BYTES).read_to_string(&mut text).map_err(failed)?;
+    let text = program::input::read_text(path).map_err(failed)?;
     let mut headers = HashMap::new();
     for (place, line) in text.lines().enumerate() {
         let line = line.trim();

@@ -3,7 +3,9 @@
 //! An unknown key is an error: a misspelt limit that silently keeps its default is found at
 //! three in the morning. The error names the nearest known key.
 
-use serde::de::DeserializeOwned;
+mod lenient;
+
+use serde::de::{DeserializeOwned, DeserializeSeed};
 use serde_json::{Map, Value};
 use std::path::{Path, PathBuf};
 
@@ -37,7 +39,7 @@ pub enum ConfigError {
         path: PathBuf,
     },
     /// A key is unknown.
-    #[error("config: unknown key `{key}`{}", nearest.as_ref().map(|n| format!("; did you mean `{n}`?")).unwrap_or_default())]
+    #[error("config: unknown key `{}`{}", short(key), nearest.as_ref().map(|n| format!("; did you mean `{n}`?")).unwrap_or_default())]
     UnknownKey {
         /// The key, with its path.
         key: String,
@@ -53,7 +55,7 @@ pub enum ConfigError {
         variable: Option<String>,
     },
     /// A value has the wrong type or range.
-    #[error("config: `{key}`: {message}")]
+    #[error("config: `{}`: {}", short(key), short(message))]
     Invalid {
         /// The key, with its path.
         key: String,
@@ -61,7 +63,7 @@ pub enum ConfigError {
         message: String,
     },
     /// Several faults, each on its own line.
-    #[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))]
+    #[error("{}", .0.iter().take(100).map(ToString::to_string).collect::<Vec<_>>().join("\n"))]
     Many(Vec<ConfigError>),
 }
 
@@ -72,15 +74,32 @@ impl ConfigError {
     }
 }
 
-/// Reads the JSON object in `path`.
+/// Reads the JSON object in `path`, and logs what is doubtful in it.
 pub fn read_object(path: &Path) -> Result<Map<String, Value>, ConfigError> {
+    let mut warnings = Vec::new();
+    let object = read_with_warnings(path, &mut warnings);
+    warnings.iter().for_each(|(key, text)| tracing::warn!("`{key}` {text}"));
+    object
+}
+
+/// The same, collecting each warning with its key.
+pub fn read_with_warnings(
+    path: &Path,
+    warnings: &mut Vec<(String, String)>,
+) -> Result<Map<String, Value>, ConfigError> {
     let text =
-        std::fs::read_to_string(path).map_err(|source| ConfigError::Read { path: path.into(), source })?;
-    let value: Value = serde_json::from_str(&text).map_err(|e| ConfigError::Json {
-        path: path.into(),
-        line: e.line(),
-        column: e.column(),
-        message: e.to_string().split(" at line").next().unwrap_or_default().to_owned(),
+        crate::input::read_text(path).map_err(|source| ConfigError::Read { path: path.into(), source })?;
+    let mut json = serde_json::Deserializer::from_str(&text);
+    let read = lenient::Reader { key: "", warnings }.deserialize(&mut json);
+    let value = read.and_then(|value| json.end().map(|()| value)).map_err(|e| {
+        let said = e.to_string();
+        let parts = said.split(" at line").take(1).chain(lenient::cause(&text, &e));
+        ConfigError::Json {
+            path: path.into(),
+            line: e.line(),
+            column: e.column(),
+            message: Vec::from_iter(parts).join(": "),
+        }
     })?;
     match value {
         Value::Object(map) => Ok(map),
@@ -92,7 +111,7 @@ pub fn read_object(path: &Path) -> Result<Map<String, Value>, ConfigError> {
 ///
 /// `T` must carry `#[serde(deny_unknown_fields)]`.
 pub fn from_object<T: DeserializeOwned>(object: Map<String, Value>) -> Result<T, ConfigError> {
-    serde_path_to_error::deserialize(Value::Object(object)).map_err(|e| {
+    lenient::deserialize(Value::Object(object)).map_err(|e| {
         let path = e.path().to_string();
         let message = e.inner().to_string();
         explain(&path, &message)
@@ -101,7 +120,7 @@ pub fn from_object<T: DeserializeOwned>(object: Map<String, Value>) -> Result<T,
 
 /// Reads the value of one key, with its path in every error.
 pub fn from_value<T: DeserializeOwned>(key: &str, value: Value) -> Result<T, ConfigError> {
-    serde_path_to_error::deserialize(value).map_err(|e| {
+    lenient::deserialize(value).map_err(|e| {
         let inner = e.path().to_string();
         let path = match inner.as_str() {
             "." => key.to_owned(),
@@ -139,10 +158,19 @@ fn explain(path: &str, message: &str) -> ConfigError {
 pub fn nearest(key: &str, known: &[String]) -> Option<String> {
     known
         .iter()
+        .filter(|_| key.len() < 200)
         .map(|name| (strsim::jaro_winkler(key, name), name))
         .filter(|(likeness, _)| *likeness > 0.75)
         .max_by(|a, b| a.0.total_cmp(&b.0))
         .map(|(_, name)| name.clone())
+}
+
+/// Users' text, short enough for a message.
+fn short(text: &str) -> String {
+    match text.char_indices().nth(600) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text.to_owned(),
+    }
 }
 
 #[cfg(test)]

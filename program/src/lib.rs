@@ -6,6 +6,7 @@
 pub mod config;
 pub mod descriptors;
 pub mod durable;
+pub mod input;
 pub mod machine;
 pub mod owner;
 pub mod private;

@@ -290,7 +290,7 @@ impl Config {
             faults.push(ConfigError::invalid("monitor_url", format!("`{url}` must start with http://")));
         }
         if let Some(path) = &self.webhook_token_file {
-            match std::fs::read_to_string(path) {
+            match program::input::read_text(path) {
                 Ok(text) if text.trim().is_empty() => {
                     faults.push(ConfigError::invalid("webhook_token_file", "the file is empty"));
                 }

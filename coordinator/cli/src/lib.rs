@@ -152,7 +152,7 @@ pub(crate) fn file_of(variable: &'static str) -> impl clap::builder::TypedValueP
     use clap::builder::{OsStringValueParser, TypedValueParser};
     OsStringValueParser::new().try_map(move |name| match name.is_empty() {
         true => Err(format!("no file is named; if {variable} is set to nothing, unset it")),
-        false => Ok(PathBuf::from(name)),
+        false => Ok(name.to_str().map_or_else(|| PathBuf::from(&name), |name| program::input::path(name).0)),
     })
 }
 

@@ -9,6 +9,8 @@ use super::findings::Findings;
 use api::name::{self, is_loopback};
 use std::collections::BTreeSet;
 
+const MAX_PEERS: usize = 1_024;
+
 /// Checks every value, also against the others.
 pub fn check(config: &Config) -> Findings {
     let mut found = Findings::default();
@@ -103,6 +105,10 @@ fn export(config: &Config, found: &mut Findings) {
 }
 
 fn peers(config: &Config, found: &mut Findings) {
+    if config.peers.len() > MAX_PEERS {
+        return found
+            .fault("peers", format!("has {} entries; at most {MAX_PEERS} are allowed", config.peers.len()));
+    }
     let mut seen = BTreeSet::new();
     for peer in &config.peers {
         if let Some(why) = name::fault_of_address(&peer.address()) {

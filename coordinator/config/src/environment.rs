@@ -5,6 +5,7 @@
 
 use crate::{Grade, KEYS, Remark};
 use program::config::nearest;
+use program::input::{self, unquoted};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -31,23 +32,54 @@ pub(super) fn overlay(
     object: &mut Map<String, Value>,
     environment: &Environment,
     has_file: bool,
+    warnings: &mut Vec<(String, String)>,
 ) -> BTreeMap<&'static str, String> {
     let mut sources = BTreeMap::new();
     for key in KEYS {
         let bare = (!has_file).then(|| key.name.to_uppercase());
         let set = [Some(key.env()), bare].into_iter().flatten().find_map(|name| {
             let value = environment.get(&name)?;
-            (!value.trim().is_empty() && !is_of_a_service(&name, value)).then_some((name, value))
+            (!unquoted(value).is_empty() && !is_of_a_service(&name, value)).then_some((name, value))
         });
-        let Some((name, text)) = set else { continue };
+        let Some((name, literal)) = set else { continue };
+        let text = unquoted(literal);
         let value = match serde_json::from_str::<Value>(text) {
             Ok(value) if !key.text && !value.is_string() && !value.is_null() => value,
-            _ => Value::from(text.as_str()),
+            _ if key.kind == "path" => {
+                let (path, warning) = input::path(literal);
+                warnings.extend(warning.map(|warning| (name.clone(), warning)));
+                path.to_string_lossy().into()
+            }
+            // Tokens that were signed with it must stay valid.
+            _ if key.name == "jwt_secret" && text != literal => {
+                warnings.push((
+                    name.clone(),
+                    "has quotes or white space around it, which count as part of the secret".into(),
+                ));
+                literal.as_str().into()
+            }
+            _ => text.into(),
         };
         object.insert(key.name.to_owned(), value);
         sources.insert(key.name, name);
     }
+    if let Some(literal) = sources.get("node_id").map(|name| &environment[name])
+        && literal != unquoted(literal)
+        && was_founded_as(literal, object)
+    {
+        warnings.push((
+            "node_id".into(),
+            "keeps its quotes, because the cluster knows the node with them".into(),
+        ));
+        object.insert("node_id".into(), literal.as_str().into());
+    }
     sources
+}
+
+fn was_founded_as(node_id: &str, config: &Map<String, Value>) -> bool {
+    let data_dir = config.get("data_dir").and_then(Value::as_str).unwrap_or_default();
+    let identity = std::fs::read_to_string(format!("{data_dir}/identity.json")).unwrap_or_default();
+    identity.contains(&Value::from(node_id).to_string())
 }
 
 /// A warning for the variables that look like ours and set nothing.
@@ -105,10 +137,10 @@ mod tests {
             ("HOLDFAST_ZONE", " "),
         ]);
         let (mut with_file, mut without) = (Map::new(), Map::new());
-        let sources = overlay(&mut with_file, &variables, true);
+        let sources = overlay(&mut with_file, &variables, true, &mut Vec::new());
         assert_eq!(Value::Object(with_file), serde_json::json!({"host": "ours"}));
         assert_eq!(sources, BTreeMap::from([("host", "HOLDFAST_HOST".to_owned())]));
-        let sources = overlay(&mut without, &variables, false);
+        let sources = overlay(&mut without, &variables, false, &mut Vec::new());
         assert_eq!(Value::Object(without), serde_json::json!({"host": "ours", "port": 3000}));
         assert_eq!(sources["port"], "PORT");
     }
@@ -125,8 +157,12 @@ mod tests {
             ("PORT", "8081"),
         ]);
         let mut object = Map::new();
-        assert_eq!(overlay(&mut object, &variables, true), BTreeMap::new());
-        assert_eq!(overlay(&mut object, &variables, false).len(), 1, "the guide's PORT counts: {object:?}");
+        assert_eq!(overlay(&mut object, &variables, true, &mut Vec::new()), BTreeMap::new());
+        assert_eq!(
+            overlay(&mut object, &variables, false, &mut Vec::new()).len(),
+            1,
+            "the guide's PORT counts: {object:?}"
+        );
         for (has_file, count) in [(true, 4), (false, 5)] {
             let said = ignored(&variables, has_file);
             assert_eq!(said.len(), 1, "{said:?}");

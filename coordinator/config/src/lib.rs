@@ -22,7 +22,7 @@ pub use peer::{AuthUser, Peer, join_host_port};
 
 use api::name::is_loopback;
 use environment::Environment;
-use program::config::{ConfigError, nearest, read_object};
+use program::config::{ConfigError, nearest, read_with_warnings};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -73,11 +73,17 @@ impl Config {
     /// Reads the file, lays the environment over it and checks the whole; everything that is
     /// found at once.
     pub fn read(path: Option<&Path>, environment: &Environment) -> Reading {
-        let object = match path.map(read_object).transpose() {
+        let mut warnings = Vec::new();
+        let object = match path.map(|path| read_with_warnings(path, &mut warnings)).transpose() {
             Ok(object) => object.unwrap_or_default(),
             Err(fault) => return Reading { config: None, faults: vec![fault], remarks: Vec::new() },
         };
-        let mut reading = read_over(object, environment, path.is_some());
+        let mut reading = read_over(object, environment, path.is_some(), &mut warnings);
+        reading.remarks.extend(warnings.into_iter().map(|(key, text)| Remark {
+            grade: Grade::Warning,
+            key,
+            text,
+        }));
         if let Some(config) = &reading.config {
             reading.remarks.extend(exposed_files(config, path));
             reading.remarks.extend(memory::remark(config));
@@ -200,11 +206,16 @@ fn exposed_files<'a>(config: &'a Config, own: Option<&'a Path>) -> impl Iterator
 fn unknown(left: &Map<String, Value>) -> Vec<ConfigError> {
     let known: Vec<String> = KEYS.iter().map(|key| key.name.to_owned()).collect();
     let fault = |key: &String| ConfigError::UnknownKey { key: key.clone(), nearest: nearest(key, &known) };
-    left.keys().map(fault).collect()
+    left.keys().take(KEYS.len()).map(fault).collect()
 }
 
-fn read_over(mut object: Map<String, Value>, environment: &Environment, has_file: bool) -> Reading {
-    let mut sources = environment::overlay(&mut object, environment, has_file);
+fn read_over(
+    mut object: Map<String, Value>,
+    environment: &Environment,
+    has_file: bool,
+    warnings: &mut Vec<(String, String)>,
+) -> Reading {
+    let mut sources = environment::overlay(&mut object, environment, has_file, warnings);
     let mut faults = Vec::new();
     peer::expand(&mut object, &mut faults);
     let mut config = Config::take_from(&mut object, &mut faults);

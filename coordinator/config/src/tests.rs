@@ -374,3 +374,23 @@ fn what_is_exported_is_off_until_a_collector_is_named() {
         assert!(error.contains(named), "{named} is missing in: {error}");
     }
 }
+
+#[test]
+fn an_env_file_with_quotes_and_windows_line_ends_means_the_same() {
+    let folder = tempfile::tempdir().unwrap();
+    let data_dir = format!("{:?}\r", folder.path());
+    let variables = [
+        ("NODE_ID", "\"n1\""),
+        ("HOST", "a\r"),
+        ("PORT", "'8081'\r"),
+        ("DATA_DIR", &data_dir),
+        ("PEERS", "\"b:1,c:1\""),
+        ("ZONE", "\"\""),
+        ("ENABLE_PROMETHEUS", "False"),
+    ];
+    let (config, _) = load_env(&variables).unwrap();
+    assert_eq!((&*config.node_id, &*config.address(), &*config.data_dir), ("n1", "a:8081", folder.path()));
+    assert_eq!((config.peers.len(), config.zone, config.enable_prometheus), (2, None, false));
+    std::fs::write(folder.path().join("identity.json"), json!({"node_id": "\"n1\""}).to_string()).unwrap();
+    assert_eq!(load_env(&variables).unwrap().0.node_id, "\"n1\"");
+}

@@ -83,10 +83,9 @@ fn read(cert: &Path, key: &Path) -> Result<Material, GateError> {
         |key: &'static str, path: &Path, why: String| GateError::File { key, path: path.to_owned(), why };
     let of_cert = |why: String| wrong("cert_path", cert, why);
     let of_key = |why: String| wrong("key_path", key, why);
-    let chain: Vec<CertificateDer<'static>> = CertificateDer::pem_file_iter(cert)
-        .map_err(|e| of_cert(e.to_string()))?
-        .collect::<Result<_, _>>()
-        .map_err(|e| of_cert(e.to_string()))?;
+    let pem = program::input::read(cert).map_err(|e| of_cert(e.to_string()))?;
+    let chain: Vec<CertificateDer<'static>> =
+        CertificateDer::pem_slice_iter(&pem).collect::<Result<_, _>>().map_err(|e| of_cert(e.to_string()))?;
     let Some(first) = chain.first() else {
         return Err(of_cert("holds no certificate in PEM form".into()));
     };
@@ -94,7 +93,8 @@ fn read(cert: &Path, key: &Path) -> Result<Material, GateError> {
         .map_err(|e| of_cert(format!("its first certificate can't be read: {e}")))?;
     let not_after_s = own.validity().not_after.timestamp();
     program::private::warn_if_exposed("key_path", key);
-    let private = PrivateKeyDer::from_pem_file(key).map_err(|e| of_key(e.to_string()))?;
+    let pem = program::input::read(key).map_err(|e| of_key(e.to_string()))?;
+    let private = PrivateKeyDer::from_pem_slice(&pem).map_err(|e| of_key(e.to_string()))?;
     let mut config = ServerConfig::builder()
         .with_no_client_auth()
         .with_single_cert(chain, private)

@@ -1,13 +1,12 @@
 //! IO: a file that is read again when it changes, a name that is looked up again and again.
 
+use super::MAX_NODES;
 use crate::config::node_address;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
-/// The largest file of addresses.
-const MAX_FILE_BYTES: u64 = 1024 * 1024;
 /// Between two looks at a name.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a look-up may take.
@@ -45,10 +44,8 @@ impl NodesFile {
         if self.read == Some(stamp) {
             return None;
         }
-        if found.len() > MAX_FILE_BYTES {
-            return Some(Err(format!("{}: larger than {MAX_FILE_BYTES} bytes", self.path.display())));
-        }
-        let text = match tokio::fs::read_to_string(&self.path).await {
+        let path = self.path.clone();
+        let text = match tokio::task::spawn_blocking(move || program::input::read_text(&path)).await.ok()? {
             Ok(text) => text,
             Err(error) => return Some(Err(format!("{}: {error}", self.path.display()))),
         };
@@ -59,19 +56,27 @@ impl NodesFile {
 
 /// The addresses in the text of a file.
 fn read_addresses(text: &str, secure: bool) -> Result<Vec<String>, String> {
-    let entries: Vec<String> = if text.trim_start().starts_with('[') {
+    // An IPv6 address begins with a bracket, too.
+    let is_json = text.trim_start().strip_prefix('[').is_some_and(|rest| {
+        rest.split_once("]:").is_none_or(|(host, _)| host.parse::<std::net::Ipv6Addr>().is_err())
+    });
+    let entries: Vec<String> = if is_json {
         serde_json::from_str(text).map_err(|e| format!("no JSON array of addresses: {e}"))?
     } else {
         let line = |line: &str| line.split('#').next().unwrap_or_default().trim().to_owned();
-        text.lines().map(line).filter(|line| !line.is_empty()).collect()
+        text.split(['\n', '\r']).map(line).filter(|line| !line.is_empty()).collect()
     };
+    if entries.len() > MAX_NODES {
+        return Err(format!("has {} addresses; at most {MAX_NODES} nodes can be watched", entries.len()));
+    }
     let (_, is_https) = client::http::addresses(entries.iter().cloned()).map_err(|e| e.to_string())?;
     if is_https && !secure {
         return Err("names https nodes, but the others are asked by http".into());
     }
     let mut addresses = Vec::new();
     for entry in entries {
-        let address = node_address(&entry).map_err(|why| format!("`{entry}`: {why}"))?;
+        let address =
+            node_address(&entry).map_err(|why| format!("`{}`: {why}", api::name::one_line(&entry, 100)))?;
         if !addresses.contains(&address) {
             addresses.push(address);
         }
@@ -175,5 +180,15 @@ mod tests {
         assert!(error.contains("no-such-host.invalid"), "{error}");
         let resolved = resolve(&["localhost:1".into(), "127.0.0.1:1".into()]).await;
         assert!(resolved["localhost:1"].iter().any(|at| resolved["127.0.0.1:1"].contains(at)));
+    }
+
+    #[tokio::test]
+    async fn a_file_from_windows_may_begin_with_an_ipv6_address() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "\u{feff}[::1]:1\r\nb:2\r\n").unwrap();
+        assert_eq!(
+            NodesFile::new(file.path().into(), false).changed().await.unwrap().unwrap(),
+            ["[::1]:1", "b:2"]
+        );
     }
 }

@@ -59,7 +59,7 @@ impl AlertsConfig {
             (Some(url), _) => url.clone(),
             (None, Some(file)) => {
                 program::private::warn_if_exposed("alerts.webhook_url_file", file);
-                std::fs::read_to_string(file).map_err(|e| format!("can't read {}: {e}", file.display()))?
+                program::input::read_text(file).map_err(|e| format!("can't read {}: {e}", file.display()))?
             }
             (None, None) => return Ok(None),
         };

@@ -15,8 +15,6 @@ use std::path::Path;
 pub const MIN_SECRET_BYTES: usize = 16;
 /// A shorter secret is warned of.
 pub const GOOD_SECRET_BYTES: usize = 32;
-/// The largest file with a secret.
-const MAX_SECRET_FILE_BYTES: u64 = 64 * 1024;
 /// The most users.
 pub const MAX_USERS: usize = 1000;
 /// What the guide writes where a secret belongs. Everybody knows it.
@@ -83,11 +81,8 @@ pub fn jwt_secret(config: &Config) -> Result<String, AccessError> {
 
 /// A secret from its file: one line, without the white space round it.
 pub fn secret_file(key: &'static str, path: &Path) -> Result<String, AccessError> {
-    use std::io::Read;
     let failed = |why: String| AccessError::Secret { key, path: path.to_owned(), why };
-    let file = std::fs::File::open(path).map_err(|e| failed(e.to_string()))?;
-    let mut text = String::new();
-    file.take(MAX_SECRET_FILE_BYTES).read_to_string(&mut text).map_err(|e| failed(e.to_string()))?;
+    let text = program::input::read_text(path).map_err(|e| failed(e.to_string()))?;
     let secret = text.trim().to_owned();
     fault_of_secret(&secret).map_or(Ok(secret), |why| Err(failed(why)))
 }

@@ -32,8 +32,6 @@ use std::time::{Duration, SystemTime};
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// A certificate that ends sooner is warned of.
 const SOON: Duration = Duration::from_secs(14 * 24 * 3600);
-/// The largest file that is read.
-const MAX_FILE_BYTES: u64 = 4 * 1024 * 1024;
 
 /// The files' names.
 #[derive(Debug, Clone)]
@@ -283,12 +281,11 @@ fn system_roots() -> RootCertStore {
 }
 
 fn read(key: &'static str, path: &Path) -> Result<Vec<u8>, AccessError> {
-    use std::io::Read;
-    let failed = |why: String| AccessError::Secret { key, path: path.to_owned(), why };
-    let mut bytes = Vec::new();
-    let file = std::fs::File::open(path).map_err(|e| failed(e.to_string()))?;
-    file.take(MAX_FILE_BYTES).read_to_end(&mut bytes).map_err(|e| failed(e.to_string()))?;
-    Ok(bytes)
+    program::input::read(path).map_err(|e| AccessError::Secret {
+        key,
+        path: path.to_owned(),
+        why: e.to_string(),
+    })
 }
 
 fn certificates(key: &'static str, path: &Path) -> Result<Vec<CertificateDer<'static>>, AccessError> {

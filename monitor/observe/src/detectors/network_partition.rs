@@ -22,7 +22,9 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
 /// Nobody reports and nobody refused: that is the observer's own state, and says nothing of nodes.
 fn observer_cut_off(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Option<Finding> {
     let blind = |s: &ClusterSnapshot| {
-        s.reporting().next().is_none()
+        !s.nodes.is_empty()
+            && !s.nodes.iter().any(|n| n.failure.as_ref().is_some_and(ScrapeFailure::answered))
+            && s.reporting().next().is_none()
             && !s.service.is_out()
             && !s.nodes.iter().any(|n| matches!(n.state, NodeState::Down { .. }))
     };

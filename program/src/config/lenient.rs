@@ -1,0 +1,201 @@
+//! What a config surely meant, and why one that is not JSON is not.
+
+use serde::de::{DeserializeOwned, DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde_json::{Map, Value};
+use serde_path_to_error::Segment;
+
+/// Each corrected value costs another pass over the config.
+const MAX_CORRECTIONS: usize = 500;
+const MAX_WARNINGS: usize = 20;
+
+/// Parses the value of `key`, expands paths, and collects warnings by key.
+pub(super) struct Reader<'a> {
+    pub key: &'a str,
+    pub warnings: &'a mut Vec<(String, String)>,
+}
+
+impl Reader<'_> {
+    fn warn(&mut self, key: &str, text: String) {
+        if self.warnings.len() < MAX_WARNINGS {
+            self.warnings.push((super::short(key), text));
+        }
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for Reader<'_> {
+    type Value = Value;
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
+        deserializer.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for Reader<'_> {
+    type Value = Value;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("JSON")
+    }
+
+    fn visit_unit<E: Error>(self) -> Result<Value, E> {
+        Ok(Value::Null)
+    }
+
+    fn visit_bool<E: Error>(self, value: bool) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_i64<E: Error>(self, value: i64) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_u64<E: Error>(self, value: u64) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_f64<E: Error>(self, value: f64) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_str<E: Error>(mut self, text: &str) -> Result<Value, E> {
+        let last_word = self.key.rsplit('_').next().unwrap_or_default();
+        if !["dir", "directory", "path", "file", "config", "cwd", "socket"].contains(&last_word) {
+            return Ok(text.into());
+        }
+        let (path, warning) = crate::input::path(text);
+        if let Some(warning) = warning {
+            self.warn(self.key, warning);
+        }
+        Ok(path.to_string_lossy().into())
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut access: A) -> Result<Value, A::Error> {
+        std::iter::from_fn(|| {
+            access.next_element_seed(Reader { key: "", warnings: self.warnings }).transpose()
+        })
+        .collect()
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut access: A) -> Result<Value, A::Error> {
+        let mut object = Map::new();
+        while let Some(key) = access.next_key::<String>()? {
+            let value = access.next_value_seed(Reader { key: &key, warnings: self.warnings })?;
+            if object.contains_key(&key) {
+                self.warn(&key, "appears twice in the config; the last value is used".into());
+            }
+            object.insert(key, value);
+        }
+        Ok(object.into())
+    }
+}
+
+/// Deserializes `T`, taking `"8080"` and `8080.0` for a number and `"true"` for a boolean where it wants one.
+pub(super) fn deserialize<T: DeserializeOwned>(
+    mut whole: Value,
+) -> Result<T, serde_path_to_error::Error<serde_json::Error>> {
+    for _ in 0..MAX_CORRECTIONS {
+        let error = match serde_path_to_error::deserialize(&whole) {
+            Ok(read) => return Ok(read),
+            Err(error) => error,
+        };
+        let refused = error.path().iter().try_fold(&mut whole, |value, step| match step {
+            Segment::Seq { index } => value.get_mut(*index),
+            Segment::Map { key } | Segment::Enum { variant: key } => value.get_mut(key),
+            Segment::Unknown => None,
+        });
+        let Some((meant, value)) = refused.and_then(|value| Some((meant(value)?, value))) else {
+            return Err(error);
+        };
+        *value = meant;
+    }
+    serde_path_to_error::deserialize(&whole)
+}
+
+fn meant(value: &Value) -> Option<Value> {
+    match value {
+        Value::String(text) => serde_json::from_str(&text.to_lowercase())
+            .ok()
+            .filter(|v: &Value| v.is_number() || v.is_boolean()),
+        _ => value
+            .as_f64()
+            .filter(|n| value.is_f64() && n.fract() == 0.0 && (0.0..1e15).contains(n))
+            .map(|n| (n as u64).into()),
+    }
+}
+
+/// The likely cause of a syntax error.
+pub(super) fn cause(text: &str, error: &serde_json::Error) -> Option<&'static str> {
+    if text.trim().is_empty() {
+        return Some("the file is empty");
+    }
+    let line = text.split('\n').nth(error.line().checked_sub(1)?)?;
+    let (before, rest) = line.split_at(line.floor_char_boundary(error.column().saturating_sub(1)));
+    Some(match rest.chars().next()? {
+        _ if error.is_eof() => "the file ends too early",
+        _ if before.ends_with('\\') => r"write a backslash as \\",
+        '/' | '#' if rest.starts_with('#') || rest[1..].starts_with(['/', '*']) => {
+            "JSON has no comments; remove this one"
+        }
+        '\'' | '“' | '”' | '‘' | '’' | '„' => "JSON needs straight double quotes",
+        '$' | '<' | '%' => "this looks like a placeholder that was not filled in",
+        '{' if before.ends_with('{') => "this looks like a placeholder that was not filled in",
+        '\u{a0}' | '\u{200b}' | '\u{feff}' | '\u{1a}' | '\0' => {
+            "remove the invisible character or non-breaking space there"
+        }
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::config::{from_value, read_with_warnings};
+    use proptest::prelude::*;
+    use serde_json::{Value, json};
+
+    fn read(text: &str) -> Result<(Value, Vec<(String, String)>), String> {
+        let (file, mut warnings) = (tempfile::NamedTempFile::new().unwrap(), Vec::new());
+        std::fs::write(&file, text).unwrap();
+        let object = read_with_warnings(file.path(), &mut warnings).map_err(|error| error.to_string())?;
+        Ok((object.into(), warnings))
+    }
+
+    #[test]
+    fn the_cause_of_a_syntax_error_is_named() {
+        for (text, cause) in [
+            ("{\r\n // a\r\n}", "comments"),
+            ("# a\n{}", "comments"),
+            (r#"{"a": 1 /* b */}"#, "comments"),
+            ("{“a”: 1}", "straight"),
+            (r#"{"a": ${A}}"#, "placeholder"),
+            (r#"{"a": {{ a }}}"#, "placeholder"),
+            ("{\u{a0}}", "non-breaking"),
+            (r#"{"a": "C:\data"}"#, "backslash"),
+            ("\n", "empty"),
+        ] {
+            assert!(read(text).unwrap_err().contains(cause), "{text}: {:?}", read(text));
+        }
+    }
+
+    #[test]
+    fn a_key_that_appears_twice_gets_a_warning_at_any_depth() {
+        let (value, warnings) = read(r#"{"peers": [{"port": 1, "port": 2}, {"port": 3}]}"#).unwrap();
+        assert_eq!((&value["peers"][0]["port"], warnings.len(), &*warnings[0].0), (&json!(2), 1, "port"));
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn a_number_is_read_however_it_is_spelled_and_text_stays_text(port: u16) {
+            let given = json!([port.to_string(), f64::from(port), port.to_string(), "True"]);
+            prop_assert_eq!(from_value::<(u16, u16, String, bool)>("k", given).unwrap(), (port, port, port.to_string(), true));
+            prop_assert!(from_value::<u16>("k", json!(f64::from(port) + 0.5)).is_err());
+        }
+
+        #[test]
+        fn any_text_is_read_as_plain_json_would_be(value in r#"(-?[0-9.]{1,3}|"\PC{0,3}"|null|\[true\]|[\[\]{},:/é\\\r\n]){0,3}"#) {
+            let text = format!("{{\"a\": {value}}}");
+            prop_assert_eq!(read(&format!("\u{feff}{text}")).ok().map(|read| read.0), serde_json::from_str(&text).ok());
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! The one reader of users' files and variables, as editors, Windows and templates leave them.
+
+use std::io::{Error, ErrorKind, Read, Result};
+use std::path::{Path, PathBuf};
+
+/// The largest config, list of nodes, token, secret or certificate file.
+pub const MAX_FILE_BYTES: u64 = 4 << 20;
+
+fn invalid(why: impl Into<String>) -> Error {
+    Error::new(ErrorKind::InvalidData, why.into())
+}
+
+/// The bytes without a UTF-8 byte order mark; an error for an encoding that is no superset of ASCII.
+pub fn without_mark(bytes: &[u8]) -> Result<&[u8]> {
+    match bytes {
+        [0xef, 0xbb, 0xbf, rest @ ..] => Ok(rest),
+        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => {
+            Err(invalid("it is encoded as UTF-32; save it as UTF-8"))
+        }
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [1..=255, 0, 1..=255, 0, ..] | [0, 1..=255, 0, 1..=255, ..] => {
+            Err(invalid("it is encoded as UTF-16; save it as UTF-8"))
+        }
+        _ => Ok(bytes),
+    }
+}
+
+/// A file's bytes, without a byte order mark.
+pub fn read(path: &Path) -> Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    std::fs::File::open(path)?.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > MAX_FILE_BYTES {
+        return Err(invalid(format!("it is larger than the limit of {} MiB", MAX_FILE_BYTES >> 20)));
+    }
+    without_mark(&bytes).map(<[u8]>::to_vec)
+}
+
+/// A file's text, without a byte order mark.
+pub fn read_text(path: &Path) -> Result<String> {
+    String::from_utf8(read(path)?).map_err(|error| {
+        let line = error.as_bytes()[..error.utf8_error().valid_up_to()].split(|byte| *byte == b'\n').count();
+        invalid(format!("line {line} is not valid UTF-8; save the file as UTF-8"))
+    })
+}
+
+/// A value without the line end, and without the quotes that `docker run --env-file` leaves around it.
+pub fn unquoted(value: &str) -> &str {
+    let value = value.trim();
+    let within =
+        |quote| value.strip_prefix(quote)?.strip_suffix(quote).filter(|inner: &&str| !inner.contains(quote));
+    within('"').or_else(|| within('\'')).unwrap_or(value)
+}
+
+/// The path that was meant: unquoted, and with `~` as the home directory. If something already exists under the
+/// literal name, that is used, and the second value is a warning.
+pub fn path(literal: &str) -> (PathBuf, Option<String>) {
+    let bare = Path::new(unquoted(literal));
+    let meant = match (bare.strip_prefix("~"), std::env::home_dir()) {
+        (Ok(rest), Some(home)) => home.join(rest),
+        _ => bare.to_owned(),
+    };
+    if meant == Path::new(literal) || !Path::new(literal).exists() {
+        return (meant, None);
+    }
+    let warning = format!(
+        "is taken literally as {literal:?}, because that exists; to use {}, stop the program and move it there",
+        meant.display()
+    );
+    (literal.into(), Some(warning))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_gives_its_text_or_names_its_encoding() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (bytes, expected) in [
+            (&b"\xef\xbb\xbfab"[..], "ab"),
+            (b"\xff\xfea\0b\0", "it is encoded as UTF-16"),
+            (b"\0a\0b", "it is encoded as UTF-16"),
+            (b"a\n\xe9", "line 2 is not valid UTF-8"),
+        ] {
+            std::fs::write(&file, bytes).unwrap();
+            let read = read_text(file.path()).unwrap_or_else(|error| error.to_string());
+            assert!(read.starts_with(expected), "{read}");
+        }
+        assert!(read(Path::new("/dev/zero")).unwrap_err().to_string().contains("4 MiB"));
+    }
+
+    #[test]
+    fn a_path_is_what_was_meant_unless_the_literal_one_exists() {
+        for literal in ["\"/a b\"", "'/a b'\r", "/a b\n"] {
+            assert_eq!(path(literal), ("/a b".into(), None));
+        }
+        assert_eq!(path("~/a").0, std::env::home_dir().unwrap().join("a"));
+        assert_eq!(path("~a").0, Path::new("~a"));
+        let folder = tempfile::TempDir::with_suffix("\r").unwrap();
+        let (used, warning) = path(folder.path().to_str().unwrap());
+        assert!(used == folder.path() && warning.is_some());
+    }
+}
