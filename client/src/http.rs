@@ -239,7 +239,7 @@ pub fn addresses(given: impl IntoIterator<Item = String>) -> Result<(Vec<String>
     let (mut plain, mut secure) = (Vec::new(), Vec::new());
     let mut all = Vec::new();
     for address in given {
-        let address = address.trim().trim_end_matches('/');
+        let address = trimmed(&address);
         if address.is_empty() {
             continue;
         }
@@ -262,6 +262,29 @@ pub fn addresses(given: impl IntoIterator<Item = String>) -> Result<(Vec<String>
         }
         (_, secure) => Ok((all, secure.is_some())),
     }
+}
+
+/// Quotes around a whole list end up on its first and last address.
+fn trimmed(address: &str) -> &str {
+    address.trim().trim_matches(['"', '\'']).trim_end_matches('/')
+}
+
+/// The URL of a service, without a slash at the end, or what is wrong with the address. Scheme and port are
+/// optional, and a proxy's login or path may be part of it.
+pub fn base_url(address: &str) -> Result<String, String> {
+    let address = trimmed(address);
+    let (scheme, rest) = address.split_once("://").unwrap_or(("http", address));
+    let is_http = ["http", "https"].contains(&scheme.to_ascii_lowercase().as_str());
+    let url = format!("{scheme}://{rest}");
+    let is_usable = |url: reqwest::Url| {
+        url.port() != Some(0) && url.host_str().is_some_and(|host| !host.contains([';', ',', '=', '$', '{']))
+    };
+    if is_http && !rest.contains("://") && reqwest::Url::parse(&url).is_ok_and(is_usable) {
+        return Ok(url);
+    }
+    let why = api::name::fault_of_address(if is_http { rest } else { address })
+        .unwrap_or("the host is not a valid IP address");
+    Err(format!("{:?} is not host:port or https://host:port: {why}", api::name::one_line(address, 100)))
 }
 
 /// `http` or `https`.
@@ -384,5 +407,29 @@ mod tests {
         std::fs::write(file.path(), "no pem").unwrap();
         let error = Access::load(None, None, Some(file.path())).unwrap_err().to_string();
         assert!(error.contains("certificate"), "{error}");
+    }
+
+    #[test]
+    fn an_address_that_can_never_work_is_refused_with_the_reason() {
+        for (address, why) in [
+            ("::1:13000", "brackets"),
+            ("a:1;b:2", "commas"),
+            ("a:1 b:2", "commas"),
+            ("tcp://a:1", "scheme"),
+            ("a:70000", "65535"),
+            ("n1=a:1", "host"),
+            ("${HOST}:1", "host"),
+            ("10.0.0.256:1", "IP address"),
+        ] {
+            let error = crate::Client::new([address.to_owned()]).unwrap_err().to_string();
+            assert!(error.contains(why), "{error}");
+        }
+        for (address, url) in [
+            ("\"a:1/\r", "http://a:1"),
+            ("[::1]:1", "http://[::1]:1"),
+            ("https://u:p@a/b", "https://u:p@a/b"),
+        ] {
+            assert_eq!(base_url(address).unwrap(), url);
+        }
     }
 }

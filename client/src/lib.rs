@@ -120,6 +120,10 @@ impl Client {
         if addresses.is_empty() {
             return Err(ClientError::NoAddress);
         }
+        addresses
+            .iter()
+            .try_for_each(|address| http::base_url(address).map(drop))
+            .map_err(AccessError::Client)?;
         let http = access
             .builder(secure)?
             .connect_timeout(Duration::from_secs(1))

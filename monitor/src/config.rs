@@ -280,6 +280,7 @@ fn check_nodes(given: &[String], is_elsewhere: bool, faults: &mut Vec<ConfigErro
 
 /// `host:port`, where a scheme before it and a slash behind it do no harm.
 pub(crate) fn node_address(text: &str) -> Result<String, &'static str> {
+    let text = program::input::unquoted(text);
     let bare = text.strip_prefix("https://").or(text.strip_prefix("http://")).unwrap_or(text);
     let bare = bare.strip_suffix('/').unwrap_or(bare);
     api::name::fault_of_address(bare).map_or(Ok(bare.to_owned()), Err)

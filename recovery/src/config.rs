@@ -289,6 +289,9 @@ impl Config {
         {
             faults.push(ConfigError::invalid("monitor_url", format!("`{url}` must start with http://")));
         }
+        if let Some(Err(why)) = self.monitor_url.as_deref().map(client::http::base_url) {
+            faults.push(ConfigError::invalid("monitor_url", why));
+        }
         if let Some(path) = &self.webhook_token_file {
             match program::input::read_text(path) {
                 Ok(text) if text.trim().is_empty() => {

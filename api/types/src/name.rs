@@ -145,6 +145,12 @@ pub fn is_loopback(host: &str) -> bool {
 
 /// What keeps `address` from being `host:port` and nothing else.
 pub fn fault_of_address(address: &str) -> Option<&'static str> {
+    if address.contains("://") {
+        return Some("has a scheme that can't be used; give host:port");
+    }
+    if address.contains([';', ' ']) {
+        return Some("has a semicolon or a space; separate addresses with commas");
+    }
     let Some((host, port)) = address.rsplit_once(':') else { return Some("has no port; give host:port") };
     let is_port = port.bytes().all(|b| b.is_ascii_digit()) && port.parse::<u16>().is_ok_and(|port| port > 0);
     if !is_port {

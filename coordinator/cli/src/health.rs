@@ -24,6 +24,7 @@ pub struct HealthCommand {
 
 impl HealthCommand {
     pub async fn run(self) -> Result<u8, CliError> {
+        client::http::base_url(&self.target).map_err(CliError::CouldNotTell)?;
         let (secure, bare) = match self.target.strip_prefix("https://") {
             Some(bare) => (true, bare),
             None => (false, self.target.strip_prefix("http://").unwrap_or(&self.target)),

@@ -129,16 +129,12 @@ impl MonitorArgs {
     }
 
     async fn get(&self, path: &[&str], query: &[(&str, String)]) -> Result<String, CliError> {
-        let address = self.monitor.trim();
+        let address = client::http::base_url(&self.monitor)
+            .map_err(|why| CliError::Usage(format!("--monitor: {why}")))?;
         let invalid = || {
             CliError::Usage(format!("--monitor {address}: expected http://HOST:PORT or https://HOST:PORT"))
         };
-        let mut url = Url::parse(&if address.contains("://") {
-            address.to_owned()
-        } else {
-            format!("http://{address}")
-        })
-        .map_err(|_| invalid())?;
+        let mut url = Url::parse(&address).map_err(|_| invalid())?;
         url.path_segments_mut().map_err(|()| invalid())?.pop_if_empty().extend(path);
         url.query_pairs_mut().extend_pairs(query);
         let usage = |error: client::http::AccessError| CliError::Usage(error.to_string());

@@ -182,14 +182,12 @@ pub struct ClusterArgs {
 impl ClusterArgs {
     /// A client of that cluster.
     pub fn client(&self) -> Result<Client, CliError> {
-        for address in &self.coordinators {
-            let named = address.trim().trim_end_matches('/');
-            let named = named.strip_prefix("https://").or(named.strip_prefix("http://")).unwrap_or(named);
-            let port =
-                named.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
-            if !named.is_empty() && port.is_none_or(|(host, port)| host.is_empty() || port == 0) {
-                return Err(CliError::Usage(format!(
-                    "--coordinators: {named:?} is not host:port or https://host:port"
+        let usage = |why: String| CliError::Usage(format!("--coordinators: {why}"));
+        for address in client::http::addresses(self.coordinators.clone()).map_err(ClientError::from)?.0 {
+            client::http::base_url(&address).map_err(usage)?;
+            if address.rsplit_once(':').is_none_or(|(_, port)| port.parse::<u16>().is_err()) {
+                return Err(usage(format!(
+                    "{address:?} is not host:port or https://host:port: it must end with the port"
                 )));
             }
         }

@@ -232,8 +232,11 @@ impl DaemonArgs {
         path: &str,
         body: Option<&Value>,
     ) -> Result<T, CliError> {
-        let address = self.recovery.trim().trim_end_matches('/');
-        let address = address.strip_prefix("http://").unwrap_or(address);
+        let usage = |why: String| CliError::Usage(format!("--recovery: {why}"));
+        let url = client::http::base_url(&self.recovery).map_err(usage)?;
+        let address = url
+            .strip_prefix("http://")
+            .ok_or_else(|| usage("the daemon serves plain HTTP; give host:port".into()))?;
         let silent = |why: String| CliError::CouldNotTell(format!("the recovery daemon at {address}: {why}"));
         let access = Access::from_flags(self.token_file.as_deref(), None);
         let access = access.map_err(|e| CliError::Usage(format!("--token-file: {e}")))?;

@@ -31,8 +31,7 @@ impl PagesArgs {
     /// Where the page of each run is: the address before its number. None where no monitor answers.
     pub async fn find(&self, client: &Client) -> Option<String> {
         if let Some(given) = &self.monitor {
-            let scheme = if given.contains("://") { "" } else { "http://" };
-            return Some(format!("{scheme}{}/runs/", given.trim_end_matches('/')));
+            return client::http::base_url(given).ok().map(|url| format!("{url}/runs/"));
         }
         let (host, _) = client.addresses().first()?.rsplit_once(':')?;
         let address = format!("{host}:{MONITOR_PORT}");
