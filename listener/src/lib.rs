@@ -19,4 +19,5 @@ pub mod guard;
 pub mod names;
 pub mod passwords;
 pub mod probe;
+pub mod time;
 mod write_timeout;

@@ -26,8 +26,10 @@ pub struct ResultQuery {
     kind: Option<String>,
     status: Option<TaskState>,
     #[param(value_type = Option<String>, format = DateTime)]
+    #[serde(default, deserialize_with = "time")]
     from: Option<Timestamp>,
     #[param(value_type = Option<String>, format = DateTime)]
+    #[serde(default, deserialize_with = "time")]
     to: Option<Timestamp>,
     limit: Option<usize>,
     after: Option<u64>,
@@ -39,6 +41,11 @@ pub struct ResultQuery {
     min_index: Option<u64>,
     #[serde(default)]
     format: Format,
+}
+
+fn time<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Timestamp>, D::Error> {
+    let time = listener::time::parse(&String::deserialize(deserializer)?);
+    time.map(Some).ok_or_else(|| serde::de::Error::custom("expected a time such as 2026-01-31T12:00:00Z"))
 }
 
 /// What a list of results is given as.

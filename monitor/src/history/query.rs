@@ -156,11 +156,7 @@ fn moment(key: &str, text: &str, now: Timestamp) -> Result<Timestamp, String> {
     if let Ok(seconds) = text.parse::<f64>() {
         return Timestamp::from_millisecond((seconds * 1_000.0) as i64).map_err(|_| wrong());
     }
-    // A `+` that was not escaped arrives as a space, and a form sends its time without a zone.
-    [text.to_owned(), text.replace(' ', "+"), format!("{text}Z"), format!("{text}T00:00Z")]
-        .iter()
-        .find_map(|text| text.parse().ok())
-        .ok_or_else(wrong)
+    listener::time::parse(text).ok_or_else(wrong)
 }
 
 fn step(text: &str) -> Result<u64, String> {

@@ -37,7 +37,7 @@ struct ListAddress {
 /// GET /incidents
 async fn list(State(shared): State<Arc<Shared>>, Query(address): Query<ListAddress>) -> Response {
     let seen = or_answer!(seen(&shared));
-    let Ok(before) = address.before.map(|text| text.parse::<Timestamp>()).transpose() else {
+    let Ok(before) = address.before.map(|text| listener::time::parse(&text).ok_or(())).transpose() else {
         return bad_address(&shared, "`before` must be a time such as 2026-01-31T12:00:00Z.");
     };
     let to = before.unwrap_or(Timestamp::MAX);

@@ -1,0 +1,29 @@
+//! Times in queries.
+
+use jiff::Timestamp;
+
+/// RFC 3339. A `+` that was not escaped arrives as a space, and a form sends its time without a zone: that is UTC.
+pub fn parse(text: &str) -> Option<Timestamp> {
+    let with_plus =
+        text.rsplit_once(' ').map(|(time, offset)| format!("{time}+{offset}")).unwrap_or_default();
+    [text.to_owned(), with_plus, format!("{text}Z"), format!("{text}T00:00Z")]
+        .iter()
+        .find_map(|text| text.parse().ok())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn an_offset_is_read_with_its_plus_or_without() {
+        for text in [
+            "2026-12-23T01:00:00+01:00",
+            "2026-12-23T01:00:00 01:00",
+            "2026-12-23 01:00:00 0100",
+            "2026-12-23 00:00",
+            "2026-12-23",
+        ] {
+            assert_eq!(super::parse(text), "2026-12-23T00:00:00Z".parse().ok(), "{text}");
+        }
+        assert_eq!(super::parse("23.12.2026"), None);
+    }
+}
