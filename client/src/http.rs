@@ -432,4 +432,20 @@ mod tests {
             assert_eq!(base_url(address).unwrap(), url);
         }
     }
+
+    #[test]
+    fn the_dates_of_a_certificate_are_given_as_dates() {
+        use rustls::CertificateError::*;
+        let time = UnixTime::since_unix_epoch(Duration::from_secs(86_400));
+        for (error, said) in [
+            (ExpiredContext { time, not_after: time }, "expired on 1970-01-02 00:00 UTC; renew it"),
+            (NotValidYetContext { time, not_before: time }, "is not valid before 1970-01-02"),
+            (UnknownIssuer, "is not accepted: UnknownIssuer"),
+        ] {
+            let error = rustls::Error::from(error);
+            for text in [error.to_string(), program::error_chain(&error)] {
+                assert!(program::certificate_fault(&text).unwrap().starts_with(said), "{text}");
+            }
+        }
+    }
 }

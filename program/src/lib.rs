@@ -88,6 +88,11 @@ pub fn error_chain(error: &dyn std::error::Error) -> String {
         }
         cause = inner.source();
     }
+    if let Some((before, _)) = text.split_once("invalid peer certificate: ")
+        && let Some(fault) = validity_fault(&text)
+    {
+        return format!("{before}invalid peer certificate: its certificate {fault}");
+    }
     let hint = if text.ends_with("UnknownIssuer") {
         " (its certificate is signed by an authority that is not trusted here: --ca FILE or HOLDFAST_CA names one, `ca_path` on a node)"
     } else if text.ends_with("invalid HTTP version parsed") {
@@ -98,6 +103,24 @@ pub fn error_chain(error: &dyn std::error::Error) -> String {
         ""
     };
     text + hint
+}
+
+/// rustls gives the dates of a certificate in Unix seconds.
+fn validity_fault(error: &str) -> Option<String> {
+    let date = |words: &str| {
+        let seconds = error.split_once(words)?.1.split(' ').next()?.parse().ok()?;
+        Some(jiff::Timestamp::from_second(seconds).ok()?.strftime("%Y-%m-%d %H:%M UTC").to_string())
+    };
+    date("is not valid after ").map(|date| format!("expired on {date}; renew it")).or_else(|| {
+        date("is not valid before ").map(|date| format!("is not valid before {date}; check the clocks"))
+    })
+}
+
+/// What is wrong with a peer's certificate, if this error is about one: the words after "its certificate".
+pub fn certificate_fault(error: &str) -> Option<String> {
+    let (_, fault) = error.split_once("invalid peer certificate: ")?;
+    let explained = fault.strip_prefix("its certificate ").map(str::to_owned);
+    Some(explained.or_else(|| validity_fault(fault)).unwrap_or_else(|| format!("is not accepted: {fault}")))
 }
 
 /// The last cause of an error, with its hint. The earlier ones only say where in a library it happened.

@@ -83,6 +83,8 @@ causes! {
         "The node is at its memory limit. Above `max_memory_mb`, a leader refuses new tasks.";
     TaskLimit "task_limit" ResourceExhaustion "task limit"
         "The cluster holds as many tasks as its settings allow.";
+    Certificate "certificate" BadReport "invalid certificate"
+        "The node runs, but its TLS certificate has expired or is not trusted, so nothing can connect to it.";
     Partition "partition" NetworkPartition "network partition"
         "Nodes that run do not hear each other. A side without a majority takes no writes.";
     StateDiffers "state_differs" StateDivergence "state divergence"

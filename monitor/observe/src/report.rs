@@ -62,6 +62,12 @@ pub enum ScrapeFailure {
         /// What the system said.
         why: String,
     },
+    /// It answered with a certificate that can't be accepted.
+    #[error("its certificate {fault}")]
+    Certificate {
+        /// What is wrong with it.
+        fault: String,
+    },
     /// It answered, but not with a report.
     #[error("answered with status {status}{}", if text.is_empty() { String::new() } else { format!(": {text}") })]
     HttpStatus {
@@ -84,7 +90,7 @@ impl ScrapeFailure {
         match self {
             ScrapeFailure::Refused => "refused",
             ScrapeFailure::TimedOut { .. } => "timed_out",
-            ScrapeFailure::Unreachable { .. } => "unreachable",
+            ScrapeFailure::Unreachable { .. } | ScrapeFailure::Certificate { .. } => "unreachable",
             ScrapeFailure::HttpStatus { .. } => "http_status",
             ScrapeFailure::Malformed { .. } => "malformed",
         }
@@ -95,7 +101,12 @@ impl ScrapeFailure {
 
     /// True where something behind the address answered, though not with a report.
     pub const fn answered(&self) -> bool {
-        matches!(self, ScrapeFailure::HttpStatus { .. } | ScrapeFailure::Malformed { .. })
+        matches!(
+            self,
+            ScrapeFailure::HttpStatus { .. }
+                | ScrapeFailure::Malformed { .. }
+                | ScrapeFailure::Certificate { .. }
+        )
     }
 }
 

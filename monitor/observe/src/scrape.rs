@@ -172,6 +172,10 @@ impl Scraper {
         if error.is_timeout() {
             return ScrapeFailure::TimedOut { connected: !error.is_connect(), waited_ms };
         }
-        ScrapeFailure::Unreachable { why: report::shorten(&program::error_chain(error), 300) }
+        let why = program::error_chain(error);
+        match program::certificate_fault(&why) {
+            Some(fault) => ScrapeFailure::Certificate { fault: report::shorten(&fault, 300) },
+            None => ScrapeFailure::Unreachable { why: report::shorten(&why, 300) },
+        }
     }
 }

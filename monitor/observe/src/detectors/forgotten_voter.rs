@@ -32,7 +32,7 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
 }
 
 fn is_forgotten(at: &ClusterSnapshot, voter: &str) -> bool {
-    if at.report_of(voter).is_some() {
+    if at.node(voter).is_some_and(|node| node.failure.as_ref().is_none_or(crate::ScrapeFailure::answered)) {
         return false;
     }
     let mut has_opinion = false;

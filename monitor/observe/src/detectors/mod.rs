@@ -15,6 +15,7 @@
 //!   follower is for [`crate::diagnosis`] to say.
 
 mod bad_report;
+mod certificate;
 mod clock_offset;
 mod cluster_replaced;
 mod database_corruption;
@@ -73,6 +74,7 @@ pub fn detect_all(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Ve
         log_growth::detect,
         slow_follower::detect,
         bad_report::detect,
+        certificate::detect,
         clock_offset::detect,
         cluster_replaced::detect,
         worker_held::detect,

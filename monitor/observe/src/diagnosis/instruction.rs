@@ -166,6 +166,9 @@ fn by_hand(finding: &Finding) -> &'static str {
         BadReport => {
             "Check for a refused token (--token-file), another program on the port, or another version."
         }
+        Certificate => {
+            "Renew the certificate of NODE, or correct what the evidence names. A node loads the new files without a restart."
+        }
         ClockOffset => "Synchronise the time on every host (chrony, systemd-timesyncd).",
         WorkerHeld => {
             "Repair the worker's host. It gets one task every 10 seconds, and is released by the first that it can run."

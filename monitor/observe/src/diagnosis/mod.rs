@@ -132,6 +132,7 @@ fn explains(cause: &Finding, symptom: &Finding, snapshot: &ClusterSnapshot) -> b
                 cause.cause,
                 ClusterReplaced
                     | TwoClusters
+                    | Certificate
                     | TwoLeaders
                     | Partition
                     | DiskFailing
@@ -158,6 +159,7 @@ fn explains(cause: &Finding, symptom: &Finding, snapshot: &ClusterSnapshot) -> b
         };
     }
     let shares_nodes = match (symptom.cause, &symptom.nodes[..]) {
+        (Partition, ends) if cause.cause == Certificate => ends.iter().any(|node| cause.names(node)),
         // A single broken link names both of its ends.
         (Partition, [a, b]) => cause.names(a) || cause.names(b),
         _ => symptom.nodes.iter().all(|node| cause.names(node)),
@@ -187,7 +189,7 @@ fn follows_on_the_same_node(cause: Cause, symptom: Cause) -> bool {
                 )
         }
         Descriptors => is_slowness || is_of_disk || matches!(symptom, Connections | ThreadStuck | Partition),
-        Connections | Hung => is_slowness || matches!(symptom, Hung | Partition | BadReport),
+        Certificate | Connections | Hung => is_slowness || matches!(symptom, Hung | Partition | BadReport),
         ThreadStuck => is_slowness || symptom == StaleLeader,
         Memory | SlowDisk => is_slowness,
         Partition | SlowLink => is_slowness || matches!(symptom, SlowLink | ClockOffset),

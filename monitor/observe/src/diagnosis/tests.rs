@@ -259,3 +259,18 @@ fn a_majority_that_is_starting_again_is_no_unknown_cause() {
     assert!(!has_unknown_cause(2));
     assert!(has_unknown_cause(12), "unless it gets no further");
 }
+
+#[test]
+fn expired_certificates_are_one_incident_however_many_nodes_have_them() {
+    let expired = || ScrapeFailure::Certificate { fault: "expired on Monday; renew it".into() };
+    for (first, summary) in
+        [(3, "invalid certificate on node-3"), (1, "invalid certificate on node-1, node-2, node-3")]
+    {
+        let (_, incidents) = after(|a| (first..=3).for_each(|n| _ = a.kill(n).fail(n, expired())));
+        assert_eq!(summaries(&incidents), [summary]);
+        assert_eq!(
+            incidents[0].finding.evidence.last().unwrap(),
+            "the certificate of node-3 expired on Monday; renew it"
+        );
+    }
+}

@@ -27,7 +27,11 @@ pub(super) fn view(asked: &NodeReport, all: &[NodeReport], memory: &Memory) -> N
         }
     };
     let said = said_of(node_id.as_deref(), &asked.address, all);
-    let stopped_at = failure.as_ref().and_then(|_| {
+    // Whoever answers is not stopped. A server error may come from a proxy in front of a stopped node.
+    let may_be_stopped = |failure: &&ScrapeFailure| {
+        !failure.answered() || matches!(failure, ScrapeFailure::HttpStatus { status: 500.., .. })
+    };
+    let stopped_at = failure.as_ref().filter(may_be_stopped).and_then(|_| {
         let boot_nonce = remembered.map(|r| r.boot_nonce.as_str());
         let before = remembered.and_then(|r| r.stopped_at);
         stopped_at(&said, boot_nonce, before, asked.at)
