@@ -83,12 +83,16 @@ pub(crate) async fn run(
     let mut log = EventLog::default();
     let mut sampling = Sampling::default();
     let mut discovery = Discovery::new(config);
+    let mut has_past = shared.history.has_past();
     let (mut cluster_history, mut recorder) = remembered(shared).await;
     let (mut process, mut pace) = (OwnProcess::default(), Pace::default());
     let mut ticks = tokio::time::interval(config.interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let late = ticks.tick().await.elapsed();
+        if !has_past && shared.history.has_past() {
+            (has_past, (cluster_history, recorder)) = (true, remembered(shared).await);
+        }
         let started = Instant::now();
         let mut changes = discovery.read().await;
         scraper.watch(discovery.roster.addresses());
@@ -105,13 +109,8 @@ pub(crate) async fn run(
             journal.record(&round.snapshot, &round.events, observer.cluster());
         }
         let took = started.elapsed();
-        shared.history.record(past(
-            &mut sampling,
-            &round,
-            took,
-            late,
-            record_incidents(shared, &mut recorder, &round),
-        ));
+        let incidents = record_incidents(shared, &mut recorder, &round);
+        shared.history.record(past(&mut sampling, &round, took, late, incidents));
         let (rounds, dropped_rounds) = pace.began(late, config.interval);
         let own = OwnState {
             interval_ms: config.interval.as_millis() as u64,

@@ -174,3 +174,18 @@ async fn every_orderly_end_leaves_the_report_and_the_cluster() {
         drop(stream);
     }
 }
+
+#[tokio::test]
+async fn a_file_that_another_program_has_open_is_taken_when_it_is_free() {
+    let (nodes, folder) = ([node().await], tempfile::tempdir().unwrap());
+    let shell = duckdb::Connection::open(folder.path().join("history.duckdb")).unwrap();
+    let program = Program::start(&nodes, Some(folder.path()), &[]).await;
+    let standing = async || program.get("/api/history/metrics").await.unwrap()["history"].clone();
+    program.points("/api/history?metric=writes&from=-1m&step=1", 2).await;
+    let locked = standing().await;
+    assert!(locked["error"].as_str().unwrap().contains(&format!("PID {}", std::process::id())), "{locked}");
+    drop(shell);
+    let free =
+        wait_for("the file", || async { Some(standing().await).filter(|now| now["error"].is_null()) }).await;
+    assert_eq!((&free["oldest"], &free["rounds_lost"]), (&locked["oldest"], &0.into()));
+}

@@ -13,6 +13,14 @@ pub enum HistoryError {
         /// Why, and what to do.
         why: String,
     },
+    /// The file can't be used at the moment: another process has it open, or the disk is full.
+    #[error("{path} is unavailable: {why}")]
+    Unavailable {
+        /// The file.
+        path: PathBuf,
+        /// Why.
+        why: String,
+    },
     /// DuckDB refused something.
     #[error("history: can't {tried}: {why}")]
     Database {

@@ -24,6 +24,7 @@ pub mod sample;
 mod schema;
 pub mod settings;
 pub mod tier;
+mod unsaved;
 mod writer;
 
 pub use error::HistoryError;
@@ -159,6 +160,7 @@ pub struct Standing {
 }
 
 /// What writer and readers share.
+#[derive(Default)]
 struct Shared {
     path: Option<PathBuf>,
     known: Mutex<Known>,
@@ -166,7 +168,8 @@ struct Shared {
     rounds_lost: AtomicU64,
     error: Mutex<Option<String>>,
     put_aside: Option<PathBuf>,
-    ended: AtomicBool,
+    reader: Mutex<Option<Connection>>,
+    has_past: AtomicBool,
 }
 
 /// What the writer last committed.
@@ -212,12 +215,10 @@ impl Shared {
         self.rounds_lost.fetch_add(rounds, Ordering::Relaxed);
     }
 
-    fn failed(&self, why: String) {
-        *self.error.lock() = Some(why);
-    }
-
-    fn is_ended(&self) -> bool {
-        self.ended.load(Ordering::Relaxed)
+    fn failed(&self, error: &HistoryError) {
+        if self.error.lock().replace(error.to_string()).is_none() {
+            tracing::error!(%error, "history can't be written; new rounds are kept in memory until it can");
+        }
     }
 }
 
@@ -226,7 +227,7 @@ impl Shared {
 pub struct History {
     shared: Arc<Shared>,
     orders: SyncSender<Order>,
-    reader: Arc<Mutex<Option<Connection>>>,
+
     questions: Arc<Semaphore>,
     server: Option<Arc<prometheus::Server>>,
     thread: Arc<Mutex<Option<JoinHandle<()>>>>,
@@ -242,22 +243,29 @@ impl History {
     /// Opens the file, or memory where there is none.
     pub fn open(path: Option<&Path>, settings: &Settings) -> Result<History, HistoryError> {
         let settings = if path.is_some() { settings.clone() } else { settings.in_memory() };
-        let (open, put_aside) = schema::open(path, settings.memory_limit_mb)?;
+        let ((open, put_aside), unavailable) = match schema::open(path, settings.memory_limit_mb) {
+            Err(error @ HistoryError::Unavailable { .. }) => {
+                (schema::open(None, settings.memory_limit_mb)?, Some(error))
+            }
+            opened => (opened?, None),
+        };
         let reader = open.connection.try_clone().map_err(|error| HistoryError::Database {
             tried: "open a second connection",
             why: error.to_string(),
         })?;
         let shared = Arc::new(Shared {
             path: path.map(Path::to_owned),
-            known: Mutex::default(),
-            rounds_written: AtomicU64::new(0),
-            rounds_lost: AtomicU64::new(0),
-            error: Mutex::new(None),
             put_aside,
-            ended: AtomicBool::new(false),
+            reader: Mutex::new(Some(reader)),
+            has_past: AtomicBool::new(unavailable.is_none()),
+            ..Shared::default()
         });
         let (orders, received) = sync_channel(QUEUE_ROUNDS);
-        let writer = Writer::new(open, settings, shared.clone());
+        let mut writer = Writer::new(open, settings, shared.clone());
+        if let Some(error) = unavailable {
+            shared.failed(&error);
+            writer.file_tried_at = Some(std::time::Instant::now());
+        }
         let thread =
             std::thread::Builder::new().name("history".into()).spawn(move || writer.run(&received)).map_err(
                 |source| HistoryError::File { path: path.unwrap_or(Path::new("thread")).to_owned(), source },
@@ -265,7 +273,7 @@ impl History {
         Ok(History {
             shared,
             orders,
-            reader: Arc::new(Mutex::new(Some(reader))),
+
             questions: Arc::new(Semaphore::new(MAX_QUESTIONS)),
             server: None,
             thread: Arc::new(Mutex::new(Some(thread))),
@@ -384,11 +392,11 @@ impl History {
         work: impl FnOnce(&Connection) -> Result<T, HistoryError> + Send + 'static,
     ) -> Result<T, HistoryError> {
         let permit = self.questions.clone().try_acquire_owned().map_err(|_| HistoryError::Busy)?;
-        let reader = self.reader.clone();
+        let shared = self.shared.clone();
         let (started, has_started) = tokio::sync::oneshot::channel();
         let mut answer = tokio::task::spawn_blocking(move || {
             let _permit = permit;
-            let reader = reader.lock();
+            let reader = shared.reader.lock();
             let connection = reader.as_ref().ok_or(HistoryError::Ended)?;
             let _ = started.send(connection.interrupt_handle());
             work(connection)
@@ -406,6 +414,11 @@ impl History {
                 Err(slow)
             }
         }
+    }
+
+    /// False until the file has been opened: what earlier runs stored is missing until then.
+    pub fn has_past(&self) -> bool {
+        self.shared.has_past.load(Ordering::Relaxed)
     }
 
     /// How history stands.
@@ -436,7 +449,6 @@ impl History {
 
     /// Writes what waits and closes the file. Blocks.
     pub fn close(&self) {
-        self.shared.ended.store(true, Ordering::Relaxed);
         let Some(thread) = self.thread.lock().take() else { return };
         // The queue may be full: the writer is emptying it.
         if self.orders.send(Order::Close).is_err() {
@@ -445,7 +457,7 @@ impl History {
         if thread.join().is_err() {
             tracing::error!("history's thread failed");
         }
-        *self.reader.lock() = None;
+        *self.shared.reader.lock() = None;
     }
 }
 

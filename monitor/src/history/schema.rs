@@ -2,7 +2,7 @@
 //!
 //! A file that DuckDB can't read is put aside under another name, never deleted, and a new one is
 //! begun: history is worth having, but not worth a monitor that does not start. A file that
-//! another process has open, or that is another program's, is refused.
+//! another monitor has open, or that is another program's, is refused.
 
 use super::error::{HistoryError, Tried};
 use super::tier::{self, Held};
@@ -51,6 +51,7 @@ pub(super) fn open(
     }
     match open_file(path, memory_limit_mb) {
         Ok(open) => Ok((open, None)),
+        Err(Refusal::Unavailable(why)) => Err(HistoryError::Unavailable { path: path.to_owned(), why }),
         Err(Refusal::Unusable(why)) => {
             let why = program::owner::refusal(path).unwrap_or(why);
             Err(HistoryError::Open { path: path.to_owned(), why })
@@ -60,6 +61,9 @@ pub(super) fn open(
             tracing::error!(path = %path.display(), aside = %aside.display(), why, "history was damaged; a new one is begun");
             match open_file(path, memory_limit_mb) {
                 Ok(open) => Ok((open, Some(aside))),
+                Err(Refusal::Unavailable(why)) => {
+                    Err(HistoryError::Unavailable { path: path.to_owned(), why })
+                }
                 Err(Refusal::Unusable(why) | Refusal::Damaged(why)) => {
                     Err(HistoryError::Open { path: path.to_owned(), why })
                 }
@@ -71,37 +75,58 @@ pub(super) fn open(
 enum Refusal {
     /// Not the file's fault, or not our file.
     Unusable(String),
+    /// It may be usable later.
+    Unavailable(String),
     Damaged(String),
 }
 
-fn open_file(path: &Path, memory_limit_mb: u64) -> Result<Open, Refusal> {
-    let config = config(memory_limit_mb).map_err(|e| Refusal::Unusable(e.to_string()))?;
-    let opened = program::descriptors::with_one_free(|| Connection::open_with_flags(path, config));
-    let connection = opened.map_err(|e| Refusal::Unusable(e.to_string()))?.map_err(|error| {
+impl Refusal {
+    /// DuckDB tells its errors apart only in words.
+    fn of(error: impl ToString) -> Refusal {
         let why = error.to_string();
         let text = why.to_lowercase();
         let says = |parts: &[&str]| parts.iter().any(|part| text.contains(part));
-        if says(&["conflicting lock", "could not set lock"]) {
-            return Refusal::Unusable("another monitor has it open; give another --output-dir".into());
-        }
-        let outside = [
-            "permission denied",
+        if says(&["/monitor (pid"]) {
+            Refusal::Unusable("another monitor has it open; give another --output-dir".into())
+        } else if let Some((holder, _)) =
+            why.split_once("lock is held in ").and_then(|(_, rest)| rest.split_once(". "))
+        {
+            Refusal::Unavailable(format!("{holder} has it open"))
+        } else if says(&[
+            "could not set lock",
             "no space",
+            "quota exceeded",
             "could not write",
+            "too many open",
+        ]) {
+            Refusal::Unavailable(why)
+        } else if says(&[
+            "permission denied",
             "out of memory",
             "read-only",
-            "too many open",
-        ];
-        match says(&outside) || says(&["version number", "cannot open file"]) {
-            true => Refusal::Unusable(why),
-            false => Refusal::Damaged(why),
+            "version number",
+            "cannot open file",
+        ]) {
+            Refusal::Unusable(why)
+        } else {
+            Refusal::Damaged(why)
         }
-    })?;
-    let foreign = is_foreign(&connection).map_err(|e| Refusal::Damaged(e.to_string()))?;
+    }
+}
+
+fn open_file(path: &Path, memory_limit_mb: u64) -> Result<Open, Refusal> {
+    // Creating it on a full disk leaves an empty file, which DuckDB takes for a damaged one.
+    if path.metadata().is_ok_and(|found| found.is_file() && found.len() == 0) {
+        let _ = std::fs::remove_file(path);
+    }
+    let config = config(memory_limit_mb).map_err(|e| Refusal::Unusable(e.to_string()))?;
+    let opened = program::descriptors::with_one_free(|| Connection::open_with_flags(path, config));
+    let connection = opened.map_err(|e| Refusal::Unusable(e.to_string()))?.map_err(Refusal::of)?;
+    let foreign = is_foreign(&connection).map_err(Refusal::of)?;
     if let Some(why) = foreign {
         return Err(Refusal::Unusable(why));
     }
-    prepare(connection).map_err(|e| Refusal::Damaged(e.to_string()))
+    prepare(connection).map_err(Refusal::of)
 }
 
 /// Why the file is not ours, if it is not.
@@ -150,7 +175,7 @@ fn put_aside(path: &Path) -> Result<PathBuf, HistoryError> {
 fn config(memory_limit_mb: u64) -> Result<Config, HistoryError> {
     Config::default()
         .enable_autoload_extension(false)
-        .and_then(|c| c.max_memory(&format!("{memory_limit_mb}MB")))
+        .and_then(|c| c.max_memory(&format!("{memory_limit_mb}MiB")))
         .and_then(|c| c.threads(1))
         .and_then(|c| c.with("checkpoint_threshold", CHECKPOINT_THRESHOLD))
         .tried("set up DuckDB")

@@ -208,15 +208,7 @@ async fn retention_drops_the_old_and_keeps_what_is_not_joined() {
     let settings = Settings { raw_hours: 30.0 / 3_600.0, ..Settings::default() };
     assert_eq!(settings.fault(), None);
     let (open, _) = schema::open(None, 64).unwrap();
-    let shared = Arc::new(Shared {
-        path: None,
-        known: Mutex::default(),
-        rounds_written: AtomicU64::new(0),
-        rounds_lost: AtomicU64::new(0),
-        error: Mutex::new(None),
-        put_aside: None,
-        ended: AtomicBool::new(false),
-    });
+    let shared = Arc::new(Shared::default());
     let mut writer = Writer::new(open, settings, shared);
     for second in 0..100 {
         writer.write_for_test(&[record(after(second), vec![sample(&metric::WRITES, Some("node-1"), 1.0)])]);
@@ -280,4 +272,24 @@ fn a_history_without_a_round_closes_in_peace() {
         history.close();
         assert_eq!((history.standing().rounds_lost, history.standing().error), (0, None));
     }
+}
+
+#[test]
+fn a_file_that_a_failed_checkpoint_invalidated_is_opened_again_and_has_each_round_once() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("history.duckdb");
+    let history = History::open(Some(&path), &Settings::default()).unwrap();
+    fill(&history, 0..3);
+    let fail_next_commit = "SET checkpoint_threshold = '1B'; SET debug_checkpoint_abort = 'before_header'";
+    history.shared.reader.lock().as_ref().unwrap().execute_batch(fail_next_commit).unwrap();
+    let (mut rounds, mut has_failed) = (3, false);
+    while !has_failed || history.standing().error.is_some() {
+        assert!(rounds < 300, "{:?}", history.standing());
+        history.record(record(after(rounds), vec![sample(&metric::PENDING, None, 1.0)]));
+        std::thread::sleep(Duration::from_millis(100));
+        (rounds, has_failed) = (rounds + 1, has_failed || history.standing().error.is_some());
+    }
+    history.close();
+    let sql = format!("SELECT count(*) FROM {} WHERE at_ms >= {}", tier::table(0), after(3).as_millisecond());
+    assert_eq!(Connection::open(&path).unwrap().query_row(&sql, [], |row| row.get(0)), Ok(rounds - 3));
 }

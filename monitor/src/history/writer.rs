@@ -3,18 +3,20 @@
 //! A round is written as soon as the thread has it, and not before a second after the last
 //! transaction where rounds come faster than that. What a transaction holds is on disk when it
 //! ends: the process may be killed at any moment, and what was once read from history is read
-//! again. A transaction that fails is tried again with a growing pause while rounds wait in a
-//! bounded queue; beyond it they are dropped, counted and said.
+//! again. Rounds that can't be written wait in a bounded queue. While the file can't be opened,
+//! a database in memory answers in its place.
 
 use super::error::{HistoryError, Tried};
 use super::sample::{Sample, Value};
-use super::schema::{Open, SeriesKey};
+use super::schema::{self, Open, SeriesKey};
 use super::settings::Settings;
 use super::tier::{self, Held};
+use super::unsaved::Unsaved;
 use super::{Begun, Ended, Record, Shared};
 use duckdb::{Connection, params};
 use monitor_observe::events::Event;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
@@ -24,8 +26,8 @@ const BATCH_INTERVAL: Duration = Duration::from_secs(1);
 const BATCH_ROUNDS: usize = 64;
 /// Between two looks at what is too old.
 const RETENTION_INTERVAL: Duration = Duration::from_secs(60);
-const RETRY_FIRST: Duration = Duration::from_millis(200);
-const RETRY_LAST: Duration = Duration::from_secs(2);
+/// Between two attempts to open the file.
+const REOPEN_INTERVAL: Duration = Duration::from_secs(3);
 /// The most series and names that are told apart; samples of further ones are dropped.
 const MAX_SERIES: usize = 100_000;
 const MAX_NAMES: usize = 10_000;
@@ -41,6 +43,9 @@ pub(super) struct Writer {
     pub(super) settings: Settings,
     pub(super) shared: Arc<Shared>,
     last_commit: Option<Instant>,
+    unsaved: Unsaved,
+    /// While memory stands in for the file: when that was last tried.
+    pub(super) file_tried_at: Option<Instant>,
     looked_at: Instant,
     /// Named in the transaction that is open.
     added_series: Vec<SeriesKey>,
@@ -55,6 +60,8 @@ impl Writer {
             settings,
             shared,
             last_commit: None,
+            unsaved: Unsaved::default(),
+            file_tried_at: None,
             looked_at: Instant::now(),
             added_series: Vec::new(),
             added_names: Vec::new(),
@@ -77,44 +84,67 @@ impl Writer {
                     Err(RecvTimeoutError::Disconnected) => closing = true,
                 }
             }
-            self.write(&batch, closing);
+            self.write(batch, closing);
             if self.looked_at.elapsed() >= RETENTION_INTERVAL {
                 self.looked_at = Instant::now();
                 self.keep_retention();
             }
         }
+        self.shared.lost(self.unsaved.len() as u64);
         if let Err(error) = self.open.connection.execute_batch("CHECKPOINT") {
             // The next start replays the write-ahead log: nothing is lost.
             tracing::warn!(%error, "history was not checkpointed at the end");
         }
     }
 
-    /// Tries until it is done; when closing, once.
-    fn write(&mut self, batch: &[Record], closing: bool) {
-        if batch.is_empty() {
-            return;
+    /// Writes the batch and all that waits before it.
+    fn write(&mut self, batch: Vec<Record>, closing: bool) {
+        if self.file_tried_at.is_some() && self.try_write(&batch).is_ok() {
+            self.shared.publish(&self.open);
         }
-        let mut pause = RETRY_FIRST;
-        loop {
-            match self.try_write(batch) {
-                Ok(()) => {
-                    self.last_commit = Some(Instant::now());
-                    self.shared.written(batch.len() as u64);
-                    self.shared.publish(&self.open);
-                    return;
-                }
-                Err(error) => {
-                    tracing::error!(%error, "history was not written");
-                    self.shared.failed(error.to_string());
-                }
+        self.shared.lost(self.unsaved.add(batch));
+        let is_due = self.file_tried_at.is_none_or(|at| closing || at.elapsed() >= REOPEN_INTERVAL);
+        if is_due && let Err(error) = self.save() {
+            self.shared.failed(&error);
+            // After a failed checkpoint, DuckDB refuses everything until the file is opened again.
+            let is_invalidated = error.to_string().contains("invalidated") && self.shared.path.is_some();
+            if is_invalidated && self.switch_to(None).is_ok() {
+                self.file_tried_at = Some(Instant::now());
             }
-            if closing || self.shared.is_ended() {
-                self.shared.lost(batch.len() as u64);
-                return;
-            }
-            std::thread::sleep(pause);
-            pause = (pause * 2).min(RETRY_LAST);
         }
+        self.last_commit = Some(Instant::now());
+    }
+
+    fn save(&mut self) -> Result<(), HistoryError> {
+        let reopens = self.file_tried_at.is_some();
+        if reopens {
+            self.file_tried_at = Some(Instant::now());
+            self.switch_to(self.shared.path.clone().as_deref())?;
+            self.file_tried_at = None;
+        }
+        let mut unsaved = std::mem::take(&mut self.unsaved);
+        let saved = unsaved.save(BATCH_ROUNDS, |rounds| {
+            // A commit that failed in its checkpoint is in the file all the same.
+            let stored =
+                rounds.iter().position(|round| reopens && round.at.as_millisecond() == self.open.newest_ms);
+            self.try_write(&rounds[stored.map_or(0, |last| last + 1)..])?;
+            self.shared.publish(&self.open);
+            self.shared.written(rounds.len() as u64);
+            Ok(())
+        });
+        self.unsaved = unsaved;
+        saved.inspect(|()| self.shared.has_past.store(true, Ordering::Relaxed))
+    }
+
+    /// Goes on in that file, or in memory, and closes the database that was in use.
+    fn switch_to(&mut self, path: Option<&std::path::Path>) -> Result<(), HistoryError> {
+        let (open, _) = schema::open(path, self.settings.memory_limit_mb)?;
+        let mut reader = self.shared.reader.lock();
+        *reader = Some(open.connection.try_clone().tried("open a second connection")?);
+        self.open = open;
+        *self.shared.known.lock() = Default::default();
+        self.shared.publish(&self.open);
+        Ok(())
     }
 
     #[cfg(test)]
@@ -270,8 +300,7 @@ impl Writer {
         if let Err(error) = self.try_retention() {
             let _ = self.open.connection.execute_batch("ROLLBACK");
             (self.open.held, self.open.rows) = (held, rows);
-            tracing::error!(%error, "old history was not dropped");
-            self.shared.failed(error.to_string());
+            self.shared.failed(&error);
         }
         self.shared.publish(&self.open);
     }
@@ -281,16 +310,18 @@ impl Writer {
         if newest_ms == i64::MIN {
             return Ok(());
         }
+        let settings =
+            if self.file_tried_at.is_some() { self.settings.in_memory() } else { self.settings.clone() };
         begin(&self.open.connection)?;
         for tier in 0..tier::COUNT {
             let Held { from_ms, .. } = self.open.held[tier];
-            let age_ms = self.settings.age_ms(tier);
+            let age_ms = settings.age_ms(tier);
             let mut cut_ms = from_ms;
             // A twentieth of slack: many small deletions cost more than a few larger ones.
             if newest_ms - from_ms > age_ms + age_ms / 20 {
                 cut_ms = newest_ms - age_ms;
             }
-            if self.open.rows[tier] > self.settings.max_rows {
+            if self.open.rows[tier] > settings.max_rows {
                 cut_ms = cut_ms.max(from_ms + (newest_ms - from_ms) / 10 + 1);
             }
             // What was not joined yet stays.
@@ -304,12 +335,12 @@ impl Writer {
             }
         }
         self.write_tiers()?;
-        let oldest_ms = newest_ms - self.settings.age_ms(tier::COUNT - 1);
+        let oldest_ms = newest_ms - settings.age_ms(tier::COUNT - 1);
         for (table, time) in [("events", "at_ms"), ("findings", "coalesce(ended_at, found_at)")]
             .into_iter()
             .chain(super::incidents::AGED_BY)
         {
-            let most = self.settings.max_rows;
+            let most = settings.max_rows;
             let sql = format!(
                 "DELETE FROM {table} WHERE {time} < greatest(?, coalesce((SELECT {time} FROM {table}
                  ORDER BY 1 DESC LIMIT 1 OFFSET {most}), ?))"

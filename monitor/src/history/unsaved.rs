@@ -1,0 +1,54 @@
+//! Rounds that wait for the file while it is locked or its disk is full.
+
+use super::Record;
+use std::collections::VecDeque;
+
+/// Beyond this, the oldest rounds lose their samples. Their events and incidents are kept.
+const MAX_SAMPLES: usize = 200_000;
+/// A day of rounds at the default interval.
+const MAX_ROUNDS: usize = 86_400;
+
+#[derive(Default)]
+pub(super) struct Unsaved {
+    without_samples: VecDeque<Record>,
+    whole: VecDeque<Record>,
+    samples: usize,
+}
+
+impl Unsaved {
+    /// Adds rounds, and returns how many older ones lost their samples to make room.
+    pub(super) fn add(&mut self, rounds: Vec<Record>) -> u64 {
+        let mut thinned = 0;
+        while (self.samples > MAX_SAMPLES || self.whole.len() > MAX_ROUNDS)
+            && let Some(mut oldest) = self.whole.pop_front()
+        {
+            self.samples -= std::mem::take(&mut oldest.samples).len();
+            self.without_samples.push_back(oldest);
+            thinned += 1;
+        }
+        self.without_samples.drain(..self.without_samples.len().saturating_sub(MAX_ROUNDS));
+        self.samples += rounds.iter().map(|round| round.samples.len()).sum::<usize>();
+        self.whole.extend(rounds);
+        thinned
+    }
+
+    /// Hands the rounds to `write`, oldest first and `at_once` at a time, and keeps those from its first error on.
+    pub(super) fn save<E>(
+        &mut self,
+        at_once: usize,
+        mut write: impl FnMut(&[Record]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        for rounds in [&mut self.without_samples, &mut self.whole] {
+            while !rounds.is_empty() {
+                let count = rounds.len().min(at_once);
+                write(&rounds.make_contiguous()[..count])?;
+                self.samples -= rounds.drain(..count).map(|round| round.samples.len()).sum::<usize>();
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.without_samples.len() + self.whole.len()
+    }
+}
