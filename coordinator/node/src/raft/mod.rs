@@ -26,6 +26,16 @@ pub mod disk_watch;
 pub mod driver;
 pub mod election_lines;
 mod frames;
+
+fn remedy(error: &std::io::Error) -> &'static str {
+    match error.kind() {
+        ErrorKind::StorageFull => "the disk is full: free space or inodes on it (df -h, df -i)",
+        ErrorKind::QuotaExceeded => "the disk is full for this user: free space, or raise the quota",
+        ErrorKind::ReadOnlyFilesystem => "mount it read-write, and check dmesg for disk errors",
+        _ => "check that it exists on a mounted disk and that this user may write to it",
+    }
+}
+
 #[cfg(test)]
 mod golden;
 pub mod handover;
@@ -48,13 +58,13 @@ pub mod start_over;
 mod state_replacement;
 pub mod transport;
 
+use std::io::ErrorKind;
+
 /// Why the node's own files can't be used.
 #[derive(Debug, thiserror::Error)]
 pub enum DataError {
     /// The directory can't be created or written.
-    #[error(
-        "data directory {path}: {source}; check that it exists on a mounted disk and that this user may write to it"
-    )]
+    #[error("data directory {path}: {source}; {}", remedy(source))]
     Directory {
         /// The directory.
         path: std::path::PathBuf,
@@ -105,4 +115,20 @@ pub enum DataError {
         /// What it said.
         why: String,
     },
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_disk_and_a_used_up_quota_are_named() {
+        for errno in [rustix::io::Errno::NOSPC, rustix::io::Errno::DQUOT] {
+            assert!(
+                DataError::Directory { path: "d".into(), source: errno.into() }
+                    .to_string()
+                    .contains("the disk is full")
+            );
+        }
+    }
 }
