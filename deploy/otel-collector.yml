@@ -30,8 +30,8 @@ processors:
   batch: {}
 
 exporters:
-  # Where your traces, metrics and log lines are kept.
-  otlp_http:
+  # Where your traces, metrics and log lines are kept. Collectors from 0.144 on also call this exporter otlp_http.
+  otlphttp:
     endpoint: https://telemetry.example.com
 
 service:
@@ -39,12 +39,12 @@ service:
     traces:
       receivers: [otlp]
       processors: [tail_sampling, batch]
-      exporters: [otlp_http]
+      exporters: [otlphttp]
     metrics:
       receivers: [otlp]
       processors: [batch]
-      exporters: [otlp_http]
+      exporters: [otlphttp]
     logs:
       receivers: [otlp]
       processors: [batch]
-      exporters: [otlp_http]
+      exporters: [otlphttp]

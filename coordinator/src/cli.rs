@@ -60,7 +60,10 @@ async fn run_node(arguments: Arguments) -> anyhow::Result<ExitCode> {
         instance: config.node_id.clone(),
         node_id: Some(config.node_id.clone()),
     };
-    let started = config.export().map_err(Into::into).and_then(|wanted| otlp::Export::start(wanted, &origin));
+    let started = config
+        .export(&environment)
+        .map_err(Into::into)
+        .and_then(|wanted| otlp::Export::start(wanted, &origin));
     // A node serves, whether somebody watches it or not.
     let (export, unwatched) = match started {
         Ok(export) => (export, None),

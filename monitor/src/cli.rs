@@ -4,7 +4,7 @@ use crate::config::{DEFAULT_LISTEN, Flags};
 use crate::{MonitorConfig, Service};
 use anyhow::Context;
 use clap::Parser;
-use otlp::{Export, Origin, Settings};
+use otlp::{Export, Origin};
 use std::process::ExitCode;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
@@ -30,13 +30,7 @@ pub fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let export = match runtime.block_on(async { export(&flags) }) {
-        Ok(export) => export.install(),
-        Err(error) => {
-            eprintln!("monitor: {error:#}");
-            return ExitCode::from(EXIT_USAGE);
-        }
-    };
+    let export = runtime.block_on(async { export(&flags) }).install();
     if let Err(why) = otlp::lines::init(&export, SERVICE, false) {
         eprintln!("monitor: {why}");
         return ExitCode::from(EXIT_USAGE);
@@ -47,11 +41,10 @@ pub fn main() -> ExitCode {
 }
 
 /// What the standard variables of OpenTelemetry ask for.
-fn export(flags: &Flags) -> anyhow::Result<Export> {
-    let settings = Settings::from_env(|name| std::env::var(name).ok())?;
+fn export(flags: &Flags) -> Export {
     let instance = flags.listen.clone().unwrap_or_else(|| DEFAULT_LISTEN.to_owned());
     let origin = Origin { service: SERVICE, instance, node_id: None };
-    Ok(Export::start(settings, &origin)?)
+    Export::from_environment(&origin, 0.0)
 }
 
 fn watch(flags: Flags, runtime: &tokio::runtime::Runtime) -> ExitCode {

@@ -20,12 +20,13 @@ use opentelemetry_sdk::trace::{SpanData, SpanExporter, SpanProcessor};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Spans that may wait to be sent.
 pub(crate) const MAX_SPANS: usize = 8_192;
 /// Log records that may wait to be sent.
 pub(crate) const MAX_LOGS: usize = 4_096;
+const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The signals, as metrics label them.
 pub const SIGNALS: [&str; 3] = ["traces", "logs", "metrics"];
@@ -56,6 +57,8 @@ struct Shared {
     items: [[AtomicU64; 3]; 3],
     waiting: [AtomicUsize; 3],
     failing: [AtomicBool; 3],
+    rejected: [AtomicUsize; 3],
+    rejection_logged_at: [Mutex<Option<Instant>>; 3],
     /// Why the last message did not go through; the SDK's own errors don't say.
     why: [Mutex<Option<String>>; 3],
 }
@@ -85,11 +88,23 @@ impl Counts {
         shown.with_callback(read).build();
     }
 
-    /// A message to this path did not go through.
-    pub(crate) fn failed_because(&self, path: &str, why: String) {
-        let signal = SIGNALS.iter().position(|signal| path.ends_with(signal));
-        if let Some(known) = signal.and_then(|signal| self.0.why.get(signal)) {
-            *known.lock() = Some(why);
+    /// A message did not go through.
+    pub(crate) fn failed_because(&self, signal: Signal, why: String) {
+        *self.0.why[signal as usize].lock() = Some(why);
+    }
+
+    /// The collector took the present message, except for so many items.
+    pub(crate) fn rejected(&self, signal: Signal, items: usize, said: &str) {
+        self.0.rejected[signal as usize].store(items, Ordering::Relaxed);
+        let mut logged_at = self.0.rejection_logged_at[signal as usize].lock();
+        if logged_at.is_none_or(|at| at.elapsed() >= REJECTION_LOG_INTERVAL) {
+            *logged_at = Some(Instant::now());
+            tracing::warn!(
+                signal = SIGNALS[signal as usize],
+                items,
+                said,
+                "the collector rejected part of an export"
+            );
         }
     }
 
@@ -114,7 +129,10 @@ impl Counts {
             self.0.waiting[signal as usize].fetch_sub(items, Ordering::Relaxed);
         }
         let failed = result.is_err();
-        self.count(signal, if failed { Outcome::Failed } else { Outcome::Sent }, items);
+        let rejected = self.0.rejected[signal as usize].swap(0, Ordering::Relaxed);
+        let lost = if failed { items } else { rejected.min(items) };
+        self.count(signal, Outcome::Failed, lost);
+        self.count(signal, Outcome::Sent, items - lost);
         let name = SIGNALS[signal as usize];
         match (self.0.failing[signal as usize].swap(failed, Ordering::Relaxed), result) {
             (false, Err(error)) => {

@@ -3,21 +3,26 @@
 //! The SDK's threads wait for its answers, and only they. It runs on the program's own runtime,
 //! with the client that the rest of the program uses.
 
-use crate::bounded::Counts;
+use crate::bounded::{Counts, Signal};
 use async_trait::async_trait;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
+use http::header::RETRY_AFTER;
 use opentelemetry_http::{HttpClient, HttpError, Request, Response};
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
-use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
+use opentelemetry_proto::tonic::collector::trace::v1::{
+    ExportTraceServiceRequest, ExportTraceServiceResponse,
+};
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value};
 use opentelemetry_proto::tonic::resource::v1::Resource;
+use parking_lot::Mutex;
 use prost::Message;
 use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 
-/// Bytes of an answer that are read.
-const MAX_ANSWER_BYTES: usize = 64 * 1024;
+/// The longest pause that a collector can ask for.
+const MAX_PAUSE: Duration = Duration::from_secs(3_600);
 /// Characters of a refusal that are told.
 const MAX_SAID_CHARS: usize = 200;
 /// The attribute that names the cluster.
@@ -35,16 +40,31 @@ pub(crate) struct Collector {
     pub(crate) cluster: Cluster,
     /// Told why something did not go through.
     pub(crate) counts: Counts,
+    pub(crate) signal: Signal,
+    /// The SDK keeps to `Retry-After` for one message only, and would send the next at once.
+    pub(crate) paused_until: Mutex<Option<Instant>>,
 }
 
 #[async_trait]
 impl HttpClient for Collector {
     async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
+        let pause = self.paused_until.lock().and_then(|end| end.checked_duration_since(Instant::now()));
+        if let Some(pause) = pause {
+            return Ok(Response::builder()
+                .status(429)
+                .header(RETRY_AFTER, pause.as_secs() + 1)
+                .body(Bytes::new())?);
+        }
         let url = request.uri().clone();
         let answer = self.send(request).await;
         let why = match &answer {
-            Ok(answer) if answer.status().is_success() => None,
+            Ok(answer) if answer.status().is_success() => {
+                self.count_rejected(answer.body());
+                None
+            }
             Ok(answer) => {
+                *self.paused_until.lock() =
+                    retry_after(answer).map(|pause| Instant::now() + pause.min(MAX_PAUSE));
                 let said: String =
                     String::from_utf8_lossy(answer.body()).chars().take(MAX_SAID_CHARS).collect();
                 Some(format!("{url} answered {}: {said:?}", answer.status()))
@@ -52,17 +72,28 @@ impl HttpClient for Collector {
             Err(error) => Some(format!("{url}: {error}")),
         };
         if let Some(why) = why {
-            self.counts.failed_because(url.path(), why);
+            self.counts.failed_because(self.signal, why);
         }
         answer
     }
 }
 
 impl Collector {
+    /// `partial_success` has the same encoding for all three signals.
+    fn count_rejected(&self, body: &[u8]) {
+        let partial = ExportTraceServiceResponse::decode(body).ok().and_then(|answer| answer.partial_success);
+        if let Some(partial) =
+            partial.filter(|partial| partial.rejected_spans > 0 || !partial.error_message.is_empty())
+        {
+            let said = api::name::one_line(&partial.error_message, MAX_SAID_CHARS);
+            self.counts.rejected(self.signal, partial.rejected_spans.try_into().unwrap_or(0), &said);
+        }
+    }
+
     async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
         let (parts, mut body) = request.into_parts();
         if let Some(cluster) = self.cluster.get() {
-            body = with_cluster(parts.uri.path(), body, cluster)?;
+            body = with_cluster(self.signal, body, cluster)?;
         }
         let mut headers = parts.headers;
         // The length is that of the body as it is now.
@@ -75,44 +106,50 @@ impl Collector {
 
 /// The answer to a request, as far as it is read.
 async fn answer(request: reqwest::RequestBuilder) -> reqwest::Result<Response<Bytes>> {
-    let mut answer = request.send().await?;
-    let mut bytes = BytesMut::new();
-    while let Some(chunk) = answer.chunk().await? {
-        let room = MAX_ANSWER_BYTES.saturating_sub(bytes.len());
-        bytes.extend_from_slice(&chunk[..chunk.len().min(room)]);
-        if room == 0 {
-            break;
-        }
-    }
-    let mut whole = Response::new(bytes.freeze());
-    *whole.status_mut() = answer.status();
+    let answer = request.send().await?;
+    let head = (answer.status(), answer.headers().clone());
+    let mut whole = Response::new(client::body::excerpt(answer).await.into());
+    (*whole.status_mut(), *whole.headers_mut()) = head;
     Ok(whole)
 }
 
+/// The header holds seconds or a date.
+fn retry_after(answer: &Response<Bytes>) -> Option<Duration> {
+    let text = answer.headers().get(RETRY_AFTER)?.to_str().ok()?;
+    let until_date = || {
+        jiff::fmt::rfc2822::parse(text)
+            .ok()?
+            .timestamp()
+            .duration_since(jiff::Timestamp::now())
+            .try_into()
+            .ok()
+    };
+    text.parse().ok().map(Duration::from_secs).or_else(until_date)
+}
+
 /// The same message with the cluster's id among its resources' attributes.
-fn with_cluster(path: &str, body: Bytes, cluster: &str) -> Result<Bytes, prost::DecodeError> {
+fn with_cluster(signal: Signal, body: Bytes, cluster: &str) -> Result<Bytes, prost::DecodeError> {
     let add = |resource: &mut Option<Resource>| {
         let value = AnyValue { value: Some(any_value::Value::StringValue(cluster.to_owned())) };
         let attribute = KeyValue { key: CLUSTER_ID.to_owned(), value: Some(value), ..KeyValue::default() };
         resource.get_or_insert_with(Resource::default).attributes.push(attribute);
     };
-    let encoded = match path.rsplit('/').next() {
-        Some("traces") => {
+    let encoded = match signal {
+        Signal::Traces => {
             let mut message = ExportTraceServiceRequest::decode(body)?;
             message.resource_spans.iter_mut().for_each(|of| add(&mut of.resource));
             message.encode_to_vec()
         }
-        Some("logs") => {
+        Signal::Logs => {
             let mut message = ExportLogsServiceRequest::decode(body)?;
             message.resource_logs.iter_mut().for_each(|of| add(&mut of.resource));
             message.encode_to_vec()
         }
-        Some("metrics") => {
+        Signal::Metrics => {
             let mut message = ExportMetricsServiceRequest::decode(body)?;
             message.resource_metrics.iter_mut().for_each(|of| add(&mut of.resource));
             message.encode_to_vec()
         }
-        _ => return Ok(body),
     };
     Ok(encoded.into())
 }
@@ -126,7 +163,7 @@ mod tests {
     fn the_cluster_is_named_in_every_message() {
         let spans = ResourceSpans { resource: None, ..ResourceSpans::default() };
         let message = ExportTraceServiceRequest { resource_spans: vec![spans.clone(), spans] };
-        let sent = with_cluster("/v1/traces", message.encode_to_vec().into(), "c-1").unwrap();
+        let sent = with_cluster(Signal::Traces, message.encode_to_vec().into(), "c-1").unwrap();
         let read = ExportTraceServiceRequest::decode(sent).unwrap();
         assert_eq!(read.resource_spans.len(), 2);
         for of in read.resource_spans {
@@ -136,6 +173,6 @@ mod tests {
             let value = attribute.value.clone().unwrap().value.unwrap();
             assert_eq!(value, any_value::Value::StringValue("c-1".into()));
         }
-        assert!(with_cluster("/v1/logs", Bytes::from_static(b"\xff\xff"), "c-1").is_err());
+        assert!(with_cluster(Signal::Logs, Bytes::from_static(b"\xff\xff"), "c-1").is_err());
     }
 }

@@ -1,6 +1,6 @@
 //! The whole way out, put together.
 
-use crate::bounded::{Counted, Counts, LogGate, MAX_LOGS, MAX_SPANS, SpanQueue};
+use crate::bounded::{Counted, Counts, LogGate, MAX_LOGS, MAX_SPANS, SIGNALS, Signal, SpanQueue};
 use crate::collector::{Cluster, Collector};
 use crate::settings::Settings;
 use crate::tracer::Tracer;
@@ -79,6 +79,7 @@ pub struct Export {
     on: Option<Arc<On>>,
     counts: Counts,
     tracer: Tracer,
+    warnings: Vec<String>,
 }
 
 /// The one of this program.
@@ -88,7 +89,7 @@ static INSTALLED: OnceLock<Export> = OnceLock::new();
 struct On {
     settings: Settings,
     resource: Resource,
-    collector: Arc<Collector>,
+    runtime: tokio::runtime::Handle,
     spans: Option<SpanQueue>,
     logs: Option<SdkLoggerProvider>,
     cluster: Cluster,
@@ -106,25 +107,13 @@ impl Export {
     /// that will carry the connections; nothing is sent before there is something to send.
     pub fn start(settings: Option<Settings>, origin: &Origin) -> Result<Export, ExportError> {
         let Some(settings) = settings else { return Ok(Export::off()) };
-        settings.check()?;
+
         let counts = Counts::default();
         let resource = origin.resource();
         let cluster = Cluster::default();
-        let collector = Arc::new(Collector {
-            client: client(&settings)?,
-            runtime: tokio::runtime::Handle::current(),
-            cluster: Arc::clone(&cluster),
-            counts: counts.clone(),
-        });
-        let mut on = On {
-            settings,
-            resource,
-            collector,
-            spans: None,
-            logs: None,
-            cluster,
-            providers: Mutex::default(),
-        };
+        let runtime = tokio::runtime::Handle::current();
+        let mut on =
+            On { settings, resource, runtime, spans: None, logs: None, cluster, providers: Mutex::default() };
         if on.settings.signals.traces {
             on.spans = Some(on.span_queue(&counts)?);
         }
@@ -132,7 +121,22 @@ impl Export {
             on.logs = Some(on.logger(&counts)?);
         }
         let tracer = on.spans.clone().map(|queue| Tracer::new(queue, on.settings.ratio)).unwrap_or_default();
-        Ok(Export { on: Some(Arc::new(on)), counts, tracer })
+        Ok(Export { on: Some(Arc::new(on)), counts, tracer, warnings: Vec::new() })
+    }
+
+    /// Sets up what the standard variables ask for. Nothing in them keeps a program from running.
+    pub fn from_environment(origin: &Origin, default_ratio: f64) -> Export {
+        let asked = crate::Environment::read(&|name| std::env::var(name).ok(), default_ratio);
+        let mut warnings: Vec<String> =
+            asked.ignored.iter().map(|(name, why)| format!("{name} {why}")).collect();
+        let started = Export::start(asked.settings, origin)
+            .map_err(|error| warnings.push(format!("nothing is exported by OTLP: {error}")));
+        Export { warnings, ..started.unwrap_or_default() }
+    }
+
+    /// What could not be set up as asked.
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
     }
 
     /// The tracer; off where traces are not exported.
@@ -216,10 +220,22 @@ impl Export {
 }
 
 impl On {
+    fn collector(&self, signal: Signal, counts: &Counts) -> Result<Arc<Collector>, ExportError> {
+        let secure = self.settings.url(SIGNALS[signal as usize]).starts_with("https://");
+        Ok(Arc::new(Collector {
+            signal,
+            client: client(&self.settings, secure)?,
+            runtime: self.runtime.clone(),
+            cluster: Arc::clone(&self.cluster),
+            counts: counts.clone(),
+            paused_until: Mutex::default(),
+        }))
+    }
+
     fn span_queue(&self, counts: &Counts) -> Result<SpanQueue, ExportError> {
         let exporter = SpanExporter::builder()
             .with_http()
-            .with_shared_http_client(self.collector.clone())
+            .with_shared_http_client(self.collector(Signal::Traces, counts)?)
             .with_headers(self.settings.headers.clone())
             .with_endpoint(self.settings.url("traces"))
             .with_timeout(ANSWER_LIMIT)
@@ -239,7 +255,7 @@ impl On {
     fn logger(&self, counts: &Counts) -> Result<SdkLoggerProvider, ExportError> {
         let exporter = LogExporter::builder()
             .with_http()
-            .with_shared_http_client(self.collector.clone())
+            .with_shared_http_client(self.collector(Signal::Logs, counts)?)
             .with_headers(self.settings.headers.clone())
             .with_endpoint(self.settings.url("logs"))
             .with_timeout(ANSWER_LIMIT)
@@ -260,7 +276,7 @@ impl On {
     fn metrics_reader(&self, counts: &Counts) -> Result<MetricsReader, ExportError> {
         let exporter = MetricExporter::builder()
             .with_http()
-            .with_shared_http_client(self.collector.clone())
+            .with_shared_http_client(self.collector(Signal::Metrics, counts)?)
             .with_headers(self.settings.headers.clone())
             .with_endpoint(self.settings.url("metrics"))
             .with_timeout(ANSWER_LIMIT)
@@ -275,10 +291,10 @@ fn failed(signal: &'static str, error: &dyn std::error::Error) -> ExportError {
     ExportError::Exporter { signal, why: program::error_chain(error) }
 }
 
-fn client(settings: &Settings) -> Result<reqwest::Client, ExportError> {
+fn client(settings: &Settings, secure: bool) -> Result<reqwest::Client, ExportError> {
     let client = |why: &dyn std::error::Error| ExportError::Client(program::error_chain(why));
     let access = client::http::Access::load(None, None, settings.ca.as_deref()).map_err(|e| client(&e))?;
-    let builder = access.builder(settings.secure()).map_err(|e| client(&e))?;
+    let builder = access.builder(secure).map_err(|e| client(&e))?;
     builder
         .connect_timeout(CONNECT_LIMIT)
         .timeout(ANSWER_LIMIT)
@@ -317,6 +333,7 @@ mod tests {
         let settings = Settings {
             endpoint,
             headers: Default::default(),
+            signal_urls: Default::default(),
             ca: None,
             signals: Signals { traces: true, metrics: false, logs: false },
             metrics_interval: Duration::from_secs(60),
@@ -330,5 +347,42 @@ mod tests {
         assert!(begun.elapsed() < Duration::from_secs(20));
         let failed = export.counts().read().into_iter().find(|(s, o, _)| (*s, *o) == ("traces", "failed"));
         assert_eq!(failed, Some(("traces", "failed", 1)));
+    }
+
+    /// Exports spans to a collector that always answers so. Returns the spans sent, those failed, and its requests.
+    async fn export_to(answer: &'static [u8], spans: usize) -> (u64, u64, usize) {
+        use std::io::{Read, Write};
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}/spans", listener.local_addr().unwrap());
+        let (count, requests) = std::sync::mpsc::channel();
+        std::thread::spawn(move || {
+            for mut stream in listener.incoming().flatten() {
+                count.send(stream.read(&mut [0]).unwrap()).unwrap();
+                stream.write_all(answer).unwrap();
+                let _ = stream.read_to_end(&mut Vec::new());
+            }
+        });
+        let asked =
+            crate::Environment::read(&|name| name.ends_with("TRACES_ENDPOINT").then(|| url.clone()), 1.0);
+        let export = Export::start(asked.settings, &origin()).unwrap();
+        for _ in 0..spans {
+            drop(export.tracer().span("s", SpanKind::Internal, export.tracer().accept(None, true).unwrap()));
+        }
+        export.shutdown(Duration::from_secs(20)).await;
+        let counts = export.counts().read();
+        (counts[0].2, counts[1].2, requests.try_iter().count())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn rejected_spans_count_as_failed() {
+        let two_rejected =
+            b"HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 4\r\n\r\n\x0a\x02\x08\x02";
+        assert_eq!(export_to(two_rejected, 5).await, (3, 2, 1));
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_pause_that_a_collector_asks_for_holds_for_later_messages_too() {
+        let busy = b"HTTP/1.1 503 Busy\r\nconnection: close\r\nretry-after: 120\r\ncontent-length: 0\r\n\r\n";
+        assert_eq!(export_to(busy, 600).await, (0, 600, 1));
     }
 }

@@ -23,6 +23,7 @@
 mod bounded;
 mod collector;
 pub mod context;
+mod environment;
 pub mod export;
 pub mod lines;
 pub mod settings;
@@ -30,6 +31,7 @@ pub mod tracer;
 
 pub use bounded::{Counts, OUTCOMES, SIGNALS};
 pub use context::Context;
+pub use environment::Environment;
 pub use export::{Export, ExportError, Origin};
 pub use settings::{Settings, SettingsError, Signals};
 pub use tracer::{Parent, Span, Tracer};

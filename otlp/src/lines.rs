@@ -57,6 +57,7 @@ pub fn init(export: &Export, service: &str, has_output: bool) -> Result<(), Stri
         LogFormat::Json => base.with(json("service", service).with_writer(io::stdout)).try_init(),
         LogFormat::Text => base.with(text()).try_init(),
     };
+    export.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
     Ok(())
 }
 

@@ -28,6 +28,15 @@ impl Signals {
     /// All of them.
     pub const ALL: Signals = Signals { traces: true, metrics: true, logs: true };
 
+    /// Those that are in both.
+    pub fn and(self, other: Signals) -> Signals {
+        Signals {
+            traces: self.traces && other.traces,
+            metrics: self.metrics && other.metrics,
+            logs: self.logs && other.logs,
+        }
+    }
+
     /// Reads `traces,metrics,logs`, or some of them.
     pub fn parse(text: &str) -> Result<Signals, SettingsError> {
         let mut signals = Signals { traces: false, metrics: false, logs: false };
@@ -48,6 +57,8 @@ impl Signals {
 pub struct Settings {
     /// The collector's base address: `http://host:4318`.
     pub endpoint: String,
+    /// Whole addresses for single signals, which take precedence.
+    pub signal_urls: HashMap<&'static str, String>,
     /// Headers that go with everything.
     pub headers: HashMap<String, String>,
     /// Certificate authority of the collector, PEM; the system's where there is none.
@@ -74,12 +85,6 @@ pub enum SettingsError {
     /// A name is no signal.
     #[error("{0:?} is no signal: must be some of traces, metrics, logs")]
     Signal(String),
-    /// The share is none.
-    #[error("{0:?} is no share: must be a number from 0 to 1")]
-    Ratio(String),
-    /// The interval is none.
-    #[error("{0:?} is no interval: must be a number of milliseconds above 0")]
-    Interval(String),
     /// The file with headers can't be read.
     #[error("headers {path}: {source}; check that it exists and that this user may read it")]
     HeadersFile {
@@ -99,63 +104,26 @@ pub enum SettingsError {
 }
 
 impl Settings {
-    /// What the standard variables ask for; none where they name no endpoint.
-    pub fn from_env(env: impl Fn(&str) -> Option<String>) -> Result<Option<Settings>, SettingsError> {
-        let Some(endpoint) = env(ENDPOINT_VARIABLE).filter(|text| !text.trim().is_empty()) else {
-            return Ok(None);
-        };
-        let ratio = match env(RATIO_VARIABLE) {
-            None => 0.0,
-            Some(text) => text.trim().parse().map_err(|_| SettingsError::Ratio(text))?,
-        };
-        let interval_ms = match env(INTERVAL_VARIABLE) {
-            None => METRICS_INTERVAL_SECONDS * 1_000,
-            Some(text) => match text.trim().parse() {
-                Ok(ms @ 1..) => ms,
-                _ => return Err(SettingsError::Interval(text)),
-            },
-        };
-        let settings = Settings {
-            endpoint,
-            headers: HashMap::new(),
-            ca: None,
-            signals: Signals::ALL,
-            metrics_interval: Duration::from_millis(interval_ms),
-            ratio,
-        };
-        settings.check().map(|()| Some(settings))
-    }
-
-    /// True values only.
-    pub fn check(&self) -> Result<(), SettingsError> {
-        check_endpoint(&self.endpoint)?;
-        match self.ratio {
-            ratio if (0.0..=1.0).contains(&ratio) => Ok(()),
-            other => Err(SettingsError::Ratio(other.to_string())),
-        }
-    }
-
-    /// True where the collector is spoken to by TLS.
-    pub(crate) fn secure(&self) -> bool {
-        self.endpoint.trim().starts_with("https://")
-    }
-
     /// Where this signal goes.
     pub(crate) fn url(&self, signal: &str) -> String {
-        format!("{}/v1/{signal}", self.endpoint.trim().trim_end_matches('/'))
+        self.signal_urls
+            .get(signal)
+            .cloned()
+            .unwrap_or_else(|| format!("{}/v1/{signal}", self.endpoint.trim().trim_end_matches('/')))
     }
 }
 
 /// Fails where this is no address of a collector.
 pub fn check_endpoint(endpoint: &str) -> Result<(), SettingsError> {
-    let wrong = || SettingsError::Endpoint { endpoint: endpoint.to_owned() };
-    let url: http::Uri = endpoint.trim().parse().map_err(|_| wrong())?;
-    let known = matches!(url.scheme_str(), Some("http" | "https"));
-    let host = url
-        .authority()
-        .is_some_and(|authority| !authority.host().is_empty() && !authority.as_str().contains('@'));
-    let path = url.query().is_none() && !url.path().contains("/v1/");
-    if known && host && path { Ok(()) } else { Err(wrong()) }
+    let is_base = is_url(endpoint) && !endpoint.contains('?') && !endpoint.contains("/v1/");
+    if is_base { Ok(()) } else { Err(SettingsError::Endpoint { endpoint: endpoint.to_owned() }) }
+}
+
+pub(crate) fn is_url(text: &str) -> bool {
+    text.trim().parse::<http::Uri>().is_ok_and(|url| {
+        let has_host = url.authority().is_some_and(|at| !at.host().is_empty() && !at.as_str().contains('@'));
+        has_host && matches!(url.scheme_str(), Some("http" | "https"))
+    })
 }
 
 /// Reads headers, one `name: value` a line; empty lines and those with `#` in front say nothing.
@@ -203,29 +171,6 @@ mod tests {
         ] {
             assert!(check_endpoint(bad).is_err(), "{bad:?}");
         }
-    }
-
-    #[test]
-    fn the_standard_variables_are_honoured() {
-        assert!(Settings::from_env(|_| None).unwrap().is_none());
-        let settings = Settings::from_env(|name| match name {
-            ENDPOINT_VARIABLE => Some("http://c:4318/".into()),
-            RATIO_VARIABLE => Some("0.5".into()),
-            INTERVAL_VARIABLE => Some("2000".into()),
-            _ => None,
-        });
-        let settings = settings.unwrap().unwrap();
-        assert_eq!((settings.ratio, settings.metrics_interval), (0.5, Duration::from_secs(2)));
-        assert_eq!(settings.url("traces"), "http://c:4318/v1/traces");
-        let wrong = |name: &'static str, value: &'static str| {
-            Settings::from_env(move |asked| match asked {
-                asked if asked == name => Some(value.into()),
-                ENDPOINT_VARIABLE => Some("http://c:4318".into()),
-                _ => None,
-            })
-        };
-        assert!(wrong(RATIO_VARIABLE, "2").is_err());
-        assert!(wrong(INTERVAL_VARIABLE, "0").is_err());
     }
 
     #[test]

@@ -11,7 +11,7 @@ use crate::observe::Clock;
 use anyhow::Context;
 use clap::Parser;
 use listener::connections::{self, Limit};
-use otlp::{Export, Origin, Settings};
+use otlp::{Export, Origin};
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -83,13 +83,7 @@ pub fn main() -> ExitCode {
 
 #[tokio::main]
 async fn run(arguments: Arguments) -> ExitCode {
-    let export = match export(&arguments) {
-        Ok(export) => export.install(),
-        Err(e) => {
-            eprintln!("recovery: {}", program::error_chain(e.as_ref()));
-            return ExitCode::from(2);
-        }
-    };
+    let export = export(&arguments).install();
     // One pass prints its report.
     if let Err(why) = otlp::lines::init(&export, SERVICE, !arguments.daemon) {
         eprintln!("recovery: {why}");
@@ -107,11 +101,10 @@ async fn run(arguments: Arguments) -> ExitCode {
 }
 
 /// What the standard variables of OpenTelemetry ask for.
-fn export(arguments: &Arguments) -> anyhow::Result<Export> {
-    let settings = Settings::from_env(|name| std::env::var(name).ok())?;
+fn export(arguments: &Arguments) -> Export {
     let instance = arguments.listen.clone().unwrap_or_else(|| DEFAULT_LISTEN.to_owned());
     let origin = Origin { service: SERVICE, instance, node_id: None };
-    Ok(Export::start(settings, &origin)?)
+    Export::from_environment(&origin, 0.0)
 }
 
 async fn work(arguments: Arguments) -> anyhow::Result<u8> {

@@ -3,7 +3,7 @@
 use super::{CliError, ClusterArgs, amount, pair};
 use api::worker::MAX_SLOTS;
 use coordinator_worker::{KNOWN_TYPES, Shutdown, WorkerConfig};
-use otlp::{Export, Origin, Settings};
+use otlp::{Export, Origin};
 use std::time::Duration;
 
 /// What it is called in its lines, figures and spans.
@@ -64,9 +64,7 @@ impl WorkerCommand {
     pub async fn run(self) -> Result<u8, CliError> {
         let worker_id = self.id.clone().unwrap_or_else(coordinator_worker::default_id);
         let origin = Origin { service: SERVICE, instance: worker_id.clone(), node_id: None };
-        let settings = Settings::from_env(|name| std::env::var(name).ok());
-        let settings = settings.map_err(|e| CliError::Usage(e.to_string()))?;
-        let export = Export::start(settings, &origin).map_err(|e| CliError::Usage(e.to_string()))?;
+        let export = Export::from_environment(&origin, 0.0);
         otlp::lines::init(&export, SERVICE, false).map_err(CliError::Usage)?;
         coordinator_worker::secrets::close_memory();
         let outcome = self.work(worker_id, &export).await;

@@ -109,14 +109,24 @@ impl Config {
     }
 
     /// What is exported by OTLP; none where nothing is.
-    pub fn export(&self) -> Result<Option<otlp::Settings>, otlp::SettingsError> {
-        let Some(endpoint) = self.otlp_endpoint.clone() else { return Ok(None) };
+    pub fn export(&self, environment: &Environment) -> Result<Option<otlp::Settings>, otlp::SettingsError> {
+        let standard = standard_export(environment);
+        let own = self.otlp_endpoint.clone();
+        let (endpoint, signal_urls, allowed) = match (own, standard.settings) {
+            _ if standard.disabled => return Ok(None),
+            (own, Some(named)) if own.as_ref().is_none_or(|own| *own == named.endpoint) => {
+                (named.endpoint, named.signal_urls, named.signals)
+            }
+            (Some(own), _) => (own, Default::default(), otlp::Signals::ALL),
+            (None, _) => return Ok(None),
+        };
         let headers = self.otlp_headers_file.as_deref().map(otlp::settings::read_headers).transpose()?;
         Ok(Some(otlp::Settings {
             endpoint,
+            signal_urls,
             headers: headers.unwrap_or_default(),
             ca: self.otlp_ca_path.clone(),
-            signals: otlp::Signals::parse(&self.otlp_signals)?,
+            signals: otlp::Signals::parse(&self.otlp_signals)?.and(allowed),
             metrics_interval: Duration::from_secs(self.otlp_metrics_interval_seconds),
             ratio: self.trace_sample_ratio,
         }))
@@ -219,12 +229,13 @@ fn read_over(
     let mut faults = Vec::new();
     peer::expand(&mut object, &mut faults);
     let mut config = Config::take_from(&mut object, &mut faults);
+    let standard = standard_export(environment);
+    warnings.extend(standard.ignored);
     if let Some(config) = &mut config
         && config.otlp_endpoint.is_none()
-        && let Some(standard) = environment.get(otlp::settings::ENDPOINT_VARIABLE)
-        && !standard.trim().is_empty()
+        && let Some(named) = standard.settings.filter(|named| !named.endpoint.is_empty())
     {
-        config.otlp_endpoint = Some(standard.clone());
+        config.otlp_endpoint = Some(named.endpoint);
         sources.insert("otlp_endpoint", otlp::settings::ENDPOINT_VARIABLE.to_owned());
     }
     faults.extend(unknown(&object));
@@ -242,6 +253,10 @@ fn read_over(
         name_the_source(fault, &sources);
     }
     Reading { config, faults, remarks }
+}
+
+fn standard_export(environment: &Environment) -> otlp::Environment {
+    otlp::Environment::read(&|name| environment.get(name).cloned(), 0.0)
 }
 
 /// A value of the environment is not in the file, where one would look for it first.

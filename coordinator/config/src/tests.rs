@@ -340,30 +340,34 @@ fn a_pod_tells_the_name_that_others_resolve() {
 #[test]
 fn what_is_exported_is_off_until_a_collector_is_named() {
     let (config, _) = load(guide(), &[]).unwrap();
-    assert!(config.export().unwrap().is_none());
+    assert!(config.export(&Environment::new()).unwrap().is_none());
 
     let standard =
         [("OTEL_EXPORTER_OTLP_ENDPOINT", "http://standard:4318"), ("HOLDFAST_TRACE_SAMPLE_RATIO", "0.5")];
     let (config, remarks) = load(guide(), &standard).unwrap();
     assert!(remarks.iter().any(|r| r.contains("`otlp_endpoint` is set by OTEL_EXPORTER")), "{remarks:?}");
-    let settings = config.export().unwrap().unwrap();
+    let settings = config.export(&environment(&standard)).unwrap().unwrap();
     assert_eq!((settings.endpoint.as_str(), settings.ratio), ("http://standard:4318", 0.5));
     assert_eq!(settings.signals, otlp::Signals::ALL);
 
     let named = with(json!({"otlp_endpoint": "https://own:4318", "otlp_signals": "traces"}));
     let (config, _) = load(named, &standard).unwrap();
-    let settings = config.export().unwrap().unwrap();
+    let settings = config.export(&environment(&standard)).unwrap().unwrap();
     assert_eq!(
         settings.endpoint, "https://own:4318",
         "the file's own key comes before the standard variable"
     );
     assert!(settings.signals.traces && !settings.signals.logs);
 
+    assert!(config.export(&environment(&[("OTEL_SDK_DISABLED", "true")])).unwrap().is_none());
+    let (config, remarks) = load(guide(), &[("OTEL_EXPORTER_OTLP_ENDPOINT", "collector:4317")]).unwrap();
+    assert!(config.otlp_endpoint.is_none() && remarks.concat().contains("ENDPOINT` is ignored"));
+
     // A node serves, whether its figures reach a collector or not.
     let missing = json!({"otlp_endpoint": "https://own:4318", "otlp_headers_file": "/nowhere/headers"});
     let (config, remarks) = load(with(missing), &[]).unwrap();
     assert!(remarks.iter().any(|r| r.contains("/nowhere/headers")), "{remarks:?}");
-    assert!(config.export().is_err());
+    assert!(config.export(&Environment::new()).is_err());
 
     let bad = with(json!({
         "otlp_endpoint": "collector:4318", "otlp_signals": "spans", "trace_sample_ratio": 2.0,

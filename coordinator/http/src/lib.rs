@@ -183,6 +183,7 @@ impl App {
         let submissions = Arc::new(submissions::Submissions::default());
         connections.on_overflow(submissions.clone());
         let own_names = Names::new(guard::own_names(&config));
+        telemetry.serves_tls(config.enable_tls);
         let started_at = Instant::now();
         let store_queries = Arc::new(Semaphore::new(stored::MAX_QUERIES));
         let integrity = Integrity::new(

@@ -71,6 +71,7 @@ pub enum Direction {
 /// Counters that are added to in passing and read when somebody asks.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
+    serves_tls: std::sync::atomic::AtomicBool,
     pub(crate) proposals: [AtomicU64; 3],
     pub(crate) reads: [AtomicU64; 2],
     pub(crate) elections: AtomicU64,
@@ -216,6 +217,11 @@ impl Telemetry {
     /// The node's cluster is known.
     pub fn cluster_is(&self, cluster_id: &str) {
         self.export.cluster_is(cluster_id);
+    }
+
+    /// Whether requests arrive by https.
+    pub fn serves_tls(&self, tls: bool) {
+        self.counters.serves_tls.store(tls, Ordering::Relaxed);
     }
 
     /// The meter, for instruments that are observed.
@@ -450,9 +456,13 @@ impl Telemetry {
         self.histograms.http_request.record(
             took.as_secs_f64(),
             &[
-                KeyValue::new("http_route", route.to_owned()),
-                KeyValue::new("http_request_method", method),
-                KeyValue::new("http_response_status_code", i64::from(status)),
+                KeyValue::new("http.route", route.to_owned()),
+                KeyValue::new("http.request.method", method),
+                KeyValue::new(
+                    "url.scheme",
+                    if self.counters.serves_tls.load(Ordering::Relaxed) { "https" } else { "http" },
+                ),
+                KeyValue::new("http.response.status_code", i64::from(status)),
             ],
         );
     }
@@ -480,8 +490,15 @@ impl Telemetry {
     /// default registry of its own; the two texts share no name.
     pub fn render(&self) -> Result<String, String> {
         let mut text = String::with_capacity(32 * 1024);
+        // OpenTelemetry requires the scheme. In Prometheus it would start every series afresh.
+        let mut own = self.registry.gather();
+        for series in own.iter_mut().flat_map(|family| family.mut_metric().iter_mut()) {
+            let mut labels = series.take_label();
+            labels.retain(|label| label.name() != "url_scheme");
+            series.set_label(labels);
+        }
         prometheus::TextEncoder::new()
-            .encode_utf8(&self.registry.gather(), &mut text)
+            .encode_utf8(&own, &mut text)
             .map_err(|e| format!("can't write the node's metrics: {e}"))?;
         let mut of_engine = prometheus_engine::default_registry().gather();
         for series in of_engine.iter_mut().flat_map(|family| family.mut_metric().iter_mut()) {

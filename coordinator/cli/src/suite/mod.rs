@@ -199,7 +199,7 @@ impl TestCommand {
         run.number = record.number;
         let page = known.pages.as_ref().map(|pages| format!("{pages}{}", record.number));
         screen.remark(format!("run {}  {}", record.number, page.as_deref().unwrap_or_default()).trim_end());
-        let trace = RunSpan::begin(&run.run_id)?;
+        let trace = RunSpan::begin(&run.run_id);
         run.traced = trace.client(&client);
         let batches = run.plan(&known.listing, &known.history, self.start_seconds(&known));
         screen.remark(&run.describe(&known.listing.tests, batches.len(), &known.history));

@@ -1,10 +1,9 @@
 //! The run as one span, where this process was given a collector: its batches hang on it, and it on the CI job.
 
-use crate::CliError;
 use client::Client;
 use otlp::context::TRACEPARENT_VARIABLE;
-use otlp::settings::RATIO_VARIABLE;
-use otlp::{Export, Origin, Settings, Span, SpanKind};
+
+use otlp::{Export, Origin, Span, SpanKind};
 use std::time::Duration;
 
 /// How long the span may take to the collector.
@@ -18,21 +17,16 @@ pub struct RunSpan {
 
 impl RunSpan {
     /// Begins it below the caller's span, if `TRACEPARENT` names one.
-    pub fn begin(run_id: &str) -> Result<RunSpan, CliError> {
-        let variable = |name: &str| match std::env::var(name) {
-            // Whoever names a collector for one run wants to see it.
-            Err(_) if name == RATIO_VARIABLE => Some("1".to_owned()),
-            value => value.ok(),
-        };
-        let usage = |why: String| CliError::Usage(why);
-        let settings = Settings::from_env(variable).map_err(|e| usage(e.to_string()))?;
+    pub fn begin(run_id: &str) -> RunSpan {
         let origin = Origin { service: "holdfast", instance: run_id.to_owned(), node_id: None };
-        let export = Export::start(settings, &origin).map_err(|e| usage(e.to_string()))?;
+        // Whoever names a collector for one run wants to see it.
+        let export = Export::from_environment(&origin, 1.0);
+        export.warnings().iter().for_each(|warning| eprintln!("warning: {warning}"));
         let caller = std::env::var(TRACEPARENT_VARIABLE).ok();
         let parent = export.tracer().accept(caller.as_deref(), true);
         let span = parent.and_then(|parent| export.tracer().span("run", SpanKind::Client, parent));
         let span = span.map(|span| span.with("cicd.pipeline.run.id", run_id.to_owned()));
-        Ok(RunSpan { export, span })
+        RunSpan { export, span }
     }
 
     /// A client for what belongs to the run's trace.
