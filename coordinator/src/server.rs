@@ -104,7 +104,7 @@ pub async fn serve(
     let watched = Arc::new(OnceLock::new());
     tokio::spawn(feed_watchdog(Arc::clone(&watched)));
     // Ports first: a node that can't be reached must not touch its files.
-    let Some(sockets) = stop.run_until_cancelled(Sockets::bind(&config)).await.transpose()? else {
+    let Some(sockets) = stop.run_until_cancelled(Sockets::bind(&live)).await.transpose()? else {
         mark_stop(&config.data_dir);
         return Ok(Ended::Stopped);
     };
@@ -212,17 +212,35 @@ struct Sockets {
 
 impl Sockets {
     /// Waits for what a machine that boots provides late.
-    async fn bind(config: &Config) -> Result<Sockets, ServeError> {
+    async fn bind(live: &Live) -> Result<Sockets, ServeError> {
+        let config = &*live.config();
         boot::wait_for_files(config).await;
         let api = listen(config, config.port, "port").await?;
         let metrics = match config.enable_prometheus {
-            true => Some(listen(config, config.prometheus_port, "prometheus_port").await?),
+            true => match listen(config, config.prometheus_port, "prometheus_port").await {
+                // The default is Prometheus's own port. It is not tried again: that would take it from a Prometheus that restarts.
+                Err(ServeError::Bind { source, .. })
+                    if source.kind() == std::io::ErrorKind::AddrInUse && !live.is_set("prometheus_port") =>
+                {
+                    None
+                }
+                bound => Some(bound?),
+            },
             false => None,
         };
         Ok(Sockets { api, metrics })
     }
 
     fn serve(self, app: App, telemetry: &Telemetry) -> Listeners {
+        if app.config.enable_prometheus && self.metrics.is_none() {
+            let port = app.config.prometheus_port;
+            let warning = format!(
+                "{}: another process has port {port}; set `prometheus_port`",
+                api::service::NO_METRICS
+            );
+            tracing::warn!("{warning}");
+            let _ = app.metrics_warning.set(warning);
+        }
         let drained = CancellationToken::new();
         let (access, limit) = (app.access.clone(), Arc::clone(&app.connections));
         let tls = access.tls().cloned().map(|tls| Arc::new(move || tls.acceptor()) as connections::Tls);

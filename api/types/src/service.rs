@@ -18,6 +18,8 @@ pub const MAX_DAEMONS: usize = 16;
 pub const MAX_NOTES: usize = 16;
 /// The most characters of any text in a check-in.
 pub const MAX_NOTE_CHARS: usize = 1_000;
+/// How the warning of a node begins whose metrics port is taken.
+pub const NO_METRICS: &str = "no metrics are served";
 
 /// `GET /api/report`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]

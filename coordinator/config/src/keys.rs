@@ -88,7 +88,7 @@ config_keys! {
         log_raft_events: bool = or(false), Live;
         /// Serve `/metrics` for Prometheus on `prometheus_port`.
         enable_prometheus: bool = or(true), Restart, recommended "true";
-        /// Port of `/metrics`.
+        /// Port of `/metrics`. If it is not set and the default is taken, the node runs without metrics and warns.
         prometheus_port: u16 = or(9090), Restart;
     }
     "Export by OTLP" {

@@ -66,6 +66,15 @@ impl Live {
         self.shared.followers.lock().push(Box::new(follower));
     }
 
+    /// Whether the file or the environment sets this key.
+    pub fn is_set(&self, key: &str) -> bool {
+        let Shared { path, environment, .. } = &*self.shared;
+        let read = |path| program::config::read_with_warnings(path, &mut Vec::new()).ok();
+        let mut object = path.as_deref().and_then(read).unwrap_or_default();
+        crate::environment::overlay(&mut object, environment, path.is_some(), &mut Vec::new());
+        object.contains_key(key)
+    }
+
     /// How the config stands, for the report.
     pub fn standing(&self) -> ConfigStanding {
         self.shared.standing.lock().clone()

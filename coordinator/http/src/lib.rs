@@ -134,6 +134,8 @@ pub struct Parts {
     pub(crate) history: Giver,
     /// Names under which this node may be asked.
     pub own_names: Names,
+    /// Why `/metrics` is not served, though it should be.
+    pub metrics_warning: std::sync::OnceLock<String>,
     /// Questions to the database that may wait or run at once.
     pub(crate) store_queries: Arc<Semaphore>,
     pub(crate) submissions: Arc<submissions::Submissions>,
@@ -208,6 +210,7 @@ impl App {
             submissions,
             daemons: check_in::Daemons::open(&config.data_dir),
             last_comparison: Default::default(),
+            metrics_warning: Default::default(),
             integrity,
             self_repair,
             fence,

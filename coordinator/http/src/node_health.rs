@@ -146,6 +146,7 @@ pub fn status(app: &App) -> Status {
             .iter()
             .map(|m| forgotten_text(m))
             .chain(app.node.held_back())
+            .chain(app.metrics_warning.get().cloned())
             .chain(app.node.fenced().map(|fence| fence.detail))
             .collect(),
     }

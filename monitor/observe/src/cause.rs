@@ -109,6 +109,8 @@ causes! {
         "The log grows though nothing is submitted.";
     BadReport "bad_report" BadReport "bad report"
         "The node answers with something that is not its report.";
+    NoMetrics "no_metrics" BadReport "no metrics"
+        "The node serves tasks, but another process has its metrics port.";
     ClockOffset "clock_offset" ClockOffset "clock offset"
         "The wall clocks of nodes differ. Only the times in logs and on pages depend on them.";
     WorkerHeld "worker_held" WorkerHeld "worker held"

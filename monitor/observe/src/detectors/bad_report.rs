@@ -9,7 +9,7 @@
 use super::{Cause, Finding, Limits, Window};
 use crate::finding::Severity;
 use crate::report::ScrapeFailure;
-use crate::snapshot::ClusterSnapshot;
+use crate::snapshot::{ClusterSnapshot, NodeView};
 use std::collections::BTreeMap;
 
 /// A finding for each node whose answers were no reports, and for each process listed twice.
@@ -39,6 +39,7 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
     }
     findings.extend(now.nodes.iter().filter_map(|node| answers_in_turn(&node.address, now, window, limits)));
     findings.extend(other_release(now, window, limits));
+    findings.extend(now.nodes.iter().filter_map(|node| without_metrics(node, now, window, limits)));
     findings
 }
 
@@ -117,4 +118,25 @@ fn listed_twice(snapshot: &ClusterSnapshot) -> Vec<(String, Vec<String>)> {
     }
     let twice = processes.into_iter().filter(|(_, addresses)| addresses.len() > 1);
     twice.map(|((node_id, _), addresses)| (node_id.to_owned(), addresses)).collect()
+}
+
+fn without_metrics(
+    node: &NodeView,
+    now: &ClusterSnapshot,
+    window: &Window,
+    limits: &Limits,
+) -> Option<Finding> {
+    let warning = |node: &NodeView| {
+        node.report
+            .as_ref()?
+            .status
+            .warnings
+            .iter()
+            .find(|text| text.starts_with(api::service::NO_METRICS))
+            .cloned()
+    };
+    let evidence = vec![warning(node)?];
+    let held = window.held(now, |s| s.node_at(&node.address).and_then(warning).is_some());
+    held.at_least(limits.confirmations, 0.0)
+        .then(|| Finding::new(Cause::NoMetrics, Severity::Info, held, vec![node.name().to_owned()], evidence))
 }

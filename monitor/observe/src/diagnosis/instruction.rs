@@ -169,6 +169,7 @@ fn by_hand(finding: &Finding) -> &'static str {
         Certificate => {
             "Renew the certificate of NODE, or correct what the evidence names. A node loads the new files without a restart."
         }
+        NoMetrics => "Set prometheus_port of NODE to a free port, and restart it.",
         ClockOffset => "Synchronise the time on every host (chrony, systemd-timesyncd).",
         WorkerHeld => {
             "Repair the worker's host. It gets one task every 10 seconds, and is released by the first that it can run."

@@ -274,3 +274,9 @@ fn expired_certificates_are_one_incident_however_many_nodes_have_them() {
         );
     }
 }
+
+#[test]
+fn a_node_without_its_metrics_port_is_shown_and_wakes_nobody() {
+    let (_, incidents) = after(|a| a.report(1).status.warnings.push(api::service::NO_METRICS.into()));
+    assert_eq!((summaries(&incidents), incidents[0].needs_operator), (vec!["no metrics on node-1"], false));
+}
