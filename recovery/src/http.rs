@@ -93,6 +93,7 @@ impl Api {
             .route("/api/ack/{id}", post(acknowledge))
             .route("/api/retry/{id}", post(retry))
             .route("/api/health", get(health))
+            .route("/api/health/live", get(|| async { Json(json!({"status": "ok"})) }))
             .route("/metrics", get(metrics))
             .fallback(|| async { refuse(ErrorCode::UnknownEndpoint, "GET / names the endpoints") })
             .method_not_allowed_fallback(|method: Method| async move {
@@ -147,7 +148,7 @@ fn body<T: DeserializeOwned>(bytes: &Bytes) -> Result<T, Refusal> {
 }
 
 async fn front() -> &'static str {
-    "Holdfast recovery daemon: GET /api/audit, /api/audit/{id}, /api/plans, /api/brake, /api/health, /metrics; POST /alertmanager, /api/brake, /api/ack/{id}, /api/retry/{id}\n"
+    "Holdfast recovery daemon: GET /api/audit, /api/audit/{id}, /api/plans, /api/brake, /api/health, /api/health/live, /metrics; POST /alertmanager, /api/brake, /api/ack/{id}, /api/retry/{id}\n"
 }
 
 #[derive(Debug, Deserialize)]

@@ -81,7 +81,7 @@ spec:
               name: http
           livenessProbe:
             httpGet:
-              path: /api/health
+              path: /api/health/live
               port: http
             initialDelaySeconds: 60
             failureThreshold: 6

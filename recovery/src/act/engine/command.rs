@@ -25,7 +25,7 @@ impl Commands {
         match said.trim() {
             "active" => Ok(Seen::Running { pid: None }),
             "inactive" => Ok(Seen::Stopped { at: None, why }),
-            "failed" => Ok(Seen::StepResult { began: None, why }),
+            "failed" => Ok(Seen::Exited { began: None, why }),
             _ => Err(format!("{why} {}", last_line(&run))),
         }
     }
@@ -62,7 +62,7 @@ mod tests {
     #[tokio::test]
     async fn only_a_clear_word_counts() {
         assert_eq!(says("echo active").look().await, Ok(Seen::Running { pid: None }));
-        assert!(matches!(says("echo failed; exit 3").look().await, Ok(Seen::StepResult { .. })));
+        assert!(matches!(says("echo failed; exit 3").look().await, Ok(Seen::Exited { .. })));
         assert!(matches!(says("echo inactive; exit 3").look().await, Ok(Seen::Stopped { .. })));
         let refused = says("echo 'ssh: no route to host' >&2; exit 255").look().await;
         assert!(refused.unwrap_err().ends_with("ssh: no route to host"));

@@ -7,8 +7,8 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::path::PathBuf;
 
-/// The oldest version of the API that Docker 20.10 and later and Podman 4 speak.
-const API: &str = "http://localhost/v1.41";
+/// Without a version, every engine answers in its own; no single version is known to all of them.
+const API: &str = "http://localhost";
 /// How long a stuck process may take to end before it is killed, seconds.
 const GRACE_SECONDS: u64 = 10;
 
@@ -48,18 +48,19 @@ impl Docker {
         found.state.seen(&self.container)
     }
 
-    /// Has the engine start the container, or end it and start it again; gives its pid.
+    /// Has the engine start the container, or end it and start it again; gives its pid. None if something else, such as
+    /// its restart policy, has just started it.
     pub(super) async fn order(&self, ends_it: bool) -> Result<Option<u32>, String> {
         if ends_it {
             // One that is paused can't be ended. For any other this is refused.
             let _ = self.send(Method::POST, "unpause").await;
             self.send(Method::POST, &format!("restart?t={GRACE_SECONDS}")).await?;
-        } else {
-            self.send(Method::POST, "start").await?;
+        } else if self.send(Method::POST, "start").await?.status() == StatusCode::NOT_MODIFIED {
+            return Ok(None);
         }
         let now: Inspected = self.ask(Method::GET, "json").await?;
         match now.state.running {
-            true => Ok(u32::try_from(now.state.pid).ok().filter(|pid| *pid > 0)),
+            true => Ok(Some(now.state.pid.unsigned_abs())),
             false => Err(format!("it ended again: {}", now.state.end())),
         }
     }
@@ -103,7 +104,7 @@ impl State {
             ("exited" | "stopped", _) if self.exit_code == 0 => {
                 Ok(Seen::Stopped { at: time(&self.finished_at), why })
             }
-            _ => Ok(Seen::StepResult { began, why }),
+            _ => Ok(Seen::Exited { began, why }),
         }
     }
 
@@ -117,7 +118,10 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::error::RecoveryError;
     use serde_json::json;
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicBool, Ordering};
 
     fn seen(state: serde_json::Value) -> Result<Seen, String> {
         let mut whole = json!({"Status": "exited", "StartedAt": "2026-01-01T10:00:00.123456789Z",
@@ -139,9 +143,36 @@ mod tests {
             json!({"Status": "restarting", "Running": true, "ExitCode": 0}),
             json!({"Status": "dead"}),
         ] {
-            assert!(matches!(seen(crash.clone()), Ok(Seen::StepResult { began: Some(_), .. })), "{crash}");
+            assert!(matches!(seen(crash.clone()), Ok(Seen::Exited { began: Some(_), .. })), "{crash}");
         }
         let new = json!({"Status": "created", "ExitCode": 0, "StartedAt": "0001-01-01T00:00:00Z"});
         assert!(seen(new).unwrap_err().contains("never started"));
+    }
+
+    /// An engine that refuses old versions of the API, as Docker 29 does, and answers a start with this status.
+    async fn start_with(status: StatusCode) -> Result<Option<u32>, RecoveryError> {
+        let folder = tempfile::tempdir().unwrap();
+        let socket = folder.path().join("docker.sock");
+        let looks = Arc::new(AtomicBool::new(false));
+        let inspect = async move || {
+            axum::Json(
+                serde_json::json!({"State": {"Status": "exited", "ExitCode": 137, "Pid": 7, "Running": looks.swap(true, Ordering::Relaxed), "StartedAt": "2026-01-01T00:00:00Z"}}),
+            )
+        };
+        let engine = axum::Router::new()
+            .route("/containers/c/json", axum::routing::get(inspect))
+            .route("/containers/c/start", axum::routing::post(async move || status))
+            .fallback(async || StatusCode::BAD_REQUEST);
+        tokio::spawn(axum::serve(tokio::net::UnixListener::bind(&socket).unwrap(), engine).into_future());
+        crate::act::engine::Engine::Docker(Docker { socket, container: "c".into() })
+            .start("n1")
+            .await
+            .map(|started| started.pid)
+    }
+
+    #[tokio::test]
+    async fn a_container_is_started_at_any_api_version_and_only_our_own_start_counts() {
+        assert_eq!(start_with(StatusCode::NO_CONTENT).await.unwrap(), Some(7));
+        assert!(matches!(start_with(StatusCode::NOT_MODIFIED).await, Err(RecoveryError::NotStarted { .. })));
     }
 }

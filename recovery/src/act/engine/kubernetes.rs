@@ -11,6 +11,9 @@ use std::path::{Path, PathBuf};
 /// Where a pod finds who it is.
 pub const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
+/// A pod that outlives its grace period by this long is on a machine that is gone.
+const OVERDUE: jiff::SignedDuration = jiff::SignedDuration::from_secs(60);
+
 /// A node in a pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pod {
@@ -29,6 +32,14 @@ struct Described {
     metadata: Metadata,
     #[serde(default)]
     status: Status,
+    #[serde(default)]
+    spec: Spec,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Spec {
+    node_name: String,
 }
 
 #[derive(Debug, Deserialize)]
@@ -160,8 +171,15 @@ fn read(path: &Path) -> Result<String, String> {
 
 impl Described {
     fn seen(&self, name: &str) -> Seen {
-        if self.metadata.deletion_timestamp.is_some() {
-            let why = format!("kubernetes: {name} is being deleted; its StatefulSet makes another one");
+        // The timestamp is the end of the grace period. Only the pod's own machine can confirm that it is gone.
+        if let Some(due) = self.metadata.deletion_timestamp {
+            let why = match Timestamp::now().duration_since(due) < OVERDUE {
+                true => format!("kubernetes: {name} is being deleted; its StatefulSet makes another one"),
+                false => format!(
+                    "kubernetes: {name} is stuck in Terminating, and is not replaced while its machine does not answer; bring the machine back or, once it is certainly powered off, run: kubectl delete node {}",
+                    self.spec.node_name
+                ),
+            };
             return Seen::Pending { why };
         }
         // A sidecar that runs does not make a node run.
@@ -178,7 +196,7 @@ impl Described {
                 waits.map(|waits| format!("; {} {}", waits.reason, waits.message)).unwrap_or_default();
             let why =
                 format!("kubernetes: {name} ended ({}, exit code {}){waits}", last.reason, last.exit_code);
-            Some(Seen::StepResult { began: last.started_at, why })
+            Some(Seen::Exited { began: last.started_at, why })
         });
         let waiting = all.iter().find_map(|container| container.state.waiting.as_ref());
         let detail = waiting.map_or(&*self.status.reason, |waiting| &*waiting.reason);
@@ -204,7 +222,7 @@ mod tests {
         assert_eq!(seen(one(running)), Seen::Running { pid: None });
         let loops = json!({"state": {"waiting": {"reason": "CrashLoopBackOff"}},
             "lastState": {"terminated": {"exitCode": 137, "reason": "OOMKilled", "startedAt": "2026-01-01T10:00:00Z"}}});
-        let Seen::StepResult { began: Some(_), why } = seen(one(loops)) else { panic!() };
+        let Seen::Exited { began: Some(_), why } = seen(one(loops)) else { panic!() };
         assert!(why.contains("OOMKilled, exit code 137") && why.contains("CrashLoopBackOff"), "{why}");
         let pulls = json!({"state": {"waiting": {"reason": "ImagePullBackOff"}}});
         let waits_for = |status, reason: &str| {
@@ -216,5 +234,18 @@ mod tests {
         let deleted = json!({"metadata": {"uid": "u", "deletionTimestamp": "2026-01-01T10:00:00Z"}});
         let deleted = serde_json::from_value::<Described>(deleted).unwrap().seen("x");
         assert!(matches!(deleted, Seen::Pending { .. }), "another one follows");
+    }
+
+    #[test]
+    fn a_pod_on_a_dead_machine_says_what_to_do() {
+        for (due, said) in
+            [(Timestamp::now(), "makes another one"), (Timestamp::now() - OVERDUE, "kubectl delete node m-2")]
+        {
+            let pod =
+                json!({"metadata": {"uid": "u", "deletionTimestamp": due}, "spec": {"nodeName": "m-2"}});
+            assert!(
+                matches!(Described::deserialize(pod).unwrap().seen("p"), Seen::Pending { why } if why.ends_with(said))
+            );
+        }
     }
 }

@@ -60,7 +60,7 @@ enum Seen {
         why: String,
     },
     /// It ended otherwise. `began` is its last start.
-    StepResult {
+    Exited {
         began: Option<Timestamp>,
         why: String,
     },
@@ -120,7 +120,10 @@ impl Engine {
             |why| RecoveryError::StartFailed { node: node.to_owned(), command: self.to_string(), why };
         let late = |_| failed(format!("no answer within {} s; it may still happen", ORDER_LIMIT.as_secs()));
         let pid = tokio::time::timeout(ORDER_LIMIT, ordering).await.map_err(late)?.map_err(failed)?;
-        Ok(Started { pid, took_ms: began.elapsed().as_millis() as u64 })
+        if matches!(self, Engine::Docker(_)) && pid.is_none() {
+            return Err(RecoveryError::NotStarted { node: node.to_owned(), why: "it is running".into() });
+        }
+        Ok(Started { pid: pid.filter(|pid| *pid > 0), took_ms: began.elapsed().as_millis() as u64 })
     }
 }
 
@@ -146,7 +149,7 @@ impl Seen {
                 ProcessState::Stopped { at_ms, proof: vec![why] }
             }
             // A goodbye from before its last start was said by an earlier process.
-            Seen::StepResult { began, why } => {
+            Seen::Exited { began, why } => {
                 match goodbye.filter(|at| began.is_none_or(|began| began <= *at)) {
                     Some(at) => left(at),
                     None => ProcessState::Dead { proof: vec![why] },
@@ -180,7 +183,7 @@ mod tests {
     #[test]
     fn a_goodbye_of_this_very_process_is_a_stop() {
         let at = |second| Timestamp::from_second(second).unwrap();
-        let ended = |goodbye| Seen::StepResult { began: Some(at(100)), why: "killed".into() }.judged(goodbye);
+        let ended = |goodbye| Seen::Exited { began: Some(at(100)), why: "killed".into() }.judged(goodbye);
         assert!(matches!(ended(None), ProcessState::Dead { .. }));
         assert!(matches!(ended(Some(at(99))), ProcessState::Dead { .. }));
         assert!(matches!(ended(Some(at(101))), ProcessState::Stopped { at_ms: Some(101_000), .. }));
