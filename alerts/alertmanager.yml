@@ -19,7 +19,8 @@ route:
         - alertname="HoldfastWatchdog"
       group_wait: 0s
       group_interval: 1m
-      repeat_interval: 1m
+      # Shorter than group_interval, or every second turn is skipped.
+      repeat_interval: 50s
     # For the daemon only. The short interval lets a second fault through right after the first.
     - receiver: recovery
       matchers:

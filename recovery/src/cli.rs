@@ -158,7 +158,7 @@ async fn work(arguments: Arguments) -> anyhow::Result<u8> {
 async fn check_config(loaded: &Loaded) -> u8 {
     let actuators = Actuators::new(&loaded.actuators, &loaded.config.recovery_dir, false)
         .with_engines(loaded.engines.clone());
-    let mut code = 0;
+    let mut code = u8::from(loaded.config.alerts.doubtful_labels().next().is_some());
     for node in &loaded.config.nodes {
         match actuators.explain(&node.id).await {
             Ok(how) => println!("{}: started by `{how}`", node.id),

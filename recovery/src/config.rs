@@ -232,6 +232,7 @@ impl Config {
         self.check_nodes(&mut faults);
         self.check_services(&mut faults);
         self.alerts.check(&mut faults);
+        warnings.extend(self.alerts.doubtful_labels());
         let policy = self.policy(&mut faults, &mut warnings);
         let (mut actuators, mut engines) = (BTreeMap::new(), BTreeMap::new());
         for (i, node) in self.nodes.iter().enumerate() {

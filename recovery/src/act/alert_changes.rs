@@ -226,9 +226,14 @@ impl AlertChanges {
         };
         let line = |(alert, status, why): &(&Alert, &str, String)| match *status {
             "firing" => {
-                format!("Holdfast needs an operator: {}: {why}{}", alert.name(), link(alert))
+                format!(
+                    "Holdfast needs an operator: {}: {}{}",
+                    chat_text(&alert.name()),
+                    chat_text(why),
+                    link(alert)
+                )
             }
-            _ => format!("Holdfast: over: {}: {why}", alert.name()),
+            _ => format!("Holdfast: over: {}: {}", chat_text(&alert.name()), chat_text(why)),
         };
         let alerts = all.iter().map(|(alert, status, why)| {
             json!({"id": alert.id, "status": status, "kind": alert.kind, "nodes": alert.nodes, "why": why,
@@ -270,6 +275,14 @@ impl AlertChanges {
             })
             .collect()
     }
+}
+
+/// Slack reads `<…>` as a mention or a link, other chat programs `@name` and `[…](…)`.
+fn chat_text(text: &str) -> String {
+    let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace("](", "] (");
+    ["all", "channel", "everyone", "here"]
+        .iter()
+        .fold(text, |text, word| text.replace(&format!("@{word}"), &format!("@\u{200b}{word}")))
 }
 
 #[cfg(test)]
@@ -360,5 +373,15 @@ mod tests {
         assert_eq!(sent[0]["annotations"], texts);
         assert_eq!(sent[0]["endsAt"], "1970-01-01T00:06:40Z");
         assert_eq!(sent[1]["endsAt"], "1970-01-01T00:01:40Z");
+    }
+
+    #[test]
+    fn names_are_no_markup_in_a_chat() {
+        let mut began = alerts(&IncidentHistory::default(), &[], true, Some(("@here [a](b)", 0)));
+        began[0].nodes = vec!["<!channel>".into()];
+        let message = AlertChanges { began, ended: Vec::new() }.webhook(&Links::default(), str::to_owned);
+        let text = message["text"].as_str().unwrap();
+        assert!(text.contains("&lt;!channel&gt;") && text.ends_with("@\u{200b}here [a] (b)"), "{text}");
+        assert_eq!(message["alerts"][0]["nodes"][0], "<!channel>");
     }
 }

@@ -183,7 +183,11 @@ impl Receiver {
         let answer = request.send().await.map_err(|e| program::error_chain(&e.without_url()))?;
         match answer.status() {
             status if status.is_success() => Ok(()),
-            status => Err(format!("it answered {status}")),
+            // A server may repeat the path, which is a webhook's password.
+            _ => {
+                let (said, path) = (client::body::refusal(answer).await, self.url.path());
+                Err(format!("it answered {}", if path.len() > 1 { said.replace(path, "/…") } else { said }))
+            }
         }
     }
 

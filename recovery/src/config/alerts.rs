@@ -72,6 +72,17 @@ impl AlertsConfig {
         self.alertmanager_urls.iter().map(whole).collect()
     }
 
+    /// A warning for each label whose name only newer Alertmanagers take.
+    pub fn doubtful_labels(&self) -> impl Iterator<Item = String> {
+        let is_classic = |name: &str| {
+            name.starts_with(|c: char| !c.is_ascii_digit())
+                && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
+        };
+        self.labels.keys().filter(move |name| !self.alertmanager_urls.is_empty() && !is_classic(name)).map(|name| {
+format!("`alerts.labels`: Alertmanager before 0.27 refuses every alert with the label {name:?}; use letters, digits and _, and no digit first")
+})
+    }
+
     pub(super) fn check(&self, faults: &mut Vec<ConfigError>) {
         if self.webhook_url.is_some() && self.webhook_url_file.is_some() {
             let why = "has no effect beside `alerts.webhook_url`; name one of them";
@@ -111,5 +122,14 @@ mod tests {
         let group =
             AlertsConfig { alertmanager_urls: vec!["http://a:9093/".into()], ..AlertsConfig::default() };
         assert_eq!(group.alertmanagers().unwrap()[0].as_str(), "http://a:9093/api/v2/alerts");
+    }
+
+    #[test]
+    fn label_names_that_alertmanager_refuses_are_found() {
+        let labels =
+            ["data-center", "1st", "", "zone_1"].map(|name| (name.to_owned(), "a".to_owned())).into();
+        let config =
+            AlertsConfig { labels, alertmanager_urls: vec!["http://a".into()], ..AlertsConfig::default() };
+        assert_eq!(config.doubtful_labels().count(), 3);
     }
 }
