@@ -26,6 +26,7 @@ scrape_configs:
   # Alerts and dashboards take jobs of any name. The label cluster tells several clusters apart; one
   # cluster needs none.
   - job_name: holdfast-coordinator
+    honor_labels: true
     static_configs:
       - labels:
           cluster: holdfast
@@ -35,12 +36,14 @@ scrape_configs:
           - coordinator3.example.com:9090
 
   - job_name: holdfast-monitor
+    honor_labels: true
     static_configs:
       - labels:
           cluster: holdfast
         targets: ['127.0.0.1:8090']
 
   - job_name: holdfast-recovery
+    honor_labels: true
     static_configs:
       - labels:
           cluster: holdfast

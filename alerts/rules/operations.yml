@@ -154,6 +154,19 @@ groups:
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
           incident_url: *incident
 
+      - alert: HoldfastNodeLabelOverwritten
+        expr: |
+          count by (cluster, job) (holdfast_raft_term{exported_node!=""} or holdfast_monitor_anomalies{exported_node!=""})
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Prometheus overwrites the label node in job {{ $labels.job }}.'
+          description: 'Alerts name the wrong node, and two failures may become one alert. Set honor_labels: true in that job.'
+          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastnodelabeloverwritten'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster }}'
+          incident_url: *incident
+
       - alert: HoldfastExportFails
         # A collector that is started again loses a message or two; this one goes on.
         expr: |

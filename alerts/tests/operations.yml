@@ -416,3 +416,28 @@ tests:
       - eval_time: 15m
         alertname: HoldfastExportFails
         exp_alerts: []
+
+  - name: 'HoldfastNodeLabelOverwritten: one job puts the machine in the label node'
+    interval: 15s
+    input_series:
+      - series: 'holdfast_raft_term{cluster="c1", job="pods", instance="a:9090", node="machine-7", exported_node="node-1"}'
+        values: '1x40'
+      - series: 'holdfast_raft_term{cluster="c1", job="coordinator", instance="b:9090", node="node-2"}'
+        values: '1x40'
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: HoldfastNodeLabelOverwritten
+        exp_alerts: []
+      - eval_time: 8m
+        alertname: HoldfastNodeLabelOverwritten
+        exp_alerts:
+          - exp_labels:
+              cluster: 'c1'
+              job: 'pods'
+              severity: 'warning'
+            exp_annotations:
+              dashboard_url: '/d/holdfast-overview?var-cluster=c1'
+              incident_url: ''
+              description: 'Alerts name the wrong node, and two failures may become one alert. Set honor_labels: true in that job.'
+              runbook_url: 'docs/runbooks.md#holdfastnodelabeloverwritten'
+              summary: 'Prometheus overwrites the label node in job pods.'

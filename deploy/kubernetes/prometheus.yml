@@ -2,6 +2,7 @@
 # down; targets that are discovered would vanish with it. Of five coordinators, name all.
 scrape_configs:
   - job_name: holdfast-coordinator
+    honor_labels: true
     scrape_interval: 5s
     static_configs:
       - labels:
@@ -12,6 +13,7 @@ scrape_configs:
           - coordinator-2.coordinator.holdfast.svc.cluster.local:9090
 
   - job_name: holdfast-monitor
+    honor_labels: true
     scrape_interval: 5s
     static_configs:
       - labels:
@@ -19,6 +21,7 @@ scrape_configs:
         targets: ['monitor.holdfast.svc.cluster.local:8090']
 
   - job_name: holdfast-recovery
+    honor_labels: true
     scrape_interval: 5s
     static_configs:
       - labels:

@@ -84,9 +84,12 @@ impl Server {
     pub(super) async fn ask(&self, query: &Query) -> Result<Vec<Series>, HistoryError> {
         let metrics: Vec<&'static Metric> =
             query.metrics.iter().copied().filter(|metric| metric.promql.is_some()).collect();
+        let window_seconds =
+            query.step_seconds.max(LEAST_WINDOW_SECONDS).max(4 * self.scrape_seconds(query).await?);
         let mut found = Vec::new();
         for some in metrics.chunks(MAX_IN_FLIGHT) {
-            let asked: Vec<_> = some.iter().map(|metric| self.ask_one(metric, query)).collect();
+            let asked: Vec<_> =
+                some.iter().map(|metric| self.ask_one(metric, query, window_seconds)).collect();
             found.extend(some.iter().copied().zip(try_join_all(asked).await?));
         }
         // Last, so that a node that has only just been scraped has its name, too.
@@ -99,10 +102,24 @@ impl Server {
         }
     }
 
-    async fn ask_one(&self, metric: &'static Metric, query: &Query) -> Result<Vec<Found>, HistoryError> {
-        let window_seconds = query.step_seconds.max(LEAST_WINDOW_SECONDS);
+    async fn ask_one(
+        &self,
+        metric: &'static Metric,
+        query: &Query,
+        window_seconds: u64,
+    ) -> Result<Vec<Found>, HistoryError> {
         let promql = metric.promql.unwrap_or_default().replace("$w", &format!("{window_seconds}s"));
         self.range(&self.selecting(&promql), query).await
+    }
+
+    /// The median scrape interval, which is how much a node's uptime grows from one sample to the next.
+    async fn scrape_seconds(&self, query: &Query) -> Result<u64, HistoryError> {
+        let found =
+            self.range(&self.selecting("max(idelta(holdfast_uptime_seconds{$j}[15m]))"), query).await?;
+        let points = found.iter().flat_map(|series| &series.values).filter_map(|value| point(value, query));
+        let mut seconds: Vec<u64> = points.map(|point| point.last.min(900.0).round() as u64).collect();
+        seconds.sort_unstable();
+        Ok(seconds.get(seconds.len() / 2).copied().unwrap_or(0))
     }
 
     fn selecting(&self, promql: &str) -> String {
@@ -263,9 +280,9 @@ mod tests {
         assert_eq!(series[1].points.len(), 1);
         assert_eq!((series[1].points[0].at, series[1].points[0].mean), (query().from, 2.5));
         let asked = asked.lock();
-        assert_eq!(asked.len(), 2, "a metric that the server can't have is not asked for");
-        assert!(asked[0]["query"].contains("job=\"coordinator\"}[60s]"), "{:?}", asked[0]);
-        assert_eq!(asked[0]["step"], "10s");
+        assert_eq!(asked.len(), 3, "a metric that the server can't have is not asked for");
+        assert!(asked[1]["query"].contains("job=\"coordinator\"}[60s]"), "{:?}", asked[1]);
+        assert_eq!(asked[1]["step"], "10s");
     }
 
     #[tokio::test]
@@ -277,5 +294,31 @@ mod tests {
         let server = Server::new("http://127.0.0.1:9", "", Access::default()).unwrap();
         assert!(server.ask(&query()).await.unwrap_err().to_string().contains("127.0.0.1:9"));
         assert!(Server::new("ftp://x", "", Access::default()).is_err());
+    }
+
+    #[tokio::test]
+    async fn a_rate_spans_four_scrapes() {
+        let answer = async |form: String| {
+            let values = Vec::from_iter(
+                (form.contains("idelta") || form.contains(&escape("[240s]"))).then_some((60, "60.01")),
+            );
+            axum::Json(
+                serde_json::json!({"status": "success", "data": {"result": [{"metric": {}, "values": values}]}}),
+            )
+        };
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let server =
+            Server::new(&format!("http://{}", listener.local_addr().unwrap()), "", Access::default())
+                .unwrap();
+        tokio::spawn(axum::serve(listener, axum::Router::new().fallback(answer)).into_future());
+        let query = Query::new(
+            vec![&crate::history::metric::WRITES],
+            None,
+            Timestamp::UNIX_EPOCH,
+            Timestamp::constant(60, 0),
+            5,
+        )
+        .unwrap();
+        assert_eq!(server.ask(&query).await.unwrap().len(), 1);
     }
 }

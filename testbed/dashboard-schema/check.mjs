@@ -6,7 +6,7 @@ import { spawnSync } from "node:child_process";
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 
 const here = new URL(".", import.meta.url).pathname;
-const boards = `${here}..`;
+const boards = `${here}../../dashboards`;
 const out = `${here}node_modules/.check`;
 
 const panelcfg = (folder, name) =>
