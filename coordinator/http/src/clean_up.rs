@@ -40,6 +40,12 @@ pub(crate) async fn clean_up(
     let (bytes_before, deleted) =
         blocking(move || (bytes_in(&worker.config.data_dir), delete_files(&worker))).await?;
     steps.extend(deleted);
+    let log = app.config.data_dir.join("raft");
+    let log_bytes = async || {
+        let log = log.clone();
+        blocking(move || bytes_in(&log)).await
+    };
+    let log_before = log_bytes().await?;
     let snapshot = match app.node.disk_obstacle() {
         None => app.node.snapshot_now(SNAPSHOT_LIMIT).await,
         Some(full)
@@ -50,7 +56,13 @@ pub(crate) async fn clean_up(
         Some(obstacle) => Err(obstacle.detail),
     };
     steps.push(match snapshot {
-        Ok(name) => format!("took a snapshot at index {} and purged the log before it", name.index),
+        Ok(name) => {
+            let freed = log_before.saturating_sub(log_bytes().await?);
+            format!(
+                "took a snapshot at index {}; purging the log freed {freed} of its {log_before} bytes",
+                name.index
+            )
+        }
         Err(why) => format!("no snapshot: {why}"),
     });
     operation.says("deleting old history and freeing memory");

@@ -234,7 +234,7 @@ pub(super) fn connect(path: &Path, options: &StoreOptions, ours: bool) -> Result
 fn config(options: &StoreOptions) -> duckdb::Result<Config> {
     let mut config = Config::default()
         .enable_autoload_extension(false)?
-        .max_memory(&format!("{}MB", options.memory_limit_mb))?
+        .max_memory(&format!("{}MiB", options.memory_limit_mb))?
         .threads(i64::from(options.threads.max(1)))?
         // A checkpoint compresses the last row group anew. The default (16 MB) does that three times
         // for every group of our rows, this about once.

@@ -59,8 +59,9 @@ pub fn open_engine(folder: &Path) -> Result<Engine, DataError> {
         dir: folder.to_string_lossy().into_owned(),
         recovery_mode: RecoveryMode::AbsoluteConsistency,
         recovery_threads: 1,
-        target_file_size: ReadableSize::mb(32),
-        purge_threshold: ReadableSize::mb(256),
+        target_file_size: ReadableSize::mb(8),
+        // The engine deletes no file while the log is smaller than this.
+        purge_threshold: ReadableSize::mb(64),
         // Compression costs more CPU here than the bytes are worth.
         batch_compression_threshold: ReadableSize::kb(0),
         // Format 1 without recycled files: records can be checked without the engine.
