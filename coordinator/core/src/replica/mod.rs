@@ -369,8 +369,8 @@ impl<O: OlderEntries> Replica<O> {
             };
             message.commit = message.commit.min(sound).min(self.raw.raft.raft_log.last_index());
         }
-        let may_lead = self.installing.is_none() && !self.is_damaged();
-        if message.get_msg_type() == MessageType::MsgTimeoutNow && !may_lead {
+        let may_lead = || self.installing.is_none() && !self.is_damaged() && !self.would_win_unpersisted();
+        if message.get_msg_type() == MessageType::MsgTimeoutNow && !may_lead() {
             return;
         }
         // No entry has term 0, but Raft finds it beyond a log's end, so that anything would fit there.

@@ -329,4 +329,21 @@ mod tests {
         assert!(!alone.is_released() && alone.standing().role == StateRole::Leader);
         assert_eq!(alone.held(), Some(Held::TooFewVoters));
     }
+
+    #[test]
+    fn a_sole_voter_campaigns_only_once_its_log_is_durable() {
+        let mut alone =
+            replica(config(1), Vec::new(), Recovered { conf_state: voters(&[1]), ..Recovered::default() });
+        alone.campaign();
+        let unwritten = alone.turn().writes;
+        for msg_type in [MessageType::MsgHeartbeat, MessageType::MsgTimeoutNow] {
+            alone.step(Message { msg_type, from: 2, to: 1, term: 5, ..Message::default() });
+        }
+        (0..100).for_each(|_| alone.tick());
+        assert_eq!(alone.standing().role, StateRole::Follower);
+        unwritten.iter().for_each(|write| alone.on_durable(write.number));
+        settle(&mut alone);
+        (0..100).for_each(|_| alone.tick());
+        assert_eq!(alone.standing().role, StateRole::Leader);
+    }
 }

@@ -103,10 +103,18 @@ impl<O: OlderEntries> Replica<O> {
     /// snapshot is being installed.
     pub(super) fn may_campaign(&self) -> bool {
         match self.suspect {
-            _ if self.installing.is_some() => false,
+            _ if self.installing.is_some() || self.would_win_unpersisted() => false,
             None => true,
             Some(s) => s.floor.is_some_and(|floor| !behind(self.raw.store().last(), floor.end)),
         }
+    }
+
+    /// A sole voter wins the moment it campaigns, and raft-rs asserts that a new leader's whole log is durable.
+    pub(super) fn would_win_unpersisted(&self) -> bool {
+        let raft = &self.raw.raft;
+        raft.state != raft::StateRole::Leader
+            && raft.raft_log.persisted < raft.raft_log.last_index()
+            && raft.prs().has_quorum(&[raft.id].into_iter().collect())
     }
 
     /// A replica that may not campaign does not tick, so raft-rs never lets go of its leader. As
