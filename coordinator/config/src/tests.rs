@@ -398,3 +398,11 @@ fn an_env_file_with_quotes_and_windows_line_ends_means_the_same() {
     std::fs::write(folder.path().join("identity.json"), json!({"node_id": "\"n1\""}).to_string()).unwrap();
     assert_eq!(load_env(&variables).unwrap().0.node_id, "\"n1\"");
 }
+
+#[test]
+fn a_short_secret_in_a_file_works_with_a_warning() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "\u{feff}0123456789abcdef\r\n").unwrap();
+    let (_, remarks) = load(with(json!({"enable_auth": true, "jwt_secret_file": file.path()})), &[]).unwrap();
+    assert!(remarks.concat().contains("`jwt_secret_file` has 16 bytes, and RFC 7518"), "{remarks:?}");
+}

@@ -93,7 +93,7 @@ fn fault_of_secret(secret: &str) -> Option<String> {
     }
     (secret.len() < MIN_SECRET_BYTES).then(|| {
         format!(
-            "has {} bytes; must have at least {MIN_SECRET_BYTES}, better {GOOD_SECRET_BYTES}: generate one with `openssl rand -hex 32`",
+            "has {} bytes; must have at least {MIN_SECRET_BYTES}, and a new one {GOOD_SECRET_BYTES}: generate one with `openssl rand -hex 32`",
             secret.len()
         )
     })
@@ -107,7 +107,14 @@ pub fn role_of(user: &AuthUser) -> Role {
         .unwrap_or(Role::Viewer)
 }
 
-/// PURE. Everything that can be said of the config without opening a file.
+fn too_short(secret: &str) -> String {
+    format!(
+        "has {} bytes, and RFC 7518 requires {GOOD_SECRET_BYTES}; it still works, but replace it: `openssl rand -hex 32`",
+        secret.len()
+    )
+}
+
+/// Everything that can be said of the config before its files are needed.
 pub fn check(config: &Config, found: &mut Findings) {
     check_tls(config, found);
     if config.enable_redundancy
@@ -145,14 +152,19 @@ pub fn check(config: &Config, found: &mut Findings) {
         (Some(secret), None) => match fault_of_secret(secret) {
             Some(why) => found.fault("jwt_secret", why),
             None if secret.len() < GOOD_SECRET_BYTES => {
-                found.warn(
-                    "jwt_secret",
-                    format!("has {} bytes; {GOOD_SECRET_BYTES} are recommended", secret.len()),
-                );
+                found.warn("jwt_secret", too_short(secret));
             }
             None => {}
         },
-        (None, Some(_)) => {}
+        (None, Some(file)) => {
+            // A file that is missing may come later, and a pipe can be read only once.
+            if file.is_file()
+                && let Ok(secret) = secret_file("jwt_secret_file", file)
+                && secret.len() < GOOD_SECRET_BYTES
+            {
+                found.warn("jwt_secret_file", too_short(&secret));
+            }
+        }
     }
     check_users(&config.auth_users, found);
 }
