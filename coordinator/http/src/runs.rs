@@ -147,7 +147,23 @@ pub(crate) async fn list(
     let ListQuery { before, state, name, project, .. } = query;
     let filter = RunFilter { before, state, name, project, limit };
     let page = app.node.machine().runs(&filter);
-    Ok(Json(page))
+    Ok(Json(if filter.name.is_some() && page.next.is_none() {
+        with_history(&app, filter, page).await
+    } else {
+        page
+    }))
+}
+
+/// Adds the runs that have left memory. Those in memory are still found while the database is unavailable.
+async fn with_history(app: &App, filter: RunFilter, RunPage { mut runs, .. }: RunPage) -> RunPage {
+    let limit = filter.limit;
+    let stored = app.ask_store(move |store| store.runs(&RunFilter { limit: limit + 1, ..filter })).await;
+    runs.extend(stored.into_iter().flatten().filter(|run| app.node.machine().run(run.run).is_none()));
+    runs.sort_by_key(|run| std::cmp::Reverse(run.run));
+    runs.dedup_by_key(|run| run.run);
+    let next = (runs.len() > limit).then(|| runs[limit - 1].run);
+    runs.truncate(limit);
+    RunPage { runs, next }
 }
 
 pub(crate) async fn show(
@@ -250,6 +266,8 @@ pub struct TestsQuery {
     outcome: Option<OutcomeQuery>,
     /// Any part of the name, in upper or lower case.
     find: Option<String>,
+    /// The whole name.
+    name: Option<String>,
     worker: Option<String>,
     #[serde(default)]
     order: TestOrderQuery,
@@ -273,6 +291,7 @@ pub(crate) async fn tests(
         wanted: query.outcome.map(Wanted::from),
         find: query.find,
         worker: query.worker,
+        name: query.name,
         order: match query.order {
             TestOrderQuery::Listed => TestOrder::Listed,
             TestOrderQuery::Slowest => TestOrder::Slowest,

@@ -9,7 +9,7 @@ use super::{Store, StoreError};
 use api::run::{
     RunRecord, RunTest, RunTestPage, RunWorker, TestHistory, TestHistoryPage, TestOutcome, TestResult,
 };
-use coordinator_core::machine::wall;
+use coordinator_core::machine::{RunFilter, wall};
 use duckdb::{Connection, Row, ToSql};
 use std::collections::BTreeMap;
 
@@ -53,6 +53,8 @@ pub struct TestFilter {
     pub wanted: Option<Wanted>,
     /// Only those with this in their name, in upper or lower case.
     pub find: Option<String>,
+    /// Only the one with exactly this name.
+    pub name: Option<String>,
     /// Only those that this worker ran.
     pub worker: Option<String>,
     /// The order.
@@ -133,6 +135,38 @@ impl Store {
         })
     }
 
+    /// Runs as they were recorded last, the newest first, without their origins.
+    pub fn runs(&self, filter: &RunFilter) -> Result<Vec<RunRecord>, StoreError> {
+        let in_json = |text: &String| {
+            let quoted = serde_json::Value::from(text.as_str()).to_string();
+            quoted[1..quoted.len() - 1].to_owned()
+        };
+        let mut condition = Condition::default();
+        condition.and("run < ?", filter.before);
+        condition.and("project = ?", filter.project.clone());
+        condition.and(
+            r#"contains(lower(regexp_extract(record, '"name":"((?:[^"\\]|\\.)*)"', 1)), lower(?))"#,
+            filter.name.as_ref().map(in_json),
+        );
+        condition.sql.push_str(" GROUP BY run HAVING true");
+        condition.and("arg_max(state, (log_index, place)) = ?", filter.state.map(|state| state.as_str()));
+        let sql = format!(
+            "SELECT record FROM runs WHERE rowid IN (
+                SELECT arg_max(rowid, (log_index, place)) FROM runs WHERE true{} ORDER BY run DESC LIMIT {})
+             ORDER BY run DESC",
+            condition.sql, filter.limit
+        );
+        self.apart(|connection| {
+            let mut statement = connection.prepare(&sql).tried("prepare the search for runs")?;
+            let rows = statement.query_map(condition.values().as_slice(), |row| row.get(0));
+            let texts: Vec<String> = rows.and_then(Iterator::collect).tried("search for runs")?;
+            let mut runs: Vec<RunRecord> =
+                texts.iter().filter_map(|text| serde_json::from_str(text).ok()).collect();
+            runs.iter_mut().for_each(|run| run.spec.origin = None);
+            Ok(runs)
+        })
+    }
+
     /// The number of the last run with this id.
     pub fn run_of_id(&self, run_id: &str) -> Result<Option<u64>, StoreError> {
         self.ask(|connection| {
@@ -148,6 +182,7 @@ impl Store {
             condition.values.push(Box::new(filter.run));
         }
         condition.and(FINDS, filter.find.clone());
+        condition.and("t.test = ?", filter.name.clone());
         condition.and("t.worker_id = ?", filter.worker.clone());
         condition.sql.push_str(match filter.wanted {
             None => "",

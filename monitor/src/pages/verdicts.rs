@@ -73,9 +73,24 @@ impl TestQuery {
         format!("/api/runs/{run}/tests{}", query(&fields))
     }
 
+    /// Where to look next if it is not on that page. Nodes of earlier releases know only [`TestQuery::path_in`].
+    pub fn path_after(&self, run: u64, page: &RunTestPage) -> Option<String> {
+        let next = page.next.filter(|_| self.pick(page).is_none())?;
+        Some(match self.key.is_empty() {
+            true => format!("/api/runs/{run}/tests{}", query(&[("name", &self.name), LOCAL])),
+            false => format!("{}&after={next}", self.path_in(run)),
+        })
+    }
+
     /// Where a coordinator says what the last runs say of it.
     pub fn path_of_history(&self, project: &str) -> String {
-        let fields = [("find", self.name.as_str()), ("project", project), ("limit", CANDIDATES), LOCAL];
+        let fields = [
+            ("find", self.name.as_str()),
+            ("project", project),
+            ("order", "name"),
+            ("limit", CANDIDATES),
+            LOCAL,
+        ];
         format!("/api/tests/history{}", query(&fields))
     }
 

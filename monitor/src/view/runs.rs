@@ -167,7 +167,7 @@ async fn test_page(
 ) -> Response {
     let seen = or_answer!(seen(&shared));
     let run = or_answer!(record(&shared, &seen, &number).await);
-    let asked = shared.asker.ask_any::<RunTestPage>(&seen, &wanted.path_in(run.run), LIST_BYTES).await;
+    let asked = page_with(&shared, &seen, run.run, &wanted).await;
     let tests = or_answer!(found(&shared, asked, &format!("the tests of run {}", run.run)));
     let Some(test) = wanted.pick(&tests) else {
         let text = format!("Run {} has no verdict of {}.", run.run, shorten(&wanted.name, 200));
@@ -186,14 +186,25 @@ async fn test_page(
     page(StatusCode::OK, &verdicts::test_page(&seen, &run, test, &around))
 }
 
+/// The page of a run's tests that has this one, if any has.
+async fn page_with(shared: &Shared, seen: &Seen, run: u64, wanted: &TestQuery) -> Asked<RunTestPage> {
+    const MAX_PAGES: usize = 50;
+    let mut asked = shared.asker.ask_any(seen, &wanted.path_in(run), LIST_BYTES).await;
+    for _ in 1..MAX_PAGES {
+        let Some(path) = asked.value().and_then(|page| wanted.path_after(run, page)) else { break };
+        asked = shared.asker.ask_any(seen, &path, LIST_BYTES).await;
+    }
+    asked
+}
+
 /// How a test ended in the runs of that name before `run`.
 async fn past(shared: &Shared, seen: &Seen, run: &RunRecord, wanted: &TestQuery) -> Vec<RunTest> {
     let asked = shared.asker.ask_any::<RunPage>(seen, &run::path_of_former(run), LIST_BYTES).await;
     let former = asked.value().map_or(&[][..], |page| &page.runs);
     let verdict = |former: &RunRecord| {
-        let path = wanted.path_in(former.run);
+        let run = former.run;
         async move {
-            let asked = shared.asker.ask_any::<RunTestPage>(seen, &path, LIST_BYTES).await;
+            let asked = page_with(shared, seen, run, wanted).await;
             asked.value().and_then(|page| wanted.pick(page)).cloned()
         }
     };

@@ -72,6 +72,9 @@ async fn a_run_counts_its_tests_and_shows_each() {
     );
     let tests = live.get("/api/runs/1/tests?outcome=flaky").await.body;
     assert_eq!((&tests["total"], &tests["tests"][0]["test"]), (&json!(1), &json!("b")), "{tests}");
+    for (name, total) in [("b", 1), ("B", 0)] {
+        assert_eq!(live.get(&format!("/api/runs/1/tests?name={name}")).await.body["total"], total);
+    }
     assert_eq!(live.get("/api/tests?find=B").await.body["tests"][0]["run"], 1);
     let history = live.get("/api/tests/history?project=shop&order=name&limit=200000").await.body;
     assert_eq!((&history["total"], &history["tests"][1]["flaky"]), (&json!(3), &json!(1)), "{history}");
@@ -204,5 +207,27 @@ async fn a_result_that_is_no_entry_of_the_log_is_refused_and_the_batch_goes_on()
     let fits = verdicts("w", token, &[("a", "failed")]);
     assert_eq!(live.post("/api/tasks/b/result", fits).await.status, 200);
     assert_eq!(live.get("/api/runs/1").await.body["outcomes"]["failed"], 1);
+    live.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_run_that_has_left_memory_is_found_by_name() {
+    let live = Live::leading().await;
+    assert_eq!(live.post("/api/settings", json!({"finished_runs": 1})).await.status, 200);
+    for n in 1..=4 {
+        start(&live, &format!("r{n}"), json!({"name": format!("Nightly \"{n}\"")})).await;
+        live.act(&format!("/api/runs/{n}/end")).await;
+    }
+    assert_eq!(live.get("/api/runs/1").await.body["state"], "finished");
+    let found = async |query: &str| {
+        let page = live.get(&format!("/api/runs?{query}")).await.body;
+        json!([Vec::from_iter(page["runs"].as_array().unwrap().iter().map(|run| &run["run"])), page["next"]])
+    };
+    assert_eq!(found("name=nightly%20%222&state=finished").await, json!([[2], null]));
+    assert_eq!(found("name=night&limit=2").await, json!([[4, 3], 3]));
+    assert_eq!(found("name=night&before=3").await, json!([[2, 1], null]));
+    for nothing in ["name=shop", "name=night&state=running"] {
+        assert_eq!(found(nothing).await, json!([[], null]));
+    }
     live.end().await;
 }
