@@ -354,7 +354,7 @@ impl ClusterSnapshot {
             links,
             places: places::Places::default(),
         };
-        snapshot.service = service::judge(&snapshot, memory.service);
+        snapshot.service = service::judge(&snapshot, memory);
         (snapshot.verdict, snapshot.severity) = verdict::judge(&snapshot, &[]);
         snapshot.advice = verdict::advice(&snapshot);
         snapshot

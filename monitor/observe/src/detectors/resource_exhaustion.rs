@@ -12,6 +12,8 @@ use api::service::Reason;
 const CPU_HOLD_SECONDS: f64 = 3.0;
 /// A starved node misses rounds. Its last report stands in for this long.
 const CPU_MEMORY_SECONDS: f64 = 15.0;
+/// Whether a restart has freed memory shows only once the new process has loaded its state.
+const RESTART_SECONDS: f64 = 5.0;
 
 type Shortage = Option<(Cause, Severity, String)>;
 type Gauge = fn(&NodeView, &Limits) -> Shortage;
@@ -21,7 +23,7 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
     let low = limits.low_water();
     let gauges: [(Gauge, f64, f64); 5] = [
         (disk, 0.0, 0.0),
-        (memory, 0.0, 0.0),
+        (memory, 0.0, RESTART_SECONDS),
         (descriptors, 0.0, 0.0),
         (connections, 0.0, 0.0),
         (cpu, CPU_HOLD_SECONDS, CPU_MEMORY_SECONDS),
@@ -31,7 +33,10 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
         for (gauge, hold_seconds, memory_seconds) in gauges {
             let read = |at: &ClusterSnapshot, limits: &Limits| {
                 let mut views = window.recent(at, memory_seconds).filter_map(|s| s.node(name));
-                gauge(views.find(|node| !node.is_unresponsive())?, limits)
+                let is_settled = |node: &NodeView| {
+                    node.report.as_ref().is_some_and(|r| r.status.uptime_seconds >= RESTART_SECONDS / 2.0)
+                };
+                gauge(views.find(|node| is_settled(node) || gauge(node, limits).is_some())?, limits)
             };
             let held = window.latched(
                 now,
@@ -132,10 +137,13 @@ fn cpu(node: &NodeView, limits: &Limits) -> Shortage {
 
 /// The limit is a setting of the cluster, so no node is to blame.
 fn task_limit(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Option<Finding> {
-    let read = |s: &ClusterSnapshot| {
-        reported(s.acting_leader()?.0, Reason::TaskLimit, Cause::TaskLimit, Severity::Critical)
-    };
-    let held = window.held(now, |s| read(s).is_some());
-    let (cause, severity, text) = read(now).filter(|_| held.at_least(limits.confirmations, 0.0))?;
-    Some(Finding::new(cause, severity, held, Vec::new(), vec![text]))
+    let held = window.held(now, |s| s.task_limit().is_some());
+    let limit = now.task_limit().filter(|_| held.at_least(limits.confirmations, 0.0))?;
+    Some(Finding::new(
+        Cause::TaskLimit,
+        Severity::Critical,
+        held,
+        Vec::new(),
+        vec![shorten(&limit.detail, 300)],
+    ))
 }

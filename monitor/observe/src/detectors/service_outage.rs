@@ -20,6 +20,7 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
     // A cluster that is starting gets longer, and one whose voters have just come back gets a moment.
     let has_served = window.recent(now, RETURN_SECONDS).any(|s| s.leader.is_some());
     let is_recovering = window.recent(now, HOLD_SECONDS).any(|then| has_improved(then, now))
+        || !has_obstacle(now) && window.recent(now, HOLD_SECONDS / 4.0).any(has_obstacle)
         || !now.quorum.is_met() && now.nodes.iter().any(|node| node.starting_since.is_some());
     let seconds = if has_served { HOLD_SECONDS } else { RETURN_SECONDS };
     if held.at_least(limits.confirmations, seconds) && !is_recovering && !now.quorum.voters.is_empty() {
@@ -47,6 +48,13 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
         })
     };
     now.nodes.iter().filter_map(of_node).collect()
+}
+
+/// Submissions count as failing until the first one succeeds, which is a moment after their obstacle has gone.
+fn has_obstacle(at: &ClusterSnapshot) -> bool {
+    at.acting_leader()
+        .and_then(|(leader, _)| leader.service.as_ref())
+        .is_some_and(|service| service.refuses.is_some())
 }
 
 /// Whether a voter has come back since `then`, or one that the quorum lacked is on its way.

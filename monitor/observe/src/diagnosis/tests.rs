@@ -187,6 +187,9 @@ fn an_election_is_an_outage_only_once_it_outlasts_the_patience_of_the_nodes() {
         for n in 1..=3 {
             let status = &mut a.report(n).status;
             (status.role, status.current_leader) = (api::cluster::Role::Candidate, None);
+            status.commit_index = 1;
+            // A request that was on its way to the old leader.
+            a.service(n).failing_ms = 1;
         }
     };
     let mut scene = Scene::new(3);
@@ -252,6 +255,7 @@ fn a_majority_that_is_starting_again_is_no_unknown_cause() {
     scene.calm(2).rounds(15, |a| _ = a.kill(1).kill(3));
     let mut has_unknown_cause = |rounds| {
         let (_, findings) = scene.rounds(rounds, |a| {
+            a.service(2).failing_ms = 15_000;
             [1, 3].into_iter().for_each(|n| a.report(n).status.role = api::cluster::Role::Uninitialised)
         });
         findings.iter().any(|finding| finding.cause == Unknown)
@@ -279,4 +283,25 @@ fn expired_certificates_are_one_incident_however_many_nodes_have_them() {
 fn a_node_without_its_metrics_port_is_shown_and_wakes_nobody() {
     let (_, incidents) = after(|a| a.report(1).status.warnings.push(api::service::NO_METRICS.into()));
     assert_eq!((summaries(&incidents), incidents[0].needs_operator), (vec!["no metrics on node-1"], false));
+}
+
+#[test]
+fn a_memory_incident_outlasts_a_restart_and_leaves_no_unknown_cause_behind() {
+    let causes =
+        |(_, findings): (_, Vec<Finding>)| Vec::from_iter(findings.iter().map(|finding| finding.cause));
+    let mut scene = Scene::new(3);
+    scene.calm(2).rounds(3, |a| a.service(3).refuses = obstacle(Reason::Memory));
+    assert_eq!(causes(scene.round(|a| _ = a.kill(3))), [Memory]);
+    assert_eq!(causes(scene.round(|a| a.report(3).status.uptime_seconds = 0.5)), [Memory]);
+    scene.rounds(15, |a| a.service(2).refuses = obstacle(Reason::Memory));
+    assert_eq!(causes(scene.round(|a| a.service(2).failing_ms = 15_000)), []);
+}
+
+#[test]
+fn a_task_limit_outlasts_a_change_of_leaders() {
+    let (snapshot, incidents) = after(|a| {
+        (a.service(1).refuses, a.service(1).failing_ms) = (obstacle(Reason::TaskLimit), 5_000);
+        a.service(2).failing_ms = 1;
+    });
+    assert_eq!((summaries(&incidents), snapshot.service.is_out()), (vec!["task limit"], true));
 }

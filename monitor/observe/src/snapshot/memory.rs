@@ -44,6 +44,9 @@ pub struct Memory {
     /// What clients experienced in the last round.
     #[serde(default)]
     pub(super) service: super::ServiceState,
+    /// The commit index then.
+    #[serde(default)]
+    pub(super) highest_commit: u64,
 }
 
 /// So many rounds without an answer are no cut network: that takes a connection in the first round at most.
@@ -114,6 +117,7 @@ impl Memory {
         self.nodes.retain(|address, _| snapshot.nodes.iter().any(|n| n.address == *address));
         self.began_at.get_or_insert(snapshot.at);
         self.service = snapshot.service.state;
+        self.highest_commit = snapshot.highest_commit;
         self.non_members.clone_from(&snapshot.non_members);
         self.heard = snapshot.reporting().next().is_some();
         if let Some(leader) = &snapshot.leader {

@@ -2,10 +2,10 @@
 //!
 //! No detector has a say in this, so an outage shows even if nothing knows its cause.
 
-use super::{ClusterSnapshot, NodeState, NodeView, reporting};
+use super::{ClusterSnapshot, Memory, NodeState, NodeView, reporting};
 use crate::report::shorten;
 use api::cluster::{HealthStatus, Report, Role};
-use api::service::{Reason, Service};
+use api::service::{Obstacle, Reason, Service};
 use serde::{Deserialize, Serialize};
 
 /// Writes that wait or fail for this long are an outage.
@@ -82,12 +82,9 @@ impl ServiceHealth {
     }
 }
 
-pub(super) fn judge(snapshot: &ClusterSnapshot, before: ServiceState) -> ServiceHealth {
+pub(super) fn judge(snapshot: &ClusterSnapshot, memory: &Memory) -> ServiceHealth {
     let Some((leader, report)) = snapshot.acting_leader() else {
-        return if before.accepts_tasks()
-            && is_brief_election(snapshot)
-            && snapshot.reporting().any(|(_, report)| report.status.current_leader.is_none())
-        {
+        return if is_brief_election(snapshot, memory) {
             serving(snapshot)
         } else {
             without_leader(snapshot)
@@ -114,15 +111,31 @@ fn serving(snapshot: &ClusterSnapshot) -> ServiceHealth {
 }
 
 /// Nodes hold a request while they elect a leader, so an election that has just begun fails no client.
-fn is_brief_election(snapshot: &ClusterSnapshot) -> bool {
+fn is_brief_election(snapshot: &ClusterSnapshot, memory: &Memory) -> bool {
     let only_waits = |service: &Service| {
-        service.failing_ms == 0
+        service.failing_ms < OUTAGE_MS
             && service.refuses.as_ref().is_none_or(|obstacle| obstacle.reason == Reason::NoLeader)
     };
-    let quorum = &snapshot.quorum;
-    snapshot.leaderless_seconds.is_some_and(|seconds| seconds * 1e3 < OUTAGE_MS as f64)
-        && quorum.copies.len() >= quorum.majority.max(1)
-        && quorum.copies.iter().filter_map(|voter| snapshot.service_of(voter)).all(only_waits)
+    // Two rounds in a row may each catch an election, with a leader in between.
+    let limit_ms = if snapshot.highest_commit > memory.highest_commit { 3 * OUTAGE_MS } else { OUTAGE_MS };
+    let voters = || {
+        snapshot
+            .quorum
+            .reporting
+            .iter()
+            .filter_map(|voter| snapshot.node(voter))
+            .filter(|node| node.persists())
+    };
+    memory.service.accepts_tasks()
+        && snapshot.leaderless_seconds.is_some_and(|seconds| seconds * 1e3 < limit_ms as f64)
+        && voters().count() >= snapshot.quorum.majority.max(1)
+        && voters().filter_map(|node| node.service.as_ref()).all(only_waits)
+        && !snapshot.reporting().all(|(_, report)| follows_unseen_leader(snapshot, report))
+}
+
+fn follows_unseen_leader(snapshot: &ClusterSnapshot, report: &Report) -> bool {
+    let leader = report.status.current_leader.as_deref();
+    leader.is_some_and(|leader| snapshot.report_of(leader).is_none() && hears(report, leader))
 }
 
 fn without_leader(snapshot: &ClusterSnapshot) -> ServiceHealth {
@@ -133,11 +146,7 @@ fn without_leader(snapshot: &ClusterSnapshot) -> ServiceHealth {
             false => ServiceHealth::of(ServiceState::Unknown),
         };
     }
-    let follows = |report: &Report| {
-        let leader = report.status.current_leader.as_deref();
-        leader.is_some_and(|leader| snapshot.report_of(leader).is_none() && hears(report, leader))
-    };
-    if snapshot.reporting().any(|(_, report)| follows(report)) {
+    if snapshot.reporting().any(|(_, report)| follows_unseen_leader(snapshot, report)) {
         let fails =
             snapshot.nodes.iter().filter_map(|n| n.service.as_ref()).any(|s| s.failing_ms >= OUTAGE_MS);
         return match fails
@@ -165,7 +174,7 @@ fn refusal(snapshot: &ClusterSnapshot, leader: &NodeView, report: &Report) -> Op
     // A client that is turned away asks another node, which forwards on a connection that it has kept.
     let has_other_door =
         snapshot.nodes.iter().any(|node| node.takes_part() && node.obstacle(Reason::Connections).is_none());
-    if let Some(obstacle) = &service.refuses
+    if let Some(obstacle) = service.refuses.as_ref().or_else(|| snapshot.task_limit())
         && !(obstacle.reason == Reason::Connections && has_other_door && service.failing_ms < OUTAGE_MS)
     {
         return Some(match obstacle.reason {
@@ -181,6 +190,22 @@ fn refusal(snapshot: &ClusterSnapshot, leader: &NodeView, report: &Report) -> Op
         return Some("leads, but commits nothing".into());
     }
     (service.failing_ms >= OUTAGE_MS).then(|| "fails every submission".into())
+}
+
+impl ClusterSnapshot {
+    /// The limit of the cluster at which tasks are refused. It outlasts a change of leaders, though the new one needs
+    /// a moment to find that out.
+    pub(crate) fn task_limit(&self) -> Option<&Obstacle> {
+        let refusing = self
+            .nodes
+            .iter()
+            .filter(|node| node.service.as_ref().is_some_and(|service| service.failing_ms > 0));
+        self.acting_leader()
+            .map(|(node, _)| node)
+            .into_iter()
+            .chain(refusing)
+            .find_map(|node| node.obstacle(Reason::TaskLimit))
+    }
 }
 
 pub(super) fn fails_check(report: &Report, name: &str) -> bool {
