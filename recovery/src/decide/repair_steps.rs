@@ -166,7 +166,8 @@ fn emptied(node: &str, look: &Observation) -> Remedy {
 fn database(node: &str, input: &PlanInput<'_>) -> Remedy {
     let Some(report) = input.look.report_of(node) else { return operator(format!("{node} gives no report")) };
     let given_up = report.db.details.get("mending_given_up").and_then(serde_json::Value::as_bool);
-    let is_proven = report.db.details.get("integrity").is_some_and(|check| check["sound"] == false);
+    let is_proven = report.db.details.get("integrity").is_some_and(|check| check["sound"] == false)
+        || report.db.details.get("needs_rebuild").is_some_and(|needs| needs == true);
     let grace_ms = if is_proven { PROVEN_DAMAGE_GRACE_MS } else { SELF_REPAIR_GRACE_MS };
     if given_up != Some(true) && input.age_ms < grace_ms && input.taken.is_empty() {
         return Remedy::Wait("the node rebuilds its database by itself".into());
