@@ -12,6 +12,7 @@
 //! (test suites beside the runners that people have).
 
 pub mod etcd;
+pub mod fleet;
 pub mod gaps;
 pub mod grpc;
 pub mod http_limit;
@@ -66,6 +67,8 @@ pub enum Case {
     Gaps,
     /// Memory, restart and snapshot with many tasks
     Mass,
+    /// The cost of reports and metrics with 1,000 and 10,000 workers, and unplaceable tasks
+    Fleet,
     /// Writes without metrics, with them, and with traces
     Signals,
     /// Processor time and memory of a cluster that has nothing to do
@@ -197,6 +200,9 @@ async fn measure(arguments: &Arguments) -> Result<Report, Error> {
     }
     if arguments.wants(Case::Signals) {
         signals::measure(arguments, &mut findings).await?;
+    }
+    if arguments.wants(Case::Fleet) {
+        fleet::measure(arguments, &mut findings).await?;
     }
     if arguments.wants(Case::Mass) {
         mass::measure(arguments, &mut findings).await?;
