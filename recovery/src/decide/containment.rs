@@ -57,17 +57,23 @@ pub(super) fn partition(incident: &Incident, input: &PlanInput<'_>) -> Remedy {
     let Some(leader) = look.leader() else { return Remedy::contain(steps) };
     let better = best_voter(look, leader).filter(|best| links(look, best) > links(look, leader));
     steps.extend(better.map(|to| Step::new(Action::TransferLeadership, &to)));
+    steps.extend(replacement(incident, input));
+    Remedy::contain(steps)
+}
+
+/// The step that gives the place of a voter that nobody hears to a spare, once.
+pub(super) fn replacement(incident: &Incident, input: &PlanInput<'_>) -> Option<Step> {
+    let (look, [node]) = (input.look, &incident.nodes[..]) else { return None };
     let is_ready = |spare: &&String| {
         let follows = look.report_of(spare).is_some_and(|report| report.status.role == Role::Learner);
         follows && look.healthy().contains(spare) && !look.cluster.is_voter(spare)
     };
-    if let ([node], Some(spare)) = (&incident.nodes[..], input.spares.iter().find(is_ready))
+    let spare = input.spares.iter().find(is_ready)?;
+    let step = Step { others: vec![spare.clone()], ..Step::new(Action::ReplaceMember, node) };
+    let is_lost = look.leader().is_some()
         && look.cluster.is_voter(node)
-        && look.cluster.heard_by(node).next().is_none()
-    {
-        steps.push(Step { others: vec![spare.clone()], ..Step::new(Action::ReplaceMember, node) });
-    }
-    Remedy::contain(steps)
+        && look.cluster.heard_by(node).next().is_none();
+    (is_lost && !super::plan::is_spent(&step, input)).then_some(step)
 }
 
 pub(super) fn elections(incident: &Incident, look: &Observation) -> Remedy {

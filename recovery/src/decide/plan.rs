@@ -120,7 +120,7 @@ pub fn plan(id: &str, incident: &Incident, input: PlanInput<'_>, generation: u64
 
 /// A step is not taken twice for one fault. One that was interrupted gets another chance.
 /// A containment is renewed when it expires or is lost.
-fn is_spent(step: &Step, input: &PlanInput<'_>) -> bool {
+pub(super) fn is_spent(step: &Step, input: &PlanInput<'_>) -> bool {
     let same = |past: &&PastStep| past.step.action == step.action && past.step.node == step.node;
     let interrupted = |past: &&PastStep| matches!(past.outcome, None | Some(Outcome::Interrupted));
     let past: Vec<&PastStep> = input.taken.iter().filter(same).collect();

@@ -260,7 +260,7 @@ pub fn backoff_ms(cooldown_ms: u64, failures: u32) -> u64 {
     }
 }
 
-/// OperatorRequest every gate in order.
+/// Asks every gate in order.
 pub fn judge(plan: &Plan, policy: &Policy, now: &Circumstances<'_>) -> Verdict {
     let rule = policy.rule(plan.incident.kind);
     let deny = |gate, why: String| Verdict::Deny { gate, why };
@@ -339,6 +339,10 @@ fn circumstances(step: &Step, now: &Circumstances<'_>) -> Option<(Gate, String)>
 
 /// Cooldown and budget.
 fn attempts(step: &Step, policy: &Policy, rule: &Rule, now: &Circumstances<'_>) -> Option<Verdict> {
+    // These two follow when the attempts are spent.
+    if matches!(step.action, Action::ReplaceMember | Action::Release) {
+        return None;
+    }
     let history = now.history;
     let starts = history.starts_since(now.now_ms.saturating_sub(START_WINDOW_MS));
     let (most, what) = match step.action {

@@ -96,6 +96,11 @@ pub fn remedy(id: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
             "cluster replaced: {known} is gone and {found} stands in its place; nothing is started or repaired; if the data of {known} still exists (a disk that is not mounted, a moved folder), stop the nodes, put it back and start them, otherwise restore a backup; to keep {found}: holdfast repair ack {id}"
         ));
     }
+    if let Some(step) =
+        containment::replacement(incident, input).filter(|step| stays_down(&step.node, incident, input))
+    {
+        return Remedy::repair(vec![step]);
+    }
     match (incident.cause, incident.nodes.first()) {
         _ if incident.proof == Proof::Over => {
             Remedy::contain(Vec::from_iter(containment::release(input.taken, look)))
@@ -121,6 +126,17 @@ pub fn remedy(id: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
         (StaleLeader | TwoLeaders | TwoClusters, _) => split_brain(incident, look),
         _ => Remedy::repair(Vec::new()),
     }
+}
+
+/// Whether a dead or hung node is beyond a restart. One that was stopped on purpose is expected back.
+fn stays_down(node: &str, incident: &Incident, input: &PlanInput<'_>) -> bool {
+    let is_startable = input.look.nodes.get(node).is_some_and(|view| view.startable)
+        && matches!(incident.proof, Proof::Dead | Proof::Emptied | Proof::Finding);
+    let was_stopped =
+        input.was_stopped || input.look.cluster.node(node).is_some_and(|view| view.stopped_at.is_some());
+    matches!(incident.cause, Crashed | CrashLoop | Hung)
+        && !was_stopped
+        && (!is_startable || !input.taken.is_empty())
 }
 
 fn crash(node: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {

@@ -1,6 +1,6 @@
 //! Partitions, slow and full nodes, elections, strays and hung majorities: what is done, and what never is.
 
-use crate::sample::{dead, found, look, look_with, reporting, silent, well, well_in};
+use crate::sample::{dead, found, look, look_with, reporting, silent, stopped, well, well_in};
 use crate::simulated::Daemon;
 use api::cluster::{HealthStatus, Report, Role};
 use api::service::{Containment, MAX_CONTAINMENT_MS};
@@ -79,6 +79,11 @@ fn a_slow_node_is_contained_then_reported_and_released_when_it_is_fast_again() {
         watch(&mut daemon, 102..104, &look(0, all_well()));
         assert_eq!(daemon.steps, ["keep leadership and reads away from n2", "end the containment of n2"]);
         assert!(daemon.history.open.is_empty());
+        watch(&mut daemon, 104..106, &with(cause, &["n2"], look(0, all_well())));
+        watch(&mut daemon, 106..160, &contained());
+        assert_eq!(daemon.steps.len(), 3, "a cause that came back stays contained for a minute");
+        watch(&mut daemon, 160..166, &contained());
+        assert_eq!(daemon.steps[3], "end the containment of n2");
     }
 }
 
@@ -160,4 +165,28 @@ fn a_removed_node_is_not_started_even_by_a_new_daemon_after_a_power_loss() {
     let mut daemon = daemon.restarted();
     watch(&mut daemon, 10..12, &look(0, [dead(), dead(), dead()]));
     assert_eq!(daemon.steps, ["start the process of n1", "start the process of n2"]);
+}
+
+#[test]
+fn a_spare_replaces_a_dead_voter_that_no_restart_brings_back_but_no_stopped_one() {
+    let unstartable = |mut view: NodeView| {
+        view.startable = false;
+        view
+    };
+    for (node, replacements) in [(unstartable(dead()), 1), (dead(), 1), (stopped(0), 0)] {
+        let learner = reporting("n4", |r| {
+            cut_from("n2")(r);
+            r.status.role = Role::Learner;
+        });
+        let nodes = [reporting("n1", cut_from("n2")), node, reporting("n3", cut_from("n2")), learner];
+        let mut daemon = Daemon::repairing();
+        (daemon.policy.spares, daemon.policy.dead_node_ms) = (vec!["n4".into()], 100_000);
+        watch(&mut daemon, 1..200, &look_with(0, nodes, |_, _| {}));
+        assert_eq!(
+            daemon.steps.iter().filter(|step| step.contains("spare")).count(),
+            replacements,
+            "{:?}",
+            daemon.steps
+        );
+    }
 }
