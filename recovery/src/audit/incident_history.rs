@@ -7,7 +7,7 @@
 use crate::audit::record::{Outcome, Phase, Record};
 use crate::decide::plan::PastStep;
 use crate::decide::policy::Gate;
-use crate::decide::step::Restart;
+use crate::decide::step::{Action, Restart};
 use api::service::RepairPause;
 use monitor_observe::{Cause, FaultKind};
 use serde::{Deserialize, Serialize};
@@ -226,7 +226,9 @@ impl IncidentHistory {
                 if record.on == Some(true) {
                     // What was tried may be tried again.
                     for open in self.open.values_mut().filter(|open| open.key() == key) {
-                        (open.taken, open.said, open.asks) = (Vec::new(), None, None);
+                        // A containment must still be undone.
+                        open.taken.retain(|past| past.step.action.is_containment());
+                        (open.said, open.asks) = (None, None);
                     }
                 }
             }
@@ -244,7 +246,9 @@ impl IncidentHistory {
         }
         self.last_action_ms = at_ms;
         let fault = self.faults.entry(key).or_default();
-        fault.starts_ms.push(at_ms);
+        if record.step.as_ref().is_none_or(|step| step.action != Action::Release) {
+            fault.starts_ms.push(at_ms);
+        }
         if record.step.as_ref().is_some_and(|step| step.restart == Some(Restart::Orderly)) {
             fault.orderly_restart_ms = Some(at_ms);
         }

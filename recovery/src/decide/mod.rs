@@ -20,7 +20,7 @@ pub mod timing;
 pub mod verify;
 
 use crate::act::lease::Lease;
-use crate::audit::incident_history::{IncidentHistory, OpenIncident, said};
+use crate::audit::incident_history::{IncidentHistory, OpenIncident, START_WINDOW_MS, said};
 use crate::audit::record::{DAEMON, Outcome, Phase, Record};
 use crate::decide::disputed_nodes::DisputedNodes;
 use crate::decide::plan::{Next, Plan, PlanInput, plan};
@@ -390,18 +390,7 @@ impl Tracker {
         let rule = round.policy.rule(incident.kind);
         let age_ms = round.now_ms().saturating_sub(tracked.first_ms);
         let open = round.history.open.get(&tracked.id);
-        let (taken, was_stopped) = open.map_or((&[][..], false), |open| (&open.taken, open.was_stopped));
-        let spares = if age_ms >= round.policy.dead_node_ms { &round.policy.spares[..] } else { &[] };
-        let may_restart = self.may_restart(round, incident, incidents);
-        let input = PlanInput {
-            spares,
-            may_restart,
-            look: round.look,
-            taken,
-            was_stopped,
-            age_ms,
-            backup: round.policy.backup,
-        };
+        let input = self.plan_input(round, incident, incidents, &tracked);
         let plan = plan(&tracked.id, incident, input, round.generation);
         let verdict = match &plan.next {
             Next::Operator(why) if matches!(incident.proof, Proof::Stopped { .. }) => {
@@ -442,7 +431,7 @@ impl Tracker {
                     if incident.proof == Proof::Dead
                         || incident.cause == Cause::Hung
                         || asks
-                        || !taken.is_empty()
+                        || !input.taken.is_empty()
                     {
                         decision.pace = decision.pace.max(Pace::Confirming);
                     }
@@ -453,6 +442,29 @@ impl Tracker {
                     decision.records.push(record);
                 }
             }
+        }
+    }
+
+    fn plan_input<'a>(
+        &self,
+        round: &Round<'a>,
+        incident: &Incident,
+        incidents: &[Incident],
+        tracked: &TrackedIncident,
+    ) -> PlanInput<'a> {
+        let (open, age_ms) =
+            (round.history.open.get(&tracked.id), round.now_ms().saturating_sub(tracked.first_ms));
+        let attempts = round.history.fault(&incident.key());
+        let lately = attempts.starts_since(tracked.first_ms.saturating_sub(START_WINDOW_MS));
+        PlanInput {
+            look: round.look,
+            taken: open.map_or(&[], |open| &open.taken),
+            was_stopped: open.is_some_and(|open| open.was_stopped),
+            age_ms,
+            backup: round.policy.backup,
+            may_restart: self.may_restart(round, incident, incidents),
+            spares: if age_ms >= round.policy.dead_node_ms { &round.policy.spares } else { &[] },
+            earlier_steps: (lately - attempts.starts_since(tracked.first_ms)) as u64,
         }
     }
 

@@ -61,6 +61,8 @@ pub struct PlanInput<'a> {
     pub may_restart: bool,
     /// Nodes that may replace a voter now: the configured spares, once the incident is older than `dead_node_seconds`.
     pub spares: &'a [String],
+    /// Steps that earlier incidents of this kind and these nodes took within the last ten minutes.
+    pub earlier_steps: u64,
 }
 
 /// What would be done about a fault.

@@ -34,6 +34,8 @@ const PROVEN_DAMAGE_GRACE_MS: u64 = 1_800;
 const RELEASE_GRACE_MS: u64 = 15_000;
 /// How long a node that lost the end of its log may take to catch up with a leader.
 const CATCH_UP_GRACE_MS: u64 = 600_000;
+/// A containment hides its own cause. Each time that the cause came back, the next one is kept this much longer.
+const RELAPSE_HOLD_MS: u64 = 60_000;
 /// Operations that move data, and take as long as there is much of it.
 const LONG_OPERATIONS: [&str; 10] = [
     "backup",
@@ -103,7 +105,8 @@ pub fn remedy(id: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
     }
     match (incident.cause, incident.nodes.first()) {
         _ if incident.proof == Proof::Over => {
-            Remedy::contain(Vec::from_iter(containment::release(input.taken, look)))
+            let is_due = input.age_ms >= input.earlier_steps.min(4) * RELAPSE_HOLD_MS;
+            Remedy::contain(Vec::from_iter(containment::release(input.taken, look).filter(|_| is_due)))
         }
         (Crashed | CrashLoop | Stopped, Some(node)) => crash(node, incident, input),
         (DatabaseDamaged, Some(node)) => database(node, input),

@@ -150,6 +150,7 @@ pub fn case(look: &Observation) -> PlanInput<'_> {
         backup: true,
         may_restart: false,
         spares: &[],
+        earlier_steps: 0,
     }
 }
 
