@@ -363,9 +363,7 @@ impl Driver {
             published.service = look.cluster.service.clone();
             published.last_round_at = Some(self.clock.now());
             published.generation = generation;
-            published.nodes_reporting = look.reports().count();
-            let voters = look.reports().flat_map(|(_, report)| &report.status.voters);
-            published.unwatched = voters.filter(|voter| !look.nodes.contains_key(*voter)).cloned().collect();
+            published.show_nodes(&look);
             published.blind = decision.blind;
         }
         let halted = self.shared.published.read().halted.is_some();

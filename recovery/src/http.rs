@@ -297,6 +297,7 @@ async fn health(State(api): State<Api>) -> Response {
         "generation": published.generation,
         "nodes": published.nodes,
         "nodes_reporting": published.nodes_reporting,
+        "nodes_startable": published.nodes_startable,
         "unwatched": published.unwatched,
         "non_members": published.non_members,
         "service": published.service,

@@ -5,6 +5,7 @@ use crate::audit::record::Record;
 use crate::decide::PlanView;
 use crate::decide::policy::Gate;
 use crate::metrics::Metrics;
+use crate::observe::observation::Observation;
 use api::name::one_line;
 use api::service::{CheckIn, CheckedIn, IncidentNote, MAX_NOTE_CHARS, MAX_NOTES, RepairPause};
 use jiff::Timestamp;
@@ -34,6 +35,8 @@ pub struct Published {
     pub generation: u64,
     /// Nodes that gave a report in the last round.
     pub nodes_reporting: usize,
+    /// Nodes whose process this daemon can start; none before the first round.
+    pub nodes_startable: Option<usize>,
     /// Nodes that are configured.
     pub nodes: usize,
     /// Voters that are not: nobody repairs them.
@@ -97,6 +100,14 @@ impl Published {
                 plan.why.push_str(&format!(". Once that is fixed: `{command}`"));
             }
         }
+    }
+
+    /// Publishes what a look shows of the nodes.
+    pub fn show_nodes(&mut self, look: &Observation) {
+        self.nodes_reporting = look.reports().count();
+        self.nodes_startable = Some(look.nodes.values().filter(|view| view.startable).count());
+        let voters = look.reports().flat_map(|(_, report)| &report.status.voters);
+        self.unwatched = voters.filter(|voter| !look.nodes.contains_key(*voter)).cloned().collect();
     }
 
     /// Publishes the plans of a round.

@@ -90,6 +90,7 @@ struct Health {
     /// Voters that the daemon does not know.
     #[serde(default)]
     unwatched: Vec<String>,
+    nodes_startable: Option<usize>,
     /// Receivers of alerts that it can't reach, with the reason.
     #[serde(default)]
     unreached: std::collections::BTreeMap<String, String>,
@@ -299,6 +300,9 @@ fn say(health: &Health, plans: &[Plan], whole: bool) {
     }
     for node in &health.non_members {
         line(format!("{node} is not a member any more; take it out of `nodes`"));
+    }
+    if health.nodes_startable == Some(0) {
+        line("this daemon can restart no node; `recovery --check-config` says why".to_owned());
     }
     for node in &health.unwatched {
         line(format!("{node} is a member, but not in `nodes` of this daemon's config: nobody repairs it"));

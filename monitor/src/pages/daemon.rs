@@ -68,6 +68,8 @@ pub struct Standing {
     pub nodes: (u64, u64),
     /// Whether orders need a token.
     pub requires_token: bool,
+    /// Whether it has no way to start any node.
+    pub starts_nothing: bool,
 }
 
 /// All of it.
@@ -137,7 +139,7 @@ impl Plan {
     pub fn read(value: &Value) -> Self {
         Plan {
             id: text(value, "id", 128),
-            gate: text(value, "gate", 40),
+            gate: if value["acknowledged"] == true { "acknowledged".into() } else { text(value, "gate", 40) },
             why: text(value, "why", 300),
             next_step: capital(&text(value, "next_step", 200)),
             can_retry: value["can_retry"] == true,
@@ -156,6 +158,7 @@ impl Standing {
             blind: value.get("blind").and_then(Value::as_bool).unwrap_or(false),
             nodes: (number("nodes_reporting"), number("nodes")),
             requires_token: value["requires_token"] == true,
+            starts_nothing: value["nodes_startable"] == 0,
         }
     }
 }
@@ -189,6 +192,10 @@ pub(super) fn recovery(seen: &Seen) -> Recovery {
         }
         Some(Standing { blind: true, .. }) => Mark::new(Tone::Warn, "The recovery daemon reaches no node"),
         _ if is_paused => Mark::new(Tone::Warn, PAUSED),
+        Some(Standing { starts_nothing: true, .. }) => Mark::new(
+            Tone::Warn,
+            "The recovery daemon can restart no node (recovery --check-config says why)",
+        ),
         None if hosts.is_empty() => Mark::new(Tone::Warn, "No recovery daemon is in sight"),
         _ => Mark::new(Tone::Good, "The recovery daemon is watching"),
     };

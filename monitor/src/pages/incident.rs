@@ -18,6 +18,7 @@ pub(super) fn advice(seen: &Seen, record: Option<&IncidentRecord>, diagnosed: Op
     let plan = plans.find(|plan| record.is_some_and(|record| record.has_id(&plan.id)));
     let repair = plan.map(|plan| match plan.gate.as_str() {
         "" => Mark::new(Tone::Good, format!("Repairing. {}", plan.next_step)),
+        "acknowledged" => Mark::new(Tone::Idle, "An operator has taken over"),
         "contained" => Mark::new(Tone::Warn, "Contained. The recovery daemon can't remove the cause"),
         // What follows the first sentence is the instruction, which is shown beside it.
         _ => Mark::new(
@@ -48,7 +49,8 @@ pub(super) fn advice(seen: &Seen, record: Option<&IncidentRecord>, diagnosed: Op
                 format!("Recovery daemon: {}", diagnosed?.repair.as_ref()?.split(". ").next()?),
             ))
         }),
-        needs_operator: diagnosed.is_some_and(|incident| incident.needs_operator),
+        needs_operator: diagnosed.is_some_and(|incident| incident.needs_operator)
+            && plan.is_none_or(|plan| plan.gate != "acknowledged"),
         instruction: instruction.map(|incident| {
             incident.instruction.replace('`', "").replace(command.as_deref().unwrap_or_default(), "")
         }),

@@ -133,6 +133,8 @@ pub struct PlanView {
     pub needs_operator: bool,
     /// Whether `holdfast repair retry` makes the daemon act.
     pub can_retry: bool,
+    /// Whether an operator has taken it over.
+    pub acknowledged: bool,
     /// Where it stands.
     pub standing: Standing,
     /// The gate that denies it.
@@ -421,6 +423,7 @@ impl Tracker {
                 let is_contained = gate == Gate::Contained && self.outage_since_ms.is_none();
                 let standing = if is_contained { Standing::Contained } else { Standing::Denied };
                 let mut view = plan_view(&plan, standing, Some(gate), why, age_ms);
+                view.acknowledged = open.is_some_and(|open| open.acknowledged);
                 view.needs_operator = confirmed && record.phase == Phase::NeedsPerson;
                 if !matches!(incident.proof, Proof::Alive { .. }) || age_ms >= BINDING_MS || open.is_some() {
                     decision.plans.push(view);
@@ -622,6 +625,7 @@ fn plan_view(plan: &Plan, standing: Standing, gate: Option<Gate>, why: String, a
         steps: plan.step().into_iter().cloned().collect(),
         next_step: plan.step().map(Step::to_string),
         needs_operator: false,
+        acknowledged: false,
         can_retry: matches!(gate, Some(Gate::Budget | Gate::Cooldown)),
         cause: Some(plan.incident.cause),
         standing,

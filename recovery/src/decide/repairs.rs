@@ -144,6 +144,7 @@ impl Repair {
             steps: vec![self.step.clone()],
             next_step: Some(self.step.to_string()),
             needs_operator: false,
+            acknowledged: false,
             can_retry: false,
             standing: Standing::Verifying,
             gate: None,
