@@ -100,8 +100,10 @@ impl ImpactMeter {
             .iter()
             .filter(|refusal| refusal.at > self.refusals_until && refusal.at >= record.started_at)
         {
-            let is_own = record.nodes.contains(&refusal.node) && refusal.at <= end + ONSET;
-            if is_own || refusal.at <= self.outages_until.max(record.started_at) + ONSET {
+            let is_at_limit = refusal.reason == Reason::TaskLimit.as_str();
+            let is_own = (is_at_limit || record.nodes.contains(&refusal.node)) && refusal.at <= end + ONSET;
+            let fits_cause = !is_at_limit || matches!(record.cause, Some(Cause::TaskLimit | Cause::Unknown));
+            if fits_cause && (is_own || refusal.at <= self.outages_until.max(record.started_at) + ONSET) {
                 *record.impact.refusals.entry(refusal.reason.clone()).or_default() += refusal.count;
             }
         }

@@ -14,6 +14,8 @@ const CPU_HOLD_SECONDS: f64 = 3.0;
 const CPU_MEMORY_SECONDS: f64 = 15.0;
 /// Whether a restart has freed memory shows only once the new process has loaded its state.
 const RESTART_SECONDS: f64 = 5.0;
+/// Refusals at a limit are a finding when they go on for this long, without a break of half that.
+const REFUSING_SECONDS: f64 = 5.0;
 
 type Shortage = Option<(Cause, Severity, String)>;
 type Gauge = fn(&NodeView, &Limits) -> Shortage;
@@ -28,7 +30,8 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
         (connections, 0.0, 0.0),
         (cpu, CPU_HOLD_SECONDS, CPU_MEMORY_SECONDS),
     ];
-    let mut findings = Vec::from_iter(task_limit(now, window, limits));
+    let mut findings =
+        Vec::from_iter(task_limit(now, window, limits).or_else(|| limit_for_some(now, window, limits)));
     for name in now.nodes.iter().map(NodeView::name) {
         for (gauge, hold_seconds, memory_seconds) in gauges {
             let read = |at: &ClusterSnapshot, limits: &Limits| {
@@ -146,4 +149,20 @@ fn task_limit(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Option
         Vec::new(),
         vec![shorten(&limit.detail, 300)],
     ))
+}
+
+/// A limit that refuses runs, or requests with a key, while other submissions succeed.
+fn limit_for_some(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Option<Finding> {
+    let leader = now.acting_leader()?.0;
+    let error = leader.service.as_ref()?.last_error.as_ref().filter(|error| error.contains("(setting "))?;
+    let refused = |s: &ClusterSnapshot| {
+        Some(s.service_of(leader.name())?.refusals.get(Reason::TaskLimit.as_str()).copied().unwrap_or(0))
+    };
+    let held = window.held(now, |s| {
+        let earlier = window.recent(s, REFUSING_SECONDS / 2.0).chain(window.back_from(s).take(1));
+        s.task_limit().is_none() && earlier.filter_map(refused).min() < refused(s)
+    });
+    held.at_least(limits.confirmations, REFUSING_SECONDS).then(|| {
+        Finding::new(Cause::TaskLimit, Severity::Warning, held, Vec::new(), vec![shorten(error, 300)])
+    })
 }

@@ -222,6 +222,7 @@ fn incident(mut finding: Finding, symptoms: Vec<String>, snapshot: &ClusterSnaps
     let impact = match snapshot.service.state {
         ServiceState::NotServing if stops => "No task is accepted.",
         ServiceState::NotServing => "This is not why tasks are refused.",
+        _ if finding.cause == TaskLimit => "Some submissions are refused.",
         ServiceState::ServingWithoutSpare => "Tasks are accepted, but the next failure stops that.",
         ServiceState::Serving => "Tasks are accepted.",
         ServiceState::Maintenance => "The cluster is in maintenance.",

@@ -305,3 +305,17 @@ fn a_task_limit_outlasts_a_change_of_leaders() {
     });
     assert_eq!((summaries(&incidents), snapshot.service.is_out()), (vec!["task limit"], true));
 }
+
+#[test]
+fn a_limit_that_keeps_refusing_runs_is_an_incident_while_tasks_are_accepted() {
+    for (last_refusal, expected) in [(15, vec!["task limit"]), (3, vec![])] {
+        let mut round = 0;
+        let (_, incidents) = after(|a| {
+            round += 1;
+            a.service(2).refusals.insert("task_limit".into(), round.min(last_refusal));
+            a.service(2).last_error =
+                Some("the limit of 2 unfinished runs is reached (setting unfinished_runs)".into());
+        });
+        assert_eq!(summaries(&incidents), expected);
+    }
+}
