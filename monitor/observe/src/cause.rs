@@ -62,7 +62,7 @@ causes! {
     LogDiffers "log_differs" LogCorruption "log corruption"
         "The node's log differs from the majority's.";
     DiskFull "disk_full" ResourceExhaustion "disk full"
-        "The node has no disk space left for new tasks. Its data is sound.";
+        "The node has no disk space or quota left for new tasks. Its data is sound.";
     DiskFailing "disk_failing" ResourceExhaustion "disk not writable"
         "The node's data directory is read-only, or returns errors.";
     Cpu "cpu" ResourceExhaustion "CPU starvation"

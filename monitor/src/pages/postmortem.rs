@@ -13,6 +13,19 @@ fn plain(text: &str) -> String {
     text.chars().flat_map(|c| r"\`*_[]<>|&~#$".contains(c).then_some('\\').into_iter().chain([c])).collect()
 }
 
+/// The same, keeping what stands between backticks as code that can be pasted.
+fn with_code(text: &str) -> String {
+    let part = |(place, part): (usize, &str)| {
+        if place % 2 == 0 { plain(part) } else { format!("`{}`", api::name::one_line(part, CELL_CHARS)) }
+    };
+    text.split('`')
+        .enumerate()
+        .filter(|(_, part)| !part.trim().is_empty())
+        .map(part)
+        .collect::<Vec<_>>()
+        .join(" ")
+}
+
 fn table<const N: usize>(columns: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
     let line = |cells: [&str; N]| format!("| {} |", cells.map(plain).join(" | "));
     let rows = rows.into_iter().map(|cells| line(cells.each_ref().map(String::as_str)));
@@ -40,10 +53,7 @@ pub fn draft(report: &IncidentReport, now: Timestamp) -> String {
         plain(&remarks(record).join(" ")),
     ];
     parts.extend(
-        record
-            .instruction
-            .iter()
-            .map(|text| format!("The operator's instruction: {}", plain(&text.replace('`', "")))),
+        record.instruction.iter().map(|text| format!("The operator's instruction: {}", with_code(text))),
     );
     for found in record.divergences.iter().map(divergence_table) {
         parts.extend([

@@ -110,6 +110,21 @@ fn with_command(finding: &Finding, snapshot: &ClusterSnapshot) -> Option<(String
 /// What no command of ours can do.
 fn by_hand(finding: &Finding) -> &'static str {
     match finding.cause {
+        Stopped if finding.severity == Severity::Critical => {
+            "Start NODE: the cluster has no majority without it."
+        }
+        DiskFull if finding.evidence.iter().any(|line| line.to_lowercase().contains("quota exceeded")) => {
+            "Raise the disk quota of the user that runs NODE, or delete other files of that user. No restart is needed."
+        }
+        RepeatedElections if finding.nodes.is_empty() => {
+            "Fix the slow network or disks, or raise election_timeout_min and election_timeout_max on every node."
+        }
+        cause => for_cause(cause),
+    }
+}
+
+fn for_cause(cause: crate::Cause) -> &'static str {
+    match cause {
         ClusterReplaced => {
             "If the old data still exists, stop the nodes, put it back and start them; otherwise restore a backup. To keep the new cluster, delete cluster.json in the monitor's output directory and restart the monitor."
         }
@@ -119,9 +134,8 @@ fn by_hand(finding: &Finding) -> &'static str {
         }
         StaleLeader => "Stop NODE, and keep its data directory.",
         CrashLoop => "Fix what the last error of NODE names, then start it.",
-        Crashed => "Start the process of NODE again with its old data directory.",
-        Stopped if finding.severity == Severity::Critical => {
-            "Start NODE: the cluster has no majority without it."
+        Crashed => {
+            "Start the process of NODE again with its old data directory. If that is lost, start it empty: it rejoins."
         }
         Stopped => "Start NODE when you are done with it.",
         DataRemoved | LogDamaged => {
@@ -154,9 +168,6 @@ fn by_hand(finding: &Finding) -> &'static str {
         }
         SlowLink => "Check the network path to NODE. A restart does not help.",
         Lagging => "Check the disk, the CPU and the bandwidth of NODE.",
-        RepeatedElections if finding.nodes.is_empty() => {
-            "Fix the slow network or disks, or raise election_timeout_min and election_timeout_max on every node."
-        }
         RepeatedElections => {
             "Find out why NODE keeps dropping out: its link, its disk, or pauses of its host."
         }
