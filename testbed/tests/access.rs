@@ -38,7 +38,12 @@ impl Authority {
 
     /// Writes a node's certificate and key; gives the certificate's text.
     fn write(&self, cert: &Path, key: &Path) -> String {
+        self.write_ending(cert, key, 4096)
+    }
+
+    fn write_ending(&self, cert: &Path, key: &Path, year: i32) -> String {
         let mut params = CertificateParams::new(vec!["localhost".into(), "127.0.0.1".into()]).unwrap();
+        params.not_after = rcgen::date_time_ymd(year, 1, 1);
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         let pair = KeyPair::generate().unwrap();
@@ -397,4 +402,39 @@ fn a_node_with_another_cluster_secret_is_kept_out() {
         submit(&client, "first").await;
         assert_eq!(http.get(url(&third, "/raft/identity")).send().await.unwrap().status(), 401);
     });
+}
+
+#[tokio::test]
+async fn open_connections_do_not_hide_an_expired_certificate_from_the_monitor() {
+    let (authority, mut cluster) = (Authority::new(), Guarded::new());
+    let [ca, cert, key] = ["ca.pem", "cert.pem", "key.pem"].map(|name| cluster.path(name));
+    std::fs::write(&ca, &authority.pem).unwrap();
+    authority.write(&cert, &key);
+    for index in 0..3 {
+        cluster.add_to_config(
+            index,
+            json!({"enable_tls": true, "cert_path": cert, "key_path": key, "ca_path": ca}),
+        );
+    }
+    cluster.start_nodes();
+    let urls: Vec<String> = cluster.places.iter().map(|p| format!("https://{}", p.address())).collect();
+    let listen = format!("127.0.0.1:{}", cluster.ports.as_slice()[6]);
+    cluster.start(
+        "monitor",
+        "monitor",
+        &["--nodes", &urls.join(","), "--listen", &listen, "--ca", ca.to_str().unwrap()],
+    );
+    let http = wait::http();
+    let serving = r#""headline":"Serving"#;
+    for (year, expected) in
+        [(4096, serving), (2020, "the certificate of node-1 expired on 2020-01-01"), (4096, serving)]
+    {
+        authority.write_ending(&cert, &key, year);
+        wait::until(expected, LIMIT, || async {
+            let seen: Value = wait::get(&http, &format!("http://{listen}/api/incidents")).await?;
+            if seen.to_string().contains(expected) { Ok(()) } else { Err(seen["incidents"].to_string()) }
+        })
+        .await
+        .unwrap();
+    }
 }

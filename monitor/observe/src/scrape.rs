@@ -11,6 +11,7 @@ use client::http::Access;
 use futures_util::{StreamExt, stream};
 use jiff::Timestamp;
 use otlp::SpanKind;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// The largest report that is read.
@@ -19,6 +20,8 @@ pub const MAX_BODY_BYTES: usize = body::MAX_BYTES;
 pub const MAX_IN_FLIGHT: usize = 256;
 /// How much of an error's body is kept, characters.
 const ERROR_TEXT_CHARS: usize = 200;
+/// Open connections and resumed sessions never check a certificate again, so they hide what new clients get.
+const TLS_CLIENT_LIFETIME: Duration = Duration::from_secs(10);
 
 /// Why there is no scraper.
 #[derive(Debug, thiserror::Error)]
@@ -34,7 +37,8 @@ pub enum ScraperError {
 /// Asks its nodes, round after round, over connections it keeps.
 #[derive(Debug, Clone)]
 pub struct Scraper {
-    http: reqwest::Client,
+    /// The client, and when it was made.
+    http: Arc<Mutex<(Instant, reqwest::Client)>>,
     access: Access,
     secure: bool,
     nodes: Vec<String>,
@@ -55,17 +59,7 @@ impl Scraper {
         access: Access,
         secure: bool,
     ) -> Result<Self, ScraperError> {
-        let http = access
-            .builder(secure)?
-            .no_proxy()
-            .redirect(reqwest::redirect::Policy::none())
-            // Shorter than the whole, so that "no connection" and "no answer" can be told apart.
-            .connect_timeout(timeout * 3 / 4)
-            .pool_max_idle_per_host(1)
-            .pool_idle_timeout(Duration::from_secs(90))
-            .tcp_nodelay(true)
-            .user_agent(concat!("holdfast-monitor/", env!("CARGO_PKG_VERSION")))
-            .build()?;
+        let http = Arc::new(Mutex::new((Instant::now(), new_client(&access, secure, timeout)?)));
         let mut scraper = Scraper { http, access, secure, nodes: Vec::new(), timeout };
         scraper.watch(nodes);
         Ok(scraper)
@@ -128,9 +122,18 @@ impl Scraper {
         NodeReport { address: address.to_owned(), at: Timestamp::now(), took_ms, outcome, service }
     }
 
+    fn client(&self) -> reqwest::Client {
+        let mut http = self.http.lock().unwrap_or_else(PoisonError::into_inner);
+        if self.secure && http.0.elapsed() >= TLS_CLIENT_LIFETIME {
+            let renewed = new_client(&self.access, true, self.timeout).unwrap_or_else(|_| http.1.clone());
+            *http = (Instant::now(), renewed);
+        }
+        http.1.clone()
+    }
+
     async fn fetch(&self, address: &str, place: Option<String>) -> Result<ServiceReport, ScrapeFailure> {
         let url = format!("{}://{address}/api/report", client::http::scheme(self.secure));
-        let mut request = self.access.authorize(self.http.get(url));
+        let mut request = self.access.authorize(self.client().get(url));
         if let Some(place) = place {
             request = request.header(otlp::context::TRACEPARENT, place);
         }
@@ -178,4 +181,18 @@ impl Scraper {
             None => ScrapeFailure::Unreachable { why: report::shorten(&why, 300) },
         }
     }
+}
+
+fn new_client(access: &Access, secure: bool, timeout: Duration) -> Result<reqwest::Client, ScraperError> {
+    Ok(access
+        .builder(secure)?
+        .no_proxy()
+        .redirect(reqwest::redirect::Policy::none())
+        // Shorter than the whole, so that "no connection" and "no answer" can be told apart.
+        .connect_timeout(timeout * 3 / 4)
+        .pool_max_idle_per_host(1)
+        .pool_idle_timeout(Duration::from_secs(90))
+        .tcp_nodelay(true)
+        .user_agent(concat!("holdfast-monitor/", env!("CARGO_PKG_VERSION")))
+        .build()?)
 }

@@ -239,7 +239,8 @@ impl Files {
                 "it is an authority's own (CA:TRUE). Let that authority sign a certificate for each node"
                     .into()
             }
-            (error, _) => error.to_string(),
+            (error, _) => program::certificate_fault(&error.to_string())
+                .map_or_else(|| error.to_string(), |fault| format!("it {fault}")),
         };
         format!("`cert_path` {}: other nodes will reject this certificate: {why}", self.cert.display())
     }

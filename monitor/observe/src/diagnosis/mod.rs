@@ -254,7 +254,7 @@ fn incident(mut finding: Finding, symptoms: Vec<String>, snapshot: &ClusterSnaps
 }
 
 fn will_be_picked_up(finding: &Finding, snapshot: &ClusterSnapshot) -> bool {
-    let has_steps = finding.cause <= DiskLow;
+    let has_steps = finding.cause <= DiskLow && finding.cause != Certificate;
     // Daemons are heard of through the nodes. If none reports, one may be starting them.
     let is_watched = snapshot.reporting().next().is_none()
         || snapshot.live_daemons().iter().any(|daemon| daemon.pause.why.is_none());
