@@ -51,6 +51,14 @@ impl OwnState {
                 self.dropped_rounds
             ));
         }
+        troubles.extend(self.faults());
+        self.troubles = troubles;
+        self
+    }
+
+    /// The troubles that outlast a round.
+    pub fn faults(&self) -> Vec<String> {
+        let mut troubles = Vec::new();
         if let Some(why) = &self.history.error {
             troubles.push(format!("history is not being written: {why}"));
         }
@@ -63,8 +71,7 @@ impl OwnState {
                     .push(format!("nodes can't be read from {}: {why}; the last ones are kept", source.kind));
             }
         }
-        self.troubles = troubles;
-        self
+        troubles
     }
 }
 

@@ -48,6 +48,11 @@ impl Discovery {
         if let Some(file) = &mut self.file
             && let Some(outcome) = file.changed().await
         {
+            if let Err(why) = &outcome
+                && !self.roster.sources().iter().any(|source| source.error.as_ref() == Some(why))
+            {
+                tracing::warn!("can't read the list of nodes: {why}");
+            }
             changes.extend(self.roster.set("file", &file.path().display().to_string(), outcome));
         }
         if let Some(name) = &mut self.name

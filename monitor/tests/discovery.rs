@@ -66,6 +66,8 @@ async fn a_file_is_followed() {
     })
     .await;
     assert_eq!(seen["nodes"].as_array().unwrap().len(), 2, "what it said before stays");
+    let page = monitor.http.get(&monitor.url).send().await.unwrap().text().await.unwrap();
+    assert!(page.contains("be read from file"), "{page}");
     let metrics =
         monitor.http.get(format!("{}/metrics", monitor.url)).send().await.unwrap().text().await.unwrap();
     assert!(metrics.contains("holdfast_monitor_discovery_failing 1"), "{metrics}");

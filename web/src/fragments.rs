@@ -225,6 +225,8 @@ pub struct Advice {
 pub struct Findings {
     /// The worst first.
     pub rows: Vec<FindingRow>,
+    /// What is wrong with the monitor itself.
+    pub own_faults: Vec<String>,
     /// What is said where there are none.
     pub empty: String,
 }

@@ -208,7 +208,9 @@ impl Shared {
 
     fn written(&self, rounds: u64) {
         self.rounds_written.fetch_add(rounds, Ordering::Relaxed);
-        *self.error.lock() = None;
+        if self.error.lock().take().is_some() {
+            tracing::info!("history is being written again");
+        }
     }
 
     fn lost(&self, rounds: u64) {

@@ -27,12 +27,13 @@ fn row(seen: &Seen, finding: &Finding) -> FindingRow {
 /// Findings of this round, as rows.
 pub(super) fn findings<'a>(seen: &Seen, found: impl Iterator<Item = &'a Finding>, empty: &str) -> Findings {
     let rows = found.map(|finding| row(seen, finding));
-    Findings { rows: rows.collect(), empty: empty.to_owned() }
+    Findings { rows: rows.collect(), own_faults: Vec::new(), empty: empty.to_owned() }
 }
 
 /// What is wrong now, for the cluster view.
 pub(super) fn now(seen: &Seen) -> Findings {
     let mut now = findings(seen, seen.findings.iter(), &calm(&seen.snapshot));
+    now.own_faults = seen.own.faults();
     if is_without_majority(&seen.snapshot) {
         now.rows.insert(0, no_majority(seen));
     }
