@@ -20,6 +20,8 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 const FULL_DISK_LIMIT: Duration = Duration::from_secs(3);
+/// With a log of up to this size, a snapshot is taken even if no entry can be purged.
+const SMALL_LOG_BYTES: u64 = 8 << 20;
 
 /// Raises the soft limit to the hard one. Returns what was done, if anything.
 pub(crate) fn raise_descriptor_limit() -> Option<String> {
@@ -46,7 +48,13 @@ pub(crate) async fn clean_up(
         blocking(move || bytes_in(&log)).await
     };
     let log_before = log_bytes().await?;
+    let (view, kept) = (app.node.view(), app.live.config().snapshot_threshold);
     let snapshot = match app.node.disk_obstacle() {
+        _ if view.last_index.saturating_sub(view.first_index) < kept && log_before > SMALL_LOG_BYTES => {
+            Err(format!(
+                "it would only take space, as the log keeps its last {kept} entries (`snapshot_threshold`)"
+            ))
+        }
         None => app.node.snapshot_now(SNAPSHOT_LIMIT).await,
         Some(full)
             if full.reason == Reason::DiskFull && app.node.capacity().disk() == DiskLevel::ReadOnly =>

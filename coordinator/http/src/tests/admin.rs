@@ -175,3 +175,12 @@ async fn a_node_that_never_started_answers_repairs_by_name() {
     assert_eq!(live.act("/api/admin/verify").await.status, 200);
     assert_eq!(live.act("/api/admin/step_down").await.body["code"], "invalid_state");
 }
+
+#[tokio::test]
+async fn a_cleanup_takes_no_large_snapshot_that_frees_nothing() {
+    let live = Live::leading().await;
+    let ballast = std::fs::File::create(live.app.config.data_dir.join("raft/ballast")).unwrap();
+    ballast.set_len(9 << 20).unwrap();
+    let cleaned = live.act("/api/admin/cleanup_resources").await.body;
+    assert!(cleaned["steps"].to_string().contains("no snapshot: it would only take space"), "{cleaned}");
+}
