@@ -357,8 +357,14 @@ impl Client {
             if let Some(leader) = served_by {
                 self.follow(&leader);
             }
-            return serde_json::from_slice(&bytes)
-                .map_err(|e| Failed::Malformed(api::name::abridged(e.to_string(), 600)));
+            return serde_json::from_slice(&bytes).map_err(|e| {
+                Failed::Malformed(match bytes.trim_ascii_start() {
+                    [b'<', ..] => {
+                        "it is a web page; check the port, and whether a proxy asks for a login".into()
+                    }
+                    _ => api::name::abridged(e.to_string(), 600),
+                })
+            });
         }
         match serde_json::from_slice::<Problem>(&bytes) {
             Ok(problem) => Err(Failed::Problem(problem)),

@@ -102,7 +102,7 @@ async fn see(client: &Client, address: &str) -> Seen {
             Seen { address: address.to_owned(), node_id, status: Some(status), error: None, refused: false }
         }
         Err(error) => {
-            let refused = matches!(error, ClientError::Problem(_));
+            let refused = matches!(error, ClientError::Problem(_) | ClientError::Malformed { .. });
             let error = Some(reason(&error));
             Seen { address: address.to_owned(), node_id: None, status: None, error, refused }
         }
