@@ -1,5 +1,5 @@
 """The module that pytest loads with `-p`. The plugin is a separate package, which pytest then does not rewrite."""
 
-from holdfast_plugin import pytest_addoption
+from holdfast_plugin import pytest_plugin_registered
 
-__all__ = ["pytest_addoption"]
+__all__ = ["pytest_plugin_registered"]

@@ -2,9 +2,8 @@
 
 The process on the client lists the tests and stays alive as the `controller`. Each `batch` looks like an xdist worker
 and records pytest's reports, which the controller replays. pytest, its configuration and its plugins are the user's.
+They may be as old as Python 3.6 and pytest 3.10.
 """
-
-from __future__ import annotations
 
 import json
 import os
@@ -12,8 +11,10 @@ import sys
 from typing import Any
 
 
-def pytest_addoption(pluginmanager: Any) -> None:
+def pytest_plugin_registered(manager: Any) -> None:
     """Takes the role that the job names. This is the first hook, so no conftest has been imported yet."""
+    if "HOLDFAST_PYTEST" not in os.environ:
+        return
     with open(os.environ.pop("HOLDFAST_PYTEST"), encoding="utf-8") as file:
         job = json.load(file)
     # The tests get the environment that pytest has without us.
@@ -26,12 +27,12 @@ def pytest_addoption(pluginmanager: Any) -> None:
     if job["role"] == "controller":
         from .controller import Controller
 
-        pluginmanager.register(Controller(job))
+        manager.register(Controller(job))
     elif job["role"] == "shared":
         from .sharing import SharedCollection
 
-        pluginmanager.register(SharedCollection(job))
+        manager.register(SharedCollection(job))
     else:
         from .batch import Batch
 
-        pluginmanager.register(Batch(job))
+        manager.register(Batch(job))

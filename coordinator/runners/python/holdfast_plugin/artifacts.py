@@ -3,15 +3,13 @@
 A batch writes the first three into its own folder and records them. The controller puts them where the user asked.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os
 import shutil
 import tempfile
 from pathlib import Path
-from typing import Any
+from typing import Any, Optional
 
 from .wire import Recording
 
@@ -27,6 +25,10 @@ def override(options: Any, **values: Any) -> None:
 
 def without_xdist(options: Any) -> None:
     override(options, numprocesses=None, maxprocesses=None, distload=False, dist="no", tx=[], looponfail=False)
+
+
+def start_folder(config: Any) -> Any:
+    return config.invocation_params.dir if hasattr(config, "invocation_params") else config.invocation_dir
 
 
 def coverage_of(config: Any) -> Any:
@@ -71,13 +73,13 @@ def restore(config: Any, kind: str, content: Any) -> None:
         handler.stream = handler.stream or open(handler.baseFilename, "a", encoding="utf-8")
         handler.stream.write(content)
     elif kind == "allure":
-        folder = Path(config.invocation_params.dir, config.option.allure_report_dir)
+        folder = Path(start_folder(config), config.option.allure_report_dir)
         folder.joinpath(os.path.basename(content[0])).write_bytes(content[1])
     elif kind == "coverage" and coverage_of(config):
         Path(f"{coverage_of(config).combining_cov.config.data_file}.{os.urandom(8).hex()}").write_bytes(content)
 
 
-def temporary_folder(given: str | None, run: str, worker: str) -> Path:
+def temporary_folder(given: Optional[str], run: str, worker: str) -> Path:
     """A batch's `basetemp`. As with xdist, its parent is new in each run and shared by the batches on this machine."""
     parent = Path(given) if given and os.access(given, os.W_OK) else folder_of_run(run)
     own = parent / f"popen-{worker}"

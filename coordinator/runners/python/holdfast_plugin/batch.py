@@ -3,12 +3,10 @@
 If the run is detached, nothing is recorded. If an older client started it, there is no `workerinput` either.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path
-from typing import Any
+from typing import Any, Dict, List, Optional
 
 import pytest
 
@@ -24,37 +22,37 @@ GONE = (
 
 
 class RunningTest:
-    def __init__(self, item: Any, wanted: dict[str, Any], position: int) -> None:
+    def __init__(self, item: Any, wanted: Dict[str, Any], position: int) -> None:
         self.name: str = wanted["name"]
         # A rerun brings the rest of its group along, whose verdicts are known already.
         self.is_asked: bool = wanted["is_asked"]
         self.position = position
         self.keywords = set(item.keywords)
-        self.reports: list[Any] = []
-        self.warnings: list[Any] = []
+        self.reports: List[Any] = []
+        self.warnings: List[Any] = []
 
 
 class Batch:
-    def __init__(self, job: dict[str, Any]) -> None:
+    def __init__(self, job: Dict[str, Any]) -> None:
         self.config: Any = None
-        self.collected: list[Any] = []
-        self.uncollected: list[str] = []
-        self.by_item: dict[int, RunningTest] = {}
-        self.by_nodeid: dict[str, RunningTest] = {}
-        self.current: RunningTest | None = None
+        self.collected: List[Any] = []
+        self.uncollected: List[str] = []
+        self.by_item: Dict[int, RunningTest] = {}
+        self.by_nodeid: Dict[str, RunningTest] = {}
+        self.current: Optional[RunningTest] = None
         # For each position, the last position of any group that has begun by then.
-        self.group_ends: list[int] = []
-        self.files: artifacts.BatchFiles | None = None
+        self.group_ends: List[int] = []
+        self.files: Optional[artifacts.BatchFiles] = None
         self.has_wide_fixtures = False
         self.open(job)
 
-    def open(self, job: dict[str, Any]) -> None:
+    def open(self, job: Dict[str, Any]) -> None:
         self.job = job
         self.journal = Journal(job["folder"])
         self.run = decode(job["run"]) if job.get("run") else {}
         overflow = self.run.get("overflow")
         self.recording = Recording(self.journal, job["recording_bytes"], overflow) if overflow else None
-        self.workerinput: dict[str, Any] = {}
+        self.workerinput: Dict[str, Any] = {}
         if self.run:
             own = self.run["own_inputs"][job["worker_number"] % len(self.run["own_inputs"])]
             self.workerinput = {**self.run["common_input"], **own, "workerid": f"gw{job['worker_number']}"}
@@ -94,7 +92,7 @@ class Batch:
         if "tests" in self.job:
             config.args = list(dict.fromkeys(test["place"] for test in self.job["tests"]))
             options.pyargs = False
-        self.identities = Identities(str(config.rootpath))
+        self.identities = Identities(config)
         config.pluginmanager.register(self.identities)
         self.become_worker()
         yield
@@ -130,7 +128,7 @@ class Batch:
             self.uncollected.append(f"{report.nodeid} is skipped here: {reports.skip_reason(report)}")
 
     @pytest.hookimpl(hookwrapper=True, tryfirst=True)
-    def pytest_collection_modifyitems(self, items: list[Any]) -> Any:
+    def pytest_collection_modifyitems(self, items: List[Any]) -> Any:
         # A plugin that selects by position would drop other tests here than it did in the listing.
         self.collected = list(items)
         yield
@@ -211,6 +209,7 @@ class Batch:
         if test is not self.current and report.when == "teardown":
             self.finish(test)
 
+    @pytest.hookimpl(optionalhook=True)
     def pytest_warning_recorded(self, warning_message: Any) -> None:
         # The controller has its own warnings from configuration and collection.
         if self.current:
@@ -218,7 +217,7 @@ class Batch:
 
     def finish(self, test: RunningTest) -> None:
         verdict = reports.verdict(test.reports)
-        if self.recording and verdict and test.is_asked:
+        if self.recording and verdict and test.is_asked and reports.are_serializable(self.config):
             packed = [reports.pack(self.config, report, test.keywords) for report in test.reports]
             self.recording.add("test", [test.name, packed, test.warnings])
         if self.recording and self.files:

@@ -4,15 +4,13 @@ Holdfast sends one JSON line for each batch on standard input, and a last one wh
 back until then, because its rerun may pass.
 """
 
-from __future__ import annotations
-
 import collections
 import gc
 import json
 import os
 import shutil
 from pathlib import Path
-from typing import Any
+from typing import Any, Dict, List, Optional, Tuple
 
 import pytest
 
@@ -28,7 +26,7 @@ XDIST_VARIABLES = ("PYTEST_XDIST_WORKER", "PYTEST_XDIST_WORKER_COUNT", "PYTEST_X
 class ReplayLoop:
     """Registered last, so that it comes before any plugin that would run the tests in this process."""
 
-    def __init__(self, controller: Controller) -> None:
+    def __init__(self, controller: "Controller") -> None:
         self.controller = controller
 
     @pytest.hookimpl(tryfirst=True)
@@ -38,7 +36,7 @@ class ReplayLoop:
 
 
 class Controller:
-    def __init__(self, job: dict[str, Any]) -> None:
+    def __init__(self, job: Dict[str, Any]) -> None:
         self.job = job
         # This process runs no test and keeps nearly all that it allocates, so looking for garbage only delays the run.
         gc.set_threshold(200_000)
@@ -48,9 +46,9 @@ class Controller:
             os.dup2(nothing.fileno(), 0)
         self.id = os.urandom(16).hex()
         # Position and item of each test that has not been replayed.
-        self.pending: dict[str, tuple[int, Any]] = {}
-        self.held: dict[str, tuple[Any, Any, Node | None]] = {}
-        self.nodes: Nodes | None = None
+        self.pending: Dict[str, Tuple[int, Any]] = {}
+        self.held: Dict[str, Tuple[Any, Any, Optional[Node]]] = {}
+        self.nodes: Optional[Nodes] = None
         self.overflow = ""
         self.has_ended = False
         self.has_gaps = False
@@ -88,7 +86,7 @@ class Controller:
             options.xmlpath = None
         if self.job["is_detached"]:
             override(options, htmlpath=None)
-        self.identities = Identities(str(config.rootpath))
+        self.identities = Identities(config)
         config.pluginmanager.register(self.identities)
         yield
 
@@ -138,16 +136,17 @@ class Controller:
         if not self.job["is_detached"]:
             self.nodes.shut_down()
         self.has_ended = is_over
-        gc.freeze()
+        if hasattr(gc, "freeze"):
+            gc.freeze()
         if stop_reason:
             raise session.Interrupted(stop_reason)
         if self.pending and 0 < self.maxfail <= session.testsfailed:
             session.shouldfail = f"stopping after {session.testsfailed} failures"
             raise session.Failed(session.shouldfail)
 
-    def list_tests(self, items: list[Any], nodes: Nodes) -> None:
+    def list_tests(self, items: List[Any], nodes: Nodes) -> None:
         config = self.config
-        tests: list[dict[str, Any]] = []
+        tests: List[Dict[str, Any]] = []
         names = [item.nodeid.encode("utf-8", "replace").decode() for item in items]
         uses, numbers = collections.Counter(names), dict.fromkeys(names, 1)
         for item, plain, group in zip(items, names, groups.assign(config, items, self.job["worker_count"])):
@@ -185,7 +184,7 @@ class Controller:
         except (AttributeError, OSError):
             self.overflow = self.job["folder"]
 
-    def take(self, nodes: Nodes, recording: list[str], verdicts: list[Any], is_rerun: bool) -> None:
+    def take(self, nodes: Nodes, recording: List[str], verdicts: List[Any], is_rerun: bool) -> None:
         # A rerun counts only if it passes.
         verdicts = [verdict for verdict in verdicts if not is_rerun or verdict["outcome"] == "passed"]
         if is_rerun and not verdicts:
@@ -194,7 +193,7 @@ class Controller:
         for kind, content in records(recording, self.overflow):
             if kind == "worker":
                 node = nodes.get(content["id"])
-                node.workerinfo = content
+                node.workerinfo.update(content)
             elif kind == "test":
                 recorded[content[0]] = content[1:]
             elif kind == "workeroutput":
@@ -213,7 +212,7 @@ class Controller:
             elif verdict["test"] in self.pending:
                 self.replay(verdict, recorded.get(verdict["test"]), node)
 
-    def replay(self, verdict: dict[str, Any], recorded: Any, node: Node | None) -> None:
+    def replay(self, verdict: Dict[str, Any], recorded: Any, node: Optional[Node]) -> None:
         position, item = self.pending.pop(verdict["test"])
         hook, address = self.config.hook, reports.address(item)
         of_item = {**address, "keywords": list(item.keywords), "item_index": position, "testrun_uid": self.run_uid}
@@ -226,21 +225,23 @@ class Controller:
         for report in replayed:
             hook.pytest_runtest_logreport(report=report)
         hook.pytest_runtest_logfinish(**address)
-        for warning in warnings:
+        for warning in warnings if hasattr(hook, "pytest_warning_recorded") else ():
             about = {"when": "runtest", "nodeid": address["nodeid"], "location": None}
             message = reports.unpack_warning(*warning)
             hook.pytest_warning_recorded.call_historic(kwargs={"warning_message": message, **about})
         self.journal_details(verdict, replayed[-1])
 
-    def journal_details(self, verdict: dict[str, Any], report: Any) -> None:
+    def journal_details(self, verdict: Dict[str, Any], report: Any) -> None:
         """What pytest's own JUnit file has of a test, for the one that Holdfast writes."""
-        details: dict[str, Any] = {"properties": [[str(name), str(value)] for name, value in report.user_properties]}
-        if hasattr(self.config.option, "xmlpath"):
+        details: Dict[str, Any] = {"properties": [[str(name), str(value)] for name, value in report.user_properties]}
+        if hasattr(self.config.option, "xmlpath") and reports.are_serializable(self.config):
             ini, (file, line, _) = self.config.getini, report.location
             if ini("junit_family") != "xunit2":
                 details.update(file=file, line="" if line is None else str(line))
             # The text of a failure has the output already.
-            wanted = ini("junit_logging") if "output" not in verdict and ini("junit_log_passing_tests") else "no"
+            wanted = "no" if "output" in verdict else ini("junit_logging")
+            if wanted != "no" and not ini("junit_log_passing_tests"):
+                wanted = "no"
             log = report.caplog if wanted in ("log", "all") else ""
             details["out"] = log + (report.capstdout if wanted in ("system-out", "out-err", "all") else "")
             details["err"] = report.capstderr if wanted in ("system-err", "out-err", "all") else ""

@@ -1,13 +1,11 @@
 """Which tests a project wants in one process: by `--dist`, by its own xdist scheduler, and by pytest-dependency."""
 
-from __future__ import annotations
-
-from typing import Any, Callable, Iterator
+from typing import Any, Callable, Dict, Iterator, List, Optional
 
 from .identity import place_of
 
 
-def own_scopes(config: Any, worker_count: int) -> Callable[[str], str] | None:
+def own_scopes(config: Any, worker_count: int) -> Optional[Callable[[str], str]]:
     """Projects define their groups by overriding `_split_scope` of xdist's scheduler."""
     hook = getattr(config.hook, "pytest_xdist_make_scheduler", None)
     if hook is None or not hook.get_hookimpls() or not hasattr(config.option, "tx"):
@@ -16,7 +14,7 @@ def own_scopes(config: Any, worker_count: int) -> Callable[[str], str] | None:
     return getattr(hook(config=config, log=None), "_split_scope", None)
 
 
-def scope(item: Any, mode: str) -> str | None:
+def scope(item: Any, mode: str) -> Optional[str]:
     if mode == "loadfile":
         return place_of(item)
     if mode == "loadscope":
@@ -26,7 +24,7 @@ def scope(item: Any, mode: str) -> str | None:
     return "_".join(sorted(names)) if names else None
 
 
-def dependency_scopes(config: Any, items: list[Any]) -> Iterator[str | None]:
+def dependency_scopes(config: Any, items: List[Any]) -> Iterator[Optional[str]]:
     """pytest-dependency skips a test whose prerequisite ran in another process, which would hide its failure."""
     marks = [item.get_closest_marker("dependency") for item in items]
     crosses_files = any(mark and mark.kwargs.get("scope") in ("session", "package") for mark in marks)
@@ -37,11 +35,11 @@ def dependency_scopes(config: Any, items: list[Any]) -> Iterator[str | None]:
         yield ("" if crosses_files else place_of(item)) if is_bound else None
 
 
-def assign(config: Any, items: list[Any], worker_count: int) -> list[int | None]:
+def assign(config: Any, items: List[Any], worker_count: int) -> List[Optional[int]]:
     """The group of each item. Scopes that overlap become one group."""
     split, mode = own_scopes(config, worker_count), getattr(config.option, "dist", "no")
     scopes = (split(item.nodeid) if split else scope(item, mode) for item in items)
-    parents: dict[int, int] = {}
+    parents: Dict[int, int] = {}
 
     def root(at: int) -> int:
         while parents.setdefault(at, at) != at:
@@ -50,7 +48,7 @@ def assign(config: Any, items: list[Any], worker_count: int) -> list[int | None]
         return at
 
     for names in scopes, dependency_scopes(config, items):
-        first: dict[str, int] = {}
+        first: Dict[str, int] = {}
         for at, name in enumerate(names):
             if name is not None:
                 parents[root(at)] = root(first.setdefault(name, at))

@@ -6,8 +6,6 @@ their values, and a test is known by its place in that order together with a dig
 texts alone, and of the project's files alone. The first that two processes share pairs their tests one to one.
 """
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import functools
@@ -16,9 +14,11 @@ import itertools
 import os
 import re
 import types
-from typing import Any, Iterator
+from typing import Any, Counter, Dict, Iterator, List, Tuple
 
 import pytest
+
+from .artifacts import start_folder
 
 NUMBER, TEXT, FILE = range(3)
 MAX_PARTS = 500
@@ -47,7 +47,7 @@ def attributes(value: Any) -> Iterator[Any]:
                     yield slot.__get__(value)
 
 
-def describe(value: Any, root: str) -> Iterator[tuple[int, object]]:
+def describe(value: Any, root: str) -> Iterator[Tuple[int, object]]:
     """The first parts of a value, breadth first, each with the most lenient digest that it belongs to."""
     queue = [(value, 0)]
     for part, depth in queue:
@@ -78,7 +78,7 @@ def describe(value: Any, root: str) -> Iterator[tuple[int, object]]:
             queue.extend((each, depth) for each in itertools.islice(inner, MAX_PARTS - len(queue)))
 
 
-def parameters(item: Any) -> dict[str, Any]:
+def parameters(item: Any) -> Dict[str, Any]:
     return item.callspec.params if hasattr(item, "callspec") else {}
 
 
@@ -109,7 +109,7 @@ def tag(function: str) -> str:
 
 
 def place_of(item: Any) -> str:
-    return relative(getattr(item, "path", None) or item.fspath, item.config.invocation_params.dir)
+    return relative(getattr(item, "path", None) or item.fspath, start_folder(item.config))
 
 
 def name_in_file(nodeid: str) -> str:
@@ -120,12 +120,12 @@ def name_in_file(nodeid: str) -> str:
 class Identities:
     """A plugin that sees each family whole, before anything is deselected."""
 
-    def __init__(self, root: str) -> None:
-        self.root = os.path.join(root, "")
+    def __init__(self, config: Any) -> None:
+        self.root = os.path.join(getattr(config, "rootpath", None) or config.rootdir, "")
         # All by `id`: items of one name may compare equal, and values need not be hashable.
-        self.families: dict[int, list[Any]] = {}
-        self.known: dict[int, list[str]] = {}
-        self.values: dict[int, list[str]] = {}
+        self.families: Dict[int, List[Any]] = {}
+        self.known: Dict[int, List[str]] = {}
+        self.values: Dict[int, List[str]] = {}
 
     @pytest.hookimpl(hookwrapper=True, trylast=True)
     def pytest_make_collect_report(self) -> Any:
@@ -136,13 +136,13 @@ class Identities:
                 families[function_name(node)].append(node)
                 self.families[id(node)] = families[function_name(node)]
 
-    def keys(self, item: Any) -> list[str]:
+    def keys(self, item: Any) -> List[str]:
         """What to look for in another process, best first."""
         if id(item) not in self.known:
             self.identify(self.families.get(id(item), [item]))
         return self.known[id(item)]
 
-    def identify(self, family: list[Any]) -> None:
+    def identify(self, family: List[Any]) -> None:
         first = family[0]
         function = place_of(first), first.parent.nodeid.partition("::")[2], function_name(first)
         names = [without_addresses(variant(item)) for item in family]
@@ -154,15 +154,15 @@ class Identities:
             for rank, (_, _, at) in enumerate(sorted(zip(own, names, itertools.count()))):
                 self.known.setdefault(id(family[at]), []).append(prefix + digest(whole, rank))
         # If the families differ, a test with the same name and the same values is still the same test.
-        seen: collections.Counter[str] = collections.Counter()
+        seen: Counter[str] = collections.Counter()
         for item, name, each in zip(family, names, values):
             exact = digest(function, name, each)
             seen[exact] += 1
             self.known[id(item)].append(digest(exact, seen[exact]))
 
-    def digests(self, value: Any) -> list[str]:
+    def digests(self, value: Any) -> List[str]:
         if id(value) not in self.values:
-            parts: list[tuple[int, object]] = []
+            parts: List[Tuple[int, object]] = []
             # An object that can't be inspected is known by what was read up to there.
             with contextlib.suppress(Exception):
                 parts.extend(describe(value, self.root))
@@ -170,12 +170,12 @@ class Identities:
             self.values[id(value)] = [digest([part for own, part in parts if own >= level]) for level in levels]
         return self.values[id(value)]
 
-    def find(self, wanted: list[dict[str, Any]], items: list[Any]) -> Iterator[list[Any]]:
+    def find(self, wanted: List[Dict[str, Any]], items: List[Any]) -> Iterator[List[Any]]:
         """The items of each wanted test: one, or none if it is gone. An older client lists namesakes as one test."""
         places = {test["place"] for test in wanted}
         need_keys = {test["identity"].partition("-")[0] for test in wanted if test["identity"]}
         exact, alike = collections.defaultdict(list), collections.defaultdict(list)
-        by_key: dict[str, Any] = {}
+        by_key: Dict[str, Any] = {}
         for item in items:
             place = place_of(item)
             if place not in places:

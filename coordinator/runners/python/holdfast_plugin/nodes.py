@@ -1,14 +1,12 @@
 """The workers as the controller's plugins see them: one node for each slot of the cluster, with xdist's hooks."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import re
 import sys
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any
+from typing import Any, Dict, List, Optional
 
 # These plugins expect their hooks to have run whenever there is a `workerinput`, but register them only beside xdist.
 HOOKS_BESIDE_XDIST = {"pytest_randomly": "XdistHooks", "random_order.xdist": "XdistHooks", "syrupy": "DeferXDist"}
@@ -24,21 +22,23 @@ def sets_up_for_workers(config: Any) -> bool:
 
 
 class Node:
-    workeroutput: dict[str, Any]
+    workeroutput: Dict[str, Any]
 
-    def __init__(self, config: Any, workerinput: dict[str, Any]) -> None:
+    def __init__(self, config: Any, workerinput: Dict[str, Any]) -> None:
         self.config, self.workerinput = config, workerinput
         self.gateway = SimpleNamespace(id=workerinput["workerid"])
-        self.workerinfo: dict[str, Any] = {"id": self.gateway.id}
+        self.workerinfo: Dict[str, Any] = {"id": self.gateway.id}
+        # Their names before pytest 6 and xdist 2.
+        self.slaveinfo, self.slaveinput = self.workerinfo, workerinput
         # One for each batch that ran here, None if it crashed.
-        self.outputs: list[dict[str, Any] | None] = []
+        self.outputs: List[Optional[Dict[str, Any]]] = []
 
 
 class Nodes:
     def __init__(self, config: Any, count: int, run_uid: str) -> None:
         self.config = config
         self.input = {"workercount": count, "testrunuid": run_uid, "mainargv": sys.argv}
-        self.all: dict[str, Node] = {}
+        self.all: Dict[str, Node] = {}
         self.unregistered = []
         for module, name in () if config.pluginmanager.has_plugin("xdist") else HOOKS_BESIDE_XDIST.items():
             if hasattr(sys.modules.get(module), name):
@@ -61,7 +61,7 @@ class Nodes:
             self.call("pytest_configure_node", node=self.all[worker])
         return self.all[worker]
 
-    def inputs(self) -> dict[str, Any]:
+    def inputs(self) -> Dict[str, Any]:
         """Every node's `workerinput`, with what they share only once."""
         inputs = [{**node.workerinput, "workerid": None} for node in self.all.values()]
         for each in inputs:
@@ -71,7 +71,7 @@ class Nodes:
         own = [{key: value for key, value in each.items() if key not in common} for each in inputs]
         return {"common_input": common, "own_inputs": own if any(own) else [{}]}
 
-    def announce(self, ids: list[str]) -> None:
+    def announce(self, ids: List[str]) -> None:
         for node in self.all.values():
             self.call("pytest_testnodeready", node=node)
             self.call("pytest_xdist_node_collection_finished", node=node, ids=ids)

@@ -5,8 +5,6 @@ at the first sign that it would not, and each batch starts pytest afresh. In par
 code that asks for one never gets an answer.
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import json
@@ -18,7 +16,7 @@ import sys
 import tempfile
 import uuid
 import weakref
-from typing import Any, Iterator, Mapping, NoReturn
+from typing import Any, Dict, Iterator, Mapping, NoReturn, Optional, Tuple
 
 import pytest
 
@@ -44,7 +42,7 @@ FORKABLE_PLUGINS = ("_pytest.", "holdfast_plugin.", "_hypothesis_pytestplugin")
 PER_BATCH_VARIABLES = ("PYTEST_XDIST_WORKER", "PYTEST_XDIST_TESTRUNUID", "HOLDFAST_TASK_ID")
 
 
-def open_files() -> Iterator[tuple[int, str]]:
+def open_files() -> Iterator[Tuple[int, str]]:
     for name in os.listdir("/proc/self/fd"):
         with contextlib.suppress(OSError):
             yield int(name), os.readlink(f"/proc/self/fd/{name}")
@@ -71,7 +69,7 @@ def is_trusted(frame: Any, trusts_libraries: bool) -> bool:
 
 
 class UnknownInput(Mapping[str, Any]):
-    def __init__(self, collection: SharedCollection) -> None:
+    def __init__(self, collection: "SharedCollection") -> None:
         self.collection = collection
 
     def refuse(self, *_: Any) -> NoReturn:
@@ -81,7 +79,7 @@ class UnknownInput(Mapping[str, Any]):
 
 
 class SharedCollection(Batch):
-    def __init__(self, job: dict[str, Any]) -> None:
+    def __init__(self, job: Dict[str, Any]) -> None:
         super().__init__(job)
         self.open_before = {target for _, target in open_files()}
         self.is_fork = self.has_given_up = False
@@ -158,7 +156,7 @@ class SharedCollection(Batch):
                 self.give_up(f"{target} is open after collection")
 
     @pytest.hookimpl(tryfirst=True)
-    def pytest_runtestloop(self) -> bool | None:
+    def pytest_runtestloop(self) -> Optional[bool]:
         """Forks for each batch. In the fork, pytest's own loop goes on with the tests of that batch."""
         self.is_watching = False
         self.patches.close()

@@ -4,14 +4,12 @@ A recording is one zlib stream of JSON records, flushed after each, so that a cr
 It holds only data: nothing that a worker sends is unpickled or imported.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import os
 import zlib
 from json import JSONEncoder, loads
-from typing import Any, Iterator
+from typing import Any, Dict, Iterator, List, Tuple, Union
 
 MAX_MESSAGE = 1000
 MAX_OUTPUT = 64 * 1024
@@ -62,7 +60,7 @@ def tagged(value: Any, limit: int) -> Any:
     return shorten(str(value), limit)
 
 
-def untagged(fields: dict[str, Any]) -> Any:
+def untagged(fields: Dict[str, Any]) -> Any:
     if TAG not in fields:
         return fields
     return fields["value"].encode("latin-1") if fields[TAG] == "bytes" else CONTAINERS[fields[TAG]](fields["value"])
@@ -72,7 +70,7 @@ def encode(value: Any, limit: int = MAX_RECORD_BYTES) -> str:
     return as_ascii_json(tagged(value, limit))
 
 
-def decode(text: str | bytes) -> Any:
+def decode(text: Union[str, bytes]) -> Any:
     return loads(text, object_hook=untagged)
 
 
@@ -118,7 +116,7 @@ class Recording:
         return False
 
 
-def records(chunks: list[str], overflow: str) -> Iterator[tuple[str, Any]]:
+def records(chunks: List[str], overflow: str) -> Iterator[Tuple[str, Any]]:
     stream = zlib.decompressobj()
     for chunk in chunks:
         kind, content = decode(stream.decompress(base64.b64decode(chunk), MAX_RECORD_BYTES))
