@@ -148,7 +148,7 @@ def test_reads(database, n): pass
     let Some(project) = project(&[("test_a.py", &tests("pytest.exit('run make db', returncode=0)"))]) else {
         return;
     };
-    project.expect("holdfast test --junit out.xml pytest", 2, &["ended early: pytest.exit: run make db"]);
+    project.expect("holdfast test --junit out.xml pytest", 1, &["ended early: pytest.exit: run make db"]);
     assert_has(&project.read("out.xml"), &["run make db"]);
     project.write("test_a.py", &tests("os.write(2, b'no licence'); os._exit(9)"));
     let output =

@@ -462,6 +462,7 @@ impl Report {
             Ended::Unknown(why) => print::say(&format!("the end of the run is unknown: {why}")),
         }
         match ended {
+            Ended::ByTest(_) if self.failed() > 0 => EXIT_NOT_SO,
             Ended::Signal(_) | Ended::Unknown(_) | Ended::ByTest(_) | Ended::Cancelled(_) => EXIT_UNKNOWN,
             Ended::Complete if self.is_green() => 0,
             Ended::Complete | Ended::Enough => EXIT_NOT_SO,
