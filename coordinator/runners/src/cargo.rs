@@ -86,6 +86,13 @@ impl Built {
         if self.target.is_library() { name.clone() } else { format!("{}::{name}", self.package()) }
     }
 
+    /// Its name in runs of release 7f9347b, which took the folder for the package.
+    fn former_name(&self) -> String {
+        let (name, folder) = (&self.target.name, self.manifest_path.parent().and_then(Path::file_name));
+        let folder = folder.filter(|_| !self.target.is_library());
+        folder.map_or(name.clone(), |folder| format!("{}::{name}", folder.display()))
+    }
+
     fn has_own_harness(&self) -> bool {
         let manifest = read_toml(&self.manifest_path);
         let is_this =
@@ -171,8 +178,14 @@ fn add_tests(listing: &mut Listing, noted: &[Noted], programs: &HashMap<PathBuf,
                 listing.tests.push(Listed { test: binary, place });
             }
             Ok(tests) => {
-                let listed = tests.map(|test| format!("{binary}{SEPARATOR}{test}"));
-                listing.tests.extend(listed.map(|test| Listed { test, place: place.clone() }));
+                let former = built.map(Built::former_name).filter(|former| *former != binary);
+                for name in tests {
+                    let test = format!("{binary}{SEPARATOR}{name}");
+                    listing
+                        .renamed
+                        .extend(former.iter().map(|old| (format!("{old}{SEPARATOR}{name}"), test.clone())));
+                    listing.tests.push(Listed { test, place: place.clone() });
+                }
             }
             Err(message) => {
                 listing.broken.push(Broken { place: binary, message, output: end_of(noted.said.as_bytes()) });

@@ -86,6 +86,8 @@ pub struct Listing {
     pub groups: HashMap<String, usize>,
     /// What a batch recognizes a test by, if its name may mean another test there.
     pub identities: HashMap<String, String>,
+    /// The name that a test has in runs of release 7f9347b and its name now, if they differ.
+    pub renamed: Vec<(String, String)>,
     /// The name of the `<testsuite>`, if the runner has one for all tests.
     pub suite: String,
     /// What goes before each class name in a JUnit report.

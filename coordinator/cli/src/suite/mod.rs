@@ -298,6 +298,7 @@ impl TestCommand {
         }
         run.leave_out_unable().await?;
         let history = if self.runner.finds_tests() { history.of_files(&listing.tests, cwd) } else { history };
+        let choice = choice.clone().with_current_names(&listing);
         let gone = choice.gone(&listing.tests);
         choice.apply(&mut listing, self.runner.finds_tests());
         if listing.tests.is_empty() && listing.broken.is_empty() {

@@ -46,6 +46,19 @@ impl Choice {
         *self == Choice::default()
     }
 
+    /// Replaces the names that an earlier release gave the chosen tests.
+    pub fn with_current_names(mut self, listing: &Listing) -> Choice {
+        let Some(only) = &mut self.only else { return self };
+        let listed: HashSet<&String> = listing.tests.iter().map(|listed| &listed.test).collect();
+        let is_outdated = |(former, _): &&(String, String)| only.contains(former) && !listed.contains(former);
+        let outdated: Vec<_> = listing.renamed.iter().filter(is_outdated).collect();
+        for (former, current) in outdated {
+            only.remove(former);
+            only.insert(current.clone());
+        }
+        self
+    }
+
     /// Chosen tests that are not listed any more.
     pub fn gone(&self, tests: &[Listed]) -> Vec<String> {
         let names: HashSet<&str> = tests.iter().map(|listed| listed.test.as_str()).collect();
@@ -225,5 +238,15 @@ mod tests {
         // The run was cancelled: c.js has never run, and d.js failed beside its tests.
         let rest = Choice::default().without(names("a.js::x b.js::z d.js::x"), names("b.js::x d.js"));
         assert_eq!(picked(&rest, listed, true), "b.js::x c.js d.js");
+    }
+
+    #[test]
+    fn a_failure_is_found_under_its_former_name() {
+        let tests =
+            ["shop::it a", "shop::it b"].map(|test| Listed { test: test.into(), place: String::new() });
+        let renamed = tests.iter().map(|it| (it.test.replace("shop", "api"), it.test.clone())).collect();
+        let listing = Listing { tests: tests.into(), renamed, ..Listing::default() };
+        let only = |test: &str| Choice::only([test.to_owned()].into());
+        assert_eq!(only("api::it a").with_current_names(&listing), only("shop::it a"));
     }
 }
