@@ -32,7 +32,7 @@ const ENVIRONMENT: &str = ".environment";
 /// Variables that the listing itself changes.
 const OF_THE_LISTING: [&str; 6] = ["PATH", "PWD", "OLDPWD", "SHLVL", "_", "RUST_RECURSION_COUNT"];
 /// Options of cargo that say which programs run; without one, all do.
-const CHOOSE: [&str; 9] = [
+const CHOOSE: [&str; 10] = [
     "--lib",
     "--bins",
     "--bin",
@@ -41,6 +41,7 @@ const CHOOSE: [&str; 9] = [
     "--tests",
     "--test",
     "--benches",
+    "--bench",
     "--all-targets",
 ];
 /// Options of the programs without which some of their tests don't run.
@@ -91,6 +92,11 @@ impl Built {
         let (name, folder) = (&self.target.name, self.manifest_path.parent().and_then(Path::file_name));
         let folder = folder.filter(|_| !self.target.is_library());
         folder.map_or(name.clone(), |folder| format!("{}::{name}", folder.display()))
+    }
+
+    fn has_examples(&self) -> bool {
+        self.manifest_path.with_file_name("examples").is_dir()
+            || read_toml(&self.manifest_path).is_some_and(|manifest| manifest.get("example").is_some())
     }
 
     fn has_own_harness(&self) -> bool {
@@ -144,6 +150,16 @@ pub fn list(program: &Path, arguments: &[String], cwd: &Path, folder: &Path) -> 
             listing.remark = Some("tests in documentation are not included: `cargo test --doc` runs them");
         }
         programs.insert(built.executable.clone(), built);
+    }
+    // `cargo test` fails if an example does not compile, but `--tests` builds none.
+    if !chooses && programs.values().any(Built::has_examples) {
+        let mut build = Command::new(program);
+        let built =
+            build.args(["test", "--no-run"]).args(of_cargo).current_dir(cwd).output().map_err(start)?;
+        if !built.status.success() {
+            let (ended, output) = (built.status.to_string(), end_of(&built.stderr));
+            return Err(ListError::Refused { program: name(), ended, output });
+        }
     }
     let entries = std::fs::read_dir(folder).map_err(start)?.flatten().map(|entry| entry.path());
     let mut noted: Vec<PathBuf> = entries.filter(|path| path.is_dir()).collect();

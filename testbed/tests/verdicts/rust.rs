@@ -62,3 +62,14 @@ fn nextest_keeps_its_retries_and_its_report() {
         &[r#"tests="3" failures="1""#, r#"<testsuite name="door::bin/door""#],
     );
 }
+
+#[test]
+fn an_example_that_does_not_compile_is_not_green() {
+    let project = Project::with(&[
+        ("Cargo.toml", &manifest("door", "")),
+        ("src/lib.rs", "#[test] fn opens() {}"),
+        ("examples/knock.rs", "fn main() { door::knock() }"),
+    ]);
+    project.expect("holdfast test cargo --offline", 2, &["examples/knock.rs"]);
+    project.expect("holdfast test cargo --offline --lib", 0, &["\n1 passed in "]);
+}
