@@ -73,3 +73,11 @@ fn an_example_that_does_not_compile_is_not_green() {
     project.expect("holdfast test cargo --offline", 2, &["examples/knock.rs"]);
     project.expect("holdfast test cargo --offline --lib", 0, &["\n1 passed in "]);
 }
+
+#[test]
+fn options_of_the_test_programs_may_come_first() {
+    let tests = "#[test] fn quick() {} #[test] #[ignore] fn slow() { panic!() }";
+    let project = Project::with(&[("Cargo.toml", &manifest("door", "")), ("src/lib.rs", tests)]);
+    project.expect("holdfast test cargo -- --ignored", 1, &["\n1 failed in "]);
+    project.expect("holdfast test cargo -- --lib -- --skip slow", 0, &["\n1 passed in "]);
+}

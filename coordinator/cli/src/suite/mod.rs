@@ -44,6 +44,17 @@ const SHOWN_GONE: usize = 5;
 /// Characters of a run's name where the user gave none.
 const MAX_NAME_CHARS: usize = 80;
 const HASH_SEED: &str = "PYTHONHASHSEED";
+/// Options of Rust's test programs, which cargo takes only after `--`. nextest does the same for the first four.
+const OF_LIBTEST: [&str; 8] = [
+    "--ignored",
+    "--include-ignored",
+    "--skip",
+    "--exact",
+    "--nocapture",
+    "--no-capture",
+    "--show-output",
+    "--test-threads",
+];
 
 /// Run a project's test suite on the workers, with its own runner.
 ///
@@ -136,10 +147,25 @@ impl Known {
 
 impl TestCommand {
     /// Runs the suite of the working directory and gives the exit code.
-    pub async fn run(self) -> Result<u8, CliError> {
+    pub async fn run(mut self) -> Result<u8, CliError> {
+        self.restore_separator();
         let cwd = std::env::current_dir()
             .map_err(|source| CliError::Io { what: "finding the working directory".into(), source })?;
         self.run_in(&cwd, Choice::default(), None).await
+    }
+
+    /// The parser drops a `--` that directly follows the runner's name, as in `cargo -- --ignored`.
+    fn restore_separator(&mut self) {
+        let options = match self.runner {
+            Runner::Cargo => &OF_LIBTEST[..],
+            Runner::Nextest => &OF_LIBTEST[..4],
+            Runner::Pytest | Runner::Command => return,
+        };
+        let mut names =
+            self.arguments.iter().filter_map(|word| word.split('=').next()).take_while(|name| *name != "--");
+        if let Some(at) = names.position(|name| options.contains(&name)) {
+            self.arguments.insert(at, "--".to_owned());
+        }
     }
 
     /// Runs the chosen tests of the suite in this folder, which may be those of another run.
