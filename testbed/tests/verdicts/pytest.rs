@@ -201,3 +201,19 @@ fn what_a_module_made_at_import_belongs_to_the_process_that_runs_its_tests() {
         project.expect("holdfast test pytest", 0, &["\n1 passed in "]);
     }
 }
+
+#[test]
+fn the_shell_makes_a_run_as_strict_as_it_makes_pytest() {
+    let tests = r#"
+import os, warnings, pytest
+def test_old(): warnings.warn("soon gone")
+@pytest.mark.skipif(not os.getenv("SHOP_URL"), reason="no shop")
+def test_shop(): pass
+"#;
+    let plugin = "def pytest_runtest_call(): assert 0, 'it leaks'";
+    let Some(project) = project(&[("test_a.py", tests), ("leaks.py", plugin)]) else { return };
+    let parts = ["1 skipped on the workers that would run here", "\n1 failed, 1 skipped in "];
+    project.expect("SHOP_URL=x PYTHONWARNINGS=error::UserWarning holdfast test pytest", 1, &parts);
+    let output = project.expect("PYTHONPATH=. PYTEST_PLUGINS=leaks holdfast test pytest", 1, &["it leaks"]);
+    assert!(!output.contains("would run here"), "{output}");
+}

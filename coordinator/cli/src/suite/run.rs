@@ -42,9 +42,22 @@ const MIN_STUCK_SECONDS: f64 = 60.0;
 const MAX_TIMEOUT_SECONDS: f64 = 604_800.0;
 /// Batches are planned for so many slots where no worker is there yet.
 const EXPECTED_SLOTS: usize = 2;
-/// Variables of the user's shell by which a runner finds and builds code.
-const OF_SHELL: [&str; 7] =
-    ["PATH", "PYTHONPATH", "PYTEST_ADDOPTS", "NODE_PATH", "CARGO_TARGET_DIR", "RUSTFLAGS", "NEXTEST_PROFILE"];
+/// Variables of the user's shell by which a runner finds, builds and judges code.
+const OF_SHELL: [&str; 13] = [
+    "PATH",
+    "PYTHONPATH",
+    "PYTHONWARNINGS",
+    "PYTHONDEVMODE",
+    "PYTEST_ADDOPTS",
+    "PYTEST_PLUGINS",
+    "PYTEST_DISABLE_PLUGIN_AUTOLOAD",
+    "PYTEST_TIMEOUT",
+    "GOFLAGS",
+    "NODE_PATH",
+    "CARGO_TARGET_DIR",
+    "RUSTFLAGS",
+    "NEXTEST_PROFILE",
+];
 /// Workers that collect the suite before their first batch comes.
 const MAX_PREPARED: usize = 500;
 /// Workers that a batch may name: the cluster takes no more alternatives.

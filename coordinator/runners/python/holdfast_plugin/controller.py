@@ -52,6 +52,7 @@ class Controller:
         self.overflow = ""
         self.has_ended = False
         self.has_gaps = False
+        self.skipped_only_there: List[str] = []
         for name in XDIST_VARIABLES:
             os.environ.pop(name, None)
 
@@ -230,6 +231,17 @@ class Controller:
             message = reports.unpack_warning(*warning)
             hook.pytest_warning_recorded.call_historic(kwargs={"warning_message": message, **about})
         self.journal_details(verdict, replayed[-1])
+        for mark in item.iter_markers("skipif") if verdict["outcome"] == "skipped" else ():
+            is_false_here = len(mark.args) == 1 and mark.args[0] is False
+            if is_false_here and verdict.get("message") == f"Skipped: {mark.kwargs.get('reason')}":
+                self.skipped_only_there.append(address["nodeid"])
+                break
+
+    def pytest_terminal_summary(self, terminalreporter: Any) -> None:
+        tests = self.skipped_only_there
+        if tests:
+            what = f"{len(tests)} skipped on the workers that would run here, such as {tests[0]}"
+            terminalreporter.write_line(f"{what}: if a variable is missing there, pass it with --env", yellow=True)
 
     def journal_details(self, verdict: Dict[str, Any], report: Any) -> None:
         """What pytest's own JUnit file has of a test, for the one that Holdfast writes."""
