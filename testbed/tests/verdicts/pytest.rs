@@ -217,3 +217,17 @@ def test_shop(): pass
     let output = project.expect("PYTHONPATH=. PYTEST_PLUGINS=leaks holdfast test pytest", 1, &["it leaks"]);
     assert!(!output.contains("would run here"), "{output}");
 }
+
+#[test]
+fn a_crash_outside_of_the_tests_is_reported() {
+    let tests = r#"
+import atexit, os
+leaked = []
+atexit.register(lambda: leaked and os._exit(7))
+def test_a(): leaked.append(1)
+"#;
+    let Some(project) = project(&[("test_a.py", tests)]) else { return };
+    project.expect("holdfast test pytest", 1, &["exit code 7"]);
+    project.write("test_b.py", "import os; os._exit(0)");
+    project.expect("holdfast test pytest", 2, &["began to collect: \"test_b.py\""]);
+}

@@ -105,6 +105,10 @@ class Controller:
         for name in XDIST_VARIABLES:
             os.environ.pop(name, None)
 
+    def pytest_collectstart(self, collector: Any) -> None:
+        if isinstance(collector, pytest.File):
+            self.journal.write(collecting=collector.nodeid)
+
     def pytest_collectreport(self, report: Any) -> None:
         if report.failed:
             text = shorten(str(report.longrepr), MAX_OUTPUT)

@@ -26,6 +26,7 @@ from .nodes import sets_up_for_workers
 
 # What is made with these during collection, all forks would have in common.
 PER_PROCESS = (
+    (atexit, "register"),
     (tempfile, "mkdtemp"),
     (tempfile, "mkstemp"),
     (uuid, "uuid1"),
@@ -101,8 +102,8 @@ class SharedCollection(Batch):
 
     def watch(self, owner: Any, name: str) -> None:
         original = getattr(owner, name)
-        # Libraries start programs to look at the system when they are imported.
-        trusts_libraries = owner is subprocess.Popen
+        # When libraries are imported, they start programs to look at the system, and register their own cleanup.
+        trusts_libraries = owner in (subprocess.Popen, atexit)
 
         def watched(*arguments: Any, **keywords: Any) -> Any:
             if self.is_watching and not is_trusted(sys._getframe(1), trusts_libraries):

@@ -28,6 +28,7 @@ const EXIT_LIMIT: Duration = Duration::from_millis(700);
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum ControllerEvent {
+    Collecting(String),
     Broken(Broken),
     Skipped(String, String),
     Listed(Collection),
@@ -116,7 +117,15 @@ impl Controller {
             } else if let Some(Conclusion { status, out, err, .. }) =
                 controller.conclusion().map_err(failed)?
             {
-                let output = end_of((out + &err).as_bytes());
+                let last_file = super::journal(controller.folder.path()).into_iter().rev().find_map(
+                    |event| match event {
+                        ControllerEvent::Collecting(file) => Some(file),
+                        _ => None,
+                    },
+                );
+                let place =
+                    last_file.map(|file| format!("the last file that it began to collect: {file:?}\n"));
+                let output = place.unwrap_or_default() + &end_of((out + &err).as_bytes());
                 return Err(ListError::Refused { program: program(), ended: status.to_string(), output });
             } else {
                 std::thread::sleep(Self::POLL);
