@@ -155,24 +155,28 @@ pub fn read(batch: &TestBatch, folder: &Path, ended: &Ended, supplement: &mut Su
         }
         found.take(report, is_own, supplement);
     }
+    let how =
+        format!("{} {}", if ended.code.is_some() { "ended with" } else { "did not finish:" }, ended.text);
     let unexplained = match &found.stray_failure {
         _ if found.has_failure => None,
         Some(failure) => Some(format!("the report has a failure that belongs to no listed test: {failure}")),
         None if ended.code == Some(0) => torn.clone().filter(|_| may_hide_failure),
-        None => Some(format!("no test failed, but the command ended with {}", ended.text)),
+        None => Some(format!("no test failed, but the command {how}")),
     };
     let has_no_pass = found.has_own_report && !found.has_stray_pass;
     let mut tests = found.verdicts(supplement);
-    let answered: HashSet<&String> =
-        tests.iter().flat_map(|test| test.case.iter().map(|case| &case.of).chain([&test.test])).collect();
-    let is_answered = batch.tests.iter().all(|name| answered.contains(name));
-    let mut why = format!("no report speaks of it, and the command ended with {}", ended.text);
+    let mut why = format!("no report speaks of it, and the command {how}");
     match (&batch.tests[..], unexplained) {
         ([only], unexplained) if tests.is_empty() => match torn.clone().or(unexplained) {
             _ if ended.code != Some(0) => tests.extend(ended.verdict(only)),
             Some(why) => tests.push(ended.error(only, why)),
             // The exit code speaks for what was listed. It does not clear a test that has left the report.
             None if is_part_of_file(batch, only) || (batch.again.is_some() && has_no_pass) => {}
+            None if has_no_pass => tests.push(TestResult {
+                outcome: TestOutcome::Skipped,
+                output: None,
+                ..ended.error(only, "its report has no test that ran".to_owned())
+            }),
             None => tests.extend(ended.verdict(only)),
         },
         // A runner can fail beside its tests, for instance in what it does after the last one. Which file is at fault
@@ -183,7 +187,7 @@ pub fn read(batch: &TestBatch, folder: &Path, ended: &Ended, supplement: &mut Su
                 verdicts.push(ended.error(only, unexplained.clone()));
             }
         }
-        (_, Some(unexplained)) if is_answered => {
+        (_, Some(unexplained)) if !tests.is_empty() => {
             why = unexplained;
             tests.clear();
         }
@@ -281,7 +285,7 @@ impl<'a> Found<'a> {
 
     /// Takes the test cases of one report.
     fn take(&mut self, report: JunitReport, is_own: bool, supplement: &mut Supplement) {
-        self.has_own_report |= is_own;
+        self.has_own_report |= is_own && report.is_junit;
         supplement.suites.extend(report.suites);
         let is_rerun = self.batch.again.is_some();
         for case in report.cases {
@@ -310,6 +314,7 @@ impl<'a> Found<'a> {
                 // Where a file runs again, one verdict had been given for all of it.
                 self.tests.add(if is_rerun { as_part_of(verdict, of) } else { verdict });
             } else {
+                self.has_stray_pass |= !is_rerun && case.outcome.is_none();
                 continue;
             }
             supplement.details.insert(test, case.details);

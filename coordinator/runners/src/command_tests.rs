@@ -127,6 +127,7 @@ fn a_command_that_fails_beside_its_tests_is_not_green() {
     let result = |tests: &[&str]| read_ended(tests, report, 1, |batch| batch);
     let both = result(&["f", "g"]);
     assert_eq!(both.tests, [], "each runs alone");
+    assert_eq!(result(&["f", "without tests"]).tests, [], "alone, the second one would pass");
     assert!(both.error.unwrap().contains("no test failed, but the command ended with exit code 1"));
     let why = Some("no test failed, but the command ended with exit code 1");
     assert_eq!(outcomes(&result(&["f"])), [("f::a", Passed, None), ("f", Error, why)]);

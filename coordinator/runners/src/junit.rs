@@ -46,6 +46,8 @@ impl ReportedCase {
 pub struct JunitReport {
     pub cases: Vec<ReportedCase>,
     pub suites: BTreeMap<String, Properties>,
+    /// Whether it is a JUnit report at all, unlike a coverage report in the same folder.
+    pub is_junit: bool,
     /// Why it could not be read to its end.
     pub error: Option<String>,
 }
@@ -61,6 +63,7 @@ pub fn parse(bytes: &[u8]) -> JunitReport {
     };
     let mut parser = Parser::default();
     parser.report.error = parser.read(&xml).err();
+    parser.add_counted_failure();
     parser.report
 }
 
@@ -83,10 +86,15 @@ struct Parser {
     parts: Vec<Part>,
     /// The open case, and the depth of its element.
     case: Option<(ReportedCase, usize)>,
+    /// The last suite whose attributes count a failure.
+    failed_suite: Option<String>,
 }
 
 impl Parser {
     fn read(&mut self, xml: &str) -> Result<(), String> {
+        if xml.trim().is_empty() {
+            return Err("it is empty".to_owned());
+        }
         let mut reader = Reader::from_str(xml);
         reader.config_mut().expand_empty_elements = true;
         while self.report.cases.len() <= MAX_CASES {
@@ -110,10 +118,30 @@ impl Parser {
         Err(format!("it has more than {MAX_CASES} cases"))
     }
 
+    /// Some runners only count a suite that they could not load.
+    fn add_counted_failure(&mut self) {
+        let is_explained = self.report.error.is_some()
+            || self.report.cases.iter().any(|case| case.is_bad() || case.details.was_rerun);
+        if let Some(suite) = self.failed_suite.take().filter(|_| !is_explained) {
+            self.report.cases.push(ReportedCase {
+                name: suite.clone(),
+                outcome: Some(TestOutcome::Error),
+                message: "the suite counts a failure, but has no failed case".to_owned(),
+                details: TestDetails { suite, ..TestDetails::default() },
+                ..ReportedCase::default()
+            });
+        }
+    }
+
     fn open(&mut self, element: &BytesStart<'_>) -> Part {
         let of = |name: &str| attribute(element, name);
         let local_name = element.local_name();
         let tag: &str = local_name.as_ref();
+        self.report.is_junit |= matches!(tag, "testsuites" | "testsuite" | "testcase");
+        let counts = |key| of(key).parse::<u64>().is_ok_and(|count| count > 0);
+        if matches!(tag, "testsuites" | "testsuite") && (counts("failures") || counts("errors")) {
+            self.failed_suite = Some(shorten(&of("name"), MAX_SUITE_BYTES, char::len_utf8));
+        }
         if tag == "testsuite" {
             let [name, file] = ["name", "file"].map(|key| shorten(&of(key), MAX_SUITE_BYTES, char::len_utf8));
             let outer = self.suites.last().filter(|_| file.is_empty()).map(|(_, file)| file.clone());
@@ -127,8 +155,7 @@ impl Parser {
                 class: of("classname"),
                 name: if tag == "testcase" { of("name") } else { suite.clone() },
                 seconds: seconds(&of("time")),
-                outcome: matches!(of("status").as_str(), "notrun" | "disabled" | "skipped")
-                    .then_some(TestOutcome::Skipped),
+                outcome: outcome_of_status(&of("status")),
                 details: TestDetails { suite, file, line: of("line"), ..TestDetails::default() },
                 ..ReportedCase::default()
             };
@@ -157,7 +184,9 @@ impl Parser {
             }
             _ => return Part::Nothing,
         };
-        if case.is_bad() {
+        // An element says more than a `status`, but never clears a failure.
+        let has_reason = !case.message.is_empty() || !case.text.is_empty();
+        if case.is_bad() && (has_reason || outcome == Some(TestOutcome::Skipped)) {
             case.text.push_str(&format!("\n{}\n", of("message")));
         } else {
             (case.outcome, case.message) = (outcome, of("message"));
@@ -187,6 +216,15 @@ impl Parser {
             (Some(Part::Property), Some((_, value))) => value.push_str(text),
             _ => {}
         }
+    }
+}
+
+fn outcome_of_status(status: &str) -> Option<TestOutcome> {
+    match status.to_ascii_lowercase().as_str() {
+        "notrun" | "disabled" | "skipped" => Some(TestOutcome::Skipped),
+        "fail" | "failed" | "failure" => Some(TestOutcome::Failed),
+        "error" => Some(TestOutcome::Error),
+        _ => None,
     }
 }
 

@@ -84,3 +84,21 @@ fn a_report_arrives_whole() {
         project.expect(REPORTING, 1, &[end]);
     }
 }
+
+#[test]
+fn exit_code_zero_does_not_overrule_the_report() {
+    let project = Project::with(&[]);
+    let status = |inner| format!(r#"<testcase name="f" status="fail">{inner}</testcase>"#);
+    for (xml, code, part) in [
+        ("", 1, "it is empty"),
+        (r#"<testsuite errors="1"><testcase name="f"/></testsuite>"#, 1, "counts a failure"),
+        (&status(""), 1, "\n1 failed in "),
+        (&status(r#"<failure message="why"/>"#), 1, "FAILED f   why"),
+        ("<testsuites/>", 0, "\n1 skipped in "),
+        ("<coverage/>", 0, "\n1 passed in "),
+    ] {
+        project.write("first.xml", xml);
+        project.write("second.xml", xml);
+        project.expect(REPORTING, code, &[part]);
+    }
+}
