@@ -10,12 +10,12 @@
 use super::junit::{self, JunitReport, ReportedCase};
 use super::result::{MAX_RESULT_BYTES, MAX_TEXT_BYTES, bare_bytes};
 use super::verdicts::{Numbering, settle, shown};
-use super::{Ended, ListError, Listed, Listing, Start, Supplement, end_of, environment, placeholder};
+use super::{Ended, ListError, Listed, Listing, Start, Supplement, command_list, environment, placeholder};
 use api::run::{BatchResult, Case, TestBatch, TestOutcome, TestResult};
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 /// Stands for the batch's tests in `--run`, each as an argument of its own.
 const TESTS: &str = "{tests}";
@@ -84,23 +84,10 @@ fn options(arguments: &[String]) -> Result<Options, String> {
 /// One test for each line that the command prints.
 pub fn list(shell: &Path, arguments: &[String], cwd: &Path) -> Result<Listing, ListError> {
     let options = options(arguments).map_err(ListError::Usage)?;
-    let listed = Command::new(shell)
-        .args(["-c", &options.list])
-        .current_dir(cwd)
-        .stdin(Stdio::null())
-        .output()
-        .map_err(|source| ListError::Start { program: options.list.clone(), source })?;
-    // In a pipeline, only the last command's exit code is known.
-    let is_silent = listed.stdout.trim_ascii().is_empty() && !listed.stderr.is_empty();
-    if !listed.status.success() || is_silent {
-        let output = end_of(if listed.stderr.is_empty() { &listed.stdout } else { &listed.stderr });
-        return Err(ListError::Refused { program: options.list, ended: listed.status.to_string(), output });
-    }
-    let text = String::from_utf8_lossy(&listed.stdout);
-    let lines = text.lines().map(str::trim_end).filter(|line| !line.trim().is_empty());
+    let lines = command_list::lines(Command::new(shell).current_dir(cwd), &options.list)?;
     let cwd = cwd.display().to_string();
-    let listed = |line: &str| Listed { test: plain(line, &cwd).to_owned(), place: line.to_owned() };
-    let tests: Vec<Listed> = lines.map(listed).collect();
+    let listed = |place: String| Listed { test: plain(&place, &cwd).to_owned(), place };
+    let tests: Vec<Listed> = lines.into_iter().map(listed).collect();
     if let Some(option) = tests.iter().find(|listed| listed.place.starts_with('-'))
         && !options.run.contains(&format!(" -- {TESTS}"))
     {

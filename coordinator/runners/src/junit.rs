@@ -1,7 +1,7 @@
 //! PURE. Reads the JUnit reports of other runners, including those that end in the middle.
 
 use crate::result::{MAX_TEXT_BYTES, Properties, TestDetails};
-use crate::text::shorten;
+use crate::text::{decode, shorten};
 use api::run::TestOutcome;
 use quick_xml::escape::resolve_predefined_entity;
 use quick_xml::events::{BytesStart, Event};
@@ -53,16 +53,8 @@ pub struct JunitReport {
 }
 
 pub fn parse(bytes: &[u8]) -> JunitReport {
-    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        String::from_utf16_lossy(&rest.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>())
-    };
-    let xml = match bytes {
-        [0xFF, 0xFE, rest @ ..] => utf16(rest, u16::from_le_bytes).into(),
-        [0xFE, 0xFF, rest @ ..] => utf16(rest, u16::from_be_bytes).into(),
-        _ => String::from_utf8_lossy(bytes),
-    };
     let mut parser = Parser::default();
-    parser.report.error = parser.read(&xml).err();
+    parser.report.error = parser.read(&decode(bytes)).err();
     parser.add_counted_failure();
     parser.report
 }

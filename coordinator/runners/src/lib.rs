@@ -12,6 +12,7 @@
 mod cargo;
 pub mod checkout;
 mod command;
+mod command_list;
 mod context;
 mod junit;
 mod nextest;

@@ -1,0 +1,102 @@
+//! Reads the output of `--list`, within limits: the command may never end.
+
+use crate::verdicts::shown;
+use crate::{ListError, end_of, text};
+use std::io::{self, Read};
+use std::os::fd::OwnedFd;
+use std::process::{Command, Output, Stdio};
+use std::sync::mpsc;
+
+/// For each of the two streams.
+const MAX_OUTPUT_BYTES: usize = 128 << 20;
+const MAX_TESTS: usize = 1_000_000;
+/// Linux takes no longer argument.
+const MAX_NAME_BYTES: usize = 128 << 10;
+
+/// The lines that `shell` prints for the command `list`, without blank ones.
+pub fn lines(shell: &mut Command, list: &str) -> Result<Vec<String>, ListError> {
+    let refused = |what: String| {
+        ListError::Usage(format!("--list {list:?} prints {what}; it must print one test a line, then end"))
+    };
+    let Output { status, stdout, stderr } = bounded_output(shell.args(["-c", list]))
+        .map_err(|source| ListError::Start { program: list.to_owned(), source })?
+        .ok_or_else(|| refused(format!("more than {} MiB", MAX_OUTPUT_BYTES >> 20)))?;
+    // In a pipeline, only the last command's exit code is known.
+    let is_silent = stdout.trim_ascii().is_empty() && !stderr.is_empty();
+    if !status.success() || is_silent {
+        let output = end_of(if stderr.is_empty() { &stdout } else { &stderr });
+        return Err(ListError::Refused { program: list.to_owned(), ended: status.to_string(), output });
+    }
+    parse(&stdout).map_err(refused)
+}
+
+fn parse(output: &[u8]) -> Result<Vec<String>, String> {
+    let text = text::decode(output);
+    let end = if text.contains('\n') { '\n' } else { '\r' };
+    let lines = text.split(end).map(str::trim_end).filter(|line| !line.is_empty());
+    let check = |(at, line): (usize, &str)| match line {
+        _ if at == MAX_TESTS => Err(format!("more than {MAX_TESTS} tests")),
+        _ if line.contains('\0') => Err(format!("a NUL byte in {:?}", shown(line))),
+        _ if line.len() >= MAX_NAME_BYTES => Err(format!("a line of {} KiB or more", MAX_NAME_BYTES >> 10)),
+        _ => Ok(line.to_owned()),
+    };
+    lines.enumerate().map(check).collect()
+}
+
+/// None if it prints too much. Then the shell is killed, and the closed pipe ends the process that wrote.
+fn bounded_output(command: &mut Command) -> io::Result<Option<Output>> {
+    let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    let pipes = [child.stdout.take().map(OwnedFd::from), child.stderr.take().map(OwnedFd::from)];
+    let (sender, ended) = mpsc::channel();
+    for (at, pipe) in pipes.into_iter().flatten().enumerate() {
+        let (sender, mut bytes) = (sender.clone(), Vec::new());
+        let mut pipe = io::PipeReader::from(pipe).take(MAX_OUTPUT_BYTES as u64 + 1);
+        std::thread::spawn(move || sender.send((at, pipe.read_to_end(&mut bytes).map(|_| bytes))));
+    }
+    drop(sender);
+    let mut streams = [Vec::new(), Vec::new()];
+    for (at, bytes) in ended {
+        streams[at] = bytes?;
+        if streams[at].len() > MAX_OUTPUT_BYTES {
+            child.kill()?;
+            return child.wait().map(|_| None);
+        }
+    }
+    let [stdout, stderr] = streams;
+    Ok(Some(Output { status: child.wait()?, stdout, stderr }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    #[test]
+    fn a_list_beyond_a_limit_is_refused_with_that_limit() {
+        for (list, limit) in [
+            ("yes", "128 MiB"),
+            ("while :; do yes >&2; done", "128 MiB"),
+            ("seq 1000001", "1000000 tests"),
+            ("seq -s, 50000", "128 KiB"),
+            (r"printf 'a\0b'", "NUL"),
+        ] {
+            let error = lines(&mut Command::new("sh"), list).unwrap_err().to_string();
+            assert!(error.contains(limit), "{error}");
+        }
+    }
+
+    proptest! {
+        #![proptest_config(crate::seeded(128))]
+
+        #[test]
+        fn encoding_and_line_ends_change_no_name(
+            names in prop::collection::vec("[a-cé🙂 ]{0,5}x", 0..5),
+            end in "\n|\r\n|\r| \n\n",
+        ) {
+            let text = format!("\u{feff}{}", names.join(&end));
+            let wide: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+            prop_assert_eq!(parse(text.as_bytes()), Ok(names.clone()));
+            prop_assert_eq!(parse(&wide), Ok(names));
+        }
+    }
+}
