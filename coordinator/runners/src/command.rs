@@ -155,7 +155,10 @@ pub fn read(batch: &TestBatch, folder: &Path, ended: &Ended, supplement: &mut Su
     let mut why = format!("no report speaks of it, and the command {how}");
     match (&batch.tests[..], unexplained) {
         ([only], unexplained) if tests.is_empty() => match torn.clone().or(unexplained) {
-            _ if ended.code != Some(0) => tests.extend(ended.verdict(only)),
+            _ if ended.code != Some(0) => {
+                let output = torn.iter().fold(ended.output.clone(), |output, why| format!("{output}\n{why}"));
+                tests.extend(Ended { output, ..ended.clone() }.verdict(only));
+            }
             Some(why) => tests.push(ended.error(only, why)),
             // The exit code speaks for what was listed. It does not clear a test that has left the report.
             None if is_part_of_file(batch, only) || (batch.again.is_some() && has_no_pass) => {}

@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 
 /// The longest name or file of a suite. Each of its cases holds a copy.
 const MAX_SUITE_BYTES: usize = 1024;
+/// All those copies together.
+const MAX_COPIED_BYTES: usize = 32 << 20;
 const MAX_CASES: usize = 200_000;
 
 /// A `<testcase>`.
@@ -80,6 +82,7 @@ struct Parser {
     case: Option<(ReportedCase, usize)>,
     /// The last suite whose attributes count a failure.
     failed_suite: Option<String>,
+    copied_bytes: usize,
 }
 
 impl Parser {
@@ -94,6 +97,12 @@ impl Parser {
                 Event::Start(element) => {
                     let part = self.open(&element);
                     self.parts.push(part);
+                    if self.copied_bytes > MAX_COPIED_BYTES {
+                        let limit = MAX_COPIED_BYTES >> 20;
+                        return Err(format!(
+                            "its suite names, counted once for each case, exceed {limit} MiB"
+                        ));
+                    }
                 }
                 Event::End(element) => self.close(element.local_name().as_ref()),
                 Event::Text(text) => self.add(&text),
@@ -137,11 +146,13 @@ impl Parser {
         if tag == "testsuite" {
             let [name, file] = ["name", "file"].map(|key| shorten(&of(key), MAX_SUITE_BYTES, char::len_utf8));
             let outer = self.suites.last().filter(|_| file.is_empty()).map(|(_, file)| file.clone());
+            self.copied_bytes += outer.as_ref().map_or(0, String::len);
             self.suites.push((name, outer.unwrap_or(file)));
         }
         // A failure outside of any case, as of a suite's setup, becomes a case.
         if self.case.is_none() && matches!(tag, "testcase" | "failure" | "error") {
             let (suite, suite_file) = self.suites.last().cloned().unwrap_or_default();
+            self.copied_bytes += suite.len() + suite_file.len();
             let file = Some(of("file")).filter(|file| !file.is_empty()).unwrap_or(suite_file);
             let case = ReportedCase {
                 class: of("classname"),
@@ -269,6 +280,23 @@ mod tests {
         fn a_torn_report_says_so_and_has_only_whole_cases(end in 1..REPORT.len()) {
             let torn = parse(&REPORT.as_bytes()[..end]);
             prop_assert!(torn.error.is_some() && parse(REPORT.as_bytes()).cases.starts_with(&torn.cases));
+        }
+    }
+
+    #[test]
+    fn a_long_suite_name_is_not_multiplied_without_a_limit() {
+        let name = "n".repeat(50_000);
+        let read = |inner: &str, count| {
+            parse(
+                format!(r#"<testsuite name="{name}" file="{name}">{}</testsuite>"#, inner.repeat(count))
+                    .as_bytes(),
+            )
+        };
+        let report = read("<testcase/>", 10_000);
+        assert_eq!((report.cases.len(), report.error), (10_000, None));
+        assert!(report.cases[0].details.suite.len() <= MAX_SUITE_BYTES);
+        for inner in ["<testcase/>", "<testsuite>"] {
+            assert!(read(inner, 40_000).error.unwrap().contains("32 MiB"));
         }
     }
 }
