@@ -341,7 +341,7 @@ fn as_part_of(test: TestResult, of: &str) -> TestResult {
 
 /// Keeps a result within `limit` bytes: the files with the most tests are left out, and so run again by themselves. Where
 /// there is only one, one verdict stands for all of its tests.
-fn fit(mut tests: Vec<TestResult>, is_alone: bool, limit: usize) -> Vec<TestResult> {
+fn fit(tests: Vec<TestResult>, is_alone: bool, limit: usize) -> Vec<TestResult> {
     let mut bytes: usize = tests.iter().map(bare_bytes).sum();
     let file = |test: &TestResult| {
         test.case.as_ref().filter(|case| case.of != test.test).map(|case| case.of.clone())
@@ -352,20 +352,22 @@ fn fit(mut tests: Vec<TestResult>, is_alone: bool, limit: usize) -> Vec<TestResu
     }
     let mut sizes: Vec<(usize, String)> = sizes.into_iter().map(|(file, bytes)| (bytes, file)).collect();
     sizes.sort_unstable();
+    let mut left_out = HashSet::new();
     while bytes > limit
         && let Some((size, largest)) = sizes.pop()
     {
         bytes -= size;
-        let (parts, others): (Vec<_>, Vec<_>) =
-            tests.into_iter().partition(|test| file(test).as_ref() == Some(&largest));
-        let mut kept = Together::default();
-        others.into_iter().for_each(|test| kept.add(test));
-        if is_alone {
-            parts.into_iter().for_each(|test| kept.add(as_part_of(test, &largest)));
-        }
-        tests = kept.tests;
+        left_out.insert(largest);
     }
-    tests
+    let mut kept = Together::default();
+    for test in tests {
+        match file(&test).filter(|file| left_out.contains(file)) {
+            None => kept.add(test),
+            Some(file) if is_alone => kept.add(as_part_of(test, &file)),
+            Some(_) => {}
+        }
+    }
+    kept.tests
 }
 
 /// Verdicts, one for each name: the worst one counts.

@@ -640,4 +640,17 @@ mod tests {
         report.seen.values_mut().for_each(|seen| seen.batch = 1);
         assert_eq!(report.tally().flaky, 60, "of one batch: perhaps it was a test before them");
     }
+
+    /// At this size, a pass over all tests for each verdict or cause would take minutes.
+    #[test]
+    fn a_large_run_with_many_causes_is_counted() {
+        let (mut report, screen) = (report(50_000), Screen::new(true));
+        for n in 0..50_000 {
+            let outcome = if n % 10 == 0 { TestOutcome::Failed } else { TestOutcome::Passed };
+            report.take(result(&n.to_string(), outcome, &(n / 50).to_string()), "w", false, &screen);
+            assert_eq!(report.counts().failed, n / 10 + 1);
+        }
+        assert_eq!(report.tally().describe(), "45,000 passed, 5,000 failed");
+        assert_eq!(report.unnamed_causes().map(|(_, count)| count).collect::<Vec<_>>(), [5; 1_000]);
+    }
 }
