@@ -27,6 +27,8 @@ const BEGAN: &str = "began";
 const REPORTS: &str = "{batch}/**/*.xml";
 /// What may stand between the class of a test and its name.
 const SEPARATORS: [&str; 6] = ["::", ": ", ".", " ", "#", "/"];
+/// Refused as names even after `--`, which npm, cargo and gotestsum use to pass options on. They would always pass.
+const ONLY_TELL: [&str; 7] = ["--version", "-version", "-V", "--help", "-help", "-h", "--list"];
 /// Bytes of one report that are read.
 const MAX_REPORT_BYTES: u64 = 64 * 1024 * 1024;
 /// Reports of one batch that are read.
@@ -88,11 +90,11 @@ pub fn list(shell: &Path, arguments: &[String], cwd: &Path) -> Result<Listing, L
     let cwd = cwd.display().to_string();
     let listed = |place: String| Listed { test: plain(&place, &cwd).to_owned(), place };
     let tests: Vec<Listed> = lines.into_iter().map(listed).collect();
-    if let Some(option) = tests.iter().find(|listed| listed.place.starts_with('-'))
-        && !options.run.contains(&format!(" -- {TESTS}"))
-    {
+    let ends_options = !options.run.replace(&format!(" -- {TESTS}"), "").contains(TESTS);
+    let is_option = |name: &str| ONLY_TELL.contains(&name) || (name.starts_with('-') && !ends_options);
+    if let Some(option) = tests.iter().find(|listed| is_option(&listed.place)) {
         return Err(ListError::Usage(format!(
-            "--list names the test {:?}, which --run would take for an option: list it with ./ in front, or write -- before {TESTS}",
+            "--list names the test {:?}, which --run would take for an option: list it with ./ in front",
             shown(&option.place)
         )));
     }

@@ -224,3 +224,16 @@ fn what_is_missing_in_the_options_is_said() {
     assert!(refused("--list ls -v").contains("\"-v\": `command` takes"));
     assert!(options(&["--list=ls".into(), "--run=x {tests}".into()]).is_ok());
 }
+
+#[test]
+fn a_name_that_could_become_an_option_is_refused() {
+    for (name, run, is_taken) in [
+        ("--version", "npm test -- {tests}", false),
+        ("-x", "ls -- {tests}; cat {tests}", false),
+        ("-x", "cat -- {tests}", true),
+        ("./--version", "cat {tests}", true),
+    ] {
+        let options = ["--list", &format!("echo {name}"), "--run", run].map(str::to_owned);
+        assert_eq!(list(Path::new("/bin/sh"), &options, Path::new("/")).is_ok(), is_taken, "{name}: {run}");
+    }
+}
