@@ -231,3 +231,23 @@ def test_a(): leaked.append(1)
     project.write("test_b.py", "import os; os._exit(0)");
     project.expect("holdfast test pytest", 2, &["began to collect: \"test_b.py\""]);
 }
+
+#[test]
+fn a_name_forges_no_line_in_the_terminal() {
+    let tests = r#"
+import pytest
+@pytest.mark.parametrize("n", [0], ids=["a\nforged\r\u202e"])
+def test_a(n): assert n
+"#;
+    let ini = "[pytest]\ndisable_test_id_escaping_and_forfeit_all_rights_to_community_support = true";
+    let Some(project) = project(&[("test_a.py", tests), ("pytest.ini", ini)]) else { return };
+    for line in [
+        "test pytest -v",
+        "runs show 1",
+        "runs slow 1",
+        r"test command --list 'printf a\\342\\200\\256; false' --run {tests}",
+    ] {
+        let output = project.expect(&format!("holdfast {line}; true"), 0, &[r"\u{202e}"]);
+        assert!(!output.contains("\nforged") && !output.contains(['\r', '\u{202e}']), "{output}");
+    }
+}

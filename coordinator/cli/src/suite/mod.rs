@@ -369,7 +369,7 @@ impl TestCommand {
         let (runner, began) = (self.runner, Instant::now());
         let listed = tokio::task::spawn_blocking(move || runner.list(&request)).await;
         let listed = listed.map_err(|e| CliError::Usage(e.to_string()))?;
-        let (listing, controller) = listed.map_err(|e| CliError::Usage(e.to_string()))?;
+        let (listing, controller) = listed.map_err(|e| CliError::Usage(print::visible(&e.to_string())))?;
         Ok((listing, controller, began.elapsed()))
     }
 }
