@@ -12,6 +12,12 @@ pub use coordinator_runners::secrets::withhold;
 /// Closes this process's memory, environment and open files to other processes of its user. Its children are
 /// normal processes: the flag ends where another program begins.
 pub fn close_memory() {
+    if rustix::process::geteuid().is_root() {
+        tracing::warn!(
+            "this worker runs as root, so its tests can read its token and memory; run it as an unprivileged user \
+             (User= in systemd, --user in Docker, runAsUser in Kubernetes)"
+        );
+    }
     if let Err(error) = set_dumpable_behavior(DumpableBehavior::NotDumpable) {
         tracing::warn!(%error, "the tests can read this worker's memory, and its token there");
     }

@@ -102,3 +102,11 @@ fn exit_code_zero_does_not_overrule_the_report() {
         project.expect(REPORTING, code, &[part]);
     }
 }
+
+#[test]
+fn a_worker_warns_only_if_it_runs_as_root() {
+    let line = "echo uid=$(id -u); holdfast worker >log 2>&1 & \
+        timeout 60 sh -c 'until grep -qs registered log; do sleep 0.02; done'; kill $!; wait; cat log";
+    let output = Project::with(&[]).expect(line, 0, &["registered"]);
+    assert_eq!(output.contains("run it as an unprivileged user"), output.starts_with("uid=0\n"), "{output}");
+}
