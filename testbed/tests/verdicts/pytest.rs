@@ -251,3 +251,18 @@ def test_a(n): assert n
         assert!(!output.contains("\nforged") && !output.contains(['\r', '\u{202e}']), "{output}");
     }
 }
+
+#[test]
+fn an_older_xdist_starts_no_session_of_its_own() {
+    let like_xdist = r#"
+class Session:
+    def pytest_sessionstart(self): raise SystemExit("no --tx")
+def pytest_addoption(parser): parser.addoption("--dist", default="no")
+def pytest_configure(config):
+    if config.option.dist != "no": config.pluginmanager.register(Session(), "dsession")
+"#;
+    let Some(project) = project(&[("conftest.py", like_xdist), ("test_a.py", "def test_a(): pass")]) else {
+        return;
+    };
+    project.expect("holdfast test pytest", 0, &["\n1 passed in "]);
+}

@@ -78,6 +78,9 @@ class Controller:
         artifacts.without_xdist(options)
         # With a mode but no `tx`, xdist starts nothing, and `is_xdist_controller` is true.
         override(options, dist="load" if mode == "no" else mode, usepdb=False)
+        # Older versions of xdist start with a mode alone.
+        for name in "dsession", "terminaldistreporter":
+            config.pluginmanager.set_blocked(name)
         override(options, stepwise=False, stepwise_skip=False, stepwise_reset=False)
         self.maxfail, options.maxfail = options.maxfail or 0, 0
         self.junit = getattr(options, "xmlpath", None)
