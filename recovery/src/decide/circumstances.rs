@@ -94,7 +94,7 @@ impl Tracker {
             acknowledged: open.is_some_and(|open| open.acknowledged),
             observed_at_ms: round.look.at_ms,
             max_evidence_age_ms: round.max_evidence_age_ms,
-            blind: round.look.is_blind(),
+            blind: round.look.reports().next().is_none(),
             rounds_seen: tracked.rounds,
             busy_with: busy_with.as_deref(),
             ambiguity: ambiguity.as_deref(),
@@ -125,7 +125,11 @@ impl Tracker {
                 || (node != patient && self.doubts.concern(node))
                 || self.under_way.get(node).is_some_and(Repair::is_exclusive)
         };
-        round.look.healthy_voters().into_iter().filter(|node| !in_doubt(node)).collect()
+        let is_foreign = |node: &String| {
+            let cluster = round.look.report_of(node).and_then(|report| report.status.cluster_id.as_ref());
+            cluster.zip(round.history.cluster_id.as_ref()).is_some_and(|(its, ours)| its != ours)
+        };
+        round.look.healthy_voters().into_iter().filter(|node| !in_doubt(node) && !is_foreign(node)).collect()
     }
 
     /// The repair that has to end before this one may begin.

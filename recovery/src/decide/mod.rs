@@ -496,6 +496,10 @@ impl Tracker {
                     true,
                 )
             }
+            (Gate::Maintenance, _) if age_ms >= LEADERLESS_MS && round.look.has_stuck_leader() => (
+                format!("{why}, which only a leader can end, and the leader is stuck: restart its process"),
+                true,
+            ),
             (Gate::Contained, _) => (
                 why,
                 age_ms >= CONTAINED_MS || (age_ms >= OUTAGE_MS && lasts(self.outage_since_ms, OUTAGE_MS)),

@@ -199,7 +199,7 @@ pub struct Circumstances<'a> {
     pub observed_at_ms: u64,
     /// How old evidence may be.
     pub max_evidence_age_ms: u64,
-    /// The daemon reaches nobody and can't prove why.
+    /// The daemon reaches no node.
     pub blind: bool,
     /// Rounds in a row that showed the fault.
     pub rounds_seen: u32,

@@ -155,5 +155,8 @@ fn on_host(id: &str, view: &NodeView, look: &Observation) -> Option<(Finding, Pr
 
 /// A node may have joined again while this daemon saw no leader. Then those that have applied most list it.
 fn is_removed(node: &String, look: &Observation, history: &IncidentHistory) -> bool {
-    history.non_members.contains(node) && !look.cluster.is_voter(node)
+    let furthest = look.reports().map(|(_, report)| &report.status).max_by_key(|status| status.applied_index);
+    history.non_members.contains(node)
+        && !look.cluster.is_voter(node)
+        && furthest.is_none_or(|status| !status.learners.contains(node))
 }

@@ -201,6 +201,15 @@ impl Observation {
         self.healthy().into_iter().filter(votes).filter(persists).collect()
     }
 
+    /// Whether a thread of the leader makes no progress.
+    pub fn has_stuck_leader(&self) -> bool {
+        self.cluster.leader.as_ref().is_some_and(|leader| {
+            self.findings
+                .iter()
+                .any(|finding| finding.cause == monitor_observe::Cause::ThreadStuck && finding.names(leader))
+        })
+    }
+
     /// Whether too few voters can persist a write for the cluster to commit one.
     pub fn lacks_quorum(&self) -> bool {
         self.cluster.quorum.copies.len() <= self.voters().len() / 2

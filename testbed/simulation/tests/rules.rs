@@ -41,6 +41,18 @@ fn no_rule_is_broken_and_every_fault_is_repaired_or_known_to_an_operator() {
 }
 
 #[test]
+fn rare_combinations_of_faults_break_no_rule() {
+    for (seed, what) in [
+        (1036, "the daemon is cut off between two steps"),
+        (2640, "a removed node joins again unseen, and dies as a learner"),
+        (3047, "the leader is stuck during maintenance"),
+        (3379, "a stray cluster answers under a voter's name"),
+    ] {
+        assert!(attend_seeds(seed..seed + 1, false).2.is_empty(), "seed {seed}: {what}");
+    }
+}
+
+#[test]
 fn the_same_seed_gives_the_same_run() {
     for seed in [2, 3] {
         assert_eq!(attend_seed(seed, Omission::None, false), attend_seed(seed, Omission::None, false));
