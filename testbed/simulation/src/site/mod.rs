@@ -143,9 +143,12 @@ impl World {
     fn unattended(&self) -> Option<String> {
         let able = (0..self.nodes.len()).filter(|at| self.can_lead(*at)).count();
         let has_majority = able > self.truth.members.voters.len() / 2;
+        let is_leader_stuck =
+            (0..self.nodes.len()).any(|at| self.site.hosts[at].stuck && self.glimpse(at, true).leads);
         (0..self.nodes.len()).find_map(|at| {
             // One that only waits for the others has nothing wrong.
-            let ails = |_: &u64| has_majority || self.ails_visibly(at);
+            let cannot_join = is_leader_stuck && !self.truth.members.voters.contains(&self.nodes[at].id);
+            let ails = |_: &u64| (has_majority && !cannot_join) || self.ails_visibly(at);
             let since = self.site.hosts[at].ails_since.filter(ails)?;
             let knows = self.site.daemons.iter().any(|daemon| daemon.has_alerted(&name(at)));
             let host = &self.site.hosts[at];
