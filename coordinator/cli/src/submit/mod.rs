@@ -364,7 +364,8 @@ fn read_all(files: &[PathBuf]) -> Result<Vec<u8>, CliError> {
     let mut input = Vec::new();
     for path in files {
         let reading = |source| CliError::Io { what: format!("reading {}", path.display()), source };
-        let left = MAX_INPUT_BYTES + 1 - input.len() as u64;
+        let start = input.len();
+        let left = MAX_INPUT_BYTES + 1 - start as u64;
         if path == Path::new("-") {
             std::io::stdin().lock().take(left).read_to_end(&mut input).map_err(reading)?;
         } else {
@@ -376,6 +377,8 @@ fn read_all(files: &[PathBuf]) -> Result<Vec<u8>, CliError> {
                 "the input has more than {MAX_INPUT_BYTES} bytes; split it into several runs"
             )));
         }
+        let text = program::input::without_mark(&input[start..]).map_err(reading)?.len();
+        input.drain(start..input.len() - text);
         input.push(b'\n');
     }
     Ok(input)
@@ -410,4 +413,19 @@ pub(crate) fn writing(path: &Path, source: std::io::Error) -> CliError {
 
 fn cannot_encode(error: serde_json::Error) -> CliError {
     CliError::Usage(format!("the task can't be encoded: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_byte_order_mark_is_no_part_of_a_command() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let twice = [file.path().to_owned(), file.path().to_owned()];
+        std::fs::write(&file, "\u{feff}true").unwrap();
+        assert_eq!(read_all(&twice).unwrap(), b"true\ntrue\n");
+        std::fs::write(&file, b"\xff\xfet\0").unwrap();
+        assert!(program::error_chain(&read_all(&twice).unwrap_err()).contains("save it as UTF-8"));
+    }
 }
