@@ -114,6 +114,8 @@ def interfaces(cluster: Cluster, expected: Any) -> None:
     cluster.serve(*NODES)
     cluster.serve("recovery", "monitor")
     released = set((cluster.folder / "surface.txt").read_text().splitlines())
+    # Both releases document a node's roles here by mistake. No login ever returned one of them.
+    released = {line for line in released if not line.startswith("field POST /api/auth/login 200.role = ")}
     current = surface(cluster, (Path(__file__).parents[3] / "docs/metrics.md").read_text())
     # Some fields appear only once the monitor has compared the nodes. Those that never do are named below.
     fields = {line for line in released if line.startswith(("field monitor", "field recovery"))}
