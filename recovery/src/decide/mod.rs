@@ -11,6 +11,7 @@
 mod circumstances;
 mod containment;
 mod disputed_nodes;
+mod escalation;
 pub mod plan;
 pub mod policy;
 pub mod repair_steps;
@@ -41,12 +42,6 @@ const MIN_HEALTHY_HOLD_MS: u64 = 10_000;
 /// A fault that ends this soon after a step has ended by it.
 const EFFECT_MS: u64 = 60_000;
 
-/// Only a leader can end maintenance. Without one for so long, it lasts until an operator helps.
-const LEADERLESS_MS: u64 = 30_000;
-/// A contained incident that lasts this long is a lasting loss of redundancy, and an operator hears of it.
-const CONTAINED_MS: u64 = 60_000;
-/// An incident is not contained if clients have not been served for this long.
-const OUTAGE_MS: u64 = 10_000;
 /// How long the nodes of a partition that has healed may take to catch up.
 const HEALING_MS: u64 = 30_000;
 
@@ -471,60 +466,6 @@ impl Tracker {
         }
     }
 
-    /// Why a plan is denied, with what to do about it, and whether that needs an operator.
-    fn escalation(
-        &self,
-        round: &Round<'_>,
-        plan: &Plan,
-        gate: Gate,
-        why: String,
-        age_ms: u64,
-    ) -> (String, bool) {
-        let lasts =
-            |since: Option<u64>, ms| since.is_some_and(|since| round.look.at_ms.saturating_sub(since) >= ms);
-        let incident = &plan.incident;
-        let last_error = round.history.fault(&incident.key()).last_error;
-        match (gate, last_error) {
-            _ if incident.proof == Proof::Over => (why, false),
-            (Gate::Maintenance, _)
-                if lasts(self.leaderless_since_ms.or(self.outage_since_ms), LEADERLESS_MS) =>
-            {
-                (
-                    format!(
-                        "{why}, which only a leader can end, and there is none: bring a majority of its voters back"
-                    ),
-                    true,
-                )
-            }
-            (Gate::Maintenance, _) if age_ms >= LEADERLESS_MS && round.look.has_stuck_leader() => (
-                format!("{why}, which only a leader can end, and the leader is stuck: restart its process"),
-                true,
-            ),
-            (Gate::Contained, _) => (
-                why,
-                age_ms >= CONTAINED_MS || (age_ms >= OUTAGE_MS && lasts(self.outage_since_ms, OUTAGE_MS)),
-            ),
-            (Gate::Budget | Gate::Cooldown, Some(error)) => (
-                format!("{why}. Last error: {error}"),
-                gate == Gate::Budget || incident.cause == Cause::CrashLoop,
-            ),
-            (Gate::Policy, Some(error)) if incident.cause == Cause::Hung && round.look.lacks_quorum() => (
-                format!(
-                    "{error}. The others need its vote: do not kill it, resume it (SIGCONT) or repair its disk"
-                ),
-                true,
-            ),
-            // An election that is under way ends by itself.
-            (Gate::Quorum, _) if self.leaderless_since_ms.is_some() && !round.look.lacks_quorum() => {
-                (why, lasts(self.leaderless_since_ms, OUTAGE_MS))
-            }
-            (Gate::Policy | Gate::Actuator, _) if plan.step().is_some() => {
-                (format!("{why}. {}", incident.instruction), true)
-            }
-            _ => (why, !ends_by_itself(gate, round.lease)),
-        }
-    }
-
     /// Faults that this look no longer shows end here, where the look could have shown them.
     fn forget(&mut self, round: &Round<'_>, seen: &BTreeSet<String>, decision: &mut Decision) {
         let repairing: BTreeSet<String> = self.under_way.values().map(|repair| repair.id.clone()).collect();
@@ -681,20 +622,6 @@ pub(crate) fn fault_record(
     record.nodes = open.nodes.clone();
     record.epoch = round.lease.epoch();
     record
-}
-
-/// Some denials end by themselves, or by whoever caused them; the others need an operator.
-fn ends_by_itself(gate: Gate, lease: Lease) -> bool {
-    matches!(
-        gate,
-        Gate::Stopped
-            | Gate::Maintenance
-            | Gate::Acknowledged
-            | Gate::Busy
-            | Gate::Cooldown
-            | Gate::Confirmation
-            | Gate::DryRun
-    ) || (gate == Gate::Lease && lease != Lease::Unavailable)
 }
 
 /// What is written when a gate denies.
