@@ -9,7 +9,7 @@ mount -t tmpfs own-root "$root"
 for entry in /*; do
     name=${entry#/}
     if [ -L "$entry" ]; then
-        cp -a "$entry" "$root/$name"
+        cp -P "$entry" "$root/$name"
     elif [ "$name" = etc ]; then
         # Copied, since a file in a folder of the machine's can't be replaced everywhere.
         mkdir "$root/etc"
@@ -35,4 +35,4 @@ if [ ! -L "$root/home" ]; then
     mount --bind "$data" "$root/home/coordinator"
 fi
 # The parent-death signal is lost on the way through the namespaces.
-exec setpriv --pdeathsig KILL chroot "$root" "$@"
+PATH=$PATH:/usr/sbin:/sbin exec setpriv --pdeathsig KILL chroot "$root" "$@"
