@@ -157,6 +157,7 @@ fn on_host(id: &str, view: &NodeView, look: &Observation) -> Option<(Finding, Pr
 fn is_removed(node: &String, look: &Observation, history: &IncidentHistory) -> bool {
     let furthest = look.reports().map(|(_, report)| &report.status).max_by_key(|status| status.applied_index);
     history.non_members.contains(node)
+        && look.report_of(node).is_none_or(|report| report.status.role == api::cluster::Role::Removed)
         && !look.cluster.is_voter(node)
         && furthest.is_none_or(|status| !status.learners.contains(node))
 }

@@ -47,6 +47,7 @@ fn rare_combinations_of_faults_break_no_rule() {
         (2640, "a removed node joins again unseen, and dies as a learner"),
         (3047, "the leader is stuck during maintenance"),
         (3379, "a stray cluster answers under a voter's name"),
+        (4026, "a removed node waits to join, short of disk, while there is no leader"),
     ] {
         assert!(attend_seeds(seed..seed + 1, false).2.is_empty(), "seed {seed}: {what}");
     }
