@@ -8,10 +8,10 @@ const MAX_LINES: usize = 700;
 
 /// Modules that are pure: values in, values out. A name may be a file or a folder.
 const PURE: &[&str] = &[
-    "api/types/src/name.rs",
+    "libs/api/types/src/name.rs",
     "coordinator/telemetry/src/traces/entry.rs",
     "coordinator/telemetry/src/traces/tasks.rs",
-    "listener/src/guard.rs",
+    "libs/listener/src/guard.rs",
     "monitor/src/access/guard.rs",
     "monitor/src/discovery.rs",
     "monitor/src/history/metric.rs",
@@ -19,13 +19,13 @@ const PURE: &[&str] = &[
     "monitor/src/history/sample.rs",
     "monitor/src/history/settings.rs",
     "monitor/src/history/tier.rs",
-    "monitor/observe/src/detectors",
-    "monitor/observe/src/events.rs",
-    "monitor/observe/src/finding.rs",
-    "monitor/observe/src/observer.rs",
-    "monitor/observe/src/report.rs",
-    "monitor/observe/src/snapshot.rs",
-    "monitor/observe/src/snapshot",
+    "libs/observe/src/detectors",
+    "libs/observe/src/events.rs",
+    "libs/observe/src/finding.rs",
+    "libs/observe/src/observer.rs",
+    "libs/observe/src/report.rs",
+    "libs/observe/src/snapshot.rs",
+    "libs/observe/src/snapshot",
     "recovery/src/act/alert_changes.rs",
     "recovery/src/audit/incident_history.rs",
     "recovery/src/audit/record.rs",
@@ -133,7 +133,7 @@ fn the_purity_rule_sees_uses_and_no_comments() {
     assert!(uses("use tokio::sync::mpsc;", "tokio"));
     assert!(!uses("// tokio is not used here", "tokio"));
     assert!(!uses("let strand::x = 1;", "rand::"));
-    assert!(is_pure("monitor/observe/src/detectors/mod.rs") && is_pure("recovery/src/decide/plan.rs"));
+    assert!(is_pure("libs/observe/src/detectors/mod.rs") && is_pure("recovery/src/decide/plan.rs"));
     assert!(!is_pure("recovery/src/driver.rs"));
 }
 

@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn the_page_is_current() {
-        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/metrics.md");
+        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/metrics.md");
         if std::env::var_os("UPDATE").is_some() {
             std::fs::write(&path, page()).unwrap();
         }

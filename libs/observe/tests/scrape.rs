@@ -1,6 +1,6 @@
 //! The scraper against nodes that answer well, badly, late and not at all.
 
-#[path = "../../tests/support/mod.rs"]
+#[path = "../../../monitor/tests/support/mod.rs"]
 mod support;
 
 use monitor_observe::scrape::MAX_BODY_BYTES;

@@ -9,15 +9,15 @@ use std::path::{Path, PathBuf};
 
 /// The shipped rules.
 pub const RULES: [(&str, &str); 6] = [
-    ("availability.yml", include_str!("../../alerts/rules/availability.yml")),
-    ("faults.yml", include_str!("../../alerts/rules/faults.yml")),
-    ("operations.yml", include_str!("../../alerts/rules/operations.yml")),
-    ("resources.yml", include_str!("../../alerts/rules/resources.yml")),
-    ("slo.yml", include_str!("../../alerts/rules/slo.yml")),
-    ("work.yml", include_str!("../../alerts/rules/work.yml")),
+    ("availability.yml", include_str!("../../../alerts/rules/availability.yml")),
+    ("faults.yml", include_str!("../../../alerts/rules/faults.yml")),
+    ("operations.yml", include_str!("../../../alerts/rules/operations.yml")),
+    ("resources.yml", include_str!("../../../alerts/rules/resources.yml")),
+    ("slo.yml", include_str!("../../../alerts/rules/slo.yml")),
+    ("work.yml", include_str!("../../../alerts/rules/work.yml")),
 ];
-const ALERTMANAGER: &str = include_str!("../../alerts/alertmanager.yml");
-const PROMETHEUS: &str = include_str!("../../deploy/prometheus.yml");
+const ALERTMANAGER: &str = include_str!("../../../alerts/alertmanager.yml");
+const PROMETHEUS: &str = include_str!("../../../deploy/prometheus.yml");
 
 /// The two programs.
 #[derive(Debug, Clone)]
@@ -228,7 +228,7 @@ mod tests {
     }
 
     fn shipped(path: &str) -> PathBuf {
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
     }
 
     #[test]
