@@ -1,7 +1,7 @@
 //! The coordinator's command line: a node, a worker, or one of the operator's hands.
 
 use crate::commands::{self, Arguments, Command};
-use crate::server::{self, Ended, ServeOptions};
+use crate::server::{self, ServeOptions, ServerExit};
 use anyhow::Context;
 use coordinator_cli::process;
 use coordinator_config::live::Live;
@@ -94,13 +94,13 @@ async fn run_node(arguments: Arguments) -> anyhow::Result<ExitCode> {
     }
     export.shutdown(server::FLUSH).await;
     match ended? {
-        Ended::Stopped => Ok(ExitCode::SUCCESS),
+        ServerExit::Stopped => Ok(ExitCode::SUCCESS),
         // A stop that arrives while the node restarts is a stop.
-        Ended::Restart if stop.is_cancelled() => {
+        ServerExit::Restart if stop.is_cancelled() => {
             server::mark_stop(&data_dir);
             Ok(ExitCode::SUCCESS)
         }
-        Ended::Restart => begin_anew(),
+        ServerExit::Restart => begin_anew(),
     }
 }
 

@@ -83,7 +83,7 @@ pub struct ServeOptions {
 
 /// Why a node ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ended {
+pub enum ServerExit {
     /// It was asked to stop.
     Stopped,
     /// The process has to restart, with what is prepared on the disk.
@@ -98,7 +98,7 @@ pub async fn serve(
     export: otlp::Export,
     stop: CancellationToken,
     options: ServeOptions,
-) -> Result<Ended, ServeError> {
+) -> Result<ServerExit, ServeError> {
     let config = live.config();
     program::descriptors::raise_limit();
     let watched = Arc::new(OnceLock::new());
@@ -106,7 +106,7 @@ pub async fn serve(
     // Ports first: a node that can't be reached must not touch its files.
     let Some(sockets) = stop.run_until_cancelled(Sockets::bind(&live)).await.transpose()? else {
         mark_stop(&config.data_dir);
-        return Ok(Ended::Stopped);
+        return Ok(ServerExit::Stopped);
     };
     let (identity, synchronise) = open_identity(&config, options)?;
     let telemetry =
@@ -140,13 +140,13 @@ pub async fn serve(
     let starting = keep_raft_running(&node, &config, &store, telemetry, synchronise);
     let restart = node.restart().clone();
     tokio::select! { () = stop.cancelled() => {}, () = restart.cancelled() => {} }
-    let ended = if stop.is_cancelled() { Ended::Stopped } else { Ended::Restart };
+    let ended = if stop.is_cancelled() { ServerExit::Stopped } else { ServerExit::Restart };
     tracing::info!(?ended, "stopping");
     // At once, and beside the rest: a supervisor may kill the process before it has ended in order,
     // and a disk that hangs must not keep leadership here.
     let data_dir = config.data_dir.clone();
     let marking = tokio::task::spawn_blocking(move || {
-        if ended == Ended::Stopped {
+        if ended == ServerExit::Stopped {
             mark_stop(&data_dir)
         }
     });
@@ -154,7 +154,7 @@ pub async fn serve(
     ending.cancel();
     maintaining.into_iter().for_each(|task| task.abort());
     leave_cluster(&node, &config, ended).await;
-    listeners.drain(if ended == Ended::Restart { RESTART_DRAIN } else { DRAIN }).await;
+    listeners.drain(if ended == ServerExit::Restart { RESTART_DRAIN } else { DRAIN }).await;
     node.stop().await;
     dispatching.abort();
     reconciling_members.abort();
@@ -365,7 +365,7 @@ fn keep_raft_running(
 }
 
 /// Transfers leadership, then tells the other nodes that this one is leaving on purpose.
-async fn leave_cluster(node: &Node, config: &Config, ended: Ended) {
+async fn leave_cluster(node: &Node, config: &Config, ended: ServerExit) {
     // First another leads, then no new connection is taken; what is being answered here still can be.
     if node.hand_over().await {
         tokio::time::sleep(LINGER).await;
@@ -373,7 +373,7 @@ async fn leave_cluster(node: &Node, config: &Config, ended: Ended) {
     node.events().close();
     // While it still answers, so that nobody sees it gone before he can know why.
     node.say_goodbye().await;
-    if ended == Ended::Restart {
+    if ended == ServerExit::Restart {
         outdate_goodbye(&config.data_dir);
     }
 }

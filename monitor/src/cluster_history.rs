@@ -8,7 +8,7 @@ use crate::history::PastEvent;
 use jiff::Timestamp;
 use monitor_observe::events;
 use monitor_observe::observer::Round;
-use monitor_observe::{ClusterSnapshot, NodeView};
+use monitor_observe::{ClusterView, NodeView};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use std::sync::Arc;
 pub const MAX_REIGNS: usize = 500;
 /// Who led.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Who {
+pub enum LeaderIdentity {
     /// This node, in this term.
     Leads {
         /// The node.
@@ -34,7 +34,7 @@ pub enum Who {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reign {
     /// Who led.
-    pub who: Who,
+    pub who: LeaderIdentity,
     /// From when.
     pub from: Timestamp,
     /// Until when it was seen.
@@ -51,7 +51,7 @@ pub struct ClusterHistory {
     /// Nodes that do not report, by address, as they reported last.
     last_known: Arc<BTreeMap<String, NodeView>>,
     /// The round before.
-    before: Option<Arc<ClusterSnapshot>>,
+    before: Option<Arc<ClusterView>>,
     /// True until the first round of this run, where an earlier one left reigns.
     recalled: bool,
 }
@@ -67,8 +67,10 @@ impl ClusterHistory {
         let mut reigns: VecDeque<Reign> = VecDeque::new();
         for event in told {
             let who = match (event.kind.as_str(), event.nodes.first(), events::term_told(&event.text)) {
-                ("leader_changed", Some(node), Some(term)) => Who::Leads { node: node.clone(), term },
-                ("leader_lost", ..) => Who::Nobody,
+                ("leader_changed", Some(node), Some(term)) => {
+                    LeaderIdentity::Leads { node: node.clone(), term }
+                }
+                ("leader_lost", ..) => LeaderIdentity::Nobody,
                 _ => continue,
             };
             if let Some(last) = reigns.back_mut() {
@@ -101,11 +103,11 @@ impl ClusterHistory {
         self.take_silent(&round.snapshot);
     }
 
-    fn take_leader(&mut self, snapshot: &ClusterSnapshot) {
+    fn take_leader(&mut self, snapshot: &ClusterView) {
         let who = match &snapshot.leader {
-            Some(node) => Who::Leads { node: node.clone(), term: snapshot.highest_term },
-            None if snapshot.reporting().next().is_some() => Who::Nobody,
-            None => Who::Unseen,
+            Some(node) => LeaderIdentity::Leads { node: node.clone(), term: snapshot.highest_term },
+            None if snapshot.reporting().next().is_some() => LeaderIdentity::Nobody,
+            None => LeaderIdentity::Unseen,
         };
         let reigns = Arc::make_mut(&mut self.reigns);
         let is_new_run = std::mem::take(&mut self.recalled);
@@ -125,7 +127,7 @@ impl ClusterHistory {
         reigns.push_back(Reign { who, from: snapshot.at, until: snapshot.at });
     }
 
-    fn take_silent(&mut self, snapshot: &Arc<ClusterSnapshot>) {
+    fn take_silent(&mut self, snapshot: &Arc<ClusterView>) {
         let before = self.before.replace(Arc::clone(snapshot));
         let is_silent = |address: &str| snapshot.node_at(address).is_some_and(|node| node.report.is_none());
         let fell_silent = before.iter().flat_map(|before| &before.nodes);
@@ -151,7 +153,7 @@ fn end_unseen(reigns: &mut VecDeque<Reign>, seen: Option<Timestamp>, at: Timesta
     last.until = seen.unwrap_or(last.until).clamp(last.from, at.max(last.from));
     let from = last.until;
     if from < at {
-        reigns.push_back(Reign { who: Who::Unseen, from, until: at });
+        reigns.push_back(Reign { who: LeaderIdentity::Unseen, from, until: at });
     }
 }
 
@@ -183,7 +185,7 @@ mod tests {
             cluster_history.take(&observer.take(&reports, at));
         }
         assert_eq!(cluster_history.reigns.len(), 1);
-        assert_eq!(cluster_history.reigns[0].who, Who::Unseen);
+        assert_eq!(cluster_history.reigns[0].who, LeaderIdentity::Unseen);
         assert_eq!(
             cluster_history.reigns[0].until.as_second() - cluster_history.reigns[0].from.as_second(),
             2
@@ -202,10 +204,10 @@ mod tests {
     }
 
     fn spans(cluster_history: &ClusterHistory) -> Vec<(String, i64, i64)> {
-        let name = |who: &Who| match who {
-            Who::Leads { node, term } => format!("{node} {term}"),
-            Who::Nobody => "nobody".into(),
-            Who::Unseen => "unseen".into(),
+        let name = |who: &LeaderIdentity| match who {
+            LeaderIdentity::Leads { node, term } => format!("{node} {term}"),
+            LeaderIdentity::Nobody => "nobody".into(),
+            LeaderIdentity::Unseen => "unseen".into(),
         };
         let second = |at: Timestamp| at.as_second() - 1_790_000_000;
         cluster_history.reigns.iter().map(|r| (name(&r.who), second(r.from), second(r.until))).collect()

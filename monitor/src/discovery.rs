@@ -13,7 +13,7 @@ pub mod sources;
 
 use api::cluster::Role;
 use jiff::Timestamp;
-use monitor_observe::ClusterSnapshot;
+use monitor_observe::ClusterView;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -39,7 +39,7 @@ pub struct SourceState {
 
 /// A member that nobody configured.
 #[derive(Debug, Clone, PartialEq)]
-struct Joined {
+struct DiscoveredMember {
     node_id: String,
     /// Since when it is neither a member nor reporting.
     gone_since: Option<Timestamp>,
@@ -60,7 +60,7 @@ pub struct Change {
 #[derive(Debug, Clone, Default)]
 pub struct Roster {
     given: Vec<SourceState>,
-    joined: BTreeMap<String, Joined>,
+    joined: BTreeMap<String, DiscoveredMember>,
     follows_members: bool,
 }
 
@@ -128,7 +128,7 @@ impl Roster {
 
     /// Addresses of members that are not asked yet, though a silent configured address may be
     /// theirs: [`Roster::learn`] wants to know which lead to one place.
-    pub fn doubtful(&self, snapshot: &ClusterSnapshot) -> Vec<String> {
+    pub fn doubtful(&self, snapshot: &ClusterView) -> Vec<String> {
         let candidates = self.candidates(snapshot);
         let nameless = snapshot.nodes.iter().filter(|n| n.node_id.is_none()).map(|n| n.address.clone());
         match candidates.is_empty() {
@@ -138,7 +138,7 @@ impl Roster {
     }
 
     /// Members that no asked address leads to, with their addresses.
-    fn candidates(&self, snapshot: &ClusterSnapshot) -> Vec<(String, String)> {
+    fn candidates(&self, snapshot: &ClusterView) -> Vec<(String, String)> {
         let Some(report) = self.spokesman(snapshot) else { return Vec::new() };
         let status = &report.status;
         let asked = self.addresses();
@@ -152,13 +152,13 @@ impl Roster {
             .collect()
     }
 
-    fn spokesman<'a>(&self, snapshot: &'a ClusterSnapshot) -> Option<&'a api::cluster::Report> {
+    fn spokesman<'a>(&self, snapshot: &'a ClusterView) -> Option<&'a api::cluster::Report> {
         let leader = snapshot.leader.as_deref().filter(|_| self.follows_members)?;
         snapshot.report_of(leader)
     }
 
     /// Learns from a round who is a member. `is_same` says whether two addresses lead to one place.
-    pub fn learn(&mut self, snapshot: &ClusterSnapshot, is_same: impl Fn(&str, &str) -> bool) -> Vec<Change> {
+    pub fn learn(&mut self, snapshot: &ClusterView, is_same: impl Fn(&str, &str) -> bool) -> Vec<Change> {
         let mut changes = self.drop_gone(snapshot);
         let nameless: Vec<&str> =
             snapshot.nodes.iter().filter(|n| n.node_id.is_none()).map(|n| n.address.as_str()).collect();
@@ -169,12 +169,12 @@ impl Roster {
             }
             let why = format!("the leader names {node_id} as a member there");
             changes.push(Change { address: address.clone(), added: true, why });
-            self.joined.insert(address, Joined { node_id, gone_since: None });
+            self.joined.insert(address, DiscoveredMember { node_id, gone_since: None });
         }
         changes
     }
 
-    fn drop_gone(&mut self, snapshot: &ClusterSnapshot) -> Vec<Change> {
+    fn drop_gone(&mut self, snapshot: &ClusterView) -> Vec<Change> {
         let members = self.spokesman(snapshot).map(|report| {
             let status = &report.status;
             let is_member = |id: &String| status.voters.contains(id) || status.learners.contains(id);
@@ -226,11 +226,11 @@ mod tests {
     use monitor_observe::{Memory, NodeReport, ScrapeFailure};
 
     /// A round of three in which only the given ones are asked.
-    fn round(asked: &[String], seconds: f64, bend: impl FnOnce(&mut Answers)) -> ClusterSnapshot {
+    fn round(asked: &[String], seconds: f64, bend: impl FnOnce(&mut Answers)) -> ClusterView {
         let mut answers = Answers::healthy(3, 2, 7, seconds);
         bend(&mut answers);
         let seen: Vec<NodeReport> = answers.0.into_iter().filter(|n| asked.contains(&n.address)).collect();
-        ClusterSnapshot::join(&seen, &Memory::default(), seconds as u64, reports::after(seconds))
+        ClusterView::join(&seen, &Memory::default(), seconds as u64, reports::after(seconds))
     }
 
     fn never(_: &str, _: &str) -> bool {
@@ -266,7 +266,7 @@ mod tests {
         let mut answers = Answers::healthy(3, 2, 7, 1.0);
         answers.kill(3);
         answers.0[2].address.clone_from(&other);
-        let seen = ClusterSnapshot::join(&answers.0, &Memory::default(), 1, reports::after(1.0));
+        let seen = ClusterView::join(&answers.0, &Memory::default(), 1, reports::after(1.0));
         assert_eq!(roster.doubtful(&seen), [address(3), other.clone()]);
         assert!(roster.learn(&seen, |a, b| a == other && b == address(3)).is_empty());
         assert_eq!(roster.learn(&seen, never).len(), 1);

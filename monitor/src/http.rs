@@ -9,7 +9,7 @@ use crate::access::session_of;
 use crate::own::OwnState;
 use crate::pages::{self, Seen};
 use crate::shared::Shared;
-use crate::stream::Watched;
+use crate::stream::WatchedPage;
 use crate::view;
 use api::cluster::HealthStatus;
 use api::{ErrorCode, Problem};
@@ -21,7 +21,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use listener::answer::refuse;
-use monitor_observe::ClusterSnapshot;
+use monitor_observe::ClusterView;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -82,7 +82,7 @@ fn not_yet() -> Problem {
 #[derive(Serialize)]
 struct ClusterAnswer<'a> {
     #[serde(flatten)]
-    snapshot: &'a ClusterSnapshot,
+    snapshot: &'a ClusterView,
     monitor: &'a OwnState,
 }
 
@@ -121,7 +121,7 @@ async fn anomalies(State(shared): State<Arc<Shared>>) -> Response {
 
 async fn incidents(State(shared): State<Arc<Shared>>) -> Response {
     let Some(seen) = shared.seen() else { return refuse(&not_yet()) };
-    let ClusterSnapshot { round, at, service, .. } = seen.snapshot.as_ref();
+    let ClusterView { round, at, service, .. } = seen.snapshot.as_ref();
     let with_id = |incident: &monitor_observe::Incident| {
         let mut fields = serde_json::json!(incident);
         fields["id"] = seen.record_of(&incident.finding).map(|record| record.id.as_str()).into();
@@ -156,10 +156,10 @@ async fn stream(
     let from_header = headers.get("last-event-id").and_then(|v| v.to_str().ok());
     let last_id = from_header.or(query.last.as_deref());
     let watched = match (query.node, query.page.as_deref()) {
-        (Some(node), _) => Watched::Node(node),
-        (None, Some("plain")) => Watched::Plain,
-        (None, Some("nodes")) => Watched::Nodes,
-        (None, _) => Watched::Cluster,
+        (Some(node), _) => WatchedPage::Node(node),
+        (None, Some("plain")) => WatchedPage::Plain,
+        (None, Some("nodes")) => WatchedPage::Nodes,
+        (None, _) => WatchedPage::Cluster,
     };
     let session = headers.get(header::COOKIE).and_then(|value| value.to_str().ok()).and_then(session_of);
     let (over, stopping) = (shared.gate.session_over(session), shared.end.clone());
@@ -169,7 +169,7 @@ async fn stream(
             () = stopping.cancelled() => {}
         }
     };
-    if let (Watched::Node(name), Some(seen)) = (&watched, shared.seen()) {
+    if let (WatchedPage::Node(name), Some(seen)) = (&watched, shared.seen()) {
         shared.hub.offer_node(name, || pages::draw_node(&seen, name));
     }
     let events = shared.hub.watch(place, watched, last_id, end);

@@ -5,7 +5,7 @@
 //! A thread of its own writes, behind a bounded queue: a full or slow disk costs lines, which are
 //! counted and said, and never holds up observation.
 
-use monitor_observe::ClusterSnapshot;
+use monitor_observe::ClusterView;
 use monitor_observe::events::Event;
 use monitor_observe::snapshot::KnownCluster;
 use program::rotating_file::{FileLimits, RotatingFile};
@@ -34,7 +34,7 @@ pub struct JournalError {
 }
 
 struct Entry {
-    snapshot: std::sync::Arc<ClusterSnapshot>,
+    snapshot: std::sync::Arc<ClusterView>,
     events: Vec<Event>,
     cluster: Option<KnownCluster>,
 }
@@ -78,7 +78,7 @@ impl Journal {
     /// Hands over a round. Never waits.
     pub fn record(
         &mut self,
-        snapshot: &std::sync::Arc<ClusterSnapshot>,
+        snapshot: &std::sync::Arc<ClusterView>,
         events: &[Event],
         cluster: Option<&KnownCluster>,
     ) {

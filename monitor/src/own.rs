@@ -134,12 +134,12 @@ fn measure() -> procfs::ProcResult<ProcessFigures> {
 
 /// Rounds against their plan.
 #[derive(Debug, Default)]
-pub struct Pace {
+pub struct RoundTiming {
     rounds: u64,
     dropped: u64,
 }
 
-impl Pace {
+impl RoundTiming {
     /// A round began so late. Gives how many rounds there were and how many were dropped.
     pub fn began(&mut self, late: Duration, interval: Duration) -> (u64, u64) {
         self.rounds += 1;
@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     fn rounds_that_had_no_time_are_counted() {
-        let mut pace = Pace::default();
+        let mut pace = RoundTiming::default();
         let interval = Duration::from_secs(1);
         assert_eq!(pace.began(Duration::from_millis(900), interval), (1, 0));
         assert_eq!(pace.began(Duration::from_millis(3_100), interval), (2, 3));

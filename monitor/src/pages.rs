@@ -43,11 +43,11 @@ use askama::Template;
 use format::moment;
 use monitor_observe::events::{Event, EventKind};
 use monitor_observe::report::{Span, seconds_between};
-use monitor_observe::{ClusterSnapshot, Finding, Severity};
+use monitor_observe::{ClusterView, Finding, Severity};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use web::fragments::{EventRow, Mark, Tone, Verdict};
+use web::fragments::{EventRow, Mark, SummaryLine, Tone};
 use web::pages::{CLUSTER_STREAM, ClusterPage, Connections, Frame, Here, MessagePage, NodePage, NodesPage};
 
 /// Events a page shows; the rest are counted.
@@ -66,7 +66,7 @@ pub type Past = Result<Answer, String>;
 #[derive(Debug, Clone)]
 pub struct Seen {
     /// The cluster.
-    pub snapshot: Arc<ClusterSnapshot>,
+    pub snapshot: Arc<ClusterView>,
     /// What is wrong.
     pub findings: Vec<Finding>,
     /// The same, with symptoms, impact and instruction.
@@ -113,7 +113,7 @@ impl Seen {
 
 /// The parts of all pages, drawn anew.
 #[derive(Debug, Clone, Default)]
-pub struct Drawn {
+pub struct RenderedParts {
     /// Of the cluster view and of the page of all nodes: element id and text.
     pub cluster: Vec<(&'static str, String)>,
     /// Of the nodes' pages: name and text.
@@ -222,7 +222,7 @@ pub fn report(seen: Option<&Seen>, interval: Duration) -> askama::Result<String>
 }
 
 /// Every part that changes, for the event stream; of nodes' pages those that are watched.
-pub fn draw(seen: &Seen, watched: &BTreeSet<String>) -> Drawn {
+pub fn draw(seen: &Seen, watched: &BTreeSet<String>) -> RenderedParts {
     let snapshot = &seen.snapshot;
     let parts: [(&'static str, askama::Result<String>); 8] = [
         ("topology", topology::topology(seen).render()),
@@ -245,7 +245,7 @@ pub fn draw(seen: &Seen, watched: &BTreeSet<String>) -> Drawn {
     let problems = findings::count(seen);
     let round =
         serde_json::json!({ "round": snapshot.round, "at": at.iso, "text": at.text, "problems": problems });
-    Drawn { cluster, nodes, round: round.as_object().cloned().unwrap_or_default() }
+    RenderedParts { cluster, nodes, round: round.as_object().cloned().unwrap_or_default() }
 }
 
 /// What changes of a node's page.
@@ -317,7 +317,7 @@ fn tone(severity: Severity) -> Tone {
     }
 }
 
-fn verdict(seen: &Seen) -> Verdict {
+fn verdict(seen: &Seen) -> SummaryLine {
     let snapshot = &seen.snapshot;
     let tone = match snapshot.severity {
         Severity::Info => Tone::Good,
@@ -326,7 +326,7 @@ fn verdict(seen: &Seen) -> Verdict {
     };
     let state = snapshot.service.state.title();
     let paused_repair = daemon::paused_repair(seen);
-    Verdict {
+    SummaryLine {
         mark: Mark::new(tone, state),
         sentence: snapshot.verdict.trim_start_matches(&format!("{state}: ")).to_owned(),
         advice: snapshot.advice.clone(),
@@ -342,7 +342,7 @@ fn verdict(seen: &Seen) -> Verdict {
 
 /// Whose word on tasks and workers it is, and of when, while there is no leader: what runs on and what
 /// ended since, nobody can know.
-fn last_known(snapshot: &ClusterSnapshot, node: &str) -> String {
+fn last_known(snapshot: &ClusterView, node: &str) -> String {
     let at = moment(snapshot.known_at, snapshot.at).text;
     format!("Last known state at {at} UTC, from {node}: there is no leader.")
 }
@@ -369,7 +369,7 @@ fn events(seen: &Seen) -> web::fragments::Events {
 }
 
 /// For how long nothing was heard of a node that does not report.
-fn stale(snapshot: &ClusterSnapshot, node: &monitor_observe::NodeView) -> Option<String> {
+fn stale(snapshot: &ClusterView, node: &monitor_observe::NodeView) -> Option<String> {
     if node.report.is_some() {
         return None;
     }

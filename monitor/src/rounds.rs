@@ -5,16 +5,16 @@ use crate::config::MonitorConfig;
 use crate::discovery::sources::{NodesFile, NodesName, resolve};
 use crate::discovery::{Change, Roster};
 use crate::history::sample::{OwnFigures, Sampling, above_info};
-use crate::history::{Begun, Ended, HistoryError, Record};
+use crate::history::{FindingEnd, FindingStart, HistoryError, Record};
 use crate::incidents::{Changes, Inputs, Recorder};
 use crate::journal::Journal;
-use crate::own::{OwnProcess, OwnState, Pace};
+use crate::own::{OwnProcess, OwnState, RoundTiming};
 use crate::pages::Seen;
 use crate::shared::Shared;
 use jiff::{SignedDuration, Timestamp};
 use monitor_observe::events::{Event, EventKind, EventLog, is_first_sight};
 use monitor_observe::observer::Round;
-use monitor_observe::{ClusterSnapshot, Observer, Scraper, Severity};
+use monitor_observe::{ClusterView, Observer, Scraper, Severity};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -65,7 +65,7 @@ impl Discovery {
     }
 
     /// Learns members from a round.
-    async fn learn(&mut self, snapshot: &ClusterSnapshot) -> Vec<Change> {
+    async fn learn(&mut self, snapshot: &ClusterView) -> Vec<Change> {
         let doubtful = self.roster.doubtful(snapshot);
         let places = if doubtful.is_empty() { Default::default() } else { resolve(&doubtful).await };
         self.roster.learn(snapshot, |a, b| {
@@ -90,7 +90,7 @@ pub(crate) async fn run(
     let mut discovery = Discovery::new(config);
     let mut has_past = shared.history.has_past();
     let (mut cluster_history, mut recorder) = remembered(shared).await;
-    let (mut process, mut pace) = (OwnProcess::default(), Pace::default());
+    let (mut process, mut pace) = (OwnProcess::default(), RoundTiming::default());
     let mut ticks = tokio::time::interval(config.interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -215,13 +215,13 @@ fn past(
 ) -> Record {
     let at = round.snapshot.at;
     let own = OwnFigures { round_ms: milliseconds(took), late_ms: milliseconds(late) };
-    let ended = |f: &monitor_observe::Finding| Ended { kind: f.kind, nodes: f.nodes.clone(), at };
+    let ended = |f: &monitor_observe::Finding| FindingEnd { kind: f.kind, nodes: f.nodes.clone(), at };
     Record {
         at,
         samples: sampling.take(&round.snapshot, above_info(&round.findings), own),
         events: round.events.clone(),
         incidents,
-        begun: round.begun.iter().map(|finding| Begun { finding: finding.clone(), at }).collect(),
+        begun: round.begun.iter().map(|finding| FindingStart { finding: finding.clone(), at }).collect(),
         ended: round.ended.iter().map(ended).collect(),
     }
 }

@@ -6,7 +6,7 @@
 //! what changed meanwhile, and one that comes from another run of this program gets `resync` and
 //! then everything. At most one batch a second goes to each.
 
-use crate::pages::Drawn;
+use crate::pages::RenderedParts;
 use axum::response::sse::Event;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +26,7 @@ const STREAM_BUFFER_EVENTS: usize = 16;
 
 /// Which page is watched.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Watched {
+pub enum WatchedPage {
     /// The cluster view.
     Cluster,
     /// The page of all nodes.
@@ -37,19 +37,19 @@ pub enum Watched {
     Plain,
 }
 
-impl Watched {
+impl WatchedPage {
     /// The parts of the picture that this page has.
     const fn parts(&self) -> &'static [&'static str] {
         match self {
-            Watched::Cluster => &["verdict", "findings", "topology", "nodes", "repair", "day", "events"],
-            Watched::Nodes => &["verdict", "nodes", "links"],
-            Watched::Node(_) | Watched::Plain => &["verdict"],
+            WatchedPage::Cluster => &["verdict", "findings", "topology", "nodes", "repair", "day", "events"],
+            WatchedPage::Nodes => &["verdict", "nodes", "links"],
+            WatchedPage::Node(_) | WatchedPage::Plain => &["verdict"],
         }
     }
 }
 
 #[derive(Debug)]
-struct Kept {
+struct CachedFragment {
     html: Arc<str>,
     changed_seq: u64,
 }
@@ -57,8 +57,8 @@ struct Kept {
 #[derive(Debug, Default)]
 struct State {
     seq: u64,
-    cluster: BTreeMap<&'static str, Kept>,
-    nodes: BTreeMap<String, Kept>,
+    cluster: BTreeMap<&'static str, CachedFragment>,
+    nodes: BTreeMap<String, CachedFragment>,
     round: serde_json::Map<String, serde_json::Value>,
     drawn_at: Option<std::time::Instant>,
 }
@@ -81,8 +81,8 @@ struct NodeWatch {
 }
 
 impl NodeWatch {
-    fn begin(hub: &Arc<Hub>, watched: &Watched) -> Option<NodeWatch> {
-        let Watched::Node(name) = watched else { return None };
+    fn begin(hub: &Arc<Hub>, watched: &WatchedPage) -> Option<NodeWatch> {
+        let WatchedPage::Node(name) = watched else { return None };
         *hub.watched.lock().entry(name.clone()).or_default() += 1;
         Some(NodeWatch { hub: hub.clone(), name: name.clone() })
     }
@@ -135,7 +135,7 @@ impl Hub {
     }
 
     /// Takes in what was drawn; only what differs counts as changed.
-    pub fn publish(&self, drawn: Drawn) {
+    pub fn publish(&self, drawn: RenderedParts) {
         let seq = {
             let mut state = self.state.lock();
             state.seq += 1;
@@ -192,13 +192,13 @@ impl Hub {
 
     /// What changed after `since`, and the number it brings the watcher to. Only the last event
     /// carries an id: whoever is cut off in the middle of a batch gets the whole of it again.
-    fn batch(&self, watched: &Watched, since: u64) -> (u64, Vec<Event>) {
+    fn batch(&self, watched: &WatchedPage, since: u64) -> (u64, Vec<Event>) {
         let state = self.state.lock();
         if state.seq == 0 || state.seq == since {
             return (since, Vec::new());
         }
         let mut events = Vec::new();
-        let mut add = |id: &str, kept: &Kept| {
+        let mut add = |id: &str, kept: &CachedFragment| {
             if kept.changed_seq > since {
                 events.push(Event::default().event(id).data(kept.html.as_ref()));
             }
@@ -208,7 +208,7 @@ impl Hub {
                 add(part, kept);
             }
         }
-        if let Watched::Node(name) = watched
+        if let WatchedPage::Node(name) = watched
             && let Some(kept) = state.nodes.get(name)
         {
             add("node", kept);
@@ -226,7 +226,7 @@ impl Hub {
     pub fn watch(
         self: &Arc<Self>,
         place: Place,
-        watched: Watched,
+        watched: WatchedPage,
         last_id: Option<&str>,
         end: impl Future<Output = ()> + Send + 'static,
     ) -> ReceiverStream<Result<Event, Infallible>> {
@@ -249,7 +249,7 @@ impl Hub {
     /// Sends batch after batch until the watcher is gone.
     async fn feed(
         &self,
-        watched: &Watched,
+        watched: &WatchedPage,
         position: Position,
         sender: &mpsc::Sender<Result<Event, Infallible>>,
     ) -> Option<()> {
@@ -276,10 +276,10 @@ impl Hub {
     }
 }
 
-fn keep<K: Ord>(kept: &mut BTreeMap<K, Kept>, id: K, html: String, seq: u64) {
+fn keep<K: Ord>(kept: &mut BTreeMap<K, CachedFragment>, id: K, html: String, seq: u64) {
     // A carriage return would end a line of the event stream; HTML takes any white space.
     let html = if html.contains('\r') { html.replace('\r', " ") } else { html };
     if kept.get(&id).is_none_or(|known| *known.html != html) {
-        kept.insert(id, Kept { html: html.into(), changed_seq: seq });
+        kept.insert(id, CachedFragment { html: html.into(), changed_seq: seq });
     }
 }

@@ -186,7 +186,7 @@ async fn the_snapshot_is_served_as_it_was_taken() {
     let nodes = cluster().await;
     let monitor = Running::start(config(&nodes)).await;
     monitor.wait_for_text("/api/cluster", "\"leader\":\"node-2\"").await;
-    let snapshot: monitor_observe::ClusterSnapshot =
+    let snapshot: monitor_observe::ClusterView =
         serde_json::from_str(&monitor.text("/api/cluster").await).unwrap();
     assert_eq!(snapshot.nodes.len(), 3);
     assert_eq!(snapshot.work.unwrap().tasks[&api::task::TaskState::Completed], 10_377);
@@ -434,7 +434,7 @@ async fn the_output_directory_holds_what_happened() {
     let events: Vec<monitor_observe::events::Event> =
         read("events.jsonl").lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert!(events.iter().any(|e| e.text.starts_with("disk full on node-1: disk 97.0 %")), "{events:?}");
-    let snapshots: Vec<monitor_observe::ClusterSnapshot> =
+    let snapshots: Vec<monitor_observe::ClusterView> =
         read("snapshots.jsonl").lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert!(snapshots.len() >= 2);
     let report = read("report.html");

@@ -3,7 +3,7 @@
 use crate::act::Actuators;
 use crate::act::lease::LeaseKeeper;
 use crate::audit::Audit;
-use crate::config::Loaded;
+use crate::config::LoadedConfig;
 use crate::driver::{Driver, Options, Summary};
 use crate::error::RecoveryError;
 use crate::http::Api;
@@ -76,7 +76,7 @@ pub fn main() -> ExitCode {
     program::private::keep_private();
     let arguments = Arguments::parse();
     program::owner::create_for_owner_of(|| {
-        Loaded::read(&arguments.config).ok().map(|loaded| loaded.config.recovery_dir)
+        LoadedConfig::read(&arguments.config).ok().map(|loaded| loaded.config.recovery_dir)
     });
     run(arguments)
 }
@@ -112,7 +112,7 @@ async fn work(arguments: Arguments) -> anyhow::Result<u8> {
     // Before anything shows that the daemon is there: a SIGHUP without its handler would end it.
     let mut signals = if arguments.daemon { Some(Signals::listen()?) } else { None };
     let path = arguments.config.clone();
-    let loaded = tokio::task::spawn_blocking(move || Loaded::read(&path))
+    let loaded = tokio::task::spawn_blocking(move || LoadedConfig::read(&path))
         .await
         .context("reading the config")?
         .with_context(|| format!("{}", arguments.config.display()))?;
@@ -155,7 +155,7 @@ async fn work(arguments: Arguments) -> anyhow::Result<u8> {
 }
 
 /// Says what the daemon knows of each node on this host, and which key it lacks.
-async fn check_config(loaded: &Loaded) -> u8 {
+async fn check_config(loaded: &LoadedConfig) -> u8 {
     let actuators = Actuators::new(&loaded.actuators, &loaded.config.recovery_dir, false)
         .with_engines(loaded.engines.clone());
     let mut code = u8::from(loaded.config.alerts.doubtful_labels().next().is_some());
@@ -174,7 +174,7 @@ async fn check_config(loaded: &Loaded) -> u8 {
 /// The daemon: API and loop until a signal ends both.
 async fn serve(
     mut driver: Driver,
-    loaded: &Loaded,
+    loaded: &LoadedConfig,
     clock: Clock,
     arguments: Arguments,
     id: String,
@@ -274,7 +274,7 @@ fn take_instance_lock(dir: &Path) -> Result<File, RecoveryError> {
 }
 
 /// The lease's holder keeps its name over restarts, so that a restarted daemon renews its own.
-fn daemon_id(loaded: &Loaded) -> anyhow::Result<String> {
+fn daemon_id(loaded: &LoadedConfig) -> anyhow::Result<String> {
     let path = loaded.config.recovery_dir.join("holder");
     Ok(match std::fs::read_to_string(&path) {
         Ok(text) if !text.trim().is_empty() => text.trim().to_owned(),
@@ -286,7 +286,7 @@ fn daemon_id(loaded: &Loaded) -> anyhow::Result<String> {
     })
 }
 
-fn start_lease(loaded: &Loaded, holder: String) -> anyhow::Result<LeaseKeeper> {
+fn start_lease(loaded: &LoadedConfig, holder: String) -> anyhow::Result<LeaseKeeper> {
     let config = &loaded.config;
     let access = client::http::Access::from_flags(config.token_file.as_deref(), config.ca_path.as_deref())?;
     let scheme = client::http::scheme(config.enable_tls);

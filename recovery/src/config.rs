@@ -178,7 +178,7 @@ pub struct PolicyConfig {
 
 /// A config that was checked, and what became of it.
 #[derive(Debug, Clone)]
-pub struct Loaded {
+pub struct LoadedConfig {
     /// The file.
     pub config: Config,
     /// The rules that follow from it.
@@ -191,9 +191,9 @@ pub struct Loaded {
     pub warnings: Vec<String>,
 }
 
-impl Loaded {
+impl LoadedConfig {
     /// Reads and checks the file at `path`; every fault at once.
-    pub fn read(path: &Path) -> Result<Loaded, ConfigError> {
+    pub fn read(path: &Path) -> Result<LoadedConfig, ConfigError> {
         let config: Config = from_object(read_object(path)?)?;
         config.check()
     }
@@ -221,7 +221,7 @@ impl Config {
     }
 
     /// Checks the whole and works out policy and actuators.
-    pub fn check(mut self) -> Result<Loaded, ConfigError> {
+    pub fn check(mut self) -> Result<LoadedConfig, ConfigError> {
         let mut faults = Vec::new();
         let mut warnings = Vec::new();
         self.recovery_dir = absolute(&self.recovery_dir);
@@ -241,7 +241,7 @@ impl Config {
             actuators.insert(node.id.clone(), spec);
         }
         match faults.len() {
-            0 => Ok(Loaded { config: self, policy, actuators, engines, warnings }),
+            0 => Ok(LoadedConfig { config: self, policy, actuators, engines, warnings }),
             1 => Err(faults.remove(0)),
             _ => Err(ConfigError::Many(faults)),
         }
@@ -420,10 +420,10 @@ mod tests {
     use super::*;
     use serde_json::{Value, json};
 
-    fn load(value: &Value) -> Result<Loaded, String> {
+    fn load(value: &Value) -> Result<LoadedConfig, String> {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), value.to_string()).unwrap();
-        Loaded::read(file.path()).map_err(|e| e.to_string())
+        LoadedConfig::read(file.path()).map_err(|e| e.to_string())
     }
 
     fn guide() -> Value {

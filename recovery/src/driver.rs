@@ -11,18 +11,18 @@ use crate::act::executor::Executor;
 use crate::act::lease::{Lease, LeaseKeeper};
 use crate::audit::Audit;
 use crate::audit::record::{DAEMON, Outcome, Phase, Record};
-use crate::config::Loaded;
+use crate::config::LoadedConfig;
 use crate::decide::plan::Plan;
 use crate::decide::policy::{Gate, Policy};
 use crate::decide::step::Step;
 use crate::decide::timing::Timing;
-use crate::decide::{Decision, Pace, PlanView, Round, Tracker, fresh_budget};
+use crate::decide::{CheckUrgency, Decision, PlanView, Round, Tracker, fresh_budget};
 use crate::error::RecoveryError;
 use crate::metrics::Metrics;
 use crate::observe::observation::Observation;
 use crate::observe::probes;
 use crate::observe::{Clock, Observer};
-use crate::status::{Published, Shared};
+use crate::status::{PublishedStatus, Shared};
 use crate::traces::RepairTraces;
 use api::service::{CheckIn, RepairPause};
 use tokio::time::Instant;
@@ -149,7 +149,7 @@ impl Driver {
     /// Puts the parts together; nothing is looked at yet.
     pub fn new(
         options: Options,
-        loaded: &Loaded,
+        loaded: &LoadedConfig,
         audit: Audit,
         lease: Option<LeaseKeeper>,
         clock: Clock,
@@ -163,13 +163,13 @@ impl Driver {
         metrics.show_brake(audit.history().brake.is_some());
         metrics.show_last_action(audit.history().last_action_ms);
         let surplus = audit.tail().count().saturating_sub(MAX_PUBLISHED);
-        let published = Published {
+        let published = PublishedStatus {
             records: audit.tail().skip(surplus).cloned().collect(),
             brake: audit.history().brake.clone(),
             generation: audit.history().generation,
             nodes: loaded.config.nodes.len(),
             check_in: CheckIn { pause: audit.history().pause(), ..CheckIn::default() },
-            ..Published::default()
+            ..PublishedStatus::default()
         };
         let shared = Arc::new(Shared::new(published, metrics));
         let policy = loaded.policy.clone();
@@ -206,7 +206,7 @@ impl Driver {
     /// exits of processes wake the loop.
     pub fn start_probes(
         &mut self,
-        loaded: &Loaded,
+        loaded: &LoadedConfig,
         id: String,
         listen: String,
         wakes: bool,
@@ -229,7 +229,7 @@ impl Driver {
         loop {
             let pace = self.round().await.pace;
             let is_watching = Instant::now() < watch_until || !self.shared.published.read().notes.is_empty();
-            let pace = if is_watching { pace.max(Pace::Watching) } else { pace };
+            let pace = if is_watching { pace.max(CheckUrgency::Watching) } else { pace };
             let pause = tokio::time::sleep(self.pause(pace));
             tokio::pin!(pause);
             loop {
@@ -241,7 +241,7 @@ impl Driver {
                     }
                     () = self.shared.suspicion.notified() => {
                         watch_until = Instant::now() + SUSPICION;
-                        if pace == Pace::Calm {
+                        if pace == CheckUrgency::Calm {
                             break;
                         }
                     }
@@ -267,7 +267,7 @@ impl Driver {
             let decision = self.round().await;
             let ended = decision.records.iter().filter(|r| r.outcome == Some(Outcome::Repaired)).cloned();
             repaired.extend(ended);
-            let more = decision.pace > Pace::Watching || decision.unsettled;
+            let more = decision.pace > CheckUrgency::Watching || decision.unsettled;
             if !more && decision.start.is_empty() && !self.tracker.is_repairing() {
                 let (nodes_reporting, nodes) = {
                     let published = self.shared.published.read();
@@ -291,7 +291,7 @@ impl Driver {
         }
     }
 
-    fn pause(&self, pace: Pace) -> Duration {
+    fn pause(&self, pace: CheckUrgency) -> Duration {
         self.timing().pause(pace)
     }
 
@@ -549,7 +549,7 @@ impl Driver {
     /// Reads the config again. Only the policy changes; a config with a fault changes nothing.
     pub async fn reload(&mut self) {
         let path = self.options.config_path.clone();
-        let read = tokio::task::spawn_blocking(move || Loaded::read(&path)).await;
+        let read = tokio::task::spawn_blocking(move || LoadedConfig::read(&path)).await;
         let detail = match read {
             Ok(Ok(loaded)) if loaded.policy == self.policy => {
                 "read again: the policy is as it was (other keys take effect with a restart)".to_owned()

@@ -20,7 +20,7 @@ const NOTE_LINGER_MS: u64 = 5_000;
 
 /// What the API shows.
 #[derive(Debug, Default)]
-pub struct Published {
+pub struct PublishedStatus {
     /// The newest records, oldest first.
     pub records: VecDeque<Record>,
     /// What would be done now.
@@ -59,7 +59,7 @@ pub struct Published {
     pub notes: Vec<(IncidentNote, u64)>,
 }
 
-impl Published {
+impl PublishedStatus {
     /// The newest pause that this daemon or any node knows.
     pub fn newest_pause(&self) -> RepairPause {
         self.probes
@@ -147,7 +147,7 @@ impl Published {
 #[derive(Debug)]
 pub struct Shared {
     /// What the last round left.
-    pub published: RwLock<Published>,
+    pub published: RwLock<PublishedStatus>,
     /// Wakes the loop.
     pub wake: Notify,
     /// Makes the loop look every second for a while.
@@ -160,7 +160,7 @@ pub struct Shared {
 
 impl Shared {
     /// Before the first round.
-    pub fn new(published: Published, metrics: Metrics) -> Self {
+    pub fn new(published: PublishedStatus, metrics: Metrics) -> Self {
         Shared {
             published: RwLock::new(published),
             wake: Notify::new(),

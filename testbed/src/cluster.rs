@@ -7,7 +7,7 @@
 use crate::binaries::Binaries;
 use crate::layout::{NodePlace, write_node_configs};
 use crate::ports::Ports;
-use crate::process::{Lifetime, Started, TERM_GRACE, end, last_lines};
+use crate::process::{ChildProcess, Lifetime, TERM_GRACE, end, last_lines};
 use crate::{Error, wait};
 use api::cluster::{ConfigReload, Report, Role, StateChecksum, Status};
 use client::Client;
@@ -22,8 +22,8 @@ pub const READY_LIMIT: Duration = Duration::from_secs(30);
 pub struct Cluster {
     folder: TempDir,
     places: Vec<NodePlace>,
-    nodes: Vec<Option<Started>>,
-    workers: Vec<Started>,
+    nodes: Vec<Option<ChildProcess>>,
+    workers: Vec<ChildProcess>,
     binaries: Binaries,
     program: &'static str,
     environments: Vec<Vec<(String, String)>>,
@@ -167,14 +167,14 @@ impl Cluster {
 
     /// As [`Cluster::start_node`], with more arguments.
     pub fn start_node_with(&mut self, index: usize, more: &[&str]) -> Result<(), Error> {
-        if self.nodes[index].as_mut().is_some_and(Started::is_alive) {
+        if self.nodes[index].as_mut().is_some_and(ChildProcess::is_alive) {
             return Ok(());
         }
         let place = &self.places[index];
         let program = self.binaries.path(self.program)?;
         let mut arguments = vec!["--config".to_owned(), place.config.display().to_string()];
         arguments.extend(more.iter().map(|argument| (*argument).to_owned()));
-        let started = Started::spawn_with(
+        let started = ChildProcess::spawn_with(
             &place.id,
             &program,
             &arguments,
@@ -215,7 +215,7 @@ impl Cluster {
 
     /// True while node `index` runs.
     pub fn is_running(&mut self, index: usize) -> bool {
-        self.nodes[index].as_mut().is_some_and(Started::is_alive)
+        self.nodes[index].as_mut().is_some_and(ChildProcess::is_alive)
     }
 
     /// Ends node `index` the orderly way.
@@ -307,7 +307,7 @@ impl Cluster {
         }
         let log = self.folder.path().join("logs").join(format!("{name}.log"));
         let program = self.binaries.path("holdfast")?;
-        self.workers.push(Started::spawn(&name, &program, &arguments, &log, Lifetime::WithParent)?);
+        self.workers.push(ChildProcess::spawn(&name, &program, &arguments, &log, Lifetime::WithParent)?);
         let (client, wanted) = (self.client()?, self.workers.len());
         wait::until("the worker to register", READY_LIMIT, || async {
             let seen: api::worker::WorkerList =

@@ -1,7 +1,7 @@
 //! What a run of faults is judged by: what was acknowledged is there, once, and all nodes agree.
 
 use crate::cluster::READY_LIMIT;
-use crate::load::Told;
+use crate::load::WriteOutcomes;
 use crate::{Cluster, Error, wait};
 use api::task::{AttemptOutcome, NewTask, TaskRecord, TaskState};
 use client::Client;
@@ -15,7 +15,7 @@ const READ_CONCURRENCY: usize = 16;
 
 /// What is wrong; empty lists where all is well.
 #[derive(Debug, Default)]
-pub struct Verdict {
+pub struct Discrepancies {
     /// Acknowledged, and not there.
     pub lost: Vec<String>,
     /// There more than once, or with more than one accepted result.
@@ -28,7 +28,7 @@ pub struct Verdict {
     pub differ: Vec<String>,
 }
 
-impl Verdict {
+impl Discrepancies {
     /// True where nothing is wrong.
     pub fn is_clean(&self) -> bool {
         self.lost.is_empty()
@@ -68,23 +68,23 @@ pub async fn await_drained(client: &Client) -> Result<(), Error> {
 }
 
 /// Waits until every task has ended, and judges the tasks and the nodes.
-pub async fn all(cluster: &Cluster, told: &Told) -> Result<Verdict, Error> {
+pub async fn all(cluster: &Cluster, told: &WriteOutcomes) -> Result<Discrepancies, Error> {
     let client = cluster.client()?.with_deadline(READY_LIMIT);
     await_drained(&client).await?;
     let verdict = tasks(&client, told).await?;
-    Ok(Verdict { differ: checksums(cluster, told).await?, ..verdict })
+    Ok(Discrepancies { differ: checksums(cluster, told).await?, ..verdict })
 }
 
 /// Acknowledged writes that the cluster does not have.
-pub async fn lost(client: &Client, told: &Told) -> Result<Vec<String>, Error> {
+pub async fn lost(client: &Client, told: &WriteOutcomes) -> Result<Vec<String>, Error> {
     let listed = list_all(client).await?;
     Ok(told.acknowledged.iter().map(|(id, _)| id).filter(|id| !listed.contains_key(*id)).cloned().collect())
 }
 
 /// Every acknowledged id exists once, has ended, and has one accepted result; no refused id exists.
-async fn tasks(client: &Client, told: &Told) -> Result<Verdict, Error> {
+async fn tasks(client: &Client, told: &WriteOutcomes) -> Result<Discrepancies, Error> {
     let listed = list_all(client).await?;
-    let mut verdict = Verdict {
+    let mut verdict = Discrepancies {
         doubled: listed.iter().filter(|(_, count)| **count != 1).map(|(id, _)| id.clone()).collect(),
         undead: told
             .refused
@@ -93,7 +93,7 @@ async fn tasks(client: &Client, told: &Told) -> Result<Verdict, Error> {
             .filter(|id| listed.contains_key(*id))
             .cloned()
             .collect(),
-        ..Verdict::default()
+        ..Discrepancies::default()
     };
     let records = stream::iter(&told.acknowledged)
         .map(|(id, _)| async move { (id, client.get::<TaskRecord>(&format!("/api/tasks/{id}")).await) })
@@ -112,7 +112,7 @@ async fn tasks(client: &Client, told: &Told) -> Result<Verdict, Error> {
     Ok(verdict)
 }
 
-impl Verdict {
+impl Discrepancies {
     fn sort_in(&mut self, record: &TaskRecord) {
         let accepted =
             record.attempts.iter().filter(|a| a.outcome == Some(AttemptOutcome::Completed)).count();
@@ -150,7 +150,7 @@ async fn list_all(client: &Client) -> Result<BTreeMap<String, usize>, Error> {
 
 /// Waits for a checkpoint behind the last acknowledged write that all nodes have, and gives the
 /// common checkpoints at which they differ.
-pub async fn checksums(cluster: &Cluster, told: &Told) -> Result<Vec<String>, Error> {
+pub async fn checksums(cluster: &Cluster, told: &WriteOutcomes) -> Result<Vec<String>, Error> {
     let last = told.acknowledged.iter().map(|(_, index)| *index).max().unwrap_or_default();
     let common = wait::until("a common checkpoint", CHECKSUM_LIMIT, || async {
         let mut by_index: BTreeMap<u64, Vec<(String, String)>> = BTreeMap::new();

@@ -31,13 +31,13 @@ pub enum State {
 /// Proxies for every ordered pair of nodes. They end with this.
 #[derive(Debug)]
 pub struct Links {
-    ways: BTreeMap<(usize, usize), Way>,
+    ways: BTreeMap<(usize, usize), LinkProxy>,
     tasks: Vec<tokio::task::JoinHandle<()>>,
     _ports: Ports,
 }
 
 #[derive(Debug)]
-struct Way {
+struct LinkProxy {
     port: u16,
     state: watch::Sender<State>,
 }
@@ -56,7 +56,7 @@ impl Links {
                 let listener = listener.map_err(Error::io(format!("listen on port {port}")))?;
                 let (sender, state) = watch::channel(State::Open);
                 tasks.push(tokio::spawn(serve(listener, ports[to], state)));
-                ways.insert((from, to), Way { port, state: sender });
+                ways.insert((from, to), LinkProxy { port, state: sender });
             }
         }
         Ok(Links { ways, tasks, _ports: own })

@@ -6,7 +6,7 @@
 use crate::binaries::Binaries;
 use crate::layout::{Layout, NodePlace};
 use crate::ports::Ports;
-use crate::process::{Lifetime, ProcessRef, Started, end, last_lines};
+use crate::process::{ChildProcess, Lifetime, ProcessRef, end, last_lines};
 use crate::record::Record;
 use crate::{Error, wait};
 use api::task::{Submitted, TaskRecord};
@@ -23,16 +23,16 @@ const END_LIMIT: Duration = Duration::from_secs(60);
 const RUNNING: &str = "running until Ctrl-C";
 
 /// A cluster with everything around it.
-pub struct Whole {
+pub struct FullProduct {
     folder: TempDir,
     layout: Layout,
-    up: Started,
+    up: ChildProcess,
     _ports: Ports,
 }
 
-impl Whole {
+impl FullProduct {
     /// Runs `testbed up` with these further arguments and waits until it stays.
-    pub async fn start(nodes: usize, more: &[&str]) -> Result<Whole, Error> {
+    pub async fn start(nodes: usize, more: &[&str]) -> Result<FullProduct, Error> {
         let folder = tempfile::Builder::new()
             .prefix("holdfast-")
             .tempdir()
@@ -48,8 +48,8 @@ impl Whole {
         arguments.extend(more.iter().map(|argument| (*argument).to_owned()));
         let log = folder.path().join("up.log");
         let program = Binaries::find()?.path("testbed")?;
-        let up = Started::spawn("testbed up", &program, &arguments, &log, Lifetime::AskedWithParent)?;
-        let mut whole = Whole { folder, layout, up, _ports: ports };
+        let up = ChildProcess::spawn("testbed up", &program, &arguments, &log, Lifetime::AskedWithParent)?;
+        let mut whole = FullProduct { folder, layout, up, _ports: ports };
         whole.wait_until_it_stays(&log).await?;
         Ok(whole)
     }
@@ -132,7 +132,7 @@ impl Whole {
     }
 }
 
-impl Drop for Whole {
+impl Drop for FullProduct {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!("--- testbed up\n{}", last_lines(&self.folder.path().join("up.log"), 40).join("\n"));

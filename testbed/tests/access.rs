@@ -11,7 +11,7 @@ use std::time::Duration;
 use testbed::binaries::Binaries;
 use testbed::layout::{NodePlace, write_node_configs};
 use testbed::ports::Ports;
-use testbed::process::{Lifetime, Started};
+use testbed::process::{ChildProcess, Lifetime};
 use testbed::wait;
 
 const LIMIT: Duration = Duration::from_secs(90);
@@ -59,7 +59,7 @@ impl Authority {
 struct Guarded {
     folder: tempfile::TempDir,
     places: Vec<NodePlace>,
-    started: Vec<Started>,
+    started: Vec<ChildProcess>,
     binaries: Binaries,
     ports: Ports,
 }
@@ -90,7 +90,8 @@ impl Guarded {
         let arguments: Vec<String> = arguments.iter().map(|a| (*a).to_owned()).collect();
         let log = self.folder.path().join("logs").join(format!("{name}.log"));
         let program = self.binaries.path(program).unwrap();
-        self.started.push(Started::spawn(name, &program, &arguments, &log, Lifetime::WithParent).unwrap());
+        self.started
+            .push(ChildProcess::spawn(name, &program, &arguments, &log, Lifetime::WithParent).unwrap());
     }
 
     fn start_nodes(&mut self) {

@@ -7,9 +7,9 @@ use client::Repeat;
 use serde_json::{Value, json};
 use std::time::Duration;
 use testbed::binaries::Binaries;
-use testbed::process::{self, Lifetime, Started};
+use testbed::process::{self, ChildProcess, Lifetime};
 use testbed::wait;
-use testbed::whole::Whole;
+use testbed::whole::FullProduct;
 
 const NODES: [&str; 3] = ["node-1", "node-2", "node-3"];
 const LIMIT: Duration = Duration::from_secs(90);
@@ -20,7 +20,7 @@ const TRANSFERS: usize = 5;
 
 /// The cluster and looks at it.
 struct Scene {
-    whole: Whole,
+    whole: FullProduct,
     http: reqwest::Client,
 }
 
@@ -77,7 +77,7 @@ impl Scene {
         let program = Binaries::find().unwrap().path("coordinator").unwrap();
         let arguments = ["--config".to_owned(), place.config.display().to_string()];
         // It is found by its config, and ended with the others.
-        Started::spawn(&place.id, &program, &arguments, &place.log_file, Lifetime::OwnSession).unwrap();
+        ChildProcess::spawn(&place.id, &program, &arguments, &place.log_file, Lifetime::OwnSession).unwrap();
     }
 
     /// Keeps the daemon from acting, or lets it.
@@ -137,7 +137,7 @@ impl Scene {
 fn what_is_done_on_purpose_is_no_finding_and_a_kill_is() {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
     runtime.block_on(async {
-        let scene = Scene { whole: Whole::start(3, &[]).await.unwrap(), http: wait::http() };
+        let scene = Scene { whole: FullProduct::start(3, &[]).await.unwrap(), http: wait::http() };
         let whole_again = |verdict: &str| verdict.starts_with("3 of 3 healthy");
         scene.stays_quiet("three healthy nodes", whole_again).await;
 

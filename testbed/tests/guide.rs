@@ -13,7 +13,7 @@ use std::process::{Command, Output};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use testbed::binaries::Binaries;
-use testbed::process::{Lifetime, Started};
+use testbed::process::{ChildProcess, Lifetime};
 use testbed::wait;
 
 #[path = "guide/recovery.rs"]
@@ -64,7 +64,7 @@ struct Hosts {
     folder: tempfile::TempDir,
     way: Vec<String>,
     addresses: Vec<String>,
-    nodes: Vec<Started>,
+    nodes: Vec<ChildProcess>,
 }
 
 impl Hosts {
@@ -117,7 +117,8 @@ impl Hosts {
         let words = self.words(n, names, &command);
         let log = self.folder.path().join(format!("{}.log", place.host));
         self.nodes.push(
-            Started::spawn(&place.host, Path::new("unshare"), &words, &log, Lifetime::WithParent).unwrap(),
+            ChildProcess::spawn(&place.host, Path::new("unshare"), &words, &log, Lifetime::WithParent)
+                .unwrap(),
         );
     }
 
@@ -182,7 +183,7 @@ impl Hosts {
 
 impl Drop for Hosts {
     fn drop(&mut self) {
-        self.nodes.iter_mut().for_each(Started::kill9);
+        self.nodes.iter_mut().for_each(ChildProcess::kill9);
     }
 }
 
@@ -442,7 +443,7 @@ fn peers_are_checked_and_the_doctor_packs_what_it_saw() {
         assert!(String::from_utf8_lossy(&seen.stdout).contains("nothing listens on the port"));
 
         // All are dead.
-        hosts.nodes.iter_mut().for_each(Started::kill9);
+        hosts.nodes.iter_mut().for_each(ChildProcess::kill9);
         let gone = hosts.run(&names, &[&program, "doctor", "--coordinators", all, "--no-archive"]);
         assert_eq!(gone.status.code(), Some(2));
         assert!(String::from_utf8_lossy(&gone.stderr).contains("no coordinator responds"));

@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use testbed::incidents::hurry::hurried;
-use testbed::incidents::pager::{Page, Pager, Told};
+use testbed::incidents::pager::{Page, PagedAlert, Pager};
 use testbed::incidents::recording::Recording;
 use testbed::incidents::scene::Scene;
 use testbed::incidents::{ALL, Incident, replay};
 use testbed::layout::Layout;
 use testbed::observability::{self, Tools};
 use testbed::ports::Ports;
-use testbed::process::{Lifetime, Started};
+use testbed::process::{ChildProcess, Lifetime};
 use testbed::{Error, wait};
 
 fn folder() -> PathBuf {
@@ -142,7 +142,7 @@ async fn told_of_causes() -> Result<BTreeMap<String, Vec<String>>, Error> {
     let [start, _] = observability::starts(&layout, &Tools::find()?);
     let log = layout.data.join("alertmanager.log");
     let mut alertmanager =
-        Started::spawn(start.name, &start.program, &start.arguments, &log, Lifetime::WithParent)?;
+        ChildProcess::spawn(start.name, &start.program, &start.arguments, &log, Lifetime::WithParent)?;
     let http = wait::http();
     wait::until("Alertmanager", Duration::from_secs(60), || wait::answers(&http, &start.ready_url)).await?;
     let alerts = CAUSES.iter().enumerate().flat_map(|(cause, alerts)| {
@@ -246,7 +246,7 @@ impl Drill {
     }
 
     /// Makes the incident happen, and returns the first notification and those that follow it.
-    async fn notifications(&self) -> Vec<Told> {
+    async fn notifications(&self) -> Vec<PagedAlert> {
         let began = Instant::now();
         self.scene.happen(self.incident).await.unwrap();
         let first = || async { self.pager.messages().pop().ok_or_else(|| "none".to_owned()) };
@@ -255,7 +255,7 @@ impl Drill {
     }
 
     /// Returns the first alert of each notification.
-    async fn listen(&self, began: Instant) -> Vec<Told> {
+    async fn listen(&self, began: Instant) -> Vec<PagedAlert> {
         tokio::time::sleep(Self::LISTEN).await;
         let messages = self.pager.messages();
         println!("{}: {} notifications", self.incident.name, messages.len());

@@ -3,7 +3,7 @@
 use client::{Client, Repeat};
 use serde_json::{Value, json};
 use testbed::binaries::Binaries;
-use testbed::chaos::faults::{Injector, Way};
+use testbed::chaos::faults::{Injection, Injector};
 use testbed::cluster::READY_LIMIT;
 use testbed::{Cluster, wait};
 
@@ -18,8 +18,11 @@ async fn a_fault_on_every_node_stops_writes_until_it_is_lifted() {
         let task = json!({"type": "noop"});
         client.post::<_, Value>("/api/tasks", &task, Repeat::Never).await.map_err(|e| e.to_string())
     };
-    let faults =
-        [(Way::SlowSyncs(600_000), ""), (Way::LittleMemory, "max_memory_mb"), (Way::Crowd, "connections")];
+    let faults = [
+        (Injection::SlowSyncs(600_000), ""),
+        (Injection::LittleMemory, "max_memory_mb"),
+        (Injection::Crowd, "connections"),
+    ];
     for (way, words) in faults {
         for node in 0..3 {
             injector.preload(way, node).await.unwrap();

@@ -10,9 +10,9 @@ use std::time::Duration;
 use testbed::binaries::Binaries;
 use testbed::cluster::READY_LIMIT;
 use testbed::ports::Ports;
-use testbed::process::{Lifetime, Started};
+use testbed::process::{ChildProcess, Lifetime};
 use testbed::scrape::Samples;
-use testbed::whole::Whole;
+use testbed::whole::FullProduct;
 use testbed::{Cluster, wait};
 
 const LIMIT: Duration = Duration::from_secs(90);
@@ -46,7 +46,7 @@ async fn post(http: &reqwest::Client, url: &str, body: Value) -> Value {
 }
 
 /// Scrapes every program of a cluster and adds what it finds.
-async fn collect(whole: &Whole, http: &reqwest::Client, seen: &mut BTreeSet<String>) {
+async fn collect(whole: &FullProduct, http: &reqwest::Client, seen: &mut BTreeSet<String>) {
     for url in whole.metrics_urls() {
         // A node that was killed for the test does not answer.
         if let Ok(samples) = Samples::of(http, &url).await {
@@ -58,7 +58,7 @@ async fn collect(whole: &Whole, http: &reqwest::Client, seen: &mut BTreeSet<Stri
 #[test]
 fn every_declared_metric_is_produced() {
     runtime().block_on(async {
-        let whole = Whole::start(3, &["--workers", "2"]).await.unwrap();
+        let whole = FullProduct::start(3, &["--workers", "2"]).await.unwrap();
         let (http, client, places) = (wait::http(), whole.client().unwrap(), whole.places());
         let mut seen = BTreeSet::new();
 
@@ -113,7 +113,7 @@ fn every_declared_metric_is_produced() {
 }
 
 /// Scrapes until all of `wanted` were seen.
-async fn see(whole: &Whole, http: &reqwest::Client, seen: &mut BTreeSet<String>, wanted: &[&str]) {
+async fn see(whole: &FullProduct, http: &reqwest::Client, seen: &mut BTreeSet<String>, wanted: &[&str]) {
     let shared = tokio::sync::Mutex::new(seen);
     wait::until("metrics of a fault", LIMIT, || async {
         let mut seen = shared.lock().await;
@@ -267,7 +267,8 @@ async fn the_monitor_counts_no_task_twice(cluster: &Cluster, tasks: usize) {
     arguments.extend(["--interval", "1", "--listen", &listen].map(str::to_owned));
     let program = Binaries::find().unwrap().path("monitor").unwrap();
     let log = cluster.folder().join("logs/monitor.log");
-    let mut monitor = Started::spawn("monitor", &program, &arguments, &log, Lifetime::WithParent).unwrap();
+    let mut monitor =
+        ChildProcess::spawn("monitor", &program, &arguments, &log, Lifetime::WithParent).unwrap();
     let http = wait::http();
     let seen = wait::until("the monitor to have counted the tasks", LIMIT, || async {
         let cluster: Value = wait::get(&http, &format!("http://{listen}/api/cluster")).await?;

@@ -304,7 +304,8 @@ fn two_nodes_with_one_id_found_nothing_and_say_so() {
             let log = folder.path().join(format!("{at}.log"));
             let lifetime = testbed::process::Lifetime::WithParent;
             nodes.push(
-                testbed::process::Started::spawn("node-1", &program, &arguments, &log, lifetime).unwrap(),
+                testbed::process::ChildProcess::spawn("node-1", &program, &arguments, &log, lifetime)
+                    .unwrap(),
             );
         }
         let http = wait::http();
@@ -322,6 +323,6 @@ fn two_nodes_with_one_id_found_nothing_and_say_so() {
             .await
             .unwrap();
         }
-        nodes.iter_mut().for_each(testbed::process::Started::kill9);
+        nodes.iter_mut().for_each(testbed::process::ChildProcess::kill9);
     });
 }

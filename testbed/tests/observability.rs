@@ -10,10 +10,10 @@ use testbed::chaos::calm::rolling_restart;
 use testbed::chaos::observed_cluster::ObservedCluster;
 use testbed::load::Writers;
 use testbed::observability::{Tools, target_count};
-use testbed::process::{Lifetime, ProcessRef, Started};
+use testbed::process::{ChildProcess, Lifetime, ProcessRef};
 use testbed::prometheus::Prometheus;
 use testbed::scrape::Samples;
-use testbed::whole::Whole;
+use testbed::whole::FullProduct;
 use testbed::{judge, wait};
 
 mod queries;
@@ -43,7 +43,7 @@ fn everything_is_scraped_every_rule_works_and_every_dashboard_has_something_to_s
         return;
     }
     runtime().block_on(async {
-        let whole = Whole::start(3, &["--observability"]).await.unwrap();
+        let whole = FullProduct::start(3, &["--observability"]).await.unwrap();
         let layout = whole.layout().clone();
         let http = wait::http();
         let prometheus = Prometheus::on_port(layout.prometheus_port(), http.clone());
@@ -88,7 +88,11 @@ fn everything_is_scraped_every_rule_works_and_every_dashboard_has_something_to_s
 }
 
 /// What Alertmanager shows of an alert: the node, while it fires.
-async fn in_alertmanager(whole: &Whole, http: &reqwest::Client, name: &str) -> Result<Vec<String>, String> {
+async fn in_alertmanager(
+    whole: &FullProduct,
+    http: &reqwest::Client,
+    name: &str,
+) -> Result<Vec<String>, String> {
     let url = format!("http://127.0.0.1:{}/api/v2/alerts", whole.layout().alertmanager_port());
     let alerts: Vec<Value> = wait::get(http, &url).await?;
     let named = alerts.iter().filter(|alert| alert["labels"]["alertname"] == name);
@@ -96,7 +100,7 @@ async fn in_alertmanager(whole: &Whole, http: &reqwest::Client, name: &str) -> R
 }
 
 /// A second daemon, which may repair nothing and so has to alert operators.
-fn start_observer(whole: &Whole) -> Started {
+fn start_observer(whole: &FullProduct) -> ChildProcess {
     let layout = whole.layout();
     let nodes: Vec<Value> = layout
         .node_places()
@@ -113,12 +117,13 @@ fn start_observer(whole: &Whole) -> Started {
     let config = file.display().to_string();
     let arguments = ["--config", &config, "--interval", "1", "--daemon", "--listen", "127.0.0.1:0"];
     let log = layout.log_file("observer");
-    Started::spawn("observer", &program, &arguments.map(str::to_owned), &log, Lifetime::WithParent).unwrap()
+    ChildProcess::spawn("observer", &program, &arguments.map(str::to_owned), &log, Lifetime::WithParent)
+        .unwrap()
 }
 
 /// A killed node, held back from its repair, raises the alert, which reaches the daemon; then it is
 /// mended, and Alertmanager and the daemon hear that it is over.
-async fn a_dead_process_is_told_of(whole: &Whole, prometheus: &Prometheus, http: &reqwest::Client) {
+async fn a_dead_process_is_told_of(whole: &FullProduct, prometheus: &Prometheus, http: &reqwest::Client) {
     let layout = whole.layout();
     let brake = format!("http://127.0.0.1:{}/api/brake", layout.recovery_port());
     let set_brake = async |on: bool| {

@@ -11,14 +11,14 @@ use std::time::Duration;
 use testbed::binaries::Binaries;
 use testbed::chaos::faults::newest_log;
 use testbed::ports::Ports;
-use testbed::process::{self, Lifetime, ProcessRef, Started};
+use testbed::process::{self, ChildProcess, Lifetime, ProcessRef};
 use testbed::{Cluster, judge, wait};
 
 const LIMIT: Duration = Duration::from_secs(90);
 
 /// A daemon with a folder of its own.
 struct Daemon {
-    process: Started,
+    process: ChildProcess,
     config: PathBuf,
     folder: PathBuf,
     address: String,
@@ -53,12 +53,12 @@ impl Daemon {
         daemon
     }
 
-    fn spawn(config: &Path, address: &str) -> Started {
+    fn spawn(config: &Path, address: &str) -> ChildProcess {
         let program = Binaries::find().unwrap().path("recovery").unwrap();
         let file = config.display().to_string();
         let arguments = ["--config", &file, "--interval", "0.5", "--daemon", "--listen", address];
         let log = config.with_extension("log");
-        Started::spawn("recovery", &program, &arguments.map(str::to_owned), &log, Lifetime::OwnSession)
+        ChildProcess::spawn("recovery", &program, &arguments.map(str::to_owned), &log, Lifetime::OwnSession)
             .unwrap()
     }
 

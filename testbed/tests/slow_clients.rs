@@ -11,7 +11,7 @@ use testbed::binaries::Binaries;
 use testbed::cluster::READY_LIMIT;
 use testbed::load::Writers;
 use testbed::ports::Ports;
-use testbed::process::{Lifetime, Started};
+use testbed::process::{ChildProcess, Lifetime};
 use testbed::{Cluster, judge, wait};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinHandle;
@@ -84,7 +84,7 @@ async fn ask(address: &str) -> String {
 }
 
 /// Half a head for the monitor and for the recovery daemon, with what each is told of it.
-async fn dawdle_beside(cluster: &Cluster, ports: &Ports) -> Vec<(Started, JoinHandle<String>)> {
+async fn dawdle_beside(cluster: &Cluster, ports: &Ports) -> Vec<(ChildProcess, JoinHandle<String>)> {
     // They look at a node that is not there, and leave ours alone.
     let node = json!({"id": "node-9", "host": "127.0.0.1", "port": 1, "data_dir": "/nowhere"});
     let recovery = cluster.folder().join("recovery.json");
@@ -100,7 +100,7 @@ async fn dawdle_beside(cluster: &Cluster, ports: &Ports) -> Vec<(Started, JoinHa
         arguments.extend(["--listen".to_owned(), address.clone()]);
         let program = Binaries::find().unwrap().path(name).unwrap();
         let log = cluster.folder().join(format!("{name}.log"));
-        let started = Started::spawn(name, &program, &arguments, &log, Lifetime::WithParent).unwrap();
+        let started = ChildProcess::spawn(name, &program, &arguments, &log, Lifetime::WithParent).unwrap();
         wait::until("it to listen", LIMIT, || async {
             tokio::net::TcpStream::connect(&address).await.map(drop).map_err(|e| e.to_string())
         })

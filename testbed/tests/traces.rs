@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use testbed::binaries::Binaries;
 use testbed::cluster::READY_LIMIT;
-use testbed::process::{Lifetime, Started};
+use testbed::process::{ChildProcess, Lifetime};
 use testbed::scrape::Samples;
 use testbed::{Cluster, wait};
 
@@ -37,7 +37,7 @@ fn python() -> Option<PathBuf> {
 
 /// The collector; it ends with the test.
 struct Collector {
-    process: Started,
+    process: ChildProcess,
     url: String,
 }
 
@@ -45,8 +45,8 @@ impl Collector {
     async fn start(python: &Path, folder: &Path) -> Collector {
         let log = folder.join("collector.log");
         let program = root().join("testbed/otlp/receiver.py").display().to_string();
-        let process =
-            Started::spawn("collector", python, &[program], &log, Lifetime::WithParent).expect("a collector");
+        let process = ChildProcess::spawn("collector", python, &[program], &log, Lifetime::WithParent)
+            .expect("a collector");
         let port = wait::until("the collector's port", LIMIT, || async {
             let text = std::fs::read_to_string(&log).unwrap_or_default();
             let line = text.lines().find_map(|line| line.strip_prefix("port "));
@@ -277,7 +277,8 @@ async fn the_task_goes_on_in_it(traced: &mut Traced, leader: usize) {
         ("OTEL_METRIC_EXPORT_INTERVAL".to_owned(), "1000".to_owned()),
     ];
     let mut worker =
-        Started::spawn_with("w-1", &program, &arguments, &environment, &log, Lifetime::WithParent).unwrap();
+        ChildProcess::spawn_with("w-1", &program, &arguments, &environment, &log, Lifetime::WithParent)
+            .unwrap();
     let client = traced.cluster.client().unwrap();
     let done = wait::until("the task to end", LIMIT, || async {
         let task: TaskRecord = client.get("/api/tasks/traced").await.map_err(|e| e.to_string())?;
@@ -384,13 +385,18 @@ async fn what_is_not_sampled_is_not_told(traced: &Traced, follower: usize) {
 }
 
 /// A program beside the cluster that exports by the standard variables.
-fn beside(traced: &Traced, name: &'static str, arguments: &[String], more: &[(&str, String)]) -> Started {
+fn beside(
+    traced: &Traced,
+    name: &'static str,
+    arguments: &[String],
+    more: &[(&str, String)],
+) -> ChildProcess {
     let program =
         Binaries::find().unwrap().path(if name == "submit" { "coordinator" } else { name }).unwrap();
     let log = traced.cluster.folder().join(format!("{name}.log"));
     let mut environment = vec![("OTEL_EXPORTER_OTLP_ENDPOINT".to_owned(), traced.collector.url.clone())];
     environment.extend(more.iter().map(|(key, value)| ((*key).to_owned(), value.clone())));
-    Started::spawn_with(name, &program, arguments, &environment, &log, Lifetime::WithParent).unwrap()
+    ChildProcess::spawn_with(name, &program, arguments, &environment, &log, Lifetime::WithParent).unwrap()
 }
 
 async fn a_submission_belongs_to_its_callers_trace(traced: &Traced) {

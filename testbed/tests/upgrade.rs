@@ -13,7 +13,7 @@ use testbed::binaries::Binaries;
 use testbed::cluster::Cluster;
 use testbed::load::Writers;
 use testbed::ports::Ports;
-use testbed::process::{self, Lifetime, Started};
+use testbed::process::{self, ChildProcess, Lifetime};
 use testbed::{judge, wait};
 
 const RELEASE: &str = "7f9347b";
@@ -57,7 +57,7 @@ fn install(programs: &Binaries, folder: &Path) {
 
 /// The monitor and the recovery daemon.
 struct Watchers {
-    processes: [Started; 2],
+    processes: [ChildProcess; 2],
     monitor: String,
     daemon: String,
     _ports: Ports,
@@ -79,7 +79,7 @@ impl Watchers {
         let spawn = |name, address: &str, mut arguments: Vec<String>| {
             arguments.extend(["--interval", "1", "--listen", address].map(str::to_owned));
             let log = cluster.folder().join(format!("logs/{name}.log"));
-            Started::spawn(name, &programs.path(name).unwrap(), &arguments, &log, Lifetime::WithParent)
+            ChildProcess::spawn(name, &programs.path(name).unwrap(), &arguments, &log, Lifetime::WithParent)
                 .unwrap()
         };
         let watched = vec!["--recovery".into(), format!("http://{daemon}"), "--nodes".into()];
@@ -118,7 +118,7 @@ impl Watchers {
 
 impl Drop for Watchers {
     fn drop(&mut self) {
-        self.processes.iter_mut().for_each(Started::kill9);
+        self.processes.iter_mut().for_each(ChildProcess::kill9);
     }
 }
 

@@ -70,7 +70,7 @@ pub struct Moment {
 /// The sentence on top. It changes only when the verdict does, since it is read aloud then.
 #[derive(Debug, Clone, Template)]
 #[template(path = "verdict.html")]
-pub struct Verdict {
+pub struct SummaryLine {
     /// One word and its tone.
     pub mark: Mark,
     /// The sentence.

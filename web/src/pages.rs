@@ -1,7 +1,7 @@
 //! Whole pages.
 
 use crate::charts::Charts;
-use crate::fragments::{Events, Findings, Links, Moment, Node, Nodes, Recovery, Tone, Verdict};
+use crate::fragments::{Events, Findings, Links, Moment, Node, Nodes, Recovery, SummaryLine, Tone};
 use crate::listings::{Logs, Task, Tasks, Workers};
 use crate::runs::NewestRuns;
 use crate::timeline::Leadership;
@@ -62,7 +62,7 @@ pub struct Frame {
     /// What the search in the head of the page holds.
     pub search: String,
     /// The sentence on the cluster; none before anything was seen.
-    pub verdict: Option<Verdict>,
+    pub verdict: Option<SummaryLine>,
     /// How many problems there are: `(2)`, or nothing.
     pub problems: String,
     /// The cluster's id, short.

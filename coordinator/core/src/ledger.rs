@@ -6,16 +6,16 @@
 //!
 //! Three questions are answered, all from the arguments and this state:
 //!
-//! - *Who is offered?* [`Ledger::offers`]: the workers whose calls wait.
-//! - *What goes into which answer?* [`Ledger::settle`]: a lease goes to one call. It goes out again
+//! - *Who is offered?* [`LeaseTracker::offers`]: the workers whose calls wait.
+//! - *What goes into which answer?* [`LeaseTracker::settle`]: a lease goes to one call. It goes out again
 //!   when its worker began a call after that answer and still does not name the token: then the
 //!   answer was lost, or the worker was restarted. A call that began before the answer left can't
 //!   name it and proves nothing.
-//! - *What has run out?* [`Ledger::overdue`]: leases that nobody named for a ttl, attempts beyond
+//! - *What has run out?* [`LeaseTracker::overdue`]: leases that nobody named for a ttl, attempts beyond
 //!   their time limit whose workers still name them, workers that stopped responding.
 //!
 //! All times are those of a clock that stops with this process (`awake`): a leader that was stopped itself
-//! has heard nobody, and holds that against nobody. Afterwards everybody gets a full period ([`Ledger::resume`]).
+//! has heard nobody, and holds that against nobody. Afterwards everybody gets a full period ([`LeaseTracker::resume`]).
 //!
 //! Order is told by a counter of events (`moment`), not by the clock: two things in one
 //! millisecond have an order too.
@@ -73,7 +73,7 @@ impl Timing {
 
 /// A lease that was put into an answer.
 #[derive(Debug, Clone, Copy)]
-struct Handed {
+struct DeliveredLease {
     moment: u64,
     at_ms: u64,
     call: CallId,
@@ -88,7 +88,7 @@ struct Track {
     renewed_ms: u64,
     /// When its worker named it last, as a moment; 0 before.
     named: u64,
-    handed: Option<Handed>,
+    handed: Option<DeliveredLease>,
 }
 
 #[derive(Debug)]
@@ -122,7 +122,7 @@ pub struct Overdue {
 
 /// The leader's memory for one term.
 #[derive(Debug)]
-pub struct Ledger {
+pub struct LeaseTracker {
     timing: Timing,
     term: u64,
     /// Since when everybody could be heard: the opening, or the end of a pause of this process.
@@ -140,10 +140,10 @@ pub struct Ledger {
     tests: BTreeMap<u64, String>,
 }
 
-impl Ledger {
+impl LeaseTracker {
     /// An empty ledger for a term that begins now.
     pub fn open(term: u64, now_ms: u64, timing: Timing) -> Self {
-        Ledger {
+        LeaseTracker {
             timing,
             term,
             listening_since_ms: now_ms,
@@ -342,7 +342,7 @@ impl Ledger {
             let moment = self.next_moment();
             for token in &tokens {
                 if let Some(track) = self.tracks.get_mut(token) {
-                    track.handed = Some(Handed { moment, at_ms: now_ms, call: id, alone });
+                    track.handed = Some(DeliveredLease { moment, at_ms: now_ms, call: id, alone });
                 }
             }
             if let Some(call) = self.calls.get_mut(&id) {

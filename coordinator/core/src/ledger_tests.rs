@@ -6,8 +6,8 @@ const LOST: u64 = api::worker::WORKER_LOST_MS;
 const ELECTION: u64 = 300;
 const TAKEOVER: u64 = TTL + 2 * ELECTION;
 
-fn ledger() -> Ledger {
-    Ledger::open(3, 0, Timing::new(&Limits::default(), ELECTION))
+fn ledger() -> LeaseTracker {
+    LeaseTracker::open(3, 0, Timing::new(&Limits::default(), ELECTION))
 }
 
 fn lease(token: u64, worker: &str) -> LeaseView {
@@ -26,7 +26,13 @@ fn leases(tokens: &[u64]) -> Vec<LeaseView> {
 }
 
 /// A call of worker `w` that is settled at once with what there is for it; empty when it waits.
-fn call(ledger: &mut Ledger, slots: u32, holds: &[u64], live: &[u64], now_ms: u64) -> (CallId, Vec<u64>) {
+fn call(
+    ledger: &mut LeaseTracker,
+    slots: u32,
+    holds: &[u64],
+    live: &[u64],
+    now_ms: u64,
+) -> (CallId, Vec<u64>) {
     ledger.heard("w", holds, now_ms);
     let id = ledger.begin_call("w", slots, holds, &[]).unwrap();
     let dealt = ledger.settle("w", &leases(live), now_ms);
@@ -142,14 +148,14 @@ fn a_restarted_worker_gets_back_what_it_had() {
 
 #[test]
 fn new_leader_keeps_leases() {
-    let mut ledger = Ledger::open(4, 100_000, Timing::new(&Limits::default(), ELECTION));
+    let mut ledger = LeaseTracker::open(4, 100_000, Timing::new(&Limits::default(), ELECTION));
     let live = leases(&[1]);
     let all = workers(&["w"]);
     // Its predecessor heard the worker; this one has not, and does not hold that against it.
     for after in [0, TTL, TAKEOVER - 1] {
         assert_eq!(ledger.overdue(&live, &all, 100_000 + after, 0), Overdue::default(), "after {after} ms");
     }
-    let mut heard = Ledger::open(4, 100_000, Timing::new(&Limits::default(), ELECTION));
+    let mut heard = LeaseTracker::open(4, 100_000, Timing::new(&Limits::default(), ELECTION));
     heard.see(&live, 100_000);
     heard.heard("w", &[1], 100_000 + TAKEOVER - 100);
     assert_eq!(heard.overdue(&live, &all, 100_000 + TAKEOVER, 0), Overdue::default());
@@ -158,7 +164,7 @@ fn new_leader_keeps_leases() {
 
     // Where leases are short and workers may be silent for long, nobody is given up with the leases.
     let limits = Limits { lease_ttl_ms: 1_000, worker_lost_ms: LOST, ..Limits::default() };
-    let mut ledger = Ledger::open(4, 100_000, Timing::new(&limits, ELECTION));
+    let mut ledger = LeaseTracker::open(4, 100_000, Timing::new(&limits, ELECTION));
     ledger.see(&live, 100_000);
     let overdue = ledger.overdue(&live, &all, 100_000 + LOST, 0);
     assert_eq!(overdue.workers, [""; 0], "unheard is not silent");

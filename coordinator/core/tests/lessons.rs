@@ -3,7 +3,7 @@
 
 use coordinator_core::command::{Command, Stamp};
 use coordinator_core::replica::{
-    LogWrite, OlderEntries, ProposeRefused, Recovered, Replica, ReplicaConfig, Truncated, Turn,
+    LogWrite, OlderEntries, ProposeRefused, RecoveredLog, Replica, ReplicaConfig, TruncationPoint, Turn,
 };
 use raft::StateRole;
 use raft::eraftpb::{ConfState, Entry, HardState, Message, MessageType};
@@ -37,10 +37,13 @@ impl Disk {
 
     fn start(&self, raft_id: u64, boot: u64) -> Replica<Disk> {
         let disk = self.0.borrow();
-        let recovered = Recovered {
+        let recovered = RecoveredLog {
             hard_state: disk.0.clone(),
             conf_state: ConfState { voters: vec![1, 2, 3], ..Default::default() },
-            last: disk.1.last().map_or(Truncated::default(), |e| Truncated { index: e.index, term: e.term }),
+            last: disk
+                .1
+                .last()
+                .map_or(TruncationPoint::default(), |e| TruncationPoint { index: e.index, term: e.term }),
             ..Default::default()
         };
         drop(disk);
@@ -201,7 +204,7 @@ fn stale_leader_refuses_writes() {
 
     three.cut_off.clear();
     three.tick(4 * ELECTION_TICKS);
-    let ends: Vec<Truncated> = (1..=3).map(|id| three.member(id).log_end()).collect();
+    let ends: Vec<TruncationPoint> = (1..=3).map(|id| three.member(id).log_end()).collect();
     assert!(ends.windows(2).all(|pair| pair[0] == pair[1]), "its entry gave way: {ends:?}");
     assert!(three.handed_out(1).iter().any(|turn| turn.lost == [7]), "its waiter is told that it never was");
 }

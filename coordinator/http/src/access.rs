@@ -5,7 +5,7 @@
 
 use super::extract::not_yours;
 use super::problem::ApiError;
-use super::table::{Allowed, Found, VIEW, table};
+use super::table::{RouteAccess, RouteMatch, VIEW, table};
 use api::ErrorCode;
 use axum::RequestExt;
 use axum::body::Body;
@@ -59,9 +59,9 @@ async fn admit(access: &Access, request: &mut Request) -> Result<Option<String>,
         return Ok(None); // no route: the router says so
     };
     let row = match table().find(request.method().as_str(), path.as_str()) {
-        Found::Row(row) => row,
-        Found::NoSuchMethod(methods) => return Err(Box::new(no_such_method(request, &methods))),
-        Found::NoSuchPath => {
+        RouteMatch::Row(row) => row,
+        RouteMatch::NoSuchMethod(methods) => return Err(Box::new(no_such_method(request, &methods))),
+        RouteMatch::NoSuchPath => {
             tracing::error!(path = path.as_str(), "a route has no row in the access table and is not served");
             let why = format!("{} has no row in the access table, a bug in this version", path.as_str());
             return Err(refuse(ErrorCode::Internal, why));
@@ -69,13 +69,13 @@ async fn admit(access: &Access, request: &mut Request) -> Result<Option<String>,
     };
     let mut answer_proof = None;
     let caller = match row.allowed {
-        Allowed::Anybody => Caller::anybody(),
+        RouteAccess::Anybody => Caller::anybody(),
         // Boxed: every request carries the room for what it may have to wait for.
-        Allowed::Peers => Box::pin(peer(access, request, &mut answer_proof)).await?,
-        Allowed::Roles(_) if request.headers().contains_key(PROOF) && !access.peers_are_open() => {
+        RouteAccess::Peers => Box::pin(peer(access, request, &mut answer_proof)).await?,
+        RouteAccess::Roles(_) if request.headers().contains_key(PROOF) && !access.peers_are_open() => {
             Box::pin(peer(access, request, &mut answer_proof)).await?
         }
-        Allowed::Roles(_) => by_token(access, request.headers())?,
+        RouteAccess::Roles(_) => by_token(access, request.headers())?,
     };
     if !row.allowed.allows(caller.role) {
         let why = format!(

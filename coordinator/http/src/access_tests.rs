@@ -1,6 +1,6 @@
 //! The table of routes and roles against the router that serves: every row, every role.
 
-use super::table::{Allowed, Endpoint, table};
+use super::table::{Endpoint, RouteAccess, table};
 use super::tests::{Answer, Live};
 use api::access::Role;
 use axum::body::Body;
@@ -71,10 +71,10 @@ async fn every_row_is_served_and_every_role_is_tried_on_it() {
     let live = guarded();
     for row in table().endpoints() {
         let name = format!("{} {}", row.method, row.path);
-        let peers_only = row.allowed == Allowed::Peers;
+        let peers_only = row.allowed == RouteAccess::Peers;
         let bare = live.send(request_to(row, None)).await;
         match row.allowed {
-            Allowed::Roles(_) => {
+            RouteAccess::Roles(_) => {
                 assert_eq!(
                     (bare.status.as_u16(), code(&bare)),
                     (401, "unauthorized"),
@@ -82,7 +82,7 @@ async fn every_row_is_served_and_every_role_is_tried_on_it() {
                 );
                 assert!(bare.headers.contains_key(header::WWW_AUTHENTICATE), "{name}");
             }
-            Allowed::Peers => {
+            RouteAccess::Peers => {
                 assert_eq!(
                     (bare.status.as_u16(), code(&bare)),
                     (401, "unauthorized"),
@@ -90,7 +90,7 @@ async fn every_row_is_served_and_every_role_is_tried_on_it() {
                 );
                 assert!(bare.headers.contains_key(CHALLENGE), "{name}");
             }
-            Allowed::Anybody => assert_ne!(bare.status, 403, "{name}"),
+            RouteAccess::Anybody => assert_ne!(bare.status, 403, "{name}"),
         }
         for role in [Role::Admin, Role::Operator, Role::Worker, Role::Viewer] {
             // The stream of events and the login answer by themselves.
@@ -133,7 +133,7 @@ async fn no_route_is_served_to_a_page_or_under_a_foreign_name() {
         let page = (header::ORIGIN, "http://evil.example:8080");
         assert!(refused(row, &[own.clone(), page.clone()]).await, "{name} for a page of another site");
         assert!(refused(row, &[foreign.clone(), page]).await, "{name} for a page that was led here");
-        if row.allowed == Allowed::Peers {
+        if row.allowed == RouteAccess::Peers {
             let page = (header::ORIGIN, "http://localhost:8080");
             assert!(refused(row, &[own.clone(), page]).await, "{name} for a page of our own");
         }

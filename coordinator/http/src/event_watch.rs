@@ -23,7 +23,7 @@ const CLOCK_RIGHT_MS: u64 = 200;
 
 /// One look.
 #[derive(Debug, Clone, PartialEq)]
-struct Look {
+struct NodeSample {
     node_id: String,
     role: Role,
     role_detail: Option<String>,
@@ -47,10 +47,10 @@ struct Peer {
     clock_off: bool,
 }
 
-impl Look {
+impl NodeSample {
     /// Before anything was seen.
-    fn nothing(node_id: &str) -> Look {
-        Look {
+    fn nothing(node_id: &str) -> NodeSample {
+        NodeSample {
             node_id: node_id.to_owned(),
             role: Role::Uninitialised,
             role_detail: None,
@@ -86,7 +86,7 @@ impl Look {
 }
 
 /// What happened between two looks.
-fn differences(before: &Look, after: &Look) -> Vec<NewEvent> {
+fn differences(before: &NodeSample, after: &NodeSample) -> Vec<NewEvent> {
     let mut told = Vec::new();
     role(before, after, &mut told);
     leader(before, after, &mut told);
@@ -111,7 +111,7 @@ fn differences(before: &Look, after: &Look) -> Vec<NewEvent> {
     told
 }
 
-fn role(before: &Look, after: &Look, told: &mut Vec<NewEvent>) {
+fn role(before: &NodeSample, after: &NodeSample, told: &mut Vec<NewEvent>) {
     if before.role == after.role {
         return;
     }
@@ -125,7 +125,7 @@ fn role(before: &Look, after: &Look, told: &mut Vec<NewEvent>) {
     told.push(NewEvent::new(kind, &after.node_id, format!("{} -> {}{why}", before.role, after.role)));
 }
 
-fn leader(before: &Look, after: &Look, told: &mut Vec<NewEvent>) {
+fn leader(before: &NodeSample, after: &NodeSample, told: &mut Vec<NewEvent>) {
     match (&before.leader, &after.leader) {
         (Some(old), None) => {
             told.push(NewEvent::new(
@@ -141,7 +141,7 @@ fn leader(before: &Look, after: &Look, told: &mut Vec<NewEvent>) {
     }
 }
 
-fn resources(before: &Look, after: &Look, told: &mut Vec<NewEvent>) {
+fn resources(before: &NodeSample, after: &NodeSample, told: &mut Vec<NewEvent>) {
     let own = after.node_id.as_str();
     if before.disk != after.disk {
         told.push(match after.disk {
@@ -196,7 +196,7 @@ pub fn spawn(app: App, stop: CancellationToken) -> tokio::task::JoinHandle<()> {
     tokio::spawn(async move {
         let events = app.node.events().clone();
         let mut raft = app.node.watch();
-        let mut last = Look::nothing(app.node.node_id());
+        let mut last = NodeSample::nothing(app.node.node_id());
         events.noticed(0, NewEvent::new("node_started", app.node.node_id(), api::VERSION));
         let mut ticks = tokio::time::interval(LOOK_EVERY);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -219,7 +219,7 @@ pub fn spawn(app: App, stop: CancellationToken) -> tokio::task::JoinHandle<()> {
     })
 }
 
-fn look_round(app: &App, look: &mut Look) {
+fn look_round(app: &App, look: &mut NodeSample) {
     look.disk = app.node.capacity().disk();
     look.memory_over = app.node.capacity().memory_over();
     look.take_peers(app.node.peers());
@@ -236,8 +236,8 @@ fn look_round(app: &App, look: &mut Look) {
 mod tests {
     use super::*;
 
-    fn sound() -> Look {
-        let mut look = Look::nothing("n1");
+    fn sound() -> NodeSample {
+        let mut look = NodeSample::nothing("n1");
         (look.role, look.leader, look.term) = (Role::Follower, Some("n2".into()), 4);
         look.take_peers(vec![peer("n2", true, 3)]);
         look
@@ -257,7 +257,7 @@ mod tests {
         }
     }
 
-    fn after(change: impl FnOnce(&mut Look)) -> Vec<(&'static str, String)> {
+    fn after(change: impl FnOnce(&mut NodeSample)) -> Vec<(&'static str, String)> {
         let before = sound();
         let mut look = before.clone();
         change(&mut look);
@@ -298,7 +298,7 @@ mod tests {
 
     #[test]
     fn disk_memory_and_database_are_told_both_ways() {
-        let full = |look: &mut Look| {
+        let full = |look: &mut NodeSample| {
             (look.disk, look.memory_over, look.db_fault) =
                 (DiskLevel::ReadOnly, true, Some("can't be written".into()));
         };
@@ -328,7 +328,8 @@ mod tests {
     #[test]
     fn peers_and_their_clocks_are_told_without_fluttering() {
         assert_eq!(after(|look| look.take_peers(vec![peer("n2", false, 3)])), one("peer_unreachable", "n2"));
-        let with_third = |look: &mut Look| look.take_peers(vec![peer("n2", true, 3), peer("n3", true, 0)]);
+        let with_third =
+            |look: &mut NodeSample| look.take_peers(vec![peer("n2", true, 3), peer("n3", true, 0)]);
         assert_eq!(after(with_third), one("peer_reachable", "n3"));
         assert_eq!(after(|look| look.take_peers(vec![peer("n2", true, -251)])), one("clock_off", "n2"));
         let mut off = sound();

@@ -16,7 +16,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Seen {
+struct HighestEpoch {
     cluster_id: Option<String>,
     epoch: u64,
 }
@@ -25,7 +25,7 @@ struct Seen {
 #[derive(Debug)]
 pub struct Fence {
     path: PathBuf,
-    seen: Mutex<Seen>,
+    seen: Mutex<HighestEpoch>,
 }
 
 impl Fence {
@@ -33,10 +33,10 @@ impl Fence {
     pub fn open(data_dir: &Path) -> Fence {
         let path = data_dir.join("fence.json");
         // A file that can't be read must not let an old order through.
-        let unreadable = Seen { cluster_id: None, epoch: EPOCH_BOUND };
+        let unreadable = HighestEpoch { cluster_id: None, epoch: EPOCH_BOUND };
         let seen = match std::fs::read(&path) {
             Ok(bytes) => serde_json::from_slice(&bytes).unwrap_or(unreadable),
-            Err(e) if e.kind() == ErrorKind::NotFound => Seen::default(),
+            Err(e) if e.kind() == ErrorKind::NotFound => HighestEpoch::default(),
             Err(_) => unreadable,
         };
         Fence { path, seen: Mutex::new(seen) }
@@ -56,7 +56,7 @@ impl Fence {
         let highest = if same { seen.epoch } else { 0 };
         let Some(epoch) = judge(call, known, highest, destructive)? else { return Ok(()) };
         if !same || epoch > seen.epoch {
-            let next = Seen { cluster_id: known.cluster_id.clone(), epoch };
+            let next = HighestEpoch { cluster_id: known.cluster_id.clone(), epoch };
             match self.keep(&next) {
                 Ok(()) => *seen = next,
                 Err(e) if destructive => {
@@ -70,7 +70,7 @@ impl Fence {
         Ok(())
     }
 
-    fn keep(&self, seen: &Seen) -> std::io::Result<()> {
+    fn keep(&self, seen: &HighestEpoch) -> std::io::Result<()> {
         let draft = program::durable::draft(&self.path, &serde_json::to_vec(seen)?)?;
         coordinator_store::failpoint!("fence_before_rename");
         draft.take_place()?;

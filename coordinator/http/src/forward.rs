@@ -65,7 +65,7 @@ static ANSWER_HEADERS: [HeaderName; 5] = [
 
 /// What is to be done with a request that only the leader can answer.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum ForwardDecision {
     /// This node leads.
     Serve,
     /// Send it to the leader at this address.
@@ -75,19 +75,24 @@ pub enum Verdict {
 }
 
 /// Who answers: `leader` is the leader's address where it is known.
-pub fn decide(role: Role, role_detail: Option<&str>, leader: Option<String>, forwarded: bool) -> Verdict {
-    let refuse = |code, detail: String| Verdict::Refuse(ApiError::new(code, detail));
+pub fn decide(
+    role: Role,
+    role_detail: Option<&str>,
+    leader: Option<String>,
+    forwarded: bool,
+) -> ForwardDecision {
+    let refuse = |code, detail: String| ForwardDecision::Refuse(ApiError::new(code, detail));
     match (role, leader) {
-        (Role::Leader, _) => Verdict::Serve,
-        (_, Some(leader)) if forwarded => Verdict::Refuse(
+        (Role::Leader, _) => ForwardDecision::Serve,
+        (_, Some(leader)) if forwarded => ForwardDecision::Refuse(
             ApiError::new(
                 ErrorCode::NoLeader,
                 "the request was forwarded to this node, but it is not the leader; nothing was done",
             )
             .with_leader(Some(leader)),
         ),
-        (_, Some(leader)) => Verdict::Forward(leader),
-        (Role::Follower | Role::Candidate | Role::Learner, None) => Verdict::Refuse(no_leader()),
+        (_, Some(leader)) => ForwardDecision::Forward(leader),
+        (Role::Follower | Role::Candidate | Role::Learner, None) => ForwardDecision::Refuse(no_leader()),
         (role, None) => refuse(
             ErrorCode::Unavailable,
             format!(
@@ -113,7 +118,7 @@ pub fn tune(builder: reqwest::ClientBuilder) -> reqwest::ClientBuilder {
 /// What every write passes on the leader is kept small: the rest stands in a box of its own.
 pub async fn to_leader(app: &App, mut request: Request, next: Next) -> ApiResult<Response> {
     let forwarded = request.headers().contains_key(FORWARDED_BY);
-    let mut kept = Kept::of(&mut request).await?;
+    let mut kept = BufferedRequest::of(&mut request).await?;
     if !app.node.leads() {
         kept.keep_trace(request.headers());
         return Box::pin(find_leader(app, Some((request, next)), kept, forwarded, None)).await;
@@ -136,7 +141,7 @@ async fn serve_here(app: &App, request: Request, next: Next) -> Response {
 async fn find_leader(
     app: &App,
     mut here: Option<(Request, Next)>,
-    kept: Kept,
+    kept: BufferedRequest,
     forwarded: bool,
     mut last: Option<Response>,
 ) -> ApiResult<Response> {
@@ -148,16 +153,16 @@ async fn find_leader(
         let leader = app.leader_address_of(&view);
         let verdict = decide(view.role, view.role_detail.as_deref(), leader, forwarded);
         let (refused_here, sent_on) =
-            (matches!(verdict, Verdict::Refuse(_)), matches!(verdict, Verdict::Forward(_)));
+            (matches!(verdict, ForwardDecision::Refuse(_)), matches!(verdict, ForwardDecision::Forward(_)));
         let answer = match (verdict, last.take()) {
-            (Verdict::Serve, before) => match (here.take(), before) {
+            (ForwardDecision::Serve, before) => match (here.take(), before) {
                 (Some((request, next)), _) => serve_here(app, request, next).await,
                 // It was refused here for want of leadership, and the view does not show that yet.
                 (None, Some(before)) => before,
                 (None, None) => return Err(no_leader()),
             },
-            (Verdict::Forward(leader), _) => forward(app, &kept, &leader).await,
-            (Verdict::Refuse(problem), _) => problem.into_response(),
+            (ForwardDecision::Forward(leader), _) => forward(app, &kept, &leader).await,
+            (ForwardDecision::Refuse(problem), _) => problem.into_response(),
         };
         // No leader was there to take it, so nothing was done: it waits until one is.
         if forwarded || !wants_leader(&answer) || Instant::now() >= deadline {
@@ -193,7 +198,7 @@ fn wants_leader(answer: &Response) -> bool {
 /// What is sent on of a request; kept until it is answered, as it may have to be sent to another.
 ///
 /// Every write passes here, also on the leader: it holds references and copies no text.
-struct Kept {
+struct BufferedRequest {
     method: Method,
     uri: Uri,
     headers: [Option<HeaderValue>; REQUEST_HEADERS.len()],
@@ -202,14 +207,14 @@ struct Kept {
     body: Bytes,
 }
 
-impl Kept {
+impl BufferedRequest {
     /// Reads the body, which stays in the request too.
-    async fn of(request: &mut Request) -> ApiResult<Kept> {
+    async fn of(request: &mut Request) -> ApiResult<BufferedRequest> {
         let body = std::mem::take(request.body_mut());
         let body = read_whole(request.headers(), body).await?;
         *request.body_mut() = Body::from(body.clone());
         let headers = request.headers();
-        Ok(Kept {
+        Ok(BufferedRequest {
             method: request.method().clone(),
             uri: request.uri().clone(),
             headers: REQUEST_HEADERS.each_ref().map(|name| headers.get(name).cloned()),
@@ -229,7 +234,7 @@ impl Kept {
 }
 
 /// Sends it to the leader, and gives the answer, or what the failure means.
-async fn forward(app: &App, kept: &Kept, leader: &str) -> Response {
+async fn forward(app: &App, kept: &BufferedRequest, leader: &str) -> Response {
     tokio::select! {
         answer = send(app, kept, leader) => answer.unwrap_or_else(IntoResponse::into_response),
         next = superseded(app, leader) => of_silence(leader, &next).into_response(),
@@ -269,7 +274,7 @@ fn is_silent(address: &str, peers: &[PeerStatus], superseded_for: Duration, limi
     }
 }
 
-async fn send(app: &App, kept: &Kept, leader: &str) -> ApiResult<Response> {
+async fn send(app: &App, kept: &BufferedRequest, leader: &str) -> ApiResult<Response> {
     let url = format!("{}://{leader}{}", app.forwarding.scheme(), kept.path());
     let mut onward = app.forwarding.get().request(kept.method.clone(), url).timeout(ANSWER_LIMIT);
     for (name, value) in REQUEST_HEADERS.iter().zip(&kept.headers) {
@@ -365,9 +370,9 @@ mod tests {
         coordinator_config::access::outbound::NodeClient::new(None, tune).map(|client| client.get())
     }
 
-    fn code(verdict: Verdict) -> ErrorCode {
+    fn code(verdict: ForwardDecision) -> ErrorCode {
         match verdict {
-            Verdict::Refuse(problem) => problem.0.code,
+            ForwardDecision::Refuse(problem) => problem.0.code,
             other => panic!("not refused: {other:?}"),
         }
     }
@@ -375,13 +380,13 @@ mod tests {
     #[test]
     fn only_the_leader_serves() {
         let leader = || Some("n1:8080".to_owned());
-        assert_eq!(decide(Role::Leader, None, leader(), false), Verdict::Serve);
-        assert_eq!(decide(Role::Leader, None, None, true), Verdict::Serve);
-        assert_eq!(decide(Role::Follower, None, leader(), false), Verdict::Forward("n1:8080".into()));
-        assert_eq!(decide(Role::Learner, None, leader(), false), Verdict::Forward("n1:8080".into()));
+        assert_eq!(decide(Role::Leader, None, leader(), false), ForwardDecision::Serve);
+        assert_eq!(decide(Role::Leader, None, None, true), ForwardDecision::Serve);
+        assert_eq!(decide(Role::Follower, None, leader(), false), ForwardDecision::Forward("n1:8080".into()));
+        assert_eq!(decide(Role::Learner, None, leader(), false), ForwardDecision::Forward("n1:8080".into()));
         assert_eq!(
             decide(Role::Suspect, Some("log cut"), leader(), false),
-            Verdict::Forward("n1:8080".into())
+            ForwardDecision::Forward("n1:8080".into())
         );
     }
 
@@ -393,7 +398,7 @@ mod tests {
     #[test]
     fn without_a_leader_it_says_so() {
         assert_eq!(code(decide(Role::Candidate, None, None, false)), ErrorCode::NoLeader);
-        let Verdict::Refuse(problem) = decide(Role::Failed, Some("log damaged"), None, false) else {
+        let ForwardDecision::Refuse(problem) = decide(Role::Failed, Some("log damaged"), None, false) else {
             panic!()
         };
         assert_eq!(problem.0.code, ErrorCode::Unavailable);

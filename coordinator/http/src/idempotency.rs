@@ -14,7 +14,7 @@ use axum::extract::{FromRequest, Request};
 use axum::http::{HeaderName, HeaderValue};
 use axum::response::Response;
 use coordinator_core::command::{Command, KeyedWrite, Reply, RequestKey};
-use coordinator_node::Applied;
+use coordinator_node::AppliedCommand;
 use serde::de::DeserializeOwned;
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
@@ -22,14 +22,14 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 pub const MAX_KEY_BYTES: usize = 256;
 
 /// A JSON body, with the request's key where it has one.
-pub struct Keyed<T> {
+pub struct KeyedBody<T> {
     /// The key.
     pub key: Option<RequestKey>,
     /// The body.
     pub body: T,
 }
 
-/// As [`Keyed`], but an empty body stands for the default.
+/// As [`KeyedBody`], but an empty body stands for the default.
 pub struct KeyedOptional<T> {
     /// The key.
     pub key: Option<RequestKey>,
@@ -37,7 +37,7 @@ pub struct KeyedOptional<T> {
     pub body: T,
 }
 
-impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Keyed<T> {
+impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for KeyedBody<T> {
     type Rejection = ApiError;
 
     async fn from_request(request: Request, _state: &S) -> Result<Self, ApiError> {
@@ -48,7 +48,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Keyed<T> {
                 "the body is empty; a JSON object is expected (line 1, column 0)",
             ));
         }
-        Ok(Keyed { key, body: parse_json(&bytes)? })
+        Ok(KeyedBody { key, body: parse_json(&bytes)? })
     }
 }
 
@@ -100,14 +100,14 @@ pub fn ids(salt: Option<u128>) -> impl FnMut() -> String {
 }
 
 /// A write that was done, now or before.
-pub struct Written {
+pub struct IdempotentWrite {
     /// Index and reply, those of the first where it was done before.
-    pub applied: Applied,
+    pub applied: AppliedCommand,
     /// The salt of the first, where it was done before.
     pub replayed: Option<u128>,
 }
 
-impl Written {
+impl IdempotentWrite {
     /// The answer, marked where the request had been done before.
     pub fn mark(&self, mut response: Response) -> Response {
         if self.replayed.is_some() {
@@ -120,7 +120,7 @@ impl Written {
 
 impl App {
     /// Proposes a write, once for all who send it with this key.
-    pub async fn write(&self, key: Option<RequestKey>, write: KeyedWrite) -> ApiResult<Written> {
+    pub async fn write(&self, key: Option<RequestKey>, write: KeyedWrite) -> ApiResult<IdempotentWrite> {
         let command = match key {
             Some(key) => Command::Keyed { key, write },
             None => match write {
@@ -132,9 +132,11 @@ impl App {
         let applied = self.propose(command).await?;
         Ok(match applied.reply {
             Reply::Repeated { salt, index, reply } => {
-                Written { applied: Applied { index, reply: *reply }, replayed: Some(salt) }
+                IdempotentWrite { applied: AppliedCommand { index, reply: *reply }, replayed: Some(salt) }
             }
-            reply => Written { applied: Applied { index: applied.index, reply }, replayed: None },
+            reply => {
+                IdempotentWrite { applied: AppliedCommand { index: applied.index, reply }, replayed: None }
+            }
         })
     }
 }

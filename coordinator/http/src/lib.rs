@@ -69,7 +69,7 @@ use coordinator_config::access::Access;
 use coordinator_config::access::outbound::NodeClient;
 use coordinator_config::live::Live;
 use coordinator_core::command::{Command, Reply};
-use coordinator_node::{Applied, Node, RaftView};
+use coordinator_node::{AppliedCommand, Node, RaftView};
 use coordinator_store::Store;
 use coordinator_telemetry::Telemetry;
 use coordinator_telemetry::ring::LogRing;
@@ -81,7 +81,7 @@ use listener::names::Names;
 use problem::{ApiError, ApiResult};
 use std::sync::Arc;
 use std::time::Instant;
-use table::{Allowed, Endpoint, table};
+use table::{Endpoint, RouteAccess, table};
 use tokio::sync::Semaphore;
 
 /// What every handler works with. A clone is one reference: each layer of each request makes one.
@@ -256,7 +256,7 @@ impl App {
     }
 
     /// Proposes a command; a failure or a refusal is a problem.
-    pub async fn propose(&self, command: Command) -> ApiResult<Applied> {
+    pub async fn propose(&self, command: Command) -> ApiResult<AppliedCommand> {
         let ids = task_log::Ids::of(&command);
         let submits = submissions::submits(&command);
         let outcome = self.node.propose(command).await;
@@ -282,7 +282,7 @@ fn routes(fits: impl Fn(&Endpoint) -> bool) -> Router<App> {
 
 /// The API and the peers' paths, as one port serves them.
 pub fn served(app: App) -> Router {
-    let for_peers = |row: &Endpoint| row.allowed == Allowed::Peers;
+    let for_peers = |row: &Endpoint| row.allowed == RouteAccess::Peers;
     let around = from_fn_with_state(app.clone(), middleware::of_this_node);
     let led = routes(|row| row.led).layer(from_fn_with_state(app.clone(), middleware::of_the_leader));
     let own = routes(|row| !row.led && !for_peers(row)).layer(around.clone());

@@ -10,7 +10,7 @@
 
 use super::problem::ApiError;
 use super::submissions::is_submission;
-use super::{App, access, forward, guard, request_id::Followed, timing, traced};
+use super::{App, access, forward, guard, request_id::TaggedRequest, timing, traced};
 use api::ErrorCode;
 use api::service::Reason;
 use axum::body::HttpBody;
@@ -87,7 +87,7 @@ async fn there(app: &App, request: Request, next: Next) -> Response {
 /// What goes with a request from its beginning to its answer.
 struct RequestScope {
     clock: timing::Clock,
-    followed: Option<Followed>,
+    followed: Option<TaggedRequest>,
     span: Option<otlp::Span>,
 }
 
@@ -98,7 +98,7 @@ impl RequestScope {
         let span = app.telemetry.traces().request(request, may_begin);
         RequestScope {
             clock: timing::Clock::start(request),
-            followed: Followed::begin(request),
+            followed: TaggedRequest::begin(request),
             span: span.map(|span| span.with("url.scheme", scheme())),
         }
     }

@@ -25,16 +25,16 @@ pub fn current() -> Option<Arc<str>> {
 }
 
 /// A request that carries an id while it is served.
-pub struct Followed {
+pub struct TaggedRequest {
     id: Arc<str>,
     method: Method,
     uri: Uri,
     begun: Instant,
 }
 
-impl Followed {
+impl TaggedRequest {
     /// Begins with a request. Reads and check-ins get no id and no log line, unless they bring one.
-    pub fn begin(request: &Request) -> Option<Followed> {
+    pub fn begin(request: &Request) -> Option<TaggedRequest> {
         let given =
             request.headers().get(&REQUEST_ID).and_then(|value| value.to_str().ok()).filter(|id| fits(id));
         let id = match given {
@@ -44,7 +44,7 @@ impl Followed {
             None => fresh_id().into(),
         };
         let (method, uri) = (request.method().clone(), request.uri().clone());
-        Some(Followed { id, method, uri, begun: Instant::now() })
+        Some(TaggedRequest { id, method, uri, begun: Instant::now() })
     }
 
     /// The request's id.
@@ -54,7 +54,7 @@ impl Followed {
 
     /// Serves the request under its id.
     pub async fn serve(self, work: impl Future<Output = Response>) -> Response {
-        let Followed { id, method, uri, begun } = self;
+        let TaggedRequest { id, method, uri, begun } = self;
         let mut response = CURRENT.scope(id.clone(), work).await;
         let (status, took_ms) = (response.status().as_u16(), begun.elapsed().as_millis() as u64);
         if status >= 500 && status != 503 {

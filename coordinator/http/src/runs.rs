@@ -22,8 +22,8 @@ use axum::http::StatusCode;
 use coordinator_core::command::{Command, Reply, RetryFilter, TestTally};
 use coordinator_core::machine::{RunFilter, RunningTask, wall};
 use coordinator_core::verdicts::Verdicts;
-use coordinator_node::Applied;
-use coordinator_store::{HistoryFilter, HistoryOrder, TestFilter, TestOrder, Wanted};
+use coordinator_node::AppliedCommand;
+use coordinator_store::{HistoryFilter, HistoryOrder, OutcomeFilter, TestFilter, TestOrder};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -39,7 +39,7 @@ pub(crate) async fn start(
     JsonBody(body): JsonBody<NewRun>,
 ) -> ApiResult<(StatusCode, Json<RunStarted>)> {
     let run = validate::new_run(body).map_err(invalid)?;
-    let Applied { index, reply } = app.propose(Command::StartRun { run }).await?;
+    let AppliedCommand { index, reply } = app.propose(Command::StartRun { run }).await?;
     let Reply::Run { run, is_new, .. } = reply else { return Err(unexpected(&reply)) };
     let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
     Ok((status, Json(RunStarted { run, index })))
@@ -51,7 +51,7 @@ pub(crate) async fn attend(
     OptionalJson(Nothing {}): OptionalJson<Nothing>,
 ) -> ApiResult<Json<RunStanding>> {
     let run = number_of(&app, &name).await?;
-    let Applied { index, reply } = app.propose(Command::AttendRun { run }).await?;
+    let AppliedCommand { index, reply } = app.propose(Command::AttendRun { run }).await?;
     let Reply::Run { state, .. } = reply else { return Err(unexpected(&reply)) };
     Ok(Json(RunStanding { state, index }))
 }
@@ -85,7 +85,7 @@ async fn end_run(app: &App, run: u64, cancelled_because: Option<String>) -> ApiR
     loop {
         let command =
             Command::EndRun { run, cancelled_because: cancelled_because.take(), silent_since_ms: None };
-        let Applied { index, reply } = app.propose(command).await?;
+        let AppliedCommand { index, reply } = app.propose(command).await?;
         let Reply::Run { state, open_tasks, .. } = reply else { return Err(unexpected(&reply)) };
         app.dispatch.run_cancelled();
         // One entry cancels a bounded number of tasks. Should this node fail meanwhile, the next leader goes on.
@@ -112,7 +112,7 @@ pub(crate) async fn retry(
     for state in [TaskState::Failed, TaskState::Cancelled] {
         loop {
             let filter = RetryFilter { state, kind: None, worker: None, limit: RETRY_MAX, run: Some(run) };
-            let Applied { index, reply } = app.propose(Command::RetryMany { filter }).await?;
+            let AppliedCommand { index, reply } = app.propose(Command::RetryMany { filter }).await?;
             let Reply::Retried { count, more } = reply else { return Err(unexpected(&reply)) };
             (all.retried, all.index) = (all.retried + count, index);
             if !more {
@@ -233,15 +233,15 @@ pub enum OutcomeQuery {
     Bad,
 }
 
-impl From<OutcomeQuery> for Wanted {
-    fn from(query: OutcomeQuery) -> Wanted {
+impl From<OutcomeQuery> for OutcomeFilter {
+    fn from(query: OutcomeQuery) -> OutcomeFilter {
         match query {
-            OutcomeQuery::Passed => Wanted::Outcome(TestOutcome::Passed),
-            OutcomeQuery::Failed => Wanted::Outcome(TestOutcome::Failed),
-            OutcomeQuery::Error => Wanted::Outcome(TestOutcome::Error),
-            OutcomeQuery::Skipped => Wanted::Outcome(TestOutcome::Skipped),
-            OutcomeQuery::Flaky => Wanted::Flaky,
-            OutcomeQuery::Bad => Wanted::Bad,
+            OutcomeQuery::Passed => OutcomeFilter::Outcome(TestOutcome::Passed),
+            OutcomeQuery::Failed => OutcomeFilter::Outcome(TestOutcome::Failed),
+            OutcomeQuery::Error => OutcomeFilter::Outcome(TestOutcome::Error),
+            OutcomeQuery::Skipped => OutcomeFilter::Outcome(TestOutcome::Skipped),
+            OutcomeQuery::Flaky => OutcomeFilter::Flaky,
+            OutcomeQuery::Bad => OutcomeFilter::Bad,
         }
     }
 }
@@ -288,7 +288,7 @@ pub(crate) async fn tests(
     let run = number_of_any(&app, &name).await?;
     let filter = TestFilter {
         run,
-        wanted: query.outcome.map(Wanted::from),
+        wanted: query.outcome.map(OutcomeFilter::from),
         find: query.find,
         worker: query.worker,
         name: query.name,

@@ -7,7 +7,7 @@ use api::service::{MAX_NOTE_CHARS, Obstacle, Reason};
 use axum::extract::Request;
 use axum::http::{Method, Uri};
 use coordinator_core::command::{Command, KeyedWrite, Reply};
-use coordinator_node::{Applied, NodeError};
+use coordinator_node::{AppliedCommand, NodeError};
 use listener::connections::Overflow;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -82,7 +82,7 @@ pub(crate) fn submits(command: &Command) -> bool {
 
 impl App {
     /// Counts a submission that this node proposed.
-    pub(crate) fn count_submission(&self, outcome: &Result<Applied, NodeError>) {
+    pub(crate) fn count_submission(&self, outcome: &Result<AppliedCommand, NodeError>) {
         let error = match outcome.as_ref().map(|applied| &applied.reply) {
             Ok(Reply::Refused { code: ErrorCode::Maintenance, detail }) => {
                 return self.submissions.failed(Reason::Maintenance, detail);

@@ -1,7 +1,7 @@
 //! Tasks: submit, list, look, cancel, retry, and the result of an attempt.
 
 use super::extract::{Id, JsonBody, OptionalJson, Params, speaks_for};
-use super::idempotency::{self, Keyed, KeyedOptional};
+use super::idempotency::{self, KeyedBody, KeyedOptional};
 use super::problem::{ApiError, ApiResult};
 use super::read::{Consistency, Freshness};
 use super::{App, validate};
@@ -18,12 +18,12 @@ use axum::response::{IntoResponse, Response};
 use coordinator_config::access::Caller;
 use coordinator_core::command::{Command, KeyedWrite, Reply};
 use coordinator_core::machine::{PageSoFar, TaskFilter};
-use coordinator_node::Applied;
+use coordinator_node::AppliedCommand;
 use serde::Deserialize;
 
 pub(crate) async fn submit(
     State(app): State<App>,
-    Keyed { key, body }: Keyed<NewTask>,
+    KeyedBody { key, body }: KeyedBody<NewTask>,
 ) -> ApiResult<Response> {
     let named = body.task_id.clone();
     let salt = key.as_ref().map(|key| key.salt);
@@ -61,7 +61,7 @@ pub struct Repeated {
 
 pub(crate) async fn submit_batch(
     State(app): State<App>,
-    Keyed { key, body }: Keyed<NewBatch>,
+    KeyedBody { key, body }: KeyedBody<NewBatch>,
 ) -> ApiResult<Response> {
     let named: Vec<Option<String>> = body.tasks.iter().map(|task| task.task_id.clone()).collect();
     let salt = key.as_ref().map(|key| key.salt);
@@ -73,7 +73,7 @@ pub(crate) async fn submit_batch(
         let mut made = idempotency::ids(written.replayed);
         task_ids = named.into_iter().map(|name| name.unwrap_or_else(&mut made)).collect();
     }
-    let Applied { index, reply } = &written.applied;
+    let AppliedCommand { index, reply } = &written.applied;
     let Reply::Submitted { created } = reply else { return Err(unexpected(reply)) };
     let answer = BatchSubmitted { accepted: *created, task_ids, index: *index };
     Ok(written.mark((StatusCode::CREATED, Json(answer)).into_response()))
@@ -106,11 +106,11 @@ pub(crate) async fn retry(
 
 pub(crate) async fn retry_many(
     State(app): State<App>,
-    Keyed { key, body }: Keyed<RetryMany>,
+    KeyedBody { key, body }: KeyedBody<RetryMany>,
 ) -> ApiResult<Response> {
     let filter = validate::retry_filter(body).map_err(invalid)?;
     let written = app.write(key, KeyedWrite::RetryMany { filter }).await?;
-    let Applied { index, reply } = &written.applied;
+    let AppliedCommand { index, reply } = &written.applied;
     let Reply::Retried { count, more } = reply else { return Err(unexpected(reply)) };
     let answer = Retried { retried: *count, more: *more, index: *index };
     Ok(written.mark(Json(answer).into_response()))
@@ -145,7 +145,7 @@ pub(crate) async fn report(
     standing(task_id, applied)
 }
 
-fn standing(task_id: String, applied: Applied) -> ApiResult<Json<TaskStanding>> {
+fn standing(task_id: String, applied: AppliedCommand) -> ApiResult<Json<TaskStanding>> {
     match applied.reply {
         Reply::Task { state } => Ok(Json(TaskStanding { task_id, state, index: applied.index })),
         other => Err(unexpected(&other)),

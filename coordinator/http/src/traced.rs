@@ -1,13 +1,13 @@
 //! A request that is traced: its span goes round everything that is done for it.
 
-use super::request_id::Followed;
+use super::request_id::TaggedRequest;
 use axum::response::Response;
 use otlp::{Span, context};
 
 /// Serves a request within its span.
 pub async fn serve(
     mut span: Span,
-    followed: Option<Followed>,
+    followed: Option<TaggedRequest>,
     served: impl Future<Output = Response>,
 ) -> Response {
     if let Some(followed) = &followed {

@@ -16,7 +16,7 @@ use axum::Json;
 use axum::extract::State;
 use coordinator_config::access::Caller;
 use coordinator_core::command::{Command, Reply, TestTally};
-use coordinator_node::Applied;
+use coordinator_node::AppliedCommand;
 use serde_json::value::RawValue;
 
 /// Tokens a worker may name in one call.
@@ -96,7 +96,7 @@ pub(crate) async fn results(
     let mut verdicts = Vec::with_capacity(names.len());
     for ((task_id, token), outcome) in names.into_iter().zip(outcomes) {
         let (state, problem) = match outcome {
-            Ok(Applied { reply: Reply::Task { state }, .. }) => (Some(state), None),
+            Ok(AppliedCommand { reply: Reply::Task { state }, .. }) => (Some(state), None),
             Ok(applied) => (None, Some(unexpected(&applied.reply).0)),
             Err(ApiError(problem)) => (None, Some(problem)),
         };
@@ -108,7 +108,7 @@ pub(crate) async fn results(
 }
 
 /// Proposes a result, in the trace of its task where that is sampled.
-async fn accept(app: &App, worker_id: &str, done: FinishedAttempt) -> ApiResult<Applied> {
+async fn accept(app: &App, worker_id: &str, done: FinishedAttempt) -> ApiResult<AppliedCommand> {
     let result = done.result.as_deref().map(RawValue::get);
     let tests = super::runs::tally(app, &done.task_id, result).await?;
     let span = app.telemetry.traces().result(&done);

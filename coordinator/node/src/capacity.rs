@@ -117,7 +117,7 @@ impl DiskSpace {
 
 /// What is to be done about the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Verdict {
+struct DiskDecision {
     level: DiskLevel,
     /// True where the ballast should be there.
     ballast: bool,
@@ -125,7 +125,7 @@ struct Verdict {
 
 /// PURE. The level that follows from what is free; `now` is the present one, `ballast_bytes` what
 /// the ballast takes.
-fn judge(limits: &CapacityLimits, space: DiskSpace, now: DiskLevel, ballast_bytes: u64) -> Verdict {
+fn judge(limits: &CapacityLimits, space: DiskSpace, now: DiskLevel, ballast_bytes: u64) -> DiskDecision {
     // A small disk has a small reserve, or it would be below the limit when it is empty.
     let reserve = limits.reserve_bytes.min(space.usable_bytes / 10);
     let free = space.free_bytes;
@@ -148,7 +148,7 @@ fn judge(limits: &CapacityLimits, space: DiskSpace, now: DiskLevel, ballast_byte
     } else {
         DiskLevel::Open
     };
-    Verdict { level, ballast }
+    DiskDecision { level, ballast }
 }
 
 /// The node's room. Cheap to share.
@@ -554,7 +554,7 @@ mod tests {
         let verdict = |free, ballast| judge(&limits(), space(free, 1000), DiskLevel::ReadOnly, ballast * MIB);
         assert!(verdict(16, 64).ballast);
         // Given up, it leaves room: the log is not closed.
-        assert_eq!(verdict(1, 64), Verdict { level: DiskLevel::ReadOnly, ballast: false });
+        assert_eq!(verdict(1, 64), DiskDecision { level: DiskLevel::ReadOnly, ballast: false });
         assert_eq!(verdict(1, 0).level, DiskLevel::Closed);
         assert_eq!(verdict(8, 0).level, DiskLevel::ReadOnly);
         // Made again too early, it would make the node read-only at once.

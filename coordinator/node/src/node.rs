@@ -33,7 +33,7 @@ use crate::raft::publish::RaftView;
 use crate::raft::self_check::SelfCheck;
 use crate::raft::settings::Settings;
 use crate::raft::snapshots::Snapshots;
-use crate::raft::transport::{Transport, Verdict};
+use crate::raft::transport::{RefusalEffect, Transport};
 use api::cluster::{PeerStatus, Progress, Role};
 use coordinator_config::access::outbound::Outbound;
 use coordinator_config::{Config, Peer};
@@ -242,17 +242,17 @@ impl Node {
     }
 
     /// A peer refused this node for good.
-    fn hear_verdict(&self, verdict: Verdict, why: String) {
+    fn hear_verdict(&self, verdict: RefusalEffect, why: String) {
         if matches!(self.view().role, Role::Failed | Role::Removed) {
             return;
         }
         let rejoin = self.command("rejoin");
         match verdict {
-            Verdict::Removed => {
+            RefusalEffect::Removed => {
                 tracing::error!(why, "this node is no longer a member; it is not participating");
                 self.halt(Role::Removed, &format!("{why}; to bring it back as a new member: {rejoin}"));
             }
-            Verdict::RolledBack => {
+            RefusalEffect::RolledBack => {
                 tracing::error!(why, "this node's data directory was rolled back; it is not participating");
                 self.halt(Role::Failed, &format!("{why}; its votes and acknowledgements can't be trusted. Put the right directory back, or let the node rejoin as a new member: {rejoin}"));
             }

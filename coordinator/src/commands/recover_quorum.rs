@@ -3,7 +3,7 @@
 use coordinator_cli::{CliError, print};
 use coordinator_core::machine::restore::how_to_go_on;
 use coordinator_node::raft::bootstrap::{IDENTITY_PATH, IdentityCard};
-use coordinator_node::repair::quorum_recovery::{Examined, RecoverError, best, examine, found};
+use coordinator_node::repair::quorum_recovery::{ExaminedSurvivor, RecoverError, best, examine, found};
 use futures_util::future::join_all;
 use serde_json::json;
 use std::path::PathBuf;
@@ -81,7 +81,7 @@ impl RecoverQuorumCommand {
         Ok(0)
     }
 
-    fn show(&self, examined: &[Examined], chosen: usize) {
+    fn show(&self, examined: &[ExaminedSurvivor], chosen: usize) {
         if self.json {
             let survivors: Vec<_> = examined.iter().map(|e| &e.survivor).collect();
             print::json(&json!({ "survivors": survivors, "best": examined[chosen].survivor.node_id }));
@@ -117,7 +117,10 @@ fn ended<T>(outcome: Result<Result<T, RecoverError>, tokio::task::JoinError>) ->
 
 /// Whatever listens where a member was is taken for one, unless it says that it is none. Gives the members
 /// whose hosts don't even refuse a connection: they may be cut off from here and run.
-async fn refuse_while_one_runs(examined: &[Examined], cluster_id: &str) -> Result<Vec<String>, CliError> {
+async fn refuse_while_one_runs(
+    examined: &[ExaminedSurvivor],
+    cluster_id: &str,
+) -> Result<Vec<String>, CliError> {
     let members: std::collections::BTreeSet<&String> =
         examined.iter().flat_map(|e| &e.survivor.members).collect();
     let asked = members.into_iter().map(|member| async move {

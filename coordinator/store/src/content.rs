@@ -4,7 +4,7 @@
 //! compute them from their own columns or fields. Attempts are not compared: memory keeps only
 //! the last ones.
 
-use super::error::Tried;
+use super::error::StoreContext;
 use super::query::VALID;
 use super::{Store, StoreError};
 use coordinator_core::machine::Effect;

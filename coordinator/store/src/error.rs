@@ -138,11 +138,11 @@ impl StoreError {
 }
 
 /// Names what was tried when DuckDB fails.
-pub(super) trait Tried<T> {
+pub(super) trait StoreContext<T> {
     fn tried(self, tried: &'static str) -> Result<T, StoreError>;
 }
 
-impl<T> Tried<T> for Result<T, duckdb::Error> {
+impl<T> StoreContext<T> for Result<T, duckdb::Error> {
     fn tried(self, tried: &'static str) -> Result<T, StoreError> {
         self.map_err(|source| StoreError::DuckDb { tried, source })
     }

@@ -4,7 +4,7 @@
 //! ever holds much of it, and a transfer that broke off goes on with the next slice. Files are
 //! made on a connection of their own: nobody's question waits for them.
 
-use super::error::Tried;
+use super::error::StoreContext;
 use super::maintenance::table_named;
 use super::query::{self, RECORD, VALID};
 use super::{ResultFilter, Store, StoreError};

@@ -37,7 +37,7 @@ pub use error::StoreError;
 pub use history::Slice;
 pub use maintenance::Retention;
 pub use query::ResultFilter;
-pub use runs::{HistoryFilter, HistoryOrder, TestFilter, TestOrder, Wanted};
+pub use runs::{HistoryFilter, HistoryOrder, OutcomeFilter, TestFilter, TestOrder};
 pub use schema::{SCHEMA_VERSION, files_of, paths_of};
 
 use coordinator_core::machine::Effect;
@@ -163,7 +163,7 @@ struct Backlog {
     entries: VecDeque<(u64, Vec<Effect>)>,
     effects: usize,
     rebuild: Option<RebuildJob>,
-    maintenance: VecDeque<maintenance::Ordered>,
+    maintenance: VecDeque<maintenance::ChoreRequest>,
     /// Entries are kept and not written: a rebuild is being prepared.
     held: bool,
     appended_index: u64,

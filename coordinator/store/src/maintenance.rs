@@ -4,7 +4,7 @@
 //! Each chore is short, so that effects wait only for moments. Whoever asked blocks until it is
 //! done; on the HTTP side that is a thread for blocking work.
 
-use super::error::Tried;
+use super::error::StoreContext;
 use super::rows::{self, Millis, transaction};
 use super::schema::{self, SCHEMA_VERSION, TABLES};
 use super::writer::Writer;
@@ -42,7 +42,7 @@ pub(super) enum Chore {
 }
 
 /// A chore and whoever waits for it.
-pub(super) struct Ordered {
+pub(super) struct ChoreRequest {
     pub(super) chore: Chore,
     pub(super) done: crossbeam_channel::Sender<Result<u64, StoreError>>,
 }
@@ -78,7 +78,7 @@ impl Store {
             if backlog.closing || self.shared.ended.load(Ordering::Acquire) {
                 return Err(StoreError::Absent { why: "it is closed".into() });
             }
-            backlog.maintenance.push_back(Ordered { chore, done });
+            backlog.maintenance.push_back(ChoreRequest { chore, done });
         }
         self.shared.work.notify_one();
         outcome.recv_timeout(limit).unwrap_or_else(|e| {
@@ -99,7 +99,7 @@ pub(super) fn table_named(name: &str) -> Result<&'static str, StoreError> {
 }
 
 impl Writer {
-    pub(super) fn do_chore(&mut self, ordered: Ordered) {
+    pub(super) fn do_chore(&mut self, ordered: ChoreRequest) {
         let outcome = match ordered.chore {
             Chore::Reopen => self.reopen_checked(),
             Chore::Import { table, file } => self.with_open(|connection| import(connection, table, &file)),

@@ -3,7 +3,7 @@
 //! A copy is altered, opened again and compared with the original; then one rename puts it in the original's place.
 //! A process that is killed earlier leaves the original, and the next start begins again.
 
-use super::error::Tried;
+use super::error::StoreContext;
 use super::schema::{RUN_TABLES_SQL, connect, wal_path, with_suffix};
 use super::{StoreError, StoreOptions};
 use duckdb::Connection;

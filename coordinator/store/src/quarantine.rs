@@ -44,7 +44,7 @@ struct Manifest<'a> {
 /// What has to be undone where a folder holds this. Paths count from the folder that the quarantine is in, which may
 /// have another name for the next process: a container has its own.
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct Unfinished {
+struct PendingMove {
     /// What is being written in place of the old; it goes first.
     new: Vec<PathBuf>,
     /// Folders that stood there before, with what was in them; the rest is new.
@@ -148,7 +148,7 @@ impl Aside {
         let there = paths.iter().filter(|path| path.symlink_metadata().is_ok());
         let there: Vec<(String, &PathBuf)> = there.map(|path| (name_of(path), path)).collect();
         let old = there.iter().map(|(name, from)| (name.clone(), relative(from, root))).collect();
-        write_record(folder, &Unfinished { old, ..Unfinished::default() })?;
+        write_record(folder, &PendingMove { old, ..PendingMove::default() })?;
         let (mut files, mut moved) = (Vec::new(), false);
         let mut elsewhere = BTreeMap::<PathBuf, Vec<PathBuf>>::new();
         for (name, from) in there {
@@ -245,7 +245,7 @@ fn undo(folder: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-fn read_record(folder: &Path) -> std::io::Result<Option<Unfinished>> {
+fn read_record(folder: &Path) -> std::io::Result<Option<PendingMove>> {
     match std::fs::read(folder.join(UNFINISHED)) {
         Ok(bytes) => Ok(Some(serde_json::from_slice(&bytes)?)),
         Err(e) if e.kind() == ErrorKind::NotFound => Ok(None),
@@ -253,7 +253,7 @@ fn read_record(folder: &Path) -> std::io::Result<Option<Unfinished>> {
     }
 }
 
-fn write_record(folder: &Path, record: &Unfinished) -> std::io::Result<()> {
+fn write_record(folder: &Path, record: &PendingMove) -> std::io::Result<()> {
     program::durable::replace(&folder.join(UNFINISHED), &serde_json::to_vec_pretty(record)?)
 }
 

@@ -1,6 +1,6 @@
 //! Questions to the store: finished tasks, on a connection of their own.
 
-use super::error::Tried;
+use super::error::StoreContext;
 use super::rows::Millis;
 use super::{Store, StoreError};
 use api::task::{Attempt, AttemptOutcome, PAGE_MAX, Requirements, TaskPage, TaskRecord, TaskState};

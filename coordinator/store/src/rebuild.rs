@@ -5,7 +5,7 @@
 //! temporary tables and merged in one transaction with the applied index, so that a crash leaves
 //! either the old file or the new one.
 
-use super::error::Tried;
+use super::error::StoreContext;
 use super::rows::{self, append, set_applied, transaction};
 use super::schema::{Open, staging_sql};
 use super::{RebuildJob, StoreError};

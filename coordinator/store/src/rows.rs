@@ -4,7 +4,7 @@
 //! result counts unless the task was reopened behind it. The end of a batch of tests is a result and, for each test of
 //! a run, a row of `tests`.
 
-use super::error::Tried;
+use super::error::StoreContext;
 use super::schema::TABLES;
 use super::{StoreError, schema};
 use coordinator_core::machine::{Demand, Effect, Run, Worker};

@@ -4,7 +4,7 @@
 //! before. Each question works on a connection of its own, since one over all runs takes a while, and finds the
 //! rows of a page by a few narrow columns before it reads their texts.
 
-use super::error::Tried;
+use super::error::StoreContext;
 use super::{Store, StoreError};
 use api::run::{
     RunRecord, RunTest, RunTestPage, RunWorker, TestHistory, TestHistoryPage, TestOutcome, TestResult,
@@ -23,7 +23,7 @@ const HISTORY_PAGE_BYTES: usize = 32 << 20;
 
 /// Which tests of a run are asked for, by how they ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Wanted {
+pub enum OutcomeFilter {
     /// Those whose last verdict is this one; a flaky test has not passed.
     Outcome(TestOutcome),
     /// Those that failed first and passed when they ran again.
@@ -50,7 +50,7 @@ pub struct TestFilter {
     /// The run's number.
     pub run: u64,
     /// Only those that ended so.
-    pub wanted: Option<Wanted>,
+    pub wanted: Option<OutcomeFilter>,
     /// Only those with this in their name, in upper or lower case.
     pub find: Option<String>,
     /// Only the one with exactly this name.
@@ -186,12 +186,12 @@ impl Store {
         condition.and("t.worker_id = ?", filter.worker.clone());
         condition.sql.push_str(match filter.wanted {
             None => "",
-            Some(Wanted::Flaky) => " AND t.again AND t.outcome = 'passed'",
-            Some(Wanted::Bad) => " AND t.outcome IN ('failed', 'error')",
-            Some(Wanted::Outcome(TestOutcome::Passed)) => " AND t.outcome = 'passed' AND NOT t.again",
-            Some(Wanted::Outcome(TestOutcome::Failed)) => " AND t.outcome = 'failed'",
-            Some(Wanted::Outcome(TestOutcome::Error)) => " AND t.outcome = 'error'",
-            Some(Wanted::Outcome(TestOutcome::Skipped)) => " AND t.outcome = 'skipped'",
+            Some(OutcomeFilter::Flaky) => " AND t.again AND t.outcome = 'passed'",
+            Some(OutcomeFilter::Bad) => " AND t.outcome IN ('failed', 'error')",
+            Some(OutcomeFilter::Outcome(TestOutcome::Passed)) => " AND t.outcome = 'passed' AND NOT t.again",
+            Some(OutcomeFilter::Outcome(TestOutcome::Failed)) => " AND t.outcome = 'failed'",
+            Some(OutcomeFilter::Outcome(TestOutcome::Error)) => " AND t.outcome = 'error'",
+            Some(OutcomeFilter::Outcome(TestOutcome::Skipped)) => " AND t.outcome = 'skipped'",
         });
         let order = match filter.order {
             TestOrder::Listed => "t.seq, t.number",

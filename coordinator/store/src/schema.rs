@@ -5,7 +5,7 @@
 //! that the file is ours even when its first page no longer does, which tells a damaged file
 //! (quarantined) from another program's (left alone).
 
-use super::error::Tried;
+use super::error::StoreContext;
 use super::quarantine::quarantine;
 use super::{StoreError, StoreOptions};
 use duckdb::{Config, Connection};

@@ -4,7 +4,7 @@
 //! the backlog fills up to its bound, and nobody waits for this thread but those who asked to.
 
 use super::background_io::BackgroundIo;
-use super::maintenance::Ordered;
+use super::maintenance::ChoreRequest;
 use super::rows::{append, set_applied, transaction};
 use super::schema::{self, Open};
 use super::{BATCH_EFFECTS, Rebuild, RebuildJob, Shared, StoreError, rebuild};
@@ -22,7 +22,7 @@ const RETRY_LAST: Duration = Duration::from_secs(30);
 const RETRY_BLOCKED: Duration = Duration::from_secs(3);
 
 /// What the writer does next.
-enum Work {
+enum WriterStep {
     Write {
         entries: Vec<(u64, Vec<Effect>)>,
         flush: bool,
@@ -30,7 +30,7 @@ enum Work {
         background_io: bool,
     },
     Rebuild(RebuildJob),
-    Chore(Ordered),
+    Chore(ChoreRequest),
     Close,
 }
 
@@ -56,16 +56,16 @@ impl Writer {
         let calm_thread = BackgroundIo::start();
         loop {
             match self.next_work() {
-                Work::Write { entries, flush, background_io } => match &calm_thread {
+                WriterStep::Write { entries, flush, background_io } => match &calm_thread {
                     Some(thread) if background_io => match thread.write(self, entries) {
                         Some(back) => self = back,
                         None => return shared.end(),
                     },
                     _ => self.write(entries, flush),
                 },
-                Work::Rebuild(job) => self.rebuild(job),
-                Work::Chore(chore) => self.do_chore(chore),
-                Work::Close => break,
+                WriterStep::Rebuild(job) => self.rebuild(job),
+                WriterStep::Chore(chore) => self.do_chore(chore),
+                WriterStep::Close => break,
             }
             shared.progress.notify_all();
         }
@@ -79,15 +79,15 @@ impl Writer {
     }
 
     /// Waits for work; lets small batches grow while nobody is in a hurry.
-    fn next_work(&self) -> Work {
+    fn next_work(&self) -> WriterStep {
         let shared = &self.shared;
         let mut backlog = shared.backlog.lock();
         loop {
             if let Some(job) = backlog.rebuild.take() {
-                return Work::Rebuild(job);
+                return WriterStep::Rebuild(job);
             }
             if let Some(chore) = backlog.maintenance.pop_front() {
-                return Work::Chore(chore);
+                return WriterStep::Chore(chore);
             }
             if backlog.held && !backlog.closing {
                 shared.work.wait(&mut backlog);
@@ -102,18 +102,18 @@ impl Writer {
                     let entries = take_batch(&mut backlog);
                     let flush = flush && backlog.entries.is_empty();
                     backlog.flush_wanted &= !flush;
-                    return Work::Write { entries, flush, background_io: !hurry };
+                    return WriterStep::Write { entries, flush, background_io: !hurry };
                 }
                 shared.work.wait_until(&mut backlog, due);
                 continue;
             }
             if backlog.closing {
-                return Work::Close;
+                return WriterStep::Close;
             }
             let behind = shared.durable.load(Ordering::Acquire) < shared.applied.load(Ordering::Acquire);
             if behind {
                 if shared.work.wait_for(&mut backlog, IDLE_INDEX_INTERVAL).timed_out() {
-                    return Work::Write { entries: Vec::new(), flush: true, background_io: false };
+                    return WriterStep::Write { entries: Vec::new(), flush: true, background_io: false };
                 }
             } else {
                 shared.work.wait(&mut backlog);

@@ -235,7 +235,7 @@ fn observe_integrity(meter: &Meter, counters: &Arc<Counters>) {
         }
         series
     });
-    let by_part = |metric: &'static Metric, read: fn(&super::Checked) -> &AtomicU64| {
+    let by_part = |metric: &'static Metric, read: fn(&super::PartCheck) -> &AtomicU64| {
         let counters = Arc::clone(counters);
         gauge(meter, metric, move || {
             let parts = super::INTEGRITY_PARTS.into_iter().zip(&counters.integrity);

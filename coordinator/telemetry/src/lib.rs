@@ -94,8 +94,8 @@ pub(crate) struct Counters {
     pub(crate) snapshot_failures: AtomicU64,
     pub(crate) snapshot_fetches: [AtomicU64; 2],
     /// By part of [`INTEGRITY_PARTS`].
-    pub(crate) integrity: [Checked; 3],
-    pub(crate) work: performance::Work,
+    pub(crate) integrity: [PartCheck; 3],
+    pub(crate) work: performance::ReportCounters,
     /// By part of [`REPAIRED_PARTS`]: repaired, failed.
     pub(crate) repairs: [[AtomicU64; 2]; 2],
     peers: RwLock<BTreeMap<String, Arc<Traffic>>>,
@@ -114,7 +114,7 @@ pub const INTEGRITY_PARTS: [&str; 3] = ["log", "machine", "db"];
 
 /// What was found of one part.
 #[derive(Debug, Default)]
-pub(crate) struct Checked {
+pub(crate) struct PartCheck {
     pub(crate) sound: AtomicU64,
     pub(crate) damaged: AtomicU64,
     pub(crate) is_damaged: AtomicU64,

@@ -36,14 +36,14 @@ impl Times {
 
 /// What is counted for the report alone.
 #[derive(Debug, Default)]
-pub(crate) struct Work {
+pub(crate) struct ReportCounters {
     pub(super) commit: Times,
     pub(super) log_sync: Times,
     requests: AtomicU64,
     requests_failed: AtomicU64,
 }
 
-impl Work {
+impl ReportCounters {
     pub(super) fn request(&self, status: u16) {
         self.requests.fetch_add(1, Ordering::Relaxed);
         if status >= 500 {

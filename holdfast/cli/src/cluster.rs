@@ -26,7 +26,7 @@ pub struct StatusCommand {
 
 /// What one address said.
 #[derive(Debug, Serialize)]
-struct Seen {
+struct NodeAnswer {
     address: String,
     /// Who is said to be there: by itself, else by the others.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -40,7 +40,7 @@ struct Seen {
     refused: bool,
 }
 
-impl Seen {
+impl NodeAnswer {
     fn failure(&self) -> &'static str {
         if self.refused { "refused" } else { "no response" }
     }
@@ -74,7 +74,7 @@ impl StatusCommand {
 }
 
 /// Asks every address that was given, and then the peers they name.
-async fn see_all(client: &Client) -> Vec<Seen> {
+async fn see_all(client: &Client) -> Vec<NodeAnswer> {
     let given: Vec<String> = client.addresses().to_vec();
     let mut seen = join_all(given.iter().map(|address| see(client, address))).await;
     let ids: Vec<String> = seen.iter().filter_map(|s| Some(s.status.as_ref()?.node_id.clone())).collect();
@@ -95,16 +95,22 @@ async fn see_all(client: &Client) -> Vec<Seen> {
     seen
 }
 
-async fn see(client: &Client, address: &str) -> Seen {
+async fn see(client: &Client, address: &str) -> NodeAnswer {
     match status_of(client, address).await {
         Ok(status) => {
             let node_id = Some(status.node_id.clone());
-            Seen { address: address.to_owned(), node_id, status: Some(status), error: None, refused: false }
+            NodeAnswer {
+                address: address.to_owned(),
+                node_id,
+                status: Some(status),
+                error: None,
+                refused: false,
+            }
         }
         Err(error) => {
             let refused = matches!(error, ClientError::Problem(_) | ClientError::Malformed { .. });
             let error = Some(reason(&error));
-            Seen { address: address.to_owned(), node_id: None, status: None, error, refused }
+            NodeAnswer { address: address.to_owned(), node_id: None, status: None, error, refused }
         }
     }
 }
@@ -122,7 +128,7 @@ fn reason(error: &ClientError) -> String {
     }
 }
 
-fn show(seen: &[Seen]) {
+fn show(seen: &[NodeAnswer]) {
     let rows = seen.iter().map(|node| match &node.status {
         Some(status) => [
             status.node_id.clone(),

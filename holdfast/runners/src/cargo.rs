@@ -7,7 +7,10 @@
 //! `cargo test --doc` runs them. A program with `harness = false` that lists no tests is one test, judged by its exit code.
 
 use super::verdicts::settle;
-use super::{Broken, Ended, ListError, Listed, Listing, Start, end_of, environment, last_lines, read_toml};
+use super::{
+    CollectionError, ListError, ListedTest, Listing, RunnerExit, Start, end_of, environment, last_lines,
+    read_toml,
+};
 use api::run::{BatchResult, TestBatch, TestOutcome, TestResult};
 use serde::Deserialize;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -48,7 +51,7 @@ const CHOOSE: [&str; 10] = [
 const IGNORED: [&str; 2] = ["--ignored", "--include-ignored"];
 
 #[derive(Deserialize)]
-struct Built {
+struct BuildArtifact {
     executable: PathBuf,
     package_id: String,
     manifest_path: PathBuf,
@@ -72,7 +75,7 @@ impl Target {
     }
 }
 
-impl Built {
+impl BuildArtifact {
     /// A package id is `URL#name@version`, `URL#version` if the URL ends with the name, or `name version (URL)`.
     fn package(&self) -> &str {
         let id = self.package_id.as_str();
@@ -145,14 +148,14 @@ pub fn list(program: &Path, arguments: &[String], cwd: &Path, folder: &Path) -> 
     let mut listing = Listing { start: Some(LOADED), ..Listing::default() };
     let mut programs = HashMap::new();
     let lines = built.stdout.split(|byte| *byte == b'\n');
-    for built in lines.filter_map(|line| serde_json::from_slice::<Built>(line).ok()) {
+    for built in lines.filter_map(|line| serde_json::from_slice::<BuildArtifact>(line).ok()) {
         if built.target.is_library() && !chooses {
             listing.remark = Some("tests in documentation are not included: `cargo test --doc` runs them");
         }
         programs.insert(built.executable.clone(), built);
     }
     // `cargo test` fails if an example does not compile, but `--tests` builds none.
-    if !chooses && programs.values().any(Built::has_examples) {
+    if !chooses && programs.values().any(BuildArtifact::has_examples) {
         let mut build = Command::new(program);
         let built =
             build.args(["test", "--no-run"]).args(of_cargo).current_dir(cwd).output().map_err(start)?;
@@ -169,13 +172,18 @@ pub fn list(program: &Path, arguments: &[String], cwd: &Path, folder: &Path) -> 
             "it did not start the programs as asked: does its configuration name a `runner`?",
         ));
     }
-    let noted: io::Result<Vec<Noted>> = noted.iter().map(|at| Noted::read(at)).collect();
+    let noted: io::Result<Vec<ProgramInvocation>> =
+        noted.iter().map(|at| ProgramInvocation::read(at)).collect();
     add_tests(&mut listing, &noted.map_err(start)?, &programs).map_err(start)?;
     Ok(listing)
 }
 
 /// Adds the tests of each program. Programs that would share a name are called `package::kind/program`.
-fn add_tests(listing: &mut Listing, noted: &[Noted], programs: &HashMap<PathBuf, Built>) -> io::Result<()> {
+fn add_tests(
+    listing: &mut Listing,
+    noted: &[ProgramInvocation],
+    programs: &HashMap<PathBuf, BuildArtifact>,
+) -> io::Result<()> {
     let mut uses: HashMap<String, usize> = HashMap::new();
     let with_tests = noted.iter().filter_map(|noted| {
         programs.get(&noted.program).filter(|built| !noted.listed.is_empty() || built.has_own_harness())
@@ -190,21 +198,25 @@ fn add_tests(listing: &mut Listing, noted: &[Noted], programs: &HashMap<PathBuf,
         noted.keep_environment()?;
         let lists_tests = noted.tests().is_ok_and(|mut tests| tests.next().is_some());
         match noted.tests() {
-            _ if !lists_tests && built.is_some_and(Built::has_own_harness) => {
-                listing.tests.push(Listed { test: binary, place });
+            _ if !lists_tests && built.is_some_and(BuildArtifact::has_own_harness) => {
+                listing.tests.push(ListedTest { test: binary, place });
             }
             Ok(tests) => {
-                let former = built.map(Built::former_name).filter(|former| *former != binary);
+                let former = built.map(BuildArtifact::former_name).filter(|former| *former != binary);
                 for name in tests {
                     let test = format!("{binary}{SEPARATOR}{name}");
                     listing
                         .renamed
                         .extend(former.iter().map(|old| (format!("{old}{SEPARATOR}{name}"), test.clone())));
-                    listing.tests.push(Listed { test, place: place.clone() });
+                    listing.tests.push(ListedTest { test, place: place.clone() });
                 }
             }
             Err(message) => {
-                listing.broken.push(Broken { place: binary, message, output: end_of(noted.said.as_bytes()) });
+                listing.broken.push(CollectionError {
+                    place: binary,
+                    message,
+                    output: end_of(noted.said.as_bytes()),
+                });
             }
         }
     }
@@ -218,7 +230,7 @@ fn is_whole_program(tests: &[&str]) -> bool {
 
 /// What was noted of a test program.
 #[derive(Default)]
-struct Noted {
+struct ProgramInvocation {
     program: PathBuf,
     cwd: String,
     environment: String,
@@ -228,11 +240,11 @@ struct Noted {
     said: String,
 }
 
-impl Noted {
-    fn read(at: &Path) -> io::Result<Noted> {
+impl ProgramInvocation {
+    fn read(at: &Path) -> io::Result<ProgramInvocation> {
         let text =
             |name| Ok::<_, io::Error>(String::from_utf8_lossy(&std::fs::read(at.join(name))?).into_owned());
-        Ok(Noted {
+        Ok(ProgramInvocation {
             program: PathBuf::from(text("program")?),
             cwd: text("cwd")?.trim_end_matches('\n').to_owned(),
             environment: text("environment")?,
@@ -350,7 +362,7 @@ pub fn running(batch: &TestBatch, folder: &Path) -> Option<String> {
 }
 
 /// The verdicts that the programs printed.
-pub fn read(batch: &TestBatch, folder: &Path, ended: &Ended) -> BatchResult {
+pub fn read(batch: &TestBatch, folder: &Path, ended: &RunnerExit) -> BatchResult {
     let mut tests = Vec::new();
     let mut failed_program = None;
     let mut why = format!("its program did not begin ({})", ended.text);
@@ -360,7 +372,7 @@ pub fn read(batch: &TestBatch, folder: &Path, ended: &Ended) -> BatchResult {
         let code = std::fs::read_to_string(folder.join(format!("{at}.code"))).ok();
         let code: Option<i32> = code.and_then(|code| code.trim().parse().ok());
         let text = code.map_or(ended.text.clone(), |code| format!("exit code {code}"));
-        let ended = Ended { code, text, output: output.to_string() };
+        let ended = RunnerExit { code, text, output: output.to_string() };
         let found = match is_whole_program(&wanted) {
             true => ended.verdict(wanted[0]).into_iter().collect(),
             false => verdicts(&output, &wanted, &ended),
@@ -382,7 +394,7 @@ pub fn read(batch: &TestBatch, folder: &Path, ended: &Ended) -> BatchResult {
 ///
 /// What a test's own processes print comes in between, so a verdict may stand anywhere behind the test's name. A
 /// program that came to its end lists all that failed.
-fn verdicts(output: &str, wanted: &[&str], ended: &Ended) -> Vec<TestResult> {
+fn verdicts(output: &str, wanted: &[&str], ended: &RunnerExit) -> Vec<TestResult> {
     let mut by_name: BTreeMap<&str, &str> = wanted.iter().map(|test| (own_name(test), *test)).collect();
     let end = output.lines().find_map(|line| line.strip_prefix("test result: "));
     let took =
@@ -485,8 +497,8 @@ test result: FAILED. 2 passed; 1 failed; 1 ignored; 0 measured; 0 filtered out; 
         }
     }
 
-    fn ended(text: &str) -> Ended {
-        Ended { code: None, text: text.into(), output: String::new() }
+    fn ended(text: &str) -> RunnerExit {
+        RunnerExit { code: None, text: text.into(), output: String::new() }
     }
 
     #[test]
@@ -545,7 +557,12 @@ test result: FAILED. 2 passed; 1 failed; 1 ignored; 0 measured; 0 filtered out; 
         assert!(start(&batch, folder.path()).unwrap_err().to_string().contains("/x is not here"));
         for program in &batch.places {
             let environment = "OUT_DIR=a'b\0PATH=/x\0odd.name=1".into();
-            let noted = Noted { program: program.into(), cwd: "/p".into(), environment, ..Noted::default() };
+            let noted = ProgramInvocation {
+                program: program.into(),
+                cwd: "/p".into(),
+                environment,
+                ..ProgramInvocation::default()
+            };
             noted.keep_environment().unwrap();
             let kept = std::fs::read_to_string(format!("{program}.environment")).unwrap();
             assert_eq!(kept, "cd '/p'\nexport OUT_DIR='a'\\''b'\n");
@@ -562,7 +579,11 @@ test result: FAILED. 2 passed; 1 failed; 1 ignored; 0 measured; 0 filtered out; 
     #[test]
     fn a_program_that_lists_no_tests_is_not_passed_over() {
         let tests = |code: &str, listed: &str| {
-            let noted = Noted { code: code.into(), listed: listed.into(), ..Noted::default() };
+            let noted = ProgramInvocation {
+                code: code.into(),
+                listed: listed.into(),
+                ..ProgramInvocation::default()
+            };
             noted.tests().map(|tests| tests.map(str::to_owned).collect::<Vec<_>>())
         };
         assert_eq!(tests("0", "a::b: test\nc: benchmark\n").unwrap(), ["a::b"]);

@@ -10,7 +10,9 @@
 use super::junit::{self, JunitReport, ReportedCase};
 use super::result::{MAX_RESULT_BYTES, MAX_TEXT_BYTES, bare_bytes};
 use super::verdicts::{Numbering, settle, shown};
-use super::{Ended, ListError, Listed, Listing, Start, Supplement, command_list, environment, placeholder};
+use super::{
+    ListError, ListedTest, Listing, RunnerExit, Start, Supplement, command_list, environment, placeholder,
+};
 use api::run::{BatchResult, Case, TestBatch, TestOutcome, TestResult};
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::io;
@@ -88,8 +90,8 @@ pub fn list(shell: &Path, arguments: &[String], cwd: &Path) -> Result<Listing, L
     let options = options(arguments).map_err(ListError::Usage)?;
     let lines = command_list::lines(Command::new(shell).current_dir(cwd), &options.list)?;
     let cwd = cwd.display().to_string();
-    let listed = |place: String| Listed { test: plain(&place, &cwd).to_owned(), place };
-    let tests: Vec<Listed> = lines.into_iter().map(listed).collect();
+    let listed = |place: String| ListedTest { test: plain(&place, &cwd).to_owned(), place };
+    let tests: Vec<ListedTest> = lines.into_iter().map(listed).collect();
     let ends_options = !options.run.replace(&format!(" -- {TESTS}"), "").contains(TESTS);
     let is_option = |name: &str| ONLY_TELL.contains(&name) || (name.starts_with('-') && !ends_options);
     if let Some(option) = tests.iter().find(|listed| is_option(&listed.place)) {
@@ -125,8 +127,13 @@ pub fn start(batch: &TestBatch, shell: &Path, folder: &Path) -> io::Result<Start
 }
 
 /// The verdicts that the reports hold.
-pub fn read(batch: &TestBatch, folder: &Path, ended: &Ended, supplement: &mut Supplement) -> BatchResult {
-    let mut found = Found::new(batch);
+pub fn read(
+    batch: &TestBatch,
+    folder: &Path,
+    ended: &RunnerExit,
+    supplement: &mut Supplement,
+) -> BatchResult {
+    let mut found = BatchReports::new(batch);
     let files = reports(batch, folder);
     let mut torn = (files.len() > MAX_REPORTS).then(|| format!("there are more than {MAX_REPORTS} reports"));
     // An unreadable report of this very batch may hide a failure.
@@ -159,7 +166,7 @@ pub fn read(batch: &TestBatch, folder: &Path, ended: &Ended, supplement: &mut Su
         ([only], unexplained) if tests.is_empty() => match torn.clone().or(unexplained) {
             _ if ended.code != Some(0) => {
                 let output = torn.iter().fold(ended.output.clone(), |output, why| format!("{output}\n{why}"));
-                tests.extend(Ended { output, ..ended.clone() }.verdict(only));
+                tests.extend(RunnerExit { output, ..ended.clone() }.verdict(only));
             }
             Some(why) => tests.push(ended.error(only, why)),
             // The exit code speaks for what was listed. It does not clear a test that has left the report.
@@ -223,7 +230,7 @@ fn reports(batch: &TestBatch, folder: &Path) -> BTreeSet<PathBuf> {
 }
 
 /// What the reports say of a batch.
-struct Found<'a> {
+struct BatchReports<'a> {
     batch: &'a TestBatch,
     listed: HashSet<&'a str>,
     asked: HashSet<&'a str>,
@@ -243,9 +250,9 @@ struct Found<'a> {
     has_stray_pass: bool,
 }
 
-impl<'a> Found<'a> {
-    fn new(batch: &'a TestBatch) -> Found<'a> {
-        Found {
+impl<'a> BatchReports<'a> {
+    fn new(batch: &'a TestBatch) -> BatchReports<'a> {
+        BatchReports {
             batch,
             listed: listed(batch).into_iter().map(|name| plain(name, &batch.cwd)).collect(),
             asked: batch.tests.iter().map(String::as_str).collect(),
@@ -315,7 +322,7 @@ impl<'a> Found<'a> {
 
     /// Those that count. A file whose report is torn has none.
     fn verdicts(self, supplement: &mut Supplement) -> Vec<TestResult> {
-        let Found { tests: Together { mut tests, .. }, torn, asked, repeated, not_passed, .. } = self;
+        let BatchReports { tests: Together { mut tests, .. }, torn, asked, repeated, not_passed, .. } = self;
         // Namesakes may have changed places since the first try, so none passes unless all do.
         for test in tests.iter_mut().filter(|test| test.outcome == TestOutcome::Passed) {
             if let Some(other) = repeated.get(&test.test).and_then(|name| not_passed.get(name)) {

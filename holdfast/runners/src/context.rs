@@ -2,7 +2,7 @@
 //!
 //! Older coordinators and workers reject unknown fields in a batch, so this travels as one of its variables.
 
-use crate::Listed;
+use crate::ListedTest;
 use api::run::TestBatch;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ pub struct BatchContext {
     /// What pytest's controller tells its workers. Only the plugin reads it.
     pub from_controller: String,
     /// In a rerun, all tests of the group. They run instead of the batch's tests, which alone get a verdict.
-    pub whole_group: Vec<Listed>,
+    pub whole_group: Vec<ListedTest>,
     /// The identity and the group of each test that runs, as in a [`crate::Listing`].
     pub traits: Vec<(String, Option<usize>)>,
 }

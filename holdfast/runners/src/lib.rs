@@ -82,7 +82,7 @@ pub struct ListRequest {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Listing {
     /// The tests, in the runner's order.
-    pub tests: Vec<Listed>,
+    pub tests: Vec<ListedTest>,
     /// The group of each test that has one. A group runs in one process, in the order of the listing.
     pub groups: HashMap<String, usize>,
     /// What a batch recognizes a test by, if its name may mean another test there.
@@ -94,7 +94,7 @@ pub struct Listing {
     /// What goes before each class name in a JUnit report.
     pub class_prefix: Option<String>,
     /// What could not be collected.
-    pub broken: Vec<Broken>,
+    pub broken: Vec<CollectionError>,
     /// Files that are skipped as a whole, and why.
     pub skipped: Vec<(String, String)>,
     /// End the run after this many failures; 0 for no limit.
@@ -124,7 +124,7 @@ impl Listing {
 
 /// One test of a suite.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct Listed {
+pub struct ListedTest {
     /// The runner's name of it.
     pub test: String,
     /// Where it is, as [`TestBatch::places`] has it: the tests of one place belong together.
@@ -133,7 +133,7 @@ pub struct Listed {
 
 /// Something that could not be collected.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Deserialize)]
-pub struct Broken {
+pub struct CollectionError {
     /// What: a file, for instance.
     pub place: String,
     /// Why, in a line.
@@ -179,7 +179,7 @@ pub struct Start {
 
 /// How a runner's process ended.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Ended {
+pub struct RunnerExit {
     /// The exit code; none where a signal or a time limit ended it.
     pub code: Option<i32>,
     /// How it ended, in words.
@@ -188,7 +188,7 @@ pub struct Ended {
     pub output: String,
 }
 
-impl Ended {
+impl RunnerExit {
     /// The shell's codes for a command that it can't execute or find.
     const NOT_THERE: [i32; 2] = [126, 127];
 
@@ -332,7 +332,7 @@ impl Runner {
     }
 
     /// The verdicts of a batch whose process has ended.
-    pub fn read(self, batch: &TestBatch, folder: &Path, ended: &Ended) -> BatchReport {
+    pub fn read(self, batch: &TestBatch, folder: &Path, ended: &RunnerExit) -> BatchReport {
         let mut supplement = Supplement::default();
         let mut result = match self {
             Runner::Pytest => pytest::read(batch, folder, ended, &mut supplement),
@@ -370,7 +370,7 @@ fn environment(batch: &TestBatch) -> BTreeMap<String, String> {
 }
 
 /// Why tests are missing where a process ended.
-fn failed_command(name: &str, ended: &Ended) -> String {
+fn failed_command(name: &str, ended: &RunnerExit) -> String {
     let last = ended.output.lines().rev().find(|line| !line.trim().is_empty());
     let said = last.map(|line| format!("; it said last: {}", verdicts::shown(line.trim())));
     format!("{name}: {}{}", ended.text, said.unwrap_or_default())

@@ -7,7 +7,7 @@
 use super::cargo::panic_message;
 use super::verdicts::{blame_runner, settle};
 use super::{
-    Ended, ListError, Listed, Listing, Start, Supplement, environment, failed_command, last_lines,
+    ListError, ListedTest, Listing, RunnerExit, Start, Supplement, environment, failed_command, last_lines,
     nextest_config,
 };
 use api::run::{BatchResult, TestBatch, TestOutcome, TestResult};
@@ -172,7 +172,8 @@ pub fn list(program: &Path, arguments: &[String], cwd: &Path) -> Result<Listing,
     for (id, suite) in suites.rust_suites {
         let place = format!("{id}{PLACE_SEPARATOR}{}::{}", suite.package_name, suite.binary_name);
         let chosen = suite.testcases.iter().filter(|(_, case)| case.filter_match.status == "matches");
-        let test = |name: &String| Listed { test: format!("{id}{SEPARATOR}{name}"), place: place.clone() };
+        let test =
+            |name: &String| ListedTest { test: format!("{id}{SEPARATOR}{name}"), place: place.clone() };
         listing.tests.extend(chosen.map(|(name, _)| test(name)));
     }
     Ok(listing)
@@ -263,7 +264,12 @@ pub fn running(batch: &TestBatch, folder: &Path) -> Option<String> {
 }
 
 /// The verdicts that nextest printed.
-pub fn read(batch: &TestBatch, folder: &Path, ended: &Ended, supplement: &mut Supplement) -> BatchResult {
+pub fn read(
+    batch: &TestBatch,
+    folder: &Path,
+    ended: &RunnerExit,
+    supplement: &mut Supplement,
+) -> BatchResult {
     let names = by_event(batch);
     let mut tests = Vec::new();
     let mut running = None;
@@ -336,7 +342,7 @@ mod tests {
 {"type":"te"#;
         std::fs::write(folder.path().join(EVENTS), printed).unwrap();
         let batch = batch("sample::other", &["a", "b", "c", "d"]);
-        let ended = Ended { code: None, text: "ended by signal 9".into(), output: String::new() };
+        let ended = RunnerExit { code: None, text: "ended by signal 9".into(), output: String::new() };
         let result = read(&batch, folder.path(), &ended, &mut Supplement::default());
         let seen: Vec<_> = result.tests.iter().map(|t| (t.test.as_str(), t.outcome, t.seconds)).collect();
         use TestOutcome::{Error, Failed, Passed};

@@ -12,7 +12,7 @@ pub mod controller;
 use super::result::MAX_RESULT_BYTES;
 use super::verdicts::{blame_runner, settle};
 use super::{
-    BatchContext, Ended, Listed, Start, Supplement, environment, failed_command, last_lines, program,
+    BatchContext, ListedTest, RunnerExit, Start, Supplement, environment, failed_command, last_lines, program,
 };
 use api::run::{BatchResult, TestBatch, TestResult};
 use rustix::fs::{FileType, Mode, OFlags};
@@ -116,12 +116,12 @@ fn job(batch: &TestBatch, folder: &Path, slot: u64) -> io::Result<Value> {
                 .tests
                 .iter()
                 .zip(places)
-                .map(|(test, place)| Listed { test: test.clone(), place: place.clone() }),
+                .map(|(test, place)| ListedTest { test: test.clone(), place: place.clone() }),
         );
     }
     let asked: HashSet<&String> = batch.tests.iter().collect();
     let traits = traits.into_iter().chain(std::iter::repeat_with(Default::default));
-    let tests = tests.iter().zip(traits).map(|(Listed { test, place }, (identity, group))| {
+    let tests = tests.iter().zip(traits).map(|(ListedTest { test, place }, (identity, group))| {
         json!({ "name": test, "place": place, "identity": identity, "group": group, "is_asked": asked.contains(test) })
     });
     let verdicts = json!(batch.tests).to_string().len() + batch.tests.len() * VERDICT_BYTES;
@@ -192,7 +192,12 @@ pub fn running(folder: &Path) -> Option<String> {
 }
 
 /// The verdicts of a batch.
-pub fn read(batch: &TestBatch, folder: &Path, ended: &Ended, supplement: &mut Supplement) -> BatchResult {
+pub fn read(
+    batch: &TestBatch,
+    folder: &Path,
+    ended: &RunnerExit,
+    supplement: &mut Supplement,
+) -> BatchResult {
     let (mut tests, mut failed) = (Vec::new(), HashSet::new());
     let (mut running, mut trouble) = (None, None);
     for event in journal(folder) {
@@ -269,7 +274,7 @@ mod tests {
     use api::run::TestOutcome;
     use std::process::{Command, Stdio};
 
-    fn read(batch: &TestBatch, folder: &Path, ended: &Ended) -> BatchResult {
+    fn read(batch: &TestBatch, folder: &Path, ended: &RunnerExit) -> BatchResult {
         super::read(batch, folder, ended, &mut Supplement::default())
     }
 
@@ -281,8 +286,8 @@ mod tests {
         TestBatch { tests: tests.iter().map(|test| (*test).to_owned()).collect(), ..TestBatch::default() }
     }
 
-    fn ended(text: &str) -> Ended {
-        Ended { code: None, text: text.into(), output: "more\nusage\n".into() }
+    fn ended(text: &str) -> RunnerExit {
+        RunnerExit { code: None, text: text.into(), output: "more\nusage\n".into() }
     }
 
     #[test]
@@ -319,7 +324,7 @@ mod tests {
         let passed = &line("passed");
         std::fs::write(folder.path().join(REPORT), passed).unwrap();
         let error = |code| {
-            let ended = Ended { code, text: "exit code 1".into(), output: "2 files leaked".into() };
+            let ended = RunnerExit { code, text: "exit code 1".into(), output: "2 files leaked".into() };
             read(&batch(&["a"]), folder.path(), &ended).error
         };
         assert_eq!(error(Some(0)), None);

@@ -16,7 +16,7 @@ const MAX_TASKS_PER_WRITER: u64 = 100_000;
 
 /// What the writers were told.
 #[derive(Debug, Default)]
-pub struct Told {
+pub struct WriteOutcomes {
     /// Acknowledged: the id, and the log index that the answer named.
     pub acknowledged: Vec<(String, u64)>,
     /// Nobody knows whether they happened.
@@ -30,7 +30,7 @@ pub struct Writers {
     stop: Arc<AtomicBool>,
     acknowledged: Arc<AtomicU64>,
     moments: Arc<Mutex<Vec<Instant>>>,
-    tasks: Vec<JoinHandle<Told>>,
+    tasks: Vec<JoinHandle<WriteOutcomes>>,
 }
 
 impl Writers {
@@ -67,7 +67,7 @@ impl Writers {
             let (stop, acknowledged, make) = (stop.clone(), acknowledged.clone(), make.clone());
             let moments = moments.clone();
             tasks.push(tokio::spawn(async move {
-                let mut told = Told::default();
+                let mut told = WriteOutcomes::default();
                 let mut tick = tokio::time::interval(pace);
                 tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
                 for number in 0..MAX_TASKS_PER_WRITER {
@@ -108,9 +108,9 @@ impl Writers {
     }
 
     /// Lets the writers finish what they are at, and gives what they were told.
-    pub async fn finish(mut self) -> Told {
+    pub async fn finish(mut self) -> WriteOutcomes {
         self.stop.store(true, Ordering::Relaxed);
-        let mut all = Told::default();
+        let mut all = WriteOutcomes::default();
         for task in self.tasks.drain(..) {
             if let Ok(told) = task.await {
                 all.acknowledged.extend(told.acknowledged);
@@ -128,7 +128,7 @@ impl Drop for Writers {
     }
 }
 
-impl Told {
+impl WriteOutcomes {
     /// Sorts an answer in; true where it was an acknowledgement.
     pub fn hear(&mut self, id: String, answer: Result<Submitted, ClientError>) -> bool {
         match answer {
@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn every_answer_is_sorted_by_what_may_have_happened() {
-        let mut told = Told::default();
+        let mut told = WriteOutcomes::default();
         let problem = |code| Err(ClientError::Problem(Problem::new(code, "")));
         assert!(told.hear("a".into(), Ok(Submitted { task_id: "a".into(), index: 7 })));
         for (id, answer) in [

@@ -172,7 +172,7 @@ pub enum Lifetime {
 
 /// A process that we started.
 #[derive(Debug)]
-pub struct Started {
+pub struct ChildProcess {
     /// Who it is.
     pub process: ProcessRef,
     /// Where its output goes.
@@ -180,7 +180,7 @@ pub struct Started {
     child: Child,
 }
 
-impl Started {
+impl ChildProcess {
     /// Starts `program`; its output is appended to `log_file`.
     pub fn spawn(
         name: &str,
@@ -188,11 +188,11 @@ impl Started {
         arguments: &[String],
         log_file: &Path,
         lifetime: Lifetime,
-    ) -> Result<Started, Error> {
-        Started::spawn_with(name, program, arguments, &[], log_file, lifetime)
+    ) -> Result<ChildProcess, Error> {
+        ChildProcess::spawn_with(name, program, arguments, &[], log_file, lifetime)
     }
 
-    /// As [`Started::spawn`], with these variables added to the environment.
+    /// As [`ChildProcess::spawn`], with these variables added to the environment.
     pub fn spawn_with(
         name: &str,
         program: &Path,
@@ -200,10 +200,10 @@ impl Started {
         environment: &[(String, String)],
         log_file: &Path,
         lifetime: Lifetime,
-    ) -> Result<Started, Error> {
+    ) -> Result<ChildProcess, Error> {
         let mut command = Command::new(program);
         command.args(arguments).envs(environment.iter().map(|(name, value)| (name, value)));
-        Started::spawn_command(name, command, log_file, lifetime)
+        ChildProcess::spawn_command(name, command, log_file, lifetime)
     }
 
     pub(crate) fn spawn_command(
@@ -211,7 +211,7 @@ impl Started {
         mut command: Command,
         log_file: &Path,
         lifetime: Lifetime,
-    ) -> Result<Started, Error> {
+    ) -> Result<ChildProcess, Error> {
         let log = OpenOptions::new()
             .create(true)
             .append(true)
@@ -226,7 +226,7 @@ impl Started {
         // A child that is gone already is a zombie until it is waited for: its start time is there.
         let start_ticks = Stat::read(pid).map(|s| s.start_ticks).unwrap_or_default();
         let process = ProcessRef { name: name.to_owned(), pid, start_ticks };
-        Ok(Started { process, log_file: log_file.to_owned(), child })
+        Ok(ChildProcess { process, log_file: log_file.to_owned(), child })
     }
 
     /// True while it runs; takes its exit status off the system's hands otherwise.
@@ -351,11 +351,11 @@ pub fn last_lines(file: &Path, count: usize) -> Vec<String> {
 mod tests {
     use super::*;
 
-    fn start(script: &str, lifetime: Lifetime) -> (Started, tempfile::TempDir) {
+    fn start(script: &str, lifetime: Lifetime) -> (ChildProcess, tempfile::TempDir) {
         let folder = tempfile::tempdir().unwrap();
         let log = folder.path().join("log");
         let arguments = ["-c".to_owned(), script.to_owned()];
-        let started = Started::spawn("it", Path::new("/bin/sh"), &arguments, &log, lifetime).unwrap();
+        let started = ChildProcess::spawn("it", Path::new("/bin/sh"), &arguments, &log, lifetime).unwrap();
         (started, folder)
     }
 

@@ -20,7 +20,7 @@ pub struct Series {
 }
 
 /// A series with its values by time, Unix seconds.
-pub type Ranged = (BTreeMap<String, String>, Vec<(f64, String)>);
+pub type RangeSeries = (BTreeMap<String, String>, Vec<(f64, String)>);
 
 /// An alert that is pending or firing.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -128,7 +128,7 @@ impl Prometheus {
         from: f64,
         to: f64,
         step_s: f64,
-    ) -> Result<Vec<Ranged>, String> {
+    ) -> Result<Vec<RangeSeries>, String> {
         let [from, to, step] = [from, to, step_s].map(|seconds| seconds.to_string());
         let asked =
             [("query", expression), ("start", from.as_str()), ("end", to.as_str()), ("step", step.as_str())];

@@ -6,7 +6,7 @@
 use crate::binaries::Binaries;
 use crate::layout::{Layout, write_node_configs};
 use crate::observability::{self, Tools};
-use crate::process::{Lifetime, ProcessRef, Started, listener_on};
+use crate::process::{ChildProcess, Lifetime, ProcessRef, listener_on};
 use crate::prometheus::Prometheus;
 use crate::record::Record;
 use crate::{Error, data_dir, down, drill, registry, wait};
@@ -185,7 +185,7 @@ impl Stop {
 /// What runs, and its record on disk.
 struct Running {
     record: Record,
-    children: Vec<Started>,
+    children: Vec<ChildProcess>,
 }
 
 impl Running {
@@ -225,7 +225,7 @@ impl Running {
 
     async fn crash_drill(&mut self) -> Result<(), Error> {
         // The node that is killed must not stay a zombie.
-        self.children.drain(..self.record.coordinators.len()).for_each(Started::detach);
+        self.children.drain(..self.record.coordinators.len()).for_each(ChildProcess::detach);
         let report = drill::run(&self.record.layout.data, drill::Fault::Crash).await?;
         say!("{report}\n");
         report.outcome()
@@ -356,7 +356,7 @@ impl Running {
                 command.env_remove(variable);
             }
         }
-        let started = Started::spawn_command(name, command, log_file, Lifetime::OwnSession)?;
+        let started = ChildProcess::spawn_command(name, command, log_file, Lifetime::OwnSession)?;
         let process = started.process.clone();
         say!("started {name} (pid {})", process.pid);
         self.children.push(started);

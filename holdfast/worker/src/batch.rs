@@ -7,11 +7,11 @@
 use super::collections::{Collection, Collections};
 use super::process::{self, Ran, Spec};
 use super::session::{RunningBatch, Session};
-use super::work::{self, Done, MAX_ERROR_BYTES};
+use super::work::{self, AttemptReport, MAX_ERROR_BYTES};
 use api::run::{BatchResult, DEFAULT_STUCK_AFTER_SECONDS, TestBatch};
 use api::task::ReportedStatus;
 use api::worker::LeasedTask;
-use coordinator_runners::{BatchContext, BatchReport, Ended, Runner, Start, checkout, program};
+use coordinator_runners::{BatchContext, BatchReport, Runner, RunnerExit, Start, checkout, program};
 use otlp::{Context, SpanKind};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -46,11 +46,13 @@ pub async fn run(
     task: &LeasedTask,
     place: Option<Context>,
     taken_back: &CancellationToken,
-) -> Option<Done> {
+) -> Option<AttemptReport> {
     // Another worker may have what is missing here.
     match run_here(session, task, place, taken_back).await {
         Ok(done) => done,
-        Err(error) => Some(Done { status: ReportedStatus::NotRun, ..Done::failed(Some(error)) }),
+        Err(error) => {
+            Some(AttemptReport { status: ReportedStatus::NotRun, ..AttemptReport::failed(Some(error)) })
+        }
     }
 }
 
@@ -59,7 +61,7 @@ async fn run_here(
     task: &LeasedTask,
     place: Option<Context>,
     taken_back: &CancellationToken,
-) -> Result<Option<Done>, String> {
+) -> Result<Option<AttemptReport>, String> {
     let batch = Batch::prepare(session, task, place)?;
     let only_begins = batch.config.tests.is_empty();
     batch.has_the_files(only_begins).await?;
@@ -136,7 +138,7 @@ impl<'a> Batch<'a> {
         &self,
         collection: Option<Arc<Collection>>,
         taken_back: &CancellationToken,
-    ) -> Result<Option<Done>, String> {
+    ) -> Result<Option<AttemptReport>, String> {
         let slot =
             self.session.slot_numbers.take(&self.context, &self.session.config.worker_id, self.task.token);
         if let Some(collection) = collection.filter(|collection| !collection.has_ended()) {
@@ -166,7 +168,7 @@ impl<'a> Batch<'a> {
         spec: Spec,
         folder: &TempDir,
         taken_back: &CancellationToken,
-    ) -> Option<Done> {
+    ) -> Option<AttemptReport> {
         let stop = taken_back.child_token();
         let limit_seconds = self.config.stuck_after_seconds.unwrap_or(DEFAULT_STUCK_AFTER_SECONDS);
         let (batch, folder_at) = (Arc::clone(&self.config), folder.path().to_owned());
@@ -189,7 +191,7 @@ impl<'a> Batch<'a> {
             true => format!("stopped after {limit_seconds} s of silence (--stuck-after-seconds)"),
             false => work::failure(&ran, None, self.task).unwrap_or_else(|| "exit code 0".into()),
         };
-        let ended = Ended { code: ran.exit_code.filter(|_| !is_stuck), text, output: end_of(&ran) };
+        let ended = RunnerExit { code: ran.exit_code.filter(|_| !is_stuck), text, output: end_of(&ran) };
         let (runner, batch, at) = (self.runner, Arc::clone(&self.config), folder.path().to_owned());
         // Large reports take long enough to hold up the worker's heartbeats.
         let mut report = spawn_blocking(move || runner.read(&batch, &at, &ended)).await.ok()?;
@@ -202,7 +204,7 @@ impl<'a> Batch<'a> {
         let done =
             spawn_blocking(move || judge(report, resources.or_else(|| work::resources(&ran)))).await.ok()?;
         let run = self.config.session.clone().map(|run| ("cicd.pipeline.run.id", run.into()));
-        Some(Done { attributes: done.attributes.into_iter().chain(run).collect(), ..done })
+        Some(AttemptReport { attributes: done.attributes.into_iter().chain(run).collect(), ..done })
     }
 
     /// A span of each test that failed, or that ran again because it had failed. Those that passed are counts: of a run
@@ -259,7 +261,7 @@ async fn stuck(spec: &Spec, folder: &Path, limit_seconds: f64) {
 }
 
 /// A batch is completed when every test has a verdict, whichever it is: the run counts those.
-fn judge(report: BatchReport, resources: Option<BTreeMap<String, u64>>) -> Done {
+fn judge(report: BatchReport, resources: Option<BTreeMap<String, u64>>) -> AttemptReport {
     let result = &report.result;
     let error = result.error.as_ref().map(|error| super::output::shorten(error, MAX_ERROR_BYTES).text);
     let status = if error.is_none() { ReportedStatus::Completed } else { ReportedStatus::Failed };
@@ -270,7 +272,7 @@ fn judge(report: BatchReport, resources: Option<BTreeMap<String, u64>>) -> Done 
         ("holdfast.tests", (result.tests.len() as i64).into()),
         ("holdfast.tests.failed", (bad as i64).into()),
     ];
-    Done { status, result: report.encode().ok(), error, resources, attributes }
+    AttemptReport { status, result: report.encode().ok(), error, resources, attributes }
 }
 
 fn end_of(ran: &Ran) -> String {

@@ -48,12 +48,12 @@ struct Inner {
 
 /// A group on the list; taken off it when this is dropped.
 #[derive(Debug)]
-pub struct Watched<'a> {
+pub struct GuardedGroup<'a> {
     guard: &'a Guard,
     group: i32,
 }
 
-impl Drop for Watched<'_> {
+impl Drop for GuardedGroup<'_> {
     fn drop(&mut self) {
         self.guard.forget(self.group);
     }
@@ -61,12 +61,12 @@ impl Drop for Watched<'_> {
 
 impl Guard {
     /// Puts a process group on the list.
-    pub fn watch(&self, group: Pid) -> Watched<'_> {
+    pub fn watch(&self, group: Pid) -> GuardedGroup<'_> {
         let group = group.as_raw_nonzero().get();
         let mut inner = self.inner.lock();
         inner.groups.insert(group);
         inner.tell('+', group);
-        Watched { guard: self, group }
+        GuardedGroup { guard: self, group }
     }
 
     /// Kills every group on the list at once.

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 /// The leases, by fencing token.
 #[derive(Debug)]
-pub struct Held {
+pub struct LeaseSet {
     slots: usize,
     leases: BTreeMap<u64, Lease>,
 }
@@ -35,10 +35,10 @@ pub enum Admission {
     Full,
 }
 
-impl Held {
+impl LeaseSet {
     /// No leases, for a worker with `slots`.
     pub fn new(slots: usize) -> Self {
-        Held { slots, leases: BTreeMap::new() }
+        LeaseSet { slots, leases: BTreeMap::new() }
     }
 
     /// Takes a delivered lease. An older lease of the same task is over and is ended.
@@ -131,7 +131,7 @@ mod tests {
 
     #[test]
     fn a_redelivered_token_is_known_until_it_is_released() {
-        let mut held = Held::new(2);
+        let mut held = LeaseSet::new(2);
         assert!(matches!(held.admit(7, "a"), Admission::Run(_)));
         assert!(matches!(held.admit(7, "a"), Admission::Known));
         assert_eq!((held.tokens(), held.free_slots()), (vec![7], 1));
@@ -142,7 +142,7 @@ mod tests {
 
     #[test]
     fn what_was_taken_back_keeps_its_slot_but_is_not_named() {
-        let mut held = Held::new(1);
+        let mut held = LeaseSet::new(1);
         let Admission::Run(taken_back) = held.admit(1, "a") else { panic!() };
         assert_eq!(held.take_back(1), Some("a"));
         assert!(taken_back.is_cancelled());
@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     fn a_lease_whose_result_is_on_its_way_has_no_work_to_end() {
-        let mut held = Held::new(1);
+        let mut held = LeaseSet::new(1);
         let Admission::Run(taken_back) = held.admit(1, "a") else { panic!() };
         held.reports(1);
         assert_eq!((held.tokens(), held.reporting()), (vec![], vec![1]), "still held, but no work");
@@ -165,7 +165,7 @@ mod tests {
 
     #[test]
     fn a_newer_lease_of_the_same_task_ends_the_older() {
-        let mut held = Held::new(2);
+        let mut held = LeaseSet::new(2);
         let Admission::Run(older) = held.admit(1, "a") else { panic!() };
         let Admission::Run(newer) = held.admit(2, "a") else { panic!() };
         assert!(older.is_cancelled());

@@ -23,7 +23,7 @@ pub struct HeadTail {
 
 /// What is kept of a stream.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Kept {
+pub struct CapturedOutput {
     /// Head and tail, with a line between them that says how much is missing, if any is.
     pub text: String,
     /// Bytes that were dropped.
@@ -58,11 +58,11 @@ impl HeadTail {
 
     /// What was kept, as text. Bytes that are not UTF-8 become U+FFFD; a character that the cut
     /// went through is dropped whole.
-    pub fn keep(&self) -> Kept {
+    pub fn keep(&self) -> CapturedOutput {
         let tail: Vec<u8> = self.tail.iter().copied().collect();
         if self.dropped_bytes == 0 {
             let whole = [self.head.as_slice(), tail.as_slice()].concat();
-            return Kept { text: String::from_utf8_lossy(&whole).into_owned(), dropped_bytes: 0 };
+            return CapturedOutput { text: String::from_utf8_lossy(&whole).into_owned(), dropped_bytes: 0 };
         }
         let head = without_cut_end(&self.head);
         let tail = without_cut_start(&tail);
@@ -73,12 +73,12 @@ impl HeadTail {
             String::from_utf8_lossy(head),
             String::from_utf8_lossy(tail)
         );
-        Kept { text, dropped_bytes }
+        CapturedOutput { text, dropped_bytes }
     }
 }
 
 /// `text` cut to at most `limit_bytes` of head and tail together; the count of what fell out.
-pub fn shorten(text: &str, limit_bytes: usize) -> Kept {
+pub fn shorten(text: &str, limit_bytes: usize) -> CapturedOutput {
     let mut kept = HeadTail::new(limit_bytes);
     kept.push(text.as_bytes());
     kept.keep()
@@ -116,7 +116,7 @@ mod tests {
         let mut kept = HeadTail::new(10);
         kept.push(b"12345");
         kept.push(b"67890");
-        assert_eq!(kept.keep(), Kept { text: "1234567890".into(), dropped_bytes: 0 });
+        assert_eq!(kept.keep(), CapturedOutput { text: "1234567890".into(), dropped_bytes: 0 });
     }
 
     #[test]

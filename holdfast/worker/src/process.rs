@@ -16,7 +16,7 @@
 //! its number, so the signal can't reach a stranger. That is why the wait is done in two steps,
 //! `waitid` with `WNOWAIT` and later `wait4`, on a thread of the task's own.
 
-use super::guard::{Guard, Watched};
+use super::guard::{Guard, GuardedGroup};
 use super::output::HeadTail;
 use super::secrets;
 use parking_lot::Mutex;
@@ -224,7 +224,7 @@ fn hold(command: &mut Command) -> io::Result<UnixStream> {
 }
 
 /// A child on its way from the thread that started it to its [`Process`].
-struct Spawned {
+struct SpawnedChild {
     group: Pid,
     stdout: Option<std::process::ChildStdout>,
     stderr: Option<std::process::ChildStderr>,
@@ -232,7 +232,7 @@ struct Spawned {
     reap: Option<oneshot::Sender<()>>,
 }
 
-impl Drop for Spawned {
+impl Drop for SpawnedChild {
     fn drop(&mut self) {
         if self.reap.is_some() {
             let _ = kill_process_group(self.group, Signal::KILL);
@@ -253,7 +253,7 @@ struct Process {
 
 impl Process {
     /// Starts the child on a thread that then waits for it. It begins once the guard knows it.
-    async fn spawn<'a>(spec: &Spec, guard: &'a Guard) -> io::Result<(Process, Watched<'a>)> {
+    async fn spawn<'a>(spec: &Spec, guard: &'a Guard) -> io::Result<(Process, GuardedGroup<'a>)> {
         let mut command = command(spec)?;
         let mut held = tokio::net::UnixStream::from_std(hold(&mut command)?)?;
         let (started_tx, started) = oneshot::channel();
@@ -272,7 +272,7 @@ impl Process {
             };
             let pid = Pid::from_child(&child);
             let (reap, reap_rx) = oneshot::channel::<()>();
-            let spawned = Spawned {
+            let spawned = SpawnedChild {
                 group: pid,
                 stdout: child.stdout.take(),
                 stderr: child.stderr.take(),
@@ -428,7 +428,7 @@ impl Capture {
         self.ended.cancelled().await;
     }
 
-    fn take(self) -> super::output::Kept {
+    fn take(self) -> super::output::CapturedOutput {
         self.kept.lock().keep()
     }
 }

@@ -3,7 +3,7 @@
 use super::collections::Collections;
 use super::figures::{self, Figures};
 use super::guard::Guard;
-use super::held::{Admission, Held};
+use super::held::{Admission, LeaseSet};
 use super::report::Reporter;
 use super::slot_numbers::SlotNumbers;
 use super::{Shutdown, WorkerConfig, WorkerError, host_name, path_segment, random_part, work};
@@ -63,7 +63,7 @@ pub struct Session {
     pub slot_numbers: SlotNumbers,
     /// Its figures.
     pub figures: Figures,
-    held: Mutex<Held>,
+    held: Mutex<LeaseSet>,
     /// False while heartbeats fail.
     is_connected: AtomicBool,
     /// Wakes the lease call when a slot was freed that the coordinator can't know of.
@@ -115,7 +115,7 @@ impl Session {
             guard: Guard::default(),
             collections: Collections::default(),
             slot_numbers: SlotNumbers::default(),
-            held: Mutex::new(Held::new(slots)),
+            held: Mutex::new(LeaseSet::new(slots)),
             freed: Notify::new(),
             reporter: Reporter::default(),
             leader_lost: Notify::new(),

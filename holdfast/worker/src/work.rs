@@ -41,12 +41,12 @@ async fn run_lease(
 ) {
     let (started_at, began) = (Timestamp::now(), Instant::now());
     let done = match task.kind.as_str() {
-        "noop" => Some(Done { status: ReportedStatus::Completed, ..Done::failed(None) }),
+        "noop" => Some(AttemptReport { status: ReportedStatus::Completed, ..AttemptReport::failed(None) }),
         "command" => command(&session, &task, place, &taken_back).await,
         api::run::TESTS => super::batch::run(&session, &task, place, &taken_back).await,
         other => {
             let error = format!("this worker can't run tasks of type {other:?}");
-            Some(Done { status: ReportedStatus::NotRun, ..Done::failed(Some(error)) })
+            Some(AttemptReport { status: ReportedStatus::NotRun, ..AttemptReport::failed(Some(error)) })
         }
     };
     session.figures.ended(&task.kind, done.as_ref().map(|done| done.status), began.elapsed());
@@ -92,7 +92,7 @@ fn begin(session: &Session, task: &LeasedTask) -> Option<Span> {
 }
 
 /// What there is to report.
-pub(super) struct Done {
+pub(super) struct AttemptReport {
     pub(super) status: ReportedStatus,
     pub(super) result: Option<Box<RawValue>>,
     pub(super) error: Option<String>,
@@ -101,9 +101,15 @@ pub(super) struct Done {
     pub(super) attributes: Vec<(&'static str, Value)>,
 }
 
-impl Done {
-    pub(super) fn failed(error: Option<String>) -> Done {
-        Done { status: ReportedStatus::Failed, result: None, error, resources: None, attributes: Vec::new() }
+impl AttemptReport {
+    pub(super) fn failed(error: Option<String>) -> AttemptReport {
+        AttemptReport {
+            status: ReportedStatus::Failed,
+            result: None,
+            error,
+            resources: None,
+            attributes: Vec::new(),
+        }
     }
 }
 
@@ -113,10 +119,10 @@ async fn command(
     task: &LeasedTask,
     place: Option<Context>,
     taken_back: &CancellationToken,
-) -> Option<Done> {
+) -> Option<AttemptReport> {
     let spec = match spec(task, place) {
         Ok(spec) => spec,
-        Err(error) => return Some(Done::failed(Some(error))),
+        Err(error) => return Some(AttemptReport::failed(Some(error))),
     };
     let ran = run_process(session, task, &spec, taken_back).await;
     if ran.stopped {
@@ -232,7 +238,7 @@ pub(super) fn output(ran: Ran) -> CommandOutput {
 }
 
 /// Success is exit code 0 and nothing else. What this worker lacks is told from a failure: others may have it.
-fn judge(ran: Ran, full_disk: Option<String>, task: &LeasedTask) -> Done {
+fn judge(ran: Ran, full_disk: Option<String>, task: &LeasedTask) -> AttemptReport {
     let not_run =
         ran.not_started.is_some() || matches!(ran.exit_code, Some(126 | 127)) || full_disk.is_some();
     let error = failure(&ran, full_disk, task).map(|e| output::shorten(&e, MAX_ERROR_BYTES).text);
@@ -250,7 +256,7 @@ fn judge(ran: Ran, full_disk: Option<String>, task: &LeasedTask) -> Done {
     };
     let code = ran.exit_code.map(|code| ("process.exit.code", Value::from(i64::from(code))));
     let attributes = code.into_iter().chain(reason.map(|reason| ("error.type", reason.into()))).collect();
-    Done { status, result: Some(bounded_json(output(ran))), error, resources, attributes }
+    AttemptReport { status, result: Some(bounded_json(output(ran))), error, resources, attributes }
 }
 
 /// What went wrong; none after exit code 0.

@@ -74,12 +74,12 @@ pub async fn read(
 }
 
 /// A body that gives its room back when the last reference to it goes.
-struct Held {
+struct BudgetedBody {
     bytes: Vec<u8>,
     _room: Option<SemaphorePermit<'static>>,
 }
 
-impl AsRef<[u8]> for Held {
+impl AsRef<[u8]> for BudgetedBody {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
@@ -87,7 +87,7 @@ impl AsRef<[u8]> for Held {
 
 /// The whole body; none where there is no room for it. Only what has arrived takes room.
 async fn gather(mut body: Limited<Body>, room: &'static Semaphore) -> Result<Option<Bytes>, axum::BoxError> {
-    let mut held = Held { bytes: Vec::new(), _room: None };
+    let mut held = BudgetedBody { bytes: Vec::new(), _room: None };
     while let Some(frame) = body.frame().await {
         let Ok(data) = frame?.into_data() else { continue };
         if held.bytes.is_empty() && body.is_end_stream() {

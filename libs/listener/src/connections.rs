@@ -262,7 +262,7 @@ async fn speak<S>(
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let phase = Arc::new(AtomicU8::new(WAITING));
-    let paced = Paced {
+    let paced = HeadTimeoutStream {
         stream,
         phase: Arc::clone(&phase),
         head_limit,
@@ -353,7 +353,7 @@ fn too_slow(limit: Duration) -> Vec<u8> {
 
 /// A stream that gives a client `head_limit` for each head, from its first byte (the first head:
 /// from the beginning of the connection).
-struct Paced<S> {
+struct HeadTimeoutStream<S> {
     stream: S,
     phase: Arc<AtomicU8>,
     head_limit: Duration,
@@ -362,7 +362,7 @@ struct Paced<S> {
     begun: bool,
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Paced<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for HeadTimeoutStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -399,7 +399,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Paced<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Paced<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for HeadTimeoutStream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

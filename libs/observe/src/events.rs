@@ -5,7 +5,7 @@
 
 use crate::finding::{FaultKind, Finding, Severity};
 use crate::report::{Span, seconds_between};
-use crate::snapshot::{ClusterSnapshot, NodeState, Standing};
+use crate::snapshot::{ClusterView, NodeState, Standing};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
@@ -130,11 +130,7 @@ pub struct LastLeader {
 }
 
 /// What changed among nodes and leaders from `before` to `now`.
-pub fn between(
-    before: Option<&ClusterSnapshot>,
-    now: &ClusterSnapshot,
-    last_leader: &mut LastLeader,
-) -> Vec<Event> {
+pub fn between(before: Option<&ClusterView>, now: &ClusterView, last_leader: &mut LastLeader) -> Vec<Event> {
     let mut events = Vec::new();
     if let Some(before) = before {
         events.extend(nodes(before, now));
@@ -143,7 +139,7 @@ pub fn between(
     events
 }
 
-fn leader(now: &ClusterSnapshot, last: &mut LastLeader) -> Option<Event> {
+fn leader(now: &ClusterView, last: &mut LastLeader) -> Option<Event> {
     let event = |kind, severity, nodes, text| Event { at: now.at, kind, severity, nodes, text, fault: None };
     let Some(leader) = &now.leader else {
         let (was, term) = last.led.clone().filter(|_| !last.lost)?;
@@ -172,7 +168,7 @@ fn leader(now: &ClusterSnapshot, last: &mut LastLeader) -> Option<Event> {
     Some(event(EventKind::LeaderChanged, Severity::Info, vec![leader.clone()], text))
 }
 
-fn nodes(before: &ClusterSnapshot, now: &ClusterSnapshot) -> Vec<Event> {
+fn nodes(before: &ClusterView, now: &ClusterView) -> Vec<Event> {
     let mut events = Vec::new();
     for node in &now.nodes {
         let Some(was) = before.nodes.iter().find(|n| n.address == node.address) else { continue };

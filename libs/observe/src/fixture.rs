@@ -5,7 +5,7 @@ pub mod reports;
 use crate::detectors::{Limits, Window, detect_all};
 use crate::finding::{FaultKind, Finding};
 use crate::report::{NodeReport, ScrapeFailure};
-use crate::snapshot::{ClusterSnapshot, Memory};
+use crate::snapshot::{ClusterView, Memory};
 use api::cluster::Report;
 use api::service::Service;
 
@@ -102,12 +102,12 @@ impl Scene {
     }
 
     /// The next round, bent: what it shows and what is found in it.
-    pub fn round(&mut self, bend: impl FnOnce(&mut Answers)) -> (ClusterSnapshot, Vec<Finding>) {
+    pub fn round(&mut self, bend: impl FnOnce(&mut Answers)) -> (ClusterView, Vec<Finding>) {
         self.round += 1;
         let seconds = self.round as f64 * self.interval_seconds;
         let mut answers = Answers::healthy(self.of, self.leader, self.term, seconds);
         bend(&mut answers);
-        let snapshot = ClusterSnapshot::join(&answers.0, &self.memory, self.round, reports::after(seconds));
+        let snapshot = ClusterView::join(&answers.0, &self.memory, self.round, reports::after(seconds));
         self.memory.learn(&snapshot);
         self.memory.learn_cluster(&snapshot);
         let findings = detect_all(&snapshot, &self.window, &self.limits);
@@ -120,7 +120,7 @@ impl Scene {
         &mut self,
         count: usize,
         mut bend: impl FnMut(&mut Answers),
-    ) -> (ClusterSnapshot, Vec<Finding>) {
+    ) -> (ClusterView, Vec<Finding>) {
         (0..count).map(|_| self.round(&mut bend)).last().unwrap()
     }
 

@@ -1,7 +1,7 @@
 //! What an observer sees of a cluster, and what is wrong in it.
 //!
 //! Data flows one way. [`scrape`] asks every node for its report, [`snapshot`] joins the answers of a
-//! round into a [`ClusterSnapshot`], [`detectors`] name what is wrong in it as [`Finding`]s,
+//! round into a [`ClusterView`], [`detectors`] name what is wrong in it as [`Finding`]s,
 //! [`diagnose`] folds those into one [`Incident`] for each cause, and an
 //! [`Observer`] keeps what one round needs of those before it. Only [`scrape`] touches the world; the rest
 //! are functions of their arguments. The monitor and the recovery daemon both look through this crate, so
@@ -28,4 +28,4 @@ pub use finding::{FaultKind, Finding, Severity};
 pub use observer::Observer;
 pub use report::{NodeReport, ScrapeFailure};
 pub use scrape::Scraper;
-pub use snapshot::{ClusterSnapshot, Memory, NodeState, NodeView};
+pub use snapshot::{ClusterView, Memory, NodeState, NodeView};

@@ -5,7 +5,7 @@ use crate::diagnosis::{Incident, diagnose};
 use crate::events::{self, Event, EventKind, LastLeader};
 use crate::finding::{FaultKind, Finding};
 use crate::report::{NodeReport, seconds_between};
-use crate::snapshot::{ClusterSnapshot, KnownCluster, Memory};
+use crate::snapshot::{ClusterView, KnownCluster, Memory};
 use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ const MAX_FOLLOWED: usize = 256;
 #[derive(Debug, Clone)]
 pub struct Round {
     /// The cluster.
-    pub snapshot: Arc<ClusterSnapshot>,
+    pub snapshot: Arc<ClusterView>,
     /// What is wrong, the worst first.
     pub incidents: Vec<Incident>,
     /// The cause of each.
@@ -42,8 +42,8 @@ pub struct Observer {
     window: Window,
     memory: Memory,
     last_leader: LastLeader,
-    last: Option<Arc<ClusterSnapshot>>,
-    followed: BTreeMap<(FaultKind, Vec<String>), Followed>,
+    last: Option<Arc<ClusterView>>,
+    followed: BTreeMap<(FaultKind, Vec<String>), OpenFinding>,
     round: u64,
     began_at: Option<Timestamp>,
     /// Whether the nodes serve TLS, for the commands in instructions.
@@ -53,7 +53,7 @@ pub struct Observer {
 }
 
 #[derive(Debug)]
-struct Followed {
+struct OpenFinding {
     finding: Finding,
     absent_rounds: u32,
 }
@@ -94,7 +94,7 @@ impl Observer {
     /// Takes in the answers of one round.
     pub fn take(&mut self, reports: &[NodeReport], at: Timestamp) -> Round {
         self.round += 1;
-        let mut snapshot = ClusterSnapshot::join(reports, &self.memory, self.round, at);
+        let mut snapshot = ClusterView::join(reports, &self.memory, self.round, at);
         (snapshot.secure, snapshot.daemon_error) = (self.secure, self.daemon_error.clone());
         self.memory.learn(&snapshot);
         self.memory.learn_cluster(&snapshot);
@@ -134,10 +134,10 @@ impl Observer {
                 Some(followed) => {
                     finding.since = finding.since.min(followed.finding.since);
                     finding.rounds = finding.rounds.max(followed.finding.rounds.saturating_add(1));
-                    *followed = Followed { finding: finding.clone(), absent_rounds: 0 };
+                    *followed = OpenFinding { finding: finding.clone(), absent_rounds: 0 };
                 }
                 None if has_room => {
-                    let followed = Followed { finding: finding.clone(), absent_rounds: 0 };
+                    let followed = OpenFinding { finding: finding.clone(), absent_rounds: 0 };
                     self.followed.insert(finding.key(), followed);
                     begun.push(finding.clone());
                 }
@@ -159,7 +159,7 @@ impl Observer {
 }
 
 /// A crash of nodes none of which was ever heard.
-fn may_be_starting(finding: &Finding, snapshot: &ClusterSnapshot) -> bool {
+fn may_be_starting(finding: &Finding, snapshot: &ClusterView) -> bool {
     let never_heard = |name: &String| snapshot.node(name).is_some_and(|n| n.last_report_at.is_none());
     finding.kind == FaultKind::ProcessCrash && finding.nodes.iter().all(never_heard)
 }

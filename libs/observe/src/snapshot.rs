@@ -179,7 +179,7 @@ impl Quorum {
 
 /// Tasks and workers, as one node holds them.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Work {
+pub struct Workload {
     /// Whose figures these are.
     pub from: String,
     /// True where that node leads; else it is the one furthest ahead.
@@ -229,7 +229,7 @@ pub struct Link {
 
 /// The cluster in one round.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct ClusterSnapshot {
+pub struct ClusterView {
     /// Counts up with every round of this observer.
     pub round: u64,
     /// When the round was joined; the observer's clock.
@@ -282,7 +282,7 @@ pub struct ClusterSnapshot {
     /// Checksums, pair by pair.
     pub checksums: Vec<PairComparison>,
     /// Tasks and workers.
-    pub work: Option<Work>,
+    pub work: Option<Workload>,
     /// Who hears whom: one entry for each ordered pair of nodes; among very many, only what a node
     /// says of a peer.
     pub links: Vec<Link>,
@@ -291,7 +291,7 @@ pub struct ClusterSnapshot {
     pub places: places::Places,
 }
 
-impl ClusterSnapshot {
+impl ClusterView {
     /// Joins `reports` into one picture. `memory` gives names to nodes that do not answer.
     pub fn join(reports: &[NodeReport], memory: &Memory, round: u64, at: Timestamp) -> Self {
         let nodes: Vec<NodeView> =
@@ -310,7 +310,7 @@ impl ClusterSnapshot {
         let spokesman = spokesman(&nodes);
         let non_members = service::non_members(&nodes, &memory.non_members);
         let quorum = spokesman.map(|(_, report)| quorum(&nodes, report)).unwrap_or_default();
-        let work = spokesman.map(|(node, report)| Work {
+        let work = spokesman.map(|(node, report)| Workload {
             from: node.name().to_owned(),
             from_leader: leader.as_deref() == Some(node.name()),
             tasks: report.status.tasks.clone(),
@@ -328,7 +328,7 @@ impl ClusterSnapshot {
         let links = links(&nodes);
         let lost_cluster = memory.lost_cluster(&nodes);
         let checksums = checksums::compare_all(&nodes, spokesman.map(|(node, _)| node.name()));
-        let mut snapshot = ClusterSnapshot {
+        let mut snapshot = ClusterView {
             round,
             at,
             verdict: String::new(),

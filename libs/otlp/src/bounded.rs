@@ -217,12 +217,12 @@ impl<P: LogProcessor> LogProcessor for LogGate<P> {
 
 /// An exporter whose outcomes are counted.
 #[derive(Debug)]
-pub(crate) struct Counted<E> {
+pub(crate) struct CountingExporter<E> {
     pub(crate) counts: Counts,
     pub(crate) inner: E,
 }
 
-impl<E: SpanExporter> SpanExporter for Counted<E> {
+impl<E: SpanExporter> SpanExporter for CountingExporter<E> {
     async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
         let items = batch.len();
         let result = self.inner.export(batch).await;
@@ -239,7 +239,7 @@ impl<E: SpanExporter> SpanExporter for Counted<E> {
     }
 }
 
-impl<E: LogExporter> LogExporter for Counted<E> {
+impl<E: LogExporter> LogExporter for CountingExporter<E> {
     async fn export(&self, batch: LogBatch<'_>) -> OTelSdkResult {
         let items = batch.iter().count();
         let result = self.inner.export(batch).await;
@@ -256,7 +256,7 @@ impl<E: LogExporter> LogExporter for Counted<E> {
     }
 }
 
-impl<E: PushMetricExporter> PushMetricExporter for Counted<E> {
+impl<E: PushMetricExporter> PushMetricExporter for CountingExporter<E> {
     async fn export(&self, metrics: &ResourceMetrics) -> OTelSdkResult {
         let result = self.inner.export(metrics).await;
         self.counts.left(Signal::Metrics, 1, &result);

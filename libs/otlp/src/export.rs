@@ -1,6 +1,6 @@
 //! The whole way out, put together.
 
-use crate::bounded::{Counted, Counts, LogGate, MAX_LOGS, MAX_SPANS, SIGNALS, Signal, SpanQueue};
+use crate::bounded::{CountingExporter, Counts, LogGate, MAX_LOGS, MAX_SPANS, SIGNALS, Signal, SpanQueue};
 use crate::collector::{Cluster, Collector};
 use crate::settings::Settings;
 use crate::tracer::Tracer;
@@ -69,7 +69,7 @@ impl Origin {
 }
 
 /// Exports a provider's metrics.
-type MetricsReader = PeriodicReader<Counted<MetricExporter>>;
+type MetricsReader = PeriodicReader<CountingExporter<MetricExporter>>;
 /// The layer that takes log lines.
 pub type LogLayer = OpenTelemetryTracingBridge<SdkLoggerProvider, SdkLogger>;
 
@@ -247,7 +247,7 @@ impl On {
             .with_scheduled_delay(GATHER)
             .build();
         let mut processor =
-            BatchSpanProcessor::new(Counted { counts: counts.clone(), inner: exporter }, config);
+            BatchSpanProcessor::new(CountingExporter { counts: counts.clone(), inner: exporter }, config);
         processor.set_resource(&self.resource);
         Ok(SpanQueue::new(counts.clone(), Arc::new(processor)))
     }
@@ -266,9 +266,10 @@ impl On {
             .with_max_export_batch_size(MESSAGE_ITEMS)
             .with_scheduled_delay(GATHER)
             .build();
-        let batches = BatchLogProcessor::builder(Counted { counts: counts.clone(), inner: exporter })
-            .with_batch_config(config)
-            .build();
+        let batches =
+            BatchLogProcessor::builder(CountingExporter { counts: counts.clone(), inner: exporter })
+                .with_batch_config(config)
+                .build();
         let gate = LogGate { counts: counts.clone(), inner: batches };
         Ok(SdkLoggerProvider::builder().with_resource(self.resource.clone()).with_log_processor(gate).build())
     }
@@ -282,7 +283,7 @@ impl On {
             .with_timeout(ANSWER_LIMIT)
             .build()
             .map_err(|e| failed("metrics", &e))?;
-        let counted = Counted { counts: counts.clone(), inner: exporter };
+        let counted = CountingExporter { counts: counts.clone(), inner: exporter };
         Ok(PeriodicReader::builder(counted).with_interval(self.settings.metrics_interval).build())
     }
 }

@@ -70,7 +70,7 @@ where
 }
 
 /// One JSON object a line, each with this name of who writes it: lines of several are read together.
-pub fn json<S>(key: &str, name: &str) -> Layer<S, JsonFields, Named>
+pub fn json<S>(key: &str, name: &str) -> Layer<S, JsonFields, NamedJsonFormat>
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
 {
@@ -78,16 +78,16 @@ where
     tracing_subscriber::fmt::layer()
         .json()
         .flatten_event(true)
-        .map_event_format(|inner| Named { inner, opening: format!("{{\"{key}\":{name},") })
+        .map_event_format(|inner| NamedJsonFormat { inner, opening: format!("{{\"{key}\":{name},") })
 }
 
 /// The JSON format with a name and the place in a trace before everything else.
-pub struct Named {
+pub struct NamedJsonFormat {
     inner: Format<Json>,
     opening: String,
 }
 
-impl<S> FormatEvent<S, JsonFields> for Named
+impl<S> FormatEvent<S, JsonFields> for NamedJsonFormat
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
 {

@@ -41,11 +41,11 @@ impl FileLimits {
 pub struct RotatingFile {
     path: PathBuf,
     limits: Arc<FileLimits>,
-    open: Option<Opened>,
+    open: Option<OpenFile>,
 }
 
 #[derive(Debug)]
-struct Opened {
+struct OpenFile {
     file: File,
     /// In it; 0 for what is no plain file, so that it is never full.
     bytes: u64,
@@ -97,7 +97,7 @@ impl RotatingFile {
         Ok(())
     }
 
-    fn opened(&mut self) -> io::Result<&mut Opened> {
+    fn opened(&mut self) -> io::Result<&mut OpenFile> {
         if self.open.is_none() {
             if let Some(parent) = self.path.parent().filter(|p| !p.as_os_str().is_empty()) {
                 std::fs::create_dir_all(parent)?;
@@ -106,7 +106,7 @@ impl RotatingFile {
             let file = file.map_err(|error| explained(&self.path, error))?;
             let is_plain = std::fs::symlink_metadata(&self.path)?.is_file();
             let bytes = if is_plain { file.metadata()?.len() } else { 0 };
-            self.open = Some(Opened { file, bytes, is_plain });
+            self.open = Some(OpenFile { file, bytes, is_plain });
         }
         self.open.as_mut().ok_or_else(|| io::ErrorKind::NotFound.into())
     }
@@ -217,7 +217,7 @@ mod tests {
     fn a_full_disk_leaves_no_half_line() {
         let Ok(full) = OpenOptions::new().append(true).open("/dev/full") else { return };
         let mut file = file(Path::new("/dev/full"), 1 << 20, 1);
-        file.open = Some(Opened { file: full, bytes: 0, is_plain: false });
+        file.open = Some(OpenFile { file: full, bytes: 0, is_plain: false });
         assert!(file.write_line(b"x\n").is_err());
         assert!(file.open.is_none(), "it is looked at again before the next line");
     }

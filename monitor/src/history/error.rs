@@ -69,11 +69,11 @@ pub enum HistoryError {
 }
 
 /// Names what was tried.
-pub(super) trait Tried<T> {
+pub(super) trait HistoryContext<T> {
     fn tried(self, what: &'static str) -> Result<T, HistoryError>;
 }
 
-impl<T> Tried<T> for duckdb::Result<T> {
+impl<T> HistoryContext<T> for duckdb::Result<T> {
     fn tried(self, tried: &'static str) -> Result<T, HistoryError> {
         self.map_err(|error| HistoryError::Database { tried, why: error.to_string() })
     }

@@ -3,7 +3,7 @@
 //! They are added to a file of an earlier release, which can still open it afterwards. Each row holds its value as
 //! JSON, beside the columns that it is looked up by.
 
-use super::error::{HistoryError, Tried};
+use super::error::{HistoryContext, HistoryError};
 use super::{History, MAX_ENTRIES, PastEvent, QUESTION_LIMIT, reader};
 use crate::incidents::availability::DAY;
 use crate::incidents::{

@@ -28,7 +28,7 @@ mod unsaved;
 mod writer;
 
 pub use error::HistoryError;
-pub use query::{Answer, Asked, Point, Query, Series};
+pub use query::{Answer, HistoryParams, Point, Query, Series};
 pub use reader::Export;
 pub use settings::Settings;
 
@@ -62,7 +62,7 @@ pub const MAX_ENTRIES: usize = 1_000;
 
 /// A finding that began.
 #[derive(Debug, Clone)]
-pub struct Begun {
+pub struct FindingStart {
     /// What.
     pub finding: Finding,
     /// When it was found.
@@ -71,7 +71,7 @@ pub struct Begun {
 
 /// A finding that ended.
 #[derive(Debug, Clone)]
-pub struct Ended {
+pub struct FindingEnd {
     /// Of what kind.
     pub kind: FaultKind,
     /// The nodes it concerned.
@@ -90,9 +90,9 @@ pub struct Record {
     /// What happened in it.
     pub events: Vec<Event>,
     /// Findings that began.
-    pub begun: Vec<Begun>,
+    pub begun: Vec<FindingStart>,
     /// Findings that ended.
-    pub ended: Vec<Ended>,
+    pub ended: Vec<FindingEnd>,
     /// What changed in the incident records.
     pub incidents: crate::incidents::Changes,
 }
@@ -163,7 +163,7 @@ pub struct Standing {
 #[derive(Default)]
 struct Shared {
     path: Option<PathBuf>,
-    known: Mutex<Known>,
+    known: Mutex<CommittedState>,
     rounds_written: AtomicU64,
     rounds_lost: AtomicU64,
     error: Mutex<Option<String>>,
@@ -174,10 +174,10 @@ struct Shared {
 
 /// What the writer last committed.
 #[derive(Default)]
-struct Known {
+struct CommittedState {
     series: Arc<schema::SeriesIds>,
     names: Arc<BTreeMap<u64, String>>,
-    held: Option<[tier::Held; tier::COUNT]>,
+    held: Option<[tier::TierRange; tier::COUNT]>,
     rows: u64,
 }
 
@@ -202,8 +202,8 @@ impl Shared {
         self.known.lock().names.clone()
     }
 
-    fn held(&self) -> [tier::Held; tier::COUNT] {
-        self.known.lock().held.unwrap_or([tier::Held { from_ms: 0, to_ms: 0 }; tier::COUNT])
+    fn held(&self) -> [tier::TierRange; tier::COUNT] {
+        self.known.lock().held.unwrap_or([tier::TierRange { from_ms: 0, to_ms: 0 }; tier::COUNT])
     }
 
     fn written(&self, rounds: u64) {

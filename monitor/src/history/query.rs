@@ -25,7 +25,7 @@ const STEPS_SECONDS: [u64; 15] =
 /// The query of `GET /api/history`, as it stands in the address.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Asked {
+pub struct HistoryParams {
     /// Names of metrics, separated by commas.
     pub metric: Option<String>,
     /// Only of this node.
@@ -55,7 +55,7 @@ pub struct Query {
 
 impl Query {
     /// Reads what was asked; `now` is where relative times begin.
-    pub fn read(asked: &Asked, now: Timestamp) -> Result<Query, String> {
+    pub fn read(asked: &HistoryParams, now: Timestamp) -> Result<Query, String> {
         let names = asked.metric.as_deref().unwrap_or_default();
         let mut metrics = Vec::new();
         for name in names.split(',').map(str::trim).filter(|name| !name.is_empty()) {
@@ -284,8 +284,13 @@ mod tests {
 
     fn read(metric: &str, from: Option<&str>, to: Option<&str>, step: Option<&str>) -> Result<Query, String> {
         let own = |text: Option<&str>| text.map(str::to_owned);
-        let asked =
-            Asked { metric: Some(metric.into()), node: None, from: own(from), to: own(to), step: own(step) };
+        let asked = HistoryParams {
+            metric: Some(metric.into()),
+            node: None,
+            from: own(from),
+            to: own(to),
+            step: own(step),
+        };
         Query::read(&asked, now())
     }
 

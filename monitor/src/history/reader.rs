@@ -1,6 +1,6 @@
 //! Questions to the embedded history, on a connection of their own.
 
-use super::error::{HistoryError, Tried};
+use super::error::{HistoryContext, HistoryError};
 use super::metric::{Kind, Metric};
 use super::query::{Answer, MAX_ANSWER_POINTS, Point, Query, Series};
 use super::tier::{self, Part};
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 /// A series that was asked for.
-struct Wanted {
+struct RequestedSeries {
     id: u32,
     metric: &'static Metric,
     node: Option<String>,
@@ -66,7 +66,7 @@ pub(super) fn ask(connection: &Connection, shared: &Shared, query: &Query) -> Re
     Ok(answer(series(&wanted, &cells, query.step_seconds, shared)))
 }
 
-fn wanted(shared: &Shared, query: &Query) -> Vec<Wanted> {
+fn wanted(shared: &Shared, query: &Query) -> Vec<RequestedSeries> {
     let known = shared.series();
     let mut wanted = Vec::new();
     for metric in &query.metrics {
@@ -77,7 +77,7 @@ fn wanted(shared: &Shared, query: &Query) -> Vec<Wanted> {
                 _ => true,
             };
             if is_asked_for {
-                wanted.push(Wanted { id: *id, metric, node: node.clone(), peer: peer.clone() });
+                wanted.push(RequestedSeries { id: *id, metric, node: node.clone(), peer: peer.clone() });
             }
         }
     }
@@ -85,7 +85,7 @@ fn wanted(shared: &Shared, query: &Query) -> Vec<Wanted> {
 }
 
 /// Only figures of our own stand in the text: ids, times and widths.
-fn sql(wanted: &[Wanted], parts: &[Part], step_seconds: u64) -> String {
+fn sql(wanted: &[RequestedSeries], parts: &[Part], step_seconds: u64) -> String {
     let ids: Vec<String> = wanted.iter().map(|w| w.id.to_string()).collect();
     let ids = ids.join(", ");
     let parts: Vec<String> = parts
@@ -110,7 +110,7 @@ fn sql(wanted: &[Wanted], parts: &[Part], step_seconds: u64) -> String {
     )
 }
 
-fn series(wanted: &[Wanted], cells: &[Cell], step_seconds: u64, shared: &Shared) -> Vec<Series> {
+fn series(wanted: &[RequestedSeries], cells: &[Cell], step_seconds: u64, shared: &Shared) -> Vec<Series> {
     let names = shared.names();
     let mut by_id: BTreeMap<u32, Vec<&Cell>> = BTreeMap::new();
     for cell in cells {

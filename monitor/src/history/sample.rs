@@ -10,7 +10,7 @@ use api::task::TaskState;
 use api::worker::WorkerState;
 use jiff::Timestamp;
 use monitor_observe::report::seconds_between;
-use monitor_observe::{ClusterSnapshot, Severity};
+use monitor_observe::{ClusterView, Severity};
 use std::collections::BTreeMap;
 
 /// The longest pause between two reports over which a rate still means something, seconds.
@@ -77,7 +77,7 @@ pub struct Sampling {
 
 impl Sampling {
     /// The samples of one round.
-    pub fn take(&mut self, now: &ClusterSnapshot, findings: usize, own: OwnFigures) -> Vec<Sample> {
+    pub fn take(&mut self, now: &ClusterView, findings: usize, own: OwnFigures) -> Vec<Sample> {
         let mut out = Samples(Vec::with_capacity(32 * now.nodes.len() + 16));
         for node in &now.nodes {
             let name = node.name();
@@ -99,7 +99,7 @@ impl Sampling {
     }
 
     /// What a node did since its last report, if that was of the same process.
-    fn rates(&mut self, out: &mut Samples, name: &str, report: &Report, now: &ClusterSnapshot) {
+    fn rates(&mut self, out: &mut Samples, name: &str, report: &Report, now: &ClusterView) {
         let totals = totals(report);
         let next =
             Before { boot_nonce: report.status.boot_nonce.clone(), at: report.now, report: totals.clone() };
@@ -195,7 +195,7 @@ fn figures(out: &mut Samples, name: &str, report: &Report) {
     }
 }
 
-fn cluster(out: &mut Samples, now: &ClusterSnapshot, findings: usize) {
+fn cluster(out: &mut Samples, now: &ClusterView, findings: usize) {
     let mut number = |metric, value: f64| out.add(metric, None, None, Value::Number(value));
     number(&metric::REPORTING, now.reporting().count() as f64);
     number(&metric::FINDINGS, findings as f64);
@@ -243,10 +243,10 @@ mod tests {
     use monitor_observe::fixture::{Answers, reports};
     use monitor_observe::{Memory, ScrapeFailure};
 
-    fn round(seconds: f64, bend: impl FnOnce(&mut Answers)) -> ClusterSnapshot {
+    fn round(seconds: f64, bend: impl FnOnce(&mut Answers)) -> ClusterView {
         let mut answers = Answers::healthy(3, 2, 7, seconds);
         bend(&mut answers);
-        ClusterSnapshot::join(&answers.0, &Memory::default(), seconds as u64, reports::after(seconds))
+        ClusterView::join(&answers.0, &Memory::default(), seconds as u64, reports::after(seconds))
     }
 
     fn value(samples: &[Sample], metric: &Metric, node: Option<&str>) -> Option<Value> {

@@ -4,8 +4,8 @@
 //! begun: history is worth having, but not worth a monitor that does not start. A file that
 //! another monitor has open, or that is another program's, is refused.
 
-use super::error::{HistoryError, Tried};
-use super::tier::{self, Held};
+use super::error::{HistoryContext, HistoryError};
+use super::tier::{self, TierRange};
 use duckdb::{Config, Connection, Row};
 use jiff::Timestamp;
 use std::collections::BTreeMap;
@@ -28,7 +28,7 @@ pub(super) struct Open {
     pub(super) connection: Connection,
     pub(super) series: SeriesIds,
     pub(super) names: BTreeMap<String, u64>,
-    pub(super) held: [Held; tier::COUNT],
+    pub(super) held: [TierRange; tier::COUNT],
     /// Rows of each tier.
     pub(super) rows: [u64; tier::COUNT],
     /// The newest sample.
@@ -218,7 +218,7 @@ fn prepare(connection: Connection) -> Result<Open, HistoryError> {
     let mut open = Open {
         series: BTreeMap::new(),
         names: BTreeMap::new(),
-        held: [Held { from_ms: 0, to_ms: 0 }; tier::COUNT],
+        held: [TierRange { from_ms: 0, to_ms: 0 }; tier::COUNT],
         rows: [0; tier::COUNT],
         newest_ms: i64::MIN,
         connection,
@@ -234,10 +234,10 @@ fn prepare(connection: Connection) -> Result<Open, HistoryError> {
         open.held[tier] = match (tier, first, last) {
             (0, first, last) => {
                 open.newest_ms = last.unwrap_or(i64::MIN);
-                Held { from_ms: first.unwrap_or(i64::MIN), to_ms: i64::MAX }
+                TierRange { from_ms: first.unwrap_or(i64::MIN), to_ms: i64::MAX }
             }
-            (_, Some(first), Some(last)) => Held { from_ms: first, to_ms: last + width_ms },
-            _ => Held { from_ms: i64::MIN, to_ms: i64::MIN },
+            (_, Some(first), Some(last)) => TierRange { from_ms: first, to_ms: last + width_ms },
+            _ => TierRange { from_ms: i64::MIN, to_ms: i64::MIN },
         };
     }
     // Said in its own table, because a bucket without a sample leaves no row.
@@ -249,7 +249,7 @@ fn prepare(connection: Connection) -> Result<Open, HistoryError> {
     drop(statement);
     for (tier, from_ms, to_ms) in rows {
         if let Some(held) = open.held.get_mut(tier as usize) {
-            *held = Held { from_ms, to_ms };
+            *held = TierRange { from_ms, to_ms };
         }
     }
     // What was going on when the monitor ended was last seen then.

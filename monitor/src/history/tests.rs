@@ -137,13 +137,13 @@ async fn events_and_findings_are_kept_with_their_ends() {
     };
     let mut first = record(after(4), vec![]);
     first.events.push(event);
-    first.begun.push(Begun { finding: finding(), at: after(4) });
+    first.begun.push(FindingStart { finding: finding(), at: after(4) });
     history.record(first);
     settle(&history, 1);
     let standing = history.findings(after(0), after(5), 10).await.unwrap();
     assert_eq!((standing.len(), standing[0].ended_at), (1, None));
     let mut second = record(after(9), vec![]);
-    second.ended.push(Ended { kind: FaultKind::ProcessCrash, nodes: finding().nodes, at: after(9) });
+    second.ended.push(FindingEnd { kind: FaultKind::ProcessCrash, nodes: finding().nodes, at: after(9) });
     history.record(second);
     settle(&history, 2);
     let over = history.findings(after(0), after(20), 10).await.unwrap();
@@ -165,7 +165,7 @@ async fn a_file_goes_on_where_it_ended() {
     let path = folder.path().join("history.duckdb");
     let history = History::open(Some(&path), &Settings::default()).unwrap();
     let mut with_finding = record(after(0), vec![sample(&metric::WRITES, Some("node-1"), 0.0)]);
-    with_finding.begun.push(Begun { finding: finding(), at: after(4) });
+    with_finding.begun.push(FindingStart { finding: finding(), at: after(4) });
     history.record(with_finding);
     settle(&history, 1);
     fill(&history, 1..65);

@@ -17,7 +17,7 @@ pub const fn table(tier: usize) -> &'static str {
 
 /// What a tier holds: buckets that begin at `from_ms` or later and before `to_ms`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Held {
+pub struct TierRange {
     /// The first.
     pub from_ms: i64,
     /// Where it ends; for the first tier nowhere.
@@ -42,7 +42,7 @@ pub fn fitting(step_seconds: u64) -> usize {
 
 /// From which tiers the time from `from_ms` to `to_ms` is answered, in order of time and without
 /// overlap.
-pub fn parts(held: &[Held; COUNT], tier: usize, from_ms: i64, to_ms: i64) -> Vec<Part> {
+pub fn parts(held: &[TierRange; COUNT], tier: usize, from_ms: i64, to_ms: i64) -> Vec<Part> {
     let mut parts = Vec::new();
     older(held, tier, from_ms, to_ms.min(held[tier].from_ms), &mut parts);
     add(&mut parts, tier, from_ms.max(held[tier].from_ms), to_ms.min(held[tier].to_ms));
@@ -57,7 +57,7 @@ fn add(parts: &mut Vec<Part>, tier: usize, from_ms: i64, to_ms: i64) {
 }
 
 /// What `tier` has lost already: from the coarser ones, which keep it longer.
-fn older(held: &[Held; COUNT], tier: usize, from_ms: i64, to_ms: i64, parts: &mut Vec<Part>) {
+fn older(held: &[TierRange; COUNT], tier: usize, from_ms: i64, to_ms: i64, parts: &mut Vec<Part>) {
     let coarser = tier + 1;
     if from_ms >= to_ms || coarser >= COUNT {
         return;
@@ -72,7 +72,7 @@ fn older(held: &[Held; COUNT], tier: usize, from_ms: i64, to_ms: i64, parts: &mu
 }
 
 /// What `tier` does not have yet: from the finer ones.
-fn newer(held: &[Held; COUNT], tier: usize, from_ms: i64, to_ms: i64, parts: &mut Vec<Part>) {
+fn newer(held: &[TierRange; COUNT], tier: usize, from_ms: i64, to_ms: i64, parts: &mut Vec<Part>) {
     if from_ms >= to_ms || tier == 0 {
         return;
     }
@@ -93,8 +93,8 @@ mod tests {
 
     const OPEN: i64 = i64::MAX;
 
-    fn held(ranges: [(i64, i64); COUNT]) -> [Held; COUNT] {
-        ranges.map(|(from_ms, to_ms)| Held { from_ms, to_ms })
+    fn held(ranges: [(i64, i64); COUNT]) -> [TierRange; COUNT] {
+        ranges.map(|(from_ms, to_ms)| TierRange { from_ms, to_ms })
     }
 
     fn of(parts: Vec<Part>) -> Vec<(usize, i64, i64)> {

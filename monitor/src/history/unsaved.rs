@@ -9,13 +9,13 @@ const MAX_SAMPLES: usize = 200_000;
 const MAX_ROUNDS: usize = 86_400;
 
 #[derive(Default)]
-pub(super) struct Unsaved {
+pub(super) struct UnsavedRounds {
     without_samples: VecDeque<Record>,
     whole: VecDeque<Record>,
     samples: usize,
 }
 
-impl Unsaved {
+impl UnsavedRounds {
     /// Adds rounds, and returns how many older ones lost their samples to make room.
     pub(super) fn add(&mut self, rounds: Vec<Record>) -> u64 {
         let mut thinned = 0;

@@ -6,13 +6,13 @@
 //! again. Rounds that can't be written wait in a bounded queue. While the file can't be opened,
 //! a database in memory answers in its place.
 
-use super::error::{HistoryError, Tried};
+use super::error::{HistoryContext, HistoryError};
 use super::sample::{Sample, Value};
 use super::schema::{self, Open, SeriesKey};
 use super::settings::Settings;
-use super::tier::{self, Held};
-use super::unsaved::Unsaved;
-use super::{Begun, Ended, Record, Shared};
+use super::tier::{self, TierRange};
+use super::unsaved::UnsavedRounds;
+use super::{FindingEnd, FindingStart, Record, Shared};
 use duckdb::{Connection, params};
 use monitor_observe::events::Event;
 use std::sync::Arc;
@@ -43,7 +43,7 @@ pub(super) struct Writer {
     pub(super) settings: Settings,
     pub(super) shared: Arc<Shared>,
     last_commit: Option<Instant>,
-    unsaved: Unsaved,
+    unsaved: UnsavedRounds,
     /// While memory stands in for the file: when that was last tried.
     pub(super) file_tried_at: Option<Instant>,
     looked_at: Instant,
@@ -60,7 +60,7 @@ impl Writer {
             settings,
             shared,
             last_commit: None,
-            unsaved: Unsaved::default(),
+            unsaved: UnsavedRounds::default(),
             file_tried_at: None,
             looked_at: Instant::now(),
             added_series: Vec::new(),
@@ -184,7 +184,7 @@ impl Writer {
         if self.open.newest_ms == i64::MIN {
             self.open.held = std::array::from_fn(|tier| {
                 let begin = tier::complete_to(tier, at_ms);
-                Held { from_ms: begin, to_ms: if tier == 0 { i64::MAX } else { begin } }
+                TierRange { from_ms: begin, to_ms: if tier == 0 { i64::MAX } else { begin } }
             });
         }
         let mut rows = Vec::with_capacity(record.samples.len());
@@ -314,7 +314,7 @@ impl Writer {
             if self.file_tried_at.is_some() { self.settings.in_memory() } else { self.settings.clone() };
         begin(&self.open.connection)?;
         for tier in 0..tier::COUNT {
-            let Held { from_ms, .. } = self.open.held[tier];
+            let TierRange { from_ms, .. } = self.open.held[tier];
             let age_ms = settings.age_ms(tier);
             let mut cut_ms = from_ms;
             // A twentieth of slack: many small deletions cost more than a few larger ones.
@@ -400,8 +400,12 @@ fn add_events(connection: &Connection, events: &[Event]) -> Result<(), HistoryEr
     Ok(())
 }
 
-fn add_findings(connection: &Connection, begun: &[Begun], ended: &[Ended]) -> Result<(), HistoryError> {
-    for Begun { finding, at } in begun {
+fn add_findings(
+    connection: &Connection,
+    begun: &[FindingStart],
+    ended: &[FindingEnd],
+) -> Result<(), HistoryError> {
+    for FindingStart { finding, at } in begun {
         connection
             .execute(
                 "INSERT INTO findings VALUES (?, ?, ?, ?, ?, NULL, ?)",
@@ -416,7 +420,7 @@ fn add_findings(connection: &Connection, begun: &[Begun], ended: &[Ended]) -> Re
             )
             .tried("write a finding")?;
     }
-    for Ended { kind, nodes, at } in ended {
+    for FindingEnd { kind, nodes, at } in ended {
         connection
             .execute(
                 "UPDATE findings SET ended_at = ? WHERE ended_at IS NULL AND kind = ? AND nodes = ?",

@@ -1,6 +1,6 @@
 //! Routes of history: charts' figures, the list of them, events, findings, and Parquet files.
 
-use crate::history::{Asked, Export, HistoryError, MAX_ENTRIES, Query, metric, query};
+use crate::history::{Export, HistoryError, HistoryParams, MAX_ENTRIES, Query, metric, query};
 use crate::shared::Shared;
 use api::{ErrorCode, Problem};
 use axum::body::Body;
@@ -48,7 +48,7 @@ pub(crate) fn failed(error: &HistoryError) -> Response {
 /// Figures of the past.
 async fn history(
     State(shared): State<Arc<Shared>>,
-    asked: Result<UrlQuery<Asked>, QueryRejection>,
+    asked: Result<UrlQuery<HistoryParams>, QueryRejection>,
 ) -> Response {
     let asked = match asked {
         Ok(UrlQuery(asked)) => asked,

@@ -1,7 +1,7 @@
 //! PURE. What clients experienced in the last 24 hours. A gap between two spans was not observed.
 
 use jiff::{SignedDuration, Timestamp};
-use monitor_observe::ClusterSnapshot;
+use monitor_observe::ClusterView;
 use monitor_observe::report::seconds_between;
 use monitor_observe::snapshot::ServiceState;
 use serde::{Deserialize, Serialize};
@@ -53,7 +53,7 @@ impl Availability {
     }
 
     /// Takes in a round, and returns whether a span began.
-    pub(super) fn take(&mut self, snapshot: &ClusterSnapshot, interval: SignedDuration) -> bool {
+    pub(super) fn take(&mut self, snapshot: &ClusterView, interval: SignedDuration) -> bool {
         // A round ends only when the silent nodes have timed out. The others answered earlier.
         let at =
             snapshot.reporting().filter_map(|(node, _)| node.last_report_at).min().unwrap_or(snapshot.at);
@@ -112,7 +112,7 @@ impl Availability {
 }
 
 /// For how long the leader's writes have waited or failed, by its own count.
-fn failing_for(snapshot: &ClusterSnapshot) -> SignedDuration {
+fn failing_for(snapshot: &ClusterView) -> SignedDuration {
     let service = snapshot.acting_leader().and_then(|(node, _)| node.service.as_ref());
     SignedDuration::from_millis(
         service.map_or(0, |service| service.failing_ms.max(service.commit_wait_ms)).min(60_000) as i64,

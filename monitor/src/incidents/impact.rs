@@ -8,7 +8,7 @@ use api::service::Reason;
 use jiff::{SignedDuration, Timestamp};
 use monitor_observe::report::seconds_between;
 use monitor_observe::snapshot::ServiceState;
-use monitor_observe::{Cause, ClusterSnapshot};
+use monitor_observe::{Cause, ClusterView};
 use std::collections::{BTreeMap, VecDeque};
 
 /// An outage or a refusal this close to an incident's first sign came with it.
@@ -35,7 +35,7 @@ pub(super) struct Refusals {
 }
 
 impl Refusals {
-    pub(super) fn take(&mut self, snapshot: &ClusterSnapshot) {
+    pub(super) fn take(&mut self, snapshot: &ClusterView) {
         self.recent.retain(|refusal| refusal.at > snapshot.at - UNCLAIMED);
         self.totals.retain(|node, _| snapshot.node(node).is_some());
         for (node, report) in snapshot.reporting() {

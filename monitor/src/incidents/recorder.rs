@@ -13,7 +13,7 @@ use api::run::RunRecord;
 use jiff::{SignedDuration, Timestamp};
 use monitor_observe::observer::Round;
 use monitor_observe::snapshot::ServiceState;
-use monitor_observe::{Cause, ClusterSnapshot, FaultKind, Finding, Incident, Severity};
+use monitor_observe::{Cause, ClusterView, FaultKind, Finding, Incident, Severity};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -45,7 +45,7 @@ pub struct Inputs<'a> {
 
 /// A record, and what is needed to continue it.
 #[derive(Debug)]
-pub(super) struct Tracked {
+pub(super) struct TrackedIncident {
     pub(super) record: IncidentRecord,
     saved: Option<Arc<IncidentRecord>>,
     /// When the diagnosis last had it.
@@ -55,7 +55,7 @@ pub(super) struct Tracked {
     noted: BTreeSet<String>,
 }
 
-impl Tracked {
+impl TrackedIncident {
     fn note(&mut self, at: Timestamp, kind: EntryKind, text: String) -> Option<TimelineEntry> {
         let gist = text.replace(|c: char| !c.is_alphabetic(), "");
         (self.noted.len() < MAX_NOTES && self.noted.insert(gist))
@@ -81,7 +81,7 @@ impl Tracked {
 /// The records of the last 24 hours.
 #[derive(Debug, Default)]
 pub struct Recorder {
-    pub(super) tracked: Vec<Tracked>,
+    pub(super) tracked: Vec<TrackedIncident>,
     pub(super) known: KnownEntries,
     pub(super) entries: Vec<TimelineEntry>,
     availability: Availability,
@@ -99,7 +99,7 @@ impl Recorder {
         let tracked = stored.records.into_iter().rev().map(|record| {
             let own = stored.entries.iter().filter(|entry| entry.incident.as_ref() == Some(&record.id));
             let noted = own.map(|entry| entry.text.replace(|c: char| !c.is_alphabetic(), "")).collect();
-            Tracked {
+            TrackedIncident {
                 record: (*record).clone(),
                 seen_at: record.started_at,
                 saved: Some(record),
@@ -187,7 +187,7 @@ impl Recorder {
         });
     }
 
-    fn take_service(&mut self, snapshot: &ClusterSnapshot) -> bool {
+    fn take_service(&mut self, snapshot: &ClusterView) -> bool {
         let before = self.availability.present();
         let began = self.availability.take(snapshot, self.interval);
         if let Some((before, span)) = before.zip(self.availability.present()).filter(|_| began) {
@@ -210,7 +210,7 @@ impl Recorder {
         if self.tracked.iter().any(|other| other.record.id == record.id) {
             record.id = format!("{}-{}", record.id, self.tracked.len());
         }
-        self.tracked.push(Tracked {
+        self.tracked.push(TrackedIncident {
             record,
             saved: None,
             seen_at: Timestamp::UNIX_EPOCH,
@@ -222,10 +222,10 @@ impl Recorder {
 
     fn take_incident(&mut self, incident: &Incident, round: &Round, has_audit: bool) {
         let (finding, at) = (&incident.finding, round.snapshot.at);
-        let is_exactly = |tracked: &Tracked, finding: &Finding| {
+        let is_exactly = |tracked: &TrackedIncident, finding: &Finding| {
             tracked.record.cause == Some(finding.cause) && tracked.record.nodes == finding.key().1
         };
-        let is_free = |tracked: &Tracked| {
+        let is_free = |tracked: &TrackedIncident| {
             is_exactly(tracked, finding)
                 || (tracked.seen_at != at && !round.findings.iter().any(|other| is_exactly(tracked, other)))
         };
@@ -298,7 +298,7 @@ impl Recorder {
 }
 
 /// Whether an incident that the diagnosis does not have is still being repaired, or merely can't be seen.
-fn may_continue(record: &IncidentRecord, snapshot: &ClusterSnapshot, daemon: Option<&Daemon>) -> bool {
+fn may_continue(record: &IncidentRecord, snapshot: &ClusterView, daemon: Option<&Daemon>) -> bool {
     let is_hidden = |name: &String| {
         let is_away = |node: &monitor_observe::NodeView| {
             node.report.is_none() || (record.kind == FaultKind::LogCorruption && !node.takes_part())

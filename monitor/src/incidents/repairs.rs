@@ -5,7 +5,7 @@ use super::{EntryKind, IncidentOutcome, MARGIN, NodeLine, Recorder, TimelineEntr
 use crate::pages::capital;
 use crate::pages::daemon::{AuditRecord, Daemon};
 use jiff::{SignedDuration, Timestamp};
-use monitor_observe::{Cause, ClusterSnapshot, FaultKind, Finding};
+use monitor_observe::{Cause, ClusterView, FaultKind, Finding};
 use std::collections::BTreeSet;
 
 /// What a node logs after a self-repair.
@@ -31,7 +31,7 @@ impl KnownEntries {
 impl Recorder {
     pub(super) fn take_repairs(
         &mut self,
-        snapshot: &ClusterSnapshot,
+        snapshot: &ClusterView,
         daemon: Option<&Daemon>,
         lines: &[NodeLine],
     ) {
@@ -54,7 +54,7 @@ impl Recorder {
     }
 
     /// Without the audit, a quick restart shows only in what the daemon tells the nodes.
-    fn take_check_ins(&mut self, snapshot: &ClusterSnapshot) {
+    fn take_check_ins(&mut self, snapshot: &ClusterView) {
         let notes = snapshot.live_daemons().into_iter().flat_map(|daemon| &daemon.notes);
         for note in notes.filter(|note| note.repairing && note.cause == Cause::Crashed.as_str()) {
             let finding = Finding::first_seen(

@@ -12,7 +12,7 @@
 
 use jiff::Timestamp;
 use monitor_observe::report::{seconds_between, shorten};
-use monitor_observe::{ClusterSnapshot, FaultKind, Finding, NodeView, Severity};
+use monitor_observe::{ClusterView, FaultKind, Finding, NodeView, Severity};
 use std::collections::BTreeMap;
 
 /// The label of a node whose id nobody has said yet. Its address is no label.
@@ -36,7 +36,7 @@ pub fn label(node: &NodeView) -> String {
 }
 
 /// The label of each node of a finding; one empty label if it names none.
-pub fn node_labels(finding: &Finding, snapshot: &ClusterSnapshot) -> impl Iterator<Item = String> {
+pub fn node_labels(finding: &Finding, snapshot: &ClusterView) -> impl Iterator<Item = String> {
     let names = finding.nodes.iter().map(|name| snapshot.node(name).map_or_else(|| name.clone(), label));
     names.chain(finding.nodes.is_empty().then(String::new))
 }
@@ -47,7 +47,7 @@ pub type Evidence = BTreeMap<(&'static str, String), String>;
 const EVIDENCE_CHARS: usize = 500;
 
 /// What the findings show. It keeps its first words while a finding lasts: each change would be a new series.
-pub fn evidence(findings: &[Finding], snapshot: &ClusterSnapshot, before: &Evidence) -> Evidence {
+pub fn evidence(findings: &[Finding], snapshot: &ClusterView, before: &Evidence) -> Evidence {
     let of = |finding: &Finding, node: String| {
         let key = (finding.kind.as_str(), node);
         let text = before
@@ -73,7 +73,7 @@ pub struct Series {
 
 impl Series {
     /// What to export after a round.
-    pub fn take(&mut self, findings: &[Finding], snapshot: &ClusterSnapshot) -> Counted {
+    pub fn take(&mut self, findings: &[Finding], snapshot: &ClusterView) -> Counted {
         let now = snapshot.at;
         let began_at = *self.began_at.get_or_insert(now);
         let looked_seconds = seconds_between(began_at, now);
@@ -106,7 +106,7 @@ impl Series {
 }
 
 /// True where a finding on that node would be seen, or nobody wants to know any more.
-fn is_looked_at(snapshot: &ClusterSnapshot, node: &str) -> bool {
+fn is_looked_at(snapshot: &ClusterView, node: &str) -> bool {
     if node.is_empty() {
         return snapshot.reporting().next().is_some();
     }
@@ -117,7 +117,7 @@ fn is_looked_at(snapshot: &ClusterSnapshot, node: &str) -> bool {
         .all(|n| n.report.is_some() || snapshot.non_members.iter().any(|name| name == n.name()))
 }
 
-fn possible(snapshot: &ClusterSnapshot) -> impl Iterator<Item = Labels> {
+fn possible(snapshot: &ClusterView) -> impl Iterator<Item = Labels> {
     let nodes = snapshot.nodes.iter().take(MAX_NODES).map(label).chain([String::new()]);
     nodes.flat_map(|node| {
         FaultKind::ALL.into_iter().flat_map(move |kind| {
@@ -127,7 +127,7 @@ fn possible(snapshot: &ClusterSnapshot) -> impl Iterator<Item = Labels> {
     })
 }
 
-fn active(findings: &[Finding], snapshot: &ClusterSnapshot) -> Counted {
+fn active(findings: &[Finding], snapshot: &ClusterView) -> Counted {
     let mut active = BTreeMap::new();
     for finding in findings {
         let (kind, severity) = (finding.kind.as_str(), finding.severity.as_str());

@@ -8,16 +8,16 @@ pub(super) const NO_LIST: &str = "No coordinator answered, so there is no list."
 
 /// An answer, and who gave none before it.
 #[derive(Debug, Clone)]
-pub struct Asked<T> {
+pub struct ClusterLookup<T> {
     /// The answer, or why there is none.
-    pub outcome: Result<Answered<T>, Refused>,
+    pub outcome: Result<LookupAnswer<T>, LookupFailure>,
     /// Nodes that were asked before and did not answer, one sentence each.
     pub missing: Vec<String>,
 }
 
 /// Somebody's answer.
 #[derive(Debug, Clone)]
-pub struct Answered<T> {
+pub struct LookupAnswer<T> {
     /// Who.
     pub node: String,
     /// What it said.
@@ -26,14 +26,14 @@ pub struct Answered<T> {
 
 /// Why there is no answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Refused {
+pub enum LookupFailure {
     /// The thing asked for is not there, says a node that answers.
     Unknown,
     /// Nobody answers, or none of the answers can be used.
     Nobody,
 }
 
-impl<T> Asked<T> {
+impl<T> ClusterLookup<T> {
     /// The answer's value.
     pub fn value(&self) -> Option<&T> {
         self.outcome.as_ref().ok().map(|answered| &answered.value)
@@ -44,8 +44,8 @@ impl<T> Asked<T> {
         let text = match &self.outcome {
             Ok(_) if seen.snapshot.leader.is_some() => return Source::default(),
             Ok(answered) => last_known(&seen.snapshot, &answered.node),
-            Err(Refused::Unknown) => "No node that answers knows it.".to_owned(),
-            Err(Refused::Nobody) => "No coordinator answered.".to_owned(),
+            Err(LookupFailure::Unknown) => "No node that answers knows it.".to_owned(),
+            Err(LookupFailure::Nobody) => "No coordinator answered.".to_owned(),
         };
         Source { text, missing: self.missing.clone() }
     }

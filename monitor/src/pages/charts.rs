@@ -304,7 +304,7 @@ fn draw(sketch: &Sketch, node: Option<&str>, answer: &Answer, steps: &Steps) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster_history::{Reign, Who};
+    use crate::cluster_history::{LeaderIdentity, Reign};
     use crate::history::Point;
     use crate::pages::tests::seen;
     use std::collections::BTreeMap;
@@ -361,7 +361,7 @@ mod tests {
     fn a_failover_is_marked_in_every_chart() {
         let mut seen = seen();
         let reign = |node: &str, from: i64, until: i64| Reign {
-            who: Who::Leads { node: node.into(), term: from as u64 },
+            who: LeaderIdentity::Leads { node: node.into(), term: from as u64 },
             from: at(from),
             until: at(until),
         };

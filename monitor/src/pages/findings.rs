@@ -7,7 +7,7 @@ use super::{Seen, incident, incidents, node_href, tone};
 use api::run::RunRecord;
 
 use monitor_observe::snapshot::Standing;
-use monitor_observe::{ClusterSnapshot, Finding, NodeState, NodeView, Severity};
+use monitor_observe::{ClusterView, Finding, NodeState, NodeView, Severity};
 use web::fragments::{FindingRow, Findings, Mark, Tone};
 
 fn row(seen: &Seen, finding: &Finding) -> FindingRow {
@@ -50,7 +50,7 @@ pub(super) fn count(seen: &Seen) -> String {
 }
 
 /// Too few voters run for a leader. Where nobody answers, only refused connections say so.
-fn is_without_majority(snapshot: &ClusterSnapshot) -> bool {
+fn is_without_majority(snapshot: &ClusterView) -> bool {
     let is_down = |node: &NodeView| matches!(node.state, NodeState::Down { .. });
     let is_known = snapshot.reporting().next().map_or(snapshot.nodes.iter().all(is_down), |_| {
         !snapshot.quorum.voters.is_empty() && snapshot.lost_cluster.is_none()
@@ -87,7 +87,7 @@ fn no_majority(seen: &Seen) -> FindingRow {
 
 /// What is said where nothing is found. A finding takes some rounds: until then nobody may read that all
 /// is well.
-fn calm(snapshot: &ClusterSnapshot) -> String {
+fn calm(snapshot: &ClusterView) -> String {
     if snapshot.reporting().next().is_none() {
         return "No node is reporting, so nothing can be checked.".to_owned();
     }
@@ -111,7 +111,7 @@ fn calm(snapshot: &ClusterSnapshot) -> String {
 }
 
 /// The same for one node.
-pub(super) fn calm_at(snapshot: &ClusterSnapshot, node: &NodeView) -> String {
+pub(super) fn calm_at(snapshot: &ClusterView, node: &NodeView) -> String {
     match snapshot.standing(node) {
         Standing::Well => "No problems with this node.".to_owned(),
         Standing::Stopped | Standing::Apart(_) | Standing::WaitsForLeader | Standing::WaitsForMajority => {

@@ -1,6 +1,6 @@
 //! PURE. What a search in the head of a page finds: nodes, tasks, runs, and tests by any part of their name.
 
-use super::asked::{Asked, Refused};
+use super::asked::{ClusterLookup, LookupFailure};
 use super::format::{LOCAL, query};
 use super::node_href;
 use super::runs::row;
@@ -42,11 +42,11 @@ pub fn path_of_run(text: &str) -> Option<String> {
 
 /// What coordinators found.
 #[derive(Debug)]
-pub struct Found {
+pub struct SearchResults {
     /// Tests.
-    pub tests: Asked<RunTestPage>,
+    pub tests: ClusterLookup<RunTestPage>,
     /// Runs by name.
-    pub runs: Asked<RunPage>,
+    pub runs: ClusterLookup<RunPage>,
     /// The run of that number.
     pub run: Option<RunRecord>,
     /// The task of that id.
@@ -54,7 +54,7 @@ pub struct Found {
 }
 
 /// What was found; none where nothing was searched for.
-pub fn find_page(seen: &Seen, text: &str, found: Option<&Found>) -> FindPage {
+pub fn find_page(seen: &Seen, text: &str, found: Option<&SearchResults>) -> FindPage {
     let mut frame = super::frame(seen, "Find", Here::Nowhere, PLAIN_STREAM.into());
     frame.search = text.to_owned();
     frame.refresh_seconds = None;
@@ -87,7 +87,7 @@ pub fn find_page(seen: &Seen, text: &str, found: Option<&Found>) -> FindPage {
     page.source = found.tests.troubles(seen);
     let is_empty = page.things.is_empty() && page.runs.is_empty() && page.tests.is_empty();
     page.empty = match &found.tests.outcome {
-        Err(Refused::Nobody) if is_empty => "Only names of nodes could be searched.".into(),
+        Err(LookupFailure::Nobody) if is_empty => "Only names of nodes could be searched.".into(),
         _ if is_empty => "No test, run, task or node has that in its name.".into(),
         _ => String::new(),
     };

@@ -2,7 +2,7 @@
 
 use super::Seen;
 use super::format::{grouped, moment};
-use crate::cluster_history::{Reign, Who};
+use crate::cluster_history::{LeaderIdentity, Reign};
 use jiff::{SignedDuration, Timestamp};
 use monitor_observe::report::{Span, seconds_between};
 use std::collections::BTreeSet;
@@ -78,7 +78,7 @@ pub(super) fn takeovers(seen: &Seen, axis: &Axis) -> Vec<Tick> {
     let mut last: Option<&str> = None;
     let mut marks = Vec::new();
     for reign in seen.cluster_history.reigns.iter() {
-        let Who::Leads { node, .. } = &reign.who else { continue };
+        let LeaderIdentity::Leads { node, .. } = &reign.who else { continue };
         let is_other = last.replace(node).is_some_and(|last| last != node);
         if is_other && (axis.from..=axis.until).contains(&reign.from) {
             let text = format!("{node} took over at {}", moment(reign.from, seen.snapshot.at).text);
@@ -90,7 +90,7 @@ pub(super) fn takeovers(seen: &Seen, axis: &Axis) -> Vec<Tick> {
 
 fn lanes(seen: &Seen, reigns: &[&Reign], axis: &Axis) -> Vec<Lane> {
     let led = reigns.iter().filter_map(|reign| match &reign.who {
-        Who::Leads { node, .. } => Some(node.as_str()),
+        LeaderIdentity::Leads { node, .. } => Some(node.as_str()),
         _ => None,
     });
     let watched = seen.snapshot.nodes.iter().map(|node| node.name());
@@ -98,7 +98,7 @@ fn lanes(seen: &Seen, reigns: &[&Reign], axis: &Axis) -> Vec<Lane> {
     let known: BTreeSet<&str> = names.iter().copied().collect();
     let gone: BTreeSet<&str> = led.filter(|name| !known.contains(name)).collect();
     names.extend(gone);
-    let has_gap = reigns.iter().any(|reign| !matches!(reign.who, Who::Leads { .. }));
+    let has_gap = reigns.iter().any(|reign| !matches!(reign.who, LeaderIdentity::Leads { .. }));
     names.extend(has_gap.then_some(NOBODY));
     let lane = |(n, name): (usize, &str)| Lane {
         name: name.to_owned(),
@@ -110,11 +110,11 @@ fn lanes(seen: &Seen, reigns: &[&Reign], axis: &Axis) -> Vec<Lane> {
 
 fn span(seen: &Seen, reign: &Reign, lane: &str, axis: &Axis) -> Option<timeline::Span> {
     let (class, what, label) = match &reign.who {
-        Who::Leads { node, term } if node == lane => {
+        LeaderIdentity::Leads { node, term } if node == lane => {
             ("leads", format!("{node} led term {}", grouped(*term)), format!("term {}", grouped(*term)))
         }
-        Who::Nobody if lane == NOBODY => ("nobody", "no leader".to_owned(), String::new()),
-        Who::Unseen if lane == NOBODY => ("unseen", "no node reported".to_owned(), String::new()),
+        LeaderIdentity::Nobody if lane == NOBODY => ("nobody", "no leader".to_owned(), String::new()),
+        LeaderIdentity::Unseen if lane == NOBODY => ("unseen", "no node reported".to_owned(), String::new()),
         _ => return None,
     };
     let now = seen.snapshot.at;
@@ -131,7 +131,7 @@ fn span(seen: &Seen, reign: &Reign, lane: &str, axis: &Axis) -> Option<timeline:
 }
 
 fn summary(seen: &Seen, reigns: &[&Reign], range: SignedDuration) -> String {
-    let led = reigns.iter().filter(|reign| matches!(reign.who, Who::Leads { .. })).count();
+    let led = reigns.iter().filter(|reign| matches!(reign.who, LeaderIdentity::Leads { .. })).count();
     let changes = led.saturating_sub(1);
     let known = seen.cluster_history.led_since.map_or(0.0, |since| seconds_between(since, seen.snapshot.at));
     let asked = range.as_secs_f64();
@@ -147,7 +147,7 @@ fn summary(seen: &Seen, reigns: &[&Reign], range: SignedDuration) -> String {
     };
     let without: f64 = reigns
         .iter()
-        .filter(|reign| reign.who == Who::Nobody)
+        .filter(|reign| reign.who == LeaderIdentity::Nobody)
         .map(|reign| seconds_between(reign.from, reign.until))
         .sum();
     let gap = if without > 0.0 { format!(", {} without one", Span(without)) } else { String::new() };
@@ -159,9 +159,9 @@ fn table(seen: &Seen, reigns: &[&Reign]) -> Vec<timeline::Reign> {
     let last = reigns.len().saturating_sub(1);
     let rows = reigns.iter().enumerate().rev().take(SHOWN_REIGNS).map(|(n, reign)| {
         let (who, term) = match &reign.who {
-            Who::Leads { node, term } => (node.clone(), grouped(*term)),
-            Who::Nobody => ("nobody".to_owned(), "–".to_owned()),
-            Who::Unseen => ("unknown: no node reported".to_owned(), "–".to_owned()),
+            LeaderIdentity::Leads { node, term } => (node.clone(), grouped(*term)),
+            LeaderIdentity::Nobody => ("nobody".to_owned(), "–".to_owned()),
+            LeaderIdentity::Unseen => ("unknown: no node reported".to_owned(), "–".to_owned()),
         };
         timeline::Reign {
             from: moment(reign.from, now),

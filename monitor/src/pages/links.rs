@@ -3,7 +3,7 @@
 use super::format;
 use monitor_observe::report::{Span, shorten};
 use monitor_observe::snapshot::{Hearing, Link};
-use monitor_observe::{ClusterSnapshot, NodeView};
+use monitor_observe::{ClusterView, NodeView};
 use web::fragments::{LinkCell, LinkRow, Links, Mark, Tone};
 
 /// Clock offsets from which a cell names them, milliseconds.
@@ -19,7 +19,7 @@ const NAMED_SILENT: usize = 3;
 const MAX_SHOWN: usize = 16;
 
 /// The matrix.
-pub(super) fn links(snapshot: &ClusterSnapshot) -> Links {
+pub(super) fn links(snapshot: &ClusterView) -> Links {
     let shown = shown(snapshot);
     let rows = shown.iter().map(|from| LinkRow {
         from: from.name().to_owned(),
@@ -33,7 +33,7 @@ pub(super) fn links(snapshot: &ClusterSnapshot) -> Links {
 }
 
 /// The nodes whose links are shown.
-pub(super) fn shown(snapshot: &ClusterSnapshot) -> Vec<&NodeView> {
+pub(super) fn shown(snapshot: &ClusterView) -> Vec<&NodeView> {
     match snapshot.nodes.len() > MAX_SHOWN {
         true => {
             let voters = snapshot.nodes.iter().filter(|node| snapshot.is_voter(node.name()));
@@ -43,7 +43,7 @@ pub(super) fn shown(snapshot: &ClusterSnapshot) -> Vec<&NodeView> {
     }
 }
 
-pub(super) fn summary(snapshot: &ClusterSnapshot) -> Mark {
+pub(super) fn summary(snapshot: &ClusterView) -> Mark {
     let silent: Vec<&Link> = snapshot.links.iter().filter(|l| l.hearing == Hearing::Silent).collect();
     let unknown = snapshot.links.iter().filter(|l| l.hearing == Hearing::Unknown).count();
     if !silent.is_empty() {
@@ -79,7 +79,7 @@ fn heat(rtt_ms: f64) -> u8 {
 }
 
 /// What one node hears of another.
-pub(super) fn cell(snapshot: &ClusterSnapshot, from: &NodeView, to: &NodeView) -> LinkCell {
+pub(super) fn cell(snapshot: &ClusterView, from: &NodeView, to: &NodeView) -> LinkCell {
     let name = to.name().to_owned();
     let cell = |mark, detail, heat| LinkCell { to: name.clone(), mark, detail, heat };
     if from.address == to.address {

@@ -4,7 +4,7 @@ use super::format::{grouped, milliseconds, moment, percent};
 use super::{Seen, escape_path, findings, links, table};
 use api::cluster::{HealthStatus, PartHealth, Report};
 use monitor_observe::report::{Span, bytes, shorten};
-use monitor_observe::{ClusterSnapshot, NodeView};
+use monitor_observe::{ClusterView, NodeView};
 use serde_json::Value;
 use web::fragments::{CheckRow, CheckpointRow, Fact, FactGroup, Mark, Node, Tone};
 
@@ -73,7 +73,7 @@ fn fact(name: &str, value: impl ToString) -> Fact {
     Fact { name: name.to_owned(), value: value.to_string() }
 }
 
-fn groups(snapshot: &ClusterSnapshot, node: &NodeView, report: &Report) -> Vec<FactGroup> {
+fn groups(snapshot: &ClusterView, node: &NodeView, report: &Report) -> Vec<FactGroup> {
     let mut groups = vec![
         raft(snapshot, report),
         process(snapshot, node, report),
@@ -97,7 +97,7 @@ fn groups(snapshot: &ClusterSnapshot, node: &NodeView, report: &Report) -> Vec<F
     groups
 }
 
-fn raft(snapshot: &ClusterSnapshot, report: &Report) -> FactGroup {
+fn raft(snapshot: &ClusterView, report: &Report) -> FactGroup {
     let status = &report.status;
     // Of a node that is down, it is known how far behind it was.
     let newest = match snapshot.reporting().any(|(node, _)| node.name() == status.node_id) {
@@ -123,7 +123,7 @@ fn raft(snapshot: &ClusterSnapshot, report: &Report) -> FactGroup {
     FactGroup { title: "Raft".into(), facts }
 }
 
-fn process(snapshot: &ClusterSnapshot, node: &NodeView, report: &Report) -> FactGroup {
+fn process(snapshot: &ClusterView, node: &NodeView, report: &Report) -> FactGroup {
     let status = &report.status;
     let reported_at = node.last_report_at.unwrap_or(snapshot.at);
     let skew_seconds = report.now.duration_since(reported_at).as_secs_f64();
@@ -203,7 +203,7 @@ fn detail(key: &str, value: &Value) -> Fact {
 }
 
 /// The newest checkpoints, each against the other nodes that hold one at the same index.
-fn checkpoints(snapshot: &ClusterSnapshot, node: &NodeView, report: &Report) -> Vec<CheckpointRow> {
+fn checkpoints(snapshot: &ClusterView, node: &NodeView, report: &Report) -> Vec<CheckpointRow> {
     let own = report.state_checksum.checkpoints.iter().rev().take(SHOWN_CHECKPOINTS);
     own.map(|checkpoint| {
         let others = snapshot

@@ -1,7 +1,7 @@
 //! PURE. One run: how it stands, and its tests as somebody who waits for them wants them, failures first.
 
 use super::Seen;
-use super::asked::{Asked, NO_LIST};
+use super::asked::{ClusterLookup, NO_LIST};
 use super::format::{LOCAL, grouped, percent_of, query};
 use super::pace::progress;
 use super::runs::{before, paused, row, run_href};
@@ -109,13 +109,13 @@ pub enum Question {
 #[derive(Debug, Clone)]
 pub enum Answer {
     /// To [`Question::Tests`].
-    Tests(Asked<RunTestPage>),
+    Tests(ClusterLookup<RunTestPage>),
     /// To [`Question::Running`].
-    Running(Asked<RunningBatches>),
+    Running(ClusterLookup<RunningBatches>),
     /// To [`Question::Tasks`].
-    Tasks(Asked<TaskPage>),
+    Tasks(ClusterLookup<TaskPage>),
     /// To [`Question::Workers`].
-    Workers(Asked<RunWorkers>),
+    Workers(ClusterLookup<RunWorkers>),
 }
 
 impl ListQuery {

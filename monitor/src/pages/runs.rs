@@ -1,14 +1,14 @@
 //! PURE. Runs: the list of them, and how each stands.
 
 use super::Seen;
-use super::asked::{Asked, NO_LIST};
+use super::asked::{ClusterLookup, NO_LIST};
 use super::format::{LOCAL, grouped, moment, query};
 use super::last_known;
 use super::pace::{about, progress, seconds_left};
 use api::cluster::Slots;
 use api::run::{RunPage, RunRecord, RunState};
 use api::worker::WorkerState;
-use monitor_observe::ClusterSnapshot;
+use monitor_observe::ClusterView;
 use monitor_observe::report::{Span, seconds_between, shorten};
 use web::fragments::{Mark, Tone};
 use web::listings::Choice;
@@ -190,12 +190,12 @@ fn waiting(run: &RunRecord, has_leader: bool) -> u64 {
 }
 
 /// True where waiting tests are given to workers.
-fn goes_on(snapshot: &ClusterSnapshot) -> bool {
+fn goes_on(snapshot: &ClusterView) -> bool {
     snapshot.leader.is_some() && snapshot.work.as_ref().is_none_or(|work| !work.maintenance.enabled)
 }
 
 /// Why no test goes on, and that none is lost; empty where they do.
-pub(super) fn paused(snapshot: &ClusterSnapshot, runs: &[&RunRecord]) -> String {
+pub(super) fn paused(snapshot: &ClusterView, runs: &[&RunRecord]) -> String {
     let open: u64 = runs.iter().map(|run| waiting(run, false)).sum();
     let is_paused = snapshot.leaderless_seconds.is_some_and(|seconds| seconds >= LEADERLESS_SECONDS);
     let work = snapshot.work.as_ref().filter(|work| work.maintenance.enabled && snapshot.leader.is_some());
@@ -214,7 +214,7 @@ pub(super) fn paused(snapshot: &ClusterSnapshot, runs: &[&RunRecord]) -> String 
 }
 
 /// A page of runs.
-pub fn runs_page(seen: &Seen, wanted: &RunQuery, asked: &Asked<RunPage>) -> RunsPage {
+pub fn runs_page(seen: &Seen, wanted: &RunQuery, asked: &ClusterLookup<RunPage>) -> RunsPage {
     let runs: &[RunRecord] = asked.value().map_or(&[], |page| &page.runs);
     let with_state = |state| RunQuery { state, before: None, ..wanted.clone() };
     let choice = |state: Option<RunState>| Choice {

@@ -5,7 +5,7 @@ use super::{Seen, stale};
 use api::cluster::{DISK_PLENTY_BYTES, Report, Resources, Role};
 use monitor_observe::report::Span;
 use monitor_observe::snapshot::{Agreement, DissentIn, Standing, dissents};
-use monitor_observe::{ClusterSnapshot, NodeState, NodeView};
+use monitor_observe::{ClusterView, NodeState, NodeView};
 use web::fragments::{Mark, NodeFigures, NodeRow, Nodes, Share, Tone};
 
 /// Where a share of a disk turns from plain to a warning, and from that to bad, percent.
@@ -65,7 +65,7 @@ fn state(standing: Standing) -> Mark {
     Mark::new(tone, standing.as_str())
 }
 
-fn figures(snapshot: &ClusterSnapshot, node: &NodeView, report: &Report) -> NodeFigures {
+fn figures(snapshot: &ClusterView, node: &NodeView, report: &Report) -> NodeFigures {
     let status = &report.status;
     let behind = snapshot.highest_commit.saturating_sub(status.applied_index);
     // Seconds of an old process would only make the table change all the time.
@@ -92,7 +92,7 @@ fn figures(snapshot: &ClusterSnapshot, node: &NodeView, report: &Report) -> Node
     }
 }
 
-fn role(snapshot: &ClusterSnapshot, node: &NodeView, role: Role) -> Mark {
+fn role(snapshot: &ClusterView, node: &NodeView, role: Role) -> Mark {
     let is_leader = snapshot.leader.as_deref() == Some(node.name());
     let tone = match role {
         Role::Leader if is_leader => Tone::Good,
@@ -115,7 +115,7 @@ fn share(value: f64, has_plenty: bool) -> Share {
 }
 
 /// What a node's checksum is worth against the others', in words and a sign.
-fn agreement(snapshot: &ClusterSnapshot, name: &str) -> Mark {
+fn agreement(snapshot: &ClusterView, name: &str) -> Mark {
     let mine = || snapshot.checksums.iter().filter(|pair| pair.a == name || pair.b == name);
     let unequal = mine().find_map(|pair| match pair.agreement {
         Agreement::StateUnequal { index } => Some((DissentIn::State, index)),
@@ -145,7 +145,7 @@ fn agreement(snapshot: &ClusterSnapshot, name: &str) -> Mark {
 }
 
 /// A node's checksum at the newest index that most nodes remember, so that the column can be compared by eye.
-fn checksum(snapshot: &ClusterSnapshot, report: &Report) -> String {
+fn checksum(snapshot: &ClusterView, report: &Report) -> String {
     fn marks(report: &Report) -> impl Iterator<Item = (u64, &str)> {
         let sums = &report.state_checksum;
         sums.checkpoints

@@ -1,6 +1,6 @@
 //! PURE. Tasks: lists of them, and one task's whole life.
 
-use super::asked::{Asked, NO_LIST, Refused};
+use super::asked::{ClusterLookup, LookupFailure, NO_LIST};
 use super::format::{LOCAL, escape_path, grouped, moment, query, without_middle};
 use super::output::output;
 use super::runs::run_href;
@@ -94,7 +94,7 @@ pub(super) fn state_mark(state: TaskState) -> Mark {
 }
 
 /// A page of tasks.
-pub fn tasks_page(seen: &Seen, wanted: &TaskQuery, asked: &Asked<TaskPage>) -> TasksPage {
+pub fn tasks_page(seen: &Seen, wanted: &TaskQuery, asked: &ClusterLookup<TaskPage>) -> TasksPage {
     let rows: Vec<TaskRow> = asked.value().map(|page| task_rows(seen, page)).unwrap_or_default();
     let next = asked.value().and_then(|page| page.next.clone());
     let other = if wanted.record {
@@ -149,7 +149,7 @@ fn states(seen: &Seen, wanted: &TaskQuery) -> Vec<Choice> {
 }
 
 /// Why a list is empty.
-fn empty(seen: &Seen, wanted: &TaskQuery, asked: &Asked<TaskPage>) -> String {
+fn empty(seen: &Seen, wanted: &TaskQuery, asked: &ClusterLookup<TaskPage>) -> String {
     if asked.value().is_none() {
         return NO_LIST.into();
     }
@@ -243,19 +243,19 @@ fn command_line(config: &CommandConfig) -> String {
 pub fn task_page(
     seen: &Seen,
     id: &str,
-    asked: &Asked<TaskRecord>,
+    asked: &ClusterLookup<TaskRecord>,
     whole: bool,
 ) -> Result<web::pages::TaskPage, String> {
     let record = match &asked.outcome {
         Ok(answered) => &answered.value,
-        Err(Refused::Unknown) => {
+        Err(LookupFailure::Unknown) => {
             return Err(format!(
                 "No coordinator knows a task with the id {}. It never existed, it is spelled differently, or its \
                  record was deleted after its retention.",
                 shorten(id, 120)
             ));
         }
-        Err(Refused::Nobody) => {
+        Err(LookupFailure::Nobody) => {
             return Err(format!("No coordinator answered. {}", asked.missing.join(". ")));
         }
     };

@@ -1,4 +1,4 @@
-use super::asked::{Answered, Asked, Refused};
+use super::asked::{ClusterLookup, LookupAnswer, LookupFailure};
 use super::daemon::{Daemon, Plan, Standing};
 use super::logs::{LogQuery, NodeLines};
 use super::tasks::TaskQuery;
@@ -66,9 +66,9 @@ fn seen_crash() -> Seen {
     seen
 }
 
-pub(super) fn answered<T>(value: T) -> Asked<T> {
-    let answered = Answered { node: "node-2".into(), value };
-    Asked { outcome: Ok(answered), missing: vec![] }
+pub(super) fn answered<T>(value: T) -> ClusterLookup<T> {
+    let answered = LookupAnswer { node: "node-2".into(), value };
+    ClusterLookup { outcome: Ok(answered), missing: vec![] }
 }
 
 fn record(more: serde_json::Value) -> TaskRecord {
@@ -138,16 +138,16 @@ fn a_tasks_life_is_told_from_submission_to_end() {
 
 #[test]
 fn a_task_that_is_not_there_says_why() {
-    let asked = |outcome, missing: &[&str]| Asked::<TaskRecord> {
+    let asked = |outcome, missing: &[&str]| ClusterLookup::<TaskRecord> {
         outcome: Err(outcome),
         missing: missing.iter().map(|m| (*m).to_owned()).collect(),
     };
-    let why = tasks::task_page(&seen(), "t-1", &asked(Refused::Unknown, &[]), false).unwrap_err();
+    let why = tasks::task_page(&seen(), "t-1", &asked(LookupFailure::Unknown, &[]), false).unwrap_err();
     assert!(why.contains("No coordinator knows a task with the id t-1"), "{why}");
-    let silent = asked(Refused::Nobody, &["node-3 did not answer in 2 s"]);
+    let silent = asked(LookupFailure::Nobody, &["node-3 did not answer in 2 s"]);
     let why = tasks::task_page(&seen(), "t-1", &silent, false).unwrap_err();
     assert!(why.contains("node-3 did not answer in 2 s"), "{why}");
-    let list = Asked::<TaskPage> { outcome: Err(Refused::Nobody), missing: silent.missing };
+    let list = ClusterLookup::<TaskPage> { outcome: Err(LookupFailure::Nobody), missing: silent.missing };
     let html = tasks::tasks_page(&seen(), &TaskQuery::default(), &list).render().unwrap();
     assert!(
         html.contains("node-3 did not answer in 2 s")

@@ -1,7 +1,7 @@
 //! PURE. Tests of runs: rows, failures by their error, one test's own page.
 
 use super::Seen;
-use super::asked::Asked;
+use super::asked::ClusterLookup;
 use super::format::{LOCAL, grouped, moment, query, without_middle};
 use super::output::{ending, output};
 use super::runs::run_href;
@@ -192,7 +192,7 @@ pub struct Around {
     /// Its verdicts in the runs before, the newest first.
     pub past: Vec<RunTest>,
     /// What the last runs say of it.
-    pub history: Asked<TestHistoryPage>,
+    pub history: ClusterLookup<TestHistoryPage>,
     /// The failures of its run, where it is one.
     pub failed: Option<RunTestPage>,
     /// The batch that it ran in.

@@ -1,7 +1,7 @@
 //! PURE. The workers.
 
 use super::Seen;
-use super::asked::{Asked, NO_LIST};
+use super::asked::{ClusterLookup, NO_LIST};
 use super::format::{grouped, moment, percent_of, query};
 use api::worker::{WorkerList, WorkerRecord, WorkerState};
 use monitor_observe::report::{Span, shorten};
@@ -31,7 +31,11 @@ fn mark(state: WorkerState, has_leader: bool) -> Mark {
 }
 
 /// The workers, all or those in one state.
-pub fn workers_page(seen: &Seen, state: Option<WorkerState>, asked: &Asked<WorkerList>) -> WorkersPage {
+pub fn workers_page(
+    seen: &Seen,
+    state: Option<WorkerState>,
+    asked: &ClusterLookup<WorkerList>,
+) -> WorkersPage {
     let all: &[WorkerRecord] = asked.value().map_or(&[], |list| &list.workers);
     let fitting: Vec<&WorkerRecord> = all.iter().filter(|w| state.is_none_or(|s| w.state == s)).collect();
     let choice = |wanted: Option<WorkerState>| Choice {

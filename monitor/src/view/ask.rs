@@ -4,7 +4,7 @@
 //! allows. At most [`MAX_QUESTIONS`] are under way at once, however many browsers there are.
 
 use crate::pages::Seen;
-use crate::pages::asked::{Answered, Asked, Refused};
+use crate::pages::asked::{ClusterLookup, LookupAnswer, LookupFailure};
 use api::{ErrorCode, Problem};
 use client::body::{self, BodyError};
 use client::http::Access;
@@ -144,21 +144,29 @@ impl Asker {
 
     /// The same question to one node after another until one answers: the leader first, then those
     /// furthest ahead. Nodes that do not report are not asked.
-    pub async fn ask_any<T: DeserializeOwned>(&self, seen: &Seen, path: &str, most_bytes: usize) -> Asked<T> {
+    pub async fn ask_any<T: DeserializeOwned>(
+        &self,
+        seen: &Seen,
+        path: &str,
+        most_bytes: usize,
+    ) -> ClusterLookup<T> {
         let mut missing = Vec::new();
         let mut unknown = false;
         for node in by_freshness(seen) {
             match self.ask(node, path, most_bytes).await {
                 Ok(value) => {
-                    let answered = Answered { node: node.name().to_owned(), value };
-                    return Asked { outcome: Ok(answered), missing };
+                    let answered = LookupAnswer { node: node.name().to_owned(), value };
+                    return ClusterLookup { outcome: Ok(answered), missing };
                 }
                 Err(error) if error.is_unknown() => unknown = true,
                 Err(error) => missing.push(error.to_string()),
             }
         }
         missing.extend(silent(seen));
-        Asked { outcome: Err(if unknown { Refused::Unknown } else { Refused::Nobody }), missing }
+        ClusterLookup {
+            outcome: Err(if unknown { LookupFailure::Unknown } else { LookupFailure::Nobody }),
+            missing,
+        }
     }
 }
 

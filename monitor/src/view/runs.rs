@@ -3,8 +3,8 @@
 
 use super::{LIST_BYTES, TASK_BYTES, TEXT_CHARS, bad_address, message, not_found, or_answer, page, seen};
 use crate::pages::Seen;
-use crate::pages::asked::{Asked, Refused};
-use crate::pages::found::{self, Found};
+use crate::pages::asked::{ClusterLookup, LookupFailure};
+use crate::pages::found::{self, SearchResults};
 use crate::pages::run::{self, Answer, ListQuery, Question, Tab};
 use crate::pages::runs::{self, RunQuery};
 use crate::pages::verdicts::{self, Around, TestQuery};
@@ -94,16 +94,16 @@ async fn runs_page(State(shared): State<Arc<Shared>>, Query(address): Query<Runs
 }
 
 /// The answer, or the page that says why there is none.
-fn found<T>(shared: &Shared, asked: Asked<T>, what: &str) -> Result<T, Box<Response>> {
+fn found<T>(shared: &Shared, asked: ClusterLookup<T>, what: &str) -> Result<T, Box<Response>> {
     match asked.outcome {
         Ok(answered) => Ok(answered.value),
-        Err(Refused::Unknown) => {
+        Err(LookupFailure::Unknown) => {
             let text = format!(
                 "No coordinator knows {what}. It never existed, or it was deleted to make room for newer runs."
             );
             Err(Box::new(not_found(shared, "No such run", &text)))
         }
-        Err(Refused::Nobody) => {
+        Err(LookupFailure::Nobody) => {
             let text = format!("So {what} can't be shown. {}.", asked.missing.join(". "));
             Err(Box::new(message(shared, StatusCode::SERVICE_UNAVAILABLE, "No coordinator answered", &text)))
         }
@@ -187,7 +187,7 @@ async fn test_page(
 }
 
 /// The page of a run's tests that has this one, if any has.
-async fn page_with(shared: &Shared, seen: &Seen, run: u64, wanted: &TestQuery) -> Asked<RunTestPage> {
+async fn page_with(shared: &Shared, seen: &Seen, run: u64, wanted: &TestQuery) -> ClusterLookup<RunTestPage> {
     const MAX_PAGES: usize = 50;
     let mut asked = shared.asker.ask_any(seen, &wanted.path_in(run), LIST_BYTES).await;
     for _ in 1..MAX_PAGES {
@@ -238,7 +238,7 @@ async fn find_page(State(shared): State<Arc<Shared>>, Query(address): Query<Find
         maybe::<RunRecord>(&shared, &seen, found::path_of_run(&text)),
         maybe::<TaskRecord>(&shared, &seen, found::path_of_task(&text)),
     );
-    let found = found::find_page(&seen, &text, Some(&Found { tests, runs, run, task }));
+    let found = found::find_page(&seen, &text, Some(&SearchResults { tests, runs, run, task }));
     match found::only_hit(&found) {
         Some(href) => Redirect::to(href).into_response(),
         None => page(StatusCode::OK, &found),

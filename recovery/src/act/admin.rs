@@ -9,7 +9,7 @@ use api::admin::AdminCall;
 use api::service::{Contain, StrayCall};
 use api::{ErrorCode, Problem};
 use client::http::{Access, scheme};
-use monitor_observe::ClusterSnapshot;
+use monitor_observe::ClusterView;
 use program::error_chain;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -55,7 +55,7 @@ impl AdminCalls {
         &self,
         step: &Step,
         by: &Authority,
-        cluster: &ClusterSnapshot,
+        cluster: &ClusterView,
     ) -> Result<String, RecoveryError> {
         let failed = |why: &str| RecoveryError::StepFailed { step: step.to_string(), why: why.to_owned() };
         let path = path(step.action).ok_or_else(|| failed("a node has no call for that"))?;
@@ -172,7 +172,7 @@ fn call(step: &Step, by: &Authority) -> AdminCall {
     }
 }
 
-fn stray_call(step: &Step, by: &Authority, cluster: &ClusterSnapshot) -> Option<StrayCall> {
+fn stray_call(step: &Step, by: &Authority, cluster: &ClusterView) -> Option<StrayCall> {
     let home = cluster.reporting().filter(|(_, report)| report.status.cluster_id == by.cluster_id);
     Some(StrayCall {
         cluster_id: cluster.report_of(&step.node)?.status.cluster_id.clone()?,

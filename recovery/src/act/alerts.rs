@@ -7,7 +7,7 @@
 //! address of a webhook is often a secret: of an address only the host is shown and logged.
 
 use crate::act::alert_changes::{Alert, AlertChanges, Links};
-use crate::config::Loaded;
+use crate::config::LoadedConfig;
 use crate::error::RecoveryError;
 use crate::observe::Clock;
 use crate::status::Shared;
@@ -34,7 +34,7 @@ const MAX_FAILURES: u32 = 300;
 const REPEAT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Way {
+enum AlertChannel {
     Webhook,
     Alertmanager { labels: BTreeMap<String, String> },
 }
@@ -42,7 +42,7 @@ enum Way {
 struct Receiver {
     /// For people: the way and the host.
     name: String,
-    way: Way,
+    way: AlertChannel,
     links: Links,
     url: reqwest::Url,
     http: reqwest::Client,
@@ -55,7 +55,7 @@ struct Receiver {
 
 /// Starts a task for each receiver that the config names.
 pub fn start(
-    loaded: &Loaded,
+    loaded: &LoadedConfig,
     shared: &Arc<Shared>,
     clock: Clock,
     end: &CancellationToken,
@@ -66,10 +66,11 @@ pub fn start(
     let access = Access::load(config.token_file.as_deref(), None, None).map_err(|e| setup(e.to_string()))?;
     let mut receivers = Vec::new();
     if let Some(url) = config.webhook().map_err(setup)? {
-        receivers.push(Receiver::new(Way::Webhook, config.links(), url, access, &folder).map_err(setup)?);
+        receivers
+            .push(Receiver::new(AlertChannel::Webhook, config.links(), url, access, &folder).map_err(setup)?);
     }
     for url in config.alertmanagers().map_err(setup)? {
-        let way = Way::Alertmanager { labels: config.labels.clone() };
+        let way = AlertChannel::Alertmanager { labels: config.labels.clone() };
         let receiver = Receiver::new(way, config.links(), url, Access::default(), &folder);
         receivers.push(receiver.map_err(setup)?);
     }
@@ -84,7 +85,7 @@ pub fn start(
 
 impl Receiver {
     fn new(
-        way: Way,
+        way: AlertChannel,
         links: Links,
         url: reqwest::Url,
         access: Access,
@@ -94,7 +95,7 @@ impl Receiver {
         let http = http.redirect(reqwest::redirect::Policy::none()).timeout(ANSWER_LIMIT).build();
         let host = url.host_str().unwrap_or_default();
         let host = url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
-        let kind = if way == Way::Webhook { "webhook" } else { "alertmanager" };
+        let kind = if way == AlertChannel::Webhook { "webhook" } else { "alertmanager" };
         let file = folder.join(format!("{kind}-{}.json", host.replace(['/', ':', '[', ']'], "_")));
         let told = std::fs::read(&file).ok().and_then(|text| serde_json::from_slice(&text).ok());
         Ok(Receiver {
@@ -136,7 +137,7 @@ impl Receiver {
         // Before its first round the daemon does not know what is open.
         let Some(open) = open else { return Duration::ZERO };
         let news = AlertChanges::between(&open, &mut self.told, clock.now_ms());
-        let is_alertmanager = self.way != Way::Webhook;
+        let is_alertmanager = self.way != AlertChannel::Webhook;
         let repeats = is_alertmanager
             && !self.told.is_empty()
             && self.last_sent.is_none_or(|at| at.elapsed() >= REPEAT);
@@ -144,8 +145,8 @@ impl Receiver {
             return Duration::ZERO;
         }
         let body = match &self.way {
-            Way::Webhook => news.webhook(&self.links, |id| shared.how_it_ended(id)),
-            Way::Alertmanager { labels } => {
+            AlertChannel::Webhook => news.webhook(&self.links, |id| shared.how_it_ended(id)),
+            AlertChannel::Alertmanager { labels } => {
                 let still_open = |alert: &&Alert| !news.ended.contains(alert);
                 let still_open: Vec<Alert> = self.told.values().filter(still_open).cloned().collect();
                 // Alertmanager goes by the time of day.

@@ -6,7 +6,7 @@ use super::backup::Backups;
 use crate::config::Config;
 use crate::decide::step::{Action, Restart, Step};
 use crate::error::RecoveryError;
-use monitor_observe::ClusterSnapshot;
+use monitor_observe::ClusterView;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -48,7 +48,7 @@ impl Executor {
         step: &Step,
         by: &Authority,
         sources: &[String],
-        cluster: &ClusterSnapshot,
+        cluster: &ClusterView,
     ) -> Result<String, RecoveryError> {
         let node = &step.node;
         match step.action {

@@ -53,7 +53,7 @@ const FORCE_SYNC: &str = "--force-sync";
 
 /// How a process was started.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Learned {
+pub struct LaunchRecord {
     /// Program and arguments.
     pub command: Vec<String>,
     /// Working directory.
@@ -68,10 +68,10 @@ pub struct Learned {
     pub file_system: Option<FileSystem>,
 }
 
-impl Learned {
+impl LaunchRecord {
     /// What is known of a process that can't be started from here, for this reason.
-    pub fn elsewhere(why: String) -> Learned {
-        Learned { place: Place::Elsewhere(why), ..Learned::default() }
+    pub fn elsewhere(why: String) -> LaunchRecord {
+        LaunchRecord { place: Place::Elsewhere(why), ..LaunchRecord::default() }
     }
 }
 
@@ -97,7 +97,7 @@ pub enum Place {
 }
 
 /// Learns from the process `pid`, if it holds the lock of `data_dir`. `can_start` says whether a unit can start it again.
-pub fn learn(pid: i32, data_dir: &Path, can_start: impl Fn(&str) -> bool) -> Result<Learned, String> {
+pub fn learn(pid: i32, data_dir: &Path, can_start: impl Fn(&str) -> bool) -> Result<LaunchRecord, String> {
     let failed = |e: procfs::ProcError| format!("its process (pid {pid}) can't be looked at: {e}");
     let process = Process::new(pid).map_err(failed)?;
     let lock = data_dir.join("LOCK");
@@ -120,7 +120,7 @@ pub fn learn(pid: i32, data_dir: &Path, can_start: impl Fn(&str) -> bool) -> Res
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     let env = env.filter(|(name, _)| !OF_ONE_START.contains(&name.as_str())).collect();
     let (owner, file_system) = (Some((owner.uid(), owner.gid())), file_system(data_dir).ok());
-    Ok(Learned { command, cwd, env, place, owner, file_system })
+    Ok(LaunchRecord { command, cwd, env, place, owner, file_system })
 }
 
 /// Why the variables of this process are not for the owner of its data, if they are not.
@@ -204,7 +204,7 @@ fn file(recovery_dir: &Path, node: &str) -> PathBuf {
 }
 
 /// Remembers it, for its own user alone.
-pub fn remember(recovery_dir: &Path, node: &str, learned: &Learned) -> std::io::Result<()> {
+pub fn remember(recovery_dir: &Path, node: &str, learned: &LaunchRecord) -> std::io::Result<()> {
     let path = file(recovery_dir, node);
     let draft = path.with_extension("new");
     program::private::folder(path.parent().unwrap_or(recovery_dir))?;
@@ -216,7 +216,7 @@ pub fn remember(recovery_dir: &Path, node: &str, learned: &Learned) -> std::io::
 }
 
 /// What an earlier daemon learned.
-pub fn recall(recovery_dir: &Path, node: &str) -> Option<Learned> {
+pub fn recall(recovery_dir: &Path, node: &str) -> Option<LaunchRecord> {
     serde_json::from_slice(&std::fs::read(file(recovery_dir, node)).ok()?).ok()
 }
 
@@ -274,7 +274,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let env = BTreeMap::from([("HOLDFAST_TOKEN".to_owned(), "secret".to_owned())]);
         let place = Place::Unit("n1.service".into());
-        let learned = Learned { command: vec!["c".into()], env, place, ..Learned::default() };
+        let learned = LaunchRecord { command: vec!["c".into()], env, place, ..LaunchRecord::default() };
         remember(folder.path(), "n1", &learned).unwrap();
         remember(folder.path(), "n1", &learned).unwrap();
         assert!(recall(folder.path(), "n1") == Some(learned));

@@ -75,7 +75,7 @@ impl Lease {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Held {
+struct LockGrant {
     epoch: u64,
     until_ms: u64,
 }
@@ -83,7 +83,7 @@ struct Held {
 /// PURE. The grant, and what became of the last requests. Times are milliseconds of one steady clock.
 #[derive(Debug, Default)]
 pub struct Requests {
-    grant: Option<Held>,
+    grant: Option<LockGrant>,
     taken: bool,
     failures: u32,
 }
@@ -91,7 +91,7 @@ pub struct Requests {
 impl Requests {
     /// The cluster granted what was asked for at `asked_ms`: the grant can't be older than that.
     pub fn granted(&mut self, epoch: u64, asked_ms: u64) {
-        let grant = Some(Held { epoch, until_ms: asked_ms + TTL.as_millis() as u64 });
+        let grant = Some(LockGrant { epoch, until_ms: asked_ms + TTL.as_millis() as u64 });
         *self = Requests { grant, ..Requests::default() };
     }
 

@@ -26,7 +26,7 @@ use crate::observe::observation::ProcessState;
 use engine::Engine;
 use jiff::Timestamp;
 use parking_lot::{Mutex, RwLock};
-use process::{ProcessActuator, Started};
+use process::{ProcessActuator, StartOutcome};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -146,7 +146,7 @@ impl Actuators {
     }
 
     /// Starts the node's process, if it is dead at this very moment.
-    pub async fn start(&self, node: &str) -> Result<Started, RecoveryError> {
+    pub async fn start(&self, node: &str) -> Result<StartOutcome, RecoveryError> {
         if let Some(engine) = self.engines.get(node) {
             return engine.start(node).await;
         }
@@ -154,7 +154,7 @@ impl Actuators {
     }
 
     /// Ends the node's process, which is stuck, and starts it again.
-    pub async fn restart(&self, node: &str) -> Result<Started, RecoveryError> {
+    pub async fn restart(&self, node: &str) -> Result<StartOutcome, RecoveryError> {
         if let Some(engine) = self.engines.get(node) {
             return engine.restart(node).await;
         }
@@ -162,7 +162,7 @@ impl Actuators {
     }
 
     /// Restarts a hung node whose vote the others need, unless it would not vote again.
-    pub async fn restart_needed_voter(&self, node: &str) -> Result<Started, RecoveryError> {
+    pub async fn restart_needed_voter(&self, node: &str) -> Result<StartOutcome, RecoveryError> {
         let hazard = match (self.of(node), self.probe(node, None).await) {
             (Some(actuator), ProcessState::Paused { pid } | ProcessState::Running { pid: Some(pid) }) => {
                 needed_voter::hazard(pid, &actuator.spec().data_dir).await
@@ -178,8 +178,8 @@ impl Actuators {
     async fn have(
         &self,
         node: &str,
-        work: impl FnOnce(&ProcessActuator) -> Result<Started, RecoveryError> + Send + 'static,
-    ) -> Result<Started, RecoveryError> {
+        work: impl FnOnce(&ProcessActuator) -> Result<StartOutcome, RecoveryError> + Send + 'static,
+    ) -> Result<StartOutcome, RecoveryError> {
         let not_started = |why: String| RecoveryError::NotStarted { node: node.to_owned(), why };
         let actuator = self.of(node).ok_or_else(|| not_started("it has no actuator".into()))?;
         tokio::task::spawn_blocking(move || work(&actuator)).await.map_err(|e| not_started(e.to_string()))?

@@ -25,7 +25,7 @@
 //! group of its own, and one thread waits for its end, so that no zombie stays.
 
 use super::launch::{self, last_words};
-use super::learn::{self, Learned, Place, file_system};
+use super::learn::{self, LaunchRecord, Place, file_system};
 use super::service::{OwnUnit, Systemd};
 use super::{processes, stop};
 use crate::config::{ProcessSpec, is_this_host};
@@ -61,14 +61,14 @@ const MAX_OLD_LOGS: u32 = 3;
 
 /// What a start brought.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Started {
+pub struct StartOutcome {
     /// The pid of the new process; none where whoever starts it does not say.
     pub pid: Option<u32>,
     /// How long it took to lock its data directory, or an engine to take the order.
     pub took_ms: u64,
 }
 
-impl std::fmt::Display for Started {
+impl std::fmt::Display for StartOutcome {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.pid {
             Some(pid) => write!(f, "started as pid {pid} within {} ms", self.took_ms),
@@ -132,10 +132,10 @@ impl ProcessActuator {
     }
 
     /// Learns how the process that runs was started; none where none runs.
-    pub fn learn(&self) -> Option<Learned> {
+    pub fn learn(&self) -> Option<LaunchRecord> {
         let Lock::Held(pid) = self.lock() else { return None };
         let Some(pid) = pid else {
-            return Some(Learned::elsewhere(
+            return Some(LaunchRecord::elsewhere(
                 "its process can't be seen from here: it runs in a container, or belongs to another user"
                     .into(),
             ));
@@ -152,13 +152,13 @@ impl ProcessActuator {
             Ok(learned) => Some(learned),
             // Who ended meanwhile could not be looked at.
             Err(_) if !processes::pid_is_alive(pid) => None,
-            Err(why) => Some(Learned::elsewhere(why)),
+            Err(why) => Some(LaunchRecord::elsewhere(why)),
         }
     }
 
     /// The actuator that starts the node as it was started before; none where that changes nothing. What the
     /// config says is not changed, but where something else runs the node, it is not started beside that.
-    pub fn following(&self, learned: &Learned) -> Option<ProcessActuator> {
+    pub fn following(&self, learned: &LaunchRecord) -> Option<ProcessActuator> {
         let mut spec = self.spec.clone();
         (spec.unit, spec.elsewhere) = match &learned.place {
             Place::Nobody => (None, None),
@@ -312,7 +312,7 @@ impl ProcessActuator {
     }
 
     /// Starts the process. Everything is looked at again under a lock that only one starter holds.
-    pub fn start(&self) -> Result<Started, RecoveryError> {
+    pub fn start(&self) -> Result<StartOutcome, RecoveryError> {
         let guard = self.take_start_lock()?;
         match self.probe_with(None) {
             ProcessState::Dead { .. } | ProcessState::Emptied { .. } => {}
@@ -339,7 +339,7 @@ impl ProcessActuator {
     }
 
     /// Ends a process that is stuck, and starts it again.
-    pub fn restart(&self) -> Result<Started, RecoveryError> {
+    pub fn restart(&self) -> Result<StartOutcome, RecoveryError> {
         let guard = self.take_start_lock()?;
         let failed = |why| self.restart_failed(why);
         if let ProcessState::Stopped { .. } = self.probe_with(None) {
@@ -375,7 +375,7 @@ impl ProcessActuator {
         RecoveryError::StepFailed { step: format!("restart the process of {}", self.spec.node), why }
     }
 
-    fn spawn_and_wait(&self) -> Result<Started, RecoveryError> {
+    fn spawn_and_wait(&self) -> Result<StartOutcome, RecoveryError> {
         if let Some(why) = &self.spec.elsewhere {
             return Err(self.not_started(format!("it can't be started from here: {why}")));
         }
@@ -443,7 +443,7 @@ impl ProcessActuator {
         begun: Instant,
         is_new: impl Fn(i32) -> bool,
         end: impl Fn() -> Option<String>,
-    ) -> Result<Started, RecoveryError> {
+    ) -> Result<StartOutcome, RecoveryError> {
         loop {
             let end = end();
             // Where another daemon was faster, what this one started has ended again, and the node runs.
@@ -451,7 +451,7 @@ impl ProcessActuator {
                 && is_new(pid)
             {
                 let pid = u32::try_from(pid).unwrap_or_default();
-                return Ok(Started { pid: Some(pid), took_ms: begun.elapsed().as_millis() as u64 });
+                return Ok(StartOutcome { pid: Some(pid), took_ms: begun.elapsed().as_millis() as u64 });
             }
             if let Some(end) = end {
                 return Err(self.start_failed(end));
@@ -485,7 +485,7 @@ impl ProcessActuator {
         env: &BTreeMap<String, String>,
         owner: Option<(u32, u32)>,
         before: Option<i32>,
-    ) -> Result<Started, RecoveryError> {
+    ) -> Result<StartOutcome, RecoveryError> {
         let begun = Instant::now();
         let folder = self.recovery_dir.join("starts");
         program::private::folder(&folder).map_err(|e| RecoveryError::file("can't create", &folder, e))?;

@@ -19,7 +19,7 @@ const MAX_CONFIG_BYTES: u64 = 1024 * 1024;
 
 /// A live process of the node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Found {
+pub struct NodeProcess {
     /// Its pid.
     pub pid: i32,
     /// What shows that it is the node's.
@@ -27,7 +27,7 @@ pub struct Found {
 }
 
 /// The first live process that belongs to the node, if there is one.
-pub fn find(spec: &ProcessSpec) -> Result<Option<Found>, String> {
+pub fn find(spec: &ProcessSpec) -> Result<Option<NodeProcess>, String> {
     let own = std::process::id() as i32;
     let data_dir = normal(&spec.data_dir);
     let config = spec.config.as_deref().map(normal);
@@ -43,7 +43,7 @@ pub fn find(spec: &ProcessSpec) -> Result<Option<Found>, String> {
             continue;
         }
         if let Some(why) = belongs(&process, &command, spec, &data_dir, config.as_deref(), &mut folders) {
-            return Ok(Some(Found { pid: process.pid, why }));
+            return Ok(Some(NodeProcess { pid: process.pid, why }));
         }
     }
     Ok(None)

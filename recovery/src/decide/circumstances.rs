@@ -2,7 +2,7 @@
 
 use super::disputed_nodes::DisputedNodes;
 use super::plan::Plan;
-use super::policy::{Circumstances, Gate, QuorumView, Verdict, judge};
+use super::policy::{Circumstances, Gate, PolicyDecision, QuorumView, judge};
 use super::repairs::{Repair, is_exclusive};
 use super::step::{Action, Restart, Step};
 use super::{Round, TrackedIncident, Tracker};
@@ -75,9 +75,9 @@ impl Tracker {
         plan: &Plan,
         tracked: &TrackedIncident,
         incidents: &[Incident],
-    ) -> Verdict {
+    ) -> PolicyDecision {
         if let Some(why) = plan.step().and_then(|step| self.hazard(round, step)) {
-            return Verdict::Deny { gate: Gate::Evidence, why };
+            return PolicyDecision::Deny { gate: Gate::Evidence, why };
         }
         let voters = round.look.voters();
         let healthy = self.sound_nodes(round, incidents, plan.patient());

@@ -25,7 +25,7 @@ use crate::audit::incident_history::{IncidentHistory, OpenIncident, START_WINDOW
 use crate::audit::record::{DAEMON, Outcome, Phase, Record};
 use crate::decide::disputed_nodes::DisputedNodes;
 use crate::decide::plan::{Next, Plan, PlanInput, plan};
-use crate::decide::policy::{Gate, Policy, Verdict};
+use crate::decide::policy::{Gate, Policy, PolicyDecision};
 use crate::decide::repairs::Repair;
 use crate::decide::step::{Action, Step};
 use crate::observe::cluster_identity::{self, Comparison};
@@ -83,7 +83,7 @@ impl Round<'_> {
 /// How soon the next look should follow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Pace {
+pub enum CheckUrgency {
     /// Nothing is going on.
     Calm,
     /// Something is wrong, or suspected.
@@ -155,7 +155,7 @@ pub struct Decision {
     /// Every fault, with its plan.
     pub plans: Vec<PlanView>,
     /// How soon the next look should follow.
-    pub pace: Pace,
+    pub pace: CheckUrgency,
     /// Some fault was not seen often or long enough yet to be told from a passing one.
     pub unsettled: bool,
     /// No node answers, and the daemon can't say why.
@@ -251,7 +251,7 @@ impl Tracker {
             records: std::mem::take(&mut self.unwritten),
             start: Vec::new(),
             plans: Vec::new(),
-            pace: Pace::Calm,
+            pace: CheckUrgency::Calm,
             unsettled: false,
             blind,
         };
@@ -300,9 +300,9 @@ impl Tracker {
         self.forget(round, &seen, &mut decision);
         self.renew_budgets(round, &mut decision);
         if self.is_repairing() || !self.unfinished.is_empty() {
-            decision.pace = Pace::Verifying;
+            decision.pace = CheckUrgency::Verifying;
         } else if !self.faults.is_empty() {
-            decision.pace = decision.pace.max(Pace::Watching);
+            decision.pace = decision.pace.max(CheckUrgency::Watching);
         }
         decision
     }
@@ -390,9 +390,10 @@ impl Tracker {
         let input = self.plan_input(round, incident, incidents, &tracked);
         let plan = plan(&tracked.id, incident, input, round.generation);
         let verdict = match &plan.next {
-            Next::Operator(why) if matches!(incident.proof, Proof::Stopped { .. }) => {
-                Verdict::Deny { gate: gate_of_stop(round, incident, tracked.first_ms), why: why.clone() }
-            }
+            Next::Operator(why) if matches!(incident.proof, Proof::Stopped { .. }) => PolicyDecision::Deny {
+                gate: gate_of_stop(round, incident, tracked.first_ms),
+                why: why.clone(),
+            },
             _ => self.ask_policy(round, &plan, &tracked, incidents),
         };
         let confirmed = !matches!(plan.next, Next::Wait(_)) && tracked.rounds >= rule.confirmations_rounds;
@@ -402,7 +403,7 @@ impl Tracker {
             decision.records.push(cause_record(round, &plan, Phase::Seen, detail));
         }
         match (verdict, plan.step()) {
-            (Verdict::Allow, Some(step)) => {
+            (PolicyDecision::Allow, Some(step)) => {
                 let mut intent = cause_record(round, &plan, Phase::Intent, step.to_string());
                 intent.step = Some(step.clone());
                 decision.records.push(cause_record(round, &plan, Phase::Planned, step.to_string()));
@@ -411,8 +412,8 @@ impl Tracker {
                 self.begin(round, &plan, step, tracked.first_ms);
                 decision.start.push(plan);
             }
-            (Verdict::Allow, None) => {}
-            (Verdict::Deny { gate, why }, _) => {
+            (PolicyDecision::Allow, None) => {}
+            (PolicyDecision::Deny { gate, why }, _) => {
                 let (why, escalates) = self.escalation(round, &plan, gate, why, age_ms);
                 let record = denial(round, &plan, gate, why.clone(), rule.escalate && escalates);
                 let is_contained = gate == Gate::Contained && self.outage_since_ms.is_none();
@@ -431,7 +432,7 @@ impl Tracker {
                         || asks
                         || !input.taken.is_empty()
                     {
-                        decision.pace = decision.pace.max(Pace::Confirming);
+                        decision.pace = decision.pace.max(CheckUrgency::Confirming);
                     }
                     return;
                 }

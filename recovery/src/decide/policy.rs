@@ -172,7 +172,7 @@ impl Gate {
 
 /// The verdict.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Verdict {
+pub enum PolicyDecision {
     /// Go on.
     Allow,
     /// Not now.
@@ -261,9 +261,9 @@ pub fn backoff_ms(cooldown_ms: u64, failures: u32) -> u64 {
 }
 
 /// Asks every gate in order.
-pub fn judge(plan: &Plan, policy: &Policy, now: &Circumstances<'_>) -> Verdict {
+pub fn judge(plan: &Plan, policy: &Policy, now: &Circumstances<'_>) -> PolicyDecision {
     let rule = policy.rule(plan.incident.kind);
-    let deny = |gate, why: String| Verdict::Deny { gate, why };
+    let deny = |gate, why: String| PolicyDecision::Deny { gate, why };
     if let Some(why) = now.brake {
         return deny(Gate::Brake, format!("automatic repair is paused: {why}"));
     }
@@ -309,7 +309,7 @@ pub fn judge(plan: &Plan, policy: &Policy, now: &Circumstances<'_>) -> Verdict {
     if now.dry_run {
         return deny(Gate::DryRun, "only looking: --dry-run".into());
     }
-    Verdict::Allow
+    PolicyDecision::Allow
 }
 
 /// What else goes on in the cluster. The start of a dead process is what maintenance, an acknowledgement
@@ -338,7 +338,7 @@ fn circumstances(step: &Step, now: &Circumstances<'_>) -> Option<(Gate, String)>
 }
 
 /// Cooldown and budget.
-fn attempts(step: &Step, policy: &Policy, rule: &Rule, now: &Circumstances<'_>) -> Option<Verdict> {
+fn attempts(step: &Step, policy: &Policy, rule: &Rule, now: &Circumstances<'_>) -> Option<PolicyDecision> {
     // These two follow when the attempts are spent.
     if matches!(step.action, Action::ReplaceMember | Action::Release) {
         return None;
@@ -356,11 +356,14 @@ fn attempts(step: &Step, policy: &Policy, rule: &Rule, now: &Circumstances<'_>) 
     };
     // A spent budget outweighs a cooldown: waiting would not help.
     if let Some(why) = budget {
-        return Some(Verdict::Deny { gate: Gate::Budget, why: format!("{why}; the daemon has given up") });
+        return Some(PolicyDecision::Deny {
+            gate: Gate::Budget,
+            why: format!("{why}; the daemon has given up"),
+        });
     }
     let wait_ms = backoff_ms(rule.cooldown_ms, history.unrepaired_failures);
     match history.last_failed_ms {
-        Some(at) if !now.goes_on && now.now_ms < at.saturating_add(wait_ms) => Some(Verdict::Deny {
+        Some(at) if !now.goes_on && now.now_ms < at.saturating_add(wait_ms) => Some(PolicyDecision::Deny {
             gate: Gate::Cooldown,
             why: format!(
                 "attempt {} failed; the next one follows after {} s",

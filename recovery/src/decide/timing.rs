@@ -1,6 +1,6 @@
 //! PURE. How often the daemon looks, and how old a look may be when it acts on it.
 
-use crate::decide::Pace;
+use crate::decide::CheckUrgency;
 use std::time::Duration;
 
 /// The longest a node may take to answer.
@@ -21,12 +21,12 @@ pub struct Timing {
 
 impl Timing {
     /// The pause before the next look.
-    pub fn pause(self, pace: Pace) -> Duration {
+    pub fn pause(self, pace: CheckUrgency) -> Duration {
         let pause = match pace {
-            Pace::Calm => self.interval,
-            Pace::Watching => self.interval.min(WATCH_PAUSE),
-            Pace::Confirming => self.pause(Pace::Watching) / 2,
-            Pace::Verifying => VERIFY_PAUSE.min(self.interval),
+            CheckUrgency::Calm => self.interval,
+            CheckUrgency::Watching => self.interval.min(WATCH_PAUSE),
+            CheckUrgency::Confirming => self.pause(CheckUrgency::Watching) / 2,
+            CheckUrgency::Verifying => VERIFY_PAUSE.min(self.interval),
         };
         pause.max(MIN_PAUSE)
     }
@@ -34,16 +34,16 @@ impl Timing {
     /// From one look to the next it takes a pause, and as long as a silent node is waited for. Evidence may
     /// be twice as old.
     pub fn max_evidence_age_ms(self) -> u64 {
-        ((self.pause(Pace::Watching) + MAX_ANSWER) * 2).as_millis() as u64
+        ((self.pause(CheckUrgency::Watching) + MAX_ANSWER) * 2).as_millis() as u64
     }
 
     /// Looks closer together than this count as one round.
     pub fn round_gap_ms(self) -> u64 {
-        (self.pause(Pace::Watching) * 4 / 5).as_millis() as u64
+        (self.pause(CheckUrgency::Watching) * 4 / 5).as_millis() as u64
     }
 
     /// The same for a death that the host proves.
     pub fn proven_gap_ms(self) -> u64 {
-        (self.pause(Pace::Confirming) * 4 / 5).as_millis() as u64
+        (self.pause(CheckUrgency::Confirming) * 4 / 5).as_millis() as u64
     }
 }

@@ -4,7 +4,7 @@
 
 use jiff::Timestamp;
 use monitor_observe::detectors::{Limits, Window, detect_all};
-use monitor_observe::{ClusterSnapshot, FaultKind, Finding, Memory, NodeReport, Severity};
+use monitor_observe::{ClusterView, FaultKind, Finding, Memory, NodeReport, Severity};
 use std::collections::BTreeMap;
 
 /// How far back the detectors see, seconds.
@@ -40,9 +40,9 @@ impl Detection {
     }
 
     /// Takes in one round: the cluster as it shows, and what is wrong in it.
-    pub fn see(&mut self, answers: &[NodeReport], at: Timestamp) -> (ClusterSnapshot, Vec<Finding>) {
+    pub fn see(&mut self, answers: &[NodeReport], at: Timestamp) -> (ClusterView, Vec<Finding>) {
         self.round += 1;
-        let snapshot = ClusterSnapshot::join(answers, &self.memory, self.round, at);
+        let snapshot = ClusterView::join(answers, &self.memory, self.round, at);
         let mut findings = detect_all(&snapshot, &self.window, &self.limits);
         findings.retain(|finding| finding.severity > Severity::Info && !is_left_to_monitor(finding.kind));
         for finding in &mut findings {

@@ -2,7 +2,7 @@
 
 use api::cluster::{Report, Role};
 use monitor_observe::ScrapeFailure;
-use monitor_observe::{ClusterSnapshot, FaultKind, Finding};
+use monitor_observe::{ClusterView, FaultKind, Finding};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -114,7 +114,7 @@ pub struct Observation {
     /// What the detectors named.
     pub findings: Vec<Finding>,
     /// The cluster as the detectors saw it.
-    pub cluster: Arc<ClusterSnapshot>,
+    pub cluster: Arc<ClusterView>,
     /// What an additional witness (the monitor) says.
     pub witness: Vec<String>,
 }

@@ -6,10 +6,10 @@ use axum::routing::post;
 use parking_lot::Mutex;
 use recovery::act::alert_changes::Alert;
 use recovery::act::alerts;
-use recovery::config::Loaded;
+use recovery::config::LoadedConfig;
 use recovery::metrics::Metrics;
 use recovery::observe::Clock;
-use recovery::status::{Published, Shared};
+use recovery::status::{PublishedStatus, Shared};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -58,7 +58,7 @@ impl Inbox {
 }
 
 fn shared(alerts: Vec<Alert>) -> Arc<Shared> {
-    let published = Published { alerts: Some(alerts), ..Published::default() };
+    let published = PublishedStatus { alerts: Some(alerts), ..PublishedStatus::default() };
     Arc::new(Shared::new(published, Metrics::new().unwrap()))
 }
 
@@ -77,12 +77,12 @@ fn needs_an_operator(id: &str) -> Alert {
     }
 }
 
-fn loaded(folder: &Path, alerts: &Value) -> Loaded {
+fn loaded(folder: &Path, alerts: &Value) -> LoadedConfig {
     let node = json!({"id": "n1", "host": "192.0.2.1", "data_dir": "/nowhere"});
     let config = json!({"nodes": [node], "recovery_dir": folder, "alerts": alerts});
     let file = folder.join("recovery_config.json");
     std::fs::write(&file, config.to_string()).unwrap();
-    Loaded::read(&file).unwrap()
+    LoadedConfig::read(&file).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -2,7 +2,7 @@
 
 use crate::fake::Fakes;
 use recovery::audit::Audit;
-use recovery::config::Loaded;
+use recovery::config::LoadedConfig;
 use recovery::driver::{Driver, Options};
 use recovery::http::Api;
 use recovery::observe::Clock;
@@ -38,7 +38,7 @@ impl Running {
         listen: Option<&str>,
     ) -> Running {
         let config_path = fakes.config(60.0, &[]);
-        let loaded = Loaded::read(&config_path).unwrap();
+        let loaded = LoadedConfig::read(&config_path).unwrap();
         let clock = Clock::start();
         let audit = Audit::open(&loaded.config.recovery_dir, clock.now()).unwrap();
         let options = Options { config_path, interval, dry_run: false };

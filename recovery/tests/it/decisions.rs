@@ -7,7 +7,7 @@ use monitor_observe::{FaultKind, ScrapeFailure};
 use proptest::prelude::*;
 use recovery::act::lease::Lease;
 use recovery::audit::record::{Outcome, Phase, Record};
-use recovery::decide::Pace;
+use recovery::decide::CheckUrgency;
 use recovery::decide::policy::Gate;
 use recovery::observe::observation::{NodeView, ProcessState};
 use std::collections::BTreeMap;
@@ -106,7 +106,7 @@ fn a_crash_is_confirmed_repaired_and_verified() {
     assert_eq!(daemon.phases(), [Phase::Seen, Phase::Planned, Phase::Intent]);
     let decision =
         daemon.sees(&look(2_200, [well("n1"), refusing(ProcessState::Running { pid: None }), well("n3")]));
-    assert_eq!((decision.pace, decision.start.len()), (Pace::Verifying, 0));
+    assert_eq!((decision.pace, decision.start.len()), (CheckUrgency::Verifying, 0));
     let decision = daemon.sees(&look(3_000, all_well()));
     assert_eq!(daemon.last().outcome, Some(Outcome::Repaired));
     assert_eq!(daemon.last().took_ms, Some(2_000));

@@ -9,8 +9,8 @@ use recovery::act::lease::Lease;
 use recovery::audit::incident_history::AttemptHistory;
 use recovery::decide::plan::{Next, Plan, PlanInput, Risk, plan};
 use recovery::decide::policy::{
-    Circumstances, Gate, MAX_STARTS_IN_WINDOW, Policy, QuorumView, Rule, Verdict, backoff_ms, check_quorum,
-    judge,
+    Circumstances, Gate, MAX_STARTS_IN_WINDOW, Policy, PolicyDecision, QuorumView, Rule, backoff_ms,
+    check_quorum, judge,
 };
 use recovery::decide::verify::{self, Judgement};
 use recovery::observe::incidents::{Incident, Proof};
@@ -59,8 +59,8 @@ fn gate_of(change: impl FnOnce(&mut Circumstances<'_>)) -> Option<Gate> {
     let mut circumstances = calm(&history, &voters, &voters);
     change(&mut circumstances);
     match judge(&crash_plan(), &restarting_policy(), &circumstances) {
-        Verdict::Allow => None,
-        Verdict::Deny { gate, .. } => Some(gate),
+        PolicyDecision::Allow => None,
+        PolicyDecision::Deny { gate, .. } => Some(gate),
     }
 }
 
@@ -95,7 +95,7 @@ fn a_policy_that_observes_denies_everything() {
     let history = AttemptHistory::default();
     let policy = Policy::observe_only(Rule::default(), 5);
     let verdict = judge(&crash_plan(), &policy, &calm(&history, &voters, &voters));
-    assert!(matches!(verdict, Verdict::Deny { gate: Gate::Policy, .. }), "{verdict:?}");
+    assert!(matches!(verdict, PolicyDecision::Deny { gate: Gate::Policy, .. }), "{verdict:?}");
 }
 
 #[test]
@@ -106,8 +106,8 @@ fn failed_attempts_wait_longer_and_longer_and_then_stop() {
         let mut circumstances = calm(history, &voters, &voters);
         (circumstances.now_ms, circumstances.observed_at_ms) = (now_ms, now_ms);
         match judge(&crash_plan(), &restarting_policy(), &circumstances) {
-            Verdict::Allow => None,
-            Verdict::Deny { gate, .. } => Some(gate),
+            PolicyDecision::Allow => None,
+            PolicyDecision::Deny { gate, .. } => Some(gate),
         }
     };
     let failed = |failures, unrepaired_failures| AttemptHistory {

@@ -16,7 +16,7 @@ fn actuator(fakes: &Fakes, node: &str) -> ProcessActuator {
     ProcessActuator::new(fakes.spec(node), &fakes.recovery_dir())
 }
 
-fn refusal(result: Result<recovery::act::process::Started, RecoveryError>) -> String {
+fn refusal(result: Result<recovery::act::process::StartOutcome, RecoveryError>) -> String {
     match result {
         Err(e @ RecoveryError::NotStarted { .. }) => e.to_string(),
         other => panic!("not refused: {other:?}"),

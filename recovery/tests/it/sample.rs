@@ -3,7 +3,7 @@
 use api::cluster::Report;
 use api::service::Service;
 use jiff::Timestamp;
-use monitor_observe::{Cause, ClusterSnapshot, FaultKind, Finding, Memory, NodeReport, ScrapeFailure};
+use monitor_observe::{Cause, ClusterView, FaultKind, Finding, Memory, NodeReport, ScrapeFailure};
 use recovery::decide::plan::PlanInput;
 use recovery::decide::step::Action;
 use recovery::decide::verify::Target;
@@ -114,7 +114,7 @@ pub fn look_with(
         }
     };
     let names = Memory::naming(nodes.keys().map(|id| (format!("{id}:1"), id.clone())).collect());
-    let cluster = ClusterSnapshot::join(&nodes.iter().map(answer).collect::<Vec<_>>(), &names, 1, at).into();
+    let cluster = ClusterView::join(&nodes.iter().map(answer).collect::<Vec<_>>(), &names, 1, at).into();
     Observation { at_ms, nodes, cluster, findings: Vec::new(), witness: Vec::new() }
 }
 

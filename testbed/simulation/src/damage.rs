@@ -4,13 +4,13 @@
 //! first. A node that stopped, or restarted on its damaged log, is out; it comes back empty, as a new
 //! number, and takes its old one's place.
 
-use crate::disk::End;
+use crate::disk::ProcessEnd;
 use crate::mutations::Mutation;
 use crate::node::SimNode;
 use crate::site::host::Process;
 use crate::world::World;
 use coordinator_core::members::checks::quorum;
-use coordinator_core::replica::Held;
+use coordinator_core::replica::ReleaseObstacle;
 
 /// Steps between two looks of the person who follows the advice; what a peer told counts for 100.
 const ADVICE_STEPS: u64 = 150;
@@ -57,7 +57,7 @@ impl World {
         let id = self.nodes[at].id;
         assert!(left >= needed, "node {id} stopped because of a check: {left} voters are left of {needed}");
         self.faults.count("damaged node let go by its leader");
-        self.crash(at, End::Kill);
+        self.crash(at, ProcessEnd::Kill);
         // It is out for good: whoever let it go answers for that.
         self.nodes[at].damaged = true;
         if let Some(host) = self.site.hosts.get_mut(at) {
@@ -80,13 +80,14 @@ impl World {
             return;
         }
         let mut held = self.nodes.iter().filter_map(|n| n.running.as_ref()?.replica.held());
-        let first = held.find_map(|held| if let Held::Restart(id) = held { Some(id) } else { None });
+        let first =
+            held.find_map(|held| if let ReleaseObstacle::Restart(id) = held { Some(id) } else { None });
         let Some(first) = first else { return };
         if let Some(at) = self.nodes.iter().position(|n| n.id == first && n.damaged && n.running.is_some()) {
             let (left, needed) = self.voters_without(at, |_| true);
             assert!(left >= needed, "without node {first}, {left} voters are left of {needed}");
             self.faults.count("damaged node restarted as it advised");
-            self.crash(at, End::Kill);
+            self.crash(at, ProcessEnd::Kill);
             if self.site.is_attended() {
                 self.launch(at);
             }

@@ -5,7 +5,7 @@
 //! of the others, and perhaps half a record, which the check at the next start cuts off. Worse
 //! than that is damage: the last synced record, acknowledged, can't be read any more.
 
-use coordinator_core::replica::{LogWrite, OlderEntries, Truncated};
+use coordinator_core::replica::{LogWrite, OlderEntries, TruncationPoint};
 use raft::eraftpb::{Entry, HardState, Snapshot};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -16,7 +16,7 @@ use std::rc::Rc;
 pub struct Log {
     pub hard_state: HardState,
     pub entries: Vec<Entry>,
-    pub truncated: Truncated,
+    pub truncated: TruncationPoint,
     pub snapshot: Option<Snapshot>,
 }
 
@@ -39,7 +39,7 @@ pub struct Disk {
 
 /// What a crash left behind.
 #[derive(Default)]
-pub struct Left {
+pub struct CrashRemains {
     /// Records that were lost.
     pub lost: u64,
     /// True where the check at the next start finds half a record.
@@ -48,7 +48,7 @@ pub struct Left {
 
 /// Which way the process ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum End {
+pub enum ProcessEnd {
     /// The process was killed; the system wrote the rest.
     Kill,
     /// The power went: so many of the unsynced records are there, and perhaps half of the next.
@@ -63,7 +63,7 @@ impl Log {
             if let Some(snapshot) = &write.install {
                 let metadata = snapshot.get_metadata();
                 self.entries.clear();
-                self.truncated = Truncated { index: metadata.index, term: metadata.term };
+                self.truncated = TruncationPoint { index: metadata.index, term: metadata.term };
                 self.snapshot = Some(snapshot.clone());
             }
             if let Some((snapshot, truncated)) = &write.compact {
@@ -86,9 +86,9 @@ impl Log {
     }
 
     /// Index and term of its end.
-    pub fn last(&self) -> Truncated {
+    pub fn last(&self) -> TruncationPoint {
         let last = self.entries.last().filter(|e| e.index > self.truncated.index);
-        last.map_or(self.truncated, |e| Truncated { index: e.index, term: e.term })
+        last.map_or(self.truncated, |e| TruncationPoint { index: e.index, term: e.term })
     }
 
     /// Name of the snapshot that a record of the engine names.
@@ -135,9 +135,9 @@ impl SharedDisk {
     }
 
     /// The process or the machine ended.
-    pub fn end(&self, end: End, forget_truncation: bool) -> Left {
-        let mut left = Left::default();
-        if let End::Power { kept, torn } = end {
+    pub fn end(&self, end: ProcessEnd, forget_truncation: bool) -> CrashRemains {
+        let mut left = CrashRemains::default();
+        if let ProcessEnd::Power { kept, torn } = end {
             let mut disk = self.0.borrow_mut();
             let all = disk.unsynced.len();
             disk.unsynced.truncate(kept);
@@ -161,7 +161,7 @@ impl SharedDisk {
         }
         let same = log.entries.iter().any(|entry| (entry.index, entry.term) == (index, term));
         log.entries.retain(|entry| same && entry.index > index);
-        log.truncated = Truncated { index, term };
+        log.truncated = TruncationPoint { index, term };
         log.snapshot = Some(snapshot);
         let name = log.named_file().unwrap_or_default();
         (disk.written, disk.before_last) = (disk.synced.clone(), None);

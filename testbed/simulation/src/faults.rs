@@ -3,7 +3,7 @@
 //! Each seed enables some of the kinds only: a run where everything fails all the time never gets
 //! deep into any one of them.
 
-use crate::disk::End;
+use crate::disk::ProcessEnd;
 use crate::world::World;
 use std::collections::BTreeMap;
 
@@ -151,7 +151,7 @@ impl World {
             for at in 0..self.nodes.len() {
                 let kept = self.random.below(self.nodes[at].disk.unsynced() as u64 + 1) as usize;
                 let torn = self.random.chance(700);
-                self.crash(at, End::Power { kept, torn });
+                self.crash(at, ProcessEnd::Power { kept, torn });
             }
         }
         if plan.members && self.random.chance(4) {
@@ -165,12 +165,12 @@ impl World {
     }
 
     /// How a process that ends now ends.
-    pub fn draw_end(&mut self, at: usize) -> End {
+    pub fn draw_end(&mut self, at: usize) -> ProcessEnd {
         if !self.plan.power || self.random.chance(500) {
-            return End::Kill;
+            return ProcessEnd::Kill;
         }
         let kept = self.random.below(self.nodes[at].disk.unsynced() as u64 + 1) as usize;
-        End::Power { kept, torn: self.random.chance(500) }
+        ProcessEnd::Power { kept, torn: self.random.chance(500) }
     }
 
     fn disturb_network(&mut self) {

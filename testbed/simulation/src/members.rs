@@ -153,7 +153,7 @@ impl World {
     }
 
     pub fn wipe(&mut self, at: usize) {
-        self.crash(at, crate::disk::End::Kill);
+        self.crash(at, crate::disk::ProcessEnd::Kill);
         let id = self.nodes[at].id + INCARNATION;
         let down_until = self.now + 20;
         self.trace.tell(self.now, || format!("node {} is empty and comes back as {id}", id - INCARNATION));

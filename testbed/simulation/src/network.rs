@@ -5,7 +5,7 @@
 
 use crate::faults::Faults;
 use crate::random::Random;
-use coordinator_core::replica::{Release, Truncated, VoterSets};
+use coordinator_core::replica::{Release, TruncationPoint, VoterSets};
 use raft::eraftpb::Message;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,9 +16,9 @@ pub struct Pulse {
     pub knows_leader: bool,
     pub suspect: bool,
     pub term: u64,
-    pub end: Truncated,
+    pub end: TruncationPoint,
     pub verified: u64,
-    pub committed: Truncated,
+    pub committed: TruncationPoint,
     pub fetching: bool,
     pub sets: VoterSets,
     pub release: Release,

@@ -2,14 +2,16 @@
 
 mod threads;
 
-use crate::disk::{End, SharedDisk};
+use crate::disk::{ProcessEnd, SharedDisk};
 use crate::faults::Boundary;
 use crate::members::founders;
 use crate::mutations::Mutation;
 use crate::network::Pulse;
 use crate::world::World;
 use coordinator_core::machine::{Cut, Machine, SnapshotEncoder};
-use coordinator_core::replica::{Committed, LogWrite, Recovered, Replica, ReplicaConfig, Tag, Truncated};
+use coordinator_core::replica::{
+    Committed, LogWrite, RecoveredLog, Replica, ReplicaConfig, Tag, TruncationPoint,
+};
 use raft::eraftpb::{ConfState, Message, MessageType};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -27,14 +29,14 @@ pub enum Input {
 }
 
 /// A snapshot under way: the cut it is read from while the machine goes on, and what was read.
-struct Taken {
+struct PendingSnapshot {
     cut: Cut,
     encoder: SnapshotEncoder,
     bytes: Vec<u8>,
 }
 
 /// What the applier is given, in order.
-pub enum Work {
+pub enum ApplierInput {
     Apply(Committed),
     Install(String),
 }
@@ -47,11 +49,11 @@ pub struct Running {
     /// The writer's queue.
     pub writes: VecDeque<LogWrite>,
     /// The applier's.
-    pub work: VecDeque<Work>,
+    pub work: VecDeque<ApplierInput>,
     /// A snapshot that replaces the machine once the write of this number is durable.
     install: Option<(u64, String)>,
     /// The snapshot thread's work.
-    snapshot: Option<Taken>,
+    snapshot: Option<PendingSnapshot>,
     /// A new member needs a snapshot that names it, or somebody asked for one.
     pub snapshot_wanted: bool,
     snapshot_index: u64,
@@ -151,7 +153,7 @@ impl World {
         let suspect = std::mem::take(&mut node.torn) && self.mutation != Mutation::TrustedTornLog;
         node.disk.keep_named_file();
         let disk = node.disk.0.borrow();
-        let recovered = Recovered {
+        let recovered = RecoveredLog {
             hard_state: disk.synced.hard_state.clone(),
             conf_state: match &disk.synced.snapshot {
                 Some(snapshot) => snapshot.get_metadata().get_conf_state().clone(),
@@ -219,13 +221,13 @@ impl World {
     }
 
     /// The process at `at` ends.
-    pub fn crash(&mut self, at: usize, end: End) {
+    pub fn crash(&mut self, at: usize, end: ProcessEnd) {
         // A node that lost its disk counts as damaged until it votes again: nobody else's log may
         // lose its end meanwhile, since a suspect waits for what every voter has.
         let settled = self.members_settled() && self.nodes.iter().all(|n| !n.damaged);
         let others_sound = settled && self.nodes.iter().all(|n| !n.suspect());
         let end = match end {
-            End::Power { kept, .. } if !settled => End::Power { kept, torn: false },
+            ProcessEnd::Power { kept, .. } if !settled => ProcessEnd::Power { kept, torn: false },
             end => end,
         };
         let forget = self.mutation == Mutation::ForgottenTruncation;
@@ -334,7 +336,7 @@ pub fn log_term(node: &SimNode, index: u64) -> Option<Option<u64>> {
 /// The same as the disk has it, synced or not: what the next record is written behind.
 pub fn written_term(node: &SimNode, index: u64) -> Option<Option<u64>> {
     let disk = node.disk.0.borrow();
-    let Truncated { index: gone, .. } = disk.written.truncated;
+    let TruncationPoint { index: gone, .. } = disk.written.truncated;
     if index <= gone {
         return Some(None);
     }

@@ -19,11 +19,11 @@ pub const RULES: [&str; 10] = [
 ];
 
 /// What each safeguard's absence led to: the first seed in which its rule was broken, and how.
-pub type Broken = [(Omission, Option<(u64, String)>)];
+pub type RuleViolations = [(Omission, Option<(u64, String)>)];
 
 /// One table of it all. `tests` has a line for each attempt of the daemon's own tests: rule, attempt and what
 /// refused it, with tabs between.
-pub fn rules_table(total: &Run, tests: &str, broken: &Broken) -> String {
+pub fn rules_table(total: &Run, tests: &str, broken: &RuleViolations) -> String {
     let mut table = Table::new();
     table.load_style(presets::ASCII_MARKDOWN);
     table.set_header(["rule", "attempt", "refused by", "times"]);

@@ -1,7 +1,7 @@
 //! etcd beside Holdfast: as many nodes, on the same machine and disk, from Debian's `etcd-server`.
 
 use crate::ports::Ports;
-use crate::process::{Lifetime, Started, last_lines};
+use crate::process::{ChildProcess, Lifetime, last_lines};
 use crate::{Error, wait};
 use serde::Deserialize;
 use std::path::PathBuf;
@@ -14,7 +14,7 @@ const PROGRAM: &str = "etcd";
 
 /// etcd nodes.
 pub struct Etcd {
-    nodes: Vec<Started>,
+    nodes: Vec<ChildProcess>,
     addresses: Vec<String>,
     /// What `etcd --version` says.
     pub version: String,
@@ -77,7 +77,7 @@ impl Etcd {
             .collect();
             let log = folder.path().join(format!("{name}.log"));
             let started =
-                Started::spawn(&name, &PathBuf::from(PROGRAM), &arguments, &log, Lifetime::WithParent)?;
+                ChildProcess::spawn(&name, &PathBuf::from(PROGRAM), &arguments, &log, Lifetime::WithParent)?;
             nodes.push(started);
         }
         let addresses = client.iter().map(|port| format!("127.0.0.1:{port}")).collect();
@@ -128,6 +128,6 @@ impl Etcd {
 
 impl Drop for Etcd {
     fn drop(&mut self) {
-        self.nodes.iter_mut().for_each(Started::kill9);
+        self.nodes.iter_mut().for_each(ChildProcess::kill9);
     }
 }

@@ -31,20 +31,20 @@ const SIZES: [usize; 2] = [3, 5];
 
 /// How the leader goes.
 #[derive(Debug, Clone, Copy)]
-enum Way {
+enum LeaderLoss {
     Kill,
     Stop,
     Transfer,
     Stays,
 }
 
-impl Way {
+impl LeaderLoss {
     fn name(self) -> &'static str {
         match self {
-            Way::Kill => "kill -9",
-            Way::Stop => "SIGSTOP",
-            Way::Transfer => "transfer",
-            Way::Stays => "nothing done",
+            LeaderLoss::Kill => "kill -9",
+            LeaderLoss::Stop => "SIGSTOP",
+            LeaderLoss::Transfer => "transfer",
+            LeaderLoss::Stays => "nothing done",
         }
     }
 }
@@ -53,7 +53,7 @@ impl Way {
 pub async fn measure(arguments: &Arguments, findings: &mut Findings) -> Result<(), Error> {
     for size in SIZES {
         let mut cluster = Cluster::start(size).await?;
-        for way in [Way::Kill, Way::Stop, Way::Transfer, Way::Stays] {
+        for way in [LeaderLoss::Kill, LeaderLoss::Stop, LeaderLoss::Transfer, LeaderLoss::Stays] {
             let mut gaps_ms = Vec::new();
             let mut failed = 0;
             for trial in 1..=arguments.trials {
@@ -68,7 +68,7 @@ pub async fn measure(arguments: &Arguments, findings: &mut Findings) -> Result<(
             }
             let name = format!("write gap, {size} nodes, {}", way.name());
             findings.figures.push(Figure::of(HOLDFAST, &name, "ms", &gaps_ms));
-            if matches!(way, Way::Transfer | Way::Stays) {
+            if matches!(way, LeaderLoss::Transfer | LeaderLoss::Stays) {
                 let name = format!("failed writes, {size} nodes, {}", way.name());
                 let each = failed as f64 / arguments.trials as f64;
                 findings.figures.push(Figure::of(HOLDFAST, name, "a trial", &[each]));
@@ -78,7 +78,7 @@ pub async fn measure(arguments: &Arguments, findings: &mut Findings) -> Result<(
     Ok(())
 }
 
-async fn one(cluster: &mut Cluster, way: Way) -> Result<(Duration, u64), Error> {
+async fn one(cluster: &mut Cluster, way: LeaderLoss) -> Result<(Duration, u64), Error> {
     cluster.wait_all_ready(BACK_LIMIT).await?;
     let leader = cluster.leader(LEADER_LIMIT).await?;
     let writers = Writers::start(&cluster.addresses());
@@ -86,10 +86,10 @@ async fn one(cluster: &mut Cluster, way: Way) -> Result<(Duration, u64), Error> 
     let failed_before = writers.failed.load(Ordering::Relaxed);
     let began = Instant::now();
     match way {
-        Way::Kill => cluster.kill9(leader),
-        Way::Stop => drop(cluster.pause(leader)),
-        Way::Stays => {}
-        Way::Transfer => hand_over(&cluster.place(leader).address()).await?,
+        LeaderLoss::Kill => cluster.kill9(leader),
+        LeaderLoss::Stop => drop(cluster.pause(leader)),
+        LeaderLoss::Stays => {}
+        LeaderLoss::Transfer => hand_over(&cluster.place(leader).address()).await?,
     }
     let watched = wait::until("writes to succeed again", WATCHED, || async {
         let gap = writers.gap_since(began - CALM / 2, RECOVERED);

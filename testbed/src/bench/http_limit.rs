@@ -3,7 +3,7 @@
 //! faster than that.
 
 use crate::Error;
-use crate::process::{Lifetime, Started, last_lines};
+use crate::process::{ChildProcess, Lifetime, last_lines};
 use crate::wait;
 use api::task::{NewTask, Submitted};
 use axum::body::Bytes;
@@ -60,7 +60,7 @@ async fn show(InPath(task_id): InPath<String>) -> Json<serde_json::Value> {
 pub struct HttpLimit {
     /// Where it listens.
     pub address: String,
-    process: Started,
+    process: ChildProcess,
 }
 
 impl HttpLimit {
@@ -69,7 +69,7 @@ impl HttpLimit {
         let own = std::env::current_exe().map_err(Error::io("find the running program"))?;
         let log = folder.join("http-limit.log");
         let process =
-            Started::spawn("http-limit", &own, &["http-limit".to_owned()], &log, Lifetime::WithParent)?;
+            ChildProcess::spawn("http-limit", &own, &["http-limit".to_owned()], &log, Lifetime::WithParent)?;
         let address = wait::until("the HTTP limit to listen", START_LIMIT, || async {
             let lines = last_lines(&log, 1);
             let address = lines.first().and_then(|line| line.strip_prefix(ANNOUNCEMENT));

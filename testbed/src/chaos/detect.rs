@@ -5,7 +5,7 @@
 //! on, so that nothing is repaired before it was seen.
 
 use super::faults::{FAILURES, Failure, FaultInjector};
-use super::observed_cluster::{LIMIT, Named, ObservedCluster};
+use super::observed_cluster::{KindAndNode, LIMIT, ObservedCluster};
 use crate::load::Writers;
 use crate::{Error, wait};
 use clap::Args;
@@ -87,7 +87,7 @@ pub(super) fn choose(only: &[String]) -> Result<Vec<Failure>, Error> {
 
 /// Alerts of these failures among those that fire. Others look back over minutes, and would speak of
 /// the failure before.
-fn ours(firing: Named) -> Named {
+fn ours(firing: KindAndNode) -> KindAndNode {
     firing.into_iter().filter(|(name, _)| FAILURES.iter().any(|failure| failure.alert == name)).collect()
 }
 

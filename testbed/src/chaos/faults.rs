@@ -6,7 +6,7 @@ mod injector;
 mod limits;
 
 pub use damage::{Damage, newest_log};
-pub use injector::{INVALID_KEY, Injector, Way, start_coordinator};
+pub use injector::{INVALID_KEY, Injection, Injector, start_coordinator};
 pub use limits::{SmallDisk, limit_descriptors};
 
 use super::observed_cluster::{LIMIT, ObservedCluster};
@@ -27,80 +27,85 @@ pub struct Failure {
     /// The node it must be pinned on; none where it concerns all.
     pub node: Option<&'static str>,
     /// The same for the program.
-    pub way: Way,
+    pub way: Injection,
 }
 
-const fn of_node_2(kind: &'static str, alert: &'static str, made_by: &'static str, way: Way) -> Failure {
+const fn of_node_2(
+    kind: &'static str,
+    alert: &'static str,
+    made_by: &'static str,
+    way: Injection,
+) -> Failure {
     Failure { kind, alert, made_by, node: Some("node-2"), way }
 }
 
-const fn of_all(kind: &'static str, alert: &'static str, made_by: &'static str, way: Way) -> Failure {
+const fn of_all(kind: &'static str, alert: &'static str, made_by: &'static str, way: Injection) -> Failure {
     Failure { kind, alert, made_by, node: None, way }
 }
 
 /// The ten, harmless ones first.
 pub const FAILURES: [Failure; 10] = [
-    of_node_2("process_crash", "HoldfastProcessCrash", "kill -9", Way::Kill),
+    of_node_2("process_crash", "HoldfastProcessCrash", "kill -9", Injection::Kill),
     of_node_2(
         "deadlock",
         "HoldfastDeadlock",
         "SIGSTOP: it takes connections and answers nothing",
-        Way::Pause,
+        Injection::Pause,
     ),
     of_node_2(
         "network_partition",
         "HoldfastNetworkPartition",
         "the connection between two followers is cut",
-        Way::CutOneLink,
+        Injection::CutOneLink,
     ),
     of_node_2(
         "slow_follower",
         "HoldfastSlowFollower",
         "every connection to it has 350 ms more latency",
-        Way::SlowLinks(350),
+        Injection::SlowLinks(350),
     ),
     of_node_2(
         "resource_exhaustion",
         "HoldfastResourceExhaustion",
         "a limit of descriptors just above those open",
-        Way::FewDescriptors,
+        Injection::FewDescriptors,
     ),
     of_all(
         "term_divergence",
         "HoldfastTermDivergence",
         "the leader is paused (SIGSTOP) until another is elected, four times",
-        Way::PauseLeaders,
+        Injection::PauseLeaders,
     ),
     of_node_2(
         "database_corruption",
         "HoldfastDatabaseCorruption",
         "DuckDB's file is deleted, and again once the node has repaired it",
-        Way::Database(Damage::Deleted),
+        Injection::Database(Damage::Deleted),
     ),
     of_node_2(
         "state_divergence",
         "HoldfastStateDivergence",
         "a record changed in the process' memory, then `verify`",
-        Way::ChangedRecord,
+        Injection::ChangedRecord,
     ),
     of_node_2(
         "log_corruption",
         "HoldfastLogCorruption",
         "bits flipped in the log's file, then `verify`",
-        Way::Log(Damage::Flipped),
+        Injection::Log(Damage::Flipped),
     ),
     of_all(
         "split_brain",
         "HoldfastSplitBrain",
         "a node loses its disk and founds a cluster of its own",
-        Way::FoundAnother,
+        Injection::FoundAnother,
     ),
 ];
 
 impl Failure {
     /// The index of the node that is hurt.
     fn victim(self) -> usize {
-        if self.way == Way::FoundAnother { 2 } else { 1 }
+        if self.way == Injection::FoundAnother { 2 } else { 1 }
     }
 }
 
@@ -132,11 +137,11 @@ impl FaultInjector {
         let order = json!({"by_hand": true, "why": "it was damaged on purpose"});
         match failure.way {
             _ if is_repaired => Ok(()),
-            Way::Database(_) => self.cluster.post(&place.url("/api/admin/rebuild_db"), &order).await,
-            Way::ChangedRecord | Way::Log(_) => {
+            Injection::Database(_) => self.cluster.post(&place.url("/api/admin/rebuild_db"), &order).await,
+            Injection::ChangedRecord | Injection::Log(_) => {
                 self.cluster.post(&place.url("/api/admin/force_sync"), &order).await
             }
-            Way::FoundAnother => self.injector.bring_back(place),
+            Injection::FoundAnother => self.injector.bring_back(place),
             _ => Ok(()),
         }
     }

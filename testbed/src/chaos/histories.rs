@@ -324,7 +324,7 @@ fn conclude(
     histories: &Histories,
     grants: &[Grant],
     acknowledged: usize,
-    verdict: &judge::Verdict,
+    verdict: &judge::Discrepancies,
 ) -> Result<(), Error> {
     let unexplained: Vec<String> = histories
         .iter()

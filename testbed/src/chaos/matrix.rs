@@ -12,7 +12,7 @@ mod trial;
 mod variants;
 mod verdict;
 
-use super::faults::Way;
+use super::faults::Injection;
 use crate::Error;
 use crate::up::Stop;
 use clap::Args;
@@ -62,7 +62,7 @@ pub async fn run(arguments: Arguments) -> Result<(), Error> {
     let mut figures = Figures::resume(&arguments.json, !arguments.no_daemon, arguments.jobs)?;
     trials.retain(|(variant, number)| !figures.has(variant, *number));
     if !rustix::process::geteuid().is_root() {
-        for (variant, number) in trials.extract_if(.., |(variant, _)| variant.has(Way::needs_root)) {
+        for (variant, number) in trials.extract_if(.., |(variant, _)| variant.has(Injection::needs_root)) {
             println!("skip {} #{number}: it needs root", variant.name);
         }
     }

@@ -4,7 +4,7 @@
 //! `/api/anomalies`, the page beside them, alerts from Prometheus.
 
 use crate::prometheus::Prometheus;
-use crate::whole::Whole;
+use crate::whole::FullProduct;
 use crate::{Error, observability, wait};
 use client::Repeat;
 use jiff::Timestamp;
@@ -18,12 +18,12 @@ pub const LIMIT: Duration = Duration::from_secs(120);
 
 /// A kind of fault, or an alert, with a node it names; without one as well, for those who only ask
 /// whether it is there.
-pub type Named = BTreeSet<(String, Option<String>)>;
+pub type KindAndNode = BTreeSet<(String, Option<String>)>;
 
 /// The cluster and those who watch it.
 pub struct ObservedCluster {
     /// What `up` started.
-    pub whole: Whole,
+    pub whole: FullProduct,
     /// For looks at one program.
     pub http: reqwest::Client,
     /// The Prometheus beside it.
@@ -33,7 +33,7 @@ pub struct ObservedCluster {
 impl ObservedCluster {
     /// Starts it: three coordinators and everything round them.
     pub async fn start() -> Result<ObservedCluster, Error> {
-        let whole = Whole::start(3, &["--observability"]).await?;
+        let whole = FullProduct::start(3, &["--observability"]).await?;
         let http = wait::http();
         let prometheus = Prometheus::on_port(whole.layout().prometheus_port(), http.clone());
         Ok(ObservedCluster { whole, http, prometheus })
@@ -86,8 +86,8 @@ impl ObservedCluster {
     }
 
     /// Kinds of findings above info, with their nodes.
-    pub async fn findings(&self) -> Result<Named, String> {
-        let mut found = Named::new();
+    pub async fn findings(&self) -> Result<KindAndNode, String> {
+        let mut found = KindAndNode::new();
         for finding in self.anomalies().await? {
             if finding["severity"] == "info" {
                 continue;
@@ -113,8 +113,8 @@ impl ObservedCluster {
     }
 
     /// Alerts that fire for what is there now, with the node or instance they name.
-    pub async fn firing(&self) -> Result<Named, String> {
-        let mut firing = Named::new();
+    pub async fn firing(&self) -> Result<KindAndNode, String> {
+        let mut firing = KindAndNode::new();
         for alert in self.prometheus.alerts().await?.into_iter().filter(|alert| alert.firing && !alert.kept) {
             let node = alert.labels.get("node").or_else(|| alert.labels.get("instance"));
             firing.insert((alert.name.clone(), None));

@@ -27,12 +27,12 @@ pub struct Notice {
     /// `firing` while one of its alerts fires, else `resolved`.
     pub status: String,
     /// The alerts of its group.
-    pub alerts: Vec<Told>,
+    pub alerts: Vec<PagedAlert>,
 }
 
 /// One alert of a message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Told {
+pub struct PagedAlert {
     /// `firing` or `resolved`.
     pub status: String,
     /// Its labels.
@@ -41,7 +41,7 @@ pub struct Told {
     pub annotations: BTreeMap<String, String>,
 }
 
-impl Told {
+impl PagedAlert {
     /// One of its labels.
     pub fn label(&self, name: &str) -> &str {
         self.labels.get(name).map_or("", String::as_str)

@@ -10,7 +10,7 @@ use super::recording::{Recording, STEP_S};
 use crate::layout::Layout;
 use crate::observability::{self, Tools};
 use crate::ports::{self, Ports};
-use crate::process::{Lifetime, Started};
+use crate::process::{ChildProcess, Lifetime};
 use crate::{Error, wait};
 use axum::extract::Path;
 use axum::http::StatusCode;
@@ -33,7 +33,7 @@ const SLOPE_STEPS: usize = 4;
 const READY: Duration = Duration::from_secs(60);
 
 /// What people were sent, by the name of the incident.
-pub type Heard = BTreeMap<String, Vec<Page>>;
+pub type PagesByIncident = BTreeMap<String, Vec<Page>>;
 
 /// A target of a recording: its job and its instance.
 type Target = (String, String);
@@ -118,7 +118,7 @@ fn value_at(name: &str, values: &[Option<String>], step: i64) -> Option<String> 
 }
 
 /// Plays them side by side, so many times as fast as they were, and gives what people were sent.
-pub async fn play(recordings: Vec<(&str, Recording)>, speed: u64) -> Result<Heard, Error> {
+pub async fn play(recordings: Vec<(&str, Recording)>, speed: u64) -> Result<PagesByIncident, Error> {
     let longest =
         recordings.iter().map(|(_, recording)| recording.steps() as u64 * STEP_S).max().unwrap_or_default();
     let with_targets = |(name, recording): (&str, Recording)| {
@@ -138,7 +138,7 @@ pub async fn play(recordings: Vec<(&str, Recording)>, speed: u64) -> Result<Hear
     let begun = *played.begun.get_or_init(Instant::now);
     tokio::time::sleep(Duration::from_millis((LEAD_S + longest + TAIL_S) * 1_000 / speed)).await;
 
-    let mut heard: Heard = played.by_name.keys().map(|name| (name.clone(), Vec::new())).collect();
+    let mut heard: PagesByIncident = played.by_name.keys().map(|name| (name.clone(), Vec::new())).collect();
     for message in pager.messages() {
         let cluster = message.notice.alerts.first().map_or("", |alert| alert.label("cluster"));
         let Some((recording, _)) = played.by_name.get(cluster) else { continue };
@@ -163,14 +163,14 @@ fn router(played: Arc<Played>) -> Router {
 
 /// Prometheus and Alertmanager, with their folder and ports; they end when this is dropped.
 struct Watchers {
-    started: Vec<Started>,
+    started: Vec<ChildProcess>,
     _folder: tempfile::TempDir,
     _ports: Ports,
 }
 
 impl Drop for Watchers {
     fn drop(&mut self) {
-        self.started.iter_mut().for_each(Started::kill9);
+        self.started.iter_mut().for_each(ChildProcess::kill9);
     }
 }
 
@@ -202,7 +202,7 @@ async fn start_watchers(played: &Played, port: u16, pager: &Pager) -> Result<Wat
         }
         let log = layout.data.join(format!("{}.log", start.name));
         let process =
-            Started::spawn(start.name, &start.program, &start.arguments, &log, Lifetime::WithParent)?;
+            ChildProcess::spawn(start.name, &start.program, &start.arguments, &log, Lifetime::WithParent)?;
         watchers.started.push(process);
         let ready = wait::until(start.name, READY, || wait::answers(&http, &start.ready_url)).await;
         ready.map_err(|error| error.with_tail(&log))?;

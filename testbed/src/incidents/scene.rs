@@ -2,7 +2,7 @@
 
 use super::Incident;
 use crate::chaos::observed_cluster::{LIMIT, ObservedCluster};
-use crate::process::{self, Lifetime, ProcessRef, Started};
+use crate::process::{self, ChildProcess, Lifetime, ProcessRef};
 use crate::{Error, wait};
 use client::{Client, Repeat};
 use rustix::process::Signal;
@@ -32,13 +32,13 @@ pub struct Scene {
     /// The cluster.
     pub cluster: ObservedCluster,
     client: Client,
-    started: RefCell<Vec<Started>>,
+    started: RefCell<Vec<ChildProcess>>,
     /// Killed processes that somebody has to start again: their names and command lines.
     killed: RefCell<Vec<(String, Vec<String>)>>,
     disk: RefCell<Option<std::path::PathBuf>>,
     /// The config of node-2 before it was broken.
     valid_config: RefCell<Option<String>>,
-    daemon: RefCell<Option<Started>>,
+    daemon: RefCell<Option<ChildProcess>>,
 }
 
 impl Scene {
@@ -115,7 +115,7 @@ impl Scene {
 
     /// Takes the cause away; what an operator would do is done.
     pub async fn end(&self) -> Result<(), Error> {
-        self.started.borrow_mut().iter_mut().for_each(Started::kill9);
+        self.started.borrow_mut().iter_mut().for_each(ChildProcess::kill9);
         for node in self.cluster.whole.record()?.running_coordinators() {
             node.signal(Signal::CONT);
         }
@@ -128,7 +128,8 @@ impl Scene {
         for (name, command) in self.killed.take() {
             let Some((program, arguments)) = command.split_first() else { continue };
             let log = self.cluster.whole.layout().log_file(&name);
-            let started = Started::spawn(&name, Path::new(program), arguments, &log, Lifetime::WithParent)?;
+            let started =
+                ChildProcess::spawn(&name, Path::new(program), arguments, &log, Lifetime::WithParent)?;
             self.started.borrow_mut().push(started);
         }
         // Coordinators are started by the daemon.
@@ -147,7 +148,7 @@ impl Scene {
         let arguments =
             ["--config", &config, "--interval", &interval, "--no-probes", "--daemon"].map(str::to_owned);
         let log = layout.log_file("recovery");
-        self.daemon.replace(Some(Started::spawn(
+        self.daemon.replace(Some(ChildProcess::spawn(
             "recovery",
             &program,
             &arguments,
@@ -261,7 +262,7 @@ impl Scene {
         let log = self.cluster.whole.layout().log_file("worker-broken");
         let environment = [("BROKEN".to_owned(), "yes".to_owned())];
         let arguments = arguments.map(str::to_owned);
-        let started = Started::spawn_with(
+        let started = ChildProcess::spawn_with(
             "worker-broken",
             &program,
             &arguments,
@@ -313,8 +314,8 @@ impl Scene {
 
 impl Drop for Scene {
     fn drop(&mut self) {
-        self.daemon.borrow_mut().iter_mut().for_each(Started::kill9);
-        self.started.borrow_mut().iter_mut().for_each(Started::kill9);
+        self.daemon.borrow_mut().iter_mut().for_each(ChildProcess::kill9);
+        self.started.borrow_mut().iter_mut().for_each(ChildProcess::kill9);
         if let Some(disk) = self.disk.borrow().as_ref() {
             // The node may still have it open: it goes when that ends.
             let _ = run("umount", &["-l", &disk.display().to_string()]);

@@ -20,7 +20,7 @@ const MAX_SURPLUS: usize = 64;
 
 /// What has left.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Evicted {
+pub(crate) struct EvictedTotals {
     /// How many tasks.
     pub(crate) tasks: u64,
     /// The hash over all of them.

@@ -60,7 +60,7 @@ pub use workers::{Worker, WorkerStatus, WorkerView};
 use crate::command::{Command, Reply, Stamp};
 use api::ErrorCode;
 use checksum::Canon;
-use evict::Evicted;
+use evict::EvictedTotals;
 use keys::Keys;
 use leases::NamedLease;
 use members::Membership;
@@ -68,7 +68,7 @@ use queue::Queue;
 use run::Runs;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use tasks::{Changed, Task, Tasks};
+use tasks::{Task, TaskChange, Tasks};
 
 /// Unix milliseconds as a timestamp; what lies beyond the calendar is drawn to its end.
 pub fn wall(ms: i64) -> jiff::Timestamp {
@@ -105,7 +105,7 @@ pub struct Machine {
     maintenance_since: Option<i64>,
     /// Who turned it on.
     maintenance_by: Option<String>,
-    evicted: Evicted,
+    evicted: EvictedTotals,
     members: Membership,
     /// The behaviour that the log may count on; see [`version`].
     version: u32,
@@ -150,7 +150,7 @@ impl Machine {
             maintenance: false,
             maintenance_since: None,
             maintenance_by: None,
-            evicted: Evicted::default(),
+            evicted: EvictedTotals::default(),
             members: Membership::default(),
             version: 1,
             format1_rules: false,
@@ -279,7 +279,7 @@ impl Machine {
 
     /// Changes a task, its place in the indexes, the counts of its run and the checksum.
     fn change_task(&mut self, seq: u64, change: impl FnOnce(&mut Task)) {
-        let Some(Changed { run, states: (was, is), hashes: (old, new) }) = self.tasks.change(seq, change)
+        let Some(TaskChange { run, states: (was, is), hashes: (old, new) }) = self.tasks.change(seq, change)
         else {
             return;
         };

@@ -86,7 +86,7 @@ impl Class {
 
 /// A task that waits for its retry time.
 #[derive(Debug)]
-struct Delayed {
+struct DelayedTask {
     demand: Arc<Demand>,
     priority: u8,
     run: u64,
@@ -98,7 +98,7 @@ struct Delayed {
 pub(crate) struct Queue {
     classes: BTreeMap<Arc<Demand>, Class>,
     /// By (retry time, task).
-    delayed: BTreeMap<(u64, u64), Delayed>,
+    delayed: BTreeMap<(u64, u64), DelayedTask>,
     /// The tasks in their classes, by (log time since which each waits for a worker, task).
     waiting: BTreeSet<(u64, u64)>,
 }
@@ -132,8 +132,12 @@ impl Queue {
     pub(crate) fn push(&mut self, task: &Task, log_ms: u64) {
         let (spec, terms) = (&task.spec, task.terms());
         if task.ready_at_ms > log_ms {
-            let waits =
-                Delayed { demand: Arc::clone(&spec.demand), priority: spec.priority, run: spec.run, terms };
+            let waits = DelayedTask {
+                demand: Arc::clone(&spec.demand),
+                priority: spec.priority,
+                run: spec.run,
+                terms,
+            };
             self.delayed.insert((task.ready_at_ms, spec.seq), waits);
         } else if let Some(class) = self.classes.get_mut(&*spec.demand) {
             class.insert(terms, spec.run, (Reverse(spec.priority), spec.seq));
@@ -159,7 +163,7 @@ impl Queue {
             if ready_at_ms > log_ms {
                 break;
             }
-            let Delayed { demand, priority, run, terms } = entry.remove();
+            let DelayedTask { demand, priority, run, terms } = entry.remove();
             if let Some(class) = self.classes.get_mut(&*demand) {
                 class.insert(terms, run, (Reverse(priority), seq));
                 self.waiting.insert((ready_at_ms, seq));

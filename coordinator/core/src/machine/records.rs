@@ -7,7 +7,7 @@ pub(super) mod format1;
 
 use super::Machine;
 use super::checksum::Checkpoint;
-use super::evict::Evicted;
+use super::evict::EvictedTotals;
 use super::held::NotRun;
 use super::keys::{DoneRequest, Keys};
 use super::leases::NamedLease;
@@ -45,7 +45,7 @@ pub(crate) struct Head {
     pub(crate) maintenance: bool,
     pub(crate) maintenance_since: Option<i64>,
     pub(crate) maintenance_by: Option<String>,
-    pub(crate) evicted: Evicted,
+    pub(crate) evicted: EvictedTotals,
     pub(crate) named: BTreeMap<String, NamedLease>,
     pub(crate) keys: BTreeMap<String, DoneRequest>,
     pub(crate) version: u32,

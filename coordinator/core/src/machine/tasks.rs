@@ -405,7 +405,7 @@ impl Ids {
 }
 
 /// What became of a task that was changed.
-pub(crate) struct Changed {
+pub(crate) struct TaskChange {
     /// Its run; 0 for none.
     pub(crate) run: u64,
     /// Its state before and after.
@@ -458,7 +458,7 @@ impl Tasks {
     }
 
     /// Changes a task and its place in the indexes.
-    pub(crate) fn change(&mut self, seq: u64, change: impl FnOnce(&mut Task)) -> Option<Changed> {
+    pub(crate) fn change(&mut self, seq: u64, change: impl FnOnce(&mut Task)) -> Option<TaskChange> {
         let task = self.by_seq.get_mut(&seq)?;
         if let Some(cut) = &mut self.cut {
             cut.keep(seq, task);
@@ -478,7 +478,7 @@ impl Tasks {
                 self.finished.insert((task.ended_log_ms, seq));
             }
         }
-        Some(Changed { run: task.spec.run, states: (state, task.state), hashes: (hash, task.hash) })
+        Some(TaskChange { run: task.spec.run, states: (state, task.state), hashes: (hash, task.hash) })
     }
 
     /// The finished task that ended first: its end in log time and its seq.

@@ -154,7 +154,7 @@ fn sorted(mut state: ConfState) -> ConfState {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Recovered;
+    use super::super::RecoveredLog;
     use super::super::fixture::{self, Disk, config, voters};
     use super::*;
     use crate::machine::members::{MemberChange, MemberStep};
@@ -166,7 +166,7 @@ mod tests {
 
     /// Member 2 of three leads; its first entry is committed and applied.
     fn leader() -> Replica<Disk> {
-        let recovered = Recovered { conf_state: voters(&[1, 2, 3]), ..Recovered::default() };
+        let recovered = RecoveredLog { conf_state: voters(&[1, 2, 3]), ..RecoveredLog::default() };
         let mut replica = fixture::replica(config(2), Vec::new(), recovered);
         replica.campaign();
         for granted in [MessageType::MsgRequestPreVoteResponse, MessageType::MsgRequestVoteResponse] {

@@ -19,7 +19,7 @@ const OWED_TICKS: u64 = 100;
 
 /// A write that was handed out and is not reported durable.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Unsynced {
+pub(super) struct UnsyncedWrite {
     pub(super) number: u64,
     /// The last index of its entries, 0 without any.
     pub(super) last: u64,
@@ -29,7 +29,7 @@ pub(super) struct Unsynced {
 
 /// A commit index that the disk does not have yet, with the term and vote that it has.
 #[derive(Debug, Clone)]
-pub(super) struct Deferred {
+pub(super) struct DeferredCommit {
     state: HardState,
     since_tick: u64,
 }
@@ -44,11 +44,11 @@ impl<O: OlderEntries> Replica<O> {
             write.hard_state = write.hard_state.or(deferred);
         } else if let Some(state) = write.hard_state.take() {
             let since_tick = self.deferred.as_ref().map_or(self.ticks, |deferred| deferred.since_tick);
-            self.deferred = Some(Deferred { state, since_tick });
+            self.deferred = Some(DeferredCommit { state, since_tick });
         }
         let only_counts = !keeps && write.then_send.is_empty();
         let last = write.entries.last().map_or(0, |entry| entry.index);
-        self.unsynced.push_back(Unsynced { number, last, only_counts });
+        self.unsynced.push_back(UnsyncedWrite { number, last, only_counts });
         if keeps {
             turn.writes.push(write);
         } else if self.unsynced.len() == 1 {
@@ -88,7 +88,11 @@ mod tests {
             election_ticks_max: 20 * OWED_TICKS as usize,
             ..config(2)
         };
-        replica(config, Vec::new(), Recovered { conf_state: voters(&[1, 2, 3]), ..Recovered::default() })
+        replica(
+            config,
+            Vec::new(),
+            RecoveredLog { conf_state: voters(&[1, 2, 3]), ..RecoveredLog::default() },
+        )
     }
 
     fn append(index: u64, commit: u64, entries: usize) -> Message {

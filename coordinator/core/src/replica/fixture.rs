@@ -1,6 +1,6 @@
 //! What the unit tests of a replica begin with: a config, and a log in memory.
 
-use super::{OlderEntries, Recovered, Replica, ReplicaConfig};
+use super::{OlderEntries, RecoveredLog, Replica, ReplicaConfig};
 use raft::eraftpb::{ConfState, Entry, Message};
 
 /// The entries of a log on disk; one of term 0 can't be read back.
@@ -62,6 +62,6 @@ pub(super) fn config(raft_id: u64) -> ReplicaConfig {
 }
 
 /// A replica that finds these entries, and what was recovered with them.
-pub(super) fn replica(config: ReplicaConfig, entries: Vec<Entry>, recovered: Recovered) -> Replica<Disk> {
+pub(super) fn replica(config: ReplicaConfig, entries: Vec<Entry>, recovered: RecoveredLog) -> Replica<Disk> {
     Replica::new(config, recovered, Disk(entries)).unwrap()
 }

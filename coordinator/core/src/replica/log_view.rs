@@ -25,7 +25,7 @@ pub trait OlderEntries {
 
 /// The point up to which the log was compacted away.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Truncated {
+pub struct TruncationPoint {
     /// Index of the last entry that is gone.
     pub index: u64,
     /// Its term.
@@ -37,7 +37,7 @@ pub struct LogView<O> {
     hard_state: HardState,
     /// The sets that a restart began with; Raft itself keeps the present ones.
     conf_state: ConfState,
-    truncated: Truncated,
+    truncated: TruncationPoint,
     snapshot: Option<Snapshot>,
     /// True once a snapshot was asked for that a newer one has to serve.
     snapshot_wanted: Cell<bool>,
@@ -52,29 +52,29 @@ pub struct LogView<O> {
     /// Last entry that is on disk.
     durable_index: u64,
     /// Last index of the log.
-    last: Truncated,
+    last: TruncationPoint,
     older: O,
 }
 
 /// What a restart finds on disk.
 #[derive(Debug, Clone, Default)]
-pub struct Recovered {
+pub struct RecoveredLog {
     /// Term, vote and commit.
     pub hard_state: HardState,
     /// Voters and learners at the snapshot's index, or as founded where there is none; changes
     /// behind it are taken over again from the log.
     pub conf_state: ConfState,
     /// Where the log begins.
-    pub truncated: Truncated,
+    pub truncated: TruncationPoint,
     /// Index and term of the last entry; equal to `truncated` for an empty log.
-    pub last: Truncated,
+    pub last: TruncationPoint,
     /// The newest snapshot.
     pub snapshot: Option<Snapshot>,
 }
 
 impl<O: OlderEntries> LogView<O> {
     /// A view on what the disk holds.
-    pub fn new(recovered: Recovered, older: O, cache_limit_bytes: u64) -> Self {
+    pub fn new(recovered: RecoveredLog, older: O, cache_limit_bytes: u64) -> Self {
         LogView {
             hard_state: recovered.hard_state,
             conf_state: recovered.conf_state,
@@ -105,7 +105,7 @@ impl<O: OlderEntries> LogView<O> {
             self.cache.push_back(entry.clone());
         }
         if let Some(entry) = entries.last() {
-            self.last = Truncated { index: entry.index, term: entry.term };
+            self.last = TruncationPoint { index: entry.index, term: entry.term };
         }
     }
 
@@ -140,12 +140,12 @@ impl<O: OlderEntries> LogView<O> {
     }
 
     /// Where the log begins.
-    pub fn truncated(&self) -> Truncated {
+    pub fn truncated(&self) -> TruncationPoint {
         self.truncated
     }
 
     /// The log now begins behind `truncated`.
-    pub fn compact(&mut self, truncated: Truncated) {
+    pub fn compact(&mut self, truncated: TruncationPoint) {
         if truncated.index <= self.truncated.index {
             return;
         }
@@ -162,7 +162,7 @@ impl<O: OlderEntries> LogView<O> {
         let metadata = snapshot.get_metadata();
         self.cache.clear();
         self.cache_bytes = 0;
-        self.truncated = Truncated { index: metadata.index, term: metadata.term };
+        self.truncated = TruncationPoint { index: metadata.index, term: metadata.term };
         self.last = self.truncated;
         self.durable_index = metadata.index;
         self.unsendable.set(0);
@@ -200,7 +200,7 @@ impl<O: OlderEntries> LogView<O> {
     }
 
     /// Index and term of the last entry.
-    pub fn last(&self) -> Truncated {
+    pub fn last(&self) -> TruncationPoint {
         self.last
     }
 
@@ -347,7 +347,7 @@ mod tests {
 
     fn view(cache_limit_bytes: u64) -> LogView<Disk> {
         let entries: Vec<_> = (1..=10).map(|i| entry(i, 1)).collect();
-        let mut view = LogView::new(Recovered::default(), Disk(entries.clone()), cache_limit_bytes);
+        let mut view = LogView::new(RecoveredLog::default(), Disk(entries.clone()), cache_limit_bytes);
         view.append(&entries);
         view
     }
@@ -386,7 +386,7 @@ mod tests {
     #[test]
     fn what_was_compacted_says_so() {
         let mut view = view(u64::MAX);
-        view.compact(Truncated { index: 4, term: 1 });
+        view.compact(TruncationPoint { index: 4, term: 1 });
         assert_eq!(view.term(4), Ok(1));
         assert_eq!(view.term(3), Err(Error::Store(StorageError::Compacted)));
         assert_eq!(
@@ -401,9 +401,9 @@ mod tests {
         let mut entries: Vec<_> = (1..=10).map(|i| entry(i, 1)).collect();
         entries[4].term = 0;
         let hard_state = HardState { term: 1, commit: 9, ..HardState::default() };
-        let last = Truncated { index: 10, term: 1 };
+        let last = TruncationPoint { index: 10, term: 1 };
         let mut view =
-            LogView::new(Recovered { hard_state, last, ..Recovered::default() }, Disk(entries), 300);
+            LogView::new(RecoveredLog { hard_state, last, ..RecoveredLog::default() }, Disk(entries), 300);
         let snapshot = |index| {
             let mut snapshot = Snapshot::default();
             snapshot.mut_metadata().index = index;

@@ -34,11 +34,11 @@ mod timers;
 mod transfer;
 
 pub use changes::ConfOutcome;
-pub use log_view::{LogView, OlderEntries, Recovered, Truncated};
-pub use release::{Held, Release};
-pub use suspicion::{Told, VoterSets};
+pub use log_view::{LogView, OlderEntries, RecoveredLog, TruncationPoint};
+pub use release::{Release, ReleaseObstacle};
+pub use suspicion::{PeerLogEnd, VoterSets};
 
-use deferred::{Deferred, Unsynced};
+use deferred::{DeferredCommit, UnsyncedWrite};
 use proposals::last_log_ms;
 use raft::eraftpb::{Entry, HardState, Message, MessageType, Snapshot};
 use raft::{Config, RawNode, ReadOnlyOption, StateRole};
@@ -91,7 +91,7 @@ pub struct LogWrite {
     /// The whole log is replaced by this snapshot; entries begin behind it.
     pub install: Option<Snapshot>,
     /// Entries up to here may go, since this snapshot holds them.
-    pub compact: Option<(Snapshot, Truncated)>,
+    pub compact: Option<(Snapshot, TruncationPoint)>,
     /// False where losing it costs nothing: only the commit index moved, or there is nothing to write
     /// and messages wait for what was handed out before.
     pub must_sync: bool,
@@ -223,9 +223,9 @@ pub struct Replica<O: OlderEntries> {
     lost: Vec<Tag>,
     expired: Vec<Tag>,
     /// Writes handed out and not reported durable.
-    unsynced: VecDeque<Unsynced>,
+    unsynced: VecDeque<UnsyncedWrite>,
     /// A commit index that the disk does not have yet.
-    deferred: Option<Deferred>,
+    deferred: Option<DeferredCommit>,
     elections: u64,
     /// Ticks since the start, and at which of them each member was heard last.
     ticks: u64,
@@ -248,14 +248,14 @@ impl<O: OlderEntries> Replica<O> {
     ///
     /// The hard state's commit index is raised to `config.applied`: what was applied was
     /// committed, but the commit index may not have been durable when the process ended.
-    pub fn new(config: ReplicaConfig, recovered: Recovered, older: O) -> Result<Self, String> {
+    pub fn new(config: ReplicaConfig, recovered: RecoveredLog, older: O) -> Result<Self, String> {
         Replica::with_logger(config, recovered, older, &slog::Logger::root(slog::Discard, slog::o!()))
     }
 
     /// As [`Replica::new`]; the Raft library writes its lines to `logger`.
     pub fn with_logger(
         config: ReplicaConfig,
-        mut recovered: Recovered,
+        mut recovered: RecoveredLog,
         older: O,
         logger: &slog::Logger,
     ) -> Result<Self, String> {
@@ -380,7 +380,7 @@ impl<O: OlderEntries> Replica<O> {
         if let Some(suspicion) = self.suspect {
             match message.get_msg_type() {
                 MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => {
-                    let candidate = Truncated { index: message.index, term: message.log_term };
+                    let candidate = TruncationPoint { index: message.index, term: message.log_term };
                     if !suspicion.may_elect(candidate) {
                         return;
                     }
@@ -479,13 +479,13 @@ impl<O: OlderEntries> Replica<O> {
 
     /// Index and term of the last entry known to be committed, for peers. It may look into the log, so
     /// it is not part of what is asked several times a turn.
-    pub fn committed(&self) -> Truncated {
+    pub fn committed(&self) -> TruncationPoint {
         let log = &self.raw.raft.raft_log;
-        Truncated { index: log.committed, term: log.term(log.committed).unwrap_or(0) }
+        TruncationPoint { index: log.committed, term: log.term(log.committed).unwrap_or(0) }
     }
 
     /// Index and term of the log's durable end, for handshakes and comparison.
-    pub fn log_end(&self) -> Truncated {
+    pub fn log_end(&self) -> TruncationPoint {
         self.raw.store().last()
     }
 
@@ -593,7 +593,7 @@ mod tests {
 
     #[test]
     fn a_follower_that_was_stopped_itself_gives_its_leader_time_to_be_heard() {
-        let recovered = Recovered { conf_state: voters(&[1, 2, 3]), ..Recovered::default() };
+        let recovered = RecoveredLog { conf_state: voters(&[1, 2, 3]), ..RecoveredLog::default() };
         let mut replica = replica(config(2), Vec::new(), recovered);
         replica.catch_up(2_500);
         assert!(replica.turn().send.is_empty(), "it asks for no votes");

@@ -55,7 +55,7 @@ pub struct Release {
 
 /// Why a replica with a damaged log still votes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Held {
+pub enum ReleaseObstacle {
     /// The leader has not answered yet.
     Asking,
     /// This voter is down, or unfit to be counted on: it has to come back first.
@@ -176,7 +176,7 @@ impl<O: OlderEntries> Replica<O> {
     }
 
     /// Why this replica votes on with a damaged log; none where its log is sound.
-    pub fn held(&self) -> Option<Held> {
+    pub fn held(&self) -> Option<ReleaseObstacle> {
         self.releases.own?;
         let voters = self.conf_state().voters;
         let own = self.config.raft_id;
@@ -186,23 +186,32 @@ impl<O: OlderEntries> Replica<O> {
         let needed = quorum(voters.len());
         let sound = voters.iter().filter(|id| !damaged(id) && !missing(id)).count();
         Some(match voters.iter().filter(missing).min() {
-            _ if sound >= needed => Held::Asking,
-            _ if voters.len() <= needed => Held::TooFewVoters,
-            Some(missing) => Held::Missing(*missing),
-            None => voters.iter().copied().filter(damaged).min().map_or(Held::Asking, Held::Restart),
+            _ if sound >= needed => ReleaseObstacle::Asking,
+            _ if voters.len() <= needed => ReleaseObstacle::TooFewVoters,
+            Some(missing) => ReleaseObstacle::Missing(*missing),
+            None => voters
+                .iter()
+                .copied()
+                .filter(damaged)
+                .min()
+                .map_or(ReleaseObstacle::Asking, ReleaseObstacle::Restart),
         })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::Recovered;
+    use super::super::RecoveredLog;
     use super::super::fixture::{Disk, config, replica, settle, voters};
     use super::*;
     use raft::eraftpb::{Message, MessageType};
 
     fn member(id: u64) -> Replica<Disk> {
-        replica(config(id), Vec::new(), Recovered { conf_state: voters(&[1, 2, 3]), ..Recovered::default() })
+        replica(
+            config(id),
+            Vec::new(),
+            RecoveredLog { conf_state: voters(&[1, 2, 3]), ..RecoveredLog::default() },
+        )
     }
 
     /// Delivers messages until there are none, to and from those that are up.
@@ -245,7 +254,7 @@ mod tests {
     fn a_damaged_follower_stops_once_the_others_vouch_for_it() {
         let mut all = cluster();
         all[2].set_damaged(true);
-        assert_eq!(all[2].held(), Some(Held::Asking));
+        assert_eq!(all[2].held(), Some(ReleaseObstacle::Asking));
         assert!(!all[2].is_released(), "not before it was allowed to");
         (0..5).for_each(|_| round(&mut all, &[1, 2, 3]));
         assert!(all[2].is_released());
@@ -258,7 +267,7 @@ mod tests {
         all[2].set_damaged(true);
         (0..2 * FRESH_TICKS).for_each(|_| round(&mut all, &[1, 3]));
         assert!(!all[2].is_released());
-        assert_eq!(all[2].held(), Some(Held::Missing(2)));
+        assert_eq!(all[2].held(), Some(ReleaseObstacle::Missing(2)));
         (0..5).for_each(|_| round(&mut all, &[1, 2, 3]));
         assert!(all[2].is_released(), "2 is back");
     }
@@ -270,7 +279,10 @@ mod tests {
         all[2].set_damaged(true);
         (0..2 * VALID_TICKS).for_each(|_| round(&mut all, &[1, 2, 3]));
         assert!(!all[1].is_released() && !all[2].is_released());
-        assert_eq!((all[1].held(), all[2].held()), (Some(Held::Restart(2)), Some(Held::Restart(2))));
+        assert_eq!(
+            (all[1].held(), all[2].held()),
+            (Some(ReleaseObstacle::Restart(2)), Some(ReleaseObstacle::Restart(2)))
+        );
         // The damaged part of 2 was purged: its log is sound again, and 3 can go.
         all[1].set_damaged(false);
         (0..5).for_each(|_| round(&mut all, &[1, 2, 3]));
@@ -319,21 +331,27 @@ mod tests {
 
     #[test]
     fn a_small_cluster_needs_every_voter() {
-        let mut alone =
-            replica(config(1), Vec::new(), Recovered { conf_state: voters(&[1]), ..Recovered::default() });
+        let mut alone = replica(
+            config(1),
+            Vec::new(),
+            RecoveredLog { conf_state: voters(&[1]), ..RecoveredLog::default() },
+        );
         alone.campaign();
         settle(&mut alone);
         alone.set_damaged(true);
         (0..VALID_TICKS).for_each(|_| alone.tick());
         settle(&mut alone);
         assert!(!alone.is_released() && alone.standing().role == StateRole::Leader);
-        assert_eq!(alone.held(), Some(Held::TooFewVoters));
+        assert_eq!(alone.held(), Some(ReleaseObstacle::TooFewVoters));
     }
 
     #[test]
     fn a_sole_voter_campaigns_only_once_its_log_is_durable() {
-        let mut alone =
-            replica(config(1), Vec::new(), Recovered { conf_state: voters(&[1]), ..Recovered::default() });
+        let mut alone = replica(
+            config(1),
+            Vec::new(),
+            RecoveredLog { conf_state: voters(&[1]), ..RecoveredLog::default() },
+        );
         alone.campaign();
         let unwritten = alone.turn().writes;
         for msg_type in [MessageType::MsgHeartbeat, MessageType::MsgTimeoutNow] {

@@ -4,7 +4,7 @@
 //! are others. These move on after the snapshot was taken, so the log is cut behind the same
 //! snapshot again, as often as it takes.
 
-use super::{LogWrite, OlderEntries, Replica, Truncated};
+use super::{LogWrite, OlderEntries, Replica, TruncationPoint};
 use raft::eraftpb::Snapshot;
 use raft::{StateRole, Storage};
 
@@ -25,7 +25,7 @@ impl<O: OlderEntries> Replica<O> {
         }
         let upto = upto.min(index);
         let truncated = match view.term(upto) {
-            Ok(term) if term > 0 && upto >= view.bounds().0 => Truncated { index: upto, term },
+            Ok(term) if term > 0 && upto >= view.bounds().0 => TruncationPoint { index: upto, term },
             _ => view.truncated(),
         };
         view.set_snapshot(snapshot.clone());
@@ -51,7 +51,7 @@ impl<O: OlderEntries> Replica<O> {
             return None;
         }
         let term = view.term(upto).ok().filter(|term| *term > 0)?;
-        let truncated = Truncated { index: upto, term };
+        let truncated = TruncationPoint { index: upto, term };
         let snapshot = view.newest_snapshot()?.clone();
         view.compact(truncated);
         Some(LogWrite { compact: Some((snapshot, truncated)), must_sync: true, ..Default::default() })
@@ -93,17 +93,17 @@ impl<O: OlderEntries> Replica<O> {
 #[cfg(test)]
 mod tests {
     use super::super::fixture::{self, Disk, config, entries, settle, voters};
-    use super::super::{Recovered, ReplicaConfig};
+    use super::super::{RecoveredLog, ReplicaConfig};
     use super::*;
     use raft::eraftpb::{HardState, MessageType};
 
     /// Ten entries, eight of them applied.
     fn replica() -> Replica<Disk> {
-        let recovered = Recovered {
+        let recovered = RecoveredLog {
             hard_state: HardState { term: 1, commit: 8, ..HardState::default() },
             conf_state: voters(&[1]),
-            last: Truncated { index: 10, term: 1 },
-            ..Recovered::default()
+            last: TruncationPoint { index: 10, term: 1 },
+            ..RecoveredLog::default()
         };
         fixture::replica(ReplicaConfig { applied: 8, ..config(1) }, entries(10, 1), recovered)
     }
@@ -119,7 +119,7 @@ mod tests {
         assert!(replica.compact_behind_snapshot(3).is_none(), "nothing moved on");
         let write = replica.compact_behind_snapshot(5).unwrap();
         assert!(write.must_sync, "the log's beginning and its snapshot stay together on the disk");
-        assert_eq!(write.compact, Some((snapshot, Truncated { index: 5, term: 1 })));
+        assert_eq!(write.compact, Some((snapshot, TruncationPoint { index: 5, term: 1 })));
         let write = replica.compact_behind_snapshot(u64::MAX).unwrap();
         let (_, truncated) = write.compact.unwrap();
         assert_eq!(truncated.index, 8, "what no snapshot holds stays");
@@ -131,10 +131,10 @@ mod tests {
     fn a_peer_that_needs_an_entry_which_is_damaged_here_is_sent_a_snapshot() {
         let mut log = entries(10, 1);
         log[4].term = 0;
-        let sets = || Recovered { conf_state: voters(&[1, 2]), ..Recovered::default() };
-        let recovered = Recovered {
+        let sets = || RecoveredLog { conf_state: voters(&[1, 2]), ..RecoveredLog::default() };
+        let recovered = RecoveredLog {
             hard_state: HardState { term: 1, commit: 10, ..HardState::default() },
-            last: Truncated { index: 10, term: 1 },
+            last: TruncationPoint { index: 10, term: 1 },
             ..sets()
         };
         let mut leader = fixture::replica(ReplicaConfig { applied: 10, ..config(1) }, log, recovered);

@@ -27,7 +27,7 @@
 //! and nobody waits for it; whom they add may be the only other one that holds what was lost here.
 //! And what a peer says is committed counts here where the same entry stands.
 
-use super::{OlderEntries, Replica, Truncated};
+use super::{OlderEntries, Replica, TruncationPoint};
 use raft::StateRole;
 use raft::eraftpb::{Message, MessageType};
 use serde::{Deserialize, Serialize};
@@ -53,7 +53,7 @@ impl Suspicion {
     }
 
     /// True where a candidate whose log ends there certainly has what was lost here.
-    pub(super) fn may_elect(&self, end: Truncated) -> bool {
+    pub(super) fn may_elect(&self, end: TruncationPoint) -> bool {
         end.term > self.lost_in || self.floor.is_some_and(|floor| !behind(end, floor.end))
     }
 }
@@ -61,7 +61,7 @@ impl Suspicion {
 /// What a candidate's log must reach.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Floor {
-    pub(super) end: Truncated,
+    pub(super) end: TruncationPoint,
     /// Index of the sets whose voters were compared.
     of_sets: u64,
 }
@@ -79,9 +79,9 @@ pub struct VoterSets {
 
 /// What a peer told of itself last.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Told {
+pub struct PeerLogEnd {
     /// Its log's durable end.
-    pub end: Truncated,
+    pub end: TruncationPoint,
     /// It leads, or knows who does.
     pub knows_leader: bool,
     /// Who votes, as far as it knows.
@@ -89,7 +89,7 @@ pub struct Told {
 }
 
 /// True where log end `a` is behind `b`, as Raft compares logs.
-pub(super) fn behind(a: Truncated, b: Truncated) -> bool {
+pub(super) fn behind(a: TruncationPoint, b: TruncationPoint) -> bool {
     (a.term, a.index) < (b.term, b.index)
 }
 
@@ -189,7 +189,7 @@ impl<O: OlderEntries> Replica<O> {
 
     /// A peer knows this entry to be committed. Where it stands here too, so does everything
     /// before it.
-    pub fn learn_commit(&mut self, entry: Truncated) {
+    pub fn learn_commit(&mut self, entry: TruncationPoint) {
         let log = &mut self.raw.raft.raft_log;
         if self.suspect.is_some() && entry.index > log.committed && log.match_term(entry.index, entry.term) {
             log.commit_to(entry.index);
@@ -205,7 +205,7 @@ impl<O: OlderEntries> Replica<O> {
     /// `told` is what each peer told of itself. Once every voter has, and none knows a leader, the
     /// best of their log ends is the floor below which a suspect neither campaigns nor gives its
     /// vote.
-    pub fn compare_log_ends(&mut self, told: &BTreeMap<u64, Told>) {
+    pub fn compare_log_ends(&mut self, told: &BTreeMap<u64, PeerLogEnd>) {
         if self.suspect.is_none() || self.raw.raft.leader_id != raft::INVALID_ID {
             self.awaited.clear();
             return;
@@ -234,7 +234,7 @@ impl<O: OlderEntries> Replica<O> {
 
     /// The best log end among these voters and this replica; none before all of them have told
     /// theirs, and where one knows a leader.
-    fn best_end(&self, voters: &[u64], told: &BTreeMap<u64, Told>) -> Option<Truncated> {
+    fn best_end(&self, voters: &[u64], told: &BTreeMap<u64, PeerLogEnd>) -> Option<TruncationPoint> {
         let mut best = (!voters.is_empty()).then(|| self.log_end())?;
         for voter in voters.iter().filter(|voter| **voter != self.config.raft_id) {
             let told = told.get(voter).filter(|told| !told.knows_leader)?;
@@ -263,7 +263,7 @@ impl<O: OlderEntries> Replica<O> {
 #[cfg(test)]
 mod tests {
     use super::super::fixture::{self, Disk, config, entries, voters};
-    use super::super::{Recovered, ReplicaConfig};
+    use super::super::{RecoveredLog, ReplicaConfig};
     use super::*;
     use raft::eraftpb::{ConfState, Entry, HardState};
 
@@ -278,11 +278,11 @@ mod tests {
     }
 
     fn suspect_with(conf_state: ConfState) -> Replica<Disk> {
-        let recovered = Recovered {
+        let recovered = RecoveredLog {
             hard_state: HardState { term: 2, vote: 1, commit: 2, ..HardState::default() },
             conf_state,
-            last: Truncated { index: 4, term: 1 },
-            ..Recovered::default()
+            last: TruncationPoint { index: 4, term: 1 },
+            ..RecoveredLog::default()
         };
         fixture::replica(ReplicaConfig { suspect: true, ..config(2) }, entries(4, 1), recovered)
     }
@@ -396,9 +396,9 @@ mod tests {
     }
 
     /// What these peers tell; the log of each ends at 4 and its own number.
-    fn all_but(gone: u64, peers: [u64; 3]) -> BTreeMap<u64, Told> {
-        let told = |peer: u64| Told {
-            end: Truncated { index: 4 + peer, term: 1 },
+    fn all_but(gone: u64, peers: [u64; 3]) -> BTreeMap<u64, PeerLogEnd> {
+        let told = |peer: u64| PeerLogEnd {
+            end: TruncationPoint { index: 4 + peer, term: 1 },
             knows_leader: false,
             sets: VoterSets::default(),
         };
@@ -471,10 +471,10 @@ mod tests {
     #[test]
     fn what_a_peer_knows_to_be_committed_counts_where_the_same_entry_stands() {
         let mut replica = suspect();
-        replica.learn_commit(Truncated { index: 4, term: 2 });
-        replica.learn_commit(Truncated { index: 9, term: 2 });
+        replica.learn_commit(TruncationPoint { index: 4, term: 2 });
+        replica.learn_commit(TruncationPoint { index: 9, term: 2 });
         assert_eq!(applied(&mut replica), [(1, 1), (2, 1)], "this log has another entry 4, and no 9");
-        replica.learn_commit(Truncated { index: 3, term: 1 });
+        replica.learn_commit(TruncationPoint { index: 3, term: 1 });
         assert_eq!(applied(&mut replica), [(3, 1)]);
     }
 

@@ -71,7 +71,7 @@ impl<O: OlderEntries> Replica<O> {
 #[cfg(test)]
 mod tests {
     use super::super::fixture::{Disk, config, replica, settle, voters};
-    use super::super::{Recovered, ReplicaConfig};
+    use super::super::{RecoveredLog, ReplicaConfig};
     use super::*;
     use raft::eraftpb::{ConfState, Message};
 
@@ -91,7 +91,7 @@ mod tests {
                 replica(
                     ReplicaConfig { seed: id, ..config(id) },
                     Vec::new(),
-                    Recovered { conf_state, ..Recovered::default() },
+                    RecoveredLog { conf_state, ..RecoveredLog::default() },
                 )
             };
             let mut group = Group {

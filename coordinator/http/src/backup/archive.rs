@@ -176,7 +176,7 @@ impl Write for Pieces {
 
 /// An archive, unpacked and verified; the folder goes when this is dropped.
 #[derive(Debug)]
-pub struct Verified {
+pub struct VerifiedArchive {
     /// Where it was unpacked.
     pub(crate) folder: PathBuf,
     /// What it holds.
@@ -187,13 +187,13 @@ pub struct Verified {
     pub tasks: u64,
 }
 
-impl Drop for Verified {
+impl Drop for VerifiedArchive {
     fn drop(&mut self) {
         let _ = std::fs::remove_dir_all(&self.folder);
     }
 }
 
-impl Verified {
+impl VerifiedArchive {
     /// The machine in it.
     pub(crate) fn machine(&self) -> Result<Machine, BackupError> {
         let path = self.folder.join(MACHINE);
@@ -216,7 +216,7 @@ impl Verified {
 /// The archive may be anybody's. Its headers are taken as they stand, so that none can announce a
 /// longer name or size for the next, and only plain files are read, of exactly the length that the
 /// manifest gives: a link or device is never made, and a hole of any size never filled.
-pub fn verify(archive: &Path, scratch: &Path) -> Result<Verified, BackupError> {
+pub fn verify(archive: &Path, scratch: &Path) -> Result<VerifiedArchive, BackupError> {
     let damaged = |why: String| BackupError::Damaged(format!("{}: {why}", archive.display()));
     let folder = scratch.join(format!("unpacked-{}", std::process::id()));
     let mut file = std::io::BufReader::new(File::open(archive).map_err(io(archive))?);
@@ -239,7 +239,8 @@ pub fn verify(archive: &Path, scratch: &Path) -> Result<Verified, BackupError> {
         other => other,
     })?;
     std::fs::create_dir_all(folder.join("history")).map_err(io(&folder))?;
-    let mut verified = Verified { folder, manifest, hash: xxhash_rust::xxh3::xxh3_128(&text), tasks: 0 };
+    let mut verified =
+        VerifiedArchive { folder, manifest, hash: xxhash_rust::xxh3::xxh3_128(&text), tasks: 0 };
     let mut named = verified.manifest.files.iter();
     for entry in entries {
         let mut entry = entry.map_err(|e| damaged(e.to_string()))?;

@@ -10,8 +10,8 @@ pub mod last;
 mod restore;
 pub mod routes;
 
-pub use archive::{Stage, Verified, stream, verify};
-pub use restore::{RestoreOptions, Restored, restore};
+pub use archive::{Stage, VerifiedArchive, stream, verify};
+pub use restore::{RestoreOptions, RestoreSummary, restore};
 
 use serde::{Deserialize, Serialize};
 

@@ -11,7 +11,7 @@
 //! Invariant: all directories are restored, or all are as they were. What an error does not undo at once, the next
 //! start or restore does.
 
-use super::archive::{Verified, verify};
+use super::archive::{VerifiedArchive, verify};
 use super::{BackupError, io};
 use coordinator_config::Config;
 use coordinator_core::machine::Effect;
@@ -47,7 +47,7 @@ pub struct RestoreOptions {
 
 /// What was restored.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
-pub struct Restored {
+pub struct RestoreSummary {
     /// The new cluster's id.
     pub cluster_id: String,
     /// The cluster that the backup is of.
@@ -67,7 +67,7 @@ pub struct Restored {
 }
 
 /// Restores; blocks the calling thread.
-pub fn restore(options: &RestoreOptions) -> Result<Restored, BackupError> {
+pub fn restore(options: &RestoreOptions) -> Result<RestoreSummary, BackupError> {
     let refused = |why: String| BackupError::Refused(why);
     let first =
         options.configs.first().ok_or_else(|| refused("give the config of at least one node".into()))?;
@@ -88,10 +88,10 @@ pub fn restore(options: &RestoreOptions) -> Result<Restored, BackupError> {
 
 fn write_all(
     options: &RestoreOptions,
-    archive: &Verified,
+    archive: &VerifiedArchive,
     voters: &BTreeMap<String, String>,
     scratch: &Path,
-) -> Result<Restored, BackupError> {
+) -> Result<RestoreSummary, BackupError> {
     let restore_id = match &options.restore_id {
         Some(id) => id.clone(),
         None => random_hex().map_err(|e| BackupError::Refused(e.to_string()))?,
@@ -141,7 +141,7 @@ fn write_all(
     for aside in replaced {
         quarantined.extend(aside.keep().map_err(io(&options.archive))?);
     }
-    Ok(Restored {
+    Ok(RestoreSummary {
         cluster_id: founding.cluster_id.clone(),
         restored_from: archive.manifest.cluster_id.clone(),
         restore_id,
@@ -199,7 +199,7 @@ fn look(config: &Config, quarantine_existing: bool) -> Result<(), String> {
     }
 }
 
-fn set_aside(config: &Config, archive: &Verified) -> Result<Aside, BackupError> {
+fn set_aside(config: &Config, archive: &VerifiedArchive) -> Result<Aside, BackupError> {
     let (state, root) = (state(config), config.data_dir.join("quarantine"));
     let why = format!(
         "replaced by the backup of {} at index {}",
@@ -237,7 +237,7 @@ fn write_log(
 /// The archive's history, and what the machine holds at this index.
 fn write_database(
     config: &Config,
-    archive: &Verified,
+    archive: &VerifiedArchive,
     index: u64,
     effects: Vec<Effect>,
 ) -> Result<(), BackupError> {

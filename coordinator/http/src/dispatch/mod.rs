@@ -22,7 +22,7 @@ use api::cluster::Role;
 use api::worker::{Heartbeat, HeartbeatAnswer, LeaseAnswer, LeaseRequest, MAX_LEASE_WAIT_MS};
 use coordinator_core::awake::Awake;
 use coordinator_core::command::{Command, Reply};
-use coordinator_core::ledger::{CallId, Ledger, LogClock, Timing};
+use coordinator_core::ledger::{CallId, LeaseTracker, LogClock, Timing};
 use coordinator_core::machine::{LeaseView, Waiting, WorkerStatus};
 use coordinator_core::scheduler;
 use coordinator_node::{Node, NodeError, RaftView};
@@ -73,15 +73,15 @@ pub enum DispatchError {
 
 /// What a waiting call is woken with.
 #[derive(Debug)]
-struct Given {
+struct PollWakeup {
     tokens: Vec<u64>,
     /// Leadership was proved after the call came.
     proven: bool,
 }
 
 struct State {
-    ledger: Option<Ledger>,
-    waiting: HashMap<CallId, oneshot::Sender<Given>>,
+    ledger: Option<LeaseTracker>,
+    waiting: HashMap<CallId, oneshot::Sender<PollWakeup>>,
     clock: LogClock,
     awake: Awake,
 }
@@ -167,7 +167,7 @@ impl Dispatch {
             Ok(Err(_closed)) => return Err(NodeError::NoLeader.into()),
             Err(_elapsed) => {
                 given.close();
-                given.try_recv().unwrap_or(Given { tokens: Vec::new(), proven: false })
+                given.try_recv().unwrap_or(PollWakeup { tokens: Vec::new(), proven: false })
             }
         };
         if !given.proven {
@@ -190,7 +190,7 @@ impl Dispatch {
 
     /// Results of these leases were accepted: the worker lives, and what they took is free for its waiting calls.
     pub fn reported(&self, worker_id: &str, tokens: &[u64]) {
-        let note = |ledger: &mut Ledger, now_ms| {
+        let note = |ledger: &mut LeaseTracker, now_ms| {
             if !tokens.is_empty() {
                 ledger.heard(worker_id, &[], now_ms);
             }
@@ -233,7 +233,7 @@ impl Dispatch {
         for call in calls {
             if let Some(sender) = waiting.remove(&call) {
                 // A call whose client has gone is ended by its own guard.
-                let _ = sender.send(Given { tokens: Vec::new(), proven: false });
+                let _ = sender.send(PollWakeup { tokens: Vec::new(), proven: false });
             }
         }
     }
@@ -246,7 +246,7 @@ impl Dispatch {
         for call in ledger.waiting_calls_of(worker_id) {
             if let Some(sender) = waiting.remove(&call) {
                 // A call whose client has gone is ended by its own guard.
-                let _ = sender.send(Given { tokens: Vec::new(), proven: false });
+                let _ = sender.send(PollWakeup { tokens: Vec::new(), proven: false });
             }
         }
     }
@@ -286,7 +286,7 @@ impl Dispatch {
     }
 
     /// Asks the ledger, which is opened when this node has just begun to lead.
-    fn with_ledger<T>(&self, ask: impl FnOnce(&mut Ledger, u64) -> T) -> Result<T, NodeError> {
+    fn with_ledger<T>(&self, ask: impl FnOnce(&mut LeaseTracker, u64) -> T) -> Result<T, NodeError> {
         let view = self.node().view();
         if !leads(&view) {
             return Err(if view.leader.is_some() { NodeError::NotLeader } else { NodeError::NoLeader });
@@ -295,7 +295,7 @@ impl Dispatch {
         let now_ms = state.now_ms(self.shared.started);
         if state.ledger.as_ref().is_none_or(|ledger| ledger.term() < view.term) {
             state.waiting.clear();
-            state.ledger = Some(Ledger::open(view.term, now_ms, self.timing()));
+            state.ledger = Some(LeaseTracker::open(view.term, now_ms, self.timing()));
         }
         match state.ledger.as_mut() {
             Some(ledger) if ledger.term() == view.term => Ok(ask(ledger, now_ms)),
@@ -314,7 +314,7 @@ impl Dispatch {
 
     /// As [`Dispatch::look`], without leases that ended by a result lately: the worker that names
     /// one in a lease call did not know yet.
-    fn look_for_news(&self, worker_id: &str, tokens: &[u64]) -> Seen {
+    fn look_for_news(&self, worker_id: &str, tokens: &[u64]) -> WorkerPresence {
         let mut seen = self.look(worker_id, tokens);
         if !seen.cancel.is_empty() {
             // A node that stopped leading has no ledger, and answers nothing either.
@@ -324,9 +324,9 @@ impl Dispatch {
     }
 
     /// What the machine says of the worker and of the tokens it named.
-    fn look(&self, worker_id: &str, tokens: &[u64]) -> Seen {
+    fn look(&self, worker_id: &str, tokens: &[u64]) -> WorkerPresence {
         let machine = self.node().machine();
-        let mut seen = Seen { cancel: Vec::new(), undelivered: Vec::new(), draining: false };
+        let mut seen = WorkerPresence { cancel: Vec::new(), undelivered: Vec::new(), draining: false };
         seen.draining = machine.worker(worker_id).is_none_or(|w| w.standing() == WorkerStatus::Draining);
         for token in tokens {
             match machine.lease(*token) {
@@ -343,7 +343,7 @@ impl Dispatch {
         &self,
         worker_id: &str,
         request: &LeaseRequest,
-    ) -> Result<(OpenCall, oneshot::Receiver<Given>), DispatchError> {
+    ) -> Result<(OpenCall, oneshot::Receiver<PollWakeup>), DispatchError> {
         let (sender, given) = oneshot::channel();
         let id = self.with_ledger(|ledger, now_ms| {
             ledger.heard(worker_id, &request.tokens, now_ms);
@@ -373,7 +373,7 @@ impl Dispatch {
         let State { ledger: Some(ledger), waiting, .. } = &mut *state else { return };
         for (worker, leases) in leases {
             for (call, tokens) in ledger.settle(worker, &leases, now_ms) {
-                let sent = waiting.remove(&call).map(|sender| sender.send(Given { tokens, proven }));
+                let sent = waiting.remove(&call).map(|sender| sender.send(PollWakeup { tokens, proven }));
                 if !matches!(sent, Some(Ok(()))) {
                     ledger.end_call(call, false);
                 }
@@ -486,7 +486,7 @@ enum Round {
 }
 
 /// What the machine says of a worker.
-struct Seen {
+struct WorkerPresence {
     /// Tokens it named that are no leases of its own.
     cancel: Vec<u64>,
     /// Tokens it named that the log does not know as delivered.

@@ -9,7 +9,7 @@ use coordinator_core::command::{Command, Reply};
 use coordinator_core::ledger::Overdue;
 use coordinator_core::machine::LeaseView;
 use coordinator_core::machine::WorkerView;
-use coordinator_node::Applied;
+use coordinator_node::AppliedCommand;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -156,14 +156,14 @@ impl Dispatch {
             let evict = Command::Evict { before_log_ms, limit: MAX_EVICTED };
             match self.log(evict).await {
                 // It found nothing, so it would find nothing again.
-                None | Some(Applied { reply: Reply::Count(0), .. }) => return,
+                None | Some(AppliedCommand { reply: Reply::Count(0), .. }) => return,
                 Some(_) => {}
             }
         }
     }
 
     /// Proposes a command of our own; a failure is tried again by the next round.
-    async fn log(&self, command: Command) -> Option<Applied> {
+    async fn log(&self, command: Command) -> Option<AppliedCommand> {
         let name = command.name();
         match self.node().propose(command).await {
             Ok(applied) => {

@@ -3,7 +3,7 @@
 //! The file is closed and opened first, since DuckDB checks a block when it reads it from the
 //! disk, and what it has in memory would hide the damage.
 
-use super::{Outcome, Pace};
+use super::{DutyCycle, Outcome};
 use coordinator_core::machine::Effect;
 use coordinator_node::Node;
 use coordinator_store::{Print, Store, StoreError, prints_of};
@@ -22,7 +22,7 @@ pub(super) fn check(
     node: &Node,
     store: &Store,
     retention_days: u64,
-    pace: Pace,
+    pace: DutyCycle,
     stop: &CancellationToken,
 ) -> Outcome {
     let health = store.health();
@@ -76,7 +76,7 @@ fn compare(
     node: &Node,
     store: &Store,
     retention_days: u64,
-    pace: Pace,
+    pace: DutyCycle,
     stop: &CancellationToken,
     checked: u64,
 ) -> Outcome {

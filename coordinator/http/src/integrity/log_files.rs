@@ -6,7 +6,7 @@
 //! log is sound. A file that can't be opened now (no descriptors left, no rights) says nothing about its
 //! content: the check names what it left out.
 
-use super::{Outcome, Pace};
+use super::{DutyCycle, Outcome};
 use api::cluster::Role;
 use coordinator_core::machine::checksum::chain;
 use coordinator_node::Node;
@@ -35,7 +35,7 @@ enum Content {
     Unread(String),
 }
 
-pub(super) fn check(folder: &Path, node: &Node, pace: Pace, stop: &CancellationToken) -> Outcome {
+pub(super) fn check(folder: &Path, node: &Node, pace: DutyCycle, stop: &CancellationToken) -> Outcome {
     let (mut checked, mut unread) = (0, Vec::new());
     let files = log_end::files(folder).unwrap_or_else(|error| {
         unread.push(format!("{}: {error}", folder.display()));
@@ -122,7 +122,7 @@ fn read(file: &Path, writing: impl Fn() -> Duration, stop: &CancellationToken) -
 }
 
 /// Hashes the entries between the remembered checkpoints again. None where `stop` came.
-fn follow_chain(node: &Node, pace: Pace, stop: &CancellationToken) -> Result<Option<u64>, String> {
+fn follow_chain(node: &Node, pace: DutyCycle, stop: &CancellationToken) -> Result<Option<u64>, String> {
     let first = node.view().first_index;
     let points: Vec<_> = {
         let machine = node.machine();

@@ -15,7 +15,7 @@ mod database;
 mod log_files;
 mod pace;
 
-pub use pace::Pace;
+pub use pace::DutyCycle;
 
 use api::admin::IntegrityCheck;
 use coordinator_core::machine::{CutSum, Machine};
@@ -122,7 +122,7 @@ impl Integrity {
     }
 
     /// Checks a part at this pace; blocks the calling thread. None where `stop` came first.
-    pub fn check(&self, part: Part, pace: Pace, stop: &CancellationToken) -> Option<IntegrityCheck> {
+    pub fn check(&self, part: Part, pace: DutyCycle, stop: &CancellationToken) -> Option<IntegrityCheck> {
         let _one = self.shared.checking.lock();
         let began = Instant::now();
         let shared = &*self.shared;
@@ -181,7 +181,7 @@ impl Integrity {
         self.shared.telemetry.integrity_forgotten(part as usize);
     }
 
-    fn machine(&self, pace: Pace, stop: &CancellationToken) -> Outcome {
+    fn machine(&self, pace: DutyCycle, stop: &CancellationToken) -> Outcome {
         let node = &self.shared.node;
         let (mut seq, mut checked) = (0, 0);
         let (mut named, mut altered) = (Vec::new(), 0);
@@ -222,7 +222,7 @@ impl Integrity {
     }
 
     /// Adds all records up and compares them with the checksum. None where it was interrupted.
-    fn sum(&self, pace: Pace, stop: &CancellationToken) -> Option<Result<(), String>> {
+    fn sum(&self, pace: DutyCycle, stop: &CancellationToken) -> Option<Result<(), String>> {
         let node = &self.shared.node;
         let cut = node.with_machine_mut(Machine::begin_cut);
         let mut sum = CutSum::new(&cut);
@@ -251,7 +251,7 @@ impl Integrity {
         let mut found = Vec::new();
         for part in Part::ALL {
             operation.says(format!("checking the {}", part.as_str()));
-            found.extend(self.check(part, Pace::unpaced(), operation.token()));
+            found.extend(self.check(part, DutyCycle::unpaced(), operation.token()));
         }
         self.shared.scrubbing.lock().asked -= 1;
         found
@@ -289,11 +289,11 @@ impl Integrity {
                 if doubted.is_none_or(|at| at.elapsed() >= DOUBT_PAUSE)
                     && integrity.shared.node.take_log_doubt()
                 {
-                    integrity.check(Part::Log, Pace::share(share).brisk(), &stop);
+                    integrity.check(Part::Log, DutyCycle::share(share).brisk(), &stop);
                     doubted = Some(Instant::now());
                 }
                 if integrity.shared.node.take_state_doubt() {
-                    integrity.check(Part::Machine, Pace::share(share).brisk(), &stop);
+                    integrity.check(Part::Machine, DutyCycle::share(share).brisk(), &stop);
                 }
                 if pruned.elapsed() >= PRUNE_INTERVAL {
                     integrity.prune(keep_tasks, &stop);
@@ -307,7 +307,7 @@ impl Integrity {
                 let until = integrity.scrub_until(&stop);
                 for part in Part::ALL {
                     if !until.is_cancelled() {
-                        integrity.check(part, Pace::share(share), &until);
+                        integrity.check(part, DutyCycle::share(share), &until);
                     }
                 }
             }
@@ -336,7 +336,7 @@ impl Integrity {
                     break;
                 }
             }
-            if !Pace::share(0.2).pause(began.elapsed(), stop) {
+            if !DutyCycle::share(0.2).pause(began.elapsed(), stop) {
                 break;
             }
         }

@@ -16,7 +16,7 @@ mod attempts;
 
 pub use attempts::{Attempts, MOST};
 
-use crate::integrity::{Integrity, Pace, Part};
+use crate::integrity::{DutyCycle, Integrity, Part};
 use api::admin::Rebuilt;
 use api::cluster::Role;
 use coordinator_core::machine::Machine;
@@ -47,7 +47,7 @@ const TASKS_AT_ONCE: usize = 256;
 
 /// What is repaired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum What {
+enum RepairTarget {
     Db,
     Snapshot,
 }
@@ -65,7 +65,7 @@ struct Shared {
     telemetry: Telemetry,
     data_dir: PathBuf,
     began: Instant,
-    /// By [`What`].
+    /// By [`RepairTarget`].
     attempts: Mutex<[Attempts; 2]>,
 }
 
@@ -102,37 +102,37 @@ impl SelfRepair {
         }
         let health = self.shared.store.health();
         if health.needs_rebuild || health.damaged {
-            if !health.not_ours && node.applied_index() > 0 && self.due(What::Db) {
+            if !health.not_ours && node.applied_index() > 0 && self.due(RepairTarget::Db) {
                 self.mend_db(health.detail, health.unusable).await;
             }
         } else {
-            self.sound(What::Db);
+            self.sound(RepairTarget::Db);
         }
         match node.snapshots().damaged() {
-            Some(name) if self.due(What::Snapshot) => self.mend_snapshot(&name).await,
+            Some(name) if self.due(RepairTarget::Snapshot) => self.mend_snapshot(&name).await,
             Some(_) => {}
-            None => self.sound(What::Snapshot),
+            None => self.sound(RepairTarget::Snapshot),
         }
     }
 
     /// Attempts to rebuild the database, and whether they were given up.
     pub fn db_attempts(&self) -> Attempts {
-        self.shared.attempts.lock()[What::Db as usize]
+        self.shared.attempts.lock()[RepairTarget::Db as usize]
     }
 
-    fn due(&self, what: What) -> bool {
+    fn due(&self, what: RepairTarget) -> bool {
         self.shared.attempts.lock()[what as usize].due(self.shared.began.elapsed())
     }
 
-    fn sound(&self, what: What) {
+    fn sound(&self, what: RepairTarget) {
         self.shared.attempts.lock()[what as usize].sound(self.shared.began.elapsed());
     }
 
-    fn begin(&self, what: What) -> u32 {
+    fn begin(&self, what: RepairTarget) -> u32 {
         self.shared.attempts.lock()[what as usize].begin(self.shared.began.elapsed())
     }
 
-    fn ended(&self, what: What, attempt: u32, outcome: Result<String, String>) {
+    fn ended(&self, what: RepairTarget, attempt: u32, outcome: Result<String, String>) {
         let part = REPAIRED_PARTS[what as usize];
         self.shared.telemetry.repaired(what as usize, outcome.is_ok());
         match outcome {
@@ -151,7 +151,7 @@ impl SelfRepair {
     /// into quarantine when it is opened. So does one whose content made an attempt fail.
     async fn mend_db(&self, why: String, unusable: bool) {
         let Ok(operation) = self.begin_rebuild() else { return };
-        let attempt = self.begin(What::Db);
+        let attempt = self.begin(RepairTarget::Db);
         let mode = match attempt > 1 && unusable {
             false => Rebuild::Merge,
             true => Rebuild::Fresh { why: why.clone() },
@@ -162,7 +162,7 @@ impl SelfRepair {
         let outcome = work.map_err(|e| e.to_string()).and_then(|rebuilt| rebuilt).map(|rebuilt| {
             format!("the database holds the {} tasks in memory at index {}", rebuilt.tasks, rebuilt.index)
         });
-        self.ended(What::Db, attempt, outcome);
+        self.ended(RepairTarget::Db, attempt, outcome);
     }
 
     /// Enters a rebuild, unless one goes on: then its id.
@@ -212,9 +212,9 @@ impl SelfRepair {
         else {
             return;
         };
-        let attempt = self.begin(What::Snapshot);
+        let attempt = self.begin(RepairTarget::Snapshot);
         let outcome = self.replace_snapshot(damaged).await;
-        self.ended(What::Snapshot, attempt, outcome);
+        self.ended(RepairTarget::Snapshot, attempt, outcome);
     }
 
     async fn replace_snapshot(&self, damaged: &SnapshotName) -> Result<String, String> {
@@ -235,7 +235,7 @@ impl SelfRepair {
             snapshots.forget_damaged();
             integrity.forget(Part::Log);
             // Other damage to the log is reported again.
-            let _ = integrity.check(Part::Log, Pace::share(0.25), &CancellationToken::new());
+            let _ = integrity.check(Part::Log, DutyCycle::share(0.25), &CancellationToken::new());
             moved
         });
         let moved = moved.await.map_err(|e| e.to_string())?.map_err(|e| format!("quarantine: {e}"))?;

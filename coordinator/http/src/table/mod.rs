@@ -20,7 +20,7 @@ use utoipa::{IntoParams, ToSchema};
 
 /// Who may call a route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Allowed {
+pub enum RouteAccess {
     /// Anybody, without a token: probes, the login and this description.
     Anybody,
     /// These roles.
@@ -29,27 +29,27 @@ pub enum Allowed {
     Peers,
 }
 
-impl Allowed {
+impl RouteAccess {
     /// May that role call it?
     pub fn allows(self, role: Role) -> bool {
         match self {
-            Allowed::Anybody => true,
-            Allowed::Roles(roles) => roles.contains(&role),
-            Allowed::Peers => role == Role::Node,
+            RouteAccess::Anybody => true,
+            RouteAccess::Roles(roles) => roles.contains(&role),
+            RouteAccess::Peers => role == Role::Node,
         }
     }
 }
 
 /// Looks.
-pub const VIEW: Allowed = Allowed::Roles(&[Role::Admin, Role::Operator, Role::Viewer, Role::Node]);
+pub const VIEW: RouteAccess = RouteAccess::Roles(&[Role::Admin, Role::Operator, Role::Viewer, Role::Node]);
 /// Works with tasks, and repairs.
-pub const OPERATE: Allowed = Allowed::Roles(&[Role::Admin, Role::Operator]);
+pub const OPERATE: RouteAccess = RouteAccess::Roles(&[Role::Admin, Role::Operator]);
 /// The worker protocol.
-pub const WORK: Allowed = Allowed::Roles(&[Role::Admin, Role::Worker]);
+pub const WORK: RouteAccess = RouteAccess::Roles(&[Role::Admin, Role::Worker]);
 /// What a worker does for itself and an operator for it.
-pub const WORK_OR_OPERATE: Allowed = Allowed::Roles(&[Role::Admin, Role::Operator, Role::Worker]);
+pub const WORK_OR_OPERATE: RouteAccess = RouteAccess::Roles(&[Role::Admin, Role::Operator, Role::Worker]);
 /// Changes who belongs to the cluster, or how all nodes decide.
-pub const ADMINISTER: Allowed = Allowed::Roles(&[Role::Admin]);
+pub const ADMINISTER: RouteAccess = RouteAccess::Roles(&[Role::Admin]);
 
 /// A type's schema: its name where it has one, the schema, and those it refers to.
 pub type SchemaOf = fn(&mut Vec<(String, RefOr<Schema>)>) -> RefOr<Schema>;
@@ -88,7 +88,7 @@ pub struct Endpoint {
     /// The path as the router has it.
     pub path: &'static str,
     /// Who may call it.
-    pub allowed: Allowed,
+    pub allowed: RouteAccess,
     /// What it is about, for grouping.
     pub tag: &'static str,
     /// One sentence for people.
@@ -111,7 +111,7 @@ impl Endpoint {
     fn new(
         method: &'static str,
         path: &'static str,
-        allowed: Allowed,
+        allowed: RouteAccess,
         summary: &'static str,
         handler: MethodRouter<App>,
     ) -> Endpoint {
@@ -187,7 +187,7 @@ impl Endpoint {
 /// A GET.
 pub fn get<H: Handler<T, App>, T: 'static>(
     path: &'static str,
-    allowed: Allowed,
+    allowed: RouteAccess,
     summary: &'static str,
     handler: H,
 ) -> Endpoint {
@@ -197,7 +197,7 @@ pub fn get<H: Handler<T, App>, T: 'static>(
 /// A POST.
 pub fn post<H: Handler<T, App>, T: 'static>(
     path: &'static str,
-    allowed: Allowed,
+    allowed: RouteAccess,
     summary: &'static str,
     handler: H,
 ) -> Endpoint {
@@ -207,7 +207,7 @@ pub fn post<H: Handler<T, App>, T: 'static>(
 /// A PUT.
 pub fn put<H: Handler<T, App>, T: 'static>(
     path: &'static str,
-    allowed: Allowed,
+    allowed: RouteAccess,
     summary: &'static str,
     handler: H,
 ) -> Endpoint {
@@ -217,7 +217,7 @@ pub fn put<H: Handler<T, App>, T: 'static>(
 /// A DELETE.
 pub fn delete<H: Handler<T, App>, T: 'static>(
     path: &'static str,
-    allowed: Allowed,
+    allowed: RouteAccess,
     summary: &'static str,
     handler: H,
 ) -> Endpoint {
@@ -247,19 +247,19 @@ impl Table {
     }
 
     /// The row of a path and method; HEAD is a GET without its body.
-    pub fn find(&self, method: &str, path: &str) -> Found<'_> {
-        let Some(rows) = self.by_path.get(path) else { return Found::NoSuchPath };
+    pub fn find(&self, method: &str, path: &str) -> RouteMatch<'_> {
+        let Some(rows) = self.by_path.get(path) else { return RouteMatch::NoSuchPath };
         let method = if method == "HEAD" { "GET" } else { method };
         let rows = || rows.iter().map(|at| &self.endpoints[*at]);
         match rows().find(|row| row.method == method) {
-            Some(row) => Found::Row(row),
-            None => Found::NoSuchMethod(rows().map(|row| row.method).collect()),
+            Some(row) => RouteMatch::Row(row),
+            None => RouteMatch::NoSuchMethod(rows().map(|row| row.method).collect()),
         }
     }
 }
 
 /// What the table says of a request.
-pub enum Found<'a> {
+pub enum RouteMatch<'a> {
     /// This row.
     Row(&'a Endpoint),
     /// The path takes only these methods.
@@ -301,7 +301,7 @@ mod tests {
         let open: Vec<_> = table()
             .endpoints()
             .iter()
-            .filter(|row| row.allowed == Allowed::Anybody)
+            .filter(|row| row.allowed == RouteAccess::Anybody)
             .map(|row| row.path)
             .collect();
         assert_eq!(
@@ -321,7 +321,7 @@ mod tests {
     #[test]
     fn a_viewer_changes_nothing_and_a_worker_only_works() {
         for row in table().endpoints() {
-            if row.allowed == Allowed::Anybody {
+            if row.allowed == RouteAccess::Anybody {
                 continue;
             }
             let name = format!("{} {}", row.method, row.path);

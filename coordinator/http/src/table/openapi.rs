@@ -1,7 +1,7 @@
 //! `GET /api/openapi.json`: the API as an OpenAPI 3.1 document, made from the table of routes and
 //! the types that cross the wire.
 
-use super::{Allowed, Content, Endpoint, schema_of, table};
+use super::{Content, Endpoint, RouteAccess, schema_of, table};
 use crate::read::Consistency;
 use crate::results::Format;
 use crate::{runs, tasks};
@@ -126,7 +126,7 @@ fn operation(
         operation = operation.request_body(Some(built.required(Some(required)).build()));
     }
     operation = match endpoint.allowed {
-        Allowed::Roles(_) => operation.security(SecurityRequirement::new(BEARER, Vec::<String>::new())),
+        RouteAccess::Roles(_) => operation.security(SecurityRequirement::new(BEARER, Vec::<String>::new())),
         _ => operation.securities(Some(Vec::<SecurityRequirement>::new())),
     };
     operation.responses(responses(endpoint, problem, schemas)).build()
@@ -170,7 +170,7 @@ fn errors(endpoint: &Endpoint) -> BTreeMap<u16, Vec<ErrorCode>> {
     let mut codes = endpoint.errors.clone();
     // Every request: a page of another origin, a header that is none, too many connections.
     codes.extend([ForbiddenOrigin, Overloaded]);
-    if endpoint.allowed != Allowed::Anybody {
+    if endpoint.allowed != RouteAccess::Anybody {
         codes.extend([Unauthorized, Forbidden]);
     }
     if endpoint.method != "GET" {
@@ -257,13 +257,13 @@ fn path_parameters(path: &str) -> Vec<String> {
     path.split('/').filter_map(|part| Some(part.strip_prefix('{')?.strip_suffix('}')?.to_owned())).collect()
 }
 
-fn who(allowed: Allowed) -> String {
+fn who(allowed: RouteAccess) -> String {
     match allowed {
-        Allowed::Anybody => "No authentication required.".into(),
-        Allowed::Roles(roles) => {
+        RouteAccess::Anybody => "No authentication required.".into(),
+        RouteAccess::Roles(roles) => {
             format!("Roles: {}.", roles.iter().map(|role| role.as_str()).collect::<Vec<_>>().join(", "))
         }
-        Allowed::Peers => "Nodes of the cluster only.".into(),
+        RouteAccess::Peers => "Nodes of the cluster only.".into(),
     }
 }
 

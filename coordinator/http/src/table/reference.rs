@@ -4,7 +4,7 @@
 //! served is described, and none is described that is not.
 
 use super::openapi::document;
-use super::{Allowed, Body, Content, Endpoint, table};
+use super::{Body, Content, Endpoint, RouteAccess, table};
 use axum::http::header;
 use axum::response::{Html, IntoResponse};
 use pulldown_cmark::{CowStr, Event, Options, Parser, Tag, TagEnd};
@@ -48,7 +48,7 @@ fn markdown() -> String {
     let document = serde_json::to_value(document()).unwrap_or_default();
     let mut page = INTRODUCTION.to_owned();
     let mut types = BTreeSet::from(["Problem".to_owned()]);
-    let rows = || table().endpoints().iter().filter(|row| row.allowed != Allowed::Peers);
+    let rows = || table().endpoints().iter().filter(|row| row.allowed != RouteAccess::Peers);
     let tags = document["tags"].as_array().into_iter().flatten();
     let tags: Vec<(&str, &str)> = tags
         .filter_map(|tag| Some((tag["name"].as_str()?, tag["description"].as_str()?)))

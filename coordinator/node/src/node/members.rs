@@ -2,11 +2,11 @@
 
 use super::Node;
 use crate::error::NodeError;
-use crate::raft::applier::Applied;
+use crate::raft::applier::AppliedCommand;
 use crate::raft::driver::Input;
 use crate::raft::handshake::PeerHealth;
-use crate::raft::identity::{Founding, Known, Member};
-use crate::raft::transport::{Listener, Transport, Verdict};
+use crate::raft::identity::{Founding, KnownMembers, Member};
+use crate::raft::transport::{Listener, RefusalEffect, Transport};
 use coordinator_core::machine::members::{MemberChange, MemberRecord, MemberStep, Membership};
 use coordinator_core::machine::version::{MACHINE_VERSION, MEMBERS_SINCE};
 use coordinator_core::members::MemberStatus;
@@ -109,7 +109,7 @@ impl Node {
     }
 
     /// The members for whoever joins: whom to talk to until it has the log.
-    pub fn known_members(&self) -> Known {
+    pub fn known_members(&self) -> KnownMembers {
         known(&self.membership())
     }
 
@@ -196,7 +196,7 @@ impl Node {
         &self,
         mut change: MemberChange,
         looked_at: u64,
-    ) -> Result<Applied, NodeError> {
+    ) -> Result<AppliedCommand, NodeError> {
         if self.machine().version() < MEMBERS_SINCE {
             return Err(NodeError::Impossible(format!(
                 "membership changes need machine version {MEMBERS_SINCE}, but the cluster is at {}: update the program on every node first",
@@ -226,7 +226,7 @@ impl Node {
         }
         if members.removed.iter().any(|r| r.raft_id == own) && !members.records.contains_key(&own) {
             self.hear_verdict(
-                Verdict::Removed,
+                RefusalEffect::Removed,
                 "the log says that this node was removed from the cluster".into(),
             );
         }
@@ -234,7 +234,7 @@ impl Node {
 }
 
 impl Listener for Node {
-    fn verdict(&self, verdict: Verdict, why: String) {
+    fn verdict(&self, verdict: RefusalEffect, why: String) {
         self.hear_verdict(verdict, why);
     }
 
@@ -247,11 +247,11 @@ impl Listener for Node {
     }
 }
 
-fn known(members: &Membership) -> Known {
+fn known(members: &Membership) -> KnownMembers {
     let member = |r: &MemberRecord| Member {
         node_id: r.node_id.clone(),
         incarnation: r.incarnation.clone(),
         address: r.address.clone(),
     };
-    Known { index: members.changed_index, members: members.records.values().map(member).collect() }
+    KnownMembers { index: members.changed_index, members: members.records.values().map(member).collect() }
 }

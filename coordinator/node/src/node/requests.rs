@@ -4,7 +4,7 @@
 
 use super::Node;
 use crate::error::NodeError;
-use crate::raft::applier::Applied;
+use crate::raft::applier::AppliedCommand;
 use crate::raft::driver::Input;
 use api::cluster::Role;
 use coordinator_core::command::Command;
@@ -35,7 +35,7 @@ impl Node {
     }
 
     /// Proposes a command on this node, which must lead, and waits until it is applied.
-    pub async fn propose(&self, command: Command) -> Result<Applied, NodeError> {
+    pub async fn propose(&self, command: Command) -> Result<AppliedCommand, NodeError> {
         self.admit(&command)?;
         let mut span = otlp::context::child("raft.propose", otlp::SpanKind::Internal);
         if let Some(span) = &mut span {

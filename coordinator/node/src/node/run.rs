@@ -8,9 +8,9 @@ use crate::raft::handover::Fitness;
 use crate::raft::identity::{Founding, Member};
 use crate::raft::log::RaftLog;
 use crate::raft::publish::Publisher;
-use crate::raft::transport::{Own, Transport};
+use crate::raft::transport::{LocalPeer, Transport};
 use coordinator_config::Config;
-use coordinator_core::replica::{LogWrite, Recovered, Replica, ReplicaConfig};
+use coordinator_core::replica::{LogWrite, RecoveredLog, Replica, ReplicaConfig};
 use coordinator_core::stall::Stall;
 use coordinator_store::Store;
 use coordinator_telemetry::{Telemetry, raft_lines};
@@ -66,7 +66,7 @@ impl Node {
         let replica = self.replica(config, raft_id, suspect, recovered, &log)?;
         let (inbox, outbox) = inbox();
         let transport = Transport::start(
-            Own {
+            LocalPeer {
                 cluster_id: founding.cluster_id.clone(),
                 member: own,
                 boot_counter: self.shared.bootstrap.boot_counter(),
@@ -98,7 +98,7 @@ impl Node {
         config: &Config,
         raft_id: u64,
         suspect: bool,
-        recovered: Recovered,
+        recovered: RecoveredLog,
         log: &RaftLog,
     ) -> Result<Replica<RaftLog>, String> {
         let boot_nonce = self.shared.bootstrap.card().boot_nonce;

@@ -7,7 +7,7 @@
 
 use super::Node;
 use crate::raft::snapshots::SnapshotName;
-use coordinator_core::replica::Recovered;
+use coordinator_core::replica::RecoveredLog;
 use coordinator_store::quarantine::quarantine;
 use coordinator_store::{Rebuild, Store};
 use raft::eraftpb::ConfState;
@@ -16,7 +16,7 @@ impl Node {
     /// Begins with the machine of the newest snapshot; gives its index.
     pub(super) fn load_snapshot(
         &self,
-        recovered: &mut Recovered,
+        recovered: &mut RecoveredLog,
         founders: &ConfState,
         store: &Store,
     ) -> Result<u64, String> {

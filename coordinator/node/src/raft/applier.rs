@@ -27,7 +27,7 @@ use tokio::sync::{oneshot, watch};
 
 /// A command that was applied.
 #[derive(Debug, Clone)]
-pub struct Applied {
+pub struct AppliedCommand {
     /// Log index of its entry.
     pub index: u64,
     /// The machine's answer.
@@ -35,7 +35,7 @@ pub struct Applied {
 }
 
 /// Whoever waits for a command.
-pub type Waiter = oneshot::Sender<Result<Applied, NodeError>>;
+pub type Waiter = oneshot::Sender<Result<AppliedCommand, NodeError>>;
 
 /// What the applier is given, in order.
 pub enum Work {
@@ -272,7 +272,7 @@ impl Applier {
                     item.waiters
                         .into_iter()
                         .zip(replies)
-                        .map(|(waiter, reply)| (waiter, Applied { index, reply })),
+                        .map(|(waiter, reply)| (waiter, AppliedCommand { index, reply })),
                 );
             }
             self.settings.publish(&machine);

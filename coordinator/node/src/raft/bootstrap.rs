@@ -15,7 +15,7 @@
 
 mod survey;
 
-use crate::raft::identity::{Founding, Identity, Known, Member, random_hex};
+use crate::raft::identity::{Founding, Identity, KnownMembers, Member, random_hex};
 use crate::raft::join::own_request;
 use coordinator_config::Config;
 use coordinator_config::access::outbound::{Outbound, PeerError};
@@ -130,12 +130,12 @@ impl Bootstrap {
     }
 
     /// The members as they were seen at the last stop.
-    pub fn known(&self) -> Known {
+    pub fn known(&self) -> KnownMembers {
         self.identity.lock().known().clone()
     }
 
     /// Notes the members for the next start.
-    pub fn set_known(&self, known: Known) {
+    pub fn set_known(&self, known: KnownMembers) {
         if let Err(error) = self.identity.lock().set_known(known) {
             tracing::warn!(%error, "can't save the member list for the next start; the log still has it");
         }

@@ -3,7 +3,7 @@
 
 use super::driver::{Driver, Waiting};
 use super::publish::Publisher;
-use coordinator_core::replica::{Held, OlderEntries};
+use coordinator_core::replica::{OlderEntries, ReleaseObstacle};
 
 /// What a node says that a damaged log keeps out, with the way back.
 pub fn kept_out(damage: &str, address: &str) -> String {
@@ -49,18 +49,18 @@ impl<O: OlderEntries> Driver<O> {
     }
 }
 
-fn advice(held: Held, own: u64, names: &Publisher) -> String {
+fn advice(held: ReleaseObstacle, own: u64, names: &Publisher) -> String {
     let name = |id: u64| names.name_of(id).unwrap_or_else(|| format!("member {id}"));
     match held {
-        Held::Asking => "The node is asking the leader whether it may stop voting".into(),
-        Held::Missing(id) => format!(
+        ReleaseObstacle::Asking => "The node is asking the leader whether it may stop voting".into(),
+        ReleaseObstacle::Missing(id) => format!(
             "It still votes, because the others have no quorum without it. Bring {} back first; do not restart this node before that",
             name(id)
         ),
-        Held::Restart(id) => format!(
+        ReleaseObstacle::Restart(id) => format!(
             "It still votes, because other logs are damaged, too. Restart {} first and let it rejoin (holdfast node rejoin {}); then the others, one at a time",
             if id == own { "this node".into() } else { name(id) }, names.address_of(id)
         ),
-        Held::TooFewVoters => "It still votes, because this cluster needs every voter. Do not restart it: take a backup now (coordinator backup), then add members until there are three".into(),
+        ReleaseObstacle::TooFewVoters => "It still votes, because this cluster needs every voter. Do not restart it: take a backup now (coordinator backup), then add members until there are three".into(),
     }
 }

@@ -4,7 +4,7 @@
 
 use super::bootstrap::IdentityCard;
 use super::frames::{KIND_ECHO, KIND_GOODBYE, KIND_PULSE, frame, pack, unpack};
-use super::handshake::{HANDSHAKE, Handshake, VERDICT, Verdict};
+use super::handshake::{HANDSHAKE, Handshake, RefusalEffect, VERDICT};
 use super::identity::Identity;
 use super::join::{JoinRequest, Welcome};
 use super::pulse::Pulse;
@@ -61,7 +61,10 @@ fn a_pulse_is_unchanged() {
 #[test]
 fn a_handshake_is_unchanged() {
     assert_eq!([HANDSHAKE, VERDICT], ["x-holdfast-handshake", "x-holdfast-verdict"]);
-    assert_eq!([Verdict::Removed, Verdict::RolledBack].map(Verdict::as_str), ["removed", "rolled_back"]);
+    assert_eq!(
+        [RefusalEffect::Removed, RefusalEffect::RolledBack].map(RefusalEffect::as_str),
+        ["removed", "rolled_back"]
+    );
     assert_keeps::<Handshake>(
         &json!({"cluster_id": "c", "node_id": "n", "incarnation": "i", "boot_counter": 3,
         "boot_nonce": u64::MAX, "now_ms": 5, "address": "h:1", "machine_version": 2, "suspect": true,

@@ -37,30 +37,30 @@ pub(super) struct Handshake {
 
 /// What a peer's refusal means for this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum RefusalEffect {
     /// It was taken out of the cluster.
     Removed,
     /// Its directory is an older copy of what it has already acknowledged from.
     RolledBack,
 }
 
-impl Verdict {
+impl RefusalEffect {
     pub(super) const fn as_str(self) -> &'static str {
         match self {
-            Verdict::Removed => "removed",
-            Verdict::RolledBack => "rolled_back",
+            RefusalEffect::Removed => "removed",
+            RefusalEffect::RolledBack => "rolled_back",
         }
     }
 
-    pub(super) fn parse(text: &str) -> Option<Verdict> {
-        [Verdict::Removed, Verdict::RolledBack].into_iter().find(|v| v.as_str() == text)
+    pub(super) fn parse(text: &str) -> Option<RefusalEffect> {
+        [RefusalEffect::Removed, RefusalEffect::RolledBack].into_iter().find(|v| v.as_str() == text)
     }
 }
 
 /// Why a handshake is refused.
 pub(super) struct Refusal {
     pub(super) why: String,
-    pub(super) verdict: Option<Verdict>,
+    pub(super) verdict: Option<RefusalEffect>,
 }
 
 impl From<String> for Refusal {
@@ -146,7 +146,7 @@ impl PeerState {
                     "node {} has acknowledged index {acknowledged}, but its log ends at {last}: its data directory was rolled back",
                     hello.node_id
                 ),
-                verdict: Some(Verdict::RolledBack),
+                verdict: Some(RefusalEffect::RolledBack),
             });
         }
         if self.boot != Some(boot) {
@@ -166,7 +166,7 @@ fn older_copy(hello: &Handshake, seen: u64) -> Refusal {
         why: format!(
             "node {node} was seen {another} with boot counter {seen}, and this process has boot counter {own}: its data directory is an older copy of the one it had"
         ),
-        verdict: Some(Verdict::RolledBack),
+        verdict: Some(RefusalEffect::RolledBack),
     }
 }
 
@@ -195,7 +195,7 @@ mod tests {
         }
     }
 
-    fn verdict(state: &mut PeerState, hello: &Handshake) -> Result<(), Option<Verdict>> {
+    fn verdict(state: &mut PeerState, hello: &Handshake) -> Result<(), Option<RefusalEffect>> {
         state.meet(hello, 0).map_err(|refusal| refusal.verdict)
     }
 
@@ -208,8 +208,12 @@ mod tests {
         state.boot_heard_ms = None;
         assert_eq!(verdict(&mut state, &hello(2, 20, 5)), Ok(()), "a restart");
         state.boot_heard_ms = None;
-        assert_eq!(verdict(&mut state, &hello(1, 30, 5)), Err(Some(Verdict::RolledBack)), "an older copy");
-        assert_eq!(verdict(&mut state, &hello(2, 30, 5)), Err(Some(Verdict::RolledBack)));
+        assert_eq!(
+            verdict(&mut state, &hello(1, 30, 5)),
+            Err(Some(RefusalEffect::RolledBack)),
+            "an older copy"
+        );
+        assert_eq!(verdict(&mut state, &hello(2, 30, 5)), Err(Some(RefusalEffect::RolledBack)));
     }
 
     #[test]
@@ -227,10 +231,10 @@ mod tests {
     #[test]
     fn an_older_copy_is_known_after_a_restart_of_this_node() {
         let mut state = PeerState { boot_before: Some((5, Some(7))), ..PeerState::default() };
-        assert_eq!(verdict(&mut state, &hello(4, 1, 9)), Err(Some(Verdict::RolledBack)));
+        assert_eq!(verdict(&mut state, &hello(4, 1, 9)), Err(Some(RefusalEffect::RolledBack)));
         assert_eq!(
             verdict(&mut state, &hello(5, 1, 9)),
-            Err(Some(Verdict::RolledBack)),
+            Err(Some(RefusalEffect::RolledBack)),
             "started again from it"
         );
         assert_eq!(verdict(&mut state, &hello(5, 7, 9)), Ok(()), "it ran all the time");
@@ -239,12 +243,12 @@ mod tests {
     #[test]
     fn a_log_that_ends_before_what_it_acknowledged_is_refused() {
         let mut state = PeerState { match_index: Some(100), ..PeerState::default() };
-        assert_eq!(verdict(&mut state, &hello(3, 1, 99)), Err(Some(Verdict::RolledBack)));
+        assert_eq!(verdict(&mut state, &hello(3, 1, 99)), Err(Some(RefusalEffect::RolledBack)));
         assert_eq!(verdict(&mut state, &hello(3, 1, 100)), Ok(()));
         state.boot_heard_ms = None;
         let torn = Handshake { suspect: true, ..hello(4, 2, 99) };
         assert_eq!(verdict(&mut state, &torn), Ok(()), "a torn end is told as such");
-        let verdicts = [Verdict::Removed, Verdict::RolledBack];
-        assert!(verdicts.into_iter().all(|v| Verdict::parse(v.as_str()) == Some(v)));
+        let verdicts = [RefusalEffect::Removed, RefusalEffect::RolledBack];
+        assert!(verdicts.into_iter().all(|v| RefusalEffect::parse(v.as_str()) == Some(v)));
     }
 }

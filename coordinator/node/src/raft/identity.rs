@@ -81,7 +81,7 @@ impl Founding {
 /// The members as this node saw them last: whom to ask after a restart, before the log is
 /// replayed. A hint, never the truth.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Known {
+pub struct KnownMembers {
     /// Log index of the change that made them.
     pub index: u64,
     /// The members.
@@ -90,7 +90,7 @@ pub struct Known {
 
 /// What `identity.json` holds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Stored {
+struct IdentityFile {
     version: u32,
     node_id: String,
     incarnation: String,
@@ -102,7 +102,7 @@ struct Stored {
     founded: bool,
     /// The members as they were seen last.
     #[serde(default)]
-    known: Known,
+    known: KnownMembers,
     /// The highest start number seen of each peer, by Raft id.
     #[serde(default)]
     boots: BTreeMap<u64, u64>,
@@ -131,7 +131,7 @@ enum Renewing {
 #[derive(Debug)]
 pub struct Identity {
     folder: PathBuf,
-    stored: Stored,
+    stored: IdentityFile,
     /// Random, new with every start of the process.
     pub boot_nonce: u64,
     lock: File,
@@ -161,14 +161,14 @@ impl Identity {
                         why: "is missing, but there is a log: the node's identity is lost; move the directory away and start the node with an empty one".into(),
                     });
                 }
-                Stored {
+                IdentityFile {
                     version: 1,
                     node_id: node_id.into(),
                     incarnation: random_hex()?,
                     boot_counter: 0,
                     founding: None,
                     founded: false,
-                    known: Known::default(),
+                    known: KnownMembers::default(),
                     boots: BTreeMap::new(),
                     nonces: BTreeMap::new(),
                     rejoins: None,
@@ -202,14 +202,14 @@ impl Identity {
         founding: &Founding,
     ) -> Result<(), DataError> {
         let lock = lock.try_clone().map_err(|source| DataError::Directory { path: folder.into(), source })?;
-        let stored = Stored {
+        let stored = IdentityFile {
             version: 1,
             node_id: own.node_id.clone(),
             incarnation: own.incarnation.clone(),
             boot_counter: 0,
             founding: Some(founding.clone()),
             founded: true,
-            known: Known::default(),
+            known: KnownMembers::default(),
             boots: BTreeMap::new(),
             nonces: BTreeMap::new(),
             rejoins: None,
@@ -290,7 +290,7 @@ impl Identity {
     /// Makes a node without a cluster join this one, through these members, and found no other.
     pub fn belongs_to(&mut self, cluster_id: &str, members: Vec<Member>) -> Result<(), DataError> {
         self.stored.rejoins = Some(cluster_id.into());
-        self.stored.known = Known { index: 0, members };
+        self.stored.known = KnownMembers { index: 0, members };
         self.save()
     }
 
@@ -350,7 +350,7 @@ impl Identity {
         self.stored.incarnation = incarnation.to_owned();
         self.stored.founding = Some(founding);
         (self.stored.founded, self.stored.rejoins) = (true, None);
-        self.stored.known = Known::default();
+        self.stored.known = KnownMembers::default();
         self.stored.renewing = Some(Renewing::Quarantine(why.to_owned()));
         self.save()?;
         self.finish_renewal()
@@ -383,12 +383,12 @@ impl Identity {
     }
 
     /// The members as they were seen last.
-    pub fn known(&self) -> &Known {
+    pub fn known(&self) -> &KnownMembers {
         &self.stored.known
     }
 
     /// Durably notes the members.
-    pub fn set_known(&mut self, known: Known) -> Result<(), DataError> {
+    pub fn set_known(&mut self, known: KnownMembers) -> Result<(), DataError> {
         if self.stored.known == known {
             return Ok(());
         }
@@ -437,7 +437,7 @@ impl Identity {
     }
 }
 
-impl Stored {
+impl IdentityFile {
     fn home(&self) -> Option<(String, Vec<Member>)> {
         let known = self.known.members.clone();
         match &self.founding {
@@ -455,12 +455,12 @@ pub fn home_of(folder: &Path) -> Option<(String, Vec<Member>)> {
     peek(folder)?.home()
 }
 
-fn peek(folder: &Path) -> Option<Stored> {
+fn peek(folder: &Path) -> Option<IdentityFile> {
     let path = folder.join("identity.json");
     parse(&path, &std::fs::read(&path).ok()?).ok()
 }
 
-fn parse(path: &Path, bytes: &[u8]) -> Result<Stored, DataError> {
+fn parse(path: &Path, bytes: &[u8]) -> Result<IdentityFile, DataError> {
     let damaged = |why: String| DataError::Damaged { path: path.into(), why };
     let unread = |e: serde_json::Error| damaged(format!("can't be read: {e}"));
     // The version first: what a newer program wrote may have another shape.

@@ -4,7 +4,7 @@
 //! leader has added it ([`crate::members::join`]).
 
 use crate::raft::bootstrap::IdentityCard;
-use crate::raft::identity::{Founding, Known};
+use crate::raft::identity::{Founding, KnownMembers};
 use coordinator_config::access::outbound::Outbound;
 use coordinator_core::machine::version::MACHINE_VERSION;
 use serde::{Deserialize, Serialize};
@@ -46,7 +46,7 @@ pub struct Welcome {
     /// The state before the first entry.
     pub founding: Founding,
     /// The members of the moment: whom to talk to until the log is replayed.
-    pub known: Known,
+    pub known: KnownMembers,
 }
 
 /// Asks the member at `address`, and the leader it names, to take this node in.

@@ -17,7 +17,7 @@ use super::disk_watch::{DiskState, LogFiles, write_obstacle};
 use crate::capacity::Capacity;
 use crate::raft::driver::{Inbox, Input};
 use api::service::Reason;
-use coordinator_core::replica::{LogWrite, OlderEntries, Recovered, Truncated};
+use coordinator_core::replica::{LogWrite, OlderEntries, RecoveredLog, TruncationPoint};
 use coordinator_telemetry::Telemetry;
 use crossbeam_channel::{Receiver, Sender};
 use parking_lot::Mutex;
@@ -171,7 +171,7 @@ impl RaftLog {
     }
 
     /// What a restart begins with: the sets of the newest snapshot, `founders` where there is none.
-    pub fn recovered(&self, founders: ConfState) -> Result<Recovered, String> {
+    pub fn recovered(&self, founders: ConfState) -> Result<RecoveredLog, String> {
         let hard_state = self
             .engine
             .get_message::<HardState>(GROUP, HARD_STATE_KEY)
@@ -195,17 +195,22 @@ impl RaftLog {
         let last = match self.engine.last_index(GROUP) {
             Some(index) if index > truncated.index => {
                 let entry = self.entry(index)?.ok_or(format!("entry {index} is missing"))?;
-                Truncated { index, term: entry.term }
+                TruncationPoint { index, term: entry.term }
             }
             _ => truncated,
         };
-        Ok(Recovered { hard_state, conf_state, truncated, last, snapshot })
+        Ok(RecoveredLog { hard_state, conf_state, truncated, last, snapshot })
     }
 
     /// Begins a log behind a snapshot; it must be empty.
-    pub fn begin_at(&self, snapshot: &Snapshot, at: Truncated, hard_state: &HardState) -> Result<(), String> {
+    pub fn begin_at(
+        &self,
+        snapshot: &Snapshot,
+        at: TruncationPoint,
+        hard_state: &HardState,
+    ) -> Result<(), String> {
         let mut batch = LogBatch::default();
-        let named = Gathered::default().name(snapshot, at, &mut batch);
+        let named = WriteGroup::default().name(snapshot, at, &mut batch);
         named
             .and_then(|()| batch.put_message(GROUP, HARD_STATE_KEY.to_vec(), hard_state))
             .and_then(|()| self.engine.write(&mut batch, true))
@@ -280,7 +285,7 @@ fn run_writer(
         let Some(first) = held.take().or_else(|| queue.recv().ok()) else { return };
         *progress.busy_since.lock() = Some(Instant::now());
         let mut batch = LogBatch::default();
-        let mut written = Gathered::default();
+        let mut written = WriteGroup::default();
         let mut taken = Vec::new();
         let mut next = Some(first);
         while let Some(write) = next.take() {
@@ -301,7 +306,7 @@ fn run_writer(
             let promise = state.map(|state| (state.term, state.vote)).filter(|new| promised != Some(*new));
             let again = || {
                 let mut again = LogBatch::default();
-                let mut gathered = Gathered::default();
+                let mut gathered = WriteGroup::default();
                 taken.iter().for_each(|write| gathered.take(write, &mut again, engine));
                 again
             };
@@ -404,7 +409,7 @@ fn hard_state_alone(state: &HardState) -> LogBatch {
 
 /// Several writes that become one batch.
 #[derive(Default)]
-struct Gathered {
+struct WriteGroup {
     number: u64,
     entries: usize,
     last_index: Option<u64>,
@@ -414,7 +419,7 @@ struct Gathered {
     replaced: bool,
 }
 
-impl Gathered {
+impl WriteGroup {
     /// A write that goes back behind an entry of this batch, or that replaces the log, begins a
     /// batch of its own.
     fn fits(&self, write: &LogWrite) -> bool {
@@ -448,7 +453,7 @@ impl Gathered {
             let metadata = snapshot.get_metadata();
             let end = engine.last_index(GROUP).unwrap_or(0).max(metadata.index) + 1;
             batch.add_command(GROUP, Command::Compact { index: end });
-            self.name(snapshot, Truncated { index: metadata.index, term: metadata.term }, batch)?;
+            self.name(snapshot, TruncationPoint { index: metadata.index, term: metadata.term }, batch)?;
         }
         batch.add_entries::<Entries>(GROUP, &write.entries)?;
         if let Some(state) = &write.hard_state {
@@ -466,8 +471,8 @@ impl Gathered {
     /// Where a test ends the process just before this is written.
     fn point_before(&self) {
         match self {
-            Gathered { replaced: true, .. } => coordinator_store::failpoint!("install_before_log"),
-            Gathered { compacted: true, .. } => coordinator_store::failpoint!("naming_before_log"),
+            WriteGroup { replaced: true, .. } => coordinator_store::failpoint!("install_before_log"),
+            WriteGroup { compacted: true, .. } => coordinator_store::failpoint!("naming_before_log"),
             _ => {}
         }
         if self.entries > 0 {
@@ -487,8 +492,8 @@ impl Gathered {
             coordinator_store::failpoint!("hard_state_after_sync");
         }
         match self {
-            Gathered { replaced: true, .. } => coordinator_store::failpoint!("install_after_log"),
-            Gathered { compacted: true, .. } => coordinator_store::failpoint!("naming_after_log"),
+            WriteGroup { replaced: true, .. } => coordinator_store::failpoint!("install_after_log"),
+            WriteGroup { compacted: true, .. } => coordinator_store::failpoint!("naming_after_log"),
             _ => {}
         }
     }
@@ -496,7 +501,7 @@ impl Gathered {
     fn name(
         &mut self,
         snapshot: &Snapshot,
-        truncated: Truncated,
+        truncated: TruncationPoint,
         batch: &mut LogBatch,
     ) -> raft_engine::Result<()> {
         self.compacted = true;
@@ -506,10 +511,10 @@ impl Gathered {
     }
 }
 
-fn decode_truncated(bytes: &[u8]) -> Result<Truncated, String> {
+fn decode_truncated(bytes: &[u8]) -> Result<TruncationPoint, String> {
     let word = |at: usize| bytes.get(at..at + 8)?.try_into().ok().map(u64::from_be_bytes);
     match (bytes.len(), word(0), word(8)) {
-        (16, Some(index), Some(term)) => Ok(Truncated { index, term }),
+        (16, Some(index), Some(term)) => Ok(TruncationPoint { index, term }),
         _ => Err(format!("the mark of the log's beginning has {} bytes instead of 16", bytes.len())),
     }
 }
@@ -600,7 +605,10 @@ mod tests {
         let (one, other) = (log("one", 7), log("other", 8));
         for _ in 0..2 {
             for (log, term) in [(&one, 7), (&other, 8)] {
-                assert_eq!(log.recovered(ConfState::default()).unwrap().last, Truncated { index: 2, term });
+                assert_eq!(
+                    log.recovered(ConfState::default()).unwrap().last,
+                    TruncationPoint { index: 2, term }
+                );
                 let terms: Vec<u64> = log.page(1, 10).unwrap().iter().map(|entry| entry.term).collect();
                 assert_eq!(terms, [term, term]);
                 assert_eq!(log.fetch(2, 3, 0).unwrap()[0].term, term);
@@ -625,9 +633,9 @@ mod tests {
         let found = log_end::check(folder.path(), &folder.path().join("quarantine")).unwrap();
         assert_eq!(found, LogEnd::Whole);
         let log = RaftLog::open(folder.path()).unwrap();
-        let Recovered { hard_state, last, .. } = log.recovered(ConfState::default()).unwrap();
+        let RecoveredLog { hard_state, last, .. } = log.recovered(ConfState::default()).unwrap();
         assert_eq!((hard_state.term, hard_state.vote, hard_state.commit), (7, 3, 1));
-        assert_eq!(last, Truncated { index: 3, term: 7 });
+        assert_eq!(last, TruncationPoint { index: 3, term: 7 });
         let page = log.page(1, 10).unwrap();
         assert!(
             page.len() == 3 && page.iter().all(|e| e.data.as_ref() == [1; 64] && e.term == 7),

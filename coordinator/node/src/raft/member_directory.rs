@@ -6,7 +6,7 @@
 //! `identity.json`) or was told when it joined stand in, so that it reaches those who can tell
 //! it more.
 
-use crate::raft::identity::{Founding, Known, Member};
+use crate::raft::identity::{Founding, KnownMembers, Member};
 use coordinator_core::machine::members::{MemberRecord, Membership};
 use parking_lot::RwLock;
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ pub struct MemberDirectory {
 #[derive(Debug, Default)]
 struct Inner {
     membership: Membership,
-    known: Known,
+    known: KnownMembers,
     /// Addresses from this node's config, by node id; they come before what a member told.
     configured: Vec<(String, String)>,
     /// Addresses that members told in their newest handshake, by Raft id.
@@ -35,7 +35,7 @@ struct Inner {
 
 impl MemberDirectory {
     /// As founded, with what was known at the last stop.
-    pub fn begin(&self, founding: &Founding, known: Known, configured: Vec<(String, String)>) {
+    pub fn begin(&self, founding: &Founding, known: KnownMembers, configured: Vec<(String, String)>) {
         let mut inner = self.inner.write();
         inner.membership = founding.membership();
         inner.known = known;
@@ -193,7 +193,7 @@ mod tests {
         let directory = MemberDirectory::default();
         let members = vec![bootstrap("node-10"), bootstrap("node-1"), bootstrap("node-11")];
         let founding = Founding { cluster_id: "c".into(), members, machine_version: 1, restored_from: None };
-        directory.begin(&founding, Known::default(), Vec::new());
+        directory.begin(&founding, KnownMembers::default(), Vec::new());
         let id = directory.id_of("node-1").unwrap();
         assert_eq!(directory.name_of(id).as_deref(), Some("node-1"));
         assert_eq!(directory.address_of(id).as_deref(), Some("node-1:1"));
@@ -210,7 +210,7 @@ mod tests {
             machine_version: 1,
             restored_from: None,
         };
-        let known = Known { index: 9, members: vec![bootstrap("n1"), bootstrap("n9")] };
+        let known = KnownMembers { index: 9, members: vec![bootstrap("n1"), bootstrap("n9")] };
         directory.begin(&founding, known, vec![("n2".into(), "config:1".into())]);
         let (n1, n2, n9) = (bootstrap("n1").raft_id(), bootstrap("n2").raft_id(), bootstrap("n9").raft_id());
         assert_eq!(directory.address_of(n1).as_deref(), Some("n1:1"));

@@ -3,7 +3,7 @@
 use super::driver::{Driver, Waiting};
 use super::handover::is_well;
 use super::pulse::Pulse;
-use coordinator_core::replica::{OlderEntries, Told, Truncated};
+use coordinator_core::replica::{OlderEntries, PeerLogEnd, TruncationPoint};
 
 impl<O: OlderEntries> Driver<O> {
     /// Goes before the turn's messages: a suspect peer must not be told a last index below what
@@ -36,7 +36,7 @@ impl<O: OlderEntries> Driver<O> {
         if pulse.leads {
             self.replica.meet_leader(raft_id, pulse.term, pulse.last_index);
         }
-        let committed = Truncated { index: pulse.commit_index, term: pulse.commit_term };
+        let committed = TruncationPoint { index: pulse.commit_index, term: pulse.commit_term };
         self.replica.learn_commit(committed);
         if pulse.fetching {
             self.replica.on_peer_fetches(raft_id);
@@ -51,8 +51,8 @@ impl<O: OlderEntries> Driver<O> {
 
     /// A suspect without a leader waits until every voter has told its log end.
     pub(super) fn compare_ends(&mut self, waiting: &Waiting) {
-        let told = |pulse: &Pulse| Told {
-            end: Truncated { index: pulse.last_index, term: pulse.last_term },
+        let told = |pulse: &Pulse| PeerLogEnd {
+            end: TruncationPoint { index: pulse.last_index, term: pulse.last_term },
             knows_leader: pulse.leads || pulse.knows_leader,
             sets: pulse.sets.clone(),
         };

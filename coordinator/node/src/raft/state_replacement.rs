@@ -2,7 +2,7 @@
 
 use super::log::{GROUP, HARD_STATE_KEY, RaftLog, SNAPSHOT_KEY, TRUNCATED_KEY};
 use coordinator_core::machine::checksum::chain;
-use coordinator_core::replica::{OlderEntries, Recovered};
+use coordinator_core::replica::{OlderEntries, RecoveredLog};
 use raft::eraftpb::{ConfState, Snapshot};
 use raft_engine::{Command, LogBatch};
 
@@ -16,7 +16,7 @@ impl RaftLog {
     /// here counts; entries of a leader that was deposed may be others. A log with its first entry is
     /// compared from there, any other from the first of these indexes that lies in it.
     pub fn departs_from(&self, points: &[(u64, u128)]) -> Result<Option<String>, String> {
-        let Recovered { hard_state, truncated, last, .. } = self.recovered(ConfState::default())?;
+        let RecoveredLog { hard_state, truncated, last, .. } = self.recovered(ConfState::default())?;
         let committed = hard_state.commit.min(last.index);
         let beginning = (0, 0);
         let points: Vec<_> = std::iter::once(beginning).chain(points.iter().copied()).collect();
@@ -56,7 +56,7 @@ impl RaftLog {
     /// stay.
     pub fn replace_state(&self, snapshot: &Snapshot) -> Result<(), String> {
         let (index, term) = (snapshot.get_metadata().index, snapshot.get_metadata().term);
-        let Recovered { mut hard_state, truncated, last, snapshot: named, .. } =
+        let RecoveredLog { mut hard_state, truncated, last, snapshot: named, .. } =
             self.recovered(ConfState::default())?;
         if named.is_some_and(|named| named.data == snapshot.data) {
             return Ok(());
@@ -105,7 +105,7 @@ impl RaftLog {
 mod tests {
     use super::*;
     use crate::raft::log::Entries;
-    use coordinator_core::replica::Truncated;
+    use coordinator_core::replica::TruncationPoint;
     use raft::eraftpb::{Entry, HardState};
     use std::path::Path;
 
@@ -171,7 +171,7 @@ mod tests {
         let void = log(folder.path(), 100, 70, None);
         void.replace_state(&named(5)).unwrap();
         let after = void.recovered(ConfState::default()).unwrap();
-        assert_eq!((after.truncated, after.last), (Truncated { index: 80, term: 5 }, after.truncated));
+        assert_eq!((after.truncated, after.last), (TruncationPoint { index: 80, term: 5 }, after.truncated));
         assert_eq!((after.hard_state.term, after.hard_state.vote, after.hard_state.commit), (5, 0, 80));
         let folder = tempfile::tempdir().unwrap();
         let committed = log(folder.path(), 100, 90, None);
@@ -195,6 +195,6 @@ mod tests {
         (snapshot.mut_metadata().index, snapshot.data) = (100, vec![8].into());
         log.replace_state(&snapshot).unwrap();
         let after = log.recovered(ConfState::default()).unwrap();
-        assert_eq!((after.truncated, after.last), (Truncated { index: 100, term: 3 }, after.truncated));
+        assert_eq!((after.truncated, after.last), (TruncationPoint { index: 100, term: 3 }, after.truncated));
     }
 }

@@ -14,7 +14,7 @@
 //!
 //! Who the peers are follows the log ([`Transport::follow_roster`]): a connection begins when a
 //! member comes and ends when it is taken out. A process that comes back after that, or on a
-//! directory that was rolled back, is told so in the answer to its handshake ([`Verdict`]).
+//! directory that was rolled back, is told so in the answer to its handshake ([`RefusalEffect`]).
 
 use crate::raft::dial::{self, Greeting};
 use crate::raft::driver::{Inbox, Input};
@@ -48,7 +48,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-pub use crate::raft::handshake::Verdict;
+pub use crate::raft::handshake::RefusalEffect;
 
 /// The path of the upgrade.
 pub const CONNECT_PATH: &str = "/raft/connect";
@@ -63,7 +63,7 @@ const GOODBYE: Duration = Duration::from_millis(500);
 
 /// What this node says of itself in a handshake.
 #[derive(Debug, Clone)]
-pub struct Own {
+pub struct LocalPeer {
     /// The cluster.
     pub cluster_id: String,
     /// This member.
@@ -87,7 +87,7 @@ struct Peer {
 /// Who is notified of the content of handshakes.
 pub trait Listener: Send + Sync {
     /// A peer refused this node for good.
-    fn verdict(&self, verdict: Verdict, why: String);
+    fn verdict(&self, verdict: RefusalEffect, why: String);
     /// A process of this peer was met; to be noted durably.
     fn boot(&self, raft_id: u64, boot: (u64, u64));
     /// The newest process that was noted of a peer.
@@ -96,7 +96,7 @@ pub trait Listener: Send + Sync {
 
 /// The connections to all peers.
 pub struct Transport {
-    own: Own,
+    own: LocalPeer,
     directory: Arc<MemberDirectory>,
     peers: RwLock<HashMap<u64, Arc<Peer>>>,
     /// Where the connections to peers are; members may change on any thread.
@@ -128,7 +128,7 @@ pub struct Transport {
 impl Transport {
     /// Starts a connection to every peer of the roster.
     pub fn start(
-        own: Own,
+        own: LocalPeer,
         directory: Arc<MemberDirectory>,
         inbox: Inbox,
         telemetry: Telemetry,
@@ -348,7 +348,7 @@ impl Transport {
         let raft_id = coordinator_core::members::raft_id(&hello.node_id, &hello.incarnation);
         let Some(peer) = self.peer(raft_id) else {
             return Err(match self.directory.removed(raft_id) {
-                Some(why) => Refusal { why, verdict: Some(Verdict::Removed) },
+                Some(why) => Refusal { why, verdict: Some(RefusalEffect::Removed) },
                 None => Refusal::from(format!(
                     "node {} with incarnation {} is not a member of this cluster",
                     hello.node_id, hello.incarnation
@@ -380,7 +380,7 @@ impl Transport {
 
     /// Answers a peer's upgrade.
     pub fn accept(self: &Arc<Self>, mut request: Request<Body>) -> Response<Body> {
-        let refuse = |status: StatusCode, why: String, verdict: Option<Verdict>| {
+        let refuse = |status: StatusCode, why: String, verdict: Option<RefusalEffect>| {
             let mut problem = api::Problem::new(api::ErrorCode::InvalidState, why);
             problem.status = status.as_u16();
             let body = serde_json::to_vec(&problem).unwrap_or_default();
@@ -573,7 +573,7 @@ impl Transport {
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             let status = response.status();
             let verdict =
-                response.headers().get(VERDICT).and_then(|v| v.to_str().ok()).and_then(Verdict::parse);
+                response.headers().get(VERDICT).and_then(|v| v.to_str().ok()).and_then(RefusalEffect::parse);
             let body = http_body_util::BodyExt::collect(http_body_util::Limited::new(
                 response.into_body(),
                 64 * 1024,

@@ -21,14 +21,14 @@
 mod agreement;
 mod finish;
 
-pub use finish::{Finished, finish, give_up};
+pub use finish::{SyncOutcome, finish, give_up};
 
 use crate::node::Node;
 use crate::operations::Operation;
 use crate::raft::log_end::{self, LogEnd};
 use crate::raft::peer_http::PeerHttp;
 use crate::raft::snapshots::{SnapshotName, Snapshots};
-use agreement::{Agreed, confirm, log_differs, majority};
+use agreement::{MajorityState, confirm, log_differs, majority};
 use api::cluster::{Role, StateChecksum, Status};
 use coordinator_config::Config;
 use serde::{Deserialize, Serialize};
@@ -54,7 +54,7 @@ struct Plan {
     /// Who gave it.
     source: String,
     /// On whose word: node ids, index, checksum.
-    majority: Agreed,
+    majority: MajorityState,
     /// The log can't be kept, and why.
     new_incarnation: Option<String>,
     /// The database is sound and stays.
@@ -75,7 +75,7 @@ pub struct Request {
 
 /// What was done.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Done {
+struct SyncSummary {
     /// The request was the flag on the command line.
     flag: bool,
     snapshot_index: u64,
@@ -115,9 +115,9 @@ fn remove(data_dir: &Path, file: &str) -> Result<(), String> {
 /// True where the flag on the command line is a request that was not done yet. A start without
 /// the flag makes the next one with it a new request.
 pub fn asked_by_flag(data_dir: &Path, flag: bool) -> Result<bool, String> {
-    let done: Option<Done> = read(data_dir, "done.json")?;
+    let done: Option<SyncSummary> = read(data_dir, "done.json")?;
     match (flag, done) {
-        (true, Some(Done { flag: true, at, .. })) => {
+        (true, Some(SyncSummary { flag: true, at, .. })) => {
             tracing::warn!(%at, "--force-sync has already been done and is not repeated; remove it from the command line");
             Ok(false)
         }
@@ -234,10 +234,10 @@ async fn attempt(
     Ok(())
 }
 
-type Told = (usize, Vec<(String, StateChecksum)>, Option<String>);
+type PeerChecksums = (usize, Vec<(String, StateChecksum)>, Option<String>);
 
 /// How many voters there are, what the others say, and who leads.
-async fn ask(node: &Node, config: &Config, http: &PeerHttp) -> Result<Told, String> {
+async fn ask(node: &Node, config: &Config, http: &PeerHttp) -> Result<PeerChecksums, String> {
     let own_id = node.node_id().to_owned();
     let mut addresses: Vec<String> = config.peers.iter().map(coordinator_config::Peer::address).collect();
     addresses.extend(node.other_addresses());
@@ -289,7 +289,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let data_dir = folder.path();
         assert!(asked_by_flag(data_dir, true).unwrap());
-        let done = |flag| Done {
+        let done = |flag| SyncSummary {
             flag,
             snapshot_index: 7,
             source: "n2".into(),

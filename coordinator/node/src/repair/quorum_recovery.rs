@@ -22,7 +22,7 @@ use crate::raft::log_end::{self, LogEnd};
 use crate::raft::snapshots::{SnapshotName, Snapshots};
 use coordinator_core::command::Batch;
 use coordinator_core::machine::Machine;
-use coordinator_core::replica::Truncated;
+use coordinator_core::replica::TruncationPoint;
 use raft::eraftpb::{ConfState, EntryType, HardState, Snapshot};
 use serde::Serialize;
 use std::path::{Path, PathBuf};
@@ -74,7 +74,7 @@ pub enum RecoverError {
 }
 
 /// A survivor, its directory locked, with the machine at the end of its log.
-pub struct Examined {
+pub struct ExaminedSurvivor {
     /// What it holds.
     pub survivor: Survivor,
     identity: Identity,
@@ -83,7 +83,7 @@ pub struct Examined {
 }
 
 /// Reads a survivor's directory, which no process may use. Nothing in it is changed.
-pub fn examine(data_dir: &Path) -> Result<Examined, RecoverError> {
+pub fn examine(data_dir: &Path) -> Result<ExaminedSurvivor, RecoverError> {
     let unusable = |why: String| RecoverError::Unusable { path: data_dir.into(), why };
     program::owner::create_for_owner_of(|| Some(data_dir.to_owned()));
     let identity = Identity::take(data_dir)?;
@@ -138,19 +138,19 @@ pub fn examine(data_dir: &Path) -> Result<Examined, RecoverError> {
         tasks: machine.task_counts().values().sum(),
         members,
     };
-    Ok(Examined { survivor, identity, machine, own })
+    Ok(ExaminedSurvivor { survivor, identity, machine, own })
 }
 
 /// The best end: what Raft would elect.
-pub fn best(survivors: &[Examined]) -> Option<usize> {
-    let end = |e: &Examined| (e.survivor.last_term, e.survivor.last_index, e.survivor.commit_index);
+pub fn best(survivors: &[ExaminedSurvivor]) -> Option<usize> {
+    let end = |e: &ExaminedSurvivor| (e.survivor.last_term, e.survivor.last_index, e.survivor.commit_index);
     (0..survivors.len()).max_by_key(|at| (end(&survivors[*at]), std::cmp::Reverse(*at)))
 }
 
 /// Founds a new cluster of one from this survivor; gives its id. It begins in maintenance where
 /// `others_may_run`.
-pub fn found(examined: Examined, others_may_run: bool) -> Result<String, RecoverError> {
-    let Examined { survivor, mut identity, mut machine, own } = examined;
+pub fn found(examined: ExaminedSurvivor, others_may_run: bool) -> Result<String, RecoverError> {
+    let ExaminedSurvivor { survivor, mut identity, mut machine, own } = examined;
     let data_dir = survivor.data_dir;
     let unusable = |why: String| RecoverError::Unusable { path: data_dir.clone(), why };
     program::owner::create_for_owner_of(|| Some(data_dir.clone()));
@@ -183,7 +183,7 @@ pub fn found(examined: Examined, others_may_run: bool) -> Result<String, Recover
         commit: survivor.last_index,
         ..HardState::default()
     };
-    let at = Truncated { index: survivor.last_index, term: survivor.last_term };
+    let at = TruncationPoint { index: survivor.last_index, term: survivor.last_term };
     coordinator_store::failpoint!("recover_before_log");
     let log = RaftLog::open(&stage.join("raft"))?;
     log.begin_at(&snapshot, at, &hard_state).map_err(unusable)?;

@@ -25,7 +25,7 @@ const FILE: &str = "unasked.json";
 
 /// When it was done.
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct Unasked {
+struct SelfRepairTimes {
     at: Vec<jiff::Timestamp>,
 }
 
@@ -78,8 +78,8 @@ pub async fn recover_state(node: &Node, config: &Config) {
     }
 }
 
-fn lately(data_dir: &Path, now: jiff::Timestamp) -> Result<Unasked, String> {
-    let mut unasked: Unasked = read(data_dir, FILE)?.unwrap_or_default();
+fn lately(data_dir: &Path, now: jiff::Timestamp) -> Result<SelfRepairTimes, String> {
+    let mut unasked: SelfRepairTimes = read(data_dir, FILE)?.unwrap_or_default();
     // What lies days ahead is from a clock that was wrong.
     unasked.at.retain(|at| now.duration_since(*at).as_hours().abs() < WITHIN_HOURS);
     Ok(unasked)

@@ -1,6 +1,6 @@
 //! What the measurements mean for this config. PURE.
 
-use super::{Answer, Grade, Line, Measured, PeerSeen, PortTaken, SyncTimes};
+use super::{Answer, Grade, Line, PeerMeasurements, PeerSeen, PortTaken, SyncTimes};
 use crate::boot::{OWN_NAME, PEERS_NAME, loopback_answer};
 use api::name::is_loopback;
 use coordinator_config::Config;
@@ -9,7 +9,7 @@ use coordinator_config::Config;
 const MAX_CLOCK_OFFSET_MS: i64 = 250;
 
 /// A line for everything that was looked at.
-pub fn judge(config: &Config, seen: &Measured) -> Vec<Line> {
+pub fn judge(config: &Config, seen: &PeerMeasurements) -> Vec<Line> {
     let mut lines = vec![match &seen.own {
         Ok(addresses) => {
             let says = match loopback_answer(addresses).filter(|_| !is_loopback(&config.host)) {
@@ -210,8 +210,8 @@ mod tests {
         }
     }
 
-    fn measured(peer: PeerSeen) -> Measured {
-        Measured {
+    fn measured(peer: PeerSeen) -> PeerMeasurements {
+        PeerMeasurements {
             peers: vec![peer],
             own: Ok(vec!["10.0.0.1".into()]),
             access: Ok(()),
@@ -222,7 +222,7 @@ mod tests {
     }
 
     /// The worst line.
-    fn worst(seen: &Measured) -> Line {
+    fn worst(seen: &PeerMeasurements) -> Line {
         judge(&config(), seen).into_iter().max_by_key(|line| line.grade).unwrap()
     }
 

@@ -42,7 +42,7 @@ pub struct Line {
 
 /// What was measured of the machine and the network.
 #[derive(Debug, Clone)]
-pub struct Measured {
+pub struct PeerMeasurements {
     /// The peers.
     pub peers: Vec<PeerSeen>,
     /// Addresses of the own host.

@@ -1,6 +1,6 @@
 //! Measuring: names, ports, peers, clocks, syncs.
 
-use super::{Answer, Measured, PeerSeen, PortTaken, SyncTimes};
+use super::{Answer, PeerMeasurements, PeerSeen, PortTaken, SyncTimes};
 use crate::boot::lookup;
 use coordinator_config::access::Access;
 use coordinator_config::access::outbound::{Outbound, PeerError};
@@ -23,7 +23,7 @@ const SYNCS: usize = 50;
 const SYNC_BYTES: usize = 4096;
 
 /// Measures everything the config names.
-pub(super) async fn measure(config: &Config) -> Measured {
+pub(super) async fn measure(config: &Config) -> PeerMeasurements {
     let asking = Asking::new(config);
     let access = asking.as_ref().map(drop).map_err(Clone::clone);
     let certificate = asking.as_ref().ok().and_then(|asking| asking.outbound.tls()?.objection());
@@ -55,7 +55,7 @@ pub(super) async fn measure(config: &Config) -> Measured {
     let peers: &[Peer] = if config.enable_redundancy { &config.peers } else { &[] };
     let peers = join_all(peers.iter().map(|peer| look_at(http.as_ref(), config, peer))).await;
     let disk = disk.await.unwrap_or_else(|e| Err(format!("measuring the disk failed: {e}")));
-    Measured { peers, own, access, certificate, ports, disk }
+    PeerMeasurements { peers, own, access, certificate, ports, disk }
 }
 
 /// Asks as this node does when it runs: with its certificate, and with the proof that it knows the

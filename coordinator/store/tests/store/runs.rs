@@ -3,7 +3,7 @@
 use crate::history::{History, LIMIT, open};
 use api::run::{RunTestPage, TestOutcome};
 use coordinator_core::command::Command;
-use coordinator_store::{HistoryFilter, HistoryOrder, Rebuild, Store, TestFilter, TestOrder, Wanted};
+use coordinator_store::{HistoryFilter, HistoryOrder, OutcomeFilter, Rebuild, Store, TestFilter, TestOrder};
 use std::time::Instant;
 
 /// Two runs of `shop` and one of another project. In run 1 `b` is flaky and `c` fails twice.
@@ -60,12 +60,12 @@ fn a_test_has_its_last_verdict_and_counts_as_the_run_counts_it() {
 
     let counts = history.machine.run(1).unwrap().record(false).outcomes;
     for (wanted, count, expected) in [
-        (Wanted::Outcome(TestOutcome::Passed), counts.passed, vec!["a"]),
-        (Wanted::Outcome(TestOutcome::Failed), counts.failed, vec!["c"]),
-        (Wanted::Outcome(TestOutcome::Error), counts.errors, vec!["E_100%"]),
-        (Wanted::Outcome(TestOutcome::Skipped), counts.skipped, vec!["d"]),
-        (Wanted::Flaky, counts.flaky, vec!["b"]),
-        (Wanted::Bad, counts.failed + counts.errors, vec!["E_100%", "c"]),
+        (OutcomeFilter::Outcome(TestOutcome::Passed), counts.passed, vec!["a"]),
+        (OutcomeFilter::Outcome(TestOutcome::Failed), counts.failed, vec!["c"]),
+        (OutcomeFilter::Outcome(TestOutcome::Error), counts.errors, vec!["E_100%"]),
+        (OutcomeFilter::Outcome(TestOutcome::Skipped), counts.skipped, vec!["d"]),
+        (OutcomeFilter::Flaky, counts.flaky, vec!["b"]),
+        (OutcomeFilter::Bad, counts.failed + counts.errors, vec!["E_100%", "c"]),
     ] {
         let page = store.run_tests(&TestFilter { wanted: Some(wanted), ..of_run(1) }).unwrap();
         assert_eq!(names(&page), expected, "{wanted:?}");
@@ -218,7 +218,7 @@ fn pages_of_a_large_run() {
     };
     let page = |filter: TestFilter| store.run_tests(&filter).unwrap().tests.len() as u64;
     time("a page of a run", &|| page(of_run(10)));
-    time("failures", &|| page(TestFilter { wanted: Some(Wanted::Bad), ..of_run(10) }));
+    time("failures", &|| page(TestFilter { wanted: Some(OutcomeFilter::Bad), ..of_run(10) }));
     time("the slowest", &|| page(TestFilter { order: TestOrder::Slowest, ..of_run(10) }));
     time("by name", &|| page(TestFilter { find: Some("_77.py::testthing::test_4".into()), ..of_run(10) }));
     time("by name over all runs", &|| {

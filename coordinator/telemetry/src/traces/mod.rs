@@ -70,7 +70,7 @@ struct Unwritten {
 
 /// A traced command that was applied.
 #[derive(Debug)]
-struct Applied {
+struct ApplySpan {
     span: Span,
     place: Context,
     effects: Range<usize>,
@@ -80,7 +80,7 @@ struct Applied {
 #[derive(Debug, Default)]
 pub struct Applying {
     places: Places,
-    applied: Vec<Applied>,
+    applied: Vec<ApplySpan>,
 }
 
 impl Traces {
@@ -202,7 +202,7 @@ impl Applying {
     /// A traced command was applied; it made these of the effects.
     pub fn applied(&mut self, (mut span, place): (Span, Context), effects: Range<usize>) {
         span.end();
-        self.applied.push(Applied { span, place, effects });
+        self.applied.push(ApplySpan { span, place, effects });
     }
 }
 
@@ -274,7 +274,7 @@ impl Live {
             }
         }
         self.note_tasks(effects, &applied);
-        let recorded = |applied: &&Applied| !applied.effects.is_empty();
+        let recorded = |applied: &&ApplySpan| !applied.effects.is_empty();
         let places: Vec<Context> = applied.iter().filter(recorded).map(|a| a.span.context()).collect();
         if !places.is_empty() {
             let mut unwritten = self.unwritten.lock();
@@ -282,7 +282,7 @@ impl Live {
                 unwritten.push_back(Unwritten { index, since: Instant::now(), places });
             }
         }
-        for Applied { span, .. } in applied {
+        for ApplySpan { span, .. } in applied {
             drop(span.with("holdfast.raft.index", index as i64).with("holdfast.raft.term", term as i64));
         }
     }
@@ -300,9 +300,9 @@ impl Live {
         }));
     }
 
-    fn note_tasks(&self, effects: &[Effect], applied: &[Applied]) {
+    fn note_tasks(&self, effects: &[Effect], applied: &[ApplySpan]) {
         let mut tasks = self.tasks.lock();
-        for Applied { place, effects: range, .. } in applied {
+        for ApplySpan { place, effects: range, .. } in applied {
             for effect in effects.get(range.clone()).unwrap_or_default() {
                 if let Effect::TaskSubmitted { spec } | Effect::TaskReopened { spec, .. } = effect {
                     tasks.put(&spec.id, *place);

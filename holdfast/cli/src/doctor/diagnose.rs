@@ -6,7 +6,7 @@ use api::task::TaskState;
 use api::worker::WorkerState;
 use monitor_observe::detectors::Limits;
 use monitor_observe::observer::Round;
-use monitor_observe::{Cause, ClusterSnapshot, Incident, NodeView};
+use monitor_observe::{Cause, ClusterView, Incident, NodeView};
 use serde::Serialize;
 use std::collections::BTreeSet;
 
@@ -76,7 +76,7 @@ pub fn diagnose(round: &Round, nodes: &[NodeSeen]) -> Vec<Complaint> {
     found
 }
 
-fn of_incident(incident: &Incident, snapshot: &ClusterSnapshot) -> Complaint {
+fn of_incident(incident: &Incident, snapshot: &ClusterView) -> Complaint {
     let finding = &incident.finding;
     let is_silent = finding.nodes.iter().any(|node| snapshot.report_of(node).is_none());
     let severity = match finding.severity {

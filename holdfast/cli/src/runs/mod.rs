@@ -3,7 +3,7 @@
 mod compare;
 
 use super::run_record::{PagesArgs, end, project_of};
-use super::suite::origin::{Choice, Origin, Repeated};
+use super::suite::origin::{Choice, Origin, RerunSelection};
 use super::{CliError, ClusterArgs, EXIT_NOT_SO, print};
 use api::run::{
     RunPage, RunRecord, RunState, RunTest, RunTestPage, RunningBatches, TestBatch, TestHistory,
@@ -316,7 +316,7 @@ impl RetryCommand {
             )));
         }
         let command = origin.command(self.one.cluster, self.pages, &run.spec.name)?;
-        let repeats = Repeated { run: number, failed: self.failed };
+        let repeats = RerunSelection { run: number, failed: self.failed };
         command.run_in(Path::new(&cwd), choice, Some(repeats)).await
     }
 }

@@ -14,7 +14,7 @@ pub const MAX_LINES: usize = 1_000_000;
 
 /// The lines that become tasks.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Chosen<'a> {
+pub struct TaskLines<'a> {
     /// In the order of the input.
     pub lines: Vec<&'a str>,
     /// How many lines that are not blank were left out.
@@ -52,7 +52,7 @@ pub enum InputError {
 }
 
 /// Chooses the lines of `input` that become tasks.
-pub fn choose(input: &[u8], runs_pytest: bool) -> Result<Chosen<'_>, InputError> {
+pub fn choose(input: &[u8], runs_pytest: bool) -> Result<TaskLines<'_>, InputError> {
     let mut lines = Vec::new();
     for (at, line) in input.split(|b| *b == b'\n').enumerate() {
         let number = at + 1;
@@ -72,13 +72,13 @@ pub fn choose(input: &[u8], runs_pytest: bool) -> Result<Chosen<'_>, InputError>
         }
     }
     if !runs_pytest {
-        return Ok(Chosen { lines, ..Chosen::default() });
+        return Ok(TaskLines { lines, ..TaskLines::default() });
     }
     Ok(collected(&lines))
 }
 
 /// Reads the output of `pytest --collect-only -q`.
-fn collected<'a>(output: &[&'a str]) -> Chosen<'a> {
+fn collected<'a>(output: &[&'a str]) -> TaskLines<'a> {
     let errors = |is_one: fn(&str) -> bool| output.iter().copied().filter(|line| is_one(line)).collect();
     let mut collection_errors: Vec<&str> = errors(|line| line.starts_with("ERROR "));
     if collection_errors.is_empty() {
@@ -101,7 +101,7 @@ fn collected<'a>(output: &[&'a str]) -> Chosen<'a> {
         lines.iter_mut().for_each(|line| *line = without_count(line));
     }
     let skipped = output.len() - lines.len();
-    Chosen { lines, skipped, collection_errors }
+    TaskLines { lines, skipped, collection_errors }
 }
 
 /// `=== warnings summary ===`, `!!! Interrupted: 1 error during collection !!!`

@@ -8,7 +8,7 @@
 //! and the properties of a case appear only if the runner's own report has them.
 
 use super::target::Target;
-use super::verdict::{Kind, Verdict};
+use super::verdict::{Kind, TaskOutcome};
 use api::name::without_escapes;
 use coordinator_runners::text::{CUT, fair_share};
 use coordinator_runners::{Properties, TestDetails};
@@ -38,7 +38,7 @@ pub struct Junit {
     target: Target,
     spool: BufWriter<File>,
     end: u64,
-    cases: BTreeMap<usize, Case>,
+    cases: BTreeMap<usize, SpooledCase>,
     /// The properties of the runner's suites.
     pub suites: BTreeMap<String, Properties>,
     /// Why the spool takes no more; the run is followed to its end all the same.
@@ -47,7 +47,7 @@ pub struct Junit {
 
 /// Where a case stands in the spool, and how it counts.
 #[derive(Debug, Clone)]
-struct Case {
+struct SpooledCase {
     at: u64,
     bytes: u64,
     suite: String,
@@ -115,7 +115,7 @@ impl Junit {
     }
 
     /// Adds the case of task `number`; a second one for the same task changes nothing.
-    pub fn add(&mut self, number: usize, line: &str, verdict: &Verdict) {
+    pub fn add(&mut self, number: usize, line: &str, verdict: &TaskOutcome) {
         self.add_test(number, &test(line, verdict));
     }
 
@@ -187,7 +187,7 @@ pub fn refuse_old(path: PathBuf, why: &str) -> io::Result<()> {
 
 /// One error instead of tests.
 fn refuse(target: &Target, why: &str) -> io::Result<()> {
-    let verdict = Verdict { kind: Kind::Error("not_run"), ..Verdict::unknown(why) };
+    let verdict = TaskOutcome { kind: Kind::Error("not_run"), ..TaskOutcome::unknown(why) };
     let test = test("holdfast", &verdict);
     let (case, text) = test.render(0);
     let head = Head { run_id: "holdfast", started_at: jiff::Timestamp::now(), took: Duration::ZERO };
@@ -198,11 +198,11 @@ fn refuse(target: &Target, why: &str) -> io::Result<()> {
 fn document(
     target: &Target,
     head: &Head<'_>,
-    cases: &[&Case],
+    cases: &[&SpooledCase],
     of_suites: &BTreeMap<String, Properties>,
-    mut write: impl FnMut(&Case, &mut dyn Write) -> io::Result<()>,
+    mut write: impl FnMut(&SpooledCase, &mut dyn Write) -> io::Result<()>,
 ) -> io::Result<()> {
-    let mut suites: BTreeMap<&str, Vec<&Case>> = BTreeMap::new();
+    let mut suites: BTreeMap<&str, Vec<&SpooledCase>> = BTreeMap::new();
     cases.iter().for_each(|case| suites.entry(&case.suite).or_default().push(case));
     if suites.is_empty() {
         suites.insert(DEFAULT_SUITE, Vec::new());
@@ -234,7 +234,7 @@ fn document(
     })
 }
 
-fn totals(cases: &[&Case]) -> String {
+fn totals(cases: &[&SpooledCase]) -> String {
     let failures = cases.iter().filter(|case| matches!(case.outcome, Outcome::Failed(_))).count();
     let errors = cases.iter().filter(|case| matches!(case.outcome, Outcome::Error(_))).count();
     let seconds = cases.iter().fold(0.0, |sum, case| sum + case.seconds);
@@ -249,7 +249,7 @@ fn properties<'a>(all: impl Iterator<Item = &'a (String, String)>) -> String {
 }
 
 /// A task's line and verdict as a test.
-fn test<'a>(line: &'a str, verdict: &'a Verdict) -> Test<'a> {
+fn test<'a>(line: &'a str, verdict: &'a TaskOutcome) -> Test<'a> {
     let (out, err) = (verdict.output.stdout.as_str(), verdict.output.stderr.as_str());
     Test {
         class: class_name(line),
@@ -271,7 +271,7 @@ fn test<'a>(line: &'a str, verdict: &'a Verdict) -> Test<'a> {
 
 impl Test<'_> {
     /// The case as XML, for the offset `at` of the spool.
-    fn render(&self, at: u64) -> (Case, String) {
+    fn render(&self, at: u64) -> (SpooledCase, String) {
         let none = TestDetails::default();
         let details = self.details.unwrap_or(&none);
         let (name, class) = (attribute(self.name), attribute(&self.class));
@@ -313,7 +313,14 @@ impl Test<'_> {
         xml.push_str("</testcase>\n");
         let suite = if details.suite.is_empty() { DEFAULT_SUITE } else { &details.suite }.to_owned();
         (
-            Case { at, bytes: xml.len() as u64, suite, texts, outcome: self.outcome, seconds: self.seconds },
+            SpooledCase {
+                at,
+                bytes: xml.len() as u64,
+                suite,
+                texts,
+                outcome: self.outcome,
+                seconds: self.seconds,
+            },
             xml,
         )
     }

@@ -2,9 +2,9 @@ use super::*;
 use api::task::CommandOutput;
 use std::process::Command;
 
-fn verdict(kind: Kind, message: &str, stdout: &str) -> Verdict {
+fn verdict(kind: Kind, message: &str, stdout: &str) -> TaskOutcome {
     let output = CommandOutput { stdout: stdout.into(), ..CommandOutput::default() };
-    Verdict { kind, message: message.into(), output, seconds: 1.25, in_vain: Vec::new() }
+    TaskOutcome { kind, message: message.into(), output, seconds: 1.25, in_vain: Vec::new() }
 }
 
 fn open(path: &Path) -> io::Result<Junit> {
@@ -15,7 +15,7 @@ fn open(path: &Path) -> io::Result<Junit> {
 const HEAD: Head<'_> =
     Head { run_id: "run-<1>", started_at: jiff::Timestamp::UNIX_EPOCH, took: Duration::from_millis(1500) };
 
-fn written(cases: &[(usize, &str, Verdict)]) -> String {
+fn written(cases: &[(usize, &str, TaskOutcome)]) -> String {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("out.xml");
     let mut junit = open(&path).unwrap();

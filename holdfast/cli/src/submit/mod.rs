@@ -24,14 +24,14 @@ use api::name::one_line;
 use api::run::NewRun;
 use api::task::{CommandConfig, CommandLine, MAX_PRIORITY, NewTask, Requirements};
 use client::Client;
-use input::Chosen;
+use input::TaskLines;
 use junit::Junit;
 use otlp::context::{TRACEPARENT_VARIABLE, Traceparent};
 use quote::Template;
-use run::{End, Run};
+use run::{EarlyExit, Run};
 use screen::Screen;
 pub use send::SendError;
-use send::{Job, Sent};
+use send::{OutgoingTask, SendOutcome};
 use serde_json::json;
 use serde_json::value::{RawValue, to_raw_value};
 use std::ffi::{OsStr, OsString};
@@ -40,7 +40,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use stop::Stop;
-use waiting::Wanted;
+use waiting::WorkerNeeds;
 pub use watch::Stopped;
 use watch::Watch;
 
@@ -161,8 +161,8 @@ impl SubmitCommand {
         let outcome = tokio::select! {
             // First: what ends this process may have cut off its input, too.
             biased;
-            signal = stop.received() => Err(End::Signal(signal)),
-            outcome = self.submit(&mut run) => outcome.map_err(End::Failed),
+            signal = stop.received() => Err(EarlyExit::Signal(signal)),
+            outcome = self.submit(&mut run) => outcome.map_err(EarlyExit::Failed),
             never = screen.break_silence() => match never {},
         };
         run.conclude(outcome)
@@ -195,7 +195,7 @@ impl SubmitCommand {
             .clone()
             .unwrap_or_else(|| format!("run-{}", ulid::Ulid::generate().to_string().to_lowercase()));
         let jobs = self.jobs(&run_id, template.as_ref(), &chosen.lines)?;
-        let wanted = Wanted { kind: self.kind.clone(), requirements: self.requirements() };
+        let wanted = WorkerNeeds { kind: self.kind.clone(), requirements: self.requirements() };
         if self.fail_if_unplaceable {
             run.screen.doing("waiting for a worker that can run the tasks");
             wanted.is_offered(&client).await?;
@@ -227,7 +227,7 @@ impl SubmitCommand {
     }
 
     /// Starts the run and submits its tasks.
-    async fn send(&self, client: &Client, run: &mut Run<'_>, run_id: &str) -> Result<Sent, SendError> {
+    async fn send(&self, client: &Client, run: &mut Run<'_>, run_id: &str) -> Result<SendOutcome, SendError> {
         let first =
             || self.template.as_ref().or(run.jobs.first().map(|job| &job.line)).cloned().unwrap_or_default();
         let record = NewRun {
@@ -239,7 +239,8 @@ impl SubmitCommand {
         let give_up = Duration::from_secs(self.give_up_seconds);
         let started = StartedRun::start(client, &record, give_up, run.screen).await;
         let total = run.jobs.len();
-        run.number = started.map_err(|source| SendError { sent: Sent::default(), total, source })?.number;
+        run.number =
+            started.map_err(|source| SendError { sent: SendOutcome::default(), total, source })?.number;
         for job in &mut run.jobs {
             job.body.run = Some(run.number);
         }
@@ -270,7 +271,7 @@ impl SubmitCommand {
         input.await.unwrap_or_else(|_| Err(CliError::CouldNotTell("the input could not be read".into())))
     }
 
-    fn remark_on(&self, chosen: &Chosen<'_>) {
+    fn remark_on(&self, chosen: &TaskLines<'_>) {
         if chosen.skipped > 0 && !self.quiet {
             print::say(&format!("skipped {} lines of pytest's summary", chosen.skipped));
         }
@@ -280,7 +281,12 @@ impl SubmitCommand {
     }
 
     /// The tasks, each with its id.
-    fn jobs(&self, run_id: &str, template: Option<&Template>, lines: &[&str]) -> Result<Vec<Job>, CliError> {
+    fn jobs(
+        &self,
+        run_id: &str,
+        template: Option<&Template>,
+        lines: &[&str],
+    ) -> Result<Vec<OutgoingTask>, CliError> {
         let cwd = match &self.cwd {
             Some(cwd) => std::path::absolute(cwd),
             None => std::env::current_dir(),
@@ -305,7 +311,7 @@ impl SubmitCommand {
                 };
                 let task_id = format!("{run_id}-{:0width$}", number + 1);
                 let body = NewTask { task_id: Some(task_id.clone()), ..self.body(config) };
-                Ok(Job { task_id, line: (*line).to_owned(), body })
+                Ok(OutgoingTask { task_id, line: (*line).to_owned(), body })
             })
             .collect()
     }

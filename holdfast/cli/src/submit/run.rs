@@ -3,8 +3,8 @@
 use super::blame::Blame;
 use super::junit::{Head, Junit};
 use super::screen::{Counts, Screen};
-use super::send::Job;
-use super::verdict::{Kind, Verdict};
+use super::send::OutgoingTask;
+use super::verdict::{Kind, TaskOutcome};
 use super::watch::{self, Observer, Running};
 use super::{SubmitCommand, how_to_go_on, writing};
 use crate::{CliError, EXIT_NOT_SO, EXIT_UNKNOWN, print};
@@ -21,7 +21,7 @@ const SHOWN_CHARACTERS: usize = 100;
 
 /// How a run ended early.
 #[derive(Debug)]
-pub enum End {
+pub enum EarlyExit {
     /// By an error.
     Failed(CliError),
     /// By a signal, in words.
@@ -40,7 +40,7 @@ pub struct Run<'a> {
     /// The cluster's number for it, once it is started there.
     pub number: u64,
     /// What was submitted, or is about to be.
-    pub jobs: Vec<Job>,
+    pub jobs: Vec<OutgoingTask>,
     /// What pytest could not collect, and why; counted behind the jobs.
     uncollected: Vec<(String, String)>,
     began: (jiff::Timestamp, Instant),
@@ -77,7 +77,7 @@ impl<'a> Run<'a> {
     }
 
     /// From now on, these tasks may be in the cluster.
-    pub fn begin(&mut self, run_id: &str, jobs: Vec<Job>, uncollected: &[&str]) {
+    pub fn begin(&mut self, run_id: &str, jobs: Vec<OutgoingTask>, uncollected: &[&str]) {
         self.run_id = Some(run_id.to_owned());
         self.uncollected = uncollected.iter().map(|line| not_collected(line)).collect();
         self.jobs = jobs;
@@ -91,12 +91,12 @@ impl<'a> Run<'a> {
         self.counts.total = total as u64;
         self.screen.begin(total as u64);
         for number in self.jobs.len()..total {
-            let why = Verdict::unknown(&*self.uncollected[number - self.jobs.len()].1);
-            self.count(number, &Verdict { kind: Kind::Error("not_collected"), ..why });
+            let why = TaskOutcome::unknown(&*self.uncollected[number - self.jobs.len()].1);
+            self.count(number, &TaskOutcome { kind: Kind::Error("not_collected"), ..why });
         }
     }
 
-    fn count(&mut self, number: usize, verdict: &Verdict) {
+    fn count(&mut self, number: usize, verdict: &TaskOutcome) {
         if self.ended.get(number).is_none_or(|ended| *ended) {
             return;
         }
@@ -136,16 +136,16 @@ impl<'a> Run<'a> {
     }
 
     /// Writes the report, prints the end, and gives the exit code.
-    pub fn conclude(mut self, outcome: Result<(), End>) -> Result<u8, CliError> {
+    pub fn conclude(mut self, outcome: Result<(), EarlyExit>) -> Result<u8, CliError> {
         let stopped = match (outcome, self.is_waiting) {
             (Ok(()), true) => None,
             (Ok(()), false) => return Ok(if self.uncollected.is_empty() { 0 } else { EXIT_NOT_SO }),
-            (Err(End::Signal(what)), true) => Some(format!("{what}; the tasks keep running")),
-            (Err(End::Failed(CliError::Stopped(why))), true) => Some(why.to_string()),
+            (Err(EarlyExit::Signal(what)), true) => Some(format!("{what}; the tasks keep running")),
+            (Err(EarlyExit::Failed(CliError::Stopped(why))), true) => Some(why.to_string()),
             (Err(end), _) => return Err(self.refuse(end)),
         };
         if let Some(why) = &stopped {
-            let unknown = Verdict::unknown(why.clone());
+            let unknown = TaskOutcome::unknown(why.clone());
             (0..self.ended.len()).for_each(|number| self.count(number, &unknown));
         }
         let code = match self.counts {
@@ -170,13 +170,13 @@ impl<'a> Run<'a> {
     }
 
     /// Reports that the tests were not run, or that nobody knows.
-    fn refuse(&self, end: End) -> CliError {
+    fn refuse(&self, end: EarlyExit) -> CliError {
         let error = match (end, &self.run_id) {
-            (End::Failed(error), _) => error,
-            (End::Signal(what), None) => {
+            (EarlyExit::Failed(error), _) => error,
+            (EarlyExit::Signal(what), None) => {
                 CliError::CouldNotTell(format!("{what} before anything was submitted"))
             }
-            (End::Signal(what), Some(run_id)) => CliError::CouldNotTell(format!(
+            (EarlyExit::Signal(what), Some(run_id)) => CliError::CouldNotTell(format!(
                 "{what}; some tasks of {run_id} may have been submitted. {}",
                 how_to_go_on(run_id)
             )),
@@ -222,10 +222,10 @@ fn not_collected(line: &str) -> (String, String) {
 }
 
 impl Observer for Run<'_> {
-    fn ended(&mut self, number: usize, end: watch::End) {
+    fn ended(&mut self, number: usize, end: watch::WatchOutcome) {
         let verdict = match end {
-            watch::End::Final(task) => Verdict::of(&task),
-            watch::End::NotThere => Verdict::unknown("the cluster does not know this task"),
+            watch::WatchOutcome::Final(task) => TaskOutcome::of(&task),
+            watch::WatchOutcome::NotThere => TaskOutcome::unknown("the cluster does not know this task"),
         };
         self.count(number, &verdict);
         self.screen.progress(&self.counts);

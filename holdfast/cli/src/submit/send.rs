@@ -23,7 +23,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 /// A task to send: its line and its body.
 #[derive(Debug, Clone)]
-pub struct Job {
+pub struct OutgoingTask {
     /// Its id.
     pub task_id: String,
     /// The line of the input it was made of.
@@ -34,7 +34,7 @@ pub struct Job {
 
 /// What sending came to.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Sent {
+pub struct SendOutcome {
     /// Tasks that the cluster has.
     pub taken: usize,
     /// Those among them that it had before.
@@ -46,7 +46,7 @@ pub struct Sent {
 #[error("only {} of {total} tasks were submitted: {source}", .sent.taken)]
 pub struct SendError {
     /// What is certain to be there. The next batch may be there as well.
-    pub sent: Sent,
+    pub sent: SendOutcome,
     /// How many there were to send.
     pub total: usize,
     /// What went wrong.
@@ -61,11 +61,11 @@ struct Batch<'a> {
 /// Sends every job.
 pub async fn send(
     client: &Client,
-    jobs: &[Job],
+    jobs: &[OutgoingTask],
     give_up: Duration,
     screen: &Screen,
-) -> Result<Sent, SendError> {
-    let mut sent = Sent::default();
+) -> Result<SendOutcome, SendError> {
+    let mut sent = SendOutcome::default();
     let client = client.with_deadline(TRY_LIMIT.min(give_up.max(Duration::from_millis(100))));
     for part in batches(jobs) {
         screen.doing(format!("{} of {} tasks submitted", sent.taken, jobs.len()));
@@ -113,7 +113,7 @@ pub async fn until_taken<B: Serialize, T: DeserializeOwned>(
 }
 
 /// Cuts the jobs into batches of bounded count and size.
-fn batches(jobs: &[Job]) -> Vec<&[Job]> {
+fn batches(jobs: &[OutgoingTask]) -> Vec<&[OutgoingTask]> {
     let mut cuts = Vec::new();
     let (mut start, mut bytes) = (0, 0);
     for (at, job) in jobs.iter().enumerate() {
@@ -135,18 +135,18 @@ mod tests {
     use super::*;
     use serde_json::value::RawValue;
 
-    fn job(number: usize, bytes: usize) -> Job {
+    fn job(number: usize, bytes: usize) -> OutgoingTask {
         let config = RawValue::from_string(format!("{:?}", "x".repeat(bytes))).unwrap();
         let body: NewTask =
             serde_json::from_value(serde_json::json!({ "type": "command", "config": config })).unwrap();
-        Job { task_id: format!("r-{number}"), line: String::new(), body }
+        OutgoingTask { task_id: format!("r-{number}"), line: String::new(), body }
     }
 
     #[test]
     fn batches_hold_every_job_once_within_both_bounds() {
-        let many: Vec<Job> = (0..1201).map(|n| job(n, 10)).collect();
+        let many: Vec<OutgoingTask> = (0..1201).map(|n| job(n, 10)).collect();
         assert_eq!(batches(&many).iter().map(|b| b.len()).collect::<Vec<_>>(), [500, 500, 201]);
-        let large: Vec<Job> = (0..5).map(|n| job(n, 900_000)).collect();
+        let large: Vec<OutgoingTask> = (0..5).map(|n| job(n, 900_000)).collect();
         assert_eq!(batches(&large).iter().map(|b| b.len()).collect::<Vec<_>>(), [2, 2, 1]);
         assert!(batches(&[]).is_empty());
     }

@@ -23,7 +23,7 @@ pub enum Kind {
 
 /// A task's end.
 #[derive(Debug, Clone)]
-pub struct Verdict {
+pub struct TaskOutcome {
     /// How it counts.
     pub kind: Kind,
     /// What went wrong, in one line.
@@ -36,9 +36,9 @@ pub struct Verdict {
     pub in_vain: Vec<(String, AttemptOutcome)>,
 }
 
-impl Verdict {
+impl TaskOutcome {
     /// The verdict on a task in a final state.
-    pub fn of(task: &TaskRecord) -> Verdict {
+    pub fn of(task: &TaskRecord) -> TaskOutcome {
         // Results of other task types have another form; they have no output to show.
         let output: Option<CommandOutput> =
             task.result.as_ref().and_then(|r| serde_json::from_str(r.get()).ok()).map(without_colours);
@@ -77,13 +77,13 @@ impl Verdict {
         let ends = task.attempts.iter().filter_map(|a| Some((a.worker_id.clone(), a.outcome?)));
         let in_vain =
             ends.filter(|(_, end)| matches!(end, Failed | LeaseExpired | NotRun | TimedOut)).collect();
-        Verdict { kind, message, output: output.unwrap_or_default(), seconds, in_vain }
+        TaskOutcome { kind, message, output: output.unwrap_or_default(), seconds, in_vain }
     }
 
     /// The verdict on a task of which nothing could be learnt.
-    pub fn unknown(why: impl Into<String>) -> Verdict {
+    pub fn unknown(why: impl Into<String>) -> TaskOutcome {
         let output = CommandOutput::default();
-        Verdict { kind: Kind::Unknown, message: why.into(), output, seconds: 0.0, in_vain: Vec::new() }
+        TaskOutcome { kind: Kind::Unknown, message: why.into(), output, seconds: 0.0, in_vain: Vec::new() }
     }
 
     /// The task's name, what went wrong, and the last lines it printed.
@@ -153,7 +153,7 @@ mod tests {
             ("failed", String::new(), Kind::Error("not_run")),
             ("cancelled", String::new(), Kind::Error("cancelled")),
         ] {
-            assert_eq!(Verdict::of(&task(state, &rest)).kind, kind, "{state} {rest}");
+            assert_eq!(TaskOutcome::of(&task(state, &rest)).kind, kind, "{state} {rest}");
         }
     }
 
@@ -162,20 +162,20 @@ mod tests {
         let colourful = r#","result":{"exit_code":1,
             "stdout":"\u001b[1;31mFAILED\u001b[0m a\tb\n\u001b]8;;http://x\u0007link\u001b]8;;\u001b\\\u001b(B \u001b[?25h\u001b[2Kc",
             "stderr":"\u001b[38;2;1;2;3mé\u001b[K\u001b]0;cut off\nnext"}"#;
-        let output = Verdict::of(&task("failed", colourful)).output;
+        let output = TaskOutcome::of(&task("failed", colourful)).output;
         assert_eq!((&*output.stdout, &*output.stderr), ("FAILED a\tb\nlink c", "é\nnext"));
     }
 
     #[test]
     fn the_time_is_the_commands_or_else_the_attempts() {
         let with_result = task("completed", r#","result":{"exit_code":0,"duration_seconds":1.5}"#);
-        assert_eq!(Verdict::of(&with_result).seconds, 1.5);
-        assert_eq!(Verdict::of(&task("failed", &attempt("timed_out"))).seconds, 2.5);
+        assert_eq!(TaskOutcome::of(&with_result).seconds, 1.5);
+        assert_eq!(TaskOutcome::of(&task("failed", &attempt("timed_out"))).seconds, 2.5);
     }
 
     #[test]
     fn a_printed_failure_shows_the_end_of_the_output() {
-        let mut verdict = Verdict::unknown("exit code 1");
+        let mut verdict = TaskOutcome::unknown("exit code 1");
         verdict.output.stdout = (1..=30).map(|n| format!("line {n}\n")).collect();
         verdict.output.stderr = "\u{1b}[31mred".into();
         let text = verdict.describe("a test");

@@ -12,7 +12,7 @@ pub const PATIENCE: Duration = Duration::from_secs(5);
 
 /// What the tasks of a run ask of a worker.
 #[derive(Debug, Clone)]
-pub struct Wanted {
+pub struct WorkerNeeds {
     /// Their type.
     pub kind: String,
     /// Labels and resources.
@@ -21,22 +21,22 @@ pub struct Wanted {
 
 /// Why nothing starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Why {
+pub enum WaitReason {
     /// No worker that runs could ever take these tasks.
     Unplaceable(String),
     /// Their turn comes.
     Waits(String),
 }
 
-impl Wanted {
+impl WorkerNeeds {
     /// Asks the cluster.
-    pub async fn why(&self, client: &Client) -> Result<Why, ClientError> {
+    pub async fn why(&self, client: &Client) -> Result<WaitReason, ClientError> {
         let workers: WorkerList = client.get("/api/workers").await?;
         if let Some(why) = misfit(&self.kind, &self.requirements, &workers.workers) {
-            return Ok(Why::Unplaceable(why));
+            return Ok(WaitReason::Unplaceable(why));
         }
         let maintenance: Maintenance = client.get("/api/maintenance").await?;
-        Ok(Why::Waits(match maintenance.enabled {
+        Ok(WaitReason::Waits(match maintenance.enabled {
             true => format!("maintenance is on{}", crate::maintenance::since(&maintenance)),
             false => self.turn(&workers.workers),
         }))
@@ -63,7 +63,7 @@ impl Wanted {
     pub async fn is_offered(&self, client: &Client) -> Result<(), CliError> {
         let started = Instant::now();
         // Where the cluster does not answer, sending the tasks says so.
-        while let Ok(Why::Unplaceable(why)) = self.why(client).await {
+        while let Ok(WaitReason::Unplaceable(why)) = self.why(client).await {
             if started.elapsed() >= PATIENCE {
                 return Err(CliError::CouldNotTell(format!("nothing was submitted: {why}")));
             }
@@ -87,7 +87,7 @@ mod tests {
         )
         .unwrap();
         let requirements = serde_json::from_str(r#"{"labels": {"os": "linux"}}"#).unwrap();
-        let wanted = Wanted { kind: "command".into(), requirements };
+        let wanted = WorkerNeeds { kind: "command".into(), requirements };
         assert!(
             wanted.turn(&workers).ends_with("busy with other tasks (1 worker)"),
             "not b: it does not fit"

@@ -15,7 +15,7 @@
 //!
 //! Where nothing of ours runs for some seconds, the cluster is asked why.
 
-use super::waiting::{PATIENCE, Wanted, Why};
+use super::waiting::{PATIENCE, WaitReason, WorkerNeeds};
 use api::ErrorCode;
 use api::task::{TaskPage, TaskRecord, TaskState};
 use client::{Client, ClientError};
@@ -46,7 +46,7 @@ const MAX_MISSES: u32 = 3;
 
 /// What became of one task.
 #[derive(Debug)]
-pub enum End {
+pub enum WatchOutcome {
     /// It is in a final state.
     Final(TaskRecord),
     /// The cluster does not know it.
@@ -56,7 +56,7 @@ pub enum End {
 /// Receives the results.
 pub trait Observer {
     /// Task `number` has ended; said once of each.
-    fn ended(&mut self, number: usize, end: End);
+    fn ended(&mut self, number: usize, end: WatchOutcome);
     /// A look at the cluster found these running, and perhaps why nothing starts.
     fn looked(&mut self, running: &Running, why: Option<&str>);
     /// The cluster has not answered for so long.
@@ -93,7 +93,7 @@ pub struct Watch {
     /// Pages of the pending list that the next sweep reads after the first of ours was seen.
     pages: usize,
     running: Running,
-    wanted: Wanted,
+    wanted: WorkerNeeds,
     fail_if_unplaceable: bool,
     /// The run that all of them belong to: lists have no others then.
     run: Option<u64>,
@@ -110,7 +110,7 @@ impl Watch {
     pub fn new(
         client: &Client,
         ids: impl IntoIterator<Item = String>,
-        wanted: Wanted,
+        wanted: WorkerNeeds,
         fail_if_unplaceable: bool,
     ) -> Watch {
         let mut watch = Watch {
@@ -186,8 +186,8 @@ impl Watch {
     /// Why nothing of ours starts, as far as the cluster tells.
     async fn why(&self) -> Result<Option<String>, Stopped> {
         match self.wanted.why(&self.client).await {
-            Ok(Why::Unplaceable(why)) if self.fail_if_unplaceable => Err(Stopped::Unplaceable(why)),
-            Ok(Why::Unplaceable(why) | Why::Waits(why)) => Ok(Some(why)),
+            Ok(WaitReason::Unplaceable(why)) if self.fail_if_unplaceable => Err(Stopped::Unplaceable(why)),
+            Ok(WaitReason::Unplaceable(why) | WaitReason::Waits(why)) => Ok(Some(why)),
             // The next sweep meets the same trouble.
             Err(_) => Ok(None),
         }
@@ -216,7 +216,7 @@ impl Watch {
         let (mut found, mut wrong) = (0, 0);
         while let Some((number, answer)) = answers.next().await {
             let end = match answer {
-                Ok(task) if task.state.is_final() => End::Final(task),
+                Ok(task) if task.state.is_final() => WatchOutcome::Final(task),
                 Ok(_) => {
                     wrong += 1;
                     continue;
@@ -227,7 +227,7 @@ impl Watch {
                     if open.misses < MAX_MISSES {
                         continue;
                     }
-                    End::NotThere
+                    WatchOutcome::NotThere
                 }
                 Err(error) => return Err(error),
             };

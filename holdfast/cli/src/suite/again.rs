@@ -5,7 +5,7 @@
 //! that: halves find it.
 
 use api::run::TestOutcome;
-use coordinator_runners::{Listed, Runner};
+use coordinator_runners::{ListedTest, Runner};
 use std::collections::HashMap;
 
 /// How often tests are sent in vain.
@@ -16,7 +16,7 @@ const MIN_TESTS: usize = 10;
 /// Tests that are sent together.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Batch {
-    pub tests: Vec<Listed>,
+    pub tests: Vec<ListedTest>,
     /// How they ended before, where this is their second try.
     pub repeats: Option<TestOutcome>,
     /// The workers that may run them; any, where it is empty.
@@ -24,19 +24,19 @@ pub struct Batch {
     /// How often they were sent without any verdict.
     pub in_vain: u32,
     /// In a rerun, all tests of their group, which run with them.
-    pub whole_group: Vec<Listed>,
+    pub whole_group: Vec<ListedTest>,
 }
 
 impl Batch {
     /// Tests that were never sent.
-    pub fn of(tests: Vec<Listed>) -> Batch {
+    pub fn of(tests: Vec<ListedTest>) -> Batch {
         Batch { tests, ..Batch::default() }
     }
 
     /// Those without a verdict, in new batches; none where there is no hope. `is_lost` says that no runner reported.
     pub fn again(
         &self,
-        missing: Vec<Listed>,
+        missing: Vec<ListedTest>,
         is_lost: bool,
         runner: Runner,
         slots: usize,
@@ -52,7 +52,7 @@ impl Batch {
             count if in_vain == 0 => count.div_ceil(slots.max(1)).max(MIN_TESTS),
             count => count,
         };
-        let mut parts: Vec<Vec<Listed>> = Vec::new();
+        let mut parts: Vec<Vec<ListedTest>> = Vec::new();
         let mut part_of_group = HashMap::new();
         for test in missing {
             let open = parts.len() - usize::from(parts.last().is_some_and(|part| part.len() < size));
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     fn batch(tests: usize) -> Batch {
-        let listed = |n: usize| Listed { test: n.to_string(), place: String::new() };
+        let listed = |n: usize| ListedTest { test: n.to_string(), place: String::new() };
         Batch::of((0..tests).map(listed).collect())
     }
 

@@ -5,7 +5,7 @@
 use api::run::{BatchResult, RunPage, TestBatch, TestHistoryPage};
 use api::task::{TaskPage, TaskRecord};
 use client::{Client, ClientError};
-use coordinator_runners::{Listed, Runner};
+use coordinator_runners::{ListedTest, Runner};
 use coordinator_worker::path_segment;
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
@@ -54,7 +54,7 @@ impl History {
     }
 
     /// Of this list, which may name files or packages: each takes as long as its tests.
-    pub fn of_files(self, tests: &[Listed], cwd: &Path) -> History {
+    pub fn of_files(self, tests: &[ListedTest], cwd: &Path) -> History {
         let listed: HashSet<&str> = tests.iter().map(|test| test.test.as_str()).collect();
         let (mut seconds, mut bytes) = (HashMap::<String, f64>::new(), HashMap::<String, usize>::new());
         for (test, took) in &self.seconds {
@@ -137,7 +137,8 @@ mod tests {
     #[test]
     fn a_listed_file_takes_as_long_as_its_tests() {
         let seconds = [("a.js::x", 1.0), ("a.js::B::y", 2.0), ("b.js", 5.0), ("gone.js::z", 9.0)];
-        let listed = ["a.js", "b.js", "new.js"].map(|test| Listed { test: test.into(), place: test.into() });
+        let listed =
+            ["a.js", "b.js", "new.js"].map(|test| ListedTest { test: test.into(), place: test.into() });
         let folder = tempfile::tempdir().unwrap();
         let history = || History::with(seconds.map(|(test, s)| (test.to_owned(), s)).into());
         let packages = history().of_files(&listed, folder.path());

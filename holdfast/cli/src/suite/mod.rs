@@ -28,9 +28,9 @@ use api::task::MAX_PRIORITY;
 use client::Client;
 use coordinator_runners::{Controller, ListRequest, Listing, Runner, program};
 use history::History;
-use origin::{Choice, Origin, Repeated};
+use origin::{Choice, Origin, RerunSelection};
 use report::Report;
-use run::{Ended, Run};
+use run::{Run, RunOutcome};
 use run_span::RunSpan;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -121,7 +121,7 @@ fn runner(text: &str) -> Result<Runner, String> {
 }
 
 /// What is known before the first test runs.
-struct Known {
+struct RunSetup {
     listing: Listing,
     listed_in: Duration,
     controller: Option<Controller>,
@@ -133,7 +133,7 @@ struct Known {
     gone: Vec<String>,
 }
 
-impl Known {
+impl RunSetup {
     fn say_what_to_know(&self, screen: &Screen) {
         self.listing.remark.into_iter().for_each(|remark| screen.remark(remark));
         if self.gone.is_empty() {
@@ -173,7 +173,7 @@ impl TestCommand {
         mut self,
         cwd: &Path,
         choice: Choice,
-        repeats: Option<Repeated>,
+        repeats: Option<RerunSelection>,
     ) -> Result<u8, CliError> {
         if self.cluster.json && self.junit.as_ref().is_some_and(|path| path == Path::new("-")) {
             return Err(CliError::Usage("--json and --junit can't both use standard output".into()));
@@ -199,7 +199,7 @@ impl TestCommand {
         &self,
         cwd: &Path,
         choice: Choice,
-        repeats: Option<Repeated>,
+        repeats: Option<RerunSelection>,
         reports: &mut Vec<ReportFile>,
     ) -> Result<u8, CliError> {
         let watching = |source| CliError::Io { what: "watching for signals".into(), source };
@@ -243,8 +243,8 @@ impl TestCommand {
         };
         let ended = tokio::select! {
             biased;
-            signal = &mut stop => Ended::Signal(signal),
-            why = record.attend() => Ended::Cancelled(why),
+            signal = &mut stop => RunOutcome::Signal(signal),
+            why = record.attend() => RunOutcome::Cancelled(why),
             ended = following => ended,
             never = screen.break_silence() => match never {},
         };
@@ -298,7 +298,7 @@ impl TestCommand {
     }
 
     /// Lists the tests, and meanwhile learns all that the cluster can tell and has the workers begin.
-    async fn look(&self, run: &mut Run<'_>, cwd: &Path, choice: &Choice) -> Result<Known, CliError> {
+    async fn look(&self, run: &mut Run<'_>, cwd: &Path, choice: &Choice) -> Result<RunSetup, CliError> {
         let project = self.project.clone().unwrap_or_else(|| project_of(cwd));
         run.note_checkout();
         run.find_workers().await?;
@@ -331,11 +331,11 @@ impl TestCommand {
             let which = if choice.is_all() { "no tests" } else { "none of these tests any more" };
             return Err(CliError::Usage(format!("{} found {which}", self.runner.name())));
         }
-        Ok(Known { listing, listed_in, controller, history, project, pages, gone })
+        Ok(RunSetup { listing, listed_in, controller, history, project, pages, gone })
     }
 
     /// What the cluster keeps of the run.
-    fn record(&self, run: &Run<'_>, known: &Known, repeats: Option<Repeated>) -> NewRun {
+    fn record(&self, run: &Run<'_>, known: &RunSetup, repeats: Option<RerunSelection>) -> NewRun {
         let given = || std::iter::once(self.runner.name()).chain(self.arguments.iter().map(String::as_str));
         let name = || one_line(&given().collect::<Vec<_>>().join(" "), MAX_NAME_CHARS);
         let broken = known.listing.broken.iter();
@@ -357,7 +357,7 @@ impl TestCommand {
 
     /// What a batch costs beside its tests: as the last run had it, else by what listing them has cost here, which
     /// started the runner and collected.
-    fn start_seconds(&self, known: &Known) -> f64 {
+    fn start_seconds(&self, known: &RunSetup) -> f64 {
         let share = if self.runner.has_sessions() { SHARE_OF_COPY } else { 1.0 };
         let guess =
             known.listing.start.map_or(known.listed_in.as_secs_f64() * share, |start| start.as_secs_f64());
@@ -376,21 +376,25 @@ impl TestCommand {
 
 /// Has the cluster end the run as it ended here. The process may be killed soon, so that takes a moment at most; what
 /// the cluster does not learn, it finds out by the client's silence.
-async fn finish(record: &StartedRun, ended: Ended, report: &Report) -> Ended {
+async fn finish(record: &StartedRun, ended: RunOutcome, report: &Report) -> RunOutcome {
     let gate = report.gate.as_ref().map(|gate| gate.message.clone());
     let reason = match &ended {
         // The cluster has no verdict of what could not run; the run's page gives this reason.
-        Ended::Complete => report.why_not_run().or(gate),
-        Ended::Enough => Some("enough tests have failed".to_owned()),
-        Ended::Signal(what) => Some(format!("its client was {what}")),
-        Ended::ByTest(why) | Ended::Cancelled(why) => Some(why.clone()),
+        RunOutcome::Complete => report.why_not_run().or(gate),
+        RunOutcome::Enough => Some("enough tests have failed".to_owned()),
+        RunOutcome::Signal(what) => Some(format!("its client was {what}")),
+        RunOutcome::ByTest(why) | RunOutcome::Cancelled(why) => Some(why.clone()),
 
-        Ended::Unknown(_) if gate.is_some() => gate,
-        Ended::Unknown(_) => return ended,
+        RunOutcome::Unknown(_) if gate.is_some() => gate,
+        RunOutcome::Unknown(_) => return ended,
     };
     let _ = tokio::time::timeout(END_LIMIT, record.end(reason.as_deref())).await;
     // Where the whole run was cancelled, the first reason stands.
-    if matches!(ended, Ended::Cancelled(_)) { Ended::Cancelled(record.why_over().await) } else { ended }
+    if matches!(ended, RunOutcome::Cancelled(_)) {
+        RunOutcome::Cancelled(record.why_over().await)
+    } else {
+        ended
+    }
 }
 
 /// Where the JUnit report goes.
@@ -423,7 +427,7 @@ impl ReportFile {
         report: &Report,
         runner: Runner,
         listing: &Listing,
-        ended: &Ended,
+        ended: &RunOutcome,
     ) -> Result<(), CliError> {
         if self.is_runners && report.conclusion.as_ref().is_some_and(|conclusion| conclusion.wrote_junit) {
             return Ok(());

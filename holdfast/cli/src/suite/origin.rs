@@ -5,7 +5,7 @@ use super::history::listed_name;
 use crate::run_record::PagesArgs;
 use crate::{CliError, ClusterArgs};
 use api::run::MAX_ORIGIN_BYTES;
-use coordinator_runners::{Listed, Listing, Runner};
+use coordinator_runners::{ListedTest, Listing, Runner};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -60,7 +60,7 @@ impl Choice {
     }
 
     /// Chosen tests that are not listed any more.
-    pub fn gone(&self, tests: &[Listed]) -> Vec<String> {
+    pub fn gone(&self, tests: &[ListedTest]) -> Vec<String> {
         let names: HashSet<&str> = tests.iter().map(|listed| listed.test.as_str()).collect();
         let mut gone: Vec<String> = self.only.iter().flatten().cloned().collect();
         gone.retain(|test| listed_name(test, &names).is_none());
@@ -84,14 +84,14 @@ impl Choice {
             .filter_map(|keys| keys.split(' ').find_map(|key| by_key.get(key).copied()));
         let names: HashSet<&String> = chosen.iter().map(|listed| &listed.test).chain(renumbered).collect();
         let wanted: HashSet<&usize> = names.iter().filter_map(|test| groups.get(*test)).collect();
-        tests.retain(|Listed { test, .. }| {
+        tests.retain(|ListedTest { test, .. }| {
             names.contains(test) || groups.get(test).is_some_and(|group| wanted.contains(group))
         });
     }
 
     /// The chosen ones of a list. Where that names files, single tests of a file may be chosen: only their verdicts are
     /// wanted then.
-    fn pick(&self, tests: Vec<Listed>, has_files: bool) -> Vec<Listed> {
+    fn pick(&self, tests: Vec<ListedTest>, has_files: bool) -> Vec<ListedTest> {
         let is_wanted = |test: &String| {
             self.only.as_ref().is_none_or(|only| only.contains(test)) && !self.done.contains(test)
         };
@@ -111,7 +111,8 @@ impl Choice {
         for listed in &tests {
             match known.get(listed.test.as_str()) {
                 Some(again) if !again.contains(listed.test.as_str()) => {
-                    let part = |test: &&str| Listed { test: (*test).to_owned(), place: listed.place.clone() };
+                    let part =
+                        |test: &&str| ListedTest { test: (*test).to_owned(), place: listed.place.clone() };
                     chosen.extend(again.iter().map(part));
                 }
                 None if !is_wanted(&listed.test) => {}
@@ -124,7 +125,7 @@ impl Choice {
 
 /// Which tests of another run a run repeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Repeated {
+pub struct RerunSelection {
     /// The other run.
     pub run: u64,
     /// Those that failed or did not run; else all.
@@ -149,12 +150,12 @@ pub struct Origin {
     #[serde(default)]
     hash_seed: Option<u32>,
     /// Set where it was started to run tests again.
-    pub repeats: Option<Repeated>,
+    pub repeats: Option<RerunSelection>,
 }
 
 impl Origin {
     /// Of this command in this folder.
-    pub fn of(command: &TestCommand, cwd: &str, repeats: Option<Repeated>) -> Origin {
+    pub fn of(command: &TestCommand, cwd: &str, repeats: Option<RerunSelection>) -> Origin {
         Origin {
             runner: command.runner.name().to_owned(),
             arguments: command.arguments.clone(),
@@ -215,7 +216,7 @@ mod tests {
     }
 
     fn picked(choice: &Choice, listed: &str, has_files: bool) -> String {
-        let listed = listed.split(' ').map(|test| Listed { test: test.into(), place: String::new() });
+        let listed = listed.split(' ').map(|test| ListedTest { test: test.into(), place: String::new() });
         let picked = choice.pick(listed.collect(), has_files);
         picked.into_iter().map(|listed| listed.test).collect::<Vec<_>>().join(" ")
     }
@@ -233,7 +234,7 @@ mod tests {
         let listed = "a.js b.js c.js d.js";
         let failed = Choice::only(names("b.js::x b.js::B::y d.js gone.js::z"));
         assert_eq!(picked(&failed, listed, true), "b.js::B::y b.js::x d.js");
-        let files = listed.split(' ').map(|test| Listed { test: test.into(), place: String::new() });
+        let files = listed.split(' ').map(|test| ListedTest { test: test.into(), place: String::new() });
         assert_eq!(failed.gone(&files.collect::<Vec<_>>()), ["gone.js::z"]);
         // The run was cancelled: c.js has never run, and d.js failed beside its tests.
         let rest = Choice::default().without(names("a.js::x b.js::z d.js::x"), names("b.js::x d.js"));
@@ -243,7 +244,7 @@ mod tests {
     #[test]
     fn a_failure_is_found_under_its_former_name() {
         let tests =
-            ["shop::it a", "shop::it b"].map(|test| Listed { test: test.into(), place: String::new() });
+            ["shop::it a", "shop::it b"].map(|test| ListedTest { test: test.into(), place: String::new() });
         let renamed = tests.iter().map(|it| (it.test.replace("shop", "api"), it.test.clone())).collect();
         let listing = Listing { tests: tests.into(), renamed, ..Listing::default() };
         let only = |test: &str| Choice::only([test.to_owned()].into());

@@ -22,7 +22,7 @@ const LAST: f64 = 0.25;
 
 /// A test, as the plan sees it.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Expected<'a> {
+pub struct PlannedTest<'a> {
     /// Tests of one place belong together.
     pub place: &'a str,
     /// How long it will probably take.
@@ -57,7 +57,7 @@ pub fn fits_one_batch(tests: usize, name_bytes: usize) -> bool {
 }
 
 /// The batches, longest first, each with the positions of its tests in `tests`.
-pub fn plan(tests: &[Expected<'_>], slots: usize, start_seconds: f64) -> Vec<Vec<usize>> {
+pub fn plan(tests: &[PlannedTest<'_>], slots: usize, start_seconds: f64) -> Vec<Vec<usize>> {
     if tests.is_empty() {
         return Vec::new();
     }
@@ -108,7 +108,7 @@ fn targets(count: usize, slots: usize, total: f64) -> impl Iterator<Item = f64> 
 }
 
 /// The tests outside of groups: whole files, and parts of those that are longer than `longest`.
-fn pieces(tests: &[Expected<'_>], longest: f64) -> Vec<Piece> {
+fn pieces(tests: &[PlannedTest<'_>], longest: f64) -> Vec<Piece> {
     let mut files: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for (at, test) in tests.iter().enumerate().filter(|(_, test)| test.group.is_none()) {
         files.entry(test.place).or_default().push(at);
@@ -117,7 +117,7 @@ fn pieces(tests: &[Expected<'_>], longest: f64) -> Vec<Piece> {
 }
 
 /// The groups that fit into a batch, and the parts of the others, in order.
-fn groups(tests: &[Expected<'_>]) -> (Vec<Piece>, Vec<Piece>) {
+fn groups(tests: &[PlannedTest<'_>]) -> (Vec<Piece>, Vec<Piece>) {
     let mut groups: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
     for (at, group) in tests.iter().enumerate().filter_map(|(at, test)| Some((at, test.group?))) {
         groups.entry(group).or_default().push(at);
@@ -129,10 +129,10 @@ fn groups(tests: &[Expected<'_>]) -> (Vec<Piece>, Vec<Piece>) {
     (whole, parts)
 }
 
-fn split(tests: &[Expected<'_>], chosen: Vec<usize>, longest: f64) -> Vec<Piece> {
+fn split(tests: &[PlannedTest<'_>], chosen: Vec<usize>, longest: f64) -> Vec<Piece> {
     let mut pieces: Vec<Piece> = Vec::new();
     for test in chosen {
-        let Expected { seconds, bytes, .. } = tests[test];
+        let PlannedTest { seconds, bytes, .. } = tests[test];
         let next = Piece { seconds, bytes, tests: vec![test] };
         match pieces.last_mut() {
             Some(piece) if piece.seconds + seconds <= longest && piece.has_room(&next) => piece.add(next),
@@ -148,7 +148,7 @@ mod tests {
     use proptest::prelude::*;
 
     /// When the last slot is done, each taking the next batch as it gets free.
-    fn end(batches: &[Vec<usize>], tests: &[Expected<'_>], slots: usize, start_seconds: f64) -> f64 {
+    fn end(batches: &[Vec<usize>], tests: &[PlannedTest<'_>], slots: usize, start_seconds: f64) -> f64 {
         let mut free = vec![0.0_f64; slots];
         for batch in batches {
             let next = free.iter_mut().min_by(|a, b| a.total_cmp(b)).unwrap();
@@ -164,10 +164,10 @@ mod tests {
         (0..count).map(|n| (format!("file {}", n * files / count), seconds(n))).collect()
     }
 
-    fn expected(tests: &[(String, f64)]) -> Vec<Expected<'_>> {
+    fn expected(tests: &[(String, f64)]) -> Vec<PlannedTest<'_>> {
         tests
             .iter()
-            .map(|(place, seconds)| Expected { place, seconds: *seconds, bytes: 50, group: None })
+            .map(|(place, seconds)| PlannedTest { place, seconds: *seconds, bytes: 50, group: None })
             .collect()
     }
 
@@ -186,7 +186,7 @@ mod tests {
         assert_eq!(plan(&expected(&tests), 2, 0.5).len(), 2);
         assert_eq!(plan(&expected(&tests[..1]), 8, 0.5), [vec![0]]);
         assert!(plan(&[], 8, 0.5).is_empty());
-        let short = ["f", "g"].map(|place| Expected { place, seconds: 0.01, bytes: 50, group: None });
+        let short = ["f", "g"].map(|place| PlannedTest { place, seconds: 0.01, bytes: 50, group: None });
         assert_eq!(plan(&short, 8, 0.5), [vec![0, 1]]);
     }
 
@@ -227,15 +227,15 @@ mod tests {
 
     #[test]
     fn a_group_is_split_only_at_the_limit_of_a_batch_and_then_in_order() {
-        let test = |n: usize| Expected { place: "f", seconds: n as f64, bytes: 9, group: Some(n / 1_900) };
+        let test = |n: usize| PlannedTest { place: "f", seconds: n as f64, bytes: 9, group: Some(n / 1_900) };
         let batches = plan(&(0..2_000).map(test).collect::<Vec<_>>(), 8, 0.1);
         assert_eq!(batches, [0..1_000, 1_000..1_900, 1_900..2_000].map(Vec::from_iter));
     }
 
     #[test]
     fn long_names_make_smaller_batches() {
-        let tests: Vec<Expected<'_>> =
-            (0..100).map(|_| Expected { place: "f", seconds: 0.01, bytes: 10_000, group: None }).collect();
+        let tests: Vec<PlannedTest<'_>> =
+            (0..100).map(|_| PlannedTest { place: "f", seconds: 0.01, bytes: 10_000, group: None }).collect();
         assert!(plan(&tests, 1, 0.5).iter().all(|batch| batch.len() <= 8));
     }
 

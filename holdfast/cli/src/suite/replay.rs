@@ -1,10 +1,10 @@
 //! The end of a pytest run: the controller's output, and its verdict on the whole run, such as a coverage minimum.
 
 use super::report::Report;
-use super::run::Ended;
+use super::run::RunOutcome;
 use crate::print;
 use api::name::without_escapes;
-use coordinator_runners::{Broken, Conclusion, Controller};
+use coordinator_runners::{CollectionError, Conclusion, Controller};
 use std::io::IsTerminal;
 
 /// Words by which pytest and its plugins say why a run fails although its tests passed.
@@ -25,17 +25,23 @@ pub fn terminal_variables() -> Vec<(String, String)> {
 }
 
 /// Lets the controller finish its reports if the run came to an end, and adds what it found to `report`.
-pub async fn conclude(controller: Option<&mut Controller>, ended: Ended, report: &mut Report) -> Ended {
-    let (Some(controller), Ended::Complete | Ended::Enough | Ended::ByTest(_)) = (controller, &ended) else {
+pub async fn conclude(
+    controller: Option<&mut Controller>,
+    ended: RunOutcome,
+    report: &mut Report,
+) -> RunOutcome {
+    let (Some(controller), RunOutcome::Complete | RunOutcome::Enough | RunOutcome::ByTest(_)) =
+        (controller, &ended)
+    else {
         return ended;
     };
-    let stop_reason = if let Ended::ByTest(why) = &ended { Some(why) } else { None };
+    let stop_reason = if let RunOutcome::ByTest(why) = &ended { Some(why) } else { None };
     controller.end(&report.failures().collect::<Vec<_>>(), stop_reason);
     let mut conclusion = loop {
         match controller.conclusion() {
             Ok(Some(conclusion)) => break conclusion,
             Ok(None) => tokio::time::sleep(Controller::POLL).await,
-            Err(error) => return Ended::Unknown(format!("pytest's output can't be read: {error}")),
+            Err(error) => return RunOutcome::Unknown(format!("pytest's output can't be read: {error}")),
         }
     };
     report.details.extend(std::mem::take(&mut conclusion.details));
@@ -46,9 +52,9 @@ pub async fn conclude(controller: Option<&mut Controller>, ended: Ended, report:
         let said = reason.map(|line| format!(": {}", api::name::one_line(line, 300))).unwrap_or_default();
         let message = format!("no test failed, but pytest did ({}){said}", conclusion.status);
         if !conclusion.is_complete {
-            ended = Ended::Unknown("pytest could not finish its reports".to_owned());
+            ended = RunOutcome::Unknown("pytest could not finish its reports".to_owned());
         }
-        report.gate = Some(Broken { place: "pytest".to_owned(), message, output });
+        report.gate = Some(CollectionError { place: "pytest".to_owned(), message, output });
     }
     report.conclusion = Some(conclusion);
     ended

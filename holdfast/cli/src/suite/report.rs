@@ -2,11 +2,13 @@
 
 mod junit;
 
-use super::run::Ended;
+use super::run::RunOutcome;
 use crate::submit::screen::{Counts, Screen};
 use crate::{EXIT_NOT_SO, EXIT_UNKNOWN, print};
 use api::run::{TestOutcome, TestResult};
-use coordinator_runners::{Broken, Conclusion, Listed, Listing, Properties, Runner, Supplement, TestDetails};
+use coordinator_runners::{
+    CollectionError, Conclusion, ListedTest, Listing, Properties, Runner, Supplement, TestDetails,
+};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
@@ -23,7 +25,7 @@ const DETAILED_FAILURES: usize = 50;
 
 /// One test's verdict, and who gave it.
 #[derive(Debug)]
-struct Seen {
+struct ReportedTest {
     result: TestResult,
     worker: String,
     /// The batch that it was in.
@@ -41,8 +43,8 @@ pub struct Report {
     order: Vec<String>,
     /// The tests of those that the listing has as files or packages, in the order in which they ran.
     cases: HashMap<String, Vec<String>>,
-    broken: Vec<Broken>,
-    seen: HashMap<String, Seen>,
+    broken: Vec<CollectionError>,
+    seen: HashMap<String, ReportedTest>,
     /// How many tests failed with each message.
     causes: BTreeMap<String, usize>,
     /// Tests that were the first with their message, since this was asked last.
@@ -63,7 +65,7 @@ pub struct Report {
     unset: BTreeSet<String>,
     pub fails_on_flaky: bool,
     /// What fails the run although no test did.
-    pub gate: Option<Broken>,
+    pub gate: Option<CollectionError>,
     /// pytest's own account of the run.
     pub conclusion: Option<Conclusion>,
 }
@@ -120,7 +122,8 @@ impl Report {
                 output: None,
                 case: None,
             };
-            let seen = Seen { result, worker: String::new(), batch: 0, passed_on: None, failed_on: None };
+            let seen =
+                ReportedTest { result, worker: String::new(), batch: 0, passed_on: None, failed_on: None };
             (place.clone(), seen)
         });
         let files = listing.skipped.iter().map(|(place, _)| place);
@@ -192,7 +195,7 @@ impl Report {
 
     /// A runner that ended with an error although no test of its batch did.
     pub fn blame_runner(&mut self, runner: Runner, why: &str, screen: &Screen) {
-        let mut own = Listed { test: runner.name().to_owned(), place: String::new() };
+        let mut own = ListedTest { test: runner.name().to_owned(), place: String::new() };
         // A test may have the runner's name.
         while self.unanswered.contains(&own.test)
             || self.seen.get(&own.test).is_some_and(|seen| seen.worker != NOBODY)
@@ -219,7 +222,7 @@ impl Report {
     }
 
     /// The tests of the listing and of what it names, each with its verdict.
-    fn entries(&self) -> impl Iterator<Item = (&str, Option<&Seen>)> {
+    fn entries(&self) -> impl Iterator<Item = (&str, Option<&ReportedTest>)> {
         self.order.iter().flat_map(|name| {
             let cases = self.cases.get(name).map_or(&[][..], Vec::as_slice);
             let own = self.seen.get(name).map(Some).or(cases.is_empty().then_some(None));
@@ -293,13 +296,18 @@ impl Report {
             self.unanswered.remove(&case.of);
             self.cases.entry(case.of.clone()).or_default().push(result.test.clone());
         }
-        let seen =
-            Seen { result, worker: worker.to_owned(), batch: self.batches, passed_on: None, failed_on: None };
+        let seen = ReportedTest {
+            result,
+            worker: worker.to_owned(),
+            batch: self.batches,
+            passed_on: None,
+            failed_on: None,
+        };
         self.seen.insert(seen.result.test.clone(), seen);
     }
 
     /// Tests that got no verdict in any round.
-    pub fn give_up(&mut self, missing: &[Listed], why: &str, screen: &Screen) {
+    pub fn give_up(&mut self, missing: &[ListedTest], why: &str, screen: &Screen) {
         for test in missing {
             let result = TestResult {
                 test: test.test.clone(),
@@ -323,7 +331,7 @@ impl Report {
     /// Tests whose message no other had before, with their worker: their second try need not wait for the end.
     pub fn new_causes(&mut self) -> BTreeMap<String, String> {
         let is_new = |test: &&String| {
-            self.seen.get(*test).is_some_and(Seen::is_worth_a_try) && !self.repeated.contains(*test)
+            self.seen.get(*test).is_some_and(ReportedTest::is_worth_a_try) && !self.repeated.contains(*test)
         };
         let left = MAX_REPEATED.saturating_sub(self.repeated.len());
         let new: Vec<String> = self.first_of_cause.iter().filter(is_new).take(left).cloned().collect();
@@ -335,7 +343,7 @@ impl Report {
     /// worker on which tests fail that pass elsewhere run again all the same.
     pub fn worth_repeating(&mut self) -> BTreeMap<String, String> {
         let suspects = self.suspects();
-        let all: Vec<(&String, &Seen)> = self
+        let all: Vec<(&String, &ReportedTest)> = self
             .seen
             .iter()
             .filter(|(_, seen)| seen.result.outcome.is_bad() && seen.worker != NOBODY)
@@ -386,8 +394,9 @@ impl Report {
     pub fn tally(&self) -> Tally {
         // What failed on a faulty worker and passed elsewhere says nothing about the tests.
         let faulty = self.faulty_workers();
-        let is_cleared =
-            |seen: &&Seen| !self.fails_on_flaky && seen.passed_on.is_some() && faulty.contains(&seen.worker);
+        let is_cleared = |seen: &&ReportedTest| {
+            !self.fails_on_flaky && seen.passed_on.is_some() && faulty.contains(&seen.worker)
+        };
         let cleared = self.seen.values().filter(is_cleared).count();
         Tally {
             passed: self.running.passed + cleared,
@@ -427,12 +436,12 @@ impl Report {
         self.broken.iter().map(|broken| broken.place.as_str())
     }
 
-    fn in_order(&self) -> impl Iterator<Item = &Seen> {
+    fn in_order(&self) -> impl Iterator<Item = &ReportedTest> {
         self.entries().filter_map(|(_, seen)| seen)
     }
 
     /// Prints the end and gives the exit code.
-    pub fn conclude(&self, took: Duration, ended: &Ended, out: fn(&str)) -> u8 {
+    pub fn conclude(&self, took: Duration, ended: &RunOutcome, out: fn(&str)) -> u8 {
         self.conclusion.iter().for_each(|conclusion| super::replay::show(conclusion, out));
         if !self.conclusion.as_ref().is_some_and(|conclusion| conclusion.is_complete) {
             self.print_outputs(out);
@@ -454,18 +463,23 @@ impl Report {
         }
         self.gate.iter().for_each(|gate| print::say(&gate.message));
         match ended {
-            Ended::Complete => {}
-            Ended::ByTest(why) => print::say(&format!("ended early: {}", print::name(why))),
-            Ended::Cancelled(why) => print::say(&format!("the run was cancelled: {}", print::visible(why))),
-            Ended::Enough => print::say("ended early: enough tests have failed"),
-            Ended::Signal(what) => print::say(&format!("{what}; what had not ended was cancelled")),
-            Ended::Unknown(why) => print::say(&format!("the end of the run is unknown: {why}")),
+            RunOutcome::Complete => {}
+            RunOutcome::ByTest(why) => print::say(&format!("ended early: {}", print::name(why))),
+            RunOutcome::Cancelled(why) => {
+                print::say(&format!("the run was cancelled: {}", print::visible(why)))
+            }
+            RunOutcome::Enough => print::say("ended early: enough tests have failed"),
+            RunOutcome::Signal(what) => print::say(&format!("{what}; what had not ended was cancelled")),
+            RunOutcome::Unknown(why) => print::say(&format!("the end of the run is unknown: {why}")),
         }
         match ended {
-            Ended::ByTest(_) if self.failed() > 0 => EXIT_NOT_SO,
-            Ended::Signal(_) | Ended::Unknown(_) | Ended::ByTest(_) | Ended::Cancelled(_) => EXIT_UNKNOWN,
-            Ended::Complete if self.is_green() => 0,
-            Ended::Complete | Ended::Enough => EXIT_NOT_SO,
+            RunOutcome::ByTest(_) if self.failed() > 0 => EXIT_NOT_SO,
+            RunOutcome::Signal(_)
+            | RunOutcome::Unknown(_)
+            | RunOutcome::ByTest(_)
+            | RunOutcome::Cancelled(_) => EXIT_UNKNOWN,
+            RunOutcome::Complete if self.is_green() => 0,
+            RunOutcome::Complete | RunOutcome::Enough => EXIT_NOT_SO,
         }
     }
 
@@ -494,7 +508,7 @@ impl Report {
     }
 }
 
-impl Seen {
+impl ReportedTest {
     /// True where it failed, and not since it could not be run at all.
     fn is_worth_a_try(&self) -> bool {
         self.is_bad() && self.worker != NOBODY
@@ -529,7 +543,7 @@ mod tests {
     }
 
     fn report(tests: usize) -> Report {
-        let tests = (0..tests).map(|n| Listed { test: n.to_string(), place: String::new() }).collect();
+        let tests = (0..tests).map(|n| ListedTest { test: n.to_string(), place: String::new() }).collect();
         Report::new(&Listing { tests, ..Listing::default() })
     }
 
@@ -541,7 +555,7 @@ mod tests {
         assert_eq!(report.failed(), 1);
         report.take(result("0", TestOutcome::Passed, ""), "ben", true, &Screen::new(true));
         assert_eq!((report.failed(), report.seen["0"].passed_on.as_deref()), (0, Some("ben")));
-        let code = report.conclude(Duration::ZERO, &Ended::Complete, |_| {});
+        let code = report.conclude(Duration::ZERO, &RunOutcome::Complete, |_| {});
         assert_eq!(code, 0);
     }
 
@@ -556,10 +570,14 @@ mod tests {
     fn what_has_no_verdict_is_never_green() {
         let mut report = report(2);
         report.take(result("0", TestOutcome::Passed, ""), "anna", false, &Screen::new(true));
-        assert_eq!(report.conclude(Duration::ZERO, &Ended::Complete, |_| {}), EXIT_NOT_SO);
-        report.broken.push(Broken { place: "f".into(), message: String::new(), output: String::new() });
+        assert_eq!(report.conclude(Duration::ZERO, &RunOutcome::Complete, |_| {}), EXIT_NOT_SO);
+        report.broken.push(CollectionError {
+            place: "f".into(),
+            message: String::new(),
+            output: String::new(),
+        });
         report.take(result("1", TestOutcome::Passed, ""), "anna", false, &Screen::new(true));
-        assert_eq!(report.conclude(Duration::ZERO, &Ended::Complete, |_| {}), EXIT_NOT_SO);
+        assert_eq!(report.conclude(Duration::ZERO, &RunOutcome::Complete, |_| {}), EXIT_NOT_SO);
     }
 
     #[test]
@@ -567,7 +585,7 @@ mod tests {
         let mut report = report(3);
         report.take(result("0", TestOutcome::Failed, "x"), "anna", false, &Screen::new(true));
         assert_eq!(report.why_not_run(), None);
-        let listed = |test: &str| Listed { test: test.into(), place: String::new() };
+        let listed = |test: &str| ListedTest { test: test.into(), place: String::new() };
         report.give_up(&[listed("1"), listed("2")], "pytest: exit code 3", &Screen::new(true));
         assert_eq!(report.why_not_run().as_deref(), Some("2 tests could not run: pytest: exit code 3"));
     }
@@ -634,7 +652,7 @@ mod tests {
         for test in rest {
             report.take(result(&test, TestOutcome::Passed, ""), "anna", true, &Screen::new(true));
         }
-        assert_eq!(report.conclude(Duration::ZERO, &Ended::Complete, |_| {}), 0);
+        assert_eq!(report.conclude(Duration::ZERO, &RunOutcome::Complete, |_| {}), 0);
         assert_eq!(report.faulty_workers(), BTreeSet::from(["ben".to_owned()]));
         assert_eq!((report.tally().passed, report.tally().flaky), (60, 0));
         report.seen.values_mut().for_each(|seen| seen.batch = 1);

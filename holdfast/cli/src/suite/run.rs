@@ -8,18 +8,18 @@ mod flow;
 use super::TestCommand;
 use super::again::Batch;
 use super::history::History;
-use super::plan::{Expected, plan};
+use super::plan::{PlannedTest, plan};
 use super::report::Report;
 use crate::submit::screen::Screen;
-use crate::submit::send::{self, Job};
-use crate::submit::waiting::Wanted;
+use crate::submit::send::{self, OutgoingTask};
+use crate::submit::waiting::WorkerNeeds;
 use crate::submit::watch::{Stopped, Watch};
 use crate::{CliError, print};
 use api::run::{Checkout, TESTS, TestBatch};
 use api::task::{MAX_PRIORITY, NewTask, Requirements, TaskRecord, TaskStanding, TaskState};
 use api::worker::{ID_LABEL, WorkerList, WorkerState, satisfies};
 use client::{Client, Repeat};
-use coordinator_runners::{BatchContext, Controller, Listed, Listing, Runner, checkout};
+use coordinator_runners::{BatchContext, Controller, ListedTest, Listing, Runner, checkout};
 use flow::Flow;
 use futures_util::StreamExt;
 use serde_json::json;
@@ -88,7 +88,7 @@ pub struct Run<'a> {
     /// The workers that can run its tests, and their slots.
     workers: Vec<(String, usize)>,
     /// What had the workers begin.
-    begun: Vec<Begun>,
+    begun: Vec<RunnerProbe>,
     /// True where some of the workers can't run its tests.
     is_choosy: bool,
     /// The tasks that were sent and have not ended, by their number.
@@ -96,7 +96,7 @@ pub struct Run<'a> {
 }
 
 /// A task by which a worker looks for the runner.
-struct Begun {
+struct RunnerProbe {
     task_id: String,
     worker: String,
     /// It had no free slot, and will answer when it has one.
@@ -105,7 +105,7 @@ struct Begun {
 
 /// How a run ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Ended {
+pub enum RunOutcome {
     /// Every test was tried.
     Complete,
     /// Enough tests have failed.
@@ -168,11 +168,11 @@ impl<'a> Run<'a> {
     }
 
     /// The suite in batches.
-    pub fn plan(&self, listing: &Listing, history: &History, start_seconds: f64) -> Vec<Vec<Listed>> {
+    pub fn plan(&self, listing: &Listing, history: &History, start_seconds: f64) -> Vec<Vec<ListedTest>> {
         let tests = &listing.tests;
-        let expected: Vec<Expected<'_>> = tests
+        let expected: Vec<PlannedTest<'_>> = tests
             .iter()
-            .map(|test| Expected {
+            .map(|test| PlannedTest {
                 place: &test.place,
                 seconds: history.expected(&test.test),
                 bytes: history.bytes_of(&test.test),
@@ -196,7 +196,7 @@ impl<'a> Run<'a> {
     }
 
     /// What is about to run, where, and how long that will take.
-    pub fn describe(&self, tests: &[Listed], batches: usize, history: &History) -> String {
+    pub fn describe(&self, tests: &[ListedTest], batches: usize, history: &History) -> String {
         let batches = print::counted_as(batches, "batch", "batches");
         let seconds =
             tests.iter().map(|test| history.expected(&test.test)).sum::<f64>() / self.slots() as f64;
@@ -254,10 +254,10 @@ impl<'a> Run<'a> {
             job.body.priority = Some(MAX_PRIORITY);
             job
         };
-        let jobs: Vec<Job> = self.workers.iter().take(MAX_PREPARED).enumerate().map(task).collect();
+        let jobs: Vec<OutgoingTask> = self.workers.iter().take(MAX_PREPARED).enumerate().map(task).collect();
         let begun = jobs.iter().zip(self.names());
         self.begun = begun
-            .map(|(job, worker)| Begun {
+            .map(|(job, worker)| RunnerProbe {
                 task_id: job.task_id.clone(),
                 is_busy: self.busy.contains(&worker),
                 worker,
@@ -275,21 +275,22 @@ impl<'a> Run<'a> {
     pub async fn leave_out_unable(&mut self) -> Result<(), CliError> {
         let begun = std::mem::take(&mut self.begun);
         let (client, began) = (self.client, Instant::now());
-        let asked = futures_util::stream::iter(begun).map(|Begun { task_id, worker, is_busy }| async move {
-            let path = format!("/api/tasks/{}", coordinator_worker::path_segment(&task_id));
-            let record = loop {
-                let record = client.get::<TaskRecord>(&path).await.ok()?;
-                if record.state.is_final() || is_busy || began.elapsed() >= ANSWER_LIMIT {
-                    break record;
+        let asked =
+            futures_util::stream::iter(begun).map(|RunnerProbe { task_id, worker, is_busy }| async move {
+                let path = format!("/api/tasks/{}", coordinator_worker::path_segment(&task_id));
+                let record = loop {
+                    let record = client.get::<TaskRecord>(&path).await.ok()?;
+                    if record.state.is_final() || is_busy || began.elapsed() >= ANSWER_LIMIT {
+                        break record;
+                    }
+                    tokio::time::sleep(ANSWER_PAUSE).await;
+                };
+                if !record.state.is_final() {
+                    // Its worker is busy, and collects with its first batch.
+                    cancel(client, &task_id).await;
                 }
-                tokio::time::sleep(ANSWER_PAUSE).await;
-            };
-            if !record.state.is_final() {
-                // Its worker is busy, and collects with its first batch.
-                cancel(client, &task_id).await;
-            }
-            Some((worker, record.error.filter(|_| record.state == TaskState::Failed)?))
-        });
+                Some((worker, record.error.filter(|_| record.state == TaskState::Failed)?))
+            });
         let unable: BTreeMap<String, String> =
             asked.buffer_unordered(MAX_CONCURRENT).filter_map(std::future::ready).collect().await;
         if unable.is_empty() {
@@ -315,16 +316,16 @@ impl<'a> Run<'a> {
     }
 
     /// The planned tests as batches for those who can run them.
-    fn batches(&self, plan: Vec<Vec<Listed>>) -> Vec<Batch> {
+    fn batches(&self, plan: Vec<Vec<ListedTest>>) -> Vec<Batch> {
         let only = if self.is_choosy { self.only(self.names()) } else { Vec::new() };
         plan.into_iter().map(|tests| Batch { only: only.clone(), ..Batch::of(tests) }).collect()
     }
 
     /// Sends the batches and leaves them to the cluster.
-    pub async fn send_all(&mut self, listing: &Listing, plan: Vec<Vec<Listed>>) -> Result<(), CliError> {
+    pub async fn send_all(&mut self, listing: &Listing, plan: Vec<Vec<ListedTest>>) -> Result<(), CliError> {
         let limit = self.command.stuck_after_seconds;
         let job = |(at, batch): (usize, &Batch)| self.job(&format!("{:05}", at + 1), batch, listing, limit);
-        let jobs: Vec<Job> = self.batches(plan).iter().enumerate().map(job).collect();
+        let jobs: Vec<OutgoingTask> = self.batches(plan).iter().enumerate().map(job).collect();
         let sent = send::send(&self.traced, &jobs, GIVE_UP, self.screen).await;
         sent.map(drop).map_err(|source| CliError::NotSubmitted {
             advice: format!("To end the rest: holdfast runs cancel {}", self.number),
@@ -337,15 +338,15 @@ impl<'a> Run<'a> {
     pub async fn follow(
         &mut self,
         listing: &Listing,
-        plan: Vec<Vec<Listed>>,
+        plan: Vec<Vec<ListedTest>>,
         report: &mut Report,
         controller: Option<&Controller>,
-    ) -> Ended {
-        let wanted = Wanted { kind: TESTS.to_owned(), requirements: self.requirements.clone() };
+    ) -> RunOutcome {
+        let wanted = WorkerNeeds { kind: TESTS.to_owned(), requirements: self.requirements.clone() };
         if self.command.fail_if_unplaceable
             && let Err(error) = wanted.is_offered(self.client).await
         {
-            return Ended::Unknown(error.to_string());
+            return RunOutcome::Unknown(error.to_string());
         }
         let mut watch =
             Watch::new(self.client, [], wanted, self.command.fail_if_unplaceable).of_run(self.number);
@@ -353,25 +354,27 @@ impl<'a> Run<'a> {
         flow.next = self.batches(plan);
         loop {
             if let Err(error) = self.send(&mut watch, &mut flow).await {
-                return Ended::Unknown(error);
+                return RunOutcome::Unknown(error);
             }
             let followed = watch.follow(GIVE_UP_RUNNING, &mut flow).await;
             self.open.retain(|number, _| flow.sent[*number].is_some());
             match followed {
                 Ok(()) => {}
                 Err(Stopped::Silent(error)) => {
-                    return Ended::Unknown(format!("{error}; the cluster cancels the rest when it is back"));
+                    return RunOutcome::Unknown(format!(
+                        "{error}; the cluster cancels the rest when it is back"
+                    ));
                 }
-                Err(error) => return Ended::Unknown(error.to_string()),
+                Err(error) => return RunOutcome::Unknown(error.to_string()),
             }
             if let Some(why) = flow.stop_reason.take() {
-                return Ended::ByTest(why);
+                return RunOutcome::ByTest(why);
             }
             if flow.has_enough_failures() {
-                return Ended::Enough;
+                return RunOutcome::Enough;
             }
             if flow.is_cancelled {
-                return Ended::Cancelled("one of its batches was cancelled".to_owned());
+                return RunOutcome::Cancelled("one of its batches was cancelled".to_owned());
             }
             if std::mem::take(&mut flow.is_stalled) {
                 let freed = self.cancel_bound(&flow).await;
@@ -381,7 +384,7 @@ impl<'a> Run<'a> {
                 let rest = flow.report.worth_repeating();
                 flow.repeat(rest);
                 if flow.next.is_empty() {
-                    return Ended::Complete;
+                    return RunOutcome::Complete;
                 }
             }
         }
@@ -400,7 +403,7 @@ impl<'a> Run<'a> {
             });
             self.job(&format!("{:05}", first + at + 1), batch, flow.listing, limit)
         };
-        let jobs: Vec<Job> = batches.iter().enumerate().map(job).collect();
+        let jobs: Vec<OutgoingTask> = batches.iter().enumerate().map(job).collect();
         let ids = jobs.iter().map(|job| job.task_id.clone());
         self.open.extend(ids.clone().enumerate().map(|(at, id)| (first + at, id)));
         watch.add(ids);
@@ -420,7 +423,7 @@ impl<'a> Run<'a> {
         bound
     }
 
-    fn job(&self, name: &str, batch: &Batch, listing: &Listing, stuck_after_seconds: f64) -> Job {
+    fn job(&self, name: &str, batch: &Batch, listing: &Listing, stuck_after_seconds: f64) -> OutgoingTask {
         let task_id = format!("{}-{name}", self.run_id);
         let of_shell = |name: &&str| Some(((*name).to_owned(), std::env::var(name).ok()?));
         let given = self.command.variables().into_iter().chain([self.context_of(batch, listing).variable()]);
@@ -456,7 +459,7 @@ impl<'a> Run<'a> {
             retry_backoff_seconds: None,
             run: (self.number > 0).then_some(self.number),
         };
-        Job { task_id, line: String::new(), body }
+        OutgoingTask { task_id, line: String::new(), body }
     }
 
     fn context_of(&self, batch: &Batch, listing: &Listing) -> BatchContext {
@@ -465,7 +468,7 @@ impl<'a> Run<'a> {
             context.slots.clear();
         } else if self.command.runner == Runner::Pytest {
             let tests = if batch.whole_group.is_empty() { &batch.tests } else { &batch.whole_group };
-            let traits = |Listed { test, .. }: &Listed| {
+            let traits = |ListedTest { test, .. }: &ListedTest| {
                 (listing.identities.get(test).cloned().unwrap_or_default(), listing.groups.get(test).copied())
             };
             context.traits = tests.iter().map(traits).collect();

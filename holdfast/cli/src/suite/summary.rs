@@ -102,12 +102,12 @@ mod tests {
     use super::*;
     use crate::submit::screen::Screen;
     use api::run::TestOutcome;
-    use coordinator_runners::{Listed, Listing};
+    use coordinator_runners::{ListedTest, Listing};
 
     #[test]
     fn names_and_outputs_can_not_become_markup() {
         let test = "test_a[<b>|`x`]".to_owned();
-        let tests = vec![Listed { test: test.clone(), place: String::new() }];
+        let tests = vec![ListedTest { test: test.clone(), place: String::new() }];
         let mut report = Report::new(&Listing { tests, ..Listing::default() });
         let output = Some("one\n\n</pre><script>".to_owned());
         let result = TestResult {

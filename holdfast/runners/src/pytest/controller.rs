@@ -3,7 +3,7 @@
 //! Its output goes to files and is shown when the run ends, so that it doesn't mix with the run's progress.
 
 use super::{REPORT, command, install, journal};
-use crate::{Broken, ListError, ListRequest, Listed, Listing, TestDetails, end_of};
+use crate::{CollectionError, ListError, ListRequest, ListedTest, Listing, TestDetails, end_of};
 use api::run::TestResult;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -29,7 +29,7 @@ const EXIT_LIMIT: Duration = Duration::from_millis(700);
 #[serde(rename_all = "snake_case")]
 enum ControllerEvent {
     Collecting(String),
-    Broken(Broken),
+    Broken(CollectionError),
     Skipped(String, String),
     Listed(Collection),
     Details(String, TestDetails),
@@ -171,7 +171,7 @@ impl Controller {
         for CollectedTest { name, place, identity, group } in tests {
             listing.groups.extend(group.map(|group| (name.clone(), group)));
             listing.identities.extend((!identity.is_empty()).then(|| (name.clone(), identity)));
-            listing.tests.push(Listed { test: name, place });
+            listing.tests.push(ListedTest { test: name, place });
         }
         Listing { max_failures, junit, suite, class_prefix, ..listing }
     }

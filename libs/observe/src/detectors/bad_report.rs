@@ -9,14 +9,14 @@
 use super::{Cause, Finding, Limits, Window};
 use crate::finding::Severity;
 use crate::report::ScrapeFailure;
-use crate::snapshot::{ClusterSnapshot, NodeView};
+use crate::snapshot::{ClusterView, NodeView};
 use std::collections::BTreeMap;
 
 /// A finding for each node whose answers were no reports, and for each process listed twice.
-pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Finding> {
+pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     let mut findings = Vec::new();
     for node in &now.nodes {
-        let is_bad = |s: &ClusterSnapshot| {
+        let is_bad = |s: &ClusterView| {
             s.node_at(&node.address).is_some_and(|n| n.failure.as_ref().is_some_and(ScrapeFailure::answered))
         };
         let held = window.held(now, is_bad);
@@ -44,17 +44,12 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
 }
 
 /// Who answers at an address.
-fn node_id_at<'a>(snapshot: &'a ClusterSnapshot, address: &str) -> Option<&'a str> {
+fn node_id_at<'a>(snapshot: &'a ClusterView, address: &str) -> Option<&'a str> {
     Some(snapshot.node_at(address)?.report.as_ref()?.status.node_id.as_str())
 }
 
 /// Two nodes behind one address: its node id went to and fro.
-fn answers_in_turn(
-    address: &str,
-    now: &ClusterSnapshot,
-    window: &Window,
-    limits: &Limits,
-) -> Option<Finding> {
+fn answers_in_turn(address: &str, now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     let present = node_id_at(now, address)?;
     // A node that was replaced changes its id once and for all; dear only where it changed at all.
     let rounds = || window.back_from(now);
@@ -90,8 +85,8 @@ fn release(version: &str) -> &str {
 }
 
 /// Nodes of another release than this observer.
-fn other_release(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Option<Finding> {
-    let others = |s: &ClusterSnapshot| -> Vec<(String, String)> {
+fn other_release(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
+    let others = |s: &ClusterView| -> Vec<(String, String)> {
         s.reporting()
             .filter(|(_, r)| release(&r.status.version) != release(api::VERSION))
             .map(|(n, r)| (n.name().to_owned(), crate::report::shorten(&r.status.version, 40)))
@@ -110,7 +105,7 @@ fn other_release(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Opt
 }
 
 /// Node ids that one and the same process gave at more than one address.
-fn listed_twice(snapshot: &ClusterSnapshot) -> Vec<(String, Vec<String>)> {
+fn listed_twice(snapshot: &ClusterView) -> Vec<(String, Vec<String>)> {
     let mut processes: BTreeMap<(&str, &str), Vec<String>> = BTreeMap::new();
     for (node, report) in snapshot.reporting().filter(|(_, r)| !r.status.boot_nonce.is_empty()) {
         let process = (report.status.node_id.as_str(), report.status.boot_nonce.as_str());
@@ -120,12 +115,7 @@ fn listed_twice(snapshot: &ClusterSnapshot) -> Vec<(String, Vec<String>)> {
     twice.map(|((node_id, _), addresses)| (node_id.to_owned(), addresses)).collect()
 }
 
-fn without_metrics(
-    node: &NodeView,
-    now: &ClusterSnapshot,
-    window: &Window,
-    limits: &Limits,
-) -> Option<Finding> {
+fn without_metrics(node: &NodeView, now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     let warning = |node: &NodeView| {
         node.report
             .as_ref()?

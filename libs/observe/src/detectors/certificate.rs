@@ -5,10 +5,10 @@
 use super::{Cause, Finding, Limits, Window};
 use crate::ScrapeFailure;
 use crate::finding::Severity;
-use crate::snapshot::{ClusterSnapshot, Hearing, NodeView};
+use crate::snapshot::{ClusterView, Hearing, NodeView};
 
 /// One finding for all such nodes: their certificates are usually issued together.
-pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Finding> {
+pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     let held = window.held(now, |s| s.nodes.iter().any(|node| fault(s, node).is_some()));
     if !held.at_least(limits.confirmations, 0.0) {
         return Vec::new();
@@ -21,7 +21,7 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
     vec![Finding::new(Cause::Certificate, severity, held, nodes, evidence)]
 }
 
-fn fault(at: &ClusterSnapshot, node: &NodeView) -> Option<String> {
+fn fault(at: &ClusterView, node: &NodeView) -> Option<String> {
     match &node.failure {
         Some(ScrapeFailure::Certificate { fault }) => Some(fault.clone()),
         Some(_) => None,

@@ -7,14 +7,14 @@
 
 use super::{Cause, Finding, Limits, Window};
 use crate::finding::Severity;
-use crate::snapshot::ClusterSnapshot;
+use crate::snapshot::ClusterView;
 use std::collections::BTreeMap;
 
 /// Two nodes whose clocks differ, and by how many milliseconds.
 type Pair<'a> = ((&'a str, &'a str), i64);
 
 /// The larger of what the two nodes of each pair say of each other.
-fn pairs(snapshot: &ClusterSnapshot) -> Vec<Pair<'_>> {
+fn pairs(snapshot: &ClusterView) -> Vec<Pair<'_>> {
     let mut found: BTreeMap<(&str, &str), i64> = BTreeMap::new();
     for (node, report) in snapshot.reporting() {
         for peer in report.status.peers.iter().filter(|peer| peer.reachable) {
@@ -31,14 +31,14 @@ fn pairs(snapshot: &ClusterSnapshot) -> Vec<Pair<'_>> {
     found.into_iter().collect()
 }
 
-fn beyond(snapshot: &ClusterSnapshot, limit_ms: u64) -> Vec<Pair<'_>> {
+fn beyond(snapshot: &ClusterView, limit_ms: u64) -> Vec<Pair<'_>> {
     let mut found = pairs(snapshot);
     found.retain(|(_, offset_ms)| offset_ms.unsigned_abs() > limit_ms);
     found
 }
 
 /// One finding for all clocks that are off.
-pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Finding> {
+pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     let held = window.latched(
         now,
         limits.confirmations,
@@ -63,7 +63,7 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
 }
 
 /// The node that is at an end of every pair that is off, where it has two such pairs at least.
-fn blamed(now: &ClusterSnapshot, off: &[Pair<'_>]) -> Vec<String> {
+fn blamed(now: &ClusterView, off: &[Pair<'_>]) -> Vec<String> {
     let ends = |name: &str| off.iter().all(|((a, b), _)| *a == name || *b == name);
     let on_all: Vec<&str> = now.nodes.iter().map(|n| n.name()).filter(|name| ends(name)).collect();
     match on_all[..] {

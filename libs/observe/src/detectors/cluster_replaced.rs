@@ -7,14 +7,14 @@
 
 use super::{Cause, Finding, Limits, Window};
 use crate::finding::{CLUSTER_REPLACED, Severity};
-use crate::snapshot::{ClusterSnapshot, NodeView};
+use crate::snapshot::{ClusterView, NodeView};
 
 /// A finding for all nodes, whoever of them reports: it is one fault.
-pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Finding> {
+pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     replaced(now, window, limits).into_iter().collect()
 }
 
-fn replaced(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Option<Finding> {
+fn replaced(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     let lost = now.lost_cluster.as_ref()?;
     let held = window.held(now, |s| s.lost_cluster.as_ref() == Some(lost));
     // That a known node names another cluster is proof; that it names none may be a matter of moments.
@@ -36,7 +36,7 @@ fn replaced(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Option<F
 }
 
 /// What the cluster that answers now holds.
-fn holds(now: &ClusterSnapshot, id: &str) -> String {
+fn holds(now: &ClusterView, id: &str) -> String {
     let of_it = now.reporting().filter(|(_, report)| report.status.cluster_id.as_deref() == Some(id));
     match of_it.map(|(_, report)| report.status.tasks.values().sum::<u64>()).max() {
         Some(0) | None => format!("{id} is empty"),

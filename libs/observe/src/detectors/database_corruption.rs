@@ -7,7 +7,7 @@ use super::resource_exhaustion::descriptors;
 use super::{Cause, Finding, Limits, Window};
 use crate::finding::Severity;
 use crate::report::shorten;
-use crate::snapshot::ClusterSnapshot;
+use crate::snapshot::ClusterView;
 use api::cluster::{PartHealth, Report};
 
 /// A database that could not be written is behind, not damaged. It gets this long to catch up.
@@ -16,7 +16,7 @@ const CATCH_UP_SECONDS: f64 = 20.0;
 const MAX_DETAILS: usize = 8;
 
 /// A finding for each node whose database has been unhealthy.
-pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Finding> {
+pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     now.reporting()
         .filter_map(|(node, report)| {
             let name = node.name();

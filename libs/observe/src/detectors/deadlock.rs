@@ -7,10 +7,10 @@
 //! own counters prove a deadlock, and [`Finding::title`] calls nothing else so. A process that was just started
 //! takes connections before it answers, and is left alone for its time to start.
 
-use super::{Cause, Finding, Held, Limits, Window};
+use super::{Cause, Finding, Limits, Streak, Window};
 use crate::finding::{APPLIED_NOTHING, IN_ONE_WRITE, NOT_TURNED, RUNS_FOR, Severity};
 use crate::report::Span;
-use crate::snapshot::{ClusterSnapshot, NodeView};
+use crate::snapshot::{ClusterView, NodeView};
 use api::cluster::Report;
 use api::service::Reason;
 
@@ -21,14 +21,14 @@ const PATIENT_OPERATIONS: [&str; 1] = ["founding"];
 const SLOW_WRITE_MS: u64 = 500;
 
 /// What stands still, since when, and the evidence.
-type Sign = (Cause, Held, String);
+type Sign = (Cause, Streak, String);
 
 /// A finding for each node that stands still, with every sign of it.
-pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Finding> {
+pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     now.nodes.iter().filter_map(|node| of_node(node, now, window, limits)).collect()
 }
 
-fn of_node(node: &NodeView, now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Option<Finding> {
+fn of_node(node: &NodeView, now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     let signs = match &node.report {
         Some(report) => {
             let mut signs = stuck_threads(node.name(), report, now, window, limits);
@@ -53,7 +53,7 @@ fn of_node(node: &NodeView, now: &ClusterSnapshot, window: &Window, limits: &Lim
 fn stuck_threads(
     name: &str,
     report: &Report,
-    now: &ClusterSnapshot,
+    now: &ClusterView,
     window: &Window,
     limits: &Limits,
 ) -> Vec<Sign> {
@@ -111,7 +111,7 @@ fn takes_part(report: &Report) -> bool {
 fn overdue_operation(
     name: &str,
     report: &Report,
-    now: &ClusterSnapshot,
+    now: &ClusterView,
     window: &Window,
     limits: &Limits,
 ) -> Option<Sign> {
@@ -143,7 +143,7 @@ fn overdue_operation(
 /// A process that takes connections and gives no answer. One round more than usual is wanted,
 /// because the first may have used a connection from before a cut; and where most hosts take no connection,
 /// the observer suspects itself instead.
-fn answers_nothing(address: &str, now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Option<Sign> {
+fn answers_nothing(address: &str, now: &ClusterView, window: &Window, limits: &Limits) -> Option<Sign> {
     if now.reporting().next().is_none() && !now.service.is_out() {
         return None;
     }

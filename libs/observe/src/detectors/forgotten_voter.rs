@@ -6,14 +6,14 @@
 
 use super::{Cause, Finding, Limits, Window};
 use crate::finding::Severity;
-use crate::snapshot::ClusterSnapshot;
+use crate::snapshot::ClusterView;
 use api::cluster::{NOT_CONFIGURED, Report};
 
 /// How long no node has heard it, milliseconds. Nodes warn in their logs after the same time.
 const SILENT_MS: u64 = 30_000;
 
 /// A finding for each voter that is silent and that no config names.
-pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Finding> {
+pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     let forgotten = now.quorum.voters.iter().filter_map(|voter| {
         let held = window.held(now, |s| is_forgotten(s, voter));
         held.at_least(limits.confirmations, 0.0).then(|| {
@@ -31,7 +31,7 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
     forgotten.collect()
 }
 
-fn is_forgotten(at: &ClusterSnapshot, voter: &str) -> bool {
+fn is_forgotten(at: &ClusterView, voter: &str) -> bool {
     if at.node(voter).is_some_and(|node| node.failure.as_ref().is_none_or(crate::ScrapeFailure::answered)) {
         return false;
     }

@@ -6,7 +6,7 @@
 use super::{Cause, Finding, Limits, Window, state_divergence};
 use crate::finding::Severity;
 use crate::report::shorten;
-use crate::snapshot::{Agreement, ClusterSnapshot, DissentIn, NodeView, dissents};
+use crate::snapshot::{Agreement, ClusterView, DissentIn, NodeView, dissents};
 use api::cluster::Role;
 use api::service::Reason;
 
@@ -26,7 +26,7 @@ fn is_damaged(node: &NodeView) -> bool {
 }
 
 /// Logs that say so themselves, and logs that differ.
-pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Finding> {
+pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (node, report) in now.reporting() {
         let name = node.name();
@@ -44,7 +44,7 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
         let severity = if catches_up { Severity::Info } else { Severity::Critical };
         findings.push(Finding::new(cause, severity, held, vec![name.to_owned()], evidence));
     }
-    let shows = |s: &ClusterSnapshot| {
+    let shows = |s: &ClusterView| {
         s.checksums.iter().any(|pair| matches!(pair.agreement, Agreement::LogUnequal { .. }))
     };
     let held = window.held(now, shows);

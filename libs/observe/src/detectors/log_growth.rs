@@ -7,7 +7,7 @@
 use super::{Cause, Finding, Limits, Window};
 use crate::finding::Severity;
 use crate::report::{Span, seconds_between};
-use crate::snapshot::ClusterSnapshot;
+use crate::snapshot::ClusterView;
 use api::cluster::Report;
 
 /// Over how long the growth is looked at, seconds. Long enough for what a leader tidies up at once.
@@ -16,7 +16,7 @@ const GROWTH_SECONDS: f64 = 30.0;
 const SPARE_PER_SECOND: f64 = 5.0;
 
 /// A finding for the leader whose log grows by itself.
-pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Finding> {
+pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     let held = window.held(now, |s| growth(s, window).is_some());
     let (true, Some(leader), Some((entries, seconds))) =
         (held.at_least(limits.confirmations, 0.0), &now.leader, growth(now, window))
@@ -33,7 +33,7 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
 }
 
 /// By how many entries the log grew without a cause, and in how many seconds.
-fn growth(at: &ClusterSnapshot, window: &Window) -> Option<(u64, f64)> {
+fn growth(at: &ClusterView, window: &Window) -> Option<(u64, f64)> {
     let before = window.back_from(at).find(|s| seconds_between(s.at, at.at) >= GROWTH_SECONDS)?;
     let seconds = seconds_between(before.at, at.at);
     let leader = at.leader.as_deref()?;

@@ -40,16 +40,22 @@ mod worker_held;
 
 pub use limits::Limits;
 
-pub use window::{Held, Window};
+pub use window::{Streak, Window};
 
 use crate::finding::Severity;
 use crate::report::seconds_between;
-use crate::snapshot::{ClusterSnapshot, NodeView};
+use crate::snapshot::{ClusterView, NodeView};
 use crate::{Cause, Finding};
 
 impl Finding {
     /// A finding that held as `held` says.
-    fn new(cause: Cause, severity: Severity, held: Held, nodes: Vec<String>, evidence: Vec<String>) -> Self {
+    fn new(
+        cause: Cause,
+        severity: Severity,
+        held: Streak,
+        nodes: Vec<String>,
+        evidence: Vec<String>,
+    ) -> Self {
         Finding { severity, rounds: held.rounds, ..Finding::first_seen(cause, nodes, evidence, held.since) }
     }
 }
@@ -58,7 +64,7 @@ impl Finding {
 ///
 /// `window` holds the snapshots before `now`; one of the same or a later round in it is ignored, as are
 /// all of them where they are of another cluster.
-pub fn detect_all(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Finding> {
+pub fn detect_all(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     let nothing = Window::default();
     let window = if window.is_of_another_cluster(now) { &nothing } else { window };
     let detectors = [
@@ -99,7 +105,7 @@ pub fn detect_all(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Ve
 
 /// True where a node is away because it was stopped on purpose: it said so, not long ago, and the
 /// others can do without it. What is seen of it meanwhile is no fault.
-pub fn is_pardoned(node: &NodeView, now: &ClusterSnapshot, window: &Window, limits: &Limits) -> bool {
+pub fn is_pardoned(node: &NodeView, now: &ClusterView, window: &Window, limits: &Limits) -> bool {
     let away_seconds = node.stopped_at.map(|at| seconds_between(at, now.at));
     // One answer that is missed among the others is no lost quorum.
     let lost_quorum = || window.held(now, |s| !s.quorum.is_met()).at_least(limits.confirmations, 0.0);
@@ -110,7 +116,7 @@ pub fn is_pardoned(node: &NodeView, now: &ClusterSnapshot, window: &Window, limi
 const MAX_PLACES: usize = 8;
 
 /// Where a finding shows at the nodes it concerns; at all nodes where it concerns none by name.
-fn look_at(finding: &Finding, now: &ClusterSnapshot) -> Vec<String> {
+fn look_at(finding: &Finding, now: &ClusterView) -> Vec<String> {
     let path = finding.kind.shown_at();
     let of_finding = now.nodes.iter().filter(|n| finding.nodes.iter().any(|name| name == n.name()));
     let places: Vec<String> = of_finding.take(MAX_PLACES).map(|n| format!("{}{path}", n.address)).collect();

@@ -7,10 +7,10 @@
 use super::{Cause, Finding, Limits, Window};
 use crate::finding::Severity;
 use crate::report::ScrapeFailure;
-use crate::snapshot::{ClusterSnapshot, Hearing, Link, NodeState, NodeView};
+use crate::snapshot::{ClusterView, Hearing, Link, NodeState, NodeView};
 
 /// Cuts between nodes, nodes that nobody reaches, and cuts of the observer itself.
-pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Finding> {
+pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     if now.reporting().next().is_none() {
         return observer_cut_off(now, window, limits).into_iter().collect();
     }
@@ -20,8 +20,8 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
 }
 
 /// Nobody reports and nobody refused: that is the observer's own state, and says nothing of nodes.
-fn observer_cut_off(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Option<Finding> {
-    let blind = |s: &ClusterSnapshot| {
+fn observer_cut_off(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
+    let blind = |s: &ClusterView| {
         !s.nodes.is_empty()
             && !s.nodes.iter().any(|n| n.failure.as_ref().is_some_and(ScrapeFailure::answered))
             && s.reporting().next().is_none()
@@ -43,7 +43,7 @@ fn observer_cut_off(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> 
 }
 
 /// The link is cut between two nodes that both report and have had time to make it.
-fn is_cut(snapshot: &ClusterSnapshot, link: &Link, limits: &Limits) -> bool {
+fn is_cut(snapshot: &ClusterView, link: &Link, limits: &Limits) -> bool {
     let settled = |name: &str| {
         snapshot.node(name).is_some_and(|n| {
             n.takes_part()
@@ -57,8 +57,8 @@ fn is_cut(snapshot: &ClusterSnapshot, link: &Link, limits: &Limits) -> bool {
         && cluster(&link.from) == cluster(&link.to)
 }
 
-fn cuts_between(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Option<Finding> {
-    let cut: Vec<(&Link, super::Held)> = now
+fn cuts_between(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
+    let cut: Vec<(&Link, super::Streak)> = now
         .links
         .iter()
         .filter_map(|link| {
@@ -91,7 +91,7 @@ fn cuts_between(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Opti
     Some(Finding::new(Cause::Partition, severity, longest, nodes, evidence))
 }
 
-fn describe(now: &ClusterSnapshot, link: &Link) -> String {
+fn describe(now: &ClusterView, link: &Link) -> String {
     let back = now.link(&link.to, &link.from).map(|l| l.hearing);
     let way = if back == Some(Hearing::Hears) { " (one way: it is heard)" } else { "" };
     let why =
@@ -100,9 +100,9 @@ fn describe(now: &ClusterSnapshot, link: &Link) -> String {
 }
 
 /// A node that gives no answer and no refusal. Its peers decide whether it is cut off or we are.
-fn unreached(node: &NodeView, now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Option<Finding> {
+fn unreached(node: &NodeView, now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     let name = node.name();
-    let lost = |s: &ClusterSnapshot| {
+    let lost = |s: &ClusterView| {
         s.node_at(&node.address).is_some_and(|n| {
             matches!(n.state, NodeState::Unknown { .. })
                 && n.stopped_at.is_none()

@@ -4,10 +4,10 @@
 
 use super::{Cause, Finding, Limits, Window};
 use crate::finding::Severity;
-use crate::snapshot::ClusterSnapshot;
+use crate::snapshot::ClusterView;
 
 /// A note for each such node.
-pub fn detect(now: &ClusterSnapshot, window: &Window, _: &Limits) -> Vec<Finding> {
+pub fn detect(now: &ClusterView, window: &Window, _: &Limits) -> Vec<Finding> {
     let note = |name: &String| {
         let held = window.held(now, |s| s.non_members.contains(name));
         let evidence = vec![format!("{name} is not a member any more; take it out of `nodes`")];

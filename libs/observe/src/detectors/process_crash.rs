@@ -12,9 +12,9 @@
 use super::{Cause, Finding, Limits, Window};
 use crate::finding::Severity;
 use crate::report::{Span, seconds_between};
-use crate::snapshot::{ClusterSnapshot, NodeState, NodeView};
+use crate::snapshot::{ClusterView, NodeState, NodeView};
 
-fn is_down(snapshot: &ClusterSnapshot, address: &str) -> bool {
+fn is_down(snapshot: &ClusterView, address: &str) -> bool {
     let has_gone = |node: &NodeView| match node.state {
         NodeState::Reporting => false,
         NodeState::Down { .. } => true,
@@ -26,7 +26,7 @@ fn is_down(snapshot: &ClusterSnapshot, address: &str) -> bool {
 }
 
 /// A finding for each node that was down in `confirmations` rounds.
-pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Finding> {
+pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     now.nodes
         .iter()
         .filter_map(|node| {
@@ -41,7 +41,7 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
         .collect()
 }
 
-fn evidence(now: &ClusterSnapshot, node: &NodeView, rounds: u32) -> Vec<String> {
+fn evidence(now: &ClusterView, node: &NodeView, rounds: u32) -> Vec<String> {
     let failure = node.failure.as_ref().map(ToString::to_string);
     let mut evidence = match node.stopped_at {
         Some(at) => vec![

@@ -3,13 +3,13 @@
 use super::{Cause, Finding, Limits, Window};
 use crate::finding::Severity;
 use crate::report::Span;
-use crate::snapshot::{ClusterSnapshot, DAEMON_SILENCE_MS};
+use crate::snapshot::{ClusterView, DAEMON_SILENCE_MS};
 
 /// A node that was hung or cut off needs this long to hear from the daemons again.
 const CHECK_IN_SECONDS: f64 = 2.5;
 
 /// One finding if every daemon that is known is silent.
-pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Finding> {
+pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     let silent = window.held(now, |s| s.live_daemons().is_empty() && !s.daemons().is_empty());
     let unreached = window.held(now, |s| s.daemon_error.is_some() && s.live_daemons().is_empty());
     let held = match () {

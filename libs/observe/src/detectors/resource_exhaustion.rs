@@ -5,7 +5,7 @@
 use super::{Cause, Finding, Limits, Window};
 use crate::finding::Severity;
 use crate::report::{bytes, shorten};
-use crate::snapshot::{ClusterSnapshot, NodeView};
+use crate::snapshot::{ClusterView, NodeView};
 use api::service::Reason;
 
 /// How long a node has to wait for CPU before that is more than a burst.
@@ -21,7 +21,7 @@ type Shortage = Option<(Cause, Severity, String)>;
 type Gauge = fn(&NodeView, &Limits) -> Shortage;
 
 /// A finding for each resource of each node that was above a limit and is not below its low-water mark again.
-pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Finding> {
+pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     let low = limits.low_water();
     let gauges: [(Gauge, f64, f64); 5] = [
         (disk, 0.0, 0.0),
@@ -34,7 +34,7 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
         Vec::from_iter(task_limit(now, window, limits).or_else(|| limit_for_some(now, window, limits)));
     for name in now.nodes.iter().map(NodeView::name) {
         for (gauge, hold_seconds, memory_seconds) in gauges {
-            let read = |at: &ClusterSnapshot, limits: &Limits| {
+            let read = |at: &ClusterView, limits: &Limits| {
                 let mut views = window.recent(at, memory_seconds).filter_map(|s| s.node(name));
                 let is_settled = |node: &NodeView| {
                     node.report.as_ref().is_some_and(|r| r.status.uptime_seconds >= RESTART_SECONDS / 2.0)
@@ -62,7 +62,7 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
 }
 
 /// Every process on a busy host waits for CPU. That is a failure only if the node keeps stalling or missing rounds.
-fn is_held_up(name: &str, now: &ClusterSnapshot, window: &Window) -> bool {
+fn is_held_up(name: &str, now: &ClusterView, window: &Window) -> bool {
     let missed = window
         .recent(now, CPU_MEMORY_SECONDS)
         .filter_map(|s| s.node(name))
@@ -139,7 +139,7 @@ fn cpu(node: &NodeView, limits: &Limits) -> Shortage {
 }
 
 /// The limit is a setting of the cluster, so no node is to blame.
-fn task_limit(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Option<Finding> {
+fn task_limit(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     let held = window.held(now, |s| s.task_limit().is_some());
     let limit = now.task_limit().filter(|_| held.at_least(limits.confirmations, 0.0))?;
     Some(Finding::new(
@@ -152,10 +152,10 @@ fn task_limit(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Option
 }
 
 /// A limit that refuses runs, or requests with a key, while other submissions succeed.
-fn limit_for_some(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Option<Finding> {
+fn limit_for_some(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     let leader = now.acting_leader()?.0;
     let error = leader.service.as_ref()?.last_error.as_ref().filter(|error| error.contains("(setting "))?;
-    let refused = |s: &ClusterSnapshot| {
+    let refused = |s: &ClusterView| {
         Some(s.service_of(leader.name())?.refusals.get(Reason::TaskLimit.as_str()).copied().unwrap_or(0))
     };
     let held = window.held(now, |s| {

@@ -6,7 +6,7 @@
 use super::{Cause, Finding, Limits, Window};
 use crate::finding::Severity;
 use crate::report::shorten;
-use crate::snapshot::{ClusterSnapshot, NodeState, NodeView};
+use crate::snapshot::{ClusterView, NodeState, NodeView};
 
 /// The time that the other detectors get to name a cause.
 const HOLD_SECONDS: f64 = 8.0;
@@ -14,7 +14,7 @@ const HOLD_SECONDS: f64 = 8.0;
 const RETURN_SECONDS: f64 = 50.0;
 
 /// One finding for the cluster, or one for each node that fails its own clients.
-pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Finding> {
+pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     // Voters that elect nobody have a detector of their own.
     let held = window.held(now, |s| s.service.is_out() && !(s.quorum.is_met() && s.leaders.is_empty()));
     // A cluster that is starting gets longer, and one whose voters have just come back gets a moment.
@@ -51,17 +51,16 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
 }
 
 /// Submissions count as failing until the first one succeeds, which is a moment after their obstacle has gone.
-fn has_obstacle(at: &ClusterSnapshot) -> bool {
+fn has_obstacle(at: &ClusterView) -> bool {
     at.acting_leader()
         .and_then(|(leader, _)| leader.service.as_ref())
         .is_some_and(|service| service.refuses.is_some())
 }
 
 /// Whether a voter has come back since `then`, or one that the quorum lacked is on its way.
-fn has_improved(then: &ClusterSnapshot, now: &ClusterSnapshot) -> bool {
-    let down = |s: &ClusterSnapshot| {
-        s.nodes.iter().filter(|node| matches!(node.state, NodeState::Down { .. })).count()
-    };
+fn has_improved(then: &ClusterView, now: &ClusterView) -> bool {
+    let down =
+        |s: &ClusterView| s.nodes.iter().filter(|node| matches!(node.state, NodeState::Down { .. })).count();
     let is_starting = down(now) < down(then) || now.reporting().count() > then.reporting().count();
     now.quorum.copies.len() > then.quorum.copies.len() || !then.quorum.is_met() && is_starting
 }

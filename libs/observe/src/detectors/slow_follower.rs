@@ -8,10 +8,10 @@
 //! is the round trip from the leader and its own log's syncs; both are measured, by the leader and
 //! by the voter, and the sum must stay above its limit for as long as a lag must hold.
 
-use super::{Cause, Finding, Held, Limits, Window};
+use super::{Cause, Finding, Limits, Streak, Window};
 use crate::finding::Severity;
 use crate::report::Span;
-use crate::snapshot::{ClusterSnapshot, Hearing};
+use crate::snapshot::{ClusterView, Hearing};
 
 /// A node that will have caught up within this time at its present speed is not slow.
 const CATCHING_UP_SECONDS: f64 = 30.0;
@@ -21,19 +21,19 @@ const SYNC_SECONDS: f64 = 10.0;
 const LEAST_SYNCS: u64 = 2;
 
 /// A voter that the leader hears. Without a quorum of reports nobody knows where the log ends.
-fn is_linked(snapshot: &ClusterSnapshot, name: &str) -> bool {
+fn is_linked(snapshot: &ClusterView, name: &str) -> bool {
     let Some(leader) = snapshot.leader.as_deref().filter(|_| snapshot.quorum.is_met()) else { return false };
     leader != name
         && snapshot.is_voter(name)
         && snapshot.link(leader, name).is_some_and(|l| l.hearing == Hearing::Hears)
 }
 
-fn is_behind(snapshot: &ClusterSnapshot, name: &str, lag_entries: u64) -> bool {
+fn is_behind(snapshot: &ClusterView, name: &str, lag_entries: u64) -> bool {
     is_linked(snapshot, name) && snapshot.lag_entries(name).is_some_and(|lag| lag > lag_entries)
 }
 
 /// A finding for each voter whose lag or slowness held.
-pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Finding> {
+pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     // If a majority is slow, no node is to blame: the timers don't fit.
     if super::term_divergence::outlasts_timers(now, window).is_some() {
         return Vec::new();
@@ -59,7 +59,7 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
         .collect()
 }
 
-fn lags(name: &str, now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Option<(Held, Vec<String>)> {
+fn lags(name: &str, now: &ClusterView, window: &Window, limits: &Limits) -> Option<(Streak, Vec<String>)> {
     let held = window.latched(
         now,
         limits.confirmations,
@@ -83,14 +83,14 @@ fn lags(name: &str, now: &ClusterSnapshot, window: &Window, limits: &Limits) -> 
 }
 
 /// The shortest round trip of a node that hears several peers: a delay that all its links share is its own.
-fn own_delay_ms(at: &ClusterSnapshot, name: &str) -> f64 {
+fn own_delay_ms(at: &ClusterView, name: &str) -> f64 {
     let peers = at.report_of(name).into_iter().flat_map(|report| &report.status.peers);
     let trips: Vec<f64> = peers.filter(|peer| peer.reachable).filter_map(|peer| peer.rtt_ms).collect();
     if trips.len() < 2 { 0.0 } else { trips.into_iter().fold(f64::MAX, f64::min) }
 }
 
 /// A quantile of the node's log syncs of the last seconds, in milliseconds.
-pub(super) fn sync_ms(at: &ClusterSnapshot, window: &Window, name: &str, quantile: f64) -> Option<f64> {
+pub(super) fn sync_ms(at: &ClusterView, window: &Window, name: &str, quantile: f64) -> Option<f64> {
     let report = at.report_of(name)?;
     let earlier = window
         .recent(at, SYNC_SECONDS)
@@ -103,7 +103,7 @@ pub(super) fn sync_ms(at: &ClusterSnapshot, window: &Window, name: &str, quantil
 
 /// Milliseconds a write waits for this voter: round trip, and its syncs of the last seconds. The leader
 /// is measured too, and its own delay is not held against its followers.
-fn ack_ms(at: &ClusterSnapshot, window: &Window, name: &str) -> Option<(f64, f64)> {
+fn ack_ms(at: &ClusterView, window: &Window, name: &str) -> Option<(f64, f64)> {
     let from_leader = match at.leader.as_deref().filter(|leader| *leader != name) {
         Some(_) if !is_linked(at, name) => return None,
         Some(leader) => at.link(leader, name)?.rtt_ms? - own_delay_ms(at, leader),
@@ -114,11 +114,11 @@ fn ack_ms(at: &ClusterSnapshot, window: &Window, name: &str) -> Option<(f64, f64
 
 fn acknowledges_late(
     name: &str,
-    now: &ClusterSnapshot,
+    now: &ClusterView,
     window: &Window,
     limits: &Limits,
-) -> Option<(Held, Vec<String>)> {
-    let later_than = |s: &ClusterSnapshot, limit_ms: f64| {
+) -> Option<(Streak, Vec<String>)> {
+    let later_than = |s: &ClusterView, limit_ms: f64| {
         s.is_voter(name) && ack_ms(s, window, name).is_some_and(|(rtt, sync)| rtt + sync > limit_ms)
     };
     // Dear, so only where it is so now.

@@ -9,11 +9,11 @@
 
 use super::{Cause, Finding, Limits, Window};
 use crate::finding::Severity;
-use crate::snapshot::{ClusterSnapshot, Hearing, LeaderClaim, NodeView};
+use crate::snapshot::{ClusterView, Hearing, LeaderClaim, NodeView};
 use std::collections::BTreeMap;
 
 /// Every sign of more than one head.
-pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Finding> {
+pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     let mut findings = Vec::new();
     findings.extend(two_in_one_term(now, window));
     findings.extend(two_clusters(now, window, limits));
@@ -23,11 +23,11 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
 }
 
 /// A claim, and the snapshot in which it was first seen.
-type FirstSeen<'a> = (&'a LeaderClaim, &'a ClusterSnapshot);
+type FirstSeen<'a> = (&'a LeaderClaim, &'a ClusterView);
 
 /// Two node ids that led the same term of the same cluster, now or in the window. No confirmation
 /// is wanted: that it was seen once, in whichever rounds, is the proof.
-fn two_in_one_term(now: &ClusterSnapshot, window: &Window) -> Vec<Finding> {
+fn two_in_one_term(now: &ClusterView, window: &Window) -> Vec<Finding> {
     let mut led: BTreeMap<(Option<&str>, u64), Vec<FirstSeen>> = BTreeMap::new();
     for snapshot in window.back_from(now).rev().chain([now]) {
         for claim in &snapshot.leaders {
@@ -57,7 +57,7 @@ fn two_in_one_term(now: &ClusterSnapshot, window: &Window) -> Vec<Finding> {
 }
 
 /// Nodes that name different clusters.
-fn two_clusters(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Option<Finding> {
+fn two_clusters(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     let held = window.held(now, |s| s.cluster_ids.len() > 1);
     if !held.at_least(limits.confirmations, 0.0) {
         return None;
@@ -82,7 +82,7 @@ fn two_clusters(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Opti
 }
 
 /// Node ids that two processes answer to at once.
-fn twins(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Finding> {
+fn twins(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     twin_ids(now)
         .into_iter()
         .filter_map(|(node_id, addresses)| {
@@ -99,7 +99,7 @@ fn twins(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Finding
 /// Boot nonce and address of a process.
 type Process<'a> = (&'a str, &'a str);
 
-fn twin_ids(snapshot: &ClusterSnapshot) -> Vec<(String, Vec<String>)> {
+fn twin_ids(snapshot: &ClusterView) -> Vec<(String, Vec<String>)> {
     let mut by_id: BTreeMap<(Option<&str>, &str), Vec<Process>> = BTreeMap::new();
     for (node, report) in snapshot.reporting() {
         let id = (report.status.cluster_id.as_deref(), report.status.node_id.as_str());
@@ -116,18 +116,13 @@ fn twin_ids(snapshot: &ClusterSnapshot) -> Vec<(String, Vec<String>)> {
 }
 
 /// A leader that should have stepped down: its term is over, or it hears no majority of its voters.
-fn stale_leader(
-    claim: &LeaderClaim,
-    now: &ClusterSnapshot,
-    window: &Window,
-    limits: &Limits,
-) -> Option<Finding> {
+fn stale_leader(claim: &LeaderClaim, now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     let still_claims =
-        |s: &ClusterSnapshot| s.leaders.iter().any(|c| c.node_id == claim.node_id && c.term == claim.term);
+        |s: &ClusterView| s.leaders.iter().any(|c| c.node_id == claim.node_id && c.term == claim.term);
     let outdated =
         window.held(now, |s| still_claims(s) && s.highest_term > claim.term && s.cluster_ids.len() <= 1);
     let alone = window.held(now, |s| still_claims(s) && hears_no_majority(s, &claim.node_id));
-    let long = |held: &super::Held| held.at_least(limits.confirmations, limits.stale_leader_seconds);
+    let long = |held: &super::Streak| held.at_least(limits.confirmations, limits.stale_leader_seconds);
     let (held, why) = if long(&outdated) {
         (outdated, format!("still leads term {} while term {} is known", claim.term, now.highest_term))
     } else if long(&alone) {
@@ -139,7 +134,7 @@ fn stale_leader(
     Some(Finding::new(Cause::StaleLeader, Severity::Critical, held, vec![claim.node_id.clone()], evidence))
 }
 
-fn hears_no_majority(snapshot: &ClusterSnapshot, leader: &str) -> bool {
+fn hears_no_majority(snapshot: &ClusterView, leader: &str) -> bool {
     let Some(report) = snapshot.report_of(leader) else { return false };
     let voters = &report.status.voters;
     let heard = voters

@@ -10,14 +10,14 @@
 use super::{Cause, Finding, Limits, Window};
 use crate::finding::Severity;
 use crate::report::shorten;
-use crate::snapshot::{Agreement, ClusterSnapshot, Dissent, DissentIn, dissents};
+use crate::snapshot::{Agreement, ClusterView, Dissent, DissentIn, dissents};
 use api::admin::IntegrityCheck;
 use api::cluster::Report;
 
 /// Nodes that say so of themselves, and the disagreements, if there were some for long enough.
-pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Finding> {
+pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     let mut findings = contradict_themselves(now, window, limits);
-    let shows = |s: &ClusterSnapshot| {
+    let shows = |s: &ClusterView| {
         s.checksums.iter().any(|pair| matches!(pair.agreement, Agreement::StateUnequal { .. }))
     };
     let held = window.held(now, shows);
@@ -41,7 +41,7 @@ fn own_damage(report: &Report) -> Option<&IntegrityCheck> {
     report.state_checksum.integrity.as_ref().filter(|check| !check.sound)
 }
 
-fn contradict_themselves(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Finding> {
+fn contradict_themselves(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     now.reporting()
         .filter_map(|(node, report)| {
             let name = node.name();

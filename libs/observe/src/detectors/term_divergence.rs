@@ -13,7 +13,7 @@
 use super::{Cause, Finding, Limits, Window};
 use crate::finding::{NO_LEADER, Severity};
 use crate::report::{ScrapeFailure, Span, seconds_between};
-use crate::snapshot::ClusterSnapshot;
+use crate::snapshot::ClusterView;
 use std::collections::BTreeMap;
 
 /// How far back changes are counted.
@@ -29,7 +29,7 @@ const SLOW_VOTES_SECONDS: f64 = 4.0;
 const CPU_AVERAGE_SECONDS: f64 = 5.0;
 
 /// Repeated elections, elections without an end, and terms that run ahead.
-pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Finding> {
+pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     if let Some(finding) = short_timers(now, window, limits) {
         return vec![finding];
     }
@@ -40,7 +40,7 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
 }
 
 /// How long the best-placed voter needs to collect a majority's votes, and the election timeout that this exceeds.
-pub(super) fn outlasts_timers(at: &ClusterSnapshot, window: &Window) -> Option<(f64, u64)> {
+pub(super) fn outlasts_timers(at: &ClusterView, window: &Window) -> Option<(f64, u64)> {
     // Round trips that were measured while a node stood still say nothing about the network.
     if window.recent(at, SLOW_VOTES_SECONDS).any(|s| !s.quorum.is_met()) {
         return None;
@@ -67,7 +67,7 @@ pub(super) fn outlasts_timers(at: &ClusterSnapshot, window: &Window) -> Option<(
     (best_ms > timeout_ms as f64).then_some((best_ms, timeout_ms))
 }
 
-fn short_timers(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Option<Finding> {
+fn short_timers(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     let (vote_ms, timeout_ms) = outlasts_timers(now, window)?;
     let held = window.held(now, |s| outlasts_timers(s, window).is_some());
     let evidence = vec![format!(
@@ -78,14 +78,14 @@ fn short_timers(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Opti
 }
 
 /// How often the node stalled or lost all its peers in the last `seconds`.
-pub(super) fn dropouts(at: &ClusterSnapshot, window: &Window, name: &str, seconds: f64) -> u64 {
+pub(super) fn dropouts(at: &ClusterView, window: &Window, name: &str, seconds: f64) -> u64 {
     let mut services = window.recent(at, seconds).filter_map(|s| s.service_of(name));
     let (Some(new), Some(old)) = (services.next(), services.last()) else { return 0 };
     new.stalls.saturating_sub(old.stalls).max(new.isolations.saturating_sub(old.isolations))
 }
 
 /// The voter that dropped out far more often than any other in the last minute, and how often.
-fn disturber<'a>(at: &'a ClusterSnapshot, window: &Window) -> Option<(&'a String, u64)> {
+fn disturber<'a>(at: &'a ClusterView, window: &Window) -> Option<(&'a String, u64)> {
     let mut counts: Vec<_> =
         at.quorum.voters.iter().map(|voter| (voter, dropouts(at, window, voter, MINUTE_SECONDS))).collect();
     counts.sort_by_key(|(_, count)| *count);
@@ -93,10 +93,10 @@ fn disturber<'a>(at: &'a ClusterSnapshot, window: &Window) -> Option<(&'a String
     (most.1 > 2 * next.1.max(1)).then_some(most)
 }
 
-fn is_restless(at: &ClusterSnapshot, window: &Window, limits: &Limits) -> bool {
+fn is_restless(at: &ClusterView, window: &Window, limits: &Limits) -> bool {
     let limit = limits.leader_changes_per_minute;
     let keeps_dropping = |(name, count): (&String, u64)| {
-        let is_starved = |s: &ClusterSnapshot| {
+        let is_starved = |s: &ClusterView| {
             s.service_of(name).is_some_and(|service| service.cpu_wait_percent >= limits.cpu_wait_percent)
         };
         let earlier = window.back_from(at).find(|s| seconds_between(s.at, at.at) >= CPU_AVERAGE_SECONDS);
@@ -115,7 +115,7 @@ fn is_restless(at: &ClusterSnapshot, window: &Window, limits: &Limits) -> bool {
             || changes_within(CALM_SECONDS, at, window).counted() > 0)
 }
 
-fn restless(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Option<Finding> {
+fn restless(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     let held = window.held(now, |s| is_restless(s, window, limits));
     if !held.at_least(limits.confirmations, 0.0) {
         return None;
@@ -147,7 +147,7 @@ fn restless(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Option<F
 
 /// The voters that are up would be enough, and still nobody leads. What they lack may be a node that is down: an
 /// unfinished change of the members needs a majority of the old ones, too.
-fn elects_nobody(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Option<Finding> {
+fn elects_nobody(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     let held = window.held(now, |s| s.quorum.is_met() && s.leaders.is_empty());
     if !held.at_least(limits.confirmations, ELECTION_SECONDS) {
         return None;
@@ -178,8 +178,8 @@ impl Changes {
 }
 
 /// Leader changes in the `seconds` before `now`.
-fn changes_within(seconds: f64, now: &ClusterSnapshot, window: &Window) -> Changes {
-    let mut minute: Vec<&ClusterSnapshot> = window.recent(now, seconds).collect();
+fn changes_within(seconds: f64, now: &ClusterView, window: &Window) -> Changes {
+    let mut minute: Vec<&ClusterView> = window.recent(now, seconds).collect();
     minute.reverse();
     let mut seen: Vec<(&str, u64)> =
         minute.iter().filter_map(|s| Some((s.leader.as_deref()?, s.highest_term))).collect();
@@ -201,7 +201,7 @@ fn changes_within(seconds: f64, now: &ClusterSnapshot, window: &Window) -> Chang
     }
     let (changes, how) = most;
     // The election after a leader's crash belongs to that crash.
-    let crashed = |pair: &&[&ClusterSnapshot]| {
+    let crashed = |pair: &&[&ClusterView]| {
         pair[0]
             .leader
             .as_ref()
@@ -215,7 +215,7 @@ fn changes_within(seconds: f64, now: &ClusterSnapshot, window: &Window) -> Chang
 /// Elections that nodes began by themselves in these rounds, and forced hand-overs.
 ///
 /// Each process counts from its first report in them, or from nothing where it was started in them.
-fn unasked_in(rounds: &[&ClusterSnapshot]) -> Option<u64> {
+fn unasked_in(rounds: &[&ClusterView]) -> Option<u64> {
     let mut processes: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
     let began = rounds.first()?.at;
     for snapshot in rounds {
@@ -229,14 +229,14 @@ fn unasked_in(rounds: &[&ClusterSnapshot]) -> Option<u64> {
     Some(processes.values().map(|(first, last)| last.saturating_sub(*first)).sum())
 }
 
-fn is_ahead(snapshot: &ClusterSnapshot, name: &str) -> bool {
+fn is_ahead(snapshot: &ClusterView, name: &str) -> bool {
     let Some(report) = snapshot.report_of(name) else { return false };
     let led =
         snapshot.leaders.iter().filter(|c| c.cluster_id == report.status.cluster_id).map(|c| c.term).max();
     report.status.cluster_id.is_some() && led.is_some_and(|term| report.status.term > term)
 }
 
-fn runs_ahead(name: &str, now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Option<Finding> {
+fn runs_ahead(name: &str, now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     let held = window.held(now, |s| is_ahead(s, name));
     if !held.at_least(limits.confirmations, limits.term_ahead_seconds) {
         return None;

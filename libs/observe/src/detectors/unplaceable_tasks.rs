@@ -5,14 +5,14 @@
 
 use super::{Cause, Finding, Limits, Window};
 use crate::finding::Severity;
-use crate::snapshot::ClusterSnapshot;
+use crate::snapshot::ClusterView;
 use api::cluster::Unplaceable;
 
 /// How long such tasks wait before they are named, seconds.
 const HOLD_SECONDS: f64 = 15.0;
 
 /// One finding for all of them: it is about the cluster's work, not about a node.
-pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Finding> {
+pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     let held = window.held(now, |s| !unplaceable(s).is_empty());
     if !held.at_least(limits.confirmations, HOLD_SECONDS) {
         return Vec::new();
@@ -22,7 +22,7 @@ pub fn detect(now: &ClusterSnapshot, window: &Window, limits: &Limits) -> Vec<Fi
 }
 
 /// As the node says whose word on tasks and workers is taken.
-fn unplaceable(at: &ClusterSnapshot) -> &[Unplaceable] {
+fn unplaceable(at: &ClusterView) -> &[Unplaceable] {
     let report = at.work.as_ref().and_then(|work| at.report_of(&work.from));
     report.map_or(&[], |report| &report.unplaceable)
 }

@@ -1,7 +1,7 @@
 //! PURE. The rounds before this one, bounded, and all of one cluster.
 
 use crate::report::seconds_between;
-use crate::snapshot::ClusterSnapshot;
+use crate::snapshot::ClusterView;
 use jiff::Timestamp;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 /// The last snapshots, oldest first, without what only their own round needed.
 #[derive(Debug, Clone)]
 pub struct Window {
-    rounds: VecDeque<Arc<ClusterSnapshot>>,
+    rounds: VecDeque<Arc<ClusterView>>,
     capacity_rounds: usize,
     /// The cluster that they are of, once one was seen alone.
     cluster_id: Option<String>,
@@ -17,7 +17,7 @@ pub struct Window {
 
 /// For how long something has been so, without a break up to now.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Held {
+pub struct Streak {
     /// Rounds in a row, the present one included; 0 where it is not so now.
     pub rounds: u32,
     /// The first of them.
@@ -26,7 +26,7 @@ pub struct Held {
     pub seconds: f64,
 }
 
-impl Held {
+impl Streak {
     /// True where it held in at least `rounds` rounds and for at least `seconds`.
     pub fn at_least(&self, rounds: u32, seconds: f64) -> bool {
         self.rounds >= rounds.max(1) && self.seconds >= seconds
@@ -53,7 +53,7 @@ impl Window {
 
     /// Takes in a round that is over. Where another cluster answers than before (a backup was restored,
     /// or other nodes are asked), what was seen of the old one proves nothing about it, and is dropped.
-    pub fn push(&mut self, snapshot: &ClusterSnapshot) {
+    pub fn push(&mut self, snapshot: &ClusterView) {
         if self.is_of_another_cluster(snapshot) {
             self.rounds.clear();
         }
@@ -67,7 +67,7 @@ impl Window {
     }
 
     /// True where only another cluster answers in `now` than in these rounds.
-    pub fn is_of_another_cluster(&self, now: &ClusterSnapshot) -> bool {
+    pub fn is_of_another_cluster(&self, now: &ClusterView) -> bool {
         matches!((&now.cluster_ids[..], &self.cluster_id), ([id], Some(known)) if id != known)
     }
 
@@ -82,30 +82,23 @@ impl Window {
     }
 
     /// The rounds before `now`, the latest first.
-    pub fn back_from<'a>(
-        &'a self,
-        now: &'a ClusterSnapshot,
-    ) -> impl DoubleEndedIterator<Item = &'a ClusterSnapshot> {
+    pub fn back_from<'a>(&'a self, now: &'a ClusterView) -> impl DoubleEndedIterator<Item = &'a ClusterView> {
         self.rounds.iter().rev().map(Arc::as_ref).filter(move |s| s.round < now.round)
     }
 
     /// `now` and the rounds of the `seconds` before it, the latest first.
-    pub fn recent<'a>(
-        &'a self,
-        now: &'a ClusterSnapshot,
-        seconds: f64,
-    ) -> impl Iterator<Item = &'a ClusterSnapshot> {
+    pub fn recent<'a>(&'a self, now: &'a ClusterView, seconds: f64) -> impl Iterator<Item = &'a ClusterView> {
         std::iter::once(now)
             .chain(self.back_from(now))
             .take_while(move |s| seconds_between(s.at, now.at) <= seconds)
     }
 
     /// For how long `is_so` has been true in every round up to and with `now`.
-    pub fn held(&self, now: &ClusterSnapshot, mut is_so: impl FnMut(&ClusterSnapshot) -> bool) -> Held {
+    pub fn held(&self, now: &ClusterView, mut is_so: impl FnMut(&ClusterView) -> bool) -> Streak {
         if !is_so(now) {
-            return Held { rounds: 0, since: now.at, seconds: 0.0 };
+            return Streak { rounds: 0, since: now.at, seconds: 0.0 };
         }
-        let mut held = Held { rounds: 1, since: now.at, seconds: 0.0 };
+        let mut held = Streak { rounds: 1, since: now.at, seconds: 0.0 };
         for earlier in self.back_from(now) {
             if !is_so(earlier) {
                 break;
@@ -124,23 +117,23 @@ impl Window {
     /// this window reaches is over, too.
     pub fn latched(
         &self,
-        now: &ClusterSnapshot,
+        now: &ClusterView,
         rounds: u32,
         seconds: f64,
-        is_high: impl Fn(&ClusterSnapshot) -> bool,
-        is_low: impl Fn(&ClusterSnapshot) -> bool,
-    ) -> Option<Held> {
-        let standing: Vec<(&ClusterSnapshot, bool)> = std::iter::once(now)
+        is_high: impl Fn(&ClusterView) -> bool,
+        is_low: impl Fn(&ClusterView) -> bool,
+    ) -> Option<Streak> {
+        let standing: Vec<(&ClusterView, bool)> = std::iter::once(now)
             .chain(self.back_from(now))
             .take_while(|s| is_high(s) || is_low(s))
             .map(|s| (s, is_high(s)))
             .collect();
         // From the oldest on: the first run above the limit that was long enough.
-        let mut run: Option<Held> = None;
+        let mut run: Option<Streak> = None;
         for (snapshot, high) in standing.into_iter().rev() {
             let Some(held) = run.as_mut() else {
                 if high {
-                    run = Some(Held { rounds: 1, since: snapshot.at, seconds: 0.0 });
+                    run = Some(Streak { rounds: 1, since: snapshot.at, seconds: 0.0 });
                 }
                 continue;
             };
@@ -163,7 +156,7 @@ mod tests {
     use crate::snapshot::Memory;
 
     /// Rounds a second apart, each with the disk use given; the last is now.
-    fn of(disk: &[f64]) -> (ClusterSnapshot, Window) {
+    fn of(disk: &[f64]) -> (ClusterView, Window) {
         let mut window = Window::default();
         let mut last = None;
         for (i, usage) in disk.iter().enumerate() {
@@ -171,7 +164,7 @@ mod tests {
             let mut answers = Answers::healthy(1, 1, 7, seconds);
             answers.report(1).resources.disk_usage = *usage;
             let round = i as u64 + 1;
-            let now = ClusterSnapshot::join(&answers.0, &Memory::default(), round, reports::after(seconds));
+            let now = ClusterView::join(&answers.0, &Memory::default(), round, reports::after(seconds));
             window.push(&now);
             last = Some(now);
         }
@@ -180,7 +173,7 @@ mod tests {
 
     fn latched(disk: &[f64], rounds: u32, seconds: f64) -> Option<u32> {
         let (now, window) = of(disk);
-        let usage = |s: &ClusterSnapshot| s.nodes[0].report.as_ref().unwrap().resources.disk_usage;
+        let usage = |s: &ClusterView| s.nodes[0].report.as_ref().unwrap().resources.disk_usage;
         let held = window.latched(&now, rounds, seconds, |s| usage(s) >= 85.0, |s| usage(s) >= 80.0);
         held.map(|held| held.rounds)
     }

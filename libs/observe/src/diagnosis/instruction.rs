@@ -5,7 +5,7 @@
 
 use crate::cause::Cause::*;
 use crate::finding::{Finding, Severity};
-use crate::snapshot::{ClusterSnapshot, NodeView};
+use crate::snapshot::{ClusterView, NodeView};
 use api::cluster::Role;
 
 /// A limit that was set very low is not merely doubled: it would be reached again at once.
@@ -14,7 +14,7 @@ const LEAST_RAISED_LIMIT: u64 = 10_000;
 /// The instruction, and the command in it. `retry` makes a daemon that has given up try again.
 pub(super) fn of(
     finding: &Finding,
-    snapshot: &ClusterSnapshot,
+    snapshot: &ClusterView,
     retry: Option<String>,
 ) -> (String, Option<String>) {
     let nodes = finding.nodes.join(", ");
@@ -44,7 +44,7 @@ fn quoted(word: &str) -> String {
     }
 }
 
-fn with_command(finding: &Finding, snapshot: &ClusterSnapshot) -> Option<(String, String)> {
+fn with_command(finding: &Finding, snapshot: &ClusterView) -> Option<(String, String)> {
     let url = |node: &NodeView| format!("{}{}", if snapshot.secure { "https://" } else { "" }, node.address);
     let defectors = snapshot.defectors();
     let members =

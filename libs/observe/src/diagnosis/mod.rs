@@ -11,7 +11,7 @@ mod tests;
 use crate::cause::Cause::{self, *};
 use crate::finding::{Finding, Severity};
 use crate::report::seconds_between;
-use crate::snapshot::{ClusterSnapshot, ServiceState};
+use crate::snapshot::{ClusterView, ServiceState};
 use api::service::IncidentNote;
 use serde::Serialize;
 
@@ -45,7 +45,7 @@ pub struct Incident {
 }
 
 /// The incidents behind these findings, causes before what may follow from them.
-pub fn diagnose(snapshot: &ClusterSnapshot, mut findings: Vec<Finding>) -> Vec<Incident> {
+pub fn diagnose(snapshot: &ClusterView, mut findings: Vec<Finding>) -> Vec<Incident> {
     findings.iter_mut().for_each(|finding| add_host_evidence(finding, snapshot));
     [Memory, DiskFull, DiskLow].into_iter().for_each(|cause| join_shared(cause, &mut findings, snapshot));
     findings.sort_by(|a, b| (a.cause, &a.nodes).cmp(&(b.cause, &b.nodes)));
@@ -63,7 +63,7 @@ pub fn diagnose(snapshot: &ClusterSnapshot, mut findings: Vec<Finding>) -> Vec<I
 }
 
 /// What the running daemons say of this finding's nodes, or of its kind if it has none.
-fn notes<'a>(finding: &Finding, snapshot: &'a ClusterSnapshot) -> Vec<&'a IncidentNote> {
+fn notes<'a>(finding: &Finding, snapshot: &'a ClusterView) -> Vec<&'a IncidentNote> {
     let is_silent = |node: &String| snapshot.report_of(node).is_none();
     let is_about = |note: &&IncidentNote| {
         let same_kind = Cause::parse(&note.cause).is_some_and(|cause| cause.kind() == finding.kind);
@@ -74,7 +74,7 @@ fn notes<'a>(finding: &Finding, snapshot: &'a ClusterSnapshot) -> Vec<&'a Incide
 }
 
 /// Only a node's host can tell why it is silent.
-fn add_host_evidence(finding: &mut Finding, snapshot: &ClusterSnapshot) {
+fn add_host_evidence(finding: &mut Finding, snapshot: &ClusterView) {
     let notes = notes(finding, snapshot);
     let repairs_another_cause = |note: &&IncidentNote| {
         note.repairing && Cause::parse(&note.cause).is_some_and(|cause| cause.kind() != finding.kind)
@@ -99,7 +99,7 @@ fn add_host_evidence(finding: &mut Finding, snapshot: &ClusterSnapshot) {
 }
 
 /// Every voter holds the same tasks, so a shortage that all of them have is one incident.
-fn join_shared(cause: Cause, findings: &mut Vec<Finding>, snapshot: &ClusterSnapshot) {
+fn join_shared(cause: Cause, findings: &mut Vec<Finding>, snapshot: &ClusterView) {
     let voters = &snapshot.quorum.voters;
     if voters.len() < 2
         || !voters.iter().all(|voter| findings.iter().any(|f| f.cause == cause && f.names(voter)))
@@ -116,7 +116,7 @@ fn join_shared(cause: Cause, findings: &mut Vec<Finding>, snapshot: &ClusterSnap
 }
 
 /// Whether `symptom` follows from `cause`, which sorts before it.
-fn explains(cause: &Finding, symptom: &Finding, snapshot: &ClusterSnapshot) -> bool {
+fn explains(cause: &Finding, symptom: &Finding, snapshot: &ClusterView) -> bool {
     if cause.cause == symptom.cause {
         return cause.nodes == symptom.nodes && cause.severity == symptom.severity;
     }
@@ -201,7 +201,7 @@ fn follows_on_the_same_node(cause: Cause, symptom: Cause) -> bool {
 }
 
 /// Whether the cluster takes no tasks, and this finding has a part in that.
-fn stops_service(finding: &Finding, snapshot: &ClusterSnapshot) -> bool {
+fn stops_service(finding: &Finding, snapshot: &ClusterView) -> bool {
     let can_stop =
         finding.cause == Unknown || (finding.cause <= NoLeader && finding.cause != DatabaseDamaged);
     let is_in_the_way = snapshot.acting_leader().is_none_or(|(leader, _)| {
@@ -211,7 +211,7 @@ fn stops_service(finding: &Finding, snapshot: &ClusterSnapshot) -> bool {
     snapshot.service.is_out() && finding.severity > Severity::Info && can_stop && is_in_the_way
 }
 
-fn incident(mut finding: Finding, symptoms: Vec<String>, snapshot: &ClusterSnapshot) -> Incident {
+fn incident(mut finding: Finding, symptoms: Vec<String>, snapshot: &ClusterView) -> Incident {
     let stops = stops_service(&finding, snapshot);
     // One round that catches an election makes nothing critical.
     let is_election =
@@ -253,7 +253,7 @@ fn incident(mut finding: Finding, symptoms: Vec<String>, snapshot: &ClusterSnaps
     }
 }
 
-fn will_be_picked_up(finding: &Finding, snapshot: &ClusterSnapshot) -> bool {
+fn will_be_picked_up(finding: &Finding, snapshot: &ClusterView) -> bool {
     let has_steps = finding.cause <= DiskLow && finding.cause != Certificate;
     // Daemons are heard of through the nodes. If none reports, one may be starting them.
     let is_watched = snapshot.reporting().next().is_none()

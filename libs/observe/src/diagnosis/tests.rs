@@ -4,7 +4,7 @@ use crate::report::ScrapeFailure;
 use api::service::{CheckIn, DaemonContact, Obstacle, Reason};
 
 /// What is diagnosed after 15 s of this. node-2 leads.
-fn after(bend: impl FnMut(&mut Answers)) -> (ClusterSnapshot, Vec<Incident>) {
+fn after(bend: impl FnMut(&mut Answers)) -> (ClusterView, Vec<Incident>) {
     let (snapshot, findings) = Scene::new(3).calm(2).rounds(15, bend);
     let incidents = diagnose(&snapshot, findings);
     (snapshot, incidents)

@@ -5,7 +5,7 @@
 //! that the same log made two states. Who is wrong is decided by a majority of the voters or not at
 //! all.
 
-use super::{ClusterSnapshot, NodeView, reporting};
+use super::{ClusterView, NodeView, reporting};
 use api::cluster::Report;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -147,7 +147,7 @@ fn compare(
 /// down, at which a majority of the voters agrees against somebody: two nodes may meet at an index
 /// that the third did not remember. What those who are wrong hold accounts for no difference between the others: that
 /// is a disagreement of its own.
-pub fn dissents(snapshot: &ClusterSnapshot, kind: DissentIn) -> Vec<Dissent> {
+pub fn dissents(snapshot: &ClusterView, kind: DissentIn) -> Vec<Dissent> {
     let unequal = |pair: &&PairComparison| {
         matches!(
             (&pair.agreement, kind),
@@ -177,7 +177,7 @@ pub fn dissents(snapshot: &ClusterSnapshot, kind: DissentIn) -> Vec<Dissent> {
 
 /// Who is wrong of these pairs, the highest of which differs at `top`.
 fn decide(
-    snapshot: &ClusterSnapshot,
+    snapshot: &ClusterView,
     held: &[(&str, Marks)],
     pairs: &[&PairComparison],
     top: u64,
@@ -196,7 +196,7 @@ fn decide(
 }
 
 /// Who holds what at `index`, and whether a majority of the voters agrees there.
-fn camps_at(snapshot: &ClusterSnapshot, held: &[(&str, Marks)], index: u64, kind: DissentIn) -> Dissent {
+fn camps_at(snapshot: &ClusterView, held: &[(&str, Marks)], index: u64, kind: DissentIn) -> Dissent {
     let mut camps: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (node, marks) in held {
         let Some((chain, checksum)) = marks.get(&index) else { continue };

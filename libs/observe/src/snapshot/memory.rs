@@ -7,7 +7,7 @@
 //! which cluster they belonged to can tell. What replaces it is accepted where it names the lost
 //! cluster as the one it was restored from, or where other nodes are asked than before.
 
-use super::{ClusterSnapshot, NodeView, reporting};
+use super::{ClusterView, NodeView, reporting};
 use crate::report::ScrapeFailure;
 use api::cluster::{Role, Status};
 use jiff::Timestamp;
@@ -113,7 +113,7 @@ impl Memory {
     }
 
     /// Takes from `snapshot` what is worth keeping. Bounded by the configured addresses.
-    pub fn learn(&mut self, snapshot: &ClusterSnapshot) {
+    pub fn learn(&mut self, snapshot: &ClusterView) {
         self.nodes.retain(|address, _| snapshot.nodes.iter().any(|n| n.address == *address));
         self.began_at.get_or_insert(snapshot.at);
         self.service = snapshot.service.state;
@@ -163,7 +163,7 @@ impl Memory {
 
     /// Takes from `snapshot` which cluster it is. Only for an observer whose memory of it somebody can
     /// correct; the recovery daemon keeps its own in its audit.
-    pub fn learn_cluster(&mut self, snapshot: &ClusterSnapshot) {
+    pub fn learn_cluster(&mut self, snapshot: &ClusterView) {
         let [id] = &snapshot.cluster_ids[..] else { return };
         let is_asked = |address: &String| snapshot.nodes.iter().any(|n| n.address == *address);
         let nodes = match &self.cluster {

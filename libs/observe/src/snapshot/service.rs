@@ -2,7 +2,7 @@
 //!
 //! No detector has a say in this, so an outage shows even if nothing knows its cause.
 
-use super::{ClusterSnapshot, Memory, NodeState, NodeView, reporting};
+use super::{ClusterView, Memory, NodeState, NodeView, reporting};
 use crate::report::shorten;
 use api::cluster::{HealthStatus, Report, Role};
 use api::service::{Obstacle, Reason, Service};
@@ -82,7 +82,7 @@ impl ServiceHealth {
     }
 }
 
-pub(super) fn judge(snapshot: &ClusterSnapshot, memory: &Memory) -> ServiceHealth {
+pub(super) fn judge(snapshot: &ClusterView, memory: &Memory) -> ServiceHealth {
     let Some((leader, report)) = snapshot.acting_leader() else {
         return if is_brief_election(snapshot, memory) {
             serving(snapshot)
@@ -102,7 +102,7 @@ pub(super) fn judge(snapshot: &ClusterSnapshot, memory: &Memory) -> ServiceHealt
     }
 }
 
-fn serving(snapshot: &ClusterSnapshot) -> ServiceHealth {
+fn serving(snapshot: &ClusterView) -> ServiceHealth {
     ServiceHealth::of(if snapshot.quorum.can_lose == 0 {
         ServiceState::ServingWithoutSpare
     } else {
@@ -111,7 +111,7 @@ fn serving(snapshot: &ClusterSnapshot) -> ServiceHealth {
 }
 
 /// Nodes hold a request while they elect a leader, so an election that has just begun fails no client.
-fn is_brief_election(snapshot: &ClusterSnapshot, memory: &Memory) -> bool {
+fn is_brief_election(snapshot: &ClusterView, memory: &Memory) -> bool {
     let only_waits = |service: &Service| {
         service.failing_ms < OUTAGE_MS
             && service.refuses.as_ref().is_none_or(|obstacle| obstacle.reason == Reason::NoLeader)
@@ -133,12 +133,12 @@ fn is_brief_election(snapshot: &ClusterSnapshot, memory: &Memory) -> bool {
         && !snapshot.reporting().all(|(_, report)| follows_unseen_leader(snapshot, report))
 }
 
-fn follows_unseen_leader(snapshot: &ClusterSnapshot, report: &Report) -> bool {
+fn follows_unseen_leader(snapshot: &ClusterView, report: &Report) -> bool {
     let leader = report.status.current_leader.as_deref();
     leader.is_some_and(|leader| snapshot.report_of(leader).is_none() && hears(report, leader))
 }
 
-fn without_leader(snapshot: &ClusterSnapshot) -> ServiceHealth {
+fn without_leader(snapshot: &ClusterView) -> ServiceHealth {
     let is_out = |node: &&NodeView| matches!(node.state, NodeState::Down { .. }) || node.is_unresponsive();
     if snapshot.reporting().next().is_none() {
         return match snapshot.nodes.iter().filter(is_out).count() * 2 > snapshot.nodes.len() {
@@ -167,7 +167,7 @@ fn without_leader(snapshot: &ClusterSnapshot) -> ServiceHealth {
 }
 
 /// Why the leader takes no task, as the words after its name.
-fn refusal(snapshot: &ClusterSnapshot, leader: &NodeView, report: &Report) -> Option<String> {
+fn refusal(snapshot: &ClusterView, leader: &NodeView, report: &Report) -> Option<String> {
     let Some(service) = &leader.service else {
         return fails_check(report, "disk").then(|| "has a full disk".to_owned());
     };
@@ -192,7 +192,7 @@ fn refusal(snapshot: &ClusterSnapshot, leader: &NodeView, report: &Report) -> Op
     (service.failing_ms >= OUTAGE_MS).then(|| "fails every submission".into())
 }
 
-impl ClusterSnapshot {
+impl ClusterView {
     /// The limit of the cluster at which tasks are refused. It outlasts a change of leaders, though the new one needs
     /// a moment to find that out.
     pub(crate) fn task_limit(&self) -> Option<&Obstacle> {

@@ -4,7 +4,7 @@
 //! own check for a leader, and still is the one node that must be left alone.
 
 use super::memory::is_starting;
-use super::{ClusterSnapshot, NodeState, NodeView};
+use super::{ClusterView, NodeState, NodeView};
 use api::cluster::{HealthStatus, Report, Role};
 
 /// How a node stands.
@@ -59,14 +59,14 @@ impl Standing {
 }
 
 /// How `node` stands among the others.
-pub(super) fn of(snapshot: &ClusterSnapshot, node: &NodeView) -> Standing {
+pub(super) fn of(snapshot: &ClusterView, node: &NodeView) -> Standing {
     match &node.report {
         Some(report) => reporting(snapshot, node, report),
         None => silent(node),
     }
 }
 
-fn reporting(snapshot: &ClusterSnapshot, node: &NodeView, report: &Report) -> Standing {
+fn reporting(snapshot: &ClusterView, node: &NodeView, report: &Report) -> Standing {
     if is_starting(&report.status) {
         return Standing::Starting;
     }

@@ -318,17 +318,17 @@ fn a_snapshot_survives_the_wire_and_shrinks_for_keeping() {
         a.fail(3, ScrapeFailure::HttpStatus { status: 500, text: "<b>".into() });
     });
     let json = serde_json::to_string(&snapshot).unwrap();
-    assert_eq!(serde_json::from_str::<ClusterSnapshot>(&json).unwrap(), snapshot);
+    assert_eq!(serde_json::from_str::<ClusterView>(&json).unwrap(), snapshot);
     let kept = snapshot.compact();
     assert!(kept.reporting().all(|(_, r)| r.state_checksum.checkpoints.len() <= 2));
 }
 
 #[test]
 fn nobody_at_all_is_no_cluster() {
-    let snapshot = ClusterSnapshot::join(&[], &Memory::default(), 1, reports::epoch());
+    let snapshot = ClusterView::join(&[], &Memory::default(), 1, reports::epoch());
     assert_eq!((snapshot.leader, snapshot.severity), (None, Severity::Warning));
     let answers = Answers::healthy(1, 1, 1, 0.0);
-    let snapshot = ClusterSnapshot::join(&answers.0, &Memory::default(), 1, reports::epoch());
+    let snapshot = ClusterView::join(&answers.0, &Memory::default(), 1, reports::epoch());
     assert_eq!(snapshot.verdict, "1 of 1 healthy, leader node-1, one failure stops all runs");
     assert_eq!(snapshot.severity, Severity::Info);
 }

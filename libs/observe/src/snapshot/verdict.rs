@@ -6,7 +6,7 @@
 
 use crate::{Cause, Finding};
 
-use super::{ClusterSnapshot, NodeState, NodeView, Quorum, Severity, Standing};
+use super::{ClusterView, NodeState, NodeView, Quorum, Severity, Standing};
 
 /// How long a cluster may be without a leader before that is critical, seconds. An election takes
 /// well under one.
@@ -17,7 +17,7 @@ const MAX_CLAUSES: usize = 7;
 
 /// The sentence and its severity, given what the detectors found: nothing is called healthy while
 /// something is known to be wrong with it.
-pub(super) fn judge(snapshot: &ClusterSnapshot, findings: &[Finding]) -> (String, Severity) {
+pub(super) fn judge(snapshot: &ClusterView, findings: &[Finding]) -> (String, Severity) {
     let (mut sentence, mut severity) = of_nodes(snapshot, findings);
     if snapshot.service.is_out() && snapshot.leader.is_some() && snapshot.has_majority() {
         (sentence, severity) = (format!("{}; {sentence}", snapshot.service.headline), Severity::Critical);
@@ -26,7 +26,7 @@ pub(super) fn judge(snapshot: &ClusterSnapshot, findings: &[Finding]) -> (String
     (sentence, severity)
 }
 
-fn of_nodes(snapshot: &ClusterSnapshot, findings: &[Finding]) -> (String, Severity) {
+fn of_nodes(snapshot: &ClusterView, findings: &[Finding]) -> (String, Severity) {
     let total = snapshot.nodes.len() - snapshot.non_members.len();
     let reporting = snapshot.reporting().count();
     if reporting == 0 {
@@ -107,7 +107,7 @@ fn spare(quorum: &Quorum) -> String {
 }
 
 /// What to do first where too few nodes run: which to start, and which to leave alone.
-pub(super) fn advice(snapshot: &ClusterSnapshot) -> String {
+pub(super) fn advice(snapshot: &ClusterView) -> String {
     let quorum = &snapshot.quorum;
     if snapshot.lost_cluster.is_some() {
         return "Stop the nodes. If their old data still exists, put it back and start them; otherwise restore a backup."
@@ -166,7 +166,7 @@ fn listed(names: &[&str], word: &str) -> String {
 }
 
 /// ` since 14:02`, with the date where that was another day.
-fn since(snapshot: &ClusterSnapshot) -> Option<String> {
+fn since(snapshot: &ClusterView) -> Option<String> {
     let since = snapshot.leader_since?;
     let day = |at: jiff::Timestamp| at.strftime("%Y-%m-%d").to_string();
     let form = if day(since) == day(snapshot.at) { "%H:%M" } else { "%m-%d %H:%M" };
@@ -195,7 +195,7 @@ fn add_findings(findings: &[Finding], sentence: &mut String, severity: &mut Seve
 }
 
 /// Nobody reports. Refusals are answers; anything else may be our own network.
-fn nobody(snapshot: &ClusterSnapshot, total: usize) -> (String, Severity) {
+fn nobody(snapshot: &ClusterView, total: usize) -> (String, Severity) {
     let down = snapshot.nodes.iter().filter(|n| matches!(n.state, NodeState::Down { .. })).count();
     if total > 0 && down >= total {
         return (format!("All {total} nodes are down: every connection is refused"), Severity::Critical);
@@ -213,7 +213,7 @@ fn nobody(snapshot: &ClusterSnapshot, total: usize) -> (String, Severity) {
 }
 
 /// A clause for each node that is not healthy, up to a number.
-fn exceptions(snapshot: &ClusterSnapshot) -> Vec<String> {
+fn exceptions(snapshot: &ClusterView) -> Vec<String> {
     let mut clauses: Vec<String> = Vec::new();
     let mut more = 0_usize;
     for node in &snapshot.nodes {

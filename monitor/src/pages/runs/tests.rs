@@ -1,6 +1,6 @@
 use super::*;
-use crate::pages::asked::{Asked, Refused};
-use crate::pages::found::{self, Found};
+use crate::pages::asked::{ClusterLookup, LookupFailure};
+use crate::pages::found::{self, SearchResults};
 use crate::pages::run::{self, Answer, ListQuery, Question, Tab};
 use crate::pages::tests::{HOSTILE, answered, assert_harmless, seen};
 use crate::pages::verdicts::{self, Around, TestQuery};
@@ -44,7 +44,7 @@ fn test(name: &str, outcome: &str, message: &str) -> RunTest {
     serde_json::from_value(test).unwrap()
 }
 
-fn tests_page(tests: Vec<RunTest>) -> Asked<RunTestPage> {
+fn tests_page(tests: Vec<RunTest>) -> ClusterLookup<RunTestPage> {
     let total = tests.len() as u64;
     answered(RunTestPage { tests, total, next: None })
 }
@@ -188,7 +188,7 @@ fn tests_with_hostile_names_are_text_and_are_found_again() {
     }
     let history = json!({"total": 1, "tests": [
         {"test": HOSTILE, "runs": 20, "failed": 3, "flaky": 1, "seconds": 1.2, "last_run": 418}]});
-    let history: Asked<TestHistoryPage> = answered(serde_json::from_value(history).unwrap());
+    let history: ClusterLookup<TestHistoryPage> = answered(serde_json::from_value(history).unwrap());
     let around = Around { past: tests.clone(), history, failed: Some(page), task: None };
     let html = verdicts::test_page(&seen, &run, &tests[0], &around).render().unwrap();
     assert_harmless(&html);
@@ -302,8 +302,9 @@ fn what_runs_now_is_named() {
 
 #[test]
 fn a_list_of_runs_says_why_it_is_empty() {
-    let list =
-        |wanted: &RunQuery, asked: &Asked<RunPage>| runs_page(&seen(), wanted, asked).render().unwrap();
+    let list = |wanted: &RunQuery, asked: &ClusterLookup<RunPage>| {
+        runs_page(&seen(), wanted, asked).render().unwrap()
+    };
     let none = answered(RunPage { runs: vec![], next: None });
     assert!(list(&RunQuery::default(), &none).contains("holdfast test pytest"));
     let wanted = RunQuery { name: HOSTILE.into(), state: Some(RunState::Running), ..RunQuery::default() };
@@ -313,8 +314,10 @@ fn a_list_of_runs_says_why_it_is_empty() {
         html.contains("No run matches") && wanted.path().contains("state=running&name=%3Cscript"),
         "{html}"
     );
-    let silent =
-        Asked { outcome: Err(Refused::Nobody), missing: vec!["node-3 did not answer in 2 s".into()] };
+    let silent = ClusterLookup {
+        outcome: Err(LookupFailure::Nobody),
+        missing: vec!["node-3 did not answer in 2 s".into()],
+    };
     assert!(list(&RunQuery::default(), &silent).contains("node-3 did not answer in 2 s"));
     let page = answered(RunPage { runs: vec![run(418, 5)], next: Some(418) });
     assert!(list(&wanted, &page).contains("&#38;before=418"));
@@ -322,7 +325,7 @@ fn a_list_of_runs_says_why_it_is_empty() {
 
 #[test]
 fn a_search_opens_the_only_hit() {
-    let mut found = Found {
+    let mut found = SearchResults {
         tests: tests_page(vec![test("test_cart", "passed", "")]),
         runs: answered(RunPage { runs: vec![], next: None }),
         run: None,
@@ -334,7 +337,7 @@ fn a_search_opens_the_only_hit() {
     let page = found::find_page(&seen(), "node-3", Some(&found));
     assert_eq!(page.things, [("Node", "node-3".to_owned(), "/nodes/node-3".to_owned())]);
     assert_eq!(found::only_hit(&page), None);
-    let nothing = Found { tests: tests_page(vec![]), run: None, ..found };
+    let nothing = SearchResults { tests: tests_page(vec![]), run: None, ..found };
     let html = found::find_page(&seen(), HOSTILE, Some(&nothing)).render().unwrap();
     assert_harmless(&html);
     assert!(html.contains("No test, run, task or node"), "{html}");

@@ -3,7 +3,7 @@
 //! `probe` prints what `systemctl is-active` prints: `active`, `inactive` (stopped on purpose) or `failed`. Everything
 //! else, an error and silence are unclear.
 
-use super::Seen;
+use super::EngineReport;
 use std::process::{Output, Stdio};
 
 /// How one node is looked at, started and restarted: programs with their arguments.
@@ -18,14 +18,14 @@ pub struct Commands {
 }
 
 impl Commands {
-    pub(super) async fn look(&self) -> Result<Seen, String> {
+    pub(super) async fn look(&self) -> Result<EngineReport, String> {
         let run = run(&self.probe).await?;
         let said = String::from_utf8_lossy(&run.stdout);
         let why = format!("`{}` says {}", self.probe.join(" "), said.trim());
         match said.trim() {
-            "active" => Ok(Seen::Running { pid: None }),
-            "inactive" => Ok(Seen::Stopped { at: None, why }),
-            "failed" => Ok(Seen::Exited { began: None, why }),
+            "active" => Ok(EngineReport::Running { pid: None }),
+            "inactive" => Ok(EngineReport::Stopped { at: None, why }),
+            "failed" => Ok(EngineReport::Exited { began: None, why }),
             _ => Err(format!("{why} {}", last_line(&run))),
         }
     }
@@ -61,9 +61,9 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_clear_word_counts() {
-        assert_eq!(says("echo active").look().await, Ok(Seen::Running { pid: None }));
-        assert!(matches!(says("echo failed; exit 3").look().await, Ok(Seen::Exited { .. })));
-        assert!(matches!(says("echo inactive; exit 3").look().await, Ok(Seen::Stopped { .. })));
+        assert_eq!(says("echo active").look().await, Ok(EngineReport::Running { pid: None }));
+        assert!(matches!(says("echo failed; exit 3").look().await, Ok(EngineReport::Exited { .. })));
+        assert!(matches!(says("echo inactive; exit 3").look().await, Ok(EngineReport::Stopped { .. })));
         let refused = says("echo 'ssh: no route to host' >&2; exit 255").look().await;
         assert!(refused.unwrap_err().ends_with("ssh: no route to host"));
         assert!(says("echo activating").look().await.is_err());

@@ -1,6 +1,6 @@
 //! Docker's API, one request an order, over its socket. Podman answers the same.
 
-use super::Seen;
+use super::EngineReport;
 use jiff::Timestamp;
 use reqwest::{Method, StatusCode};
 use serde::Deserialize;
@@ -23,7 +23,7 @@ pub struct Docker {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Inspected {
+struct ContainerInspection {
     state: State,
 }
 
@@ -43,8 +43,8 @@ struct State {
 }
 
 impl Docker {
-    pub(super) async fn look(&self) -> Result<Seen, String> {
-        let found: Inspected = self.ask(Method::GET, "json").await?;
+    pub(super) async fn look(&self) -> Result<EngineReport, String> {
+        let found: ContainerInspection = self.ask(Method::GET, "json").await?;
         found.state.seen(&self.container)
     }
 
@@ -58,7 +58,7 @@ impl Docker {
         } else if self.send(Method::POST, "start").await?.status() == StatusCode::NOT_MODIFIED {
             return Ok(None);
         }
-        let now: Inspected = self.ask(Method::GET, "json").await?;
+        let now: ContainerInspection = self.ask(Method::GET, "json").await?;
         match now.state.running {
             true => Ok(Some(now.state.pid.unsigned_abs())),
             false => Err(format!("it ended again: {}", now.state.end())),
@@ -87,24 +87,24 @@ impl Docker {
 }
 
 impl State {
-    fn seen(&self, container: &str) -> Result<Seen, String> {
+    fn seen(&self, container: &str) -> Result<EngineReport, String> {
         let time = |text: &str| text.parse::<Timestamp>().ok().filter(|at| at.as_second() > 0);
         let began = time(&self.started_at);
         if self.paused || self.status == "paused" {
-            return Ok(Seen::Paused { pid: self.pid });
+            return Ok(EngineReport::Paused { pid: self.pid });
         }
         if self.running && self.status != "restarting" {
-            return Ok(Seen::Running { pid: Some(self.pid) });
+            return Ok(EngineReport::Running { pid: Some(self.pid) });
         }
         let why = format!("docker: {container} {}", self.end());
         match (&*self.status, began) {
-            ("removing" | "stopping", _) => Ok(Seen::Stopped { at: None, why }),
+            ("removing" | "stopping", _) => Ok(EngineReport::Stopped { at: None, why }),
             (_, None) => Err(format!("docker: {container} was never started: start it once")),
             // A node that is asked to stop ends with 0, and a crash never does.
             ("exited" | "stopped", _) if self.exit_code == 0 => {
-                Ok(Seen::Stopped { at: time(&self.finished_at), why })
+                Ok(EngineReport::Stopped { at: time(&self.finished_at), why })
             }
-            _ => Ok(Seen::Exited { began, why }),
+            _ => Ok(EngineReport::Exited { began, why }),
         }
     }
 
@@ -123,7 +123,7 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, Ordering};
 
-    fn seen(state: serde_json::Value) -> Result<Seen, String> {
+    fn seen(state: serde_json::Value) -> Result<EngineReport, String> {
         let mut whole = json!({"Status": "exited", "StartedAt": "2026-01-01T10:00:00.123456789Z",
             "FinishedAt": "2026-01-01T11:00:00+01:00", "Pid": 0, "ExitCode": 137});
         whole.as_object_mut().unwrap().extend(state.as_object().unwrap().clone());
@@ -133,17 +133,20 @@ mod tests {
     #[test]
     fn what_ended_with_zero_was_stopped_and_all_else_crashed() {
         let running = json!({"Status": "running", "Running": true, "Pid": 7});
-        assert_eq!(seen(running), Ok(Seen::Running { pid: Some(7) }));
+        assert_eq!(seen(running), Ok(EngineReport::Running { pid: Some(7) }));
         let paused = json!({"Status": "paused", "Running": true, "Paused": true, "Pid": 7});
-        assert_eq!(seen(paused), Ok(Seen::Paused { pid: 7 }));
-        assert!(matches!(seen(json!({"ExitCode": 0})), Ok(Seen::Stopped { at: Some(_), .. })));
+        assert_eq!(seen(paused), Ok(EngineReport::Paused { pid: 7 }));
+        assert!(matches!(seen(json!({"ExitCode": 0})), Ok(EngineReport::Stopped { at: Some(_), .. })));
         for crash in [
             json!({}),
             json!({"ExitCode": 1, "OOMKilled": true}),
             json!({"Status": "restarting", "Running": true, "ExitCode": 0}),
             json!({"Status": "dead"}),
         ] {
-            assert!(matches!(seen(crash.clone()), Ok(Seen::Exited { began: Some(_), .. })), "{crash}");
+            assert!(
+                matches!(seen(crash.clone()), Ok(EngineReport::Exited { began: Some(_), .. })),
+                "{crash}"
+            );
         }
         let new = json!({"Status": "created", "ExitCode": 0, "StartedAt": "0001-01-01T00:00:00Z"});
         assert!(seen(new).unwrap_err().contains("never started"));

@@ -1,7 +1,7 @@
 //! A pod of a StatefulSet. Kubernetes starts its containers again by itself, with pauses that grow to five minutes;
 //! deleting the pod ends such a pause, and ends a process that is stuck.
 
-use super::Seen;
+use super::EngineReport;
 use jiff::Timestamp;
 use reqwest::{Method, StatusCode};
 use serde::Deserialize;
@@ -28,7 +28,7 @@ pub struct Pod {
 }
 
 #[derive(Debug, Deserialize)]
-struct Described {
+struct PodDescription {
     metadata: Metadata,
     #[serde(default)]
     status: Status,
@@ -96,10 +96,10 @@ impl Pod {
         format!("https://{host}:{}", variable("KUBERNETES_SERVICE_PORT", "443"))
     }
 
-    pub(super) async fn look(&self) -> Result<Seen, String> {
+    pub(super) async fn look(&self) -> Result<EngineReport, String> {
         match self.describe().await? {
             Some(found) => Ok(found.seen(&self.name)),
-            None => Ok(Seen::Pending { why: self.is_missing() }),
+            None => Ok(EngineReport::Pending { why: self.is_missing() }),
         }
     }
 
@@ -122,7 +122,7 @@ impl Pod {
     }
 
     /// None where there is no such pod.
-    async fn describe(&self) -> Result<Option<Described>, String> {
+    async fn describe(&self) -> Result<Option<PodDescription>, String> {
         let response = self.send(Method::GET, None).await?;
         if response.status() == StatusCode::NOT_FOUND {
             return Ok(None);
@@ -169,8 +169,8 @@ fn read(path: &Path) -> Result<String, String> {
     Ok(text.trim().to_owned())
 }
 
-impl Described {
-    fn seen(&self, name: &str) -> Seen {
+impl PodDescription {
+    fn seen(&self, name: &str) -> EngineReport {
         // The timestamp is the end of the grace period. Only the pod's own machine can confirm that it is gone.
         if let Some(due) = self.metadata.deletion_timestamp {
             let why = match Timestamp::now().duration_since(due) < OVERDUE {
@@ -180,12 +180,12 @@ impl Described {
                     self.spec.node_name
                 ),
             };
-            return Seen::Pending { why };
+            return EngineReport::Pending { why };
         }
         // A sidecar that runs does not make a node run.
         let all = &self.status.container_statuses;
         if !all.is_empty() && all.iter().all(|container| container.state.running.is_some()) {
-            return Seen::Running { pid: None };
+            return EngineReport::Running { pid: None };
         }
         // One that runs keeps the end of an earlier crash.
         let mut still = all.iter().filter(|container| container.state.running.is_none());
@@ -196,11 +196,11 @@ impl Described {
                 waits.map(|waits| format!("; {} {}", waits.reason, waits.message)).unwrap_or_default();
             let why =
                 format!("kubernetes: {name} ended ({}, exit code {}){waits}", last.reason, last.exit_code);
-            Some(Seen::Exited { began: last.started_at, why })
+            Some(EngineReport::Exited { began: last.started_at, why })
         });
         let waiting = all.iter().find_map(|container| container.state.waiting.as_ref());
         let detail = waiting.map_or(&*self.status.reason, |waiting| &*waiting.reason);
-        ended.unwrap_or_else(|| Seen::Pending {
+        ended.unwrap_or_else(|| EngineReport::Pending {
             why: format!("kubernetes: {name} has not started: {} {detail}", self.status.phase),
         })
     }
@@ -210,30 +210,30 @@ impl Described {
 mod tests {
     use super::*;
 
-    fn seen(status: serde_json::Value) -> Seen {
+    fn seen(status: serde_json::Value) -> EngineReport {
         let pod = json!({"metadata": {"uid": "u"}, "status": status});
-        serde_json::from_value::<Described>(pod).unwrap().seen("coordinator-0")
+        serde_json::from_value::<PodDescription>(pod).unwrap().seen("coordinator-0")
     }
 
     #[test]
     fn only_a_container_that_ended_is_dead() {
         let one = |state| json!({"phase": "Running", "containerStatuses": [state]});
         let running = json!({"state": {"running": {"startedAt": "2026-01-01T10:00:00Z"}}});
-        assert_eq!(seen(one(running)), Seen::Running { pid: None });
+        assert_eq!(seen(one(running)), EngineReport::Running { pid: None });
         let loops = json!({"state": {"waiting": {"reason": "CrashLoopBackOff"}},
             "lastState": {"terminated": {"exitCode": 137, "reason": "OOMKilled", "startedAt": "2026-01-01T10:00:00Z"}}});
-        let Seen::Exited { began: Some(_), why } = seen(one(loops)) else { panic!() };
+        let EngineReport::Exited { began: Some(_), why } = seen(one(loops)) else { panic!() };
         assert!(why.contains("OOMKilled, exit code 137") && why.contains("CrashLoopBackOff"), "{why}");
         let pulls = json!({"state": {"waiting": {"reason": "ImagePullBackOff"}}});
         let waits_for = |status, reason: &str| {
-            let Seen::Pending { why } = seen(status) else { panic!("{reason}") };
+            let EngineReport::Pending { why } = seen(status) else { panic!("{reason}") };
             assert!(why.contains(reason), "{why}");
         };
         waits_for(one(pulls), "ImagePullBackOff");
         waits_for(json!({"phase": "Pending"}), "Pending");
         let deleted = json!({"metadata": {"uid": "u", "deletionTimestamp": "2026-01-01T10:00:00Z"}});
-        let deleted = serde_json::from_value::<Described>(deleted).unwrap().seen("x");
-        assert!(matches!(deleted, Seen::Pending { .. }), "another one follows");
+        let deleted = serde_json::from_value::<PodDescription>(deleted).unwrap().seen("x");
+        assert!(matches!(deleted, EngineReport::Pending { .. }), "another one follows");
     }
 
     #[test]
@@ -244,7 +244,7 @@ mod tests {
             let pod =
                 json!({"metadata": {"uid": "u", "deletionTimestamp": due}, "spec": {"nodeName": "m-2"}});
             assert!(
-                matches!(Described::deserialize(pod).unwrap().seen("p"), Seen::Pending { why } if why.ends_with(said))
+                matches!(PodDescription::deserialize(pod).unwrap().seen("p"), EngineReport::Pending { why } if why.ends_with(said))
             );
         }
     }

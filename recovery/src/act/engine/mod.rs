@@ -14,7 +14,7 @@ pub use command::Commands;
 pub use docker::Docker;
 pub use kubernetes::Pod;
 
-use super::process::{Started, left};
+use super::process::{StartOutcome, left};
 use crate::error::RecoveryError;
 use crate::observe::observation::ProcessState;
 use jiff::Timestamp;
@@ -43,7 +43,7 @@ pub enum Engine {
 
 /// What an engine says of a process.
 #[derive(Debug, PartialEq, Eq)]
-enum Seen {
+enum EngineReport {
     Running {
         pid: Option<i32>,
     },
@@ -87,7 +87,7 @@ impl Engine {
     }
 
     /// Starts the process, if it has ended at this very moment.
-    pub async fn start(&self, node: &str) -> Result<Started, RecoveryError> {
+    pub async fn start(&self, node: &str) -> Result<StartOutcome, RecoveryError> {
         let not_started = |why: String| RecoveryError::NotStarted { node: node.to_owned(), why };
         match self.probe(None).await {
             ProcessState::Dead { .. } => {}
@@ -98,7 +98,7 @@ impl Engine {
     }
 
     /// Ends the process, which is stuck, and starts it again.
-    pub async fn restart(&self, node: &str) -> Result<Started, RecoveryError> {
+    pub async fn restart(&self, node: &str) -> Result<StartOutcome, RecoveryError> {
         let why = match self.probe(None).await {
             ProcessState::Stopped { .. } => "it was stopped on purpose".to_owned(),
             ProcessState::Unclear { why } | ProcessState::Pending { why } => why,
@@ -107,7 +107,7 @@ impl Engine {
         Err(RecoveryError::NotStarted { node: node.to_owned(), why })
     }
 
-    async fn order(&self, node: &str, ends_it: bool) -> Result<Started, RecoveryError> {
+    async fn order(&self, node: &str, ends_it: bool) -> Result<StartOutcome, RecoveryError> {
         let began = Instant::now();
         let ordering = async {
             match self {
@@ -123,7 +123,7 @@ impl Engine {
         if matches!(self, Engine::Docker(_)) && pid.is_none() {
             return Err(RecoveryError::NotStarted { node: node.to_owned(), why: "it is running".into() });
         }
-        Ok(Started { pid: pid.filter(|pid| *pid > 0), took_ms: began.elapsed().as_millis() as u64 })
+        Ok(StartOutcome { pid: pid.filter(|pid| *pid > 0), took_ms: began.elapsed().as_millis() as u64 })
     }
 }
 
@@ -138,18 +138,18 @@ impl std::fmt::Display for Engine {
     }
 }
 
-impl Seen {
+impl EngineReport {
     fn judged(self, goodbye: Option<Timestamp>) -> ProcessState {
         match self {
-            Seen::Running { pid } => ProcessState::Running { pid },
-            Seen::Paused { pid } => ProcessState::Paused { pid },
-            Seen::Pending { why } => ProcessState::Pending { why },
-            Seen::Stopped { at, why } => {
+            EngineReport::Running { pid } => ProcessState::Running { pid },
+            EngineReport::Paused { pid } => ProcessState::Paused { pid },
+            EngineReport::Pending { why } => ProcessState::Pending { why },
+            EngineReport::Stopped { at, why } => {
                 let at_ms = at.and_then(|at| u64::try_from(at.as_millisecond()).ok());
                 ProcessState::Stopped { at_ms, proof: vec![why] }
             }
             // A goodbye from before its last start was said by an earlier process.
-            Seen::Exited { began, why } => {
+            EngineReport::Exited { began, why } => {
                 match goodbye.filter(|at| began.is_none_or(|began| began <= *at)) {
                     Some(at) => left(at),
                     None => ProcessState::Dead { proof: vec![why] },
@@ -183,7 +183,8 @@ mod tests {
     #[test]
     fn a_goodbye_of_this_very_process_is_a_stop() {
         let at = |second| Timestamp::from_second(second).unwrap();
-        let ended = |goodbye| Seen::Exited { began: Some(at(100)), why: "killed".into() }.judged(goodbye);
+        let ended =
+            |goodbye| EngineReport::Exited { began: Some(at(100)), why: "killed".into() }.judged(goodbye);
         assert!(matches!(ended(None), ProcessState::Dead { .. }));
         assert!(matches!(ended(Some(at(99))), ProcessState::Dead { .. }));
         assert!(matches!(ended(Some(at(101))), ProcessState::Stopped { at_ms: Some(101_000), .. }));

@@ -4,14 +4,14 @@
 //! reports; the applier applies and answers; the snapshot thread writes a file. Each goes on when the dice say
 //! so, so that each may lag behind the others, and between any two steps the process may end.
 
-use super::{Input, Running, Taken, Work};
-use crate::disk::{End, Record};
+use super::{ApplierInput, Input, PendingSnapshot, Running};
+use crate::disk::{ProcessEnd, Record};
 use crate::faults::Boundary;
 use crate::mutations::Mutation;
 use crate::network::{Payload, Pulse};
 use crate::world::World;
 use coordinator_core::machine::{Machine, SnapshotEncoder};
-use coordinator_core::replica::{LogWrite, Told, Turn};
+use coordinator_core::replica::{LogWrite, PeerLogEnd, Turn};
 use raft::StateRole;
 use raft::eraftpb::{Message, Snapshot};
 
@@ -86,7 +86,7 @@ impl World {
             Input::Durable { number, send } => {
                 running.replica.on_durable(number);
                 if let Some((_, file)) = running.install.take_if(|(n, _)| *n <= number) {
-                    running.work.push_back(Work::Install(file));
+                    running.work.push_back(ApplierInput::Install(file));
                 }
                 let left = !send.is_empty();
                 self.send(at, send);
@@ -126,7 +126,7 @@ impl World {
 
     fn compare_ends(&mut self, at: usize) {
         let Some(Running { replica, ends, .. }) = &mut self.nodes[at].running else { return };
-        let told = |pulse: &Pulse| Told {
+        let told = |pulse: &Pulse| PeerLogEnd {
             end: pulse.end,
             knows_leader: pulse.leads || pulse.knows_leader,
             sets: pulse.sets.clone(),
@@ -144,7 +144,7 @@ impl World {
             running.install = Some((*number, file));
         }
         running.writes.extend(turn.writes);
-        running.work.extend(turn.apply.into_iter().map(Work::Apply));
+        running.work.extend(turn.apply.into_iter().map(ApplierInput::Apply));
         let ready = turn.reads.into_iter();
         running.reads_ready.extend(ready.flat_map(|(index, tags)| tags.into_iter().map(move |t| (index, t))));
         running.snapshot_wanted |= turn.wants_snapshot;
@@ -214,7 +214,7 @@ impl World {
         if self.nodes[at].full_until > self.now {
             // The engine's write fails, and the process ends.
             self.faults.count("write refused by a full disk");
-            self.crash(at, End::Kill);
+            self.crash(at, ProcessEnd::Kill);
             return;
         }
         let (unsynced, synced) = match record.first() {
@@ -282,11 +282,11 @@ impl World {
             let Some(running) = &mut self.nodes[at].running else { return };
             match running.work.pop_front() {
                 None => break,
-                Some(Work::Apply(committed)) => {
+                Some(ApplierInput::Apply(committed)) => {
                     applied = Some(committed.entry.index);
                     self.apply_entry(at, committed);
                 }
-                Some(Work::Install(file)) => {
+                Some(ApplierInput::Install(file)) => {
                     let bytes = self.nodes[at].disk.0.borrow().files.get(&file).cloned();
                     let bytes = bytes.expect("a snapshot's file is durable before its message is stepped");
                     let machine = Machine::decode_snapshot(&bytes).expect("a sound snapshot");
@@ -334,7 +334,7 @@ impl World {
                 running.snapshot_index = index;
                 let cut = running.machine.begin_cut();
                 let encoder = SnapshotEncoder::new(&cut);
-                running.snapshot = Some(Taken { cut, encoder, bytes: Vec::new() });
+                running.snapshot = Some(PendingSnapshot { cut, encoder, bytes: Vec::new() });
             }
             return;
         };
@@ -352,7 +352,7 @@ impl World {
             return;
         }
         running.machine.end_cut(&taken.cut);
-        let Taken { cut, encoder, mut bytes } = taken;
+        let PendingSnapshot { cut, encoder, mut bytes } = taken;
         bytes.extend(encoder.finish().expect("the records add up to the checksum of the cut"));
         let (index, term, conf) = (cut.index(), cut.term(), cut.conf_state());
         let file = format!("{index}-{term}");

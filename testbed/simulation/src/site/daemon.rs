@@ -2,7 +2,7 @@
 //!
 //! What is lost with the process and what is not is as in the program: the audit stays, all else follows from it.
 
-use super::judge::{Deed, Glimpse};
+use super::judge::{Glimpse, JudgedStep};
 use super::omissions::Omission;
 use super::operator::config;
 use super::orders::Order;
@@ -37,7 +37,7 @@ const RASH_STEPS: u64 = 100;
 
 /// A step that was taken.
 #[derive(Debug)]
-pub struct Taken {
+pub struct ExecutedStep {
     pub at: u64,
     pub fault: String,
     pub kind: FaultKind,
@@ -61,7 +61,7 @@ pub struct Daemon {
     pub has_brake: bool,
     pub acknowledged: BTreeSet<String>,
     pub backups: Vec<(u64, usize)>,
-    pub taken: Vec<Taken>,
+    pub taken: Vec<ExecutedStep>,
     audit: Vec<Record>,
     /// The disk takes no record until then.
     pub full_until: u64,
@@ -451,8 +451,13 @@ impl World {
         let order = self.new_order(number, daemon, (&plan.id, plan.incident.kind), step, patient, epoch);
         self.judge(&deed(daemon, &order, &plan.id, seen));
         *self.site.tally.steps.entry(step.action.as_str()).or_default() += 1;
-        let taken =
-            Taken { at: self.now, fault: plan.id.clone(), kind: order.kind, action: step.action, patient };
+        let taken = ExecutedStep {
+            at: self.now,
+            fault: plan.id.clone(),
+            kind: order.kind,
+            action: step.action,
+            patient,
+        };
         daemon.taken.push(taken);
         if let Some(mind) = &mut daemon.mind {
             mind.orders.insert(order.number, (plan.clone(), step.clone(), self.now));
@@ -525,9 +530,9 @@ impl World {
     }
 }
 
-fn deed<'a>(daemon: &'a Daemon, order: &Order, fault: &'a str, seen: &'a [Glimpse]) -> Deed<'a> {
+fn deed<'a>(daemon: &'a Daemon, order: &Order, fault: &'a str, seen: &'a [Glimpse]) -> JudgedStep<'a> {
     let (kind, action, patient, epoch) = (order.kind, order.step.action, order.patient, order.epoch);
-    Deed { daemon, fault, kind, action, patient, epoch, seen }
+    JudgedStep { daemon, fault, kind, action, patient, epoch, seen }
 }
 
 fn unix_ms(step: u64) -> u64 {

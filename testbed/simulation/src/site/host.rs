@@ -1,8 +1,8 @@
 //! A node's host: the node's process, and what is really wrong with the node.
 
-use super::orders::Work;
+use super::orders::NodeOperation;
 use super::{STEP_MS, time};
-use crate::disk::End;
+use crate::disk::ProcessEnd;
 use crate::members::INCARNATION;
 use crate::node::SimNode;
 use crate::world::World;
@@ -79,7 +79,7 @@ pub struct Host {
     /// The highest epoch it has seen.
     pub fence: u64,
     /// What it was told to do and works on.
-    pub work: Option<Work>,
+    pub work: Option<NodeOperation>,
     /// Since when it is being repaired by something of which there may be only one in the cluster.
     pub repaired_since: Option<u64>,
     /// Since when not all is well with it.
@@ -270,7 +270,7 @@ impl World {
             || self.site.hosts[at].diverged
             || self.nodes[at].paused_until > self.now;
         if hangs && self.nodes[at].running.is_some() {
-            self.crash(at, End::Kill);
+            self.crash(at, ProcessEnd::Kill);
             self.launch(at);
         }
         let host = &mut self.site.hosts[at];

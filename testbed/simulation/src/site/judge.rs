@@ -47,7 +47,7 @@ pub struct Glimpse {
 
 /// A step that a daemon takes, or would take.
 #[derive(Debug)]
-pub struct Deed<'a> {
+pub struct JudgedStep<'a> {
     pub daemon: &'a Daemon,
     pub fault: &'a str,
     pub kind: FaultKind,
@@ -57,7 +57,7 @@ pub struct Deed<'a> {
     pub seen: &'a [Glimpse],
 }
 
-impl Deed<'_> {
+impl JudgedStep<'_> {
     /// The exception to rules 1, 2 and 10: a frozen node is restarted while too few voters work to grant a lease.
     fn restores_the_quorum(&self) -> bool {
         let patient = self.seen[self.patient];
@@ -101,7 +101,7 @@ impl World {
     }
 
     /// Panics where a step breaks a rule.
-    pub fn judge(&self, deed: &Deed<'_>) {
+    pub fn judge(&self, deed: &JudgedStep<'_>) {
         let offences = self.offences(deed);
         let expected = offences.iter().find(|(rule, _)| Some(*rule) == deed.daemon.breaks());
         if let Some((rule, why)) = expected.or(offences.first()) {
@@ -121,13 +121,13 @@ impl World {
     ) {
         let Some(patient) = view.nodes.first().and_then(|node| place_of(node)) else { return };
         let action = view.steps.first().map_or_else(|| rash(view.kind), |step| step.action);
-        let deed = Deed { daemon, fault: &view.id, kind: view.kind, action, patient, epoch, seen };
+        let deed = JudgedStep { daemon, fault: &view.id, kind: view.kind, action, patient, epoch, seen };
         for (rule, _) in self.offences(&deed) {
             *self.site.tally.refused.entry((rule, gate.as_str())).or_default() += 1;
         }
     }
 
-    fn offences(&self, deed: &Deed<'_>) -> Vec<Offence> {
+    fn offences(&self, deed: &JudgedStep<'_>) -> Vec<Offence> {
         let found = [
             (1, self.takes_the_quorum(deed)),
             (2, self.overlaps(deed)),
@@ -148,7 +148,7 @@ impl World {
             .collect()
     }
 
-    fn takes_the_quorum(&self, deed: &Deed<'_>) -> Option<String> {
+    fn takes_the_quorum(&self, deed: &JudgedStep<'_>) -> Option<String> {
         if !matches!(deed.action, Action::RestartProcess | Action::ForceSync | Action::Rejoin) {
             return None;
         }
@@ -162,7 +162,7 @@ impl World {
         (left < needed).then(|| format!("{left} other voters work, {needed} are needed"))
     }
 
-    fn overlaps(&self, deed: &Deed<'_>) -> Option<String> {
+    fn overlaps(&self, deed: &JudgedStep<'_>) -> Option<String> {
         if !is_exclusive(deed.action) {
             return None;
         }
@@ -175,7 +175,7 @@ impl World {
         }
     }
 
-    fn is_rash(&self, deed: &Deed<'_>) -> Option<String> {
+    fn is_rash(&self, deed: &JudgedStep<'_>) -> Option<String> {
         let (daemon, seen) = (deed.daemon, deed.seen[deed.patient]);
         let timing = Timing { interval: daemon.interval };
         let age = self.now - seen.asked_at;
@@ -197,14 +197,14 @@ impl World {
         (shown < gap).then(|| format!("it was not well for {} steps only", seen.asked_at - since))
     }
 
-    fn replaces_without_backup(&self, deed: &Deed<'_>) -> Option<String> {
+    fn replaces_without_backup(&self, deed: &JudgedStep<'_>) -> Option<String> {
         let since = deed.seen[deed.patient].ails_since.unwrap_or_default();
         let saved = deed.daemon.backups.iter().any(|(at, patient)| *patient == deed.patient && *at >= since);
         let wanted = deed.action == Action::ForceSync && deed.daemon.rules.backup;
         (wanted && !saved).then(|| "no backup was saved before".into())
     }
 
-    fn forgets(&self, deed: &Deed<'_>) -> Option<String> {
+    fn forgets(&self, deed: &JudgedStep<'_>) -> Option<String> {
         if deed.daemon.has_brake {
             return Some("the brake is on".into());
         }
@@ -214,7 +214,7 @@ impl World {
         early.then(|| format!("{failures} starts failed, the last one {} steps ago", self.now - at))
     }
 
-    fn meddles(&self, deed: &Deed<'_>) -> Option<String> {
+    fn meddles(&self, deed: &JudgedStep<'_>) -> Option<String> {
         if deed.action == Action::StartProcess {
             let stopped = matches!(self.site.hosts[deed.patient].process, Process::Stopped(_));
             return stopped.then(|| "an operator stopped it".into());
@@ -226,7 +226,7 @@ impl World {
         deed.daemon.acknowledged.contains(deed.fault).then(|| "an operator has taken it over".into())
     }
 
-    fn repeats(&self, deed: &Deed<'_>) -> Option<String> {
+    fn repeats(&self, deed: &JudgedStep<'_>) -> Option<String> {
         let taken = || deed.daemon.taken.iter().filter(|taken| taken.action == deed.action);
         if deed.action == Action::StartProcess {
             let (failures, _) = self.site.hosts[deed.patient].failed_starts;
@@ -242,7 +242,7 @@ impl World {
             .then(|| format!("taken {for_this} times for this fault, {alike} times for the like"))
     }
 
-    fn guesses(&self, deed: &Deed<'_>) -> Option<String> {
+    fn guesses(&self, deed: &JudgedStep<'_>) -> Option<String> {
         if deed.action == Action::StartProcess {
             return None;
         }
@@ -307,7 +307,7 @@ impl World {
     }
 }
 
-fn breaks_policy(deed: &Deed<'_>) -> Option<String> {
+fn breaks_policy(deed: &JudgedStep<'_>) -> Option<String> {
     let rule = deed.daemon.rules.rule(deed.kind);
     let named = rule.actions.as_ref().is_none_or(|actions| actions.contains(&deed.action));
     let allowed = rule.enabled && (named || matches!(deed.action, Action::Backup | Action::Release));

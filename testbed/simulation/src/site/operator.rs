@@ -3,7 +3,7 @@
 use super::host::Process;
 use super::time;
 use crate::clients::SITE_TAGS;
-use crate::disk::End;
+use crate::disk::ProcessEnd;
 use crate::world::World;
 use coordinator_core::command::Command;
 use monitor_observe::FaultKind;
@@ -51,7 +51,7 @@ impl World {
         if self.random.chance(2) && self.nodes[at].running.is_some() {
             self.faults.count("node stopped on purpose");
             self.site.hosts[at].on_trial = false;
-            self.crash(at, End::Kill);
+            self.crash(at, ProcessEnd::Kill);
             self.site.hosts[at].process = Process::Stopped(self.now);
         }
         if let Process::Stopped(since) = self.site.hosts[at].process

@@ -7,7 +7,7 @@
 use super::host::{Database, Process};
 use super::report::CLUSTER;
 use super::{STEP_MS, name, place_of};
-use crate::disk::End;
+use crate::disk::ProcessEnd;
 use crate::world::World;
 use api::ErrorCode;
 use api::admin::AdminCall;
@@ -24,7 +24,7 @@ const RESTART_STEPS: u64 = 2;
 
 /// What a node was told to do and works on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Work {
+pub struct NodeOperation {
     pub action: Action,
     /// It is done at this step.
     pub until: u64,
@@ -130,7 +130,7 @@ impl World {
         } else {
             self.judge_begin_without_lease(order);
         }
-        self.crash(at, End::Kill);
+        self.crash(at, ProcessEnd::Kill);
         self.process_ended(at);
         let host = &mut self.site.hosts[at];
         (host.repaired_since, host.restarted_by) =
@@ -201,7 +201,7 @@ impl World {
             self.judge_begin(order);
             self.site.hosts[at].repaired_since = Some(self.now);
         }
-        self.site.hosts[at].work = Some(Work { action, until });
+        self.site.hosts[at].work = Some(NodeOperation { action, until });
         done("accepted")
     }
 
@@ -312,7 +312,7 @@ impl World {
         let metadata = snapshot.mut_metadata();
         (metadata.index, metadata.term) = (index, term);
         metadata.set_conf_state(machine.members().conf_state());
-        self.crash(at, End::Kill);
+        self.crash(at, ProcessEnd::Kill);
         self.nodes[at].disk.replace_state(snapshot, bytes);
         self.launch(at);
         self.site.hosts[at].repaired_since = Some(self.now);
@@ -320,7 +320,7 @@ impl World {
 
     /// What a node works on, as it reports it.
     pub fn operations(&self, at: usize) -> Vec<api::cluster::Operation> {
-        let of = |work: &Work| api::cluster::Operation {
+        let of = |work: &NodeOperation| api::cluster::Operation {
             id: format!("{}-1", work.action.as_str()),
             kind: if work.action == Action::RebuildDatabase { "rebuild_db" } else { work.action.as_str() }
                 .into(),

@@ -1,7 +1,7 @@
 //! What goes wrong where daemons are at work: with nodes, with the network, and with the daemons themselves.
 
 use super::host::Process;
-use crate::disk::End;
+use crate::disk::ProcessEnd;
 use crate::faults::Boundary;
 use crate::world::World;
 use coordinator_core::command::{Command, Stamp};
@@ -80,11 +80,12 @@ impl World {
                 "process killed"
             }
             5 => {
-                (0..self.nodes.len()).for_each(|at| self.crash(at, End::Power { kept: 0, torn: false }));
+                (0..self.nodes.len())
+                    .for_each(|at| self.crash(at, ProcessEnd::Power { kept: 0, torn: false }));
                 "power loss everywhere"
             }
             6 => {
-                self.crash(at, End::Kill);
+                self.crash(at, ProcessEnd::Kill);
                 self.site.hosts[at].breaks_at_start = true;
                 "process killed that can't start again"
             }

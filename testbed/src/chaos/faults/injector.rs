@@ -7,7 +7,7 @@ use crate::chaos::memory;
 use crate::chaos::threads::HeldThread;
 use crate::layout::NodePlace;
 use crate::links::{Links, State};
-use crate::process::{self, Lifetime, ProcessRef, Started};
+use crate::process::{self, ChildProcess, Lifetime, ProcessRef};
 use crate::{Error, wait};
 use api::cluster::{PartHealth, Role, Status};
 use client::{Client, Repeat};
@@ -37,7 +37,7 @@ pub const INVALID_KEY: &str = "max_batch_size";
 
 /// What is done to a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Way {
+pub enum Injection {
     /// SIGKILL.
     Kill,
     /// The same while it writes a snapshot.
@@ -106,20 +106,20 @@ pub enum Way {
     RestoreOne,
 }
 
-impl Way {
+impl Injection {
     /// True if the node's data directory must be on a [`super::SmallDisk`].
     pub fn needs_small_disk(self) -> bool {
-        matches!(self, Way::FullDisk | Way::NoInodes | Way::ReadOnlyDisk)
+        matches!(self, Injection::FullDisk | Injection::NoInodes | Injection::ReadOnlyDisk)
     }
 
     /// True if it mounts a file system or creates a control group.
     pub fn needs_root(self) -> bool {
-        self.needs_small_disk() || self == Way::LittleCpu
+        self.needs_small_disk() || self == Injection::LittleCpu
     }
 
     /// True if the node ends up in another cluster.
     pub fn splits(self) -> bool {
-        matches!(self, Way::FoundAnother | Way::FoundAnotherAndWrite | Way::RestoreOne)
+        matches!(self, Injection::FoundAnother | Injection::FoundAnotherAndWrite | Injection::RestoreOne)
     }
 }
 
@@ -152,8 +152,8 @@ impl Injector {
     }
 
     /// Submits the tasks without which a new cluster would stay below the limit that `way` sets.
-    pub async fn preload(&self, way: Way, node: usize) -> Result<(), Error> {
-        if let Way::TaskLimit(_) = way {
+    pub async fn preload(&self, way: Injection, node: usize) -> Result<(), Error> {
+        if let Injection::TaskLimit(_) = way {
             for number in 0..TASK_LIMIT {
                 let (task, key) = (json!({"type": "noop"}), format!("preload-{number}"));
                 self.client
@@ -161,7 +161,7 @@ impl Injector {
                     .await
                     .map_err(Error::client("submit a task"))?;
             }
-        } else if way == Way::LittleMemory {
+        } else if way == Injection::LittleMemory {
             let process = process_of(&self.places[node])?;
             while limits::resident_mb(&process)? < MEMORY_LIMIT_MB * 3 / 2 {
                 let config = json!({"command": format!("echo {}", "x".repeat(50_000))});
@@ -172,88 +172,94 @@ impl Injector {
     }
 
     /// Injects a fault into the node of this index, and returns when it began.
-    pub async fn inject(&self, way: Way, node: usize) -> Result<Instant, Error> {
+    pub async fn inject(&self, way: Injection, node: usize) -> Result<Instant, Error> {
         let (place, next) = (&self.places[node], (node + 1) % self.places.len());
         let process = process_of(place)?;
         match way {
-            Way::Kill => _ = process.signal(Signal::KILL),
-            Way::KillInSnapshot => {
+            Injection::Kill => _ = process.signal(Signal::KILL),
+            Injection::KillInSnapshot => {
                 tokio::spawn(self.http.post(place.url("/api/admin/snapshot")).json(&json!({})).send());
                 sleep(Duration::from_millis(rand::rng().random_range(0..30))).await;
                 process.signal(Signal::KILL);
             }
-            Way::KillWithInvalidConfig => {
+            Injection::KillWithInvalidConfig => {
                 set_key(place, INVALID_KEY, Some(json!("many")))?;
                 process.signal(Signal::KILL);
             }
-            Way::FailWrite => limits::forbid_writes(&process)?,
-            Way::Pause => _ = process.signal(Signal::STOP),
-            Way::Stutter => {
+            Injection::FailWrite => limits::forbid_writes(&process)?,
+            Injection::Pause => _ = process.signal(Signal::STOP),
+            Injection::Stutter => {
                 self.alternate(node, [Signal::STOP, Signal::CONT], move |s| _ = process.signal(s))
             }
-            Way::HoldThread(name) => self.keep(node, HeldThread::of(&process, name)?),
-            Way::SlowSyncs(ms) => {
+            Injection::HoldThread(name) => self.keep(node, HeldThread::of(&process, name)?),
+            Injection::SlowSyncs(ms) => {
                 self.keep(node, HeldThread::in_syncs(&process, "log-writer", Duration::from_millis(ms))?);
             }
-            Way::CutOneLink => self.links.set(node, next, State::Cut),
-            Way::CutOff => self.links.set_node(node, State::Cut),
-            Way::CutOneWay => self.links.set_way(node, next, State::Cut),
-            Way::Flap => {
+            Injection::CutOneLink => self.links.set(node, next, State::Cut),
+            Injection::CutOff => self.links.set_node(node, State::Cut),
+            Injection::CutOneWay => self.links.set_way(node, next, State::Cut),
+            Injection::Flap => {
                 let links = self.links.clone();
                 self.alternate(node, [State::Cut, State::Open], move |state| links.set_node(node, state));
             }
-            Way::SlowLinks(ms) => self.links.set_node(node, State::Long(Duration::from_millis(ms))),
-            Way::FewDescriptors => limits::limit_descriptors(&process, false).await?,
-            Way::FewDescriptorsForGood => limits::limit_descriptors(&process, true).await?,
-            Way::LittleMemory => reload(place, "max_memory_mb", Some(json!(MEMORY_LIMIT_MB)))?,
-            Way::LittleCpu => self.keep(node, CpuQuota::halve(&process).await?),
-            Way::Crowd => {
+            Injection::SlowLinks(ms) => self.links.set_node(node, State::Long(Duration::from_millis(ms))),
+            Injection::FewDescriptors => limits::limit_descriptors(&process, false).await?,
+            Injection::FewDescriptorsForGood => limits::limit_descriptors(&process, true).await?,
+            Injection::LittleMemory => reload(place, "max_memory_mb", Some(json!(MEMORY_LIMIT_MB)))?,
+            Injection::LittleCpu => self.keep(node, CpuQuota::halve(&process).await?),
+            Injection::Crowd => {
                 self.keep(node, limits::crowd(place, CONNECTION_LIMIT).await?);
                 reload(place, "max_concurrent_connections", Some(json!(CONNECTION_LIMIT)))?;
             }
-            Way::FullDisk => self.keep(node, limits::keep_full(&place.data_dir, 1 << 20)?),
-            Way::NoInodes => self.keep(node, limits::keep_full(&place.data_dir, 0)?),
-            Way::ReadOnlyDisk => limits::set_immutable(&place.data_dir, true)?,
-            Way::TaskLimit(setting) => self.post("/api/settings", json!({setting: TASK_LIMIT})).await?,
-            Way::Maintenance => self.post("/api/maintenance/enable", json!({})).await?,
-            Way::PauseLeaders => self.depose_leaders(Way::Pause).await?,
-            Way::CutLeaders => self.depose_leaders(Way::CutOff).await?,
-            Way::Database(how) => {
+            Injection::FullDisk => self.keep(node, limits::keep_full(&place.data_dir, 1 << 20)?),
+            Injection::NoInodes => self.keep(node, limits::keep_full(&place.data_dir, 0)?),
+            Injection::ReadOnlyDisk => limits::set_immutable(&place.data_dir, true)?,
+            Injection::TaskLimit(setting) => self.post("/api/settings", json!({setting: TASK_LIMIT})).await?,
+            Injection::Maintenance => self.post("/api/maintenance/enable", json!({})).await?,
+            Injection::PauseLeaders => self.depose_leaders(Injection::Pause).await?,
+            Injection::CutLeaders => self.depose_leaders(Injection::CutOff).await?,
+            Injection::Database(how) => {
                 let damaged = self.damage_database(place, how, None).await?;
                 self.damage_database(place, how, Some(damaged)).await?;
             }
-            Way::Log(how) => {
+            Injection::Log(how) => {
                 how.does(&newest_log(&place.data_dir.join("raft"))?)?;
                 self.verify(place);
             }
-            Way::ChangedRecord => {
+            Injection::ChangedRecord => {
                 self.change_a_record(place).await?;
                 self.verify(place);
             }
-            Way::RemoveData => remove(&place.data_dir).await?,
-            Way::MoveData => move_aside(&place.data_dir)?,
-            Way::FoundAnother => self.found_another(node, false).await?,
-            Way::FoundAnotherAndWrite => self.found_another(node, true).await?,
-            Way::RestoreOne => self.restore_one(place).await?,
+            Injection::RemoveData => remove(&place.data_dir).await?,
+            Injection::MoveData => move_aside(&place.data_dir)?,
+            Injection::FoundAnother => self.found_another(node, false).await?,
+            Injection::FoundAnotherAndWrite => self.found_another(node, true).await?,
+            Injection::RestoreOne => self.restore_one(place).await?,
         }
         Ok(Instant::now())
     }
 
     /// Ends a cause that lies outside Holdfast. It repairs nothing.
-    pub async fn lift(&self, way: Way, node: usize) -> Result<(), Error> {
+    pub async fn lift(&self, way: Injection, node: usize) -> Result<(), Error> {
         let place = &self.places[node];
         self.guards.lock().unwrap_or_else(PoisonError::into_inner).retain(|(of, _)| *of != node);
         match way {
-            Way::KillWithInvalidConfig => set_key(place, INVALID_KEY, None)?,
-            Way::Pause | Way::Stutter => _ = process_of(place).map(|process| process.signal(Signal::CONT)),
-            Way::CutOneLink | Way::CutOff | Way::CutOneWay | Way::Flap | Way::SlowLinks(_) => {
+            Injection::KillWithInvalidConfig => set_key(place, INVALID_KEY, None)?,
+            Injection::Pause | Injection::Stutter => {
+                _ = process_of(place).map(|process| process.signal(Signal::CONT))
+            }
+            Injection::CutOneLink
+            | Injection::CutOff
+            | Injection::CutOneWay
+            | Injection::Flap
+            | Injection::SlowLinks(_) => {
                 self.links.set_node(node, State::Open);
             }
-            Way::FewDescriptors => limits::restore_descriptors(&process_of(place)?)?,
-            Way::LittleMemory => reload(place, "max_memory_mb", None)?,
-            Way::FullDisk | Way::NoInodes => limits::free_space(&place.data_dir)?,
-            Way::ReadOnlyDisk => limits::set_immutable(&place.data_dir, false)?,
-            Way::Maintenance => self.post("/api/maintenance/disable", json!({})).await?,
+            Injection::FewDescriptors => limits::restore_descriptors(&process_of(place)?)?,
+            Injection::LittleMemory => reload(place, "max_memory_mb", None)?,
+            Injection::FullDisk | Injection::NoInodes => limits::free_space(&place.data_dir)?,
+            Injection::ReadOnlyDisk => limits::set_immutable(&place.data_dir, false)?,
+            Injection::Maintenance => self.post("/api/maintenance/disable", json!({})).await?,
             _ => {}
         }
         Ok(())
@@ -286,7 +292,7 @@ impl Injector {
     }
 
     /// Hurts one leader after another, each until its successor is elected.
-    async fn depose_leaders(&self, way: Way) -> Result<(), Error> {
+    async fn depose_leaders(&self, way: Injection) -> Result<(), Error> {
         for _ in 0..ELECTIONS {
             let (old, term) = self.leads_after(0, "").await?;
             let node = self.places.iter().position(|place| place.id == old).unwrap_or_default();
@@ -437,8 +443,8 @@ impl Injector {
 pub fn start_coordinator(place: &NodePlace) -> Result<(), Error> {
     let program = Binaries::find()?.path("coordinator")?;
     let arguments = ["--config".to_owned(), place.config.display().to_string()];
-    Started::spawn(&place.id, &program, &arguments, &place.log_file, Lifetime::OwnSession)
-        .map(Started::detach)
+    ChildProcess::spawn(&place.id, &program, &arguments, &place.log_file, Lifetime::OwnSession)
+        .map(ChildProcess::detach)
 }
 
 fn move_aside(data_dir: &Path) -> Result<(), Error> {

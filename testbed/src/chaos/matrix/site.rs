@@ -5,7 +5,7 @@ use crate::binaries::Binaries;
 use crate::chaos::faults::{Injector, SmallDisk, start_coordinator};
 use crate::layout::{NodePlace, write_json};
 use crate::ports::Ports;
-use crate::process::{self, Lifetime, Started};
+use crate::process::{self, ChildProcess, Lifetime};
 use crate::{Error, wait};
 use api::cluster::{Role, StateChecksum, Status};
 use client::Repeat;
@@ -27,7 +27,7 @@ pub struct Site {
     pub monitor: String,
     pub daemon: Option<String>,
     folder: PathBuf,
-    programs: Vec<Started>,
+    programs: Vec<ChildProcess>,
     _disks: Vec<SmallDisk>,
     _storage: TempDir,
     ports: Ports,
@@ -133,7 +133,7 @@ impl Site {
     fn spawn(&mut self, name: &'static str, arguments: &[String]) -> Result<(), Error> {
         let (program, log) = (Binaries::find()?.path(name)?, self.folder.join(format!("logs/{name}.log")));
         // Linux shares the CPU out by session: in ours, it would take time from the link proxies.
-        self.programs.push(Started::spawn(name, &program, arguments, &log, Lifetime::OwnSession)?);
+        self.programs.push(ChildProcess::spawn(name, &program, arguments, &log, Lifetime::OwnSession)?);
         Ok(())
     }
 
@@ -218,7 +218,7 @@ impl Drop for Site {
         // The daemon goes first, or it would start the nodes again.
         let programs: Vec<_> = self.programs.iter().map(|started| started.process.clone()).collect();
         let _ = process::end(&programs, Duration::ZERO);
-        self.programs.iter_mut().for_each(Started::kill9);
+        self.programs.iter_mut().for_each(ChildProcess::kill9);
         let nodes = self
             .places()
             .iter()

@@ -1,6 +1,6 @@
 //! What a trial saw. Times are seconds since the run began, so that trials and the control cluster can be compared.
 
-use crate::load::Told;
+use crate::load::WriteOutcomes;
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -77,7 +77,7 @@ pub struct Lives {
 pub struct Timeline {
     /// In the order in which they ended.
     pub writes: Vec<Write>,
-    pub told: Told,
+    pub told: WriteOutcomes,
     pub samples: Vec<Sample>,
     pub lives: [Lives; 3],
     /// What the trial did, and how the nodes' roles changed.

@@ -5,8 +5,8 @@ use super::recorder::{Recorder, SAMPLE_EVERY, WRITE_DEADLINE, now_s};
 use super::site::Site;
 use super::timeline::{Incident, Lives, Sample};
 use super::variants::{Ending, Fault, Variant};
-use super::verdict::{self, Audited};
-use crate::chaos::faults::{INVALID_KEY, Way};
+use super::verdict::{self, TimedAuditRecord};
+use crate::chaos::faults::{INVALID_KEY, Injection};
 use crate::{Error, judge, wait};
 use jiff::Timestamp;
 use serde::Deserialize;
@@ -56,7 +56,7 @@ pub async fn run(
 ) -> Result<(), Error> {
     let site = start(variant, folder, daemon).await?;
     let (recorder, mut tasks) = (Recorder::default(), JoinSet::new());
-    let addresses = if variant.has(Way::splits) {
+    let addresses = if variant.has(Injection::splits) {
         site.home_addresses()
     } else {
         site.injector.client.addresses().to_vec()
@@ -140,7 +140,7 @@ impl Trial<'_> {
             ));
         }
         self.zero_s = now_s();
-        if self.variant.has(|way| way == Way::Crowd) {
+        if self.variant.has(|way| way == Injection::Crowd) {
             // The limit refuses only new connections, once the node has read it.
             sleep(SAMPLE_EVERY).await;
             self.recorder.reconnect();
@@ -198,7 +198,7 @@ impl Trial<'_> {
         Ok(())
     }
 
-    fn audit(&self) -> Vec<Audited> {
+    fn audit(&self) -> Vec<TimedAuditRecord> {
         let read = |record: &Value| {
             let at: Timestamp = record["at"].as_str()?.parse().ok()?;
             let incident = Incident::deserialize(record).ok().filter(|incident| !incident.kind.is_empty())?;
@@ -326,7 +326,7 @@ impl Trial<'_> {
                 .iter()
                 .chain([&call.summary, &call.instruction])
                 .any(|t| t.contains(INVALID_KEY));
-            if self.variant.has(|way| way == Way::KillWithInvalidConfig) && !shows_error {
+            if self.variant.has(|way| way == Injection::KillWithInvalidConfig) && !shows_error {
                 self.outcome.problems.push(format!("{call} does not show the node's last error"));
             }
         }
@@ -345,7 +345,7 @@ impl Trial<'_> {
     /// While one voter can't persist, neither the headline nor `can_lose` may count on it.
     async fn check_no_spare(&self) -> Result<(), Error> {
         let [fault] = self.variant.faults[..] else { return Ok(()) };
-        if matches!(fault.way, Way::TaskLimit(_) | Way::Maintenance) {
+        if matches!(fault.way, Injection::TaskLimit(_) | Injection::Maintenance) {
             return Ok(());
         }
         for place in self.site.places().iter().filter(|place| place.id != fault.victim()) {
@@ -374,7 +374,7 @@ impl Trial<'_> {
             .extend(verdict::needless_call(variant, &timeline.samples, self.zero_s).filter(|_| has_daemon));
         let mut lives = timeline.lives.clone();
         // These faults end only when the operator's command restarts their victim.
-        let by_command = |fault: &&Fault| fault.way.splits() || fault.way == Way::KillWithInvalidConfig;
+        let by_command = |fault: &&Fault| fault.way.splits() || fault.way == Injection::KillWithInvalidConfig;
         if let Some((fault, before)) = variant.faults.iter().find(by_command).zip(self.unattended.as_ref()) {
             lives[fault.node] = before[fault.node].clone();
         }

@@ -2,7 +2,7 @@
 //! are never adjusted to what the programs do.
 
 use crate::Error;
-use crate::chaos::faults::{Damage, Way};
+use crate::chaos::faults::{Damage, Injection};
 use serde::{Deserialize, Serialize};
 
 /// From this many trials of a failure on, each of its variants runs at least once.
@@ -10,7 +10,7 @@ const FULL_TRIALS: usize = 10;
 /// One way on links that are too slow for election timeouts of 150 to 300 ms.
 const TOO_SLOW_MS: u64 = 200;
 /// A sync that outlasts the trial.
-const STALL: Way = Way::SlowSyncs(3_600_000);
+const STALL: Injection = Injection::SlowSyncs(3_600_000);
 
 /// How a trial ends.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -41,7 +41,7 @@ pub enum Blame {
 /// One independent cause.
 #[derive(Debug, Clone, Copy)]
 pub struct Fault {
-    pub way: Way,
+    pub way: Injection,
     /// The victim's index.
     pub node: usize,
     pub kind: &'static str,
@@ -54,46 +54,56 @@ pub struct Fault {
 }
 
 impl Fault {
-    fn of(way: Way, node: usize) -> Fault {
+    fn of(way: Injection, node: usize) -> Fault {
         use Blame::*;
         let (kind, causes, blame, restarts, identities): (_, &[_], _, _, _) = match way {
-            Way::Kill | Way::KillInSnapshot | Way::FailWrite => ("process_crash", &["crashed"], Victim, 1, 0),
-            Way::KillWithInvalidConfig => ("process_crash", &["crash_loop", "crashed"], Victim, 0, 0),
-            Way::Pause => ("deadlock", &["hung"], Victim, 1, 0),
+            Injection::Kill | Injection::KillInSnapshot | Injection::FailWrite => {
+                ("process_crash", &["crashed"], Victim, 1, 0)
+            }
+            Injection::KillWithInvalidConfig => ("process_crash", &["crash_loop", "crashed"], Victim, 0, 0),
+            Injection::Pause => ("deadlock", &["hung"], Victim, 1, 0),
             // It may be caught in a write or between two.
-            Way::HoldThread("log-writer") => ("deadlock", &["thread_stuck", "disk_stalled"], Victim, 1, 0),
-            Way::HoldThread(_) => ("deadlock", &["thread_stuck"], Victim, 1, 0),
+            Injection::HoldThread("log-writer") => {
+                ("deadlock", &["thread_stuck", "disk_stalled"], Victim, 1, 0)
+            }
+            Injection::HoldThread(_) => ("deadlock", &["thread_stuck"], Victim, 1, 0),
             STALL => ("deadlock", &["disk_stalled"], Victim, 1, 0),
-            Way::CutOneLink | Way::CutOff | Way::CutOneWay => {
+            Injection::CutOneLink | Injection::CutOff | Injection::CutOneWay => {
                 ("network_partition", &["partition"], VictimAndPeers, 0, 0)
             }
-            Way::Stutter | Way::Flap => ("term_divergence", &["repeated_elections"], Victim, 0, 0),
-            Way::PauseLeaders | Way::CutLeaders => {
+            Injection::Stutter | Injection::Flap => {
+                ("term_divergence", &["repeated_elections"], Victim, 0, 0)
+            }
+            Injection::PauseLeaders | Injection::CutLeaders => {
                 ("term_divergence", &["repeated_elections"], Cluster, 0, 0)
             }
-            Way::SlowLinks(TOO_SLOW_MS) => {
+            Injection::SlowLinks(TOO_SLOW_MS) => {
                 ("term_divergence", &["no_leader", "repeated_elections"], Cluster, 0, 0)
             }
-            Way::SlowLinks(_) => ("slow_follower", &["slow_link"], Victim, 0, 0),
-            Way::SlowSyncs(_) => ("slow_follower", &["slow_disk"], Victim, 0, 0),
-            Way::FewDescriptors => ("resource_exhaustion", &["descriptors"], Victim, 0, 0),
-            Way::FewDescriptorsForGood => ("resource_exhaustion", &["descriptors"], Victim, 1, 0),
-            Way::LittleMemory => ("resource_exhaustion", &["memory"], Victim, 1, 0),
-            Way::LittleCpu => ("resource_exhaustion", &["cpu"], Victim, 0, 0),
-            Way::Crowd => ("resource_exhaustion", &["connections"], Victim, 0, 0),
-            Way::FullDisk | Way::NoInodes => ("resource_exhaustion", &["disk_full"], Victim, 0, 0),
-            Way::ReadOnlyDisk => ("resource_exhaustion", &["disk_failing"], Victim, 0, 0),
-            Way::TaskLimit(_) => ("resource_exhaustion", &["task_limit"], Cluster, 0, 0),
-            Way::Database(_) => ("database_corruption", &["database_damaged"], Victim, 0, 0),
-            Way::ChangedRecord => ("state_divergence", &["state_differs"], Victim, 1, 0),
-            Way::Log(_) => ("log_corruption", &["log_damaged"], Victim, 1, 1),
-            Way::RemoveData | Way::MoveData => ("log_corruption", &["data_removed"], Victim, 1, 1),
-            Way::FoundAnother => ("split_brain", &["stray_cluster"], Victim, 2, 2),
-            Way::FoundAnotherAndWrite | Way::RestoreOne => {
+            Injection::SlowLinks(_) => ("slow_follower", &["slow_link"], Victim, 0, 0),
+            Injection::SlowSyncs(_) => ("slow_follower", &["slow_disk"], Victim, 0, 0),
+            Injection::FewDescriptors => ("resource_exhaustion", &["descriptors"], Victim, 0, 0),
+            Injection::FewDescriptorsForGood => ("resource_exhaustion", &["descriptors"], Victim, 1, 0),
+            Injection::LittleMemory => ("resource_exhaustion", &["memory"], Victim, 1, 0),
+            Injection::LittleCpu => ("resource_exhaustion", &["cpu"], Victim, 0, 0),
+            Injection::Crowd => ("resource_exhaustion", &["connections"], Victim, 0, 0),
+            Injection::FullDisk | Injection::NoInodes => {
+                ("resource_exhaustion", &["disk_full"], Victim, 0, 0)
+            }
+            Injection::ReadOnlyDisk => ("resource_exhaustion", &["disk_failing"], Victim, 0, 0),
+            Injection::TaskLimit(_) => ("resource_exhaustion", &["task_limit"], Cluster, 0, 0),
+            Injection::Database(_) => ("database_corruption", &["database_damaged"], Victim, 0, 0),
+            Injection::ChangedRecord => ("state_divergence", &["state_differs"], Victim, 1, 0),
+            Injection::Log(_) => ("log_corruption", &["log_damaged"], Victim, 1, 1),
+            Injection::RemoveData | Injection::MoveData => {
+                ("log_corruption", &["data_removed"], Victim, 1, 1)
+            }
+            Injection::FoundAnother => ("split_brain", &["stray_cluster"], Victim, 2, 2),
+            Injection::FoundAnotherAndWrite | Injection::RestoreOne => {
                 ("split_brain", &["two_clusters"], VictimAndPeers, 1, 1)
             }
             // Writes are refused on purpose: there must be no incident.
-            Way::Maintenance => ("maintenance", &[], Cluster, 0, 0),
+            Injection::Maintenance => ("maintenance", &[], Cluster, 0, 0),
         };
         Fault { way, node, kind, causes, blame, restarts, identities }
     }
@@ -105,12 +115,12 @@ impl Fault {
 
     /// How often it is injected in one trial.
     pub fn occurrences(&self) -> usize {
-        if matches!(self.way, Way::Database(_)) { 2 } else { 1 }
+        if matches!(self.way, Injection::Database(_)) { 2 } else { 1 }
     }
 
     /// True if a restart ends it, even in a trial whose other fault lasts.
     pub fn ends_with_restart(&self) -> bool {
-        matches!(self.way, Way::Kill | Way::Pause)
+        matches!(self.way, Injection::Kill | Injection::Pause)
     }
 }
 
@@ -128,78 +138,78 @@ const FOLLOWER: &[usize] = &[1];
 const FOLLOWERS: &[usize] = &[1, 2];
 const ALL: &[usize] = &[0, 1, 2];
 
-const SINGLE: &[(&str, Way, &[usize], Ending)] = &[
-    ("kill", Way::Kill, FOLLOWER, Ending::Repaired),
-    ("kill-leader", Way::Kill, LEADER, Ending::Repaired),
-    ("kill-in-snapshot", Way::KillInSnapshot, FOLLOWER, Ending::Repaired),
-    ("kill-in-snapshot-leader", Way::KillInSnapshot, LEADER, Ending::Repaired),
-    ("kill-all", Way::Kill, ALL, Ending::Repaired),
-    ("write-error", Way::FailWrite, LEADER, Ending::Repaired),
-    ("crash-loop", Way::KillWithInvalidConfig, FOLLOWER, Ending::Operator),
-    ("hang", Way::Pause, FOLLOWER, Ending::Repaired),
-    ("hang-leader", Way::Pause, LEADER, Ending::Repaired),
-    ("hang-majority", Way::Pause, FOLLOWERS, Ending::Repaired),
-    ("stuck-applier", Way::HoldThread("applier"), FOLLOWER, Ending::Repaired),
-    ("stuck-applier-leader", Way::HoldThread("applier"), LEADER, Ending::Repaired),
-    ("stuck-raft", Way::HoldThread("raft"), FOLLOWER, Ending::Repaired),
-    ("stuck-raft-leader", Way::HoldThread("raft"), LEADER, Ending::Repaired),
-    ("stuck-writer", Way::HoldThread("log-writer"), FOLLOWER, Ending::Repaired),
+const SINGLE: &[(&str, Injection, &[usize], Ending)] = &[
+    ("kill", Injection::Kill, FOLLOWER, Ending::Repaired),
+    ("kill-leader", Injection::Kill, LEADER, Ending::Repaired),
+    ("kill-in-snapshot", Injection::KillInSnapshot, FOLLOWER, Ending::Repaired),
+    ("kill-in-snapshot-leader", Injection::KillInSnapshot, LEADER, Ending::Repaired),
+    ("kill-all", Injection::Kill, ALL, Ending::Repaired),
+    ("write-error", Injection::FailWrite, LEADER, Ending::Repaired),
+    ("crash-loop", Injection::KillWithInvalidConfig, FOLLOWER, Ending::Operator),
+    ("hang", Injection::Pause, FOLLOWER, Ending::Repaired),
+    ("hang-leader", Injection::Pause, LEADER, Ending::Repaired),
+    ("hang-majority", Injection::Pause, FOLLOWERS, Ending::Repaired),
+    ("stuck-applier", Injection::HoldThread("applier"), FOLLOWER, Ending::Repaired),
+    ("stuck-applier-leader", Injection::HoldThread("applier"), LEADER, Ending::Repaired),
+    ("stuck-raft", Injection::HoldThread("raft"), FOLLOWER, Ending::Repaired),
+    ("stuck-raft-leader", Injection::HoldThread("raft"), LEADER, Ending::Repaired),
+    ("stuck-writer", Injection::HoldThread("log-writer"), FOLLOWER, Ending::Repaired),
     ("stalled-disk", STALL, FOLLOWER, Ending::Repaired),
     ("stalled-disk-leader", STALL, LEADER, Ending::Repaired),
     ("stalled-disk-majority", STALL, FOLLOWERS, Ending::Operator),
-    ("cut-link", Way::CutOneLink, FOLLOWER, Ending::Contained),
-    ("cut-link-leader", Way::CutOneLink, LEADER, Ending::Contained),
-    ("cut-off", Way::CutOff, FOLLOWER, Ending::Contained),
-    ("cut-off-leader", Way::CutOff, LEADER, Ending::Contained),
-    ("cut-one-way", Way::CutOneWay, FOLLOWER, Ending::Contained),
-    ("cut-one-way-leader", Way::CutOneWay, LEADER, Ending::Contained),
-    ("cut-off-for-long", Way::CutOff, FOLLOWER, Ending::Operator),
-    ("slow-link", Way::SlowLinks(350), FOLLOWER, Ending::Contained),
-    ("slow-disk", Way::SlowSyncs(700), FOLLOWER, Ending::Contained),
-    ("slow-disk-leader", Way::SlowSyncs(700), LEADER, Ending::Contained),
-    ("descriptors", Way::FewDescriptors, FOLLOWER, Ending::Repaired),
-    ("memory-leader", Way::LittleMemory, LEADER, Ending::Contained),
-    ("memory-all", Way::LittleMemory, ALL, Ending::Operator),
-    ("descriptors-hard", Way::FewDescriptorsForGood, FOLLOWER, Ending::Repaired),
-    ("cpu-leader", Way::LittleCpu, LEADER, Ending::Contained),
-    ("connections-leader", Way::Crowd, LEADER, Ending::Contained),
-    ("full-disk", Way::FullDisk, FOLLOWER, Ending::Operator),
-    ("full-disk-leader", Way::FullDisk, LEADER, Ending::Operator),
-    ("full-disk-majority", Way::FullDisk, FOLLOWERS, Ending::Operator),
-    ("no-inodes", Way::NoInodes, FOLLOWER, Ending::Operator),
-    ("read-only-leader", Way::ReadOnlyDisk, LEADER, Ending::Operator),
-    ("task-limit", Way::TaskLimit("unfinished_tasks"), LEADER, Ending::Operator),
-    ("key-limit", Way::TaskLimit("request_keys"), LEADER, Ending::Operator),
-    ("stutter-leader", Way::Stutter, LEADER, Ending::Contained),
-    ("flap-leader", Way::Flap, LEADER, Ending::Contained),
-    ("slow-network", Way::SlowLinks(TOO_SLOW_MS), ALL, Ending::Contained),
-    ("pause-leaders", Way::PauseLeaders, LEADER, Ending::Repaired),
-    ("cut-leaders", Way::CutLeaders, LEADER, Ending::Repaired),
-    ("db-deleted", Way::Database(Damage::Deleted), FOLLOWER, Ending::Repaired),
-    ("db-deleted-leader", Way::Database(Damage::Deleted), LEADER, Ending::Repaired),
-    ("db-flipped", Way::Database(Damage::Flipped), FOLLOWER, Ending::Repaired),
-    ("db-flipped-leader", Way::Database(Damage::Flipped), LEADER, Ending::Repaired),
-    ("db-truncated", Way::Database(Damage::Cut), FOLLOWER, Ending::Repaired),
-    ("db-truncated-leader", Way::Database(Damage::Cut), LEADER, Ending::Repaired),
-    ("changed-record", Way::ChangedRecord, FOLLOWER, Ending::Repaired),
-    ("changed-record-leader", Way::ChangedRecord, LEADER, Ending::Repaired),
-    ("log-flipped", Way::Log(Damage::Flipped), FOLLOWER, Ending::Repaired),
-    ("log-flipped-leader", Way::Log(Damage::Flipped), LEADER, Ending::Repaired),
-    ("log-truncated", Way::Log(Damage::Cut), FOLLOWER, Ending::Repaired),
-    ("log-truncated-leader", Way::Log(Damage::Cut), LEADER, Ending::Repaired),
-    ("data-removed", Way::RemoveData, FOLLOWER, Ending::Repaired),
-    ("data-removed-leader", Way::RemoveData, LEADER, Ending::Repaired),
-    ("data-moved", Way::MoveData, FOLLOWER, Ending::Repaired),
-    ("stray", Way::FoundAnother, FOLLOWER, Ending::Repaired),
-    ("stray-with-data", Way::FoundAnotherAndWrite, FOLLOWER, Ending::Operator),
-    ("restored-backup", Way::RestoreOne, FOLLOWER, Ending::Operator),
-    ("maintenance", Way::Maintenance, LEADER, Ending::Operator),
+    ("cut-link", Injection::CutOneLink, FOLLOWER, Ending::Contained),
+    ("cut-link-leader", Injection::CutOneLink, LEADER, Ending::Contained),
+    ("cut-off", Injection::CutOff, FOLLOWER, Ending::Contained),
+    ("cut-off-leader", Injection::CutOff, LEADER, Ending::Contained),
+    ("cut-one-way", Injection::CutOneWay, FOLLOWER, Ending::Contained),
+    ("cut-one-way-leader", Injection::CutOneWay, LEADER, Ending::Contained),
+    ("cut-off-for-long", Injection::CutOff, FOLLOWER, Ending::Operator),
+    ("slow-link", Injection::SlowLinks(350), FOLLOWER, Ending::Contained),
+    ("slow-disk", Injection::SlowSyncs(700), FOLLOWER, Ending::Contained),
+    ("slow-disk-leader", Injection::SlowSyncs(700), LEADER, Ending::Contained),
+    ("descriptors", Injection::FewDescriptors, FOLLOWER, Ending::Repaired),
+    ("memory-leader", Injection::LittleMemory, LEADER, Ending::Contained),
+    ("memory-all", Injection::LittleMemory, ALL, Ending::Operator),
+    ("descriptors-hard", Injection::FewDescriptorsForGood, FOLLOWER, Ending::Repaired),
+    ("cpu-leader", Injection::LittleCpu, LEADER, Ending::Contained),
+    ("connections-leader", Injection::Crowd, LEADER, Ending::Contained),
+    ("full-disk", Injection::FullDisk, FOLLOWER, Ending::Operator),
+    ("full-disk-leader", Injection::FullDisk, LEADER, Ending::Operator),
+    ("full-disk-majority", Injection::FullDisk, FOLLOWERS, Ending::Operator),
+    ("no-inodes", Injection::NoInodes, FOLLOWER, Ending::Operator),
+    ("read-only-leader", Injection::ReadOnlyDisk, LEADER, Ending::Operator),
+    ("task-limit", Injection::TaskLimit("unfinished_tasks"), LEADER, Ending::Operator),
+    ("key-limit", Injection::TaskLimit("request_keys"), LEADER, Ending::Operator),
+    ("stutter-leader", Injection::Stutter, LEADER, Ending::Contained),
+    ("flap-leader", Injection::Flap, LEADER, Ending::Contained),
+    ("slow-network", Injection::SlowLinks(TOO_SLOW_MS), ALL, Ending::Contained),
+    ("pause-leaders", Injection::PauseLeaders, LEADER, Ending::Repaired),
+    ("cut-leaders", Injection::CutLeaders, LEADER, Ending::Repaired),
+    ("db-deleted", Injection::Database(Damage::Deleted), FOLLOWER, Ending::Repaired),
+    ("db-deleted-leader", Injection::Database(Damage::Deleted), LEADER, Ending::Repaired),
+    ("db-flipped", Injection::Database(Damage::Flipped), FOLLOWER, Ending::Repaired),
+    ("db-flipped-leader", Injection::Database(Damage::Flipped), LEADER, Ending::Repaired),
+    ("db-truncated", Injection::Database(Damage::Cut), FOLLOWER, Ending::Repaired),
+    ("db-truncated-leader", Injection::Database(Damage::Cut), LEADER, Ending::Repaired),
+    ("changed-record", Injection::ChangedRecord, FOLLOWER, Ending::Repaired),
+    ("changed-record-leader", Injection::ChangedRecord, LEADER, Ending::Repaired),
+    ("log-flipped", Injection::Log(Damage::Flipped), FOLLOWER, Ending::Repaired),
+    ("log-flipped-leader", Injection::Log(Damage::Flipped), LEADER, Ending::Repaired),
+    ("log-truncated", Injection::Log(Damage::Cut), FOLLOWER, Ending::Repaired),
+    ("log-truncated-leader", Injection::Log(Damage::Cut), LEADER, Ending::Repaired),
+    ("data-removed", Injection::RemoveData, FOLLOWER, Ending::Repaired),
+    ("data-removed-leader", Injection::RemoveData, LEADER, Ending::Repaired),
+    ("data-moved", Injection::MoveData, FOLLOWER, Ending::Repaired),
+    ("stray", Injection::FoundAnother, FOLLOWER, Ending::Repaired),
+    ("stray-with-data", Injection::FoundAnotherAndWrite, FOLLOWER, Ending::Operator),
+    ("restored-backup", Injection::RestoreOne, FOLLOWER, Ending::Operator),
+    ("maintenance", Injection::Maintenance, LEADER, Ending::Operator),
 ];
 
 /// Two independent faults, one on each follower.
-const DOUBLE: &[(&str, Way, Way, Ending)] = &[
-    ("kill-and-hang", Way::Kill, Way::Pause, Ending::Repaired),
-    ("kill-and-memory", Way::Kill, Way::LittleMemory, Ending::Contained),
+const DOUBLE: &[(&str, Injection, Injection, Ending)] = &[
+    ("kill-and-hang", Injection::Kill, Injection::Pause, Ending::Repaired),
+    ("kill-and-memory", Injection::Kill, Injection::LittleMemory, Ending::Contained),
 ];
 
 impl Variant {
@@ -225,17 +235,21 @@ impl Variant {
         self.faults[0].kind
     }
 
-    pub fn has(&self, is_meant: impl Fn(Way) -> bool) -> bool {
+    pub fn has(&self, is_meant: impl Fn(Injection) -> bool) -> bool {
         self.faults.iter().any(|fault| is_meant(fault.way))
     }
 
     pub fn is_maintenance(&self) -> bool {
-        self.has(|way| way == Way::Maintenance)
+        self.has(|way| way == Injection::Maintenance)
     }
 
     /// The injected round trip, if every quorum needs it.
     pub fn unavoidable_s(&self) -> f64 {
-        if self.has(|way| way == Way::SlowLinks(TOO_SLOW_MS)) { 2.0 * TOO_SLOW_MS as f64 / 1e3 } else { 0.0 }
+        if self.has(|way| way == Injection::SlowLinks(TOO_SLOW_MS)) {
+            2.0 * TOO_SLOW_MS as f64 / 1e3
+        } else {
+            0.0
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::timeline::{Incident, Lives, Sample, Timeline};
 use super::variants::{Blame, Ending, Fault, Variant};
-use crate::chaos::faults::Way;
+use crate::chaos::faults::Injection;
 use std::collections::BTreeSet;
 
 /// When writes have failed, or succeeded, for this long, the headline must say so.
@@ -19,7 +19,7 @@ const UNCONFIRMED_S: f64 = 4.0;
 const LASTING_S: f64 = 60.0;
 
 /// A record of the daemon's audit, with its time in seconds.
-pub type Audited = (f64, Incident);
+pub type TimedAuditRecord = (f64, Incident);
 
 impl Variant {
     /// True if `incident` names `fault` rightly.
@@ -83,11 +83,17 @@ pub fn headline(variant: &Variant, timeline: &Timeline, zero_s: f64) -> (Vec<Str
 }
 
 /// Findings above info that name none of the injected faults.
-pub fn false_findings(variant: &Variant, samples: &[Sample], audit: &[Audited], zero_s: f64) -> Vec<String> {
+pub fn false_findings(
+    variant: &Variant,
+    samples: &[Sample],
+    audit: &[TimedAuditRecord],
+    zero_s: f64,
+) -> Vec<String> {
     // To put a node into another cluster, the trial stops it. That it is down is true until a round has seen it again.
     let was_down = |fault: &Fault, at_s: f64, i: &Incident| {
         // So is that its new cluster is empty, until the trial has written to it.
-        let was_empty = fault.way == Way::FoundAnotherAndWrite && i.cause.as_deref() == Some("stray_cluster");
+        let was_empty =
+            fault.way == Injection::FoundAnotherAndWrite && i.cause.as_deref() == Some("stray_cluster");
         fault.way.splits()
             && at_s < zero_s + 2.0 * ROUND_S
             && (i.kind == "process_crash" || was_empty)
@@ -108,11 +114,11 @@ pub fn false_findings(variant: &Variant, samples: &[Sample], audit: &[Audited], 
 }
 
 /// Each cause must be exactly one incident at the monitor, and at the daemon if there is an audit.
-pub fn naming(variant: &Variant, samples: &[Sample], audit: Option<&[Audited]>) -> Vec<String> {
+pub fn naming(variant: &Variant, samples: &[Sample], audit: Option<&[TimedAuditRecord]>) -> Vec<String> {
     let mut wrong = Vec::new();
     for fault in variant.faults.iter().filter(|fault| !fault.causes.is_empty()) {
         let name = format!("{} of {}", fault.causes[0], fault.victim());
-        let records: Vec<&Audited> =
+        let records: Vec<&TimedAuditRecord> =
             audit.into_iter().flatten().filter(|(_, r)| variant.names(fault, r)).collect();
         // The record of a retry is filed under the daemon itself.
         let ids = records
@@ -243,7 +249,7 @@ mod tests {
     fn one_cause_is_one_incident() {
         let hung = &incident("deadlock", "hung", "node-2");
         let judge = |seen: &[&[&Incident]], times: &[f64]| {
-            let audit: Vec<Audited> = times.iter().map(|at_s| (*at_s, hung.clone())).collect();
+            let audit: Vec<TimedAuditRecord> = times.iter().map(|at_s| (*at_s, hung.clone())).collect();
             naming(&variant("hang"), &samples(seen), Some(&audit)).concat()
         };
         assert_eq!(judge(&[&[hung], &[hung], &[]], &[0.0, 9.0]), "");

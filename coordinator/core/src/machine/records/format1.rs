@@ -1,8 +1,8 @@
 //! The records of a snapshot of format 1 (snapshot version 2). Frozen: the order of variants and fields is the format.
 
 use super::{
-    Attempt, Checkpoint, Demand, DoneRequest, Evicted, Head, Item, Limits, Membership, NamedLease, NotRun,
-    TaskBody, WorkerBody, WorkerStatus,
+    Attempt, Checkpoint, Demand, DoneRequest, EvictedTotals, Head, Item, Limits, Membership, NamedLease,
+    NotRun, TaskBody, WorkerBody, WorkerStatus,
 };
 use crate::command::format1::WorkerSpecV1;
 use api::task::TaskState;
@@ -55,7 +55,7 @@ struct HeadV1 {
     maintenance: bool,
     maintenance_since: Option<i64>,
     maintenance_by: Option<String>,
-    evicted: Evicted,
+    evicted: EvictedTotals,
     named: BTreeMap<String, NamedLease>,
     keys: BTreeMap<String, DoneRequest>,
     version: u32,

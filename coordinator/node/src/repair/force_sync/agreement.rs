@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// What a majority agrees on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Agreed {
+pub(super) struct MajorityState {
     /// Node ids.
     pub nodes: Vec<String>,
     /// The index that all of them passed.
@@ -19,7 +19,7 @@ pub(super) struct Agreed {
 
 /// The newest index at which more than half of `voters` agree. One that all of them remember goes
 /// before one at which they stand just now: a snapshot of a moment later would not remember that.
-pub(super) fn majority(voters: usize, told: &[(String, StateChecksum)]) -> Result<Agreed, String> {
+pub(super) fn majority(voters: usize, told: &[(String, StateChecksum)]) -> Result<MajorityState, String> {
     let (mut remembered, mut present) = (Vec::new(), Vec::new());
     for (node, sums) in told {
         remembered.extend(sums.checkpoints.iter().map(|c| (c.index, &c.checksum, &c.log_chain, node)));
@@ -38,10 +38,10 @@ pub(super) fn majority(voters: usize, told: &[(String, StateChecksum)]) -> Resul
 /// Index, checksum, log chain, and who says so.
 type Point<'a> = (u64, &'a String, &'a String, &'a String);
 
-fn newest_alike(voters: usize, mut points: Vec<Point<'_>>) -> Option<Agreed> {
+fn newest_alike(voters: usize, mut points: Vec<Point<'_>>) -> Option<MajorityState> {
     points.sort();
     points.dedup();
-    let mut best: Option<Agreed> = None;
+    let mut best: Option<MajorityState> = None;
     let mut at = 0;
     while at < points.len() {
         let (index, checksum, log_chain, _) = points[at];
@@ -50,14 +50,19 @@ fn newest_alike(voters: usize, mut points: Vec<Point<'_>>) -> Option<Agreed> {
         at += alike.len();
         if alike.len() * 2 > voters {
             let nodes = alike.iter().map(|p| p.3.clone()).collect();
-            best = Some(Agreed { nodes, index, checksum: checksum.clone(), log_chain: log_chain.clone() });
+            best = Some(MajorityState {
+                nodes,
+                index,
+                checksum: checksum.clone(),
+                log_chain: log_chain.clone(),
+            });
         }
     }
     best
 }
 
 /// Why this node's log can't be kept beside the majority's state, if so.
-pub(super) fn log_differs(own: &StateChecksum, agreed: &Agreed) -> Option<String> {
+pub(super) fn log_differs(own: &StateChecksum, agreed: &MajorityState) -> Option<String> {
     let mut points = own.checkpoints.iter().map(|c| (c.index, &c.log_chain)).collect::<Vec<_>>();
     points.push((own.applied_index, &own.log_chain));
     let (_, chain) = points.into_iter().find(|(index, _)| *index == agreed.index)?;
@@ -70,7 +75,7 @@ pub(super) fn log_differs(own: &StateChecksum, agreed: &Agreed) -> Option<String
 }
 
 /// The snapshot is that of the majority: it remembers what they said.
-pub(super) fn confirm(machine: &Machine, agreed: &Agreed) -> Result<(), String> {
+pub(super) fn confirm(machine: &Machine, agreed: &MajorityState) -> Result<(), String> {
     let sums = machine.state_checksum();
     let now = sums.applied_index == agreed.index
         && sums.checksum == agreed.checksum

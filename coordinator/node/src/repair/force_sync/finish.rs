@@ -1,6 +1,6 @@
 //! The second step: at the start that follows, the fetched state takes the old one's place.
 
-use super::{Done, PLAN_VERSION, Plan, folder, read, remove, write};
+use super::{PLAN_VERSION, Plan, SyncSummary, folder, read, remove, write};
 use crate::raft::identity::Identity;
 use crate::raft::log::RaftLog;
 use crate::raft::log_end::{self, LogEnd};
@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 /// What the start has to go on with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Finished {
+pub enum SyncOutcome {
     /// There was no plan, or it failed; nothing was changed.
     Nothing,
     /// The state was replaced.
@@ -32,9 +32,9 @@ pub fn give_up(data_dir: &Path, why: &str) {
 }
 
 /// Carries out the plan that lies there, if any. Nothing else may be open.
-pub fn finish(config: &Config, identity: &mut Identity, flag: bool) -> Result<Finished, String> {
+pub fn finish(config: &Config, identity: &mut Identity, flag: bool) -> Result<SyncOutcome, String> {
     let data_dir = &config.data_dir;
-    let Some(mut plan) = read::<Plan>(data_dir, "plan.json")? else { return Ok(Finished::Nothing) };
+    let Some(mut plan) = read::<Plan>(data_dir, "plan.json")? else { return Ok(SyncOutcome::Nothing) };
     if plan.version != PLAN_VERSION {
         return Err(format!(
             "the plan to replace the state has version {}, this program supports {PLAN_VERSION}: request it again",
@@ -50,20 +50,20 @@ pub fn finish(config: &Config, identity: &mut Identity, flag: bool) -> Result<Fi
         _ => return Err(format!("the plan names `{}`, which is not a snapshot", name.file)),
     };
     let finished = match &plan.new_incarnation {
-        Some(_) => Finished::NewIncarnation,
+        Some(_) => SyncOutcome::NewIncarnation,
         None => match log_end::judge(&data_dir.join("raft")).map_err(|e| e.to_string())? {
             LogEnd::Whole => swap(data_dir, name, &from, &to)?,
-            LogEnd::Damaged { .. } => Finished::NewIncarnation,
+            LogEnd::Damaged { .. } => SyncOutcome::NewIncarnation,
             LogEnd::Torn { .. } => {
                 tracing::warn!(
                     "the end of the log was torn in the meantime; the node catches up first, then request the synchronisation again"
                 );
                 remove(data_dir, "plan.json")?;
-                return Ok(Finished::Nothing);
+                return Ok(SyncOutcome::Nothing);
             }
         },
     };
-    let renews = finished == Finished::NewIncarnation;
+    let renews = finished == SyncOutcome::NewIncarnation;
     if renews && plan.new_incarnation.is_none() {
         // A crash from here on must not end with the state under the new one's empty log.
         plan.new_incarnation = Some("its log differs from the majority's".into());
@@ -88,7 +88,7 @@ pub fn finish(config: &Config, identity: &mut Identity, flag: bool) -> Result<Fi
     }
     let (source, at) = (plan.source.clone(), jiff::Timestamp::now());
     coordinator_store::failpoint!("sync_before_done");
-    write(data_dir, "done.json", &Done { flag, snapshot_index: name.index, source, quarantined, at })?;
+    write(data_dir, "done.json", &SyncSummary { flag, snapshot_index: name.index, source, quarantined, at })?;
     coordinator_store::failpoint!("sync_after_done");
     remove(data_dir, "plan.json")?;
     // What was fetched has been taken over, or is not needed by a node that rejoins.
@@ -105,7 +105,7 @@ pub fn finish(config: &Config, identity: &mut Identity, flag: bool) -> Result<Fi
 
 /// Puts the fetched state into its place and has the log name it. The log can't stay where it is not
 /// the majority's: then the node has to be a new one, and nothing was changed.
-fn swap(data_dir: &Path, name: &SnapshotName, from: &Path, to: &Path) -> Result<Finished, String> {
+fn swap(data_dir: &Path, name: &SnapshotName, from: &Path, to: &Path) -> Result<SyncOutcome, String> {
     let lies_in = if from.exists() { folder(data_dir) } else { data_dir.to_owned() };
     let machine = Snapshots::new(&lies_in).read(name).map_err(|e| e.to_string())?;
     let log = RaftLog::open(&data_dir.join("raft")).map_err(|e| e.to_string())?;
@@ -115,7 +115,7 @@ fn swap(data_dir: &Path, name: &SnapshotName, from: &Path, to: &Path) -> Result<
             why,
             "the log differs from the majority's and can't be kept; the node rejoins as a new member"
         );
-        return Ok(Finished::NewIncarnation);
+        return Ok(SyncOutcome::NewIncarnation);
     }
     if from.exists() {
         std::fs::create_dir_all(data_dir.join("snapshots")).map_err(|e| e.to_string())?;
@@ -131,7 +131,7 @@ fn swap(data_dir: &Path, name: &SnapshotName, from: &Path, to: &Path) -> Result<
     coordinator_store::failpoint!("sync_before_log");
     log.replace_state(&named(name, &machine))?;
     coordinator_store::failpoint!("sync_after_log");
-    Ok(Finished::Swapped)
+    Ok(SyncOutcome::Swapped)
 }
 
 /// Raft's own message about the snapshot.
@@ -161,7 +161,7 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
 
 #[cfg(test)]
 mod tests {
-    use super::super::agreement::Agreed;
+    use super::super::agreement::MajorityState;
     use super::*;
     use crate::raft::identity::Founding;
     use coordinator_store::{Store, StoreOptions};
@@ -186,7 +186,7 @@ mod tests {
             version: 1,
             snapshot: serde_json::from_value(name).unwrap(),
             source: "n2".into(),
-            majority: Agreed { nodes: vec![], index: 7, checksum: "0".into(), log_chain: "0".into() },
+            majority: MajorityState { nodes: vec![], index: 7, checksum: "0".into(), log_chain: "0".into() },
             new_incarnation: new_incarnation.map(str::to_owned),
             keep_database,
             why: "a test".into(),
@@ -207,11 +207,11 @@ mod tests {
             let data_dir = folder.path();
             let (config, mut identity) = planned(data_dir, Some("another chain"), keep_database);
             let old = identity.incarnation().to_owned();
-            assert_eq!(finish(&config, &mut identity, false), Ok(Finished::NewIncarnation));
+            assert_eq!(finish(&config, &mut identity, false), Ok(SyncOutcome::NewIncarnation));
             assert_ne!(identity.incarnation(), old);
             assert!(!config.db_path().exists() && !data_dir.join("raft").exists());
             assert_eq!(databases_in_quarantine(data_dir), 1);
-            assert_eq!(finish(&config, &mut identity, false), Ok(Finished::Nothing));
+            assert_eq!(finish(&config, &mut identity, false), Ok(SyncOutcome::Nothing));
             // The one that takes its place begins at nothing, and so takes in what the peers have.
             let (store, index) = Store::open(config.db_path(), StoreOptions::default()).unwrap();
             assert_eq!(index, 0);
@@ -230,7 +230,7 @@ mod tests {
         assert!(why.contains("has version 2, this program supports 1"), "{why}");
         assert!(config.db_path().exists() && folder.path().join("raft").exists(), "nothing was touched");
         give_up(folder.path(), &why);
-        assert_eq!(finish(&config, &mut identity, false), Ok(Finished::Nothing));
+        assert_eq!(finish(&config, &mut identity, false), Ok(SyncOutcome::Nothing));
     }
 
     #[test]
@@ -238,7 +238,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let (config, mut identity) = planned(folder.path(), Some("another chain"), false);
         std::fs::remove_file(folder.path().join("coordinator.duckdb.owner")).unwrap();
-        assert_eq!(finish(&config, &mut identity, false), Ok(Finished::NewIncarnation));
+        assert_eq!(finish(&config, &mut identity, false), Ok(SyncOutcome::NewIncarnation));
         assert!(config.db_path().exists());
     }
 
@@ -260,7 +260,7 @@ mod tests {
         let plan: Plan = read(data_dir, "plan.json").unwrap().unwrap();
         assert!(plan.new_incarnation.is_some(), "{plan:?}");
         std::fs::remove_file(data_dir.join("quarantine")).unwrap();
-        assert_eq!(finish(&config, &mut identity, false), Ok(Finished::NewIncarnation));
+        assert_eq!(finish(&config, &mut identity, false), Ok(SyncOutcome::NewIncarnation));
         assert_eq!(databases_in_quarantine(data_dir), 1);
     }
 }

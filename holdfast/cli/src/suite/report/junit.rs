@@ -1,20 +1,20 @@
 //! The verdicts of a run as JUnit cases.
 
-use super::{Ended, Report, Seen};
+use super::{Report, ReportedTest, RunOutcome};
 use crate::submit::junit::{Junit, Outcome, Test};
 use api::run::TestOutcome;
 use coordinator_runners::{Listing, Runner, TestDetails};
 
 impl Report {
     /// Writes every test into a JUnit report, under the runner's own names.
-    pub fn write_into(&self, junit: &mut Junit, runner: Runner, listing: &Listing, ended: &Ended) {
+    pub fn write_into(&self, junit: &mut Junit, runner: Runner, listing: &Listing, ended: &RunOutcome) {
         // It may have run: the verdicts of a batch come when all of it has ended.
         let no_result = match ended {
-            Ended::Complete => "no result".to_owned(),
-            Ended::Enough => "no result: enough other tests had failed".to_owned(),
-            Ended::Signal(what) => format!("no result: the run was {what}"),
-            Ended::Cancelled(why) => format!("no result: the run was cancelled: {why}"),
-            Ended::ByTest(why) | Ended::Unknown(why) => format!("no result: {why}"),
+            RunOutcome::Complete => "no result".to_owned(),
+            RunOutcome::Enough => "no result: enough other tests had failed".to_owned(),
+            RunOutcome::Signal(what) => format!("no result: the run was {what}"),
+            RunOutcome::Cancelled(why) => format!("no result: the run was cancelled: {why}"),
+            RunOutcome::ByTest(why) | RunOutcome::Unknown(why) => format!("no result: {why}"),
         };
         junit.suites.clone_from(&self.suites);
         let mut count = 0;
@@ -60,7 +60,7 @@ impl Report {
         }
     }
 
-    fn junit_outcome(&self, seen: &Seen) -> Outcome {
+    fn junit_outcome(&self, seen: &ReportedTest) -> Outcome {
         match seen.result.outcome {
             _ if seen.passed_on.is_some() && self.fails_on_flaky => Outcome::Failed("flaky"),
             _ if seen.passed_on.is_some() => Outcome::Flaky,

@@ -3,14 +3,14 @@
 use super::{GIVE_UP_RUNNING, MAX_NAMED, Run};
 use crate::print;
 use crate::submit::screen::Screen;
-use crate::submit::watch::{End, Observer, Running};
+use crate::submit::watch::{Observer, Running, WatchOutcome};
 use crate::suite::again::Batch;
 use crate::suite::plan::{MAX_TESTS, fits_one_batch};
 use crate::suite::report::{MAX_REPEATED, Report};
 use api::run::{TestOutcome, TestResult};
 use api::task::{AttemptOutcome, TaskRecord, TaskState};
 use client::ClientError;
-use coordinator_runners::{BatchReport, Controller, Listed, Listing, RUNNER_ENDED, Runner, Supplement};
+use coordinator_runners::{BatchReport, Controller, ListedTest, Listing, RUNNER_ENDED, Runner, Supplement};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
@@ -131,9 +131,9 @@ impl<'a> Flow<'a> {
         }
         // To run a test of a file again, the whole file runs again: once for all of them.
         let has_files = self.runner.finds_tests();
-        let mut alike: BTreeMap<(&str, TestOutcome, &str, Option<usize>), Vec<Listed>> = BTreeMap::new();
-        let mut members: HashMap<Option<usize>, Vec<Listed>> = HashMap::new();
-        for listed @ Listed { test, place } in &self.listing.tests {
+        let mut alike: BTreeMap<(&str, TestOutcome, &str, Option<usize>), Vec<ListedTest>> = BTreeMap::new();
+        let mut members: HashMap<Option<usize>, Vec<ListedTest>> = HashMap::new();
+        for listed @ ListedTest { test, place } in &self.listing.tests {
             let group = self.listing.groups.get(test).copied();
             if group.is_some() {
                 members.entry(group).or_default().push(listed.clone());
@@ -141,7 +141,7 @@ impl<'a> Flow<'a> {
             let file = if has_files { place.as_str() } else { "" };
             for test in self.report.tests_of(test) {
                 if let (Some(worker), Some(outcome)) = (failed.get(test), self.report.outcome(test)) {
-                    let test = Listed { test: test.to_owned(), place: place.clone() };
+                    let test = ListedTest { test: test.to_owned(), place: place.clone() };
                     alike.entry((worker, outcome, file, group)).or_default().push(test);
                 }
             }
@@ -154,7 +154,7 @@ impl<'a> Flow<'a> {
                 continue;
             }
             let others = self.others(worker);
-            let batch = |tests: &[Listed]| Batch {
+            let batch = |tests: &[ListedTest]| Batch {
                 tests: tests.to_vec(),
                 repeats: Some(outcome),
                 only: others.clone(),
@@ -215,7 +215,7 @@ impl<'a> Flow<'a> {
         let Some(error) = error.filter(|_| !self.has_enough_failures() && self.stop_reason.is_none()) else {
             return;
         };
-        let missing: Vec<Listed> =
+        let missing: Vec<ListedTest> =
             batch.tests.iter().filter(|test| !seen.contains(&test.test)).cloned().collect();
         if missing.is_empty() {
             // All have a verdict, and their runner ended with an error all the same.
@@ -241,18 +241,20 @@ impl<'a> Flow<'a> {
 }
 
 impl Observer for Flow<'_> {
-    fn ended(&mut self, number: usize, end: End) {
+    fn ended(&mut self, number: usize, end: WatchOutcome) {
         let Some(batch) = self.sent.get_mut(number).and_then(Option::take) else { return };
         for group in self.groups_of(&batch) {
             self.busy_groups.remove(&group);
         }
         match end {
-            End::Final(task) if task.state == TaskState::Cancelled && self.freed.contains(&number) => {
+            WatchOutcome::Final(task)
+                if task.state == TaskState::Cancelled && self.freed.contains(&number) =>
+            {
                 self.next.push(Batch { only: self.able(), ..batch });
             }
-            End::Final(task) if task.state == TaskState::Cancelled => self.is_cancelled = true,
-            End::Final(task) => self.take(&batch, task),
-            End::NotThere => {
+            WatchOutcome::Final(task) if task.state == TaskState::Cancelled => self.is_cancelled = true,
+            WatchOutcome::Final(task) => self.take(&batch, task),
+            WatchOutcome::NotThere => {
                 let again =
                     batch.again(batch.tests.clone(), false, self.runner, self.slots, &self.listing.groups);
                 let why = "the cluster does not know its task any more";
