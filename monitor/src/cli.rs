@@ -31,7 +31,7 @@ pub fn main() -> ExitCode {
         }
     };
     let export = runtime.block_on(async { export(&flags) }).install();
-    if let Err(why) = otlp::lines::init(&export, SERVICE, false) {
+    if let Err(why) = otlp::log_format::init(&export, SERVICE, false) {
         eprintln!("monitor: {why}");
         return ExitCode::from(EXIT_USAGE);
     }

@@ -6,8 +6,8 @@ pub(crate) mod history;
 mod login;
 
 use crate::access::session_of;
-use crate::own::OwnState;
 use crate::pages::{self, Seen};
+use crate::self_check::OwnState;
 use crate::shared::Shared;
 use crate::stream::WatchedPage;
 use crate::view;

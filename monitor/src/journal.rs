@@ -6,8 +6,8 @@
 //! counted and said, and never holds up observation.
 
 use monitor_observe::ClusterView;
+use monitor_observe::cluster_view::KnownCluster;
 use monitor_observe::events::Event;
-use monitor_observe::snapshot::KnownCluster;
 use program::rotating_file::{FileLimits, RotatingFile};
 use std::io;
 use std::path::{Path, PathBuf};

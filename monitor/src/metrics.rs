@@ -4,12 +4,12 @@ mod series;
 
 use crate::access::tls::Tls;
 use crate::incidents::IncidentRecord;
-use crate::own::OwnState;
+use crate::self_check::OwnState;
 use api::metrics as declared;
 use monitor_observe::NodeReport;
+use monitor_observe::cluster_view::ServiceState;
 use monitor_observe::observer::Round;
 use monitor_observe::report::seconds_between;
-use monitor_observe::snapshot::ServiceState;
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{Counter, Gauge, Histogram, Meter, MeterProvider};
 use opentelemetry_sdk::metrics::SdkMeterProvider;

@@ -4,12 +4,11 @@
 //! stream. What depends on an address (a list of tasks, the lines of a log, a range of time) is
 //! drawn for the request.
 
-pub mod asked;
 pub mod charts;
+pub mod cluster_lookup;
 pub mod daemon;
 pub mod findings;
 mod format;
-pub mod found;
 pub mod incident;
 pub mod incidents;
 mod leadership;
@@ -18,12 +17,13 @@ mod login;
 pub mod logs;
 mod node;
 mod output;
-mod pace;
 pub mod postmortem;
 pub mod run;
 pub mod runs;
+pub mod search;
 mod table;
 pub mod tasks;
+mod time_left;
 mod topology;
 pub mod verdicts;
 pub mod workers;
@@ -37,7 +37,7 @@ use crate::cluster_history::ClusterHistory;
 use crate::history::Answer;
 use crate::incidents::IncidentRecord;
 use crate::incidents::availability::Availability;
-use crate::own::OwnState;
+use crate::self_check::OwnState;
 use api::run::RunPage;
 use askama::Template;
 use format::moment;

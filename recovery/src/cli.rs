@@ -85,7 +85,7 @@ pub fn main() -> ExitCode {
 async fn run(arguments: Arguments) -> ExitCode {
     let export = export(&arguments).install();
     // One pass prints its report.
-    if let Err(why) = otlp::lines::init(&export, SERVICE, !arguments.daemon) {
+    if let Err(why) = otlp::log_format::init(&export, SERVICE, !arguments.daemon) {
         eprintln!("recovery: {why}");
         return ExitCode::from(2);
     }

@@ -10,7 +10,7 @@ use api::name::one_line;
 use api::service::{CheckIn, CheckedIn, IncidentNote, MAX_NOTE_CHARS, MAX_NOTES, RepairPause};
 use jiff::Timestamp;
 use monitor_observe::Cause;
-use monitor_observe::snapshot::ServiceHealth;
+use monitor_observe::cluster_view::ServiceHealth;
 use parking_lot::RwLock;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tokio::sync::Notify;

@@ -14,13 +14,13 @@ pub mod chaos;
 pub mod cluster;
 pub mod containers;
 pub mod dashboards;
-pub mod forge;
+pub mod full_product;
 pub mod incidents;
 pub mod judge;
 pub mod links;
+pub mod log_tampering;
 pub mod ports;
 pub mod scrape;
-pub mod whole;
 
 pub use cluster::Cluster;
 pub use stack::{

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use testbed::binaries::Binaries;
 use testbed::cluster::READY_LIMIT;
-use testbed::{Cluster, judge, load::Told, wait};
+use testbed::{Cluster, judge, load::WriteOutcomes, wait};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -59,7 +59,7 @@ fn a_clock_that_jumps_by_an_hour_ends_no_lease() {
             "task_id": "long", "type": "command", "config": {"command": "sleep 8"}, "timeout_seconds": 60, "max_retries": 3,
         });
         let submitted: Submitted = client.post("/api/tasks", &running, Repeat::Idempotent).await.unwrap();
-        let mut told = Told { acknowledged: vec![("long".into(), submitted.index)], ..Told::default() };
+        let mut told = WriteOutcomes { acknowledged: vec![("long".into(), submitted.index)], ..WriteOutcomes::default() };
         wait::until("the task to run", LIMIT, || async {
             let task: TaskRecord = client.get("/api/tasks/long").await.map_err(|e| e.to_string())?;
             if task.state == TaskState::Running { Ok(()) } else { Err(task.state.to_string()) }

@@ -7,7 +7,7 @@ use rand::{RngExt, SeedableRng};
 use std::time::Duration;
 use testbed::chaos::histories;
 use testbed::cluster::READY_LIMIT;
-use testbed::load::{Told, Writers};
+use testbed::load::{WriteOutcomes, Writers};
 use testbed::{Cluster, judge, wait};
 
 const NODES: usize = 3;
@@ -150,7 +150,7 @@ async fn await_progress(writers: &Writers, round: usize) {
 }
 
 /// What was acknowledged is there, once, and all nodes agree.
-async fn judge_all(cluster: &Cluster, told: &Told) {
+async fn judge_all(cluster: &Cluster, told: &WriteOutcomes) {
     let verdict = judge::all(cluster, told).await.unwrap();
     assert!(verdict.is_clean(), "{verdict:#?}");
 }

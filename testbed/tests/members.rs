@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use testbed::binaries::Binaries;
 use testbed::cluster::READY_LIMIT;
-use testbed::load::{Told, Writers};
+use testbed::load::{WriteOutcomes, Writers};
 use testbed::{Cluster, wait};
 
 const LIMIT: Duration = Duration::from_secs(120);
@@ -69,7 +69,7 @@ async fn await_role(cluster: &Cluster, index: usize, role: Role) -> Status {
 }
 
 /// Every acknowledged task is there.
-async fn judge(cluster: &Cluster, told: &Told) {
+async fn judge(cluster: &Cluster, told: &WriteOutcomes) {
     let client = cluster.client().unwrap().with_deadline(Duration::from_secs(30));
     let (mut found, mut after) = (BTreeSet::new(), String::new());
     loop {

@@ -9,10 +9,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use testbed::binaries::Binaries;
 use testbed::cluster::READY_LIMIT;
+use testbed::full_product::FullProduct;
 use testbed::ports::Ports;
 use testbed::process::{ChildProcess, Lifetime};
 use testbed::scrape::Samples;
-use testbed::whole::FullProduct;
 use testbed::{Cluster, wait};
 
 const LIMIT: Duration = Duration::from_secs(90);

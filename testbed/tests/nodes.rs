@@ -200,7 +200,7 @@ fn a_damaged_log_keeps_the_node_out_and_it_says_so() {
         assert_eq!(std::fs::read(&file).unwrap(), bytes, "nothing of the evidence was changed");
         write(&client, "the others go on without it").await;
 
-        // Told to, it begins anew: its damaged log goes into quarantine, it takes its old place.
+        // WriteOutcomes to, it begins anew: its damaged log goes into quarantine, it takes its old place.
         let body = json!({"node_id": cluster.place(victim).id});
         // Twice, as one does who had no answer: the second call finds the node on its way.
         for _ in 0..2 {

@@ -8,12 +8,12 @@ use testbed::Error;
 use testbed::binaries::Binaries;
 use testbed::chaos::calm::rolling_restart;
 use testbed::chaos::observed_cluster::ObservedCluster;
+use testbed::full_product::FullProduct;
 use testbed::load::Writers;
 use testbed::observability::{Tools, target_count};
 use testbed::process::{ChildProcess, Lifetime, ProcessRef};
 use testbed::prometheus::Prometheus;
 use testbed::scrape::Samples;
-use testbed::whole::FullProduct;
 use testbed::{judge, wait};
 
 mod queries;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use testbed::chaos::points;
 use testbed::cluster::READY_LIMIT;
 use testbed::scrape::Samples;
-use testbed::{Cluster, forge, judge, wait};
+use testbed::{Cluster, judge, log_tampering, wait};
 
 const LIMIT: Duration = Duration::from_secs(180);
 
@@ -42,7 +42,7 @@ async fn leave_the_others(cluster: &mut Cluster, victim: usize, from: &str, to: 
     write(&client, from).await;
     judge::await_all_equal(cluster).await.unwrap();
     cluster.kill9(victim);
-    assert!(forge::text(&cluster.place(victim).data_dir.join("raft"), from, to).unwrap() > 0);
+    assert!(log_tampering::text(&cluster.place(victim).data_dir.join("raft"), from, to).unwrap() > 0);
     cluster.start_node(victim).unwrap();
     let other = (victim + 1) % 3;
     wait::until("the chains to be seen apart", LIMIT, || async {

@@ -165,7 +165,7 @@ fn survivors_whose_logs_look_alike_are_told_apart() {
         cluster.kill9(0);
         let (first, second) = (cluster.place(0).data_dir.clone(), cluster.folder().join("second"));
         copy(&first, &second);
-        testbed::forge::newest_term(&second.join("raft")).unwrap();
+        testbed::log_tampering::newest_term(&second.join("raft")).unwrap();
         let (first, second) = (first.display().to_string(), second.display().to_string());
         for order in [[&first, &second], [&second, &first]] {
             let arguments = ["--data-dir", order[0], "--data-dir", order[1]];

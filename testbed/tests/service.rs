@@ -138,7 +138,7 @@ async fn a_node_that_the_majority_outvotes_serves_no_reads() {
     all_have(&cluster, "genuine").await;
     cluster.stop_node(2).unwrap();
     assert_ne!(
-        testbed::forge::text(&cluster.place(2).data_dir.join("raft"), "genuine", "altered").unwrap(),
+        testbed::log_tampering::text(&cluster.place(2).data_dir.join("raft"), "genuine", "altered").unwrap(),
         0
     );
     cluster.start_node(2).unwrap();

@@ -332,7 +332,7 @@ fn limits(config: &Config, found: &mut Findings) {
 }
 
 fn logs(config: &Config, found: &mut Findings) {
-    if let Err(why) = config.log_format.parse::<otlp::lines::LogFormat>() {
+    if let Err(why) = config.log_format.parse::<otlp::log_format::LogFormat>() {
         found.fault("log_format", why);
     }
     let level = config.log_level.to_uppercase();

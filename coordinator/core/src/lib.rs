@@ -14,7 +14,7 @@ pub mod awake;
 pub mod clocks;
 pub mod command;
 pub mod fence;
-pub mod ledger;
+pub mod lease_tracker;
 pub mod machine;
 pub mod members;
 pub mod replica;

@@ -5,7 +5,7 @@
 
 use super::extract::not_yours;
 use super::problem::ApiError;
-use super::table::{RouteAccess, RouteMatch, VIEW, table};
+use super::route_table::{RouteAccess, RouteMatch, VIEW, table};
 use api::ErrorCode;
 use axum::RequestExt;
 use axum::body::Body;

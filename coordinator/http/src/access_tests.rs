@@ -1,6 +1,6 @@
 //! The table of routes and roles against the router that serves: every row, every role.
 
-use super::table::{Endpoint, RouteAccess, table};
+use super::route_table::{Endpoint, RouteAccess, table};
 use super::tests::{Answer, Live};
 use api::access::Role;
 use axum::body::Body;

@@ -30,10 +30,10 @@ pub mod health;
 pub mod history;
 pub mod idempotency;
 pub mod integrity;
-pub mod leases;
 pub mod maintenance;
 pub mod metrics;
 pub mod middleware;
+pub mod named_leases;
 pub mod node_health;
 pub mod observe;
 pub mod peers;
@@ -41,13 +41,13 @@ pub mod problem;
 pub mod read;
 pub mod request_id;
 pub mod results;
+pub mod route_table;
 pub mod runs;
 pub mod self_repair;
 mod service;
 pub mod settings;
-pub mod stored;
+pub mod store_queries;
 mod submissions;
-pub mod table;
 pub mod tasks;
 pub mod timing;
 pub mod traced;
@@ -79,9 +79,9 @@ use history::Giver;
 use listener::connections::Limit;
 use listener::names::Names;
 use problem::{ApiError, ApiResult};
+use route_table::{Endpoint, RouteAccess, table};
 use std::sync::Arc;
 use std::time::Instant;
-use table::{Endpoint, RouteAccess, table};
 use tokio::sync::Semaphore;
 
 /// What every handler works with. A clone is one reference: each layer of each request makes one.
@@ -187,7 +187,7 @@ impl App {
         let own_names = Names::new(guard::own_names(&config));
         telemetry.serves_tls(config.enable_tls);
         let started_at = Instant::now();
-        let store_queries = Arc::new(Semaphore::new(stored::MAX_QUERIES));
+        let store_queries = Arc::new(Semaphore::new(store_queries::MAX_QUERIES));
         let integrity = Integrity::new(
             node.clone(),
             Arc::clone(&store),

@@ -5,7 +5,7 @@ use super::log_file::{self, LostLines, WriterGuard};
 use super::ring::{LogRing, RingLayer};
 use coordinator_config::Config;
 use otlp::Export;
-use otlp::lines::LogFormat;
+use otlp::log_format::LogFormat;
 use program::rotating_file::{FileLimits, RotatingFile};
 use std::io;
 use std::sync::Arc;
@@ -64,12 +64,12 @@ pub fn init(config: &Config, export: &Export) -> Result<(LogRing, LogGuard, LogC
         .with(filter)
         .with(RingLayer::new(ring.clone()))
         .with(export.log_layer());
-    let json = || otlp::lines::json("node", &config.node_id);
+    let json = || otlp::log_format::json("node", &config.node_id);
     let Some(path) = &config.log_file else {
         // It was checked with the config.
         match config.log_format.parse().unwrap_or_default() {
             LogFormat::Json => base.with(json().with_writer(io::stdout)).try_init(),
-            LogFormat::Text => base.with(otlp::lines::text()).try_init(),
+            LogFormat::Text => base.with(otlp::log_format::text()).try_init(),
         }
         .map_err(|_| LogError::Twice)?;
         return Ok((ring, LogGuard { _writer: None }, control));

@@ -22,8 +22,8 @@ mod secrets;
 mod settings;
 mod snapshot;
 pub mod submit;
-mod suite;
 mod tasks;
+mod test_run;
 mod worker;
 
 use api::ErrorCode;
@@ -51,7 +51,7 @@ pub enum Command {
     /// Run tasks: lease them, run them as processes, report their results.
     Worker(worker::WorkerCommand),
     /// Run a project's test suite on the workers, with its own runner.
-    Test(suite::TestCommand),
+    Test(test_run::TestCommand),
     /// List, show, retry, cancel and compare runs; find their slow and flaky tests.
     #[command(subcommand)]
     Runs(runs::RunsCommand),

@@ -83,7 +83,7 @@ struct Health {
     last_round_at: Option<jiff::Timestamp>,
     /// What clients experienced then.
     #[serde(default)]
-    service: monitor_observe::snapshot::ServiceHealth,
+    service: monitor_observe::cluster_view::ServiceHealth,
     /// Configured nodes that are not members.
     #[serde(default)]
     non_members: Vec<String>,

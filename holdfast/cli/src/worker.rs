@@ -65,7 +65,7 @@ impl WorkerCommand {
         let worker_id = self.id.clone().unwrap_or_else(coordinator_worker::default_id);
         let origin = Origin { service: SERVICE, instance: worker_id.clone(), node_id: None };
         let export = Export::from_environment(&origin, 0.0);
-        otlp::lines::init(&export, SERVICE, false).map_err(CliError::Usage)?;
+        otlp::log_format::init(&export, SERVICE, false).map_err(CliError::Usage)?;
         coordinator_worker::secrets::close_memory();
         let outcome = self.work(worker_id, &export).await;
         export.shutdown(FLUSH).await;

@@ -4,10 +4,10 @@
 //! is started afresh. Either way it ends: where the runner neither prints nor reports anything for longer than one
 //! test may take, it is stopped, and the test that ran is named.
 
+use super::attempt::{self, AttemptReport, MAX_ERROR_BYTES};
 use super::collections::{Collection, Collections};
 use super::process::{self, Ran, Spec};
 use super::session::{RunningBatch, Session};
-use super::work::{self, AttemptReport, MAX_ERROR_BYTES};
 use api::run::{BatchResult, DEFAULT_STUCK_AFTER_SECONDS, TestBatch};
 use api::task::ReportedStatus;
 use api::worker::LeasedTask;
@@ -121,7 +121,7 @@ impl<'a> Batch<'a> {
 
     fn spec(&self, start: std::io::Result<Start>) -> Result<Spec, String> {
         let start = start.map_err(|e| format!("can't prepare the batch: {e}"))?;
-        work::process_of(self.task, start.command, Some(self.config.cwd.clone()), start.env, self.place)
+        attempt::process_of(self.task, start.command, Some(self.config.cwd.clone()), start.env, self.place)
     }
 
     /// The process that has collected its suite, or does now.
@@ -174,7 +174,7 @@ impl<'a> Batch<'a> {
         let (batch, folder_at) = (Arc::clone(&self.config), folder.path().to_owned());
         self.session
             .batch_runs(self.task.token, RunningBatch { runner: self.runner, batch, folder: folder_at });
-        let running = work::run_process(self.session, self.task, &spec, &stop);
+        let running = attempt::run_process(self.session, self.task, &spec, &stop);
         tokio::pin!(running);
         let (ran, is_stuck) = tokio::select! {
             ran = &mut running => (ran, false),
@@ -189,7 +189,7 @@ impl<'a> Batch<'a> {
         }
         let text = match is_stuck {
             true => format!("stopped after {limit_seconds} s of silence (--stuck-after-seconds)"),
-            false => work::failure(&ran, None, self.task).unwrap_or_else(|| "exit code 0".into()),
+            false => attempt::failure(&ran, None, self.task).unwrap_or_else(|| "exit code 0".into()),
         };
         let ended = RunnerExit { code: ran.exit_code.filter(|_| !is_stuck), text, output: end_of(&ran) };
         let (runner, batch, at) = (self.runner, Arc::clone(&self.config), folder.path().to_owned());
@@ -201,8 +201,9 @@ impl<'a> Batch<'a> {
         let cpu_ms = of_copy.and_then(|text| text.trim().parse().ok());
         let resources = cpu_ms.map(|cpu_ms| BTreeMap::from([("cpu_ms".to_owned(), cpu_ms)]));
         self.tell(&report.result);
-        let done =
-            spawn_blocking(move || judge(report, resources.or_else(|| work::resources(&ran)))).await.ok()?;
+        let done = spawn_blocking(move || judge(report, resources.or_else(|| attempt::resources(&ran))))
+            .await
+            .ok()?;
         let run = self.config.session.clone().map(|run| ("cicd.pipeline.run.id", run.into()));
         Some(AttemptReport { attributes: done.attributes.into_iter().chain(run).collect(), ..done })
     }

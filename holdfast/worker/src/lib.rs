@@ -2,8 +2,8 @@
 //!
 //! One [`session`] speaks the protocol of `api::worker`. Three things go on at once: a long poll
 //! for new leases while a slot is free, a heartbeat that never waits for anything else, and one
-//! piece of work for each lease ([`work`]), which ends with the delivery of its result
-//! ([`report`]). What is held stands in one table ([`held`]).
+//! piece of work for each lease ([`attempt`]), which ends with the delivery of its result
+//! ([`report`]). What is held stands in one table ([`lease_set`]).
 //!
 //! Invariants:
 //! - A token is named in every call until its result was accepted or refused. Were it dropped
@@ -19,19 +19,19 @@
 //! - No process of a task outlives its lease's work ([`process`]) nor the worker ([`guard`]).
 //! - A worker that ends in order leaves no lease behind: what it did not finish it hands back.
 
+pub mod attempt;
 mod batch;
 mod collections;
-mod figures;
 pub mod first_process;
 pub mod guard;
-pub mod held;
+pub mod lease_set;
+mod metrics;
 pub mod output;
 pub mod process;
 pub mod report;
 pub mod secrets;
 pub mod session;
 mod slot_numbers;
-pub mod work;
 
 use client::ClientError;
 use futures_util::stream::{self, Stream, StreamExt};

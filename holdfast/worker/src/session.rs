@@ -1,12 +1,12 @@
 //! The worker's side of the protocol: register, lease, heartbeat, drain.
 
 use super::collections::Collections;
-use super::figures::{self, Figures};
 use super::guard::Guard;
-use super::held::{Admission, LeaseSet};
+use super::lease_set::{Admission, LeaseSet};
+use super::metrics::{self, Figures};
 use super::report::Reporter;
 use super::slot_numbers::SlotNumbers;
-use super::{Shutdown, WorkerConfig, WorkerError, host_name, path_segment, random_part, work};
+use super::{Shutdown, WorkerConfig, WorkerError, attempt, host_name, path_segment, random_part};
 use api::ErrorCode;
 use api::run::TestBatch;
 use api::worker::{
@@ -129,7 +129,7 @@ impl Session {
             batches: Mutex::new(BTreeMap::new()),
             ended: CancellationToken::new(),
         });
-        figures::observe(&meter, &session);
+        metrics::observe(&meter, &session);
         session
     }
 
@@ -434,7 +434,7 @@ impl Session {
         let admission = self.held.lock().admit(task.token, &task.task_id);
         match admission {
             Admission::Run(taken_back) => {
-                tracker.spawn(work::carry_out(self.clone(), task, taken_back));
+                tracker.spawn(attempt::carry_out(self.clone(), task, taken_back));
             }
             Admission::Known => {
                 tracing::debug!(task_id = %task.task_id, token = task.token, "delivered again")

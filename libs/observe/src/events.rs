@@ -3,9 +3,9 @@
 //! A leader that is away for an election is one thing that happened, not an alarm: it is told here
 //! and judged by the detectors. The last [`MAX_EVENTS`] are kept in memory.
 
+use crate::cluster_view::{ClusterView, NodeState, Standing};
 use crate::finding::{FaultKind, Finding, Severity};
 use crate::report::{Span, seconds_between};
-use crate::snapshot::{ClusterView, NodeState, Standing};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;

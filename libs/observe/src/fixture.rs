@@ -2,10 +2,10 @@
 
 pub mod reports;
 
+use crate::cluster_view::{ClusterView, Memory};
 use crate::detectors::{Limits, Window, detect_all};
 use crate::finding::{FaultKind, Finding};
 use crate::report::{NodeReport, ScrapeFailure};
-use crate::snapshot::{ClusterView, Memory};
 use api::cluster::Report;
 use api::service::Service;
 

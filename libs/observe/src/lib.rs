@@ -1,6 +1,6 @@
 //! What an observer sees of a cluster, and what is wrong in it.
 //!
-//! Data flows one way. [`scrape`] asks every node for its report, [`snapshot`] joins the answers of a
+//! Data flows one way. [`scrape`] asks every node for its report, [`cluster_view`] joins the answers of a
 //! round into a [`ClusterView`], [`detectors`] name what is wrong in it as [`Finding`]s,
 //! [`diagnose`] folds those into one [`Incident`] for each cause, and an
 //! [`Observer`] keeps what one round needs of those before it. Only [`scrape`] touches the world; the rest
@@ -11,6 +11,7 @@
 //! a statement about a node, and it never adds up what replicas each hold whole.
 
 pub mod cause;
+pub mod cluster_view;
 pub mod detectors;
 pub mod diagnosis;
 pub mod events;
@@ -20,12 +21,11 @@ pub mod fixture;
 pub mod observer;
 pub mod report;
 pub mod scrape;
-pub mod snapshot;
 
 pub use cause::Cause;
+pub use cluster_view::{ClusterView, Memory, NodeState, NodeView};
 pub use diagnosis::{Incident, diagnose};
 pub use finding::{FaultKind, Finding, Severity};
 pub use observer::Observer;
 pub use report::{NodeReport, ScrapeFailure};
 pub use scrape::Scraper;
-pub use snapshot::{ClusterView, Memory, NodeState, NodeView};

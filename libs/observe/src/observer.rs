@@ -1,11 +1,11 @@
 //! PURE. Keeps what one observer needs from round to round, and says what each round showed.
 
+use crate::cluster_view::{ClusterView, KnownCluster, Memory};
 use crate::detectors::{Limits, Window, detect_all};
 use crate::diagnosis::{Incident, diagnose};
 use crate::events::{self, Event, EventKind, LastLeader};
 use crate::finding::{FaultKind, Finding};
 use crate::report::{NodeReport, seconds_between};
-use crate::snapshot::{ClusterView, KnownCluster, Memory};
 use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::sync::Arc;

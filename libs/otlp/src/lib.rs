@@ -7,7 +7,7 @@
 //!   what is being done now.
 //! - [`tracer`]: decides what is sampled, and makes spans.
 //! - [`settings`]: what is exported where.
-//! - [`lines`]: log lines as text or JSON, each with its place in a trace.
+//! - [`log_format`]: log lines as text or JSON, each with its place in a trace.
 //! - `collector`: the HTTP client; `bounded`: what limits, counts and reports; [`export`] puts
 //!   them together.
 //!
@@ -25,7 +25,7 @@ mod collector;
 pub mod context;
 mod environment;
 pub mod export;
-pub mod lines;
+pub mod log_format;
 pub mod settings;
 pub mod tracer;
 

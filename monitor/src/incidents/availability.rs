@@ -2,8 +2,8 @@
 
 use jiff::{SignedDuration, Timestamp};
 use monitor_observe::ClusterView;
+use monitor_observe::cluster_view::ServiceState;
 use monitor_observe::report::seconds_between;
-use monitor_observe::snapshot::ServiceState;
 use serde::{Deserialize, Serialize};
 
 /// How far back it reaches.

@@ -6,8 +6,8 @@ use super::{IncidentRecord, MARGIN};
 use api::run::RunRecord;
 use api::service::Reason;
 use jiff::{SignedDuration, Timestamp};
+use monitor_observe::cluster_view::ServiceState;
 use monitor_observe::report::seconds_between;
-use monitor_observe::snapshot::ServiceState;
 use monitor_observe::{Cause, ClusterView};
 use std::collections::{BTreeMap, VecDeque};
 

@@ -6,7 +6,7 @@ use super::{Seen, incident, incidents, node_href, tone};
 
 use api::run::RunRecord;
 
-use monitor_observe::snapshot::Standing;
+use monitor_observe::cluster_view::Standing;
 use monitor_observe::{ClusterView, Finding, NodeState, NodeView, Severity};
 use web::fragments::{FindingRow, Findings, Mark, Tone};
 

@@ -1,8 +1,8 @@
 //! PURE. Connections between nodes.
 
 use super::format;
+use monitor_observe::cluster_view::{Hearing, Link};
 use monitor_observe::report::{Span, shorten};
-use monitor_observe::snapshot::{Hearing, Link};
 use monitor_observe::{ClusterView, NodeView};
 use web::fragments::{LinkCell, LinkRow, Links, Mark, Tone};
 

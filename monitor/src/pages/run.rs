@@ -1,11 +1,11 @@
 //! PURE. One run: how it stands, and its tests as somebody who waits for them wants them, failures first.
 
 use super::Seen;
-use super::asked::{ClusterLookup, NO_LIST};
+use super::cluster_lookup::{ClusterLookup, NO_LIST};
 use super::format::{LOCAL, grouped, percent_of, query};
-use super::pace::progress;
 use super::runs::{before, paused, row, run_href};
 use super::tasks::{task_href, task_rows};
+use super::time_left::progress;
 use super::verdicts::{Context, failures, test_rows};
 use api::run::{
     RunPage, RunRecord, RunState, RunTestPage, RunWorker, RunWorkers, RunningBatch, RunningBatches,

@@ -1,10 +1,10 @@
 //! PURE. Runs: the list of them, and how each stands.
 
 use super::Seen;
-use super::asked::{ClusterLookup, NO_LIST};
+use super::cluster_lookup::{ClusterLookup, NO_LIST};
 use super::format::{LOCAL, grouped, moment, query};
 use super::last_known;
-use super::pace::{about, progress, seconds_left};
+use super::time_left::{about, progress, seconds_left};
 use api::cluster::Slots;
 use api::run::{RunPage, RunRecord, RunState};
 use api::worker::WorkerState;

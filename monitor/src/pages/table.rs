@@ -3,8 +3,8 @@
 use super::format::{escape_path, grouped, percent};
 use super::{Seen, stale};
 use api::cluster::{DISK_PLENTY_BYTES, Report, Resources, Role};
+use monitor_observe::cluster_view::{Agreement, DissentIn, Standing, dissents};
 use monitor_observe::report::Span;
-use monitor_observe::snapshot::{Agreement, DissentIn, Standing, dissents};
 use monitor_observe::{ClusterView, NodeState, NodeView};
 use web::fragments::{Mark, NodeFigures, NodeRow, Nodes, Share, Tone};
 

@@ -1,6 +1,6 @@
 //! PURE. Tasks: lists of them, and one task's whole life.
 
-use super::asked::{ClusterLookup, LookupFailure, NO_LIST};
+use super::cluster_lookup::{ClusterLookup, LookupFailure, NO_LIST};
 use super::format::{LOCAL, escape_path, grouped, moment, query, without_middle};
 use super::output::output;
 use super::runs::run_href;

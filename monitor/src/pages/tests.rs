@@ -1,4 +1,4 @@
-use super::asked::{ClusterLookup, LookupAnswer, LookupFailure};
+use super::cluster_lookup::{ClusterLookup, LookupAnswer, LookupFailure};
 use super::daemon::{Daemon, Plan, Standing};
 use super::logs::{LogQuery, NodeLines};
 use super::tasks::TaskQuery;

@@ -2,7 +2,7 @@
 
 use super::format::without_middle;
 use super::{Seen, links, node_href};
-use monitor_observe::snapshot::Hearing;
+use monitor_observe::cluster_view::Hearing;
 use monitor_observe::{NodeState, NodeView, Severity};
 use std::f64::consts::TAU;
 use web::fragments::Tone;

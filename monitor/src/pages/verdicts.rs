@@ -1,7 +1,7 @@
 //! PURE. Tests of runs: rows, failures by their error, one test's own page.
 
 use super::Seen;
-use super::asked::ClusterLookup;
+use super::cluster_lookup::ClusterLookup;
 use super::format::{LOCAL, grouped, moment, query, without_middle};
 use super::output::{ending, output};
 use super::runs::run_href;

@@ -1,7 +1,7 @@
 //! PURE. The workers.
 
 use super::Seen;
-use super::asked::{ClusterLookup, NO_LIST};
+use super::cluster_lookup::{ClusterLookup, NO_LIST};
 use super::format::{grouped, moment, percent_of, query};
 use api::worker::{WorkerList, WorkerRecord, WorkerState};
 use monitor_observe::report::{Span, shorten};

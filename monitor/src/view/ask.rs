@@ -4,7 +4,7 @@
 //! allows. At most [`MAX_QUESTIONS`] are under way at once, however many browsers there are.
 
 use crate::pages::Seen;
-use crate::pages::asked::{ClusterLookup, LookupAnswer, LookupFailure};
+use crate::pages::cluster_lookup::{ClusterLookup, LookupAnswer, LookupFailure};
 use api::{ErrorCode, Problem};
 use client::body::{self, BodyError};
 use client::http::Access;

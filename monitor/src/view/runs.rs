@@ -3,10 +3,10 @@
 
 use super::{LIST_BYTES, TASK_BYTES, TEXT_CHARS, bad_address, message, not_found, or_answer, page, seen};
 use crate::pages::Seen;
-use crate::pages::asked::{ClusterLookup, LookupFailure};
-use crate::pages::found::{self, SearchResults};
+use crate::pages::cluster_lookup::{ClusterLookup, LookupFailure};
 use crate::pages::run::{self, Answer, ListQuery, Question, Tab};
 use crate::pages::runs::{self, RunQuery};
+use crate::pages::search::{self, SearchResults};
 use crate::pages::verdicts::{self, Around, TestQuery};
 use crate::shared::Shared;
 use api::run::{RunPage, RunRecord, RunTest, RunTestPage, TestHistoryPage};
@@ -180,7 +180,7 @@ async fn test_page(
         past(&shared, &seen, &run, &wanted),
         shared.asker.ask_any::<TestHistoryPage>(&seen, &history_path, LIST_BYTES),
         maybe::<RunTestPage>(&shared, &seen, is_bad.then(|| verdicts::path_of_failures(run.run))),
-        maybe::<TaskRecord>(&shared, &seen, found::path_of_task(&test.task_id)),
+        maybe::<TaskRecord>(&shared, &seen, search::path_of_task(&test.task_id)),
     );
     let around = Around { past, history, failed, task };
     page(StatusCode::OK, &verdicts::test_page(&seen, &run, test, &around))
@@ -229,17 +229,17 @@ async fn find_page(State(shared): State<Arc<Shared>>, Query(address): Query<Find
     let seen = or_answer!(seen(&shared));
     let text = typed(&address.q);
     if text.is_empty() {
-        return page(StatusCode::OK, &found::find_page(&seen, "", None));
+        return page(StatusCode::OK, &search::find_page(&seen, "", None));
     }
-    let (tests_path, runs_path) = (found::path_of_tests(&text), found::path_of_runs(&text));
+    let (tests_path, runs_path) = (search::path_of_tests(&text), search::path_of_runs(&text));
     let (tests, runs, run, task) = tokio::join!(
         shared.asker.ask_any(&seen, &tests_path, LIST_BYTES),
         shared.asker.ask_any(&seen, &runs_path, LIST_BYTES),
-        maybe::<RunRecord>(&shared, &seen, found::path_of_run(&text)),
-        maybe::<TaskRecord>(&shared, &seen, found::path_of_task(&text)),
+        maybe::<RunRecord>(&shared, &seen, search::path_of_run(&text)),
+        maybe::<TaskRecord>(&shared, &seen, search::path_of_task(&text)),
     );
-    let found = found::find_page(&seen, &text, Some(&SearchResults { tests, runs, run, task }));
-    match found::only_hit(&found) {
+    let found = search::find_page(&seen, &text, Some(&SearchResults { tests, runs, run, task }));
+    match search::only_hit(&found) {
         Some(href) => Redirect::to(href).into_response(),
         None => page(StatusCode::OK, &found),
     }

@@ -12,7 +12,7 @@ pub mod download;
 pub mod engine;
 pub mod executor;
 pub mod launch;
-pub mod learn;
+pub mod launch_record;
 pub mod lease;
 mod needed_voter;
 pub mod process;
@@ -52,7 +52,7 @@ impl Actuators {
     pub fn new(specs: &BTreeMap<String, Option<ProcessSpec>>, recovery_dir: &Path, remembers: bool) -> Self {
         let by_node = specs.iter().filter_map(|(node, spec)| {
             let actuator = ProcessActuator::new(spec.clone()?, recovery_dir);
-            let learned = learn::recall(recovery_dir, node).filter(|_| actuator.spec().learns);
+            let learned = launch_record::recall(recovery_dir, node).filter(|_| actuator.spec().learns);
             let following = learned.and_then(|learned| actuator.following(&learned));
             Some((node.clone(), Arc::new(following.unwrap_or(actuator))))
         });
@@ -88,7 +88,7 @@ impl Actuators {
             tracing::warn!("{node} can't be started from here: {why}");
         }
         if self.remembers
-            && let Err(error) = learn::remember(&self.recovery_dir, node, &learned)
+            && let Err(error) = launch_record::remember(&self.recovery_dir, node, &learned)
         {
             tracing::warn!(%error, "how {node} was started can't be kept: it is known until this daemon ends");
         }

@@ -25,7 +25,7 @@
 //! group of its own, and one thread waits for its end, so that no zombie stays.
 
 use super::launch::{self, last_words};
-use super::learn::{self, LaunchRecord, Place, file_system};
+use super::launch_record::{self, LaunchRecord, Place, file_system};
 use super::service::{OwnUnit, Systemd};
 use super::{processes, stop};
 use crate::config::{ProcessSpec, is_this_host};
@@ -141,13 +141,14 @@ impl ProcessActuator {
             ));
         };
         let folder = &self.spec.data_dir;
-        let learned = learn::learn(pid, folder, |unit| self.systemd.runs(unit, pid)).and_then(|learned| {
-            let is_model = self.spec.follows_a_process() && learned.place == Place::Nobody;
-            match learn::foreign_user(pid, folder).filter(|_| is_model) {
-                Some(why) => Err(why),
-                None => Ok(learned),
-            }
-        });
+        let learned =
+            launch_record::learn(pid, folder, |unit| self.systemd.runs(unit, pid)).and_then(|learned| {
+                let is_model = self.spec.follows_a_process() && learned.place == Place::Nobody;
+                match launch_record::foreign_user(pid, folder).filter(|_| is_model) {
+                    Some(why) => Err(why),
+                    None => Ok(learned),
+                }
+            });
         match learned {
             Ok(learned) => Some(learned),
             // Who ended meanwhile could not be looked at.
@@ -396,7 +397,7 @@ impl ProcessActuator {
         let log = self.open_log()?;
         let owner = launch::owner(&self.spec)?;
         let env = launch::variables(&self.spec, owner.is_some());
-        if learn::is_a_system_service() {
+        if launch_record::is_a_system_service() {
             return self.run_in_own_unit(&env, owner, before);
         }
         let errors = log.try_clone().map_err(|e| RecoveryError::file("can't use", &self.spec.log_file, e))?;

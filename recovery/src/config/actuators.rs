@@ -1,11 +1,11 @@
 //! How each node's process is started, as far as the config says it.
 //!
 //! A node on this host needs no key for it: what the config leaves open is learned from the running process
-//! ([`crate::act::learn`]).
+//! ([`crate::act::launch_record`]).
 
 use super::NodeConfig;
 use crate::act::executor::coordinator_program;
-use crate::act::learn::FileSystem;
+use crate::act::launch_record::FileSystem;
 use program::config::{ConfigError, read_object};
 use serde::Deserialize;
 use std::collections::BTreeMap;

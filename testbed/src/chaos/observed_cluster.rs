@@ -3,8 +3,8 @@
 //! It is what `testbed up --observability` starts, and what an operator has: findings from
 //! `/api/anomalies`, the page beside them, alerts from Prometheus.
 
+use crate::full_product::FullProduct;
 use crate::prometheus::Prometheus;
-use crate::whole::FullProduct;
 use crate::{Error, observability, wait};
 use client::Repeat;
 use jiff::Timestamp;

@@ -5,8 +5,8 @@
 //! it found. Work may thus be done twice, but is believed once.
 
 use super::effect::Effect;
-use super::held::MAX_TRIED;
 use super::tasks::{Attempt, Task, backoff_ms, seconds};
+use super::worker_backoff::MAX_TRIED;
 use super::{Machine, refused, unknown_task};
 use crate::command::{Command, ExpireReason, Reply, Stamp, TestTally};
 use api::ErrorCode;

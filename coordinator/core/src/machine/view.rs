@@ -2,7 +2,7 @@
 
 use super::checksum::{Checkpoint, hex};
 use super::effect::Effect;
-use super::leases::LeaseView;
+use super::named_leases::LeaseView;
 use super::queue::ReadyClass;
 use super::run::Run;
 use super::tasks::{Task, raw_json, seconds, state_index};

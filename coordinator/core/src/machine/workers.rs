@@ -5,9 +5,9 @@
 use super::attempts::AttemptEnd;
 use super::checksum::Canon;
 use super::effect::{Effect, EventKind};
-use super::held::{NotRun, PROBE_INTERVAL_MS};
 use super::queue::Demand;
 use super::tasks::Task;
+use super::worker_backoff::{NotRun, PROBE_INTERVAL_MS};
 use super::{Machine, event, refused, unknown_worker, wall};
 use crate::command::{Reply, Stamp, WorkerSpec};
 use api::ErrorCode;

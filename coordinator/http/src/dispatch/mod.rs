@@ -22,7 +22,7 @@ use api::cluster::Role;
 use api::worker::{Heartbeat, HeartbeatAnswer, LeaseAnswer, LeaseRequest, MAX_LEASE_WAIT_MS};
 use coordinator_core::awake::Awake;
 use coordinator_core::command::{Command, Reply};
-use coordinator_core::ledger::{CallId, LeaseTracker, LogClock, Timing};
+use coordinator_core::lease_tracker::{CallId, LeaseTracker, LogClock, Timing};
 use coordinator_core::machine::{LeaseView, Waiting, WorkerStatus};
 use coordinator_core::scheduler;
 use coordinator_node::{Node, NodeError, RaftView};
@@ -67,7 +67,10 @@ pub enum DispatchError {
         holder: String,
     },
     /// Too many calls wait.
-    #[error("the limit of {} waiting lease calls is reached", coordinator_core::ledger::MAX_WAITING_CALLS)]
+    #[error(
+        "the limit of {} waiting lease calls is reached",
+        coordinator_core::lease_tracker::MAX_WAITING_CALLS
+    )]
     TooManyCalls,
 }
 

@@ -6,7 +6,7 @@
 use super::Dispatch;
 use api::worker::WorkerState;
 use coordinator_core::command::{Command, Reply};
-use coordinator_core::ledger::Overdue;
+use coordinator_core::lease_tracker::Overdue;
 use coordinator_core::machine::LeaseView;
 use coordinator_core::machine::WorkerView;
 use coordinator_node::AppliedCommand;

@@ -12,10 +12,10 @@
 //! node with a damaged log stops voting where it may, as it would after a restart.)
 
 mod database;
+mod duty_cycle;
 mod log_files;
-mod pace;
 
-pub use pace::DutyCycle;
+pub use duty_cycle::DutyCycle;
 
 use api::admin::IntegrityCheck;
 use coordinator_core::machine::{CutSum, Machine};

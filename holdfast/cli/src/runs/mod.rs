@@ -3,7 +3,7 @@
 mod compare;
 
 use super::run_record::{PagesArgs, end, project_of};
-use super::suite::origin::{Choice, Origin, RerunSelection};
+use super::test_run::origin::{Choice, Origin, RerunSelection};
 use super::{CliError, ClusterArgs, EXIT_NOT_SO, print};
 use api::run::{
     RunPage, RunRecord, RunState, RunTest, RunTestPage, RunningBatches, TestBatch, TestHistory,

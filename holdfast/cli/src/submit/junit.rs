@@ -8,7 +8,7 @@
 //! and the properties of a case appear only if the runner's own report has them.
 
 use super::target::Target;
-use super::verdict::{Kind, TaskOutcome};
+use super::task_outcome::{Kind, TaskOutcome};
 use api::name::without_escapes;
 use coordinator_runners::text::{CUT, fair_share};
 use coordinator_runners::{Properties, TestDetails};

@@ -5,7 +5,7 @@
 //! complete (`junit`): a task that was sent is in it once, whatever happened to it or to us.
 //! However the run ends, by itself, by an error or by a signal, [`Run::conclude`] reports it.
 
-mod blame;
+mod failing_workers;
 mod input;
 pub(crate) mod junit;
 mod quote;
@@ -14,7 +14,7 @@ pub(crate) mod screen;
 pub(crate) mod send;
 pub(crate) mod stop;
 mod target;
-mod verdict;
+mod task_outcome;
 pub(crate) mod waiting;
 pub(crate) mod watch;
 

@@ -1,10 +1,10 @@
 //! A run in progress: what is known of it at any moment, and its end.
 
-use super::blame::Blame;
+use super::failing_workers::Blame;
 use super::junit::{Head, Junit};
 use super::screen::{Counts, Screen};
 use super::send::OutgoingTask;
-use super::verdict::{Kind, TaskOutcome};
+use super::task_outcome::{Kind, TaskOutcome};
 use super::watch::{self, Observer, Running};
 use super::{SubmitCommand, how_to_go_on, writing};
 use crate::{CliError, EXIT_NOT_SO, EXIT_UNKNOWN, print};

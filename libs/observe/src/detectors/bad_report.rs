@@ -7,9 +7,9 @@
 //! this observer is told as information: what it adds to its report is not read.
 
 use super::{Cause, Finding, Limits, Window};
+use crate::cluster_view::{ClusterView, NodeView};
 use crate::finding::Severity;
 use crate::report::ScrapeFailure;
-use crate::snapshot::{ClusterView, NodeView};
 use std::collections::BTreeMap;
 
 /// A finding for each node whose answers were no reports, and for each process listed twice.

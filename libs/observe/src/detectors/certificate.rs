@@ -4,8 +4,8 @@
 
 use super::{Cause, Finding, Limits, Window};
 use crate::ScrapeFailure;
+use crate::cluster_view::{ClusterView, Hearing, NodeView};
 use crate::finding::Severity;
-use crate::snapshot::{ClusterView, Hearing, NodeView};
 
 /// One finding for all such nodes: their certificates are usually issued together.
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {

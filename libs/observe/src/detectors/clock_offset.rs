@@ -6,8 +6,8 @@
 //! the others agree among themselves, that node is named, and nobody is where two nodes differ.
 
 use super::{Cause, Finding, Limits, Window};
+use crate::cluster_view::ClusterView;
 use crate::finding::Severity;
-use crate::snapshot::ClusterView;
 use std::collections::BTreeMap;
 
 /// Two nodes whose clocks differ, and by how many milliseconds.

@@ -6,8 +6,8 @@
 //! of it answers, or somebody accepts the new one. Its kind is that of two clusters seen at once.
 
 use super::{Cause, Finding, Limits, Window};
+use crate::cluster_view::{ClusterView, NodeView};
 use crate::finding::{CLUSTER_REPLACED, Severity};
-use crate::snapshot::{ClusterView, NodeView};
 
 /// A finding for all nodes, whoever of them reports: it is one fault.
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {

@@ -5,9 +5,9 @@
 
 use super::resource_exhaustion::descriptors;
 use super::{Cause, Finding, Limits, Window};
+use crate::cluster_view::ClusterView;
 use crate::finding::Severity;
 use crate::report::shorten;
-use crate::snapshot::ClusterView;
 use api::cluster::{PartHealth, Report};
 
 /// A database that could not be written is behind, not damaged. It gets this long to catch up.

@@ -8,9 +8,9 @@
 //! takes connections before it answers, and is left alone for its time to start.
 
 use super::{Cause, Finding, Limits, Streak, Window};
+use crate::cluster_view::{ClusterView, NodeView};
 use crate::finding::{APPLIED_NOTHING, IN_ONE_WRITE, NOT_TURNED, RUNS_FOR, Severity};
 use crate::report::Span;
-use crate::snapshot::{ClusterView, NodeView};
 use api::cluster::Report;
 use api::service::Reason;
 

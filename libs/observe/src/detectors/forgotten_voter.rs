@@ -5,8 +5,8 @@
 //! whose config names no other member at all says nothing about this one.
 
 use super::{Cause, Finding, Limits, Window};
+use crate::cluster_view::ClusterView;
 use crate::finding::Severity;
-use crate::snapshot::ClusterView;
 use api::cluster::{NOT_CONFIGURED, Report};
 
 /// How long no node has heard it, milliseconds. Nodes warn in their logs after the same time.

@@ -4,9 +4,9 @@
 //! that raises no alarm unless it takes long.
 
 use super::{Cause, Finding, Limits, Window, state_divergence};
+use crate::cluster_view::{Agreement, ClusterView, DissentIn, NodeView, dissents};
 use crate::finding::Severity;
 use crate::report::shorten;
-use crate::snapshot::{Agreement, ClusterView, DissentIn, NodeView, dissents};
 use api::cluster::Role;
 use api::service::Reason;
 

@@ -5,9 +5,9 @@
 //! were submitted. So a log is named that grew faster than requests were answered, while no task came.
 
 use super::{Cause, Finding, Limits, Window};
+use crate::cluster_view::ClusterView;
 use crate::finding::Severity;
 use crate::report::{Span, seconds_between};
-use crate::snapshot::ClusterView;
 use api::cluster::Report;
 
 /// Over how long the growth is looked at, seconds. Long enough for what a leader tidies up at once.

@@ -42,9 +42,9 @@ pub use limits::Limits;
 
 pub use window::{Streak, Window};
 
+use crate::cluster_view::{ClusterView, NodeView};
 use crate::finding::Severity;
 use crate::report::seconds_between;
-use crate::snapshot::{ClusterView, NodeView};
 use crate::{Cause, Finding};
 
 impl Finding {

@@ -5,9 +5,9 @@
 //! started are still making their links, and dead ones are no partition.
 
 use super::{Cause, Finding, Limits, Window};
+use crate::cluster_view::{ClusterView, Hearing, Link, NodeState, NodeView};
 use crate::finding::Severity;
 use crate::report::ScrapeFailure;
-use crate::snapshot::{ClusterView, Hearing, Link, NodeState, NodeView};
 
 /// Cuts between nodes, nodes that nobody reaches, and cuts of the observer itself.
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {

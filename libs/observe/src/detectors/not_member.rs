@@ -3,8 +3,8 @@
 //! The cluster knows better than the config. That such a node is down is no failure.
 
 use super::{Cause, Finding, Limits, Window};
+use crate::cluster_view::ClusterView;
 use crate::finding::Severity;
-use crate::snapshot::ClusterView;
 
 /// A note for each such node.
 pub fn detect(now: &ClusterView, window: &Window, _: &Limits) -> Vec<Finding> {

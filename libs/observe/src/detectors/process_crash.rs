@@ -10,9 +10,9 @@
 //! process is known to have ended.
 
 use super::{Cause, Finding, Limits, Window};
+use crate::cluster_view::{ClusterView, NodeState, NodeView};
 use crate::finding::Severity;
 use crate::report::{Span, seconds_between};
-use crate::snapshot::{ClusterView, NodeState, NodeView};
 
 fn is_down(snapshot: &ClusterView, address: &str) -> bool {
     let has_gone = |node: &NodeView| match node.state {
@@ -56,7 +56,7 @@ fn evidence(now: &ClusterView, node: &NodeView, rounds: u32) -> Vec<String> {
     let silent: Vec<&str> = now
         .links
         .iter()
-        .filter(|l| l.to == node.name() && l.hearing == crate::snapshot::Hearing::Silent)
+        .filter(|l| l.to == node.name() && l.hearing == crate::cluster_view::Hearing::Silent)
         .map(|l| l.from.as_str())
         .collect();
     evidence.push(if silent.is_empty() {

@@ -1,9 +1,9 @@
 //! Recovery down: the cluster had a recovery daemon, or should have one, and none is running.
 
 use super::{Cause, Finding, Limits, Window};
+use crate::cluster_view::{ClusterView, DAEMON_SILENCE_MS};
 use crate::finding::Severity;
 use crate::report::Span;
-use crate::snapshot::{ClusterView, DAEMON_SILENCE_MS};
 
 /// A node that was hung or cut off needs this long to hear from the daemons again.
 const CHECK_IN_SECONDS: f64 = 2.5;

@@ -3,9 +3,9 @@
 //! A node that refuses tasks says why, and its word counts. The limits here warn before that.
 
 use super::{Cause, Finding, Limits, Window};
+use crate::cluster_view::{ClusterView, NodeView};
 use crate::finding::Severity;
 use crate::report::{bytes, shorten};
-use crate::snapshot::{ClusterView, NodeView};
 use api::service::Reason;
 
 /// How long a node has to wait for CPU before that is more than a burst.

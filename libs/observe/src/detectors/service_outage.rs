@@ -4,9 +4,9 @@
 //! errors that clients get. The headline does not wait for this finding.
 
 use super::{Cause, Finding, Limits, Window};
+use crate::cluster_view::{ClusterView, NodeState, NodeView};
 use crate::finding::Severity;
 use crate::report::shorten;
-use crate::snapshot::{ClusterView, NodeState, NodeView};
 
 /// The time that the other detectors get to name a cause.
 const HOLD_SECONDS: f64 = 8.0;

@@ -9,9 +9,9 @@
 //! by the voter, and the sum must stay above its limit for as long as a lag must hold.
 
 use super::{Cause, Finding, Limits, Streak, Window};
+use crate::cluster_view::{ClusterView, Hearing};
 use crate::finding::Severity;
 use crate::report::Span;
-use crate::snapshot::{ClusterView, Hearing};
 
 /// A node that will have caught up within this time at its present speed is not slow.
 const CATCHING_UP_SECONDS: f64 = 30.0;

@@ -8,8 +8,8 @@
 //! node ids of its origin, and is another cluster.
 
 use super::{Cause, Finding, Limits, Window};
+use crate::cluster_view::{ClusterView, Hearing, LeaderClaim, NodeView};
 use crate::finding::Severity;
-use crate::snapshot::{ClusterView, Hearing, LeaderClaim, NodeView};
 use std::collections::BTreeMap;
 
 /// Every sign of more than one head.

@@ -8,9 +8,9 @@
 //! were taken before. The node's own check compares the records with them; its word counts.
 
 use super::{Cause, Finding, Limits, Window};
+use crate::cluster_view::{Agreement, ClusterView, Dissent, DissentIn, dissents};
 use crate::finding::Severity;
 use crate::report::shorten;
-use crate::snapshot::{Agreement, ClusterView, Dissent, DissentIn, dissents};
 use api::admin::IntegrityCheck;
 use api::cluster::Report;
 

@@ -11,9 +11,9 @@
 //! node does not tell, every change counts.
 
 use super::{Cause, Finding, Limits, Window};
+use crate::cluster_view::ClusterView;
 use crate::finding::{NO_LEADER, Severity};
 use crate::report::{ScrapeFailure, Span, seconds_between};
-use crate::snapshot::ClusterView;
 use std::collections::BTreeMap;
 
 /// How far back changes are counted.

@@ -4,8 +4,8 @@
 //! are away for some seconds, so the condition must hold for longer than that.
 
 use super::{Cause, Finding, Limits, Window};
+use crate::cluster_view::ClusterView;
 use crate::finding::Severity;
-use crate::snapshot::ClusterView;
 use api::cluster::Unplaceable;
 
 /// How long such tasks wait before they are named, seconds.

@@ -1,7 +1,7 @@
 //! PURE. The rounds before this one, bounded, and all of one cluster.
 
+use crate::cluster_view::ClusterView;
 use crate::report::seconds_between;
-use crate::snapshot::ClusterView;
 use jiff::Timestamp;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -152,8 +152,8 @@ impl Window {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster_view::Memory;
     use crate::fixture::{Answers, reports};
-    use crate::snapshot::Memory;
 
     /// Rounds a second apart, each with the disk use given; the last is now.
     fn of(disk: &[f64]) -> (ClusterView, Window) {

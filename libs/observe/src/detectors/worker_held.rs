@@ -4,8 +4,8 @@
 //! looks, since the run goes on without that worker, only slower.
 
 use super::{Cause, Finding, Limits, Window};
+use crate::cluster_view::ClusterView;
 use crate::finding::Severity;
-use crate::snapshot::ClusterView;
 use api::worker::held_text;
 use std::collections::BTreeMap;
 

@@ -4,8 +4,8 @@
 //! round, because it becomes a metric label and an audit record.
 
 use crate::cause::Cause::*;
+use crate::cluster_view::{ClusterView, NodeView};
 use crate::finding::{Finding, Severity};
-use crate::snapshot::{ClusterView, NodeView};
 use api::cluster::Role;
 
 /// A limit that was set very low is not merely doubled: it would be reached again at once.

@@ -9,9 +9,9 @@ mod instruction;
 mod tests;
 
 use crate::cause::Cause::{self, *};
+use crate::cluster_view::{ClusterView, ServiceState};
 use crate::finding::{Finding, Severity};
 use crate::report::seconds_between;
-use crate::snapshot::{ClusterView, ServiceState};
 use api::service::IncidentNote;
 use serde::Serialize;
 

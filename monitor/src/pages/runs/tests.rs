@@ -1,7 +1,7 @@
 use super::*;
-use crate::pages::asked::{ClusterLookup, LookupFailure};
-use crate::pages::found::{self, SearchResults};
+use crate::pages::cluster_lookup::{ClusterLookup, LookupFailure};
 use crate::pages::run::{self, Answer, ListQuery, Question, Tab};
+use crate::pages::search::{self, SearchResults};
 use crate::pages::tests::{HOSTILE, answered, assert_harmless, seen};
 use crate::pages::verdicts::{self, Around, TestQuery};
 use api::run::{NotCollected, RunTest, RunTestPage, RunningBatches, TestCounts, TestHistoryPage};
@@ -331,14 +331,14 @@ fn a_search_opens_the_only_hit() {
         run: None,
         task: None,
     };
-    let page = found::find_page(&seen(), "cart", Some(&found));
-    assert_eq!(found::only_hit(&page), Some("/runs/418/test?name=test_cart"));
+    let page = search::find_page(&seen(), "cart", Some(&found));
+    assert_eq!(search::only_hit(&page), Some("/runs/418/test?name=test_cart"));
     found.run = Some(run(3, 5));
-    let page = found::find_page(&seen(), "node-3", Some(&found));
+    let page = search::find_page(&seen(), "node-3", Some(&found));
     assert_eq!(page.things, [("Node", "node-3".to_owned(), "/nodes/node-3".to_owned())]);
-    assert_eq!(found::only_hit(&page), None);
+    assert_eq!(search::only_hit(&page), None);
     let nothing = SearchResults { tests: tests_page(vec![]), run: None, ..found };
-    let html = found::find_page(&seen(), HOSTILE, Some(&nothing)).render().unwrap();
+    let html = search::find_page(&seen(), HOSTILE, Some(&nothing)).render().unwrap();
     assert_harmless(&html);
     assert!(html.contains("No test, run, task or node"), "{html}");
 }

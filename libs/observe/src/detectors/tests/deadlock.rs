@@ -100,7 +100,7 @@ fn saturated_is_not_dead() {
             a.fail(3, timed_out(true));
         });
         assert!(findings.is_empty(), "{findings:#?}");
-        assert!(matches!(snapshot.nodes[2].state, crate::snapshot::NodeState::Unknown { .. }));
+        assert!(matches!(snapshot.nodes[2].state, crate::cluster_view::NodeState::Unknown { .. }));
         let (_, findings) = scene.round(|a| a.report(3).resources.cpu_usage = 400.0);
         assert!(findings.is_empty(), "{findings:#?}");
     }

@@ -7,9 +7,9 @@ use client::Repeat;
 use serde_json::{Value, json};
 use std::time::Duration;
 use testbed::binaries::Binaries;
+use testbed::full_product::FullProduct;
 use testbed::process::{self, ChildProcess, Lifetime};
 use testbed::wait;
-use testbed::whole::FullProduct;
 
 const NODES: [&str; 3] = ["node-1", "node-2", "node-3"];
 const LIMIT: Duration = Duration::from_secs(90);

@@ -456,5 +456,5 @@ impl LogClock {
 }
 
 #[cfg(test)]
-#[path = "ledger_tests.rs"]
+#[path = "lease_tracker_tests.rs"]
 mod tests;

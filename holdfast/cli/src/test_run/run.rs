@@ -1,15 +1,15 @@
 //! The batches of one run, from their submission to the last verdict.
 //!
-//! What follows from a batch goes out while the others still run: its tests without a verdict ([`super::again`]), and the
+//! What follows from a batch goes out while the others still run: its tests without a verdict ([`super::unfinished_batches`]), and the
 //! second try of those that failed.
 
 mod flow;
 
 use super::TestCommand;
-use super::again::Batch;
 use super::history::History;
 use super::plan::{PlannedTest, plan};
 use super::report::Report;
+use super::unfinished_batches::Batch;
 use crate::submit::screen::Screen;
 use crate::submit::send::{self, OutgoingTask};
 use crate::submit::waiting::WorkerNeeds;

@@ -8,7 +8,7 @@ use crate::divergence;
 use crate::read::Freshness;
 use crate::tasks::{ListQuery, Nothing, Repeated};
 use crate::{
-    admin, auth, backup, check_in, cluster, config, containment, events, history, leases, maintenance,
+    admin, auth, backup, check_in, cluster, config, containment, events, history, maintenance, named_leases,
     node_health, observe, peers, results, runs, settings, tasks, workers,
 };
 use api::ErrorCode::{
@@ -364,11 +364,16 @@ fn the_cluster() -> Vec<Endpoint> {
         .gives::<wire::CanLose>(200, "The answer and the reason.")
         .led()
         .refuses(&[UnknownMember]),
-        post("/api/leases/{name}", OPERATE, "Acquires, renews or releases a named lease.", leases::take)
-            .takes::<wire::NamedLeaseRequest>()
-            .gives::<wire::NamedLease>(200, "The lease, with its fencing epoch.")
-            .led()
-            .refuses(&[LeaseHeld]),
+        post(
+            "/api/leases/{name}",
+            OPERATE,
+            "Acquires, renews or releases a named lease.",
+            named_leases::take,
+        )
+        .takes::<wire::NamedLeaseRequest>()
+        .gives::<wire::NamedLease>(200, "The lease, with its fencing epoch.")
+        .led()
+        .refuses(&[LeaseHeld]),
     ]
 }
 

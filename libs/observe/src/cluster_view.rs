@@ -14,7 +14,7 @@ mod memory;
 mod places;
 mod service;
 mod standing;
-mod verdict;
+mod summary;
 
 pub use checksums::{Agreement, Dissent, DissentIn, PairComparison, dissents};
 pub use memory::{KnownCluster, Memory};
@@ -355,14 +355,14 @@ impl ClusterView {
             places: places::Places::default(),
         };
         snapshot.service = service::judge(&snapshot, memory);
-        (snapshot.verdict, snapshot.severity) = verdict::judge(&snapshot, &[]);
-        snapshot.advice = verdict::advice(&snapshot);
+        (snapshot.verdict, snapshot.severity) = summary::judge(&snapshot, &[]);
+        snapshot.advice = summary::advice(&snapshot);
         snapshot
     }
 
     /// Lets the verdict speak of what the detectors found in this snapshot.
     pub fn note_findings(&mut self, findings: &[Finding]) {
-        (self.verdict, self.severity) = verdict::judge(self, findings);
+        (self.verdict, self.severity) = summary::judge(self, findings);
     }
 
     /// The nodes that reported, with their reports.

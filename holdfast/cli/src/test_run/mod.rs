@@ -1,12 +1,11 @@
 //! `holdfast test`: a project's test suite on the workers, with the runner that the user has.
 //!
 //! The runner lists the tests here, [`plan`] splits them into batches, and each batch is one task: one process of the
-//! runner on a worker. A test that got no verdict, because its runner or its worker died, runs [`again`]. A test that
+//! runner on a worker. A test that got no verdict, because its runner or its worker died, runs [`unfinished_batches`]. A test that
 //! failed runs once more by itself; if it passes then, it is flaky and does not fail the run.
 //!
 //! Invariant: every test that was listed is in the result once, and none counts as passed without its runner's word.
 
-mod again;
 mod history;
 pub mod origin;
 mod plan;
@@ -15,6 +14,7 @@ mod report;
 mod run;
 mod run_span;
 mod summary;
+mod unfinished_batches;
 
 use super::run_record::{END_LIMIT, PagesArgs, StartedRun, project_of, started_by};
 use super::submit::junit::{Head, Junit};

@@ -1,6 +1,6 @@
 //! PURE. What a search in the head of a page finds: nodes, tasks, runs, and tests by any part of their name.
 
-use super::asked::{ClusterLookup, LookupFailure};
+use super::cluster_lookup::{ClusterLookup, LookupFailure};
 use super::format::{LOCAL, query};
 use super::node_href;
 use super::runs::row;
