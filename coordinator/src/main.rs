@@ -12,7 +12,6 @@ fn trim_allocator() {
     mi_collect(true);
 }
 
-/// The program.
 pub fn main() -> std::process::ExitCode {
     coordinator::cli::main(trim_allocator)
 }

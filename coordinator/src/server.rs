@@ -53,7 +53,6 @@ pub enum ServeError {
         "can't listen on {address} (`{key}`): {source}; is another process using the port? `ss -ltnp` shows which"
     )]
     Bind {
-        /// Host and port.
         address: String,
         /// The key of the config that names the port.
         key: &'static str,
@@ -62,12 +61,7 @@ pub enum ServeError {
     },
     /// A part can't be set up.
     #[error("{what}: {why}")]
-    Part {
-        /// The part.
-        what: &'static str,
-        /// What went wrong.
-        why: String,
-    },
+    Part { what: &'static str, why: String },
 }
 
 fn part(what: &'static str) -> impl FnOnce(String) -> ServeError {
@@ -262,7 +256,6 @@ impl Sockets {
 struct Listeners {
     api: JoinHandle<()>,
     metrics: Option<JoinHandle<()>>,
-    /// Loads renewed certificates.
     certificates: Option<JoinHandle<()>>,
     drained: CancellationToken,
 }
@@ -286,7 +279,7 @@ impl Listeners {
     }
 }
 
-/// This node's identity, after a forced synchronisation that was prepared before; true where the command line
+/// This node's identity, after a forced synchronisation that was prepared before; true if the command line
 /// asks for another.
 fn open_identity(config: &Config, options: ServeOptions) -> Result<(Identity, bool), ServeError> {
     data_dir::take_unpacked(&config.data_dir)?;

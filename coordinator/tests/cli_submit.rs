@@ -493,7 +493,7 @@ async fn a_worker_drains_on_sigterm_and_ends_with_zero() {
     assert_eq!(fake.book.lock().results.len(), 1);
 }
 
-/// Runs a program as process 1 of a container; none where the system allows no namespaces.
+/// Runs a program as process 1 of a container; none if the system allows no namespaces.
 fn as_first_process() -> Option<Vec<&'static str>> {
     let ways = [vec![], vec!["--user", "--map-root-user"]];
     let words =

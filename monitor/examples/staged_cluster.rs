@@ -50,7 +50,7 @@ async fn main() {
     }
 }
 
-/// True where that node is killed after a while.
+/// Whether that node is killed after a while.
 fn is_killed(scene: &str, n: usize) -> bool {
     matches!((scene, n), ("crash", 3) | ("alone", 1 | 3))
 }

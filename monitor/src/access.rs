@@ -34,7 +34,6 @@ const IDLE_LIMIT: Duration = Duration::from_secs(12 * 3_600);
 const SESSION_LIMIT: Duration = Duration::from_secs(7 * 86_400);
 /// Sessions at once; the one that was used longest ago goes first.
 const MAX_SESSIONS: usize = 1_000;
-/// The most users.
 const MAX_USERS: usize = 1_000;
 /// The shortest and longest token for programs, bytes.
 const TOKEN_BYTES: std::ops::RangeInclusive<usize> = 16..=4_096;
@@ -43,7 +42,6 @@ const TOKEN_BYTES: std::ops::RangeInclusive<usize> = 16..=4_096;
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AuthUser {
-    /// The login name.
     pub username: String,
     /// What `coordinator hash-password` printed.
     pub password_hash: String,
@@ -55,17 +53,16 @@ pub struct AuthUser {
 /// What the config says of access.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AccessConfig {
-    /// True where whoever looks must be known.
+    /// Whether whoever looks must be known.
     pub enable_auth: bool,
     /// Who may log in.
     pub auth_users: Vec<AuthUser>,
     /// File with a token that programs show (`Authorization: Bearer …`).
     pub access_token_file: Option<PathBuf>,
-    /// True where pages are served by TLS.
+    /// Whether pages are served by TLS.
     pub enable_tls: bool,
     /// The certificate, PEM, with those between it and the authority.
     pub cert_path: Option<PathBuf>,
-    /// Its key.
     pub key_path: Option<PathBuf>,
     /// Names under which this monitor is reached, beside IP addresses, `localhost` and the name of this
     /// machine.
@@ -121,9 +118,7 @@ pub enum GateError {
     File {
         /// The key of the config.
         key: &'static str,
-        /// The file.
         path: PathBuf,
-        /// What is wrong.
         why: String,
     },
     /// The system gives no random bytes.
@@ -194,7 +189,7 @@ impl Gate {
         Gate::new(&AccessConfig::default())
     }
 
-    /// True where everybody may look.
+    /// Whether everybody may look.
     pub const fn is_open(&self) -> bool {
         self.is_open
     }

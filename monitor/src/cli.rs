@@ -107,7 +107,7 @@ fn run(config: MonitorConfig, runtime: &tokio::runtime::Runtime) -> anyhow::Resu
     })
 }
 
-/// True where the monitor was started to outlive its terminal (`nohup`): listening for the signal would
+/// Whether the monitor was started to outlive its terminal (`nohup`): listening for the signal would
 /// undo that.
 fn ignores_hang_up() -> bool {
     let status = procfs::process::Process::myself().and_then(|own| own.status());

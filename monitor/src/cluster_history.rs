@@ -14,16 +14,10 @@ use std::sync::Arc;
 
 /// Stretches of leadership that are kept.
 pub const MAX_REIGNS: usize = 500;
-/// Who led.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LeaderIdentity {
     /// This node, in this term.
-    Leads {
-        /// The node.
-        node: String,
-        /// The term.
-        term: u64,
-    },
+    Leads { node: String, term: u64 },
     /// Nodes reported, and none of them led.
     Nobody,
     /// Nobody reported: the monitor does not know.
@@ -33,9 +27,7 @@ pub enum LeaderIdentity {
 /// A stretch of time with one leader, or none.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reign {
-    /// Who led.
     pub who: LeaderIdentity,
-    /// From when.
     pub from: Timestamp,
     /// Until when it was seen.
     pub until: Timestamp,
@@ -50,7 +42,6 @@ pub struct ClusterHistory {
     pub reigns: Arc<VecDeque<Reign>>,
     /// Nodes that do not report, by address, as they reported last.
     last_known: Arc<BTreeMap<String, NodeView>>,
-    /// The round before.
     before: Option<Arc<ClusterView>>,
     /// True until the first round of this run, where an earlier one left reigns.
     recalled: bool,
@@ -141,7 +132,7 @@ impl ClusterHistory {
         last_known.extend(fell_silent.into_iter().map(|node| (node.address.clone(), node.clone())));
     }
 
-    /// A node that does not report, as it did last; none where it reports, or never did.
+    /// A node that does not report, as it did last; none if it reports, or never did.
     pub fn last_of(&self, node: &NodeView) -> Option<&NodeView> {
         self.last_known.get(&node.address)
     }

@@ -43,7 +43,7 @@ pub struct Flags {
     /// A Prometheus-compatible server that scrapes the coordinators: history is read from it.
     #[arg(long, value_name = "URL")]
     pub prometheus: Option<String>,
-    /// File with the token to show; HOLDFAST_TOKEN holds one where there is no file.
+    /// File with the token to show; HOLDFAST_TOKEN holds one if there is no file.
     #[arg(long, value_name = "FILE")]
     pub token_file: Option<PathBuf>,
     /// Certificates (PEM) of the authorities to trust with https nodes, in place of the system's.
@@ -103,9 +103,9 @@ pub struct MonitorConfig {
     pub nodes_file: Option<PathBuf>,
     /// A name whose addresses are nodes.
     pub dns: Option<String>,
-    /// True where members that the cluster's leader names are asked, too.
+    /// Whether members that the cluster's leader names are asked, too.
     pub follow_members: bool,
-    /// True where they are asked by https.
+    /// Whether they are asked by https.
     pub secure: bool,
     /// File with the token to show.
     pub token_file: Option<PathBuf>,

@@ -2,7 +2,7 @@
 //! those of the cluster's own members.
 //!
 //! Invariants:
-//! - Only a certain leader's word on its members counts, and only where there is one cluster.
+//! - Only a certain leader's word on its members counts, and only if there is one cluster.
 //! - A member is asked at one address. A node that is configured under another name for the same
 //!   place (`localhost` and `127.0.0.1`) is not asked twice.
 //! - What was configured stays until the configuration changes; what was found is dropped when the
@@ -30,7 +30,6 @@ pub struct SourceState {
     /// The file or the name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Addresses it gives.
     pub addresses: Vec<String>,
     /// Why it could not be read last; its addresses are those of before.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -48,9 +47,8 @@ struct DiscoveredMember {
 /// What became of an address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
-    /// The address.
     pub address: String,
-    /// True where it is asked from now on, false where no longer.
+    /// Whether it is asked from now on, false if no longer.
     pub added: bool,
     /// Why, for people.
     pub why: String,

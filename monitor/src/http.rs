@@ -33,7 +33,6 @@ const LONGEST_ROUND: Duration = Duration::from_secs(60);
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
     img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
 
-/// The routes.
 pub fn router(shared: Arc<Shared>) -> Router {
     Router::new()
         .merge(view::routes())

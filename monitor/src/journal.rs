@@ -27,7 +27,6 @@ const QUEUE_ROUNDS: usize = 64;
 #[derive(Debug, thiserror::Error)]
 #[error("output directory: can't write to {path}")]
 pub struct JournalError {
-    /// The directory.
     path: PathBuf,
     /// What the system said.
     source: io::Error,

@@ -58,7 +58,7 @@ impl LastLines {
         fresh
     }
 
-    /// Where the next lines of that process begin; none where it is a new one.
+    /// Where the next lines of that process begin; none if it is a new one.
     fn next(&self, address: &str, boot_nonce: &str) -> Option<u64> {
         self.0.lock().get(address).filter(|kept| kept.boot_nonce == boot_nonce)?.next
     }

@@ -24,7 +24,6 @@ const SCRAPED_SECONDS: f64 = 120.0;
 /// Why the metrics can't be set up or shown.
 #[derive(Debug, thiserror::Error)]
 pub enum MetricsError {
-    /// The exporter refused.
     #[error("metrics can't be set up: {0}")]
     Setup(String),
     /// The text can't be made.
@@ -189,7 +188,6 @@ impl MonitorMetrics {
         *self.rows.lock() = rows;
     }
 
-    /// The Prometheus text.
     pub fn text(&self) -> Result<String, MetricsError> {
         Ok(TextEncoder::new().encode_to_string(&self.registry.gather())?)
     }

@@ -65,9 +65,7 @@ pub type Past = Result<Answer, String>;
 /// Everything a page can show.
 #[derive(Debug, Clone)]
 pub struct Seen {
-    /// The cluster.
     pub snapshot: Arc<ClusterView>,
-    /// What is wrong.
     pub findings: Vec<Finding>,
     /// The same, with symptoms, impact and instruction.
     pub incidents: Vec<monitor_observe::Incident>,
@@ -77,13 +75,12 @@ pub struct Seen {
     pub availability: Availability,
     /// What happened, the latest first.
     pub events: Vec<Event>,
-    /// Who led.
     pub cluster_history: ClusterHistory,
-    /// The newest runs as a coordinator gave them last; none where none ever did.
+    /// The newest runs as a coordinator gave them last; none if none ever did.
     pub runs: Option<Arc<RunPage>>,
     /// What the recovery daemon said last.
     pub audit: Option<AuditFeed>,
-    /// True where the monitor was told of a recovery daemon.
+    /// Whether the monitor was told of a recovery daemon.
     pub has_recovery: bool,
     /// Between two rounds.
     pub interval: Duration,
@@ -127,7 +124,7 @@ pub struct RenderedParts {
 pub struct Asides {
     /// What history says of the range.
     pub past: Past,
-    /// The newest runs; none where no coordinator ever gave them.
+    /// The newest runs; none if no coordinator ever gave them.
     pub runs: Option<Arc<RunPage>>,
 }
 
@@ -303,7 +300,6 @@ fn words(name: &str) -> String {
     name.replace('_', " ")
 }
 
-/// A node's page.
 fn node_href(name: &str) -> String {
     format!("/nodes/{}", escape_path(name))
 }

@@ -31,11 +31,10 @@ pub struct OwnState {
     pub dropped_rounds: u64,
     /// What the process uses.
     pub process: ProcessFigures,
-    /// How history stands.
     pub history: Standing,
     /// Where the addresses come from.
     pub sources: Vec<SourceState>,
-    /// What is wrong with the monitor itself, in sentences; empty where nothing is.
+    /// What is wrong with the monitor itself, in sentences; empty if nothing is.
     pub troubles: Vec<String>,
 }
 
@@ -84,9 +83,7 @@ pub struct ProcessFigures {
     pub cpu_percent: f64,
     /// Resident memory, bytes.
     pub memory_bytes: u64,
-    /// Open file descriptors.
     pub open_fds: u64,
-    /// Threads.
     pub threads: u64,
 }
 
@@ -140,7 +137,7 @@ pub struct RoundTiming {
 }
 
 impl RoundTiming {
-    /// A round began so late. Gives how many rounds there were and how many were dropped.
+    /// A round began so late. Returns how many rounds there were and how many were dropped.
     pub fn began(&mut self, late: Duration, interval: Duration) -> (u64, u64) {
         self.rounds += 1;
         self.dropped += (late.as_secs_f64() / interval.as_secs_f64().max(0.001)) as u64;

@@ -40,7 +40,6 @@ pub enum ServiceError {
     /// The address can't be listened on.
     #[error("can't listen on {address}: {why}{}", hint(.why))]
     Listen {
-        /// The address.
         address: SocketAddr,
         /// What the system said; in the text, so no source beside it.
         why: std::io::Error,
@@ -119,7 +118,6 @@ impl Service {
         Ok(Service { config, listener, scraper, asker, journal, history, gate, tls })
     }
 
-    /// Where it listens.
     pub fn address(&self) -> Result<SocketAddr, ServiceError> {
         self.listener.local_addr().map_err(ServiceError::Serve)
     }

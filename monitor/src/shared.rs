@@ -20,11 +20,9 @@ use tokio_util::sync::CancellationToken;
 pub struct Shared {
     /// Between two rounds.
     pub interval: Duration,
-    /// Who watches.
     pub hub: Arc<Hub>,
     /// What was seen before.
     pub history: History,
-    /// Who may look.
     pub gate: Gate,
     /// The monitor's own metrics.
     pub metrics: MonitorMetrics,
@@ -46,7 +44,6 @@ pub struct Shared {
 }
 
 impl Shared {
-    /// Nothing seen yet.
     pub fn new(
         interval: Duration,
         history: History,
@@ -74,7 +71,6 @@ impl Shared {
         }))
     }
 
-    /// The last round.
     pub fn seen(&self) -> Option<Arc<Seen>> {
         self.seen.read().clone()
     }

@@ -27,7 +27,6 @@ const STREAM_BUFFER_EVENTS: usize = 16;
 /// Which page is watched.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WatchedPage {
-    /// The cluster view.
     Cluster,
     /// The page of all nodes.
     Nodes,

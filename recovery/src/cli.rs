@@ -45,7 +45,7 @@ struct Arguments {
     /// Do everything but the step itself; nothing is written either.
     #[arg(long)]
     dry_run: bool,
-    /// Check the config, say how each node would be started, and end: 0 where every one can be, else 1.
+    /// Check the config, say how each node would be started, and end: 0 if every one can be, else 1.
     #[arg(long, conflicts_with_all = ["daemon", "dry_run"])]
     check_config: bool,
     /// Wake only for the interval and for Alertmanager, not for probes, process exits or the monitor.

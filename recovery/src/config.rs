@@ -47,7 +47,7 @@ pub struct Config {
     /// Authorities (PEM) to trust in place of the system's.
     #[serde(default)]
     pub ca_path: Option<PathBuf>,
-    /// File with the token to show to the nodes; HOLDFAST_TOKEN holds one where there is no file.
+    /// File with the token to show to the nodes; HOLDFAST_TOKEN holds one if there is no file.
     #[serde(default)]
     pub token_file: Option<PathBuf>,
     /// A monitor to ask as one more witness.
@@ -68,15 +68,11 @@ pub struct Config {
     pub host_names: Vec<String>,
 }
 
-/// One node.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeConfig {
-    /// Its node id.
     pub id: String,
-    /// Its host.
     pub host: String,
-    /// Its API port.
     #[serde(default = "default_port")]
     pub port: u16,
     /// Its data directory, on its host.
@@ -179,7 +175,6 @@ pub struct PolicyConfig {
 /// A config that was checked, and what became of it.
 #[derive(Debug, Clone)]
 pub struct LoadedConfig {
-    /// The file.
     pub config: Config,
     /// The rules that follow from it.
     pub policy: Policy,

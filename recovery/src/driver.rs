@@ -50,32 +50,19 @@ pub const MAX_PUBLISHED: usize = 1_000;
 #[derive(Debug)]
 pub enum Command {
     /// Put the brake on or take it off.
-    Brake {
-        /// Which.
-        on: bool,
-        /// Why.
-        why: String,
-        /// Who asks.
-        by: String,
-        /// The answer.
-        reply: oneshot::Sender<Result<(), String>>,
-    },
+    Brake { on: bool, why: String, by: String, reply: oneshot::Sender<Result<(), String>> },
     /// Take a fault over.
     Acknowledge {
-        /// Its id.
         id: String,
-        /// Who asks.
         by: String,
-        /// The answer; false where there is no such fault.
+        /// The answer; false if there is no such fault.
         reply: oneshot::Sender<Result<bool, String>>,
     },
     /// Give a fault its whole budget again.
     Retry {
-        /// Its id.
         id: String,
-        /// Who asks.
         by: String,
-        /// The answer; false where there is no such fault.
+        /// The answer; false if there is no such fault.
         reply: oneshot::Sender<Result<bool, String>>,
     },
 }
@@ -192,7 +179,7 @@ impl Driver {
         })
     }
 
-    /// True where it only looks.
+    /// Whether it only looks.
     pub fn is_dry_run(&self) -> bool {
         self.options.dry_run
     }
@@ -529,7 +516,7 @@ impl Driver {
         }
     }
 
-    /// True where there is such a fault. One that was seen and not yet confirmed is open from now on.
+    /// Whether there is such a fault. One that was seen and not yet confirmed is open from now on.
     fn acknowledge(&mut self, id: &str, by: &str) -> Result<bool, String> {
         let opened = self.audit.history().open.get(id).map(|open| (open.kind, open.nodes.clone()));
         let is_open = opened.is_some();

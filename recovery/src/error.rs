@@ -15,7 +15,6 @@ pub enum RecoveryError {
     File {
         /// What was tried, as a verb: `can't open`.
         doing: &'static str,
-        /// On what.
         path: PathBuf,
         /// What the system said.
         source: io::Error,
@@ -25,37 +24,19 @@ pub enum RecoveryError {
         "{path}: another recovery daemon (pid {pid}) works here; end it first, or use --dry-run to look beside it"
     )]
     SecondDaemon {
-        /// The lock file.
         path: PathBuf,
         /// The pid it names.
         pid: String,
     },
     /// A node must not be started, or could not be.
     #[error("{node}: not started: {why}")]
-    NotStarted {
-        /// The node.
-        node: String,
-        /// What forbids it.
-        why: String,
-    },
+    NotStarted { node: String, why: String },
     /// The process of a node could not be run, or ended before it had its data directory.
     #[error("{node}: `{command}` {why}")]
-    StartFailed {
-        /// The node.
-        node: String,
-        /// The command line.
-        command: String,
-        /// What happened.
-        why: String,
-    },
+    StartFailed { node: String, command: String, why: String },
     /// A step of a repair failed; the next one on its ladder follows.
     #[error("can't {step}: {why}")]
-    StepFailed {
-        /// Which.
-        step: String,
-        /// Why.
-        why: String,
-    },
+    StepFailed { step: String, why: String },
     /// Another daemon has the lease by now; a node refused the step.
     #[error("the lease was lost: {why}")]
     LeaseLost {
@@ -72,12 +53,7 @@ pub enum RecoveryError {
     },
     /// A part that has to be there can't be set up.
     #[error("{what}: {why}")]
-    Setup {
-        /// Which.
-        what: &'static str,
-        /// Why.
-        why: String,
-    },
+    Setup { what: &'static str, why: String },
 }
 
 impl RecoveryError {

@@ -81,7 +81,6 @@ impl Api {
         Api { verifier: Some(verifier), ..self }
     }
 
-    /// Its routes.
     pub fn router(self) -> Router {
         Router::new()
             .route("/", get(front))
@@ -354,7 +353,7 @@ async fn alertmanager(State(api): State<Api>, bytes: Bytes) -> Response {
 }
 
 impl Api {
-    /// True where others than this machine reach the daemon, and it has no token to know anybody by.
+    /// Whether others than this machine reach the daemon, and it has no token to know anybody by.
     pub fn refuses_orders(&self) -> bool {
         let address = self.own_host.parse::<IpAddr>();
         let is_local =

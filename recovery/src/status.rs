@@ -31,7 +31,6 @@ pub struct PublishedStatus {
     pub halted: Option<String>,
     /// When the last round ended.
     pub last_round_at: Option<Timestamp>,
-    /// Rounds so far.
     pub generation: u64,
     /// Nodes that gave a report in the last round.
     pub nodes_reporting: usize,
@@ -148,13 +147,11 @@ impl PublishedStatus {
 pub struct Shared {
     /// What the last round left.
     pub published: RwLock<PublishedStatus>,
-    /// Wakes the loop.
     pub wake: Notify,
     /// Makes the loop look every second for a while.
     pub suspicion: Notify,
     /// Makes the probes check in at once.
     pub check_in_now: Notify,
-    /// The instruments.
     pub metrics: Metrics,
 }
 

@@ -19,7 +19,6 @@ use tempfile::TempDir;
 const UP_LIMIT: Duration = Duration::from_secs(240);
 /// How long it may take to end everything.
 const END_LIMIT: Duration = Duration::from_secs(60);
-/// Its last line.
 const RUNNING: &str = "running until Ctrl-C";
 
 /// A cluster with everything around it.
@@ -90,7 +89,6 @@ impl FullProduct {
         Ok(())
     }
 
-    /// Where everything lies.
     pub fn layout(&self) -> &Layout {
         &self.layout
     }
@@ -100,7 +98,6 @@ impl FullProduct {
         std::fs::read_to_string(self.folder.path().join("up.log")).unwrap_or_default()
     }
 
-    /// The coordinators' places.
     pub fn places(&self) -> Vec<NodePlace> {
         self.layout.node_places()
     }

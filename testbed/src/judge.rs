@@ -24,12 +24,11 @@ pub struct Discrepancies {
     pub undead: Vec<String>,
     /// There, and not ended with one accepted result.
     pub unfinished: Vec<String>,
-    /// Where nodes differ.
     pub differ: Vec<String>,
 }
 
 impl Discrepancies {
-    /// True where nothing is wrong.
+    /// Whether nothing is wrong.
     pub fn is_clean(&self) -> bool {
         self.lost.is_empty()
             && self.doubled.is_empty()

@@ -22,7 +22,6 @@ const MOST_PIECES: usize = 256;
 pub enum State {
     /// As fast as the machine.
     Open,
-    /// Nothing comes through.
     Cut,
     /// Everything takes this long.
     Long(Duration),

@@ -12,7 +12,7 @@ const RECORD_HEADER_BYTES: usize = 16;
 const CRC_BYTES: usize = 4;
 
 /// Gives every block of entries of the log in `folder` to `change`, oldest first, with its number; where
-/// that says that it changed it, the block is written back with a checksum that fits. Gives how many
+/// that says that it changed it, the block is written back with a checksum that fits. Returns how many
 /// were. No process may have the log open.
 pub fn blocks(folder: &Path, mut change: impl FnMut(usize, &mut [u8]) -> bool) -> Result<usize, Error> {
     let what = || format!("forge the log in {}", folder.display());

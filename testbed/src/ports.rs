@@ -57,7 +57,6 @@ impl Ports {
         Err(Error::NoFreePorts { wanted: layout(FROM).len(), from: FROM, to: TO })
     }
 
-    /// The ports.
     pub fn as_slice(&self) -> &[u16] {
         &self.ports
     }

@@ -6,14 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Default, Clone)]
 pub struct Samples(Vec<Sample>);
 
-/// One line.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Sample {
     /// Its name, with `_bucket` and the like.
     pub name: String,
-    /// Its labels.
     pub labels: BTreeMap<String, String>,
-    /// Its value.
     pub value: f64,
 }
 
@@ -27,14 +24,12 @@ impl Samples {
             .map(Samples)
     }
 
-    /// Scrapes a URL.
     pub async fn of(http: &reqwest::Client, url: &str) -> Result<Samples, String> {
         let why = |e: reqwest::Error| format!("{url}: {}", program::error_chain(&e));
         let answer = http.get(url).send().await.map_err(why)?.error_for_status().map_err(why)?;
         Samples::parse(&answer.text().await.map_err(why)?)
     }
 
-    /// Every name.
     pub fn names(&self) -> BTreeSet<&str> {
         self.0.iter().map(|sample| sample.name.as_str()).collect()
     }
@@ -51,7 +46,7 @@ impl Samples {
         })
     }
 
-    /// The sum over all of that name with these labels; none where there is none.
+    /// The sum over all of that name with these labels; none if there is none.
     pub fn sum(&self, name: &str, labels: &[(&str, &str)]) -> Option<f64> {
         self.of_name(name, labels).map(|sample| sample.value).reduce(|a, b| a + b)
     }

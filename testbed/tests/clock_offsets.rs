@@ -48,7 +48,7 @@ fn stepping_library(folder: &Path) -> Option<PathBuf> {
 /// The folder in which a file named by a pid has the seconds that are added to that process's clock.
 const CLOCK_FOLDER: &str = "HOLDFAST_CLOCK_FOLDER";
 
-/// Runs this test again with a library that can step its children's clocks. Gives the folder inside;
+/// Runs this test again with a library that can step its children's clocks. Returns the folder inside;
 /// none outside, where the test is over.
 fn with_stepped_clocks(test: &str) -> Option<PathBuf> {
     if let Some(folder) = std::env::var_os(CLOCK_FOLDER) {

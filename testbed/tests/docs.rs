@@ -14,7 +14,6 @@ struct Page {
     path: PathBuf,
     anchors: BTreeSet<String>,
     links: Vec<String>,
-    /// Inline code.
     words: Vec<String>,
     /// Blocks of code with their language.
     blocks: Vec<(String, String)>,

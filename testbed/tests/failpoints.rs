@@ -238,7 +238,7 @@ impl Before {
 /// A node that ended at a point and was not started again.
 struct Broken {
     incarnation: String,
-    /// What is in the file that was the log's newest; nothing where that has gone.
+    /// What is in the file that was the log's newest; nothing if that has gone.
     log: Vec<u8>,
 }
 
@@ -259,7 +259,7 @@ fn last_done(data_dir: &Path) -> Option<Vec<u8>> {
     std::fs::read(data_dir.join("force_sync/done.json")).ok()
 }
 
-/// None where the lengths differ.
+/// None if the lengths differ.
 fn differing_bytes(one: &[u8], other: &[u8]) -> Option<usize> {
     (one.len() == other.len()).then(|| one.iter().zip(other).filter(|(a, b)| a != b).count())
 }
@@ -286,7 +286,7 @@ async fn ended(cluster: &Cluster, index: usize) -> Result<BTreeSet<String>, Stri
     }
 }
 
-/// True where the node refuses a call under this epoch as an old one. A call that passes does nothing.
+/// Whether the node refuses a call under this epoch as an old one. A call that passes does nothing.
 async fn is_stale(cluster: &Cluster, index: usize, epoch: u64) -> bool {
     let call = json!({"epoch": epoch, "id": "none"});
     let node = node_client(cluster, index);

@@ -18,7 +18,7 @@ const LIMIT: Duration = Duration::from_secs(90);
 const DISK_MB: u64 = 96;
 const INSIDE: &str = "HOLDFAST_TEST_OWN_MOUNTS";
 
-/// Runs this test again in mounts of its own, and says so; false where it already is.
+/// Runs this test again in mounts of its own, and says so; false if it already is.
 fn elsewhere(test: &str) -> bool {
     if std::env::var_os(INSIDE).is_some() {
         return false;

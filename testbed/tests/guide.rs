@@ -33,7 +33,7 @@ fn coordinator() -> PathBuf {
     Binaries::find().unwrap().path("coordinator").unwrap()
 }
 
-/// How to get a mount namespace here; none where there is no way.
+/// How to get a mount namespace here; none if there is no way.
 fn namespace() -> Option<Vec<String>> {
     let ways: [&[&str]; 2] = [&["--mount"], &["--user", "--map-root-user", "--mount"]];
     let works = |way: &[&str]| {

@@ -38,7 +38,7 @@ fn said(pages: &[String]) -> Vec<&str> {
     said
 }
 
-/// False where Prometheus and Alertmanager are not there; with CI=true that is a failure.
+/// False if Prometheus and Alertmanager are not there; with CI=true that is a failure.
 fn tools_are_here() -> bool {
     match Tools::find() {
         Err(missing @ Error::ToolMissing { .. }) => {

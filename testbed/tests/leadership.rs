@@ -78,7 +78,6 @@ impl Plain {
         .unwrap();
     }
 
-    /// Ends the writers.
     async fn end(self) -> Heard {
         self.stop.store(true, Ordering::Relaxed);
         let mut all = (Vec::new(), Vec::new(), Duration::ZERO);
@@ -182,7 +181,7 @@ fn nobody_waits_for_a_leader_that_stands_still_once_another_leads() {
 /// The folder in which a file named by a pid makes that process's syncs wait.
 const STALL_FOLDER: &str = "HOLDFAST_STALL_FOLDER";
 
-/// Runs this test again with a library that can stall its children's syncs. Gives the folder inside;
+/// Runs this test again with a library that can stall its children's syncs. Returns the folder inside;
 /// none outside, where the test is over.
 fn with_stalls(test: &str) -> Option<PathBuf> {
     if let Some(folder) = std::env::var_os(STALL_FOLDER) {

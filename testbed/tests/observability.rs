@@ -24,7 +24,7 @@ fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime")
 }
 
-/// False where the two programs are not there; with CI=true that is a failure.
+/// False if the two programs are not there; with CI=true that is a failure.
 fn tools_are_here() -> bool {
     match Tools::find() {
         Ok(_) => true,

@@ -385,7 +385,7 @@ fn what_a_reload_takes_has_its_effect() {
         let cluster = led_by_node_1().await;
         let (client, place, file) = (cluster.client().unwrap(), cluster.place(0).clone(), log_file(&cluster));
 
-        // max_log_size and snapshot_threshold: a snapshot where there was none.
+        // max_log_size and snapshot_threshold: a snapshot if there was none.
         let snapshot = |status: Value| status["snapshot_index"].as_u64().filter(|index| *index > 0);
         let status: Value = wait::get(&wait::http(), &place.url("/api/status")).await.unwrap();
         assert_eq!(snapshot(status), None);

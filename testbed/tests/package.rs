@@ -52,7 +52,6 @@ impl Hosts {
         hosts
     }
 
-    /// What docs/hosts.md says.
     fn set_up(&self, index: usize) {
         let others: Vec<usize> = (1..=3).filter(|other| *other != index).collect();
         let peers = others.iter().map(|n| json!({"id": format!("node-{n}"), "host": format!("host{n}")}));

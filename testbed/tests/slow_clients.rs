@@ -72,7 +72,7 @@ async fn dawdle_on(address: String, beginning: &'static str, end: Arc<AtomicBool
     }
 }
 
-/// What a new client hears; empty where it is closed unread.
+/// What a new client hears; empty if it is closed unread.
 async fn ask(address: &str) -> String {
     let mut answer = Vec::new();
     if let Ok(mut stream) = tokio::net::TcpStream::connect(address).await {

@@ -219,7 +219,7 @@ fn what_a_killed_client_left_is_run_by_the_next() {
     });
 }
 
-/// A worker that lacks the runner, until `ended`. Gives the tests that it was asked to run.
+/// A worker that lacks the runner, until `ended`. Returns the tests that it was asked to run.
 async fn without_the_runner(client: Client, ended: Arc<AtomicBool>) -> Vec<Value> {
     let post = async |path: &str, body: Value| -> Value {
         client

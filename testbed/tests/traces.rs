@@ -24,7 +24,7 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("testbed lies in the workspace").to_owned()
 }
 
-/// The Python in which `./dev test` has put the package; none where it could not.
+/// The Python in which `./dev test` has put the package; none if it could not.
 fn python() -> Option<PathBuf> {
     let found = root().join(".tools/opentelemetry-proto/bin/python");
     if found.exists() {

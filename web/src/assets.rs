@@ -3,9 +3,7 @@
 /// A file the browser may ask for under `/static/`.
 #[derive(Debug, Clone, Copy)]
 pub struct Asset {
-    /// Its name.
     pub name: &'static str,
-    /// Its media type.
     pub content_type: &'static str,
     /// What is in it.
     pub text: &'static str,
@@ -13,7 +11,6 @@ pub struct Asset {
 
 const SVG: &str = "image/svg+xml";
 
-/// Every static file.
 pub const ASSETS: &[Asset] = &[
     Asset {
         name: "style.css",

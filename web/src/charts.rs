@@ -17,12 +17,11 @@ const TABLE_ROWS: usize = 24;
 /// Looks of lines; more lines begin anew.
 const LOOKS: usize = 7;
 
-/// What is to be drawn: values at even steps of time, gaps where there is none.
+/// What is to be drawn: values at even steps of time, gaps if there is none.
 #[derive(Debug, Clone, Default)]
 pub struct Plot {
     /// The id of the chart on its page.
     pub id: &'static str,
-    /// What it shows.
     pub title: String,
     /// The unit behind every figure; empty for a bare number.
     pub unit: &'static str,
@@ -35,47 +34,39 @@ pub struct Plot {
 /// A line as it is drawn.
 #[derive(Debug, Clone)]
 pub struct Line {
-    /// Its name.
     pub name: String,
     /// Its look, 0 to 6.
     pub look: usize,
-    /// Its path.
     pub path: String,
-    /// Its values as text, `-` where there is none.
+    /// Its values as text, `-` if there is none.
     pub values: String,
-    /// Its last value.
     pub latest: String,
 }
 
 /// A row of the table.
 #[derive(Debug, Clone)]
 pub struct Row {
-    /// The time.
     pub at: String,
     /// A value for each line.
     pub values: Vec<String>,
 }
 
-/// A chart.
 #[derive(Debug, Clone)]
 pub struct Chart {
     /// Its id on the page.
     pub id: &'static str,
-    /// What it shows.
     pub title: String,
     /// In a sentence: the latest values.
     pub latest: String,
     /// The times of its points.
     pub times: String,
-    /// Its lines.
     pub lines: Vec<Line>,
     /// Marks of the upright axis: place and figure.
     pub marks: Vec<(String, String)>,
-    /// Marks of time.
     pub ticks: Vec<Tick>,
     /// Its table, the latest first.
     pub rows: Vec<Row>,
-    /// True where there is no value at all.
+    /// Whether there is no value at all.
     pub is_empty: bool,
 }
 
@@ -87,7 +78,6 @@ pub struct Charts {
     pub ranges: Vec<Choice>,
     /// Start and end as a form has them; empty if the charts reach up to now.
     pub window: (String, String),
-    /// The charts.
     pub charts: Vec<Chart>,
     /// When another node began to lead.
     pub takeovers: Vec<Tick>,

@@ -31,7 +31,7 @@ impl Escaper for Plain {
     }
 }
 
-/// True where a page shows exactly these characters, so that a reader can copy them.
+/// Whether a page shows exactly these characters, so that a reader can copy them.
 pub fn is_shown_as_it_is(text: &str) -> bool {
     text.chars().all(|c| !c.is_control() && matches!(instead_of(c), None | Some(Instead::Entity(_))))
 }

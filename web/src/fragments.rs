@@ -7,9 +7,7 @@ use askama::Template;
 pub enum Tone {
     /// As it should be.
     Good,
-    /// Needs attention.
     Warn,
-    /// Broken.
     Bad,
     /// Not known, or nothing to say.
     Idle,
@@ -40,19 +38,16 @@ impl Tone {
 /// A text with a tone.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mark {
-    /// How it stands.
     pub tone: Tone,
-    /// What it says.
     pub text: String,
 }
 
 impl Mark {
-    /// A mark.
     pub fn new(tone: Tone, text: impl Into<String>) -> Self {
         Mark { tone, text: text.into() }
     }
 
-    /// True where something is broken.
+    /// Whether something is broken.
     pub fn is_bad(&self) -> bool {
         self.tone == Tone::Bad
     }
@@ -73,13 +68,12 @@ pub struct Moment {
 pub struct SummaryLine {
     /// One word and its tone.
     pub mark: Mark,
-    /// The sentence.
     pub sentence: String,
     /// Since when no task is accepted.
     pub since: Option<Moment>,
-    /// What to do first; empty where nothing is to be done, or that is not certain.
+    /// What to do first; empty if nothing is to be done, or that is not certain.
     pub advice: String,
-    /// That nothing is repaired, and why; empty where it is, or nobody knows.
+    /// That nothing is repaired, and why; empty if it is, or nobody knows.
     pub paused_repair: String,
     /// The command that ends that.
     pub resume: Option<Command>,
@@ -88,20 +82,15 @@ pub struct SummaryLine {
 /// A share with a small bar.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Share {
-    /// What it says.
     pub text: String,
     /// 0 to 100.
     pub percent: u8,
-    /// How it stands.
     pub tone: Tone,
 }
 
-/// A node's row.
 #[derive(Debug, Clone)]
 pub struct NodeRow {
-    /// Its name.
     pub name: String,
-    /// Its page.
     pub href: String,
     /// Where it is asked.
     pub address: String,
@@ -113,64 +102,55 @@ pub struct NodeRow {
     pub stale: Option<String>,
     /// What it reported last, where it does not now; may be empty.
     pub last: String,
-    /// What it reported; none where it did not.
+    /// What it reported; none if it did not.
     pub figures: Option<NodeFigures>,
 }
 
 /// What a reporting node's row shows.
 #[derive(Debug, Clone)]
 pub struct NodeFigures {
-    /// Its role.
     pub role: Mark,
     /// Equal or unequal to the others.
     pub agreement: Mark,
-    /// How far it is behind; empty where that is little.
+    /// How far it is behind; empty if that is little.
     pub behind: String,
     /// Its term, marked if another node's is higher.
     pub term: Mark,
-    /// Its applied index.
     pub applied: String,
     /// The start of its checksum, and the index of that.
     pub checksum: String,
-    /// Memory use.
     pub memory: Share,
-    /// Disk use.
     pub disk: Share,
-    /// Uptime.
     pub uptime: String,
 }
 
-/// The nodes.
 #[derive(Debug, Clone, Template)]
 #[template(path = "nodes.html")]
 pub struct Nodes {
-    /// In configured order.
     pub rows: Vec<NodeRow>,
 }
 
 /// A cell of the matrix.
 #[derive(Debug, Clone)]
 pub struct LinkCell {
-    /// Whom it would hear; the label where there is no table head to see.
+    /// Whom it would hear; the label if there is no table head to see.
     pub to: String,
     /// None on the diagonal.
     pub mark: Option<Mark>,
     /// The silence, or the clocks' offset.
     pub detail: String,
-    /// How long the round trip is beside the others, 1 (short) to 4; 0 where there is none.
+    /// How long the round trip is beside the others, 1 (short) to 4; 0 if there is none.
     pub heat: u8,
 }
 
 /// A row of the matrix.
 #[derive(Debug, Clone)]
 pub struct LinkRow {
-    /// Who listens.
     pub from: String,
     /// One cell a node.
     pub cells: Vec<LinkCell>,
 }
 
-/// Who hears whom.
 #[derive(Debug, Clone, Template)]
 #[template(path = "links.html")]
 pub struct Links {
@@ -178,24 +158,18 @@ pub struct Links {
     pub summary: Mark,
     /// Names of the columns.
     pub columns: Vec<String>,
-    /// The rows.
     pub rows: Vec<LinkRow>,
 }
 
-/// A finding.
 #[derive(Debug, Clone)]
 pub struct FindingRow {
     /// Its kind, in words.
     pub title: String,
-    /// Its page.
     pub href: String,
-    /// How bad.
     pub mark: Mark,
     /// Whom it concerns, each with its page.
     pub nodes: Vec<(String, String)>,
-    /// Since when.
     pub since: Moment,
-    /// What was seen.
     pub evidence: Vec<String>,
     /// What is done about it.
     pub advice: Advice,
@@ -219,7 +193,6 @@ pub struct Advice {
     pub buttons: Vec<Button>,
 }
 
-/// What is wrong.
 #[derive(Debug, Clone, Template)]
 #[template(path = "findings.html")]
 pub struct Findings {
@@ -227,14 +200,12 @@ pub struct Findings {
     pub rows: Vec<FindingRow>,
     /// What is wrong with the monitor itself.
     pub own_faults: Vec<String>,
-    /// What is said where there are none.
+    /// What is said if there are none.
     pub empty: String,
 }
 
-/// An event.
 #[derive(Debug, Clone)]
 pub struct EventRow {
-    /// When.
     pub at: Moment,
     /// What, in two words.
     pub mark: Mark,
@@ -242,7 +213,6 @@ pub struct EventRow {
     pub text: String,
 }
 
-/// What happened lately.
 #[derive(Debug, Clone, Template)]
 #[template(path = "events.html")]
 pub struct Events {
@@ -258,7 +228,6 @@ pub struct Events {
 pub struct Recovery {
     /// Whether anything repairs the cluster.
     pub mark: Mark,
-    /// More about that.
     pub detail: String,
     /// The actions that apply.
     pub buttons: Vec<Button>,
@@ -267,36 +236,28 @@ pub struct Recovery {
 /// A command for the reader's own terminal.
 #[derive(Debug, Clone)]
 pub struct Command {
-    /// What it does.
     pub name: String,
-    /// The command.
     pub text: String,
 }
 
 /// A name and a value.
 #[derive(Debug, Clone)]
 pub struct Fact {
-    /// The name.
     pub name: String,
-    /// The value.
     pub value: String,
 }
 
 /// A check of a node's health.
 #[derive(Debug, Clone)]
 pub struct CheckRow {
-    /// What was checked.
     pub name: String,
-    /// The verdict.
     pub mark: Mark,
-    /// What was seen.
     pub detail: String,
 }
 
 /// A named group of facts.
 #[derive(Debug, Clone)]
 pub struct FactGroup {
-    /// Its heading.
     pub title: String,
     /// What is in it.
     pub facts: Vec<Fact>,
@@ -305,13 +266,10 @@ pub struct FactGroup {
 /// A checkpoint beside those of the other nodes.
 #[derive(Debug, Clone)]
 pub struct CheckpointRow {
-    /// The index.
     pub index: String,
-    /// The machine's checksum.
     pub checksum: String,
     /// The chain over the log.
     pub log_chain: String,
-    /// How it compares.
     pub agreement: Mark,
 }
 
@@ -323,11 +281,9 @@ pub struct Node {
     pub row: NodeRow,
     /// The actions that apply.
     pub buttons: Vec<Button>,
-    /// Its checks.
     pub checks: Vec<CheckRow>,
     /// The rest, in groups.
     pub groups: Vec<FactGroup>,
-    /// Whom it hears.
     pub links: Vec<LinkCell>,
     /// Its newest checkpoints.
     pub checkpoints: Vec<CheckpointRow>,

@@ -11,17 +11,14 @@ use askama::Template;
 pub struct IncidentRow {
     /// The cause and its nodes.
     pub title: String,
-    /// Its page.
     pub href: String,
     /// Its first sign.
     pub started: Moment,
-    /// Its duration.
     pub lasted: String,
     /// How long no task was accepted.
     pub without_writes: Mark,
     /// How many submissions were refused.
     pub refused: String,
-    /// How it ended.
     pub outcome: Mark,
 }
 
@@ -32,7 +29,6 @@ pub struct DaySlot {
     pub class: &'static str,
     /// Up to 20; less if part of it was not observed.
     pub height: u8,
-    /// Its tooltip.
     pub title: String,
 }
 
@@ -53,13 +49,9 @@ pub struct Day {
 /// A line of a timeline.
 #[derive(Debug, Clone)]
 pub struct TimelineRow {
-    /// Its time.
     pub at: Moment,
-    /// Its kind.
     pub mark: Mark,
-    /// What happened.
     pub text: String,
-    /// Who did it.
     pub by: Option<String>,
 }
 
@@ -68,17 +60,14 @@ pub struct TimelineRow {
 pub struct DivergenceTable {
     /// How many, and since which index.
     pub summary: String,
-    /// The headings.
     pub columns: [String; 4],
     /// Record, field and both values.
     pub rows: Vec<[String; 4]>,
 }
 
-/// All incidents.
 #[derive(Debug, Clone, Template)]
 #[template(path = "incidents_page.html")]
 pub struct IncidentsPage {
-    /// Header and footer.
     pub frame: Frame,
     /// What is wrong now.
     pub findings: Findings,
@@ -86,25 +75,19 @@ pub struct IncidentsPage {
     pub rows: Vec<IncidentRow>,
     /// The first page, unless this is it.
     pub first: Option<String>,
-    /// The next page.
     pub next: Option<String>,
     /// Whether the list survives a restart of the monitor.
     pub is_kept: bool,
-    /// The recovery daemon.
     pub recovery: Recovery,
     /// What operators did last.
     pub actions: Vec<TimelineRow>,
 }
 
-/// One incident.
 #[derive(Debug, Clone, Template)]
 #[template(path = "incident_page.html")]
 pub struct IncidentPage {
-    /// Header and footer.
     pub frame: Frame,
-    /// Its key figures.
     pub row: IncidentRow,
-    /// Its end.
     pub ended: Option<Moment>,
     /// What the figures leave open.
     pub remarks: Vec<String>,
@@ -134,7 +117,6 @@ pub struct IncidentPage {
 pub struct ActionPage {
     /// Header and footer; its title names the action.
     pub frame: Frame,
-    /// What will happen.
     pub effect: &'static str,
     /// The same from a shell.
     pub command: String,

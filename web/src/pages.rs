@@ -10,17 +10,13 @@ use askama::Template;
 /// Which of the pages in the navigation this is, or belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Here {
-    /// The cluster view.
     Cluster,
     /// Runs, their tests and tasks.
     Runs,
     /// What is and was wrong, and what was repaired.
     Findings,
-    /// The nodes.
     Nodes,
-    /// Workers.
     Workers,
-    /// Log lines.
     Logs,
     /// None of them.
     Nowhere,
@@ -29,9 +25,7 @@ pub enum Here {
 /// An entry of the navigation.
 #[derive(Debug, Clone, Copy)]
 pub struct Place {
-    /// Which it is.
     pub here: Here,
-    /// Where it leads.
     pub href: &'static str,
     /// What it is called.
     pub name: &'static str,
@@ -39,7 +33,6 @@ pub struct Place {
     pub key: char,
 }
 
-/// The navigation.
 pub const PLACES: [Place; 6] = [
     Place { here: Here::Cluster, href: "/", name: "Overview", key: 'o' },
     Place { here: Here::Runs, href: "/runs", name: "Runs", key: 'r' },
@@ -73,20 +66,18 @@ pub struct Frame {
     pub round: u64,
     /// Milliseconds between rounds.
     pub interval_ms: u64,
-    /// Seconds until a browser without scripts asks again; none where the page stands still.
+    /// Seconds until a browser without scripts asks again; none if the page stands still.
     pub refresh_seconds: Option<u64>,
     /// The event stream of this page.
     pub stream: String,
     /// Seconds between two questions for the parts that don't come with the stream.
     pub poll_seconds: u64,
-    /// The version.
     pub version: &'static str,
     /// The style sheet's text, for a file that stands alone; a page has none.
     pub inline_style: Option<&'static str>,
 }
 
 impl Frame {
-    /// The navigation.
     pub fn places(&self) -> &'static [Place] {
         &PLACES
     }
@@ -112,7 +103,7 @@ impl Frame {
             .map_or(String::new(), |t| format!("{} ", t.shape()))
     }
 
-    /// True where that entry leads to this page.
+    /// Whether that entry leads to this page.
     pub fn is_here(&self, place: &Place) -> bool {
         self.here == place.here
     }
@@ -123,7 +114,6 @@ impl Frame {
     }
 }
 
-/// The cluster view.
 #[derive(Debug, Clone, Template)]
 #[template(path = "cluster_page.html")]
 pub struct ClusterPage {
@@ -131,13 +121,10 @@ pub struct ClusterPage {
     pub frame: Frame,
     /// The newest runs; none in a file that stands alone.
     pub runs: Option<NewestRuns>,
-    /// The nodes.
     pub nodes: Nodes,
-    /// What is wrong.
     pub findings: Findings,
     /// What was measured; none in a file that stands alone.
     pub charts: Option<Charts>,
-    /// What happened.
     pub events: Events,
     /// The picture of nodes and links.
     pub topology: crate::topology::Topology,
@@ -153,33 +140,26 @@ pub struct ClusterPage {
 #[derive(Debug, Clone, Template)]
 #[template(path = "connections.html")]
 pub struct Connections {
-    /// Who led when.
     pub leadership: Leadership,
-    /// Who hears whom.
     pub links: Links,
 }
 
-/// The nodes.
 #[derive(Debug, Clone, Template)]
 #[template(path = "nodes_page.html")]
 pub struct NodesPage {
     /// What is round it.
     pub frame: Frame,
-    /// The nodes.
     pub nodes: Nodes,
     /// Who led when, and who hears whom.
     pub connections: Connections,
-    /// What was measured.
     pub charts: Charts,
 }
 
-/// One node.
 #[derive(Debug, Clone, Template)]
 #[template(path = "node_page.html")]
 pub struct NodePage {
     /// What is round it.
     pub frame: Frame,
-    /// The node.
     pub node: Node,
     /// What was measured of it.
     pub charts: Charts,
@@ -191,7 +171,6 @@ pub struct NodePage {
 pub struct TasksPage {
     /// What is round it.
     pub frame: Frame,
-    /// The tasks.
     pub tasks: Tasks,
 }
 
@@ -201,17 +180,14 @@ pub struct TasksPage {
 pub struct TaskPage {
     /// What is round it.
     pub frame: Frame,
-    /// The task.
     pub task: Task,
 }
 
-/// The workers.
 #[derive(Debug, Clone, Template)]
 #[template(path = "workers_page.html")]
 pub struct WorkersPage {
     /// What is round it.
     pub frame: Frame,
-    /// The workers.
     pub workers: Workers,
 }
 
@@ -221,7 +197,6 @@ pub struct WorkersPage {
 pub struct LogsPage {
     /// What is round it.
     pub frame: Frame,
-    /// The lines.
     pub logs: Logs,
 }
 

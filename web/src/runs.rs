@@ -28,13 +28,10 @@ pub struct Progress {
 /// A run in a list.
 #[derive(Debug, Clone)]
 pub struct RunRow {
-    /// Its page.
     pub href: String,
     /// What people call it.
     pub name: String,
-    /// Its number.
     pub number: u64,
-    /// How it stands.
     pub state: Mark,
     /// How far it is.
     pub progress: Progress,
@@ -44,20 +41,17 @@ pub struct RunRow {
     pub subject: String,
     /// Who started it; may be empty.
     pub by: String,
-    /// When.
     pub started: Moment,
     /// How long it took, or has taken so far.
     pub took: String,
-    /// `about 1m 20s left`; empty where nobody knows.
+    /// `about 1m 20s left`; empty if nobody knows.
     pub left: String,
 }
 
 /// A figure that is read first.
 #[derive(Debug, Clone)]
 pub struct Figure {
-    /// The figure.
     pub value: String,
-    /// Of what.
     pub name: String,
     /// More about it; may be empty.
     pub detail: String,
@@ -71,11 +65,11 @@ pub struct NewestRuns {
     pub figures: Vec<Figure>,
     /// Whose word that is while there is no leader; else empty.
     pub source: String,
-    /// Why no test goes on; empty where they do.
+    /// Why no test goes on; empty if they do.
     pub paused: String,
     /// The runs, the newest first.
     pub rows: Vec<RunRow>,
-    /// What is said where there are none.
+    /// What is said if there are none.
     pub empty: String,
 }
 
@@ -91,11 +85,10 @@ pub struct RunsPage {
     pub state: String,
     /// What their names contain.
     pub name: String,
-    /// The present project.
     pub project: String,
     /// Whom the page asked.
     pub source: Source,
-    /// Why no test goes on; empty where they do.
+    /// Why no test goes on; empty if they do.
     pub paused: String,
     /// The rows, the newest first.
     pub rows: Vec<RunRow>,
@@ -103,7 +96,6 @@ pub struct RunsPage {
     pub empty: String,
     /// The first page, where this is another.
     pub first: Option<String>,
-    /// The next page.
     pub next: Option<String>,
 }
 
@@ -114,9 +106,7 @@ pub struct TestRow {
     pub key: String,
     /// Its name, cut where it is very long.
     pub name: String,
-    /// Its page.
     pub href: String,
-    /// How it ended.
     pub outcome: Mark,
     /// Why, in a line.
     pub message: String,
@@ -124,7 +114,6 @@ pub struct TestRow {
     pub took: String,
     /// Of the longest in the list, 0 to 100.
     pub percent: u8,
-    /// Who ran it.
     pub worker: String,
     /// The run's number and page, where the list is of several runs.
     pub run: Option<(u64, String)>,
@@ -137,9 +126,9 @@ pub struct TestRow {
 pub struct Failure {
     /// The first of them.
     pub test: TestRow,
-    /// The end of its output; empty where there is none here.
+    /// The end of its output; empty if there is none here.
     pub output: String,
-    /// True where its page has more of it.
+    /// Whether its page has more of it.
     pub is_cut: bool,
     /// The others, with their pages.
     pub others: Vec<(String, String)>,
@@ -150,24 +139,18 @@ pub struct Failure {
 /// A batch that is with a worker.
 #[derive(Debug, Clone)]
 pub struct BatchRow {
-    /// Its task's id.
     pub id: String,
-    /// Its task's page.
     pub href: String,
-    /// What runs now.
     pub what: String,
     /// How many tests it has.
     pub tests: String,
-    /// Who runs it.
     pub worker: String,
-    /// For how long.
     pub lasts: String,
 }
 
 /// What a worker did for a run.
 #[derive(Debug, Clone)]
 pub struct RunWorkerRow {
-    /// The worker.
     pub name: String,
     /// The tests that it ran.
     pub href: String,
@@ -197,7 +180,7 @@ pub enum Listed {
 }
 
 impl Listed {
-    /// True where there is nothing.
+    /// Whether there is nothing.
     pub fn is_empty(&self) -> bool {
         match self {
             Listed::Failures(rows) => rows.is_empty(),
@@ -209,7 +192,6 @@ impl Listed {
     }
 }
 
-/// One run.
 #[derive(Debug, Clone, Template)]
 #[template(path = "run_page.html")]
 pub struct RunPage {
@@ -219,7 +201,7 @@ pub struct RunPage {
     pub run: RunRow,
     /// The whole of it in a sentence.
     pub summary: String,
-    /// Why no test goes on; empty where they do.
+    /// Why no test goes on; empty if they do.
     pub paused: String,
     /// How many tests ended how.
     pub tally: Vec<Mark>,
@@ -229,7 +211,7 @@ pub struct RunPage {
     pub not_collected_more: usize,
     /// The lists to choose from.
     pub tabs: Vec<Choice>,
-    /// True where it has tests, and not only tasks.
+    /// Whether it has tests, and not only tasks.
     pub is_of_tests: bool,
     /// The list in which a search looks.
     pub find_in: &'static str,
@@ -239,7 +221,6 @@ pub struct RunPage {
     pub worker: Option<(String, String)>,
     /// Whom the page asked for the list.
     pub source: Source,
-    /// The list.
     pub listed: Listed,
     /// Why it is empty, or what it leaves out.
     pub note: String,
@@ -259,7 +240,6 @@ pub struct RunPage {
 pub struct TestPage {
     /// What is round it.
     pub frame: Frame,
-    /// The test.
     pub test: TestRow,
     /// Its run's name, number and page.
     pub run: (String, u64, String),
@@ -271,7 +251,7 @@ pub struct TestPage {
     pub history: String,
     /// How it ended in each of them, the newest first.
     pub past: Vec<TestRow>,
-    /// `3 of 20 failures`; empty where it did not fail.
+    /// `3 of 20 failures`; empty if it did not fail.
     pub place: String,
     /// The page of the failure before it.
     pub previous: Option<String>,
@@ -293,7 +273,6 @@ pub struct FindPage {
     pub things: Vec<(&'static str, String, String)>,
     /// Runs, the newest first.
     pub runs: Vec<RunRow>,
-    /// Tests.
     pub tests: Vec<TestRow>,
     /// How many tests fit and are not shown.
     pub more_tests: u64,

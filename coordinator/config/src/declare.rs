@@ -30,11 +30,11 @@ pub struct Key {
     pub section: &'static str,
     /// What its value is.
     pub kind: &'static str,
-    /// True where the environment's text is the value, even if it looks like a number.
+    /// Whether the environment's text is the value, even if it looks like a number.
     pub text: bool,
     /// When a changed value counts.
     pub reload: Reload,
-    /// The recommended values; empty where there is nothing to recommend.
+    /// The recommended values; empty if there is nothing to recommend.
     pub recommended: &'static str,
     /// What it means.
     pub meaning: &'static str,
@@ -130,7 +130,7 @@ macro_rules! config_keys {
         },)+)+];
 
         impl Config {
-            /// Reads every key; what is left in `object` is unknown. None where one is wrong.
+            /// Reads every key; what is left in `object` is unknown. None if one is wrong.
             pub(super) fn take_from(
                 object: &mut serde_json::Map<String, serde_json::Value>,
                 faults: &mut Vec<program::config::ConfigError>,

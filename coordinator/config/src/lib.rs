@@ -108,7 +108,7 @@ impl Config {
         self.db_path.clone().unwrap_or_else(|| self.data_dir.join("coordinator.duckdb"))
     }
 
-    /// What is exported by OTLP; none where nothing is.
+    /// What is exported by OTLP; none if nothing is.
     pub fn export(&self, environment: &Environment) -> Result<Option<otlp::Settings>, otlp::SettingsError> {
         let standard = standard_export(environment);
         let own = self.otlp_endpoint.clone();

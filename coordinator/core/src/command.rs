@@ -30,9 +30,7 @@ pub struct Stamp {
 /// A task as the log takes it: checked, with every default filled in.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskSpec {
-    /// The task's id.
     pub task_id: String,
-    /// Its type.
     pub kind: String,
     /// 0 to 9, higher first.
     pub priority: u8,
@@ -44,13 +42,13 @@ pub struct TaskSpec {
     pub resources: BTreeMap<String, u64>,
     /// Milliseconds one attempt may run.
     pub timeout_ms: u64,
-    /// True where the task names no limit, so that this one is the default.
+    /// Whether the task names no limit, so that this one is the default.
     pub default_timeout: bool,
     /// How many more attempts may follow a failed one.
     pub max_retries: u32,
     /// Milliseconds before the first retry.
     pub retry_backoff_ms: u64,
-    /// Sets of labels of which its worker must carry one; empty where it need not.
+    /// Sets of labels of which its worker must carry one; empty if it need not.
     pub any_of: Vec<BTreeMap<String, String>>,
     /// The number of its run; 0 for none.
     pub run: u64,
@@ -67,9 +65,7 @@ pub struct RunSpec {
     pub project: Option<String>,
     /// The commit that is tested.
     pub commit: Option<String>,
-    /// Who started it.
     pub started_by: Option<String>,
-    /// For people.
     pub labels: BTreeMap<String, String>,
     /// How many tests it has.
     pub tests: u32,
@@ -77,7 +73,7 @@ pub struct RunSpec {
     pub not_collected: Vec<(String, String)>,
     /// What a client needs to start it again, as JSON text.
     pub origin: Option<String>,
-    /// It is cancelled after this silence of its client; none where it goes on by itself.
+    /// It is cancelled after this silence of its client; none if it goes on by itself.
     pub grace_ms: Option<u64>,
 }
 
@@ -86,9 +82,7 @@ pub struct RunSpec {
 /// Some are negative where tests ran again: one that failed before and passes now is flaky instead.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TestTally {
-    /// Tests that passed.
     pub passed: i32,
-    /// Tests that failed.
     pub failed: i32,
     /// Tests that could not be run.
     pub errors: i32,
@@ -118,7 +112,6 @@ pub struct RetryFilter {
 /// What makes a request that is sent twice one request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestKey {
-    /// The client's key.
     pub key: String,
     /// Hash of what was asked: the same key with another request is refused.
     pub request_hash: u128,
@@ -130,38 +123,24 @@ pub struct RequestKey {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyedWrite {
     /// As [`Command::Submit`].
-    Submit {
-        /// The tasks.
-        tasks: Vec<TaskSpec>,
-    },
+    Submit { tasks: Vec<TaskSpec> },
     /// As [`Command::Retry`].
-    Retry {
-        /// The task's id.
-        task_id: String,
-    },
+    Retry { task_id: String },
     /// As [`Command::RetryMany`].
-    RetryMany {
-        /// Which.
-        filter: RetryFilter,
-    },
+    RetryMany { filter: RetryFilter },
 }
 
 /// A worker as the log takes it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorkerSpec {
-    /// The worker's id.
     pub worker_id: String,
-    /// Its labels.
     pub labels: BTreeMap<String, String>,
-    /// Its resources.
     pub resources: BTreeMap<String, u64>,
     /// How many tasks it runs at once.
     pub slots: u32,
     /// The types it runs.
     pub types: Vec<String>,
-    /// Its host.
     pub host: Option<String>,
-    /// Its process.
     pub instance: Option<String>,
 }
 
@@ -178,28 +157,15 @@ pub enum ExpireReason {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Take these tasks, all or none.
-    Submit {
-        /// The tasks.
-        tasks: Vec<TaskSpec>,
-    },
+    Submit { tasks: Vec<TaskSpec> },
     /// Cancel a task that has not ended.
-    Cancel {
-        /// The task's id.
-        task_id: String,
-    },
+    Cancel { task_id: String },
     /// Put a failed or cancelled task back into the queue and reset its attempts.
-    Retry {
-        /// The task's id.
-        task_id: String,
-    },
+    Retry { task_id: String },
     /// Register a worker, or replace what the same process registered under its id.
-    RegisterWorker {
-        /// The worker.
-        worker: WorkerSpec,
-    },
+    RegisterWorker { worker: WorkerSpec },
     /// Give the worker nothing new, and what it hands back to others.
     DrainWorker {
-        /// The worker's id.
         worker_id: String,
         /// Tokens of the leases that it ended without a result.
         hand_back: Vec<u64>,
@@ -210,48 +176,34 @@ pub enum Command {
         pairs: Vec<(String, String)>,
     },
     /// The workers confirmed that they have these leases (by token).
-    Delivered {
-        /// The tokens.
-        tokens: Vec<u64>,
-    },
-    /// An attempt's result.
+    Delivered { tokens: Vec<u64> },
     Complete {
-        /// The task's id.
         task_id: String,
-        /// Who ran it.
         worker_id: String,
         /// The lease's fencing token.
         token: u64,
-        /// How it ended.
         status: api::task::ReportedStatus,
         /// What it produced, as JSON text.
         result: Option<String>,
-        /// What went wrong.
         error: Option<String>,
         /// Start by the worker's clock, Unix milliseconds.
         started_ms: i64,
         /// End by the worker's clock, Unix milliseconds.
         finished_ms: i64,
-        /// What it used.
         resources: BTreeMap<String, u64>,
         /// What it says of tests, where the task is a batch of them.
         tests: Option<TestTally>,
     },
     /// End leases without a result: (task id, token, why). A token that is stale is skipped.
-    Expire {
-        /// The leases.
-        leases: Vec<(String, u64, ExpireReason)>,
-    },
+    Expire { leases: Vec<(String, u64, ExpireReason)> },
     /// The worker has been silent too long, or has stopped. Its leases end with it.
     WorkerLost {
-        /// The worker's id.
         worker_id: String,
         /// The process that is gone; nothing happens where another one is the worker now.
         instance: Option<String>,
     },
     /// Turn maintenance mode on or off.
     Maintenance {
-        /// On or off.
         enabled: bool,
         /// Who did it, as far as it is known.
         by: Option<String>,
@@ -267,48 +219,28 @@ pub enum Command {
     },
     /// Take, renew or (ttl 0) give back a named lease.
     NamedLease {
-        /// The lease's name.
         name: String,
-        /// Who asks.
         holder: String,
         /// Milliseconds it lasts.
         ttl_ms: u64,
     },
     /// Every member's program knows this machine version: what came with it may be used.
-    RaiseVersion {
-        /// The version.
-        to: u32,
-    },
+    RaiseVersion { to: u32 },
     /// Change replicated settings, all or none.
     ChangeSettings {
         /// Their new values by name.
         changes: BTreeMap<String, u64>,
     },
     /// Put many finished tasks back into the queue and reset their attempts.
-    RetryMany {
-        /// Which.
-        filter: RetryFilter,
-    },
+    RetryMany { filter: RetryFilter },
     /// A write that is done once, however often it is sent with this key.
-    Keyed {
-        /// The key.
-        key: RequestKey,
-        /// The write.
-        write: KeyedWrite,
-    },
+    Keyed { key: RequestKey, write: KeyedWrite },
     /// Start a run. One whose id is known is the same run.
-    StartRun {
-        /// The run.
-        run: RunSpec,
-    },
+    StartRun { run: RunSpec },
     /// The run's client gave a sign of life.
-    AttendRun {
-        /// The run's number.
-        run: u64,
-    },
+    AttendRun { run: u64 },
     /// The run gets no further tasks; with a reason it is cancelled, and some of its open tasks with it.
     EndRun {
-        /// The run's number.
         run: u64,
         /// Why it is cancelled.
         cancelled_because: Option<String>,
@@ -326,19 +258,15 @@ pub enum Reply {
         created: usize,
     },
     /// Where the task stands after the command.
-    Task {
-        /// Its state.
-        state: api::task::TaskState,
-    },
+    Task { state: api::task::TaskState },
     /// Done, nothing to tell.
     Done,
     /// How many of the pairs, tokens, leases or tasks named took effect.
     Count(usize),
     /// So many tasks were put back.
     Retried {
-        /// How many.
         count: usize,
-        /// True where more fit the filter.
+        /// Whether more fit the filter.
         more: bool,
     },
     /// A request with this key was done before: nothing was done again.
@@ -352,25 +280,19 @@ pub enum Reply {
     },
     /// Where the run stands after the command.
     Run {
-        /// Its number.
         run: u64,
-        /// Its state.
         state: api::run::RunState,
-        /// True where the command began it.
+        /// Whether the command began it.
         is_new: bool,
         /// Its tasks that have not ended.
         open_tasks: u32,
     },
     /// The named lease is the caller's.
-    Lease {
-        /// Its epoch.
-        epoch: u64,
-    },
+    Lease { epoch: u64 },
     /// Refused; nothing changed.
     Refused {
         /// Why, as the wire says it.
         code: api::ErrorCode,
-        /// The particulars.
         detail: String,
     },
 }
@@ -382,10 +304,7 @@ pub enum DecodeError {
     #[error(
         "the entry has format {found}, this program reads formats 1 to {BATCH_VERSION}: use the version of the program that wrote it"
     )]
-    Version {
-        /// The version byte.
-        found: u8,
-    },
+    Version { found: u8 },
     /// A newer program wrote a command that this one does not have.
     #[error("the entry holds command number {number}, this program supports up to {}: update the program on this node", Command::KINDS - 1)]
     UnknownCommand {
@@ -437,12 +356,10 @@ impl Command {
     }
 }
 
-/// One log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Batch {
     /// The format it was written in, which decides the rules that apply to it.
     pub format: u8,
-    /// The leader's time.
     pub stamp: Stamp,
     /// The commands, in order.
     pub commands: Vec<Command>,

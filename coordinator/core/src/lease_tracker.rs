@@ -213,7 +213,7 @@ impl LeaseTracker {
         }
     }
 
-    /// Milliseconds since the worker was heard; none where it was not heard in this term.
+    /// Milliseconds since the worker was heard; none if it was not heard in this term.
     pub fn last_seen_ms(&self, worker_id: &str, now_ms: u64) -> Option<u64> {
         self.heard_ms.get(worker_id).map(|at| now_ms.saturating_sub(*at))
     }
@@ -229,7 +229,7 @@ impl LeaseTracker {
         self.timing = timing;
     }
 
-    /// True where a result that came with this token was accepted lately.
+    /// Whether a result that came with this token was accepted lately.
     pub fn was_reported(&self, token: u64) -> bool {
         self.reported.contains_key(&token)
     }
@@ -254,7 +254,7 @@ impl LeaseTracker {
         waiting.map(|(id, call)| (*id, &*call.worker_id, &call.holds))
     }
 
-    /// Begins a lease call; none where too many wait.
+    /// Begins a lease call; none if too many wait.
     pub fn begin_call(
         &mut self,
         worker_id: &str,

@@ -9,7 +9,7 @@
 //! The scheduler looks at the heads of the queue's classes, not at all tasks, and asks about a
 //! class that no worker on offer can take once a round, however many tasks it has.
 //!
-//! A task that must run alone needs an empty worker, and where there is always more work none is ever
+//! A task that must run alone needs an empty worker, and if there is always more work none is ever
 //! empty. So one worker is kept free for the first of these tasks: the one on offer whose time limits
 //! end first. It gets nothing new until it is empty, unless somebody more urgent could run there.
 //!
@@ -33,7 +33,6 @@ const OTHERS_ONLY_MS: u64 = 600_000;
 /// A worker that asks for work.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Offer {
-    /// The worker.
     pub worker_id: String,
     /// How many tasks it asks for.
     pub slots: u32,
@@ -180,7 +179,7 @@ impl Heads {
         }
     }
 
-    /// A task of this run goes to a worker. Gives how many it has there.
+    /// A task of this run goes to a worker. Returns how many it has there.
     fn gave(&mut self, run: u64) -> u64 {
         let running = self.running.entry(run).or_default();
         *running += 1;
@@ -215,7 +214,7 @@ fn kept_free(machine: &Machine, heads: &Heads, classes: &mut [Class], seats: &[S
     None
 }
 
-/// Log time at which the last of a worker's tasks is at its limit; 0 where it has none.
+/// Log time at which the last of a worker's tasks is at its limit; 0 if it has none.
 fn busy_until_ms(machine: &Machine, worker: &Worker) -> u64 {
     let leases = machine.leases_of(worker.id());
     leases.iter().map(|lease| lease.assigned_log_ms.saturating_add(lease.timeout_ms)).max().unwrap_or(0)

@@ -32,12 +32,12 @@ impl Stall {
         Stall { limit: (3 * election_timeout_max).max(LEAST_LIMIT), quiet_until: Duration::ZERO }
     }
 
-    /// True where either has been in one piece of work for too long.
+    /// Whether either has been in one piece of work for too long.
     pub fn stalled(&self, log_busy: Duration, apply_busy: Duration) -> bool {
         log_busy >= self.limit || apply_busy >= APPLY_LIMITS * self.limit
     }
 
-    /// True where a stalled leader should try to transfer leadership now; `now` is any monotonic clock.
+    /// Whether a stalled leader should try to transfer leadership now; `now` is any monotonic clock.
     pub fn may_hand_over(&self, now: Duration) -> bool {
         now >= self.quiet_until
     }
@@ -47,7 +47,6 @@ impl Stall {
         self.quiet_until = now + ATTEMPT_LIMITS * self.limit;
     }
 
-    /// It was done.
     pub fn handed_over(&mut self, now: Duration) {
         self.quiet_until = now + QUIET_LIMITS * self.limit;
     }

@@ -29,7 +29,7 @@ pub struct Verdicts {
 }
 
 impl Verdicts {
-    /// Reads the config and the result of a `tests` task; none where they are something else.
+    /// Reads the config and the result of a `tests` task; none if they are something else.
     pub fn read(config: &str, result: &str) -> Option<Verdicts> {
         let batch: TestBatch = serde_json::from_str(config).ok()?;
         let BatchResult { mut tests, .. } = serde_json::from_str(result).ok()?;
@@ -52,7 +52,6 @@ impl Verdicts {
         Some(Verdicts { again: batch.again, tests, more })
     }
 
-    /// What they change.
     pub fn tally(&self) -> TestTally {
         let mut tally = TestTally { more: self.more, ..TestTally::default() };
         for test in &self.tests {

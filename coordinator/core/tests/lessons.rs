@@ -13,7 +13,6 @@ use std::rc::Rc;
 
 const ELECTION_TICKS: usize = 15;
 
-/// What is durable.
 #[derive(Clone, Default)]
 struct Disk(Rc<RefCell<(HardState, Vec<Entry>)>>);
 

@@ -19,7 +19,6 @@ use coordinator_node::raft::handshake::HANDSHAKE;
 pub use listener::connections::CertifiedPeer;
 use std::future::Future;
 
-/// The middleware.
 pub async fn check(State(access): State<Access>, request: Request, next: Next) -> Response {
     then(&access, request, |request| next.run(request)).await
 }
@@ -53,7 +52,7 @@ pub async fn check_scrape(State(access): State<Access>, request: Request, next: 
     }
 }
 
-/// Puts its caller into the request. Gives what the answer has to prove; or the refusal.
+/// Puts its caller into the request. Returns what the answer has to prove; or the refusal.
 async fn admit(access: &Access, request: &mut Request) -> Result<Option<String>, Box<Response>> {
     let Some(path) = request.extensions().get::<MatchedPath>() else {
         return Ok(None); // no route: the router says so

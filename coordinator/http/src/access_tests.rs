@@ -61,7 +61,7 @@ fn code(answer: &Answer) -> &str {
     answer.body["code"].as_str().unwrap_or("")
 }
 
-/// True where the check let the request through to a handler.
+/// Whether the check let the request through to a handler.
 fn was_let_through(answer: &Answer) -> bool {
     !matches!(answer.status.as_u16(), 401 | 403 | 405 | 500) && code(answer) != "unknown_endpoint"
 }

@@ -38,7 +38,6 @@ pub(crate) async fn login(
     Ok(Json(LoggedIn { token, role: caller.role, expires_at }).into_response())
 }
 
-/// GET /api/auth/whoami
 pub(crate) async fn whoami(State(app): State<App>, headers: axum::http::HeaderMap) -> Response {
     match crate::access::by_token(&app.access, &headers) {
         Ok(caller) => Json(TokenHolder {

@@ -80,7 +80,6 @@ impl Daemons {
     }
 }
 
-/// POST /api/admin/check_in
 pub(crate) async fn check_in(
     State(app): State<App>,
     JsonBody(mut check_in): JsonBody<CheckIn>,

@@ -20,7 +20,6 @@ fn invalid<T>(why: impl Into<String>) -> ApiResult<T> {
     Err(ApiError::new(ErrorCode::Validation, why))
 }
 
-/// POST /api/admin/contain
 pub(crate) async fn contain(
     State(app): State<App>,
     JsonBody(Contain { call, containment }): JsonBody<Contain>,
@@ -43,7 +42,6 @@ pub(crate) async fn contain(
     Ok(Json(service(&app)))
 }
 
-/// POST /api/admin/fence_writes
 pub(crate) async fn fence_writes(
     State(app): State<App>,
     JsonBody(call): JsonBody<StrayCall>,
@@ -53,7 +51,6 @@ pub(crate) async fn fence_writes(
     complete(&app, async move { node.fence_writes(&call).await }).await
 }
 
-/// POST /api/admin/set_aside
 pub(crate) async fn set_aside(
     State(app): State<App>,
     JsonBody(call): JsonBody<StrayCall>,
@@ -63,7 +60,6 @@ pub(crate) async fn set_aside(
     Ok((StatusCode::ACCEPTED, complete(&app, async move { node.set_aside(&call).await }).await?))
 }
 
-/// POST /api/admin/unfence_writes
 pub(crate) async fn unfence_writes(
     State(app): State<App>,
     OptionalJson(call): OptionalJson<AdminCall>,

@@ -21,7 +21,6 @@ const CLOCK_OFF_MS: u64 = 250;
 /// Below this offset it is reported as right again, milliseconds.
 const CLOCK_RIGHT_MS: u64 = 200;
 
-/// One look.
 #[derive(Debug, Clone, PartialEq)]
 struct NodeSample {
     node_id: String,

@@ -97,7 +97,7 @@ fn position(events: &Events, since: Option<&str>, last: Option<&HeaderValue>) ->
     }
 }
 
-/// True where JSON is accepted and a stream is not named.
+/// Whether JSON is accepted and a stream is not named.
 fn wants_document(headers: &HeaderMap) -> bool {
     let accepted = |kind: &str| {
         headers.get_all(header::ACCEPT).iter().any(|value| {
@@ -142,7 +142,7 @@ fn stream(events: Events, since: Since, place: Place) -> impl Stream<Item = Resu
 }
 
 impl Listener {
-    /// The next event; none where the stream ends.
+    /// The next event; none if the stream ends.
     async fn next(&mut self) -> Option<Event> {
         let closed = self.events.closed().clone();
         loop {

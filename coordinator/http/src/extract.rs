@@ -25,7 +25,6 @@ pub const MAX_BODY_BYTES: usize = 8 * 1024 * 1024;
 /// The longest id in a path.
 pub const MAX_ID_BYTES: usize = 256;
 
-/// A JSON body.
 #[derive(Debug)]
 pub struct JsonBody<T>(pub T);
 
@@ -33,7 +32,6 @@ pub struct JsonBody<T>(pub T);
 #[derive(Debug)]
 pub struct OptionalJson<T>(pub T);
 
-/// The query.
 #[derive(Debug)]
 pub struct Params<T>(pub T);
 

@@ -66,11 +66,9 @@ static ANSWER_HEADERS: [HeaderName; 5] = [
 /// What is to be done with a request that only the leader can answer.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ForwardDecision {
-    /// This node leads.
     Serve,
     /// Send it to the leader at this address.
     Forward(String),
-    /// Neither works.
     Refuse(ApiError),
 }
 
@@ -261,7 +259,7 @@ async fn superseded(app: &App, leader: &str) -> String {
     }
 }
 
-/// True where nothing was heard of the one at this address for as long as `limit`.
+/// Whether nothing was heard of the one at this address for as long as `limit`.
 ///
 /// One that was taken out of the members is not listened to any more; it may be at work on what it was
 /// sent all the same, and has as long from when another one was seen to lead.

@@ -176,7 +176,6 @@ fn machine(meter: &Meter, node: &Node) {
     });
 }
 
-/// Why tasks wait.
 fn waiting(meter: &Meter, dispatch: &Dispatch) {
     let by_reason = dispatch.clone();
     gauge(meter, &metrics::TASKS_WAITING, move || {

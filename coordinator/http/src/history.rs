@@ -122,7 +122,6 @@ fn refuse(code: ErrorCode, why: String) -> Response<Body> {
 
 /// A file that goes with its last use.
 pub(crate) struct Scratch {
-    /// Where it lies.
     pub(crate) path: PathBuf,
 }
 

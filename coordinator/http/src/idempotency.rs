@@ -23,17 +23,13 @@ pub const MAX_KEY_BYTES: usize = 256;
 
 /// A JSON body, with the request's key where it has one.
 pub struct KeyedBody<T> {
-    /// The key.
     pub key: Option<RequestKey>,
-    /// The body.
     pub body: T,
 }
 
 /// As [`KeyedBody`], but an empty body stands for the default.
 pub struct KeyedOptional<T> {
-    /// The key.
     pub key: Option<RequestKey>,
-    /// The body.
     pub body: T,
 }
 

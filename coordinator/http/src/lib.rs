@@ -98,13 +98,11 @@ impl std::ops::Deref for App {
 
 /// What an [`App`] is made of.
 pub struct Parts {
-    /// The node.
     pub node: Node,
     /// DuckDB behind the applier.
     pub store: Arc<Store>,
     /// The leader's side of the worker protocol.
     pub dispatch: Dispatch,
-    /// The figures.
     pub telemetry: Telemetry,
     /// The last log lines.
     pub logs: LogRing,

@@ -15,7 +15,6 @@ pub use listener::answer::{PROBLEM_JSON, RETRY_AFTER_SECONDS};
 #[error("{0}")]
 pub struct ApiError(pub Problem);
 
-/// What handlers return.
 pub type ApiResult<T> = Result<T, ApiError>;
 
 impl ApiError {

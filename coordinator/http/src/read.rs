@@ -40,7 +40,7 @@ pub struct Freshness {
 }
 
 impl App {
-    /// Waits until this node's machine may answer. Gives an index that it has applied.
+    /// Waits until this node's machine may answer. Returns an index that it has applied.
     pub async fn catch_up(&self, consistency: Consistency, min_index: Option<u64>) -> ApiResult<u64> {
         let refused = |error| problem::of_read(&error, self.leader_address());
         self.node.check_readable().map_err(refused)?;

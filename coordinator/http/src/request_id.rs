@@ -47,7 +47,6 @@ impl TaggedRequest {
         Some(TaggedRequest { id, method, uri, begun: Instant::now() })
     }
 
-    /// The request's id.
     pub fn id(&self) -> &str {
         &self.id
     }

@@ -436,7 +436,7 @@ fn tests_of(config: &str) -> u32 {
     serde_json::from_str::<Batch>(config).map_or(0, |batch| batch.tests.len() as u32)
 }
 
-/// What a result changes in the test counts of its task's run; none where the task is no batch of tests of a run.
+/// What a result changes in the test counts of its task's run; none if the task is no batch of tests of a run.
 pub(crate) async fn tally(app: &App, task_id: &str, result: Option<&str>) -> ApiResult<Option<TestTally>> {
     let Some(result) = result else { return Ok(None) };
     let mut spec = app.node.machine().spec(task_id);

@@ -27,7 +27,6 @@ pub const MIN_TIMEOUT_SECONDS: f64 = 0.001;
 pub const MAX_TIMEOUT_SECONDS: f64 = 7.0 * 86_400.0;
 /// The longest first back-off.
 pub const MAX_BACKOFF_SECONDS: f64 = 86_400.0;
-/// The most retries.
 pub const MAX_RETRIES: u32 = 1000;
 /// The deepest nesting of a task's config and result. Whoever reads them inside a larger document
 /// may take no more than 128 levels.
@@ -46,7 +45,6 @@ pub const MAX_BATCH_RESULT_BYTES: usize = 512 * 1024;
 const VERDICT_BYTES: usize = 64;
 /// The shortest silence of a run's client after which the run is cancelled.
 pub const MIN_GRACE_SECONDS: f64 = 1.0;
-/// The longest.
 pub const MAX_GRACE_SECONDS: f64 = 7.0 * 86_400.0;
 /// Faults that are listed; a batch may have thousands.
 pub const MAX_FAULTS: usize = 20;
@@ -68,7 +66,7 @@ impl Faults {
         }
     }
 
-    /// `value` where there are none.
+    /// `value` if there are none.
     pub fn or<T>(self, value: T) -> Result<T, Faults> {
         if self.list.is_empty() { Ok(value) } else { Err(self) }
     }
@@ -121,7 +119,6 @@ pub fn new_batch(
     faults.or(specs)
 }
 
-/// Checks a run.
 pub fn new_run(run: NewRun) -> Result<RunSpec, Faults> {
     let mut faults = Faults::default();
     text("run_id", &run.run_id, MAX_TEXT_BYTES, &mut faults);
@@ -175,7 +172,6 @@ fn bounded(not_collected: Vec<NotCollected>) -> Vec<(String, String)> {
     kept
 }
 
-/// Checks a registration.
 pub fn worker(register: Register) -> Result<WorkerSpec, Faults> {
     let mut faults = Faults::default();
     text("worker_id", &register.worker_id, task::MAX_TASK_ID_BYTES, &mut faults);
@@ -225,7 +221,7 @@ pub fn attempt_end(
     faults.or(())
 }
 
-/// True where arrays and objects of `json`, which is well formed, nest deeper.
+/// Whether arrays and objects of `json`, which is well formed, nest deeper.
 fn nests_deeper(json: &str, most: usize) -> bool {
     let (mut depth, mut in_string, mut escaped) = (0_usize, false, false);
     for byte in json.bytes() {
@@ -381,7 +377,7 @@ fn check_config(path: impl Display, kind: &str, config: &str, faults: &mut Fault
     }
 }
 
-/// The config of one of our own types; none where it is something else.
+/// The config of one of our own types; none if it is something else.
 fn parsed<T: DeserializeOwned>(
     path: impl Display,
     kind: &str,

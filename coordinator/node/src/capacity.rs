@@ -57,7 +57,6 @@ pub static TRIM_ALLOCATOR: OnceLock<fn()> = OnceLock::new();
 /// How much room the disk has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DiskLevel {
-    /// Enough.
     Open,
     /// At the floor: no new writes of clients.
     ReadOnly,
@@ -69,7 +68,6 @@ impl DiskLevel {
     const ALL: [DiskLevel; 3] = [DiskLevel::Open, DiskLevel::ReadOnly, DiskLevel::Closed];
 }
 
-/// The bounds.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct CapacityLimits {
     /// Used space at which writes are refused, percent.
@@ -94,7 +92,6 @@ impl CapacityLimits {
 /// What the file system says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskSpace {
-    /// Free for us.
     pub free_bytes: u64,
     /// Used and free for us together.
     pub usable_bytes: u64,
@@ -119,7 +116,7 @@ impl DiskSpace {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct DiskDecision {
     level: DiskLevel,
-    /// True where the ballast should be there.
+    /// Whether the ballast should be there.
     ballast: bool,
 }
 
@@ -170,7 +167,6 @@ pub struct Capacity {
 }
 
 impl Capacity {
-    /// Looks once.
     fn new(data_dir: &Path, limits: CapacityLimits) -> Capacity {
         let capacity = Capacity {
             folder: data_dir.to_owned(),
@@ -209,7 +205,6 @@ impl Capacity {
         capacity
     }
 
-    /// Takes other limits.
     pub fn set_limits(&self, limits: CapacityLimits) {
         *self.limits.lock() = limits;
     }
@@ -223,7 +218,7 @@ impl Capacity {
         DiskLevel::ALL[usize::from(self.disk.load(Ordering::Relaxed)).min(2)]
     }
 
-    /// True where resident memory is beyond its bound.
+    /// Whether resident memory is beyond its bound.
     pub fn memory_over(&self) -> bool {
         self.memory_over.load(Ordering::Relaxed)
     }
@@ -306,7 +301,7 @@ impl Capacity {
         Err(NodeError::DiskFull { why })
     }
 
-    /// Returns when there is room for `bytes` of log. Gives the ballast up for it; where there is
+    /// Returns when there is room for `bytes` of log. Returns the ballast up for it; if there is
     /// none even so, it waits until somebody makes room.
     pub fn wait_to_write(&self, bytes: u64) {
         let mut since: Option<Instant> = None;
@@ -332,7 +327,7 @@ impl Capacity {
         }
     }
 
-    /// After a write that failed for want of room: gives up the ballast. True where it was there.
+    /// After a write that failed for want of room: gives up the ballast. True if it was there.
     pub fn drop_ballast(&self) -> bool {
         let _one = self.looking.lock();
         self.remove_ballast()

@@ -19,24 +19,19 @@ pub enum NodeError {
     /// The node's role does not let it take part; nothing was done.
     #[error("the node is {role}: {why}")]
     Unavailable {
-        /// The role.
         role: Role,
         /// Why it has it.
         why: String,
     },
     /// Free disk space is below the limit, here or on a majority; nothing was done.
     #[error("the disk is full: {why}")]
-    DiskFull {
-        /// What was measured.
-        why: String,
-    },
+    DiskFull { why: String },
     /// This node takes no writes, but another one may; nothing was done.
     #[error("{}", .0.detail)]
     Refusing(Obstacle),
     /// The process uses more memory than it may; nothing was done.
     #[error("the node uses {used_mb} MiB of memory, more than its limit of {limit_mb} MiB")]
     OutOfMemory {
-        /// Resident memory.
         used_mb: u64,
         /// `max_memory_mb`.
         limit_mb: u64,

@@ -25,7 +25,6 @@ use tokio_util::sync::CancellationToken;
 
 /// Events that are kept.
 pub const MAX_EVENTS: usize = 1024;
-/// Streams at once.
 pub const MAX_LISTENERS: usize = 64;
 /// Bytes of an event's detail that are kept.
 const MAX_DETAIL_BYTES: usize = 1024;
@@ -57,12 +56,10 @@ pub struct NewEvent {
     pub kind: &'static str,
     /// The node, worker or lease; empty for the cluster.
     pub subject: String,
-    /// More about it.
     pub detail: String,
 }
 
 impl NewEvent {
-    /// An occurrence.
     pub fn new(kind: &'static str, subject: &str, detail: impl Into<String>) -> NewEvent {
         NewEvent { kind, subject: subject.to_owned(), detail: detail.into() }
     }
@@ -170,7 +167,7 @@ impl Events {
         format!("{}-{seq}", self.0.boot)
     }
 
-    /// Where somebody stands who names this id; nothing where it is none.
+    /// Where somebody stands who names this id; nothing if it is none.
     pub fn since(&self, id: &str) -> Option<Since> {
         let (boot, seq) = id.rsplit_once('-')?;
         let digits = |text: &str, radix| !text.is_empty() && text.chars().all(|c| c.is_digit(radix));

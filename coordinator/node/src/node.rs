@@ -204,7 +204,6 @@ impl Node {
         self.shared.directory.list(config.peers.iter().map(Peer::address).collect());
     }
 
-    /// The snapshot files.
     pub fn snapshots(&self) -> &Snapshots {
         &self.shared.snapshots
     }
@@ -264,7 +263,6 @@ impl Node {
         &self.shared.events
     }
 
-    /// This node's id.
     pub fn node_id(&self) -> &str {
         &self.shared.node_id
     }
@@ -279,7 +277,7 @@ impl Node {
         self.shared.founding.read().as_ref().map(|f| f.cluster_id.clone())
     }
 
-    /// The cluster whose tasks this one took over; none where it began empty.
+    /// The cluster whose tasks this one took over; none if it began empty.
     pub fn restored_from(&self) -> Option<String> {
         self.shared.founding.read().as_ref().and_then(|f| f.restored_from.clone())
     }
@@ -295,7 +293,6 @@ impl Node {
         self.shared.bootstrap.card()
     }
 
-    /// Answers a founder.
     pub fn accept_founding(&self, founding: &Founding) -> Result<(), String> {
         self.shared.bootstrap.accept(founding)
     }
@@ -350,7 +347,6 @@ impl Node {
         self.shared.machine.read()
     }
 
-    /// Highest applied index.
     pub fn applied_index(&self) -> u64 {
         *self.shared.applied.borrow()
     }

@@ -115,7 +115,7 @@ impl OperationBook {
         open.iter().map(row).collect()
     }
 
-    /// Tells the operation of this id, or all of them, to end. Gives the ids of those that were
+    /// Tells the operation of this id, or all of them, to end. Returns the ids of those that were
     /// told and of those that can't be.
     pub fn cancel(&self, id: Option<&str>) -> (Vec<String>, Vec<String>) {
         let (mut told, mut left) = (Vec::new(), Vec::new());
@@ -141,12 +141,10 @@ fn id_of(kind: &str, number: u64) -> String {
 }
 
 impl Operation {
-    /// Cancelled from outside.
     pub fn token(&self) -> &CancellationToken {
         &self.cancel
     }
 
-    /// Its id.
     pub fn id(&self) -> String {
         let open = self.shared.open.lock();
         open.get(&self.number).map(|entry| id_of(entry.kind, self.number)).unwrap_or_default()

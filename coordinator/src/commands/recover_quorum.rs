@@ -115,7 +115,7 @@ fn ended<T>(outcome: Result<Result<T, RecoverError>, tokio::task::JoinError>) ->
     outcome.map_err(|e| CliError::NotSo(e.to_string()))
 }
 
-/// Whatever listens where a member was is taken for one, unless it says that it is none. Gives the members
+/// Whatever listens where a member was is taken for one, unless it says that it is none. Returns the members
 /// whose hosts don't even refuse a connection: they may be cut off from here and run.
 async fn refuse_while_one_runs(
     examined: &[ExaminedSurvivor],

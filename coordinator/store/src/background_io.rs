@@ -43,7 +43,7 @@ impl BackgroundIo {
         thread.ok().map(|_| BackgroundIo { batches, done })
     }
 
-    /// Writes the entries behind all others. None where the thread has died, and the writer with it.
+    /// Writes the entries behind all others. None if the thread has died, and the writer with it.
     pub(super) fn write(&self, writer: Writer, entries: Vec<(u64, Vec<Effect>)>) -> Option<Writer> {
         self.batches.send((writer, entries)).ok()?;
         self.done.recv().ok()

@@ -15,7 +15,6 @@ use std::collections::BTreeMap;
 /// A task, boiled down.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Print {
-    /// What was submitted.
     pub spec: u128,
     /// How it ended, where it has.
     pub result: Option<u128>,
@@ -58,7 +57,7 @@ impl Store {
     }
 
     /// Reads a part of a table from the file, so that DuckDB checks its blocks: rows `from` up to
-    /// `from + count` by their place. Gives false behind the last one.
+    /// `from + count` by their place. Returns false behind the last one.
     pub fn read_rows(&self, table: &str, from: u64, count: u64) -> Result<bool, StoreError> {
         let table = super::maintenance::table_named(table)?;
         self.ask(|connection| {

@@ -8,63 +8,33 @@ pub enum StoreError {
     /// Another process, or another store of this one, has the file open.
     #[error("database {path} is in use by another process ({detail}): stop it, or set another `db_path`")]
     Locked {
-        /// The file.
         path: PathBuf,
         /// Who has it, as far as is known.
         detail: String,
     },
     /// The file was made by another program.
     #[error("{path} is not a database of this program ({why}): it was not changed; set another `db_path`")]
-    Foreign {
-        /// The file.
-        path: PathBuf,
-        /// What was found.
-        why: String,
-    },
+    Foreign { path: PathBuf, why: String },
     /// Another version of this program made the file.
     #[error(
         "database {path} has schema version {found}, this program supports {known}: use the program that wrote it, or move the file away and let it be rebuilt"
     )]
-    SchemaVersion {
-        /// The file.
-        path: PathBuf,
-        /// Its version.
-        found: u32,
-        /// Ours.
-        known: u32,
-    },
+    SchemaVersion { path: PathBuf, found: u32, known: u32 },
     /// The file has an older schema, and its migration failed.
     #[error(
         "database {path} can't be migrated from schema 1 ({why}); it keeps its rows. The migration needs space for a copy of the file, and runs again when the node restarts"
     )]
-    Migration {
-        /// The file.
-        path: PathBuf,
-        /// What failed.
-        why: String,
-    },
+    Migration { path: PathBuf, why: String },
     /// The file is ours and can't be read.
     #[error("database {path} is damaged ({why}): it must be quarantined and rebuilt")]
-    Corrupt {
-        /// The file.
-        path: PathBuf,
-        /// What was seen.
-        why: String,
-    },
+    Corrupt { path: PathBuf, why: String },
     /// DuckDB did not open the file, and not because it is damaged.
     #[error("database {path} can't be opened: {why}")]
-    Open {
-        /// The file.
-        path: PathBuf,
-        /// What DuckDB says.
-        why: String,
-    },
+    Open { path: PathBuf, why: String },
     /// A file operation failed.
     #[error("can't {tried} {path}: {source}")]
     Io {
-        /// What was tried.
         tried: &'static str,
-        /// On what.
         path: PathBuf,
         /// Why not.
         source: std::io::Error,
@@ -72,17 +42,13 @@ pub enum StoreError {
     /// A transaction or query failed.
     #[error("database: can't {tried}: {source}")]
     DuckDb {
-        /// What was tried.
         tried: &'static str,
         /// Why not.
         source: duckdb::Error,
     },
     /// The store is not there.
     #[error("the database is not available: {why}")]
-    Absent {
-        /// Why.
-        why: String,
-    },
+    Absent { why: String },
     /// It has other work, or its process gets no processor time: nothing is known of the file.
     #[error("the database's writer was busy for {seconds} s")]
     Busy {
@@ -94,9 +60,7 @@ pub enum StoreError {
         "{path} unpacks to {rows} rows with {bytes} bytes of text: more than this program writes into one file"
     )]
     TooLarge {
-        /// The file.
         path: PathBuf,
-        /// Its rows.
         rows: u64,
         /// The bytes of their texts.
         bytes: u64,
@@ -106,13 +70,12 @@ pub enum StoreError {
     Behind {
         /// What was waited for.
         index: u64,
-        /// Where it is.
         applied_index: u64,
     },
 }
 
 impl StoreError {
-    /// True where the file is another program's or another version's.
+    /// Whether the file is another program's or another version's.
     pub(super) fn is_not_ours(&self) -> bool {
         matches!(
             self,
@@ -120,7 +83,7 @@ impl StoreError {
         )
     }
 
-    /// True where a file that can be opened can't be worked with, and neither disk nor memory is why.
+    /// Whether a file that can be opened can't be worked with, and neither disk nor memory is why.
     pub(super) fn blames_the_content(&self) -> bool {
         let StoreError::DuckDb { source, .. } = self else { return false };
         let text = source.to_string().to_lowercase();

@@ -24,9 +24,8 @@ const ONE_ENTRY: u64 = 8;
 pub struct Slice {
     /// It holds the rows up to and with this log index.
     pub upto: u64,
-    /// True where more follow.
+    /// Whether more follow.
     pub more: bool,
-    /// Its rows.
     pub rows: u64,
 }
 
@@ -38,12 +37,12 @@ impl Store {
         self.apart(|connection| export_slice(connection, table, after, until, to))
     }
 
-    /// Writes the finished tasks that fit to a Parquet file, all of them. Gives how many.
+    /// Writes the finished tasks that fit to a Parquet file, all of them. Returns how many.
     pub fn export_results(&self, filter: &ResultFilter, to: &Path) -> Result<u64, StoreError> {
         self.apart(|connection| export_results(connection, filter, to))
     }
 
-    /// True where rows that have left memory may be missing: after a rebuild, until a peer's history was
+    /// Whether rows that have left memory may be missing: after a rebuild, until a peer's history was
     /// imported.
     pub fn history_wanted(&self) -> bool {
         super::schema::wanted_path(&self.shared.path).exists()

@@ -64,9 +64,7 @@ pub type OnWritten = Arc<dyn Fn(u64) + Send + Sync>;
 /// How a store is opened.
 #[derive(Clone)]
 pub struct StoreOptions {
-    /// DuckDB's memory limit.
     pub memory_limit_mb: u64,
-    /// DuckDB's threads.
     pub threads: u32,
     /// DuckDB settings, passed through.
     pub settings: BTreeMap<String, serde_json::Value>,
@@ -114,13 +112,13 @@ pub struct StoreHealth {
     pub backlog_effects: usize,
     /// The bound on them.
     pub backlog_bound: usize,
-    /// True where it has to be rebuilt.
+    /// Whether it has to be rebuilt.
     pub needs_rebuild: bool,
-    /// True where the file was found damaged when it was opened again: it has to be rebuilt.
+    /// Whether the file was found damaged when it was opened again: it has to be rebuilt.
     pub damaged: bool,
-    /// True where the file is another program's or another version's: only a person replaces it.
+    /// Whether the file is another program's or another version's: only a person replaces it.
     pub not_ours: bool,
-    /// True where the file can be opened and what it holds can't be worked with.
+    /// Whether the file can be opened and what it holds can't be worked with.
     pub unusable: bool,
     /// Whether the system refuses its writes, as on a full disk. That is no damage.
     pub blocked: bool,
@@ -226,7 +224,7 @@ pub struct Store {
 }
 
 impl Store {
-    /// Opens the file, or makes it. Gives the index up to which it holds effects.
+    /// Opens the file, or makes it. Returns the index up to which it holds effects.
     ///
     /// A damaged file of ours goes into quarantine and a fresh one is begun, at index 0; then,
     /// and wherever the index lies below what the log still has, the caller calls

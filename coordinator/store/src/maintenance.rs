@@ -48,7 +48,7 @@ pub(super) struct ChoreRequest {
 }
 
 impl Store {
-    /// Reopens the file: a file that was damaged, cut or removed beneath it is seen. Gives the rows it holds.
+    /// Reopens the file: a file that was damaged, cut or removed beneath it is seen. Returns the rows it holds.
     pub fn reopen(&self, limit: Duration) -> Result<u64, StoreError> {
         self.order(Chore::Reopen, limit)
     }
@@ -60,7 +60,7 @@ impl Store {
         self.order(Chore::Import { table, file: file.to_owned() }, limit)
     }
 
-    /// Lets at most a few thousand finished tasks go that are beyond the retention. Gives how
+    /// Lets at most a few thousand finished tasks go that are beyond the retention. Returns how
     /// many rows went; 0 means that nothing more has to.
     pub fn prune(&self, retention: Retention, limit: Duration) -> Result<u64, StoreError> {
         self.order(Chore::Prune(retention), limit)

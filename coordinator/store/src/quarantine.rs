@@ -56,8 +56,8 @@ struct PendingMove {
 }
 
 /// Renames files and folders into a new folder below `root`; those that are not there are left
-/// out, and those on another file system go into a `quarantine` folder beside them. Gives the first
-/// new folder; none where there was nothing to move.
+/// out, and those on another file system go into a `quarantine` folder beside them. Returns the first
+/// new folder; none if there was nothing to move.
 pub fn quarantine(
     paths: &[PathBuf],
     root: &Path,
@@ -136,7 +136,7 @@ impl Aside {
         Ok(aside)
     }
 
-    /// Moves into the last folder what is on its file system. Gives the rest by the folder that can take it.
+    /// Moves into the last folder what is on its file system. Returns the rest by the folder that can take it.
     fn fill(
         &self,
         rename: Rename<'_>,
@@ -176,7 +176,7 @@ impl Aside {
         Ok(elsewhere)
     }
 
-    /// Leaves the files where they are now. Gives the first folder that holds any.
+    /// Leaves the files where they are now. Returns the first folder that holds any.
     pub fn keep(mut self) -> std::io::Result<Option<PathBuf>> {
         // From here on nothing goes back: half of it would be worse than either.
         let folders = std::mem::take(&mut self.folders);
@@ -199,7 +199,7 @@ impl Drop for Aside {
     }
 }
 
-/// Undoes what a crash stopped while files were being set aside or replaced. Gives how often that was.
+/// Undoes what a crash stopped while files were being set aside or replaced. Returns how often that was.
 pub fn put_back(root: &Path) -> std::io::Result<usize> {
     let folders = std::fs::read_dir(root).into_iter().flatten().flatten().map(|entry| entry.path());
     let broken_off: Vec<PathBuf> = folders.filter(|folder| folder.join(UNFINISHED).exists()).collect();
@@ -339,7 +339,7 @@ pub fn bytes_in(folder: &Path) -> u64 {
         .sum()
 }
 
-/// Removes the oldest folders beyond what is kept. Gives how many went.
+/// Removes the oldest folders beyond what is kept. Returns how many went.
 pub fn prune(root: &Path) -> std::io::Result<usize> {
     if !root.exists() {
         return Ok(0);

@@ -53,7 +53,7 @@ impl Store {
         self.ask(|connection| task(connection, id))
     }
 
-    /// Reads every row of every table, so that DuckDB checks every block. Gives how many it read.
+    /// Reads every row of every table, so that DuckDB checks every block. Returns how many it read.
     pub fn verify(&self) -> Result<u64, StoreError> {
         self.ask(|connection| {
             let mut total = 0;

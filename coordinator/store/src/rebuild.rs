@@ -36,7 +36,7 @@ INSERT INTO workers SELECT * FROM staged_workers s
 DROP TABLE missing_results;
 ";
 
-/// Merges the job's effects into the file. Gives the rows by table afterwards.
+/// Merges the job's effects into the file. Returns the rows by table afterwards.
 pub(super) fn merge(open: &Open, job: &RebuildJob) -> Result<BTreeMap<String, u64>, StoreError> {
     let connection = &open.connection;
     let entries = [(job.index, job.effects.clone())];

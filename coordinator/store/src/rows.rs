@@ -28,7 +28,7 @@ impl ToSql for Millis {
     }
 }
 
-/// Appends the rows of all effects; `prefix` is put before the tables' names. Gives the rows by table.
+/// Appends the rows of all effects; `prefix` is put before the tables' names. Returns the rows by table.
 pub(super) fn append(
     connection: &Connection,
     entries: &Entries,
@@ -93,7 +93,7 @@ fn has_tests(effect: &Effect) -> bool {
     matches!(effect, Effect::TaskFinished { spec, result: Some(_), .. } if spec.is_batch_of_run())
 }
 
-/// A row for each verdict that counts. Gives how many.
+/// A row for each verdict that counts. Returns how many.
 fn append_tests(out: &mut Appender, index: u64, place: u32, effect: &Effect) -> duckdb::Result<u64> {
     let Effect::TaskFinished { spec, result: Some(result), worker_id, finished_wall_ms, .. } = effect else {
         return Ok(0);

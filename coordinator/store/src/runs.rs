@@ -32,7 +32,6 @@ pub enum OutcomeFilter {
     Bad,
 }
 
-/// In which order.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum TestOrder {
     /// As their batches were submitted, and within a batch as they ran.
@@ -47,7 +46,6 @@ pub enum TestOrder {
 /// Which tests of a run are asked for.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TestFilter {
-    /// The run's number.
     pub run: u64,
     /// Only those that ended so.
     pub wanted: Option<OutcomeFilter>,
@@ -57,7 +55,6 @@ pub struct TestFilter {
     pub name: Option<String>,
     /// Only those that this worker ran.
     pub worker: Option<String>,
-    /// The order.
     pub order: TestOrder,
     /// At most so many.
     pub limit: usize,
@@ -86,7 +83,6 @@ pub struct HistoryFilter {
     pub last: u32,
     /// Only tests with this in their name, in upper or lower case.
     pub find: Option<String>,
-    /// The order.
     pub order: HistoryOrder,
     /// At most so many tests.
     pub limit: usize,

@@ -78,7 +78,6 @@ pub(super) fn staging_sql() -> String {
         .collect()
 }
 
-/// An open file.
 pub(super) struct Open {
     pub(super) connection: Connection,
     pub(super) applied_index: u64,
@@ -110,7 +109,7 @@ pub(super) fn open_or_quarantine(
     }
 }
 
-/// Moves the file and its write-ahead log into quarantine. Gives the folder.
+/// Moves the file and its write-ahead log into quarantine. Returns the folder.
 pub(super) fn set_aside(path: &Path, options: &StoreOptions, why: &str) -> Result<PathBuf, StoreError> {
     let beside = path.parent().unwrap_or(Path::new(".")).join("quarantine");
     let root = options.quarantine.as_deref().unwrap_or(&beside);
@@ -122,7 +121,7 @@ pub(super) fn set_aside(path: &Path, options: &StoreOptions, why: &str) -> Resul
     Ok(folder.unwrap_or_else(|| root.to_owned()))
 }
 
-/// The database and what belongs to it, for whoever puts it aside while no store is open; nothing where
+/// The database and what belongs to it, for whoever puts it aside while no store is open; nothing if
 /// the file is another program's or in use.
 pub fn files_of(path: &Path) -> Vec<PathBuf> {
     match owned_and_free(path) {
@@ -246,7 +245,7 @@ fn config(options: &StoreOptions) -> duckdb::Result<Config> {
     Ok(config)
 }
 
-/// Makes the tables where there are none, else checks that they are ours. Gives the applied index
+/// Makes the tables if there are none, else checks that they are ours. Returns the applied index
 /// and the rows by table.
 fn check(
     connection: &Connection,

@@ -227,7 +227,7 @@ impl Writer {
         status.last_error = Some(error.to_string());
     }
 
-    /// False where the store is closing or a rebuild makes the work at hand needless.
+    /// False if the store is closing or a rebuild makes the work at hand needless.
     fn pause(&self, pause: Duration) -> bool {
         let deadline = Instant::now() + pause;
         let mut backlog = self.shared.backlog.lock();

@@ -7,7 +7,6 @@ use opentelemetry::metrics::{AsyncInstrument, Histogram, Meter};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The distributions.
 pub(crate) struct Histograms {
     pub(crate) proposal: Histogram<f64>,
     pub(crate) commit: Histogram<f64>,

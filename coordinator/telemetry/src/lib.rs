@@ -53,7 +53,6 @@ pub enum ProposalOutcome {
 /// What became of a linearizable read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadOutcome {
-    /// Leadership was confirmed.
     Served,
     /// It was not, in time.
     Expired,
@@ -62,9 +61,7 @@ pub enum ReadOutcome {
 /// Which way a message went.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Direction {
-    /// To the peer.
     Sent,
-    /// From the peer.
     Received,
 }
 

@@ -28,7 +28,6 @@ const REOPEN_PAUSE: Duration = Duration::from_secs(1);
 pub struct LostLines(Arc<AtomicU64>);
 
 impl LostLines {
-    /// How many.
     pub fn count(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }

@@ -26,7 +26,6 @@ pub enum LogError {
     /// The thread of the log file can't be started.
     #[error("log_file {path}: {source}")]
     File {
-        /// The file.
         path: String,
         /// What the system said.
         source: io::Error,

@@ -81,7 +81,7 @@ pub struct Ids {
 }
 
 impl Ids {
-    /// The ids in a command; none where nobody would read them.
+    /// The ids in a command; none if nobody would read them.
     pub fn of(command: &Command) -> Ids {
         if !tracing::enabled!(Level::DEBUG) {
             return Ids::default();

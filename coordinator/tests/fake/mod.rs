@@ -74,7 +74,6 @@ pub struct Book {
     pub run_at_once: Option<fn(&str) -> i32>,
 }
 
-/// The server.
 pub struct Fake {
     pub address: SocketAddr,
     pub book: Arc<Mutex<Book>>,
@@ -164,7 +163,7 @@ impl Drop for Fake {
 }
 
 impl Book {
-    /// True where the task is new.
+    /// Whether the task is new.
     fn submit(&mut self, new: &NewTask) -> bool {
         let task_id = new.task_id.clone().unwrap();
         if self.by_id.contains_key(&task_id) {

@@ -35,7 +35,7 @@ struct NodeAnswer {
     status: Option<Status>,
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
-    /// True where it answered, but not with its status.
+    /// Whether it answered, but not with its status.
     #[serde(skip)]
     refused: bool,
 }

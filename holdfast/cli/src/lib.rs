@@ -147,7 +147,7 @@ pub fn exit(outcome: Result<u8, CliError>) -> ExitCode {
     }
 }
 
-/// Reads a file's name that this variable may set. A CI sets it to nothing where it has no value for it.
+/// Reads a file's name that this variable may set. A CI sets it to nothing if it has no value for it.
 pub(crate) fn file_of(variable: &'static str) -> impl clap::builder::TypedValueParser<Value = PathBuf> {
     use clap::builder::{OsStringValueParser, TypedValueParser};
     OsStringValueParser::new().try_map(move |name| match name.is_empty() {

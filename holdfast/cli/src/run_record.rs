@@ -28,7 +28,7 @@ pub struct PagesArgs {
 }
 
 impl PagesArgs {
-    /// Where the page of each run is: the address before its number. None where no monitor answers.
+    /// Where the page of each run is: the address before its number. None if no monitor answers.
     pub async fn find(&self, client: &Client) -> Option<String> {
         if let Some(given) = &self.monitor {
             return client::http::base_url(given).ok().map(|url| format!("{url}/runs/"));

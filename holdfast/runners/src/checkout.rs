@@ -17,7 +17,7 @@ const SHOWN: usize = 3;
 /// Letters of a commit that people read.
 const SHORT: usize = 10;
 
-/// What git prints; none where it fails or is missing.
+/// What git prints; none if it fails or is missing.
 ///
 /// In CI, a folder often belongs to another user than the one that looks at it. Its tests run anyway.
 pub fn git(cwd: &Path, arguments: &[&str]) -> Option<String> {

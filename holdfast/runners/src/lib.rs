@@ -49,7 +49,6 @@ pub const RUNNER_ENDED: &str = "the runner ended while this test ran";
 /// A runner that Holdfast knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Runner {
-    /// pytest.
     Pytest,
     /// `cargo nextest`.
     Nextest,
@@ -62,11 +61,9 @@ pub enum Runner {
 /// Which suite to list, and for what kind of run.
 #[derive(Debug, Clone)]
 pub struct ListRequest {
-    /// The runner's program.
     pub program: PathBuf,
     /// What the user gave the runner.
     pub arguments: Vec<String>,
-    /// The working directory.
     pub cwd: PathBuf,
     /// The run's variables, which may decide what pytest collects.
     pub variables: Vec<(String, String)>,
@@ -151,7 +148,6 @@ pub enum ListError {
     /// The runner could not be started, or a file for it not be written.
     #[error("can't run {program}: {source}")]
     Start {
-        /// The program.
         program: String,
         /// What the system said.
         source: io::Error,
@@ -159,28 +155,23 @@ pub enum ListError {
     /// The runner ended without listing anything.
     #[error("{program} can't list the tests ({ended}):\n{output}")]
     Refused {
-        /// The program.
         program: String,
-        /// How it ended.
         ended: String,
         /// The end of what it printed.
         output: String,
     },
 }
 
-/// A runner's process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Start {
-    /// Program and arguments.
     pub command: Vec<String>,
-    /// Variables to set.
     pub env: BTreeMap<String, String>,
 }
 
 /// How a runner's process ended.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RunnerExit {
-    /// The exit code; none where a signal or a time limit ended it.
+    /// The exit code; none if a signal or a time limit ended it.
     pub code: Option<i32>,
     /// How it ended, in words.
     pub text: String,
@@ -192,7 +183,7 @@ impl RunnerExit {
     /// The shell's codes for a command that it can't execute or find.
     const NOT_THERE: [i32; 2] = [126, 127];
 
-    /// The verdict on the only test of a process; none where the command was not there.
+    /// The verdict on the only test of a process; none if the command was not there.
     fn verdict(&self, test: &str) -> Option<TestResult> {
         let outcome = match self.code {
             Some(0) => TestOutcome::Passed,
@@ -225,10 +216,8 @@ impl RunnerExit {
 }
 
 impl Runner {
-    /// Every runner.
     pub const ALL: [Runner; 4] = [Runner::Pytest, Runner::Nextest, Runner::Cargo, Runner::Command];
 
-    /// Its name.
     pub const fn name(self) -> &'static str {
         match self {
             Runner::Pytest => "pytest",
@@ -278,12 +267,12 @@ impl Runner {
         Ok((listing, None))
     }
 
-    /// True where a list may name files or packages, whose tests only the reports know.
+    /// Whether a list may name files or packages, whose tests only the reports know.
     pub const fn finds_tests(self) -> bool {
         matches!(self, Runner::Command)
     }
 
-    /// True where its batches can begin as copies of one process that has collected the tests.
+    /// Whether its batches can begin as copies of one process that has collected the tests.
     pub const fn has_sessions(self) -> bool {
         matches!(self, Runner::Pytest)
     }

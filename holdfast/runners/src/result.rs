@@ -31,15 +31,12 @@ pub type Properties = Vec<(String, String)>;
 pub struct TestDetails {
     /// The name of its `<testsuite>`.
     pub suite: String,
-    /// Its source file.
     pub file: String,
     /// Its line in that file.
     pub line: String,
     /// The properties that it recorded.
     pub properties: Properties,
-    /// Its standard output.
     pub out: String,
-    /// Its standard error.
     pub err: String,
     /// Whether the runner itself ran it again after a failure.
     pub was_rerun: bool,

@@ -16,7 +16,6 @@ pub enum Error {
     /// A port that is needed is taken.
     #[error("port {port}, needed for {purpose}, is in use{}; stop that process, or use free ports: --base-port {free_base_port}", holder.as_ref().map(|h| format!(" by {h}")).unwrap_or_default())]
     PortTaken {
-        /// The port.
         port: u16,
         /// What it is needed for.
         purpose: String,
@@ -40,7 +39,6 @@ pub enum Error {
         "program `{name}` is not in {folder}; install all four programs together (in a checkout: ./dev build), or name their folder in HOLDFAST_BIN_DIR"
     )]
     ProgramMissing {
-        /// The program.
         name: &'static str,
         /// Where it was looked for.
         folder: PathBuf,
@@ -50,7 +48,6 @@ pub enum Error {
         "`{name}` is not on PATH; install it (Debian package {package}), or let `./dev up --observability` fetch it in a checkout"
     )]
     ToolMissing {
-        /// The program.
         name: &'static str,
         /// The Debian package that has it.
         package: &'static str,
@@ -58,7 +55,6 @@ pub enum Error {
     /// Something was waited for and did not come.
     #[error("timed out after {waited_s:.1} s, waiting for {what}; last seen: {last}{}", tail_of(tail))]
     TimedOut {
-        /// What was awaited.
         what: String,
         /// For how long, in seconds.
         waited_s: f64,
@@ -70,50 +66,30 @@ pub enum Error {
     /// A process ended that should have gone on.
     #[error("{name} (pid {pid}) exited unexpectedly{}", tail_of(tail))]
     Ended {
-        /// Which one.
         name: String,
-        /// Its pid.
         pid: u32,
         /// The last lines of its log.
         tail: Vec<String>,
     },
     /// A process does not end.
     #[error("{name} (pid {pid}) does not exit, not even after SIGKILL")]
-    WontEnd {
-        /// Which one.
-        name: String,
-        /// Its pid.
-        pid: u32,
-    },
+    WontEnd { name: String, pid: u32 },
     /// A cluster runs from this folder already.
     #[error(
         "a cluster is already running from {data} ({running}); stop it with: holdfast down --data {}",
         crate::registry::quoted(data)
     )]
-    AlreadyRunning {
-        /// The folder.
-        data: PathBuf,
-        /// What runs.
-        running: String,
-    },
+    AlreadyRunning { data: PathBuf, running: String },
     /// The folder is not one that the testbed made.
     #[error(
         "{data} is not empty and was not created by `holdfast up`: nothing was changed; choose another folder with --data"
     )]
-    ForeignFolder {
-        /// The folder.
-        data: PathBuf,
-    },
+    ForeignFolder { data: PathBuf },
     /// Settings that don't fit what is kept.
     #[error(
         "{data} holds a cluster of {nodes} nodes; use --nodes {nodes}, another folder with --data, or delete its data with --fresh"
     )]
-    KeptDiffers {
-        /// The folder.
-        data: PathBuf,
-        /// Nodes then.
-        nodes: usize,
-    },
+    KeptDiffers { data: PathBuf, nodes: usize },
     /// A setting can't be used.
     #[error("{0}")]
     Setting(String),
@@ -123,19 +99,13 @@ pub enum Error {
     /// The cluster refused or did not answer.
     #[error("{what}: {source}")]
     Client {
-        /// What was asked.
         what: String,
         /// Why not.
         source: client::ClientError,
     },
     /// A raw HTTP exchange of the bench went wrong.
     #[error("{address}: {why}")]
-    Http {
-        /// Who was asked.
-        address: String,
-        /// What went wrong.
-        why: String,
-    },
+    Http { address: String, why: String },
     /// Fewer tasks were read back than were acknowledged.
     #[error("the cluster acknowledged {acknowledged} tasks, but holds {found}")]
     LostWrites {
@@ -147,9 +117,7 @@ pub enum Error {
     /// After faults, something is not as it must be.
     #[error("{count} checks failed, first: {first}; to repeat the same choices: --seed {seed}")]
     NotHeld {
-        /// Of the run.
         seed: u64,
-        /// How many things.
         count: usize,
         /// The first of them.
         first: String,
@@ -159,7 +127,6 @@ pub enum Error {
     NotNamed {
         /// How long it was watched.
         within_s: u64,
-        /// The failures.
         what: String,
     },
     /// Nothing was wrong, and something was found all the same.

@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 /// The most coordinators a cluster has.
 pub const MAX_NODES: usize = 7;
 
-/// One coordinator's place.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodePlace {
     /// `node-1` and so on.
@@ -17,7 +16,6 @@ pub struct NodePlace {
     pub port: u16,
     /// Port of its Prometheus endpoint.
     pub prometheus_port: u16,
-    /// Data directory.
     pub data_dir: PathBuf,
     /// Config file; also what its process is recognised by.
     pub config: PathBuf,
@@ -91,7 +89,6 @@ pub fn write_json(path: &Path, value: &serde_json::Value) -> Result<(), Error> {
 pub struct Layout {
     /// Folder of everything, absolute.
     pub data: PathBuf,
-    /// How many coordinators.
     pub nodes: usize,
     /// Port of the first; every other port follows from it.
     pub base_port: u16,
@@ -115,7 +112,6 @@ impl Layout {
         Ok(())
     }
 
-    /// The coordinators' places.
     pub fn node_places(&self) -> Vec<NodePlace> {
         (0..self.nodes)
             .map(|i| {
@@ -145,12 +141,10 @@ impl Layout {
         self.base_port + 11
     }
 
-    /// Port of Prometheus.
     pub fn prometheus_port(&self) -> u16 {
         self.base_port + 20
     }
 
-    /// Port of Alertmanager.
     pub fn alertmanager_port(&self) -> u16 {
         self.base_port + 21
     }

@@ -25,7 +25,6 @@ pub struct WriteOutcomes {
     pub refused: Vec<(String, String)>,
 }
 
-/// Writers at work.
 pub struct Writers {
     stop: Arc<AtomicBool>,
     acknowledged: Arc<AtomicU64>,
@@ -129,7 +128,7 @@ impl Drop for Writers {
 }
 
 impl WriteOutcomes {
-    /// Sorts an answer in; true where it was an acknowledgement.
+    /// Sorts an answer in; true if it was an acknowledgement.
     pub fn hear(&mut self, id: String, answer: Result<Submitted, ClientError>) -> bool {
         match answer {
             Ok(submitted) => {

@@ -7,7 +7,6 @@ use crate::Error;
 use crate::layout::Layout;
 use std::path::{Path, PathBuf};
 
-/// The shipped rules.
 pub const RULES: [(&str, &str); 6] = [
     ("availability.yml", include_str!("../../../alerts/rules/availability.yml")),
     ("faults.yml", include_str!("../../../alerts/rules/faults.yml")),
@@ -19,7 +18,6 @@ pub const RULES: [(&str, &str); 6] = [
 const ALERTMANAGER: &str = include_str!("../../../alerts/alertmanager.yml");
 const PROMETHEUS: &str = include_str!("../../../deploy/prometheus.yml");
 
-/// The two programs.
 #[derive(Debug, Clone)]
 pub struct Tools {
     prometheus: PathBuf,
@@ -59,9 +57,7 @@ fn find(name: &'static str) -> Result<PathBuf, Error> {
 pub struct Start {
     /// `prometheus` or `alertmanager`.
     pub name: &'static str,
-    /// Its executable.
     pub program: PathBuf,
-    /// Its arguments.
     pub arguments: Vec<String>,
     /// What answers once it works.
     pub ready_url: String,

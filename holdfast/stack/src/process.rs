@@ -25,14 +25,13 @@ const TAIL_BYTES: u64 = 16 * 1024;
 pub struct ProcessRef {
     /// What it is, for people: `node-1`, `monitor`.
     pub name: String,
-    /// Its pid.
     pub pid: u32,
     /// When it was started, in clock ticks since boot.
     pub start_ticks: u64,
 }
 
 impl ProcessRef {
-    /// The process that has `pid` now; none where there is none, or only a zombie.
+    /// The process that has `pid` now; none if there is none, or only a zombie.
     pub fn of(name: &str, pid: u32) -> Option<ProcessRef> {
         let stat = Stat::read(pid)?;
         (!stat.is_over()).then(|| ProcessRef { name: name.to_owned(), pid, start_ticks: stat.start_ticks })
@@ -173,7 +172,6 @@ pub enum Lifetime {
 /// A process that we started.
 #[derive(Debug)]
 pub struct ChildProcess {
-    /// Who it is.
     pub process: ProcessRef,
     /// Where its output goes.
     pub log_file: PathBuf,

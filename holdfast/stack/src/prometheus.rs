@@ -3,7 +3,6 @@
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// A Prometheus server.
 #[derive(Debug, Clone)]
 pub struct Prometheus {
     base: String,
@@ -13,7 +12,6 @@ pub struct Prometheus {
 /// One series of an answer, with its newest value.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Series {
-    /// Its labels.
     pub labels: BTreeMap<String, String>,
     /// The value; it may be no number.
     pub value: f64,
@@ -25,9 +23,7 @@ pub type RangeSeries = (BTreeMap<String, String>, Vec<(f64, String)>);
 /// An alert that is pending or firing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Alert {
-    /// Its name.
     pub name: String,
-    /// Its other labels.
     pub labels: BTreeMap<String, String>,
     /// True once it fires.
     pub firing: bool,
@@ -38,7 +34,6 @@ pub struct Alert {
 /// Whether everything that was configured works.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Working {
-    /// Targets that answer.
     pub targets_up: usize,
     /// Rules that were evaluated without an error.
     pub rules_ok: usize,

@@ -9,21 +9,15 @@ use crate::process::ProcessRef;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
-/// The file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// Where everything lies.
     pub layout: Layout,
     /// The `holdfast up` that stays in the foreground, while it does.
     pub supervisor: Option<ProcessRef>,
-    /// The recovery daemon.
     pub recovery: Option<ProcessRef>,
-    /// Alertmanager and Prometheus.
     #[serde(default)]
     pub observability: Vec<ProcessRef>,
-    /// The workers.
     pub workers: Vec<ProcessRef>,
-    /// The monitor.
     pub monitor: Option<ProcessRef>,
     /// The coordinators, as they were started by us.
     pub coordinators: Vec<ProcessRef>,
@@ -48,7 +42,7 @@ impl Record {
         data.join("testbed.json")
     }
 
-    /// Reads the record of a data folder; none where there is no such file.
+    /// Reads the record of a data folder; none if there is no such file.
     pub fn read(data: &Path) -> Result<Option<Record>, Error> {
         let path = Record::path(data);
         let text = match std::fs::read(&path) {

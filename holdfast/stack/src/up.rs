@@ -26,15 +26,11 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 const OBSERVED_LIMIT: Duration = Duration::from_secs(90);
 /// Tasks that each worker runs at once, at least.
 const MIN_SLOTS: usize = 2;
-/// Workers at most.
 const MAX_WORKERS: usize = 26;
 
-/// What to start.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Places and ports.
     pub layout: Layout,
-    /// How many workers.
     pub workers: usize,
     /// Start the recovery daemon too.
     pub recovery: bool,
@@ -50,7 +46,6 @@ pub struct Options {
     pub register: bool,
 }
 
-/// The command.
 pub async fn run(options: Options, binaries: &Binaries) -> Result<(), Error> {
     options.layout.check()?;
     if options.workers > MAX_WORKERS {

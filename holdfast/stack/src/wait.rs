@@ -52,7 +52,7 @@ pub async fn get<T: serde::de::DeserializeOwned>(http: &reqwest::Client, url: &s
     serde_json::from_slice(&body).map_err(|e| format!("{url}: {e}: {}", excerpt(&body)))
 }
 
-/// True where `url` answers with success; the error says what came instead.
+/// Whether `url` answers with success; the error says what came instead.
 pub async fn answers(http: &reqwest::Client, url: &str) -> Result<(), String> {
     let response = http.get(url).send().await.map_err(|e| format!("{url}: {}", program::error_chain(&e)))?;
     let status = response.status();

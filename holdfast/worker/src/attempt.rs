@@ -97,7 +97,7 @@ pub(super) struct AttemptReport {
     pub(super) result: Option<Box<RawValue>>,
     pub(super) error: Option<String>,
     pub(super) resources: Option<BTreeMap<String, u64>>,
-    /// What its span says of it, by OpenTelemetry's names where there are some.
+    /// What its span says of it, by OpenTelemetry's names if there are some.
     pub(super) attributes: Vec<(&'static str, Value)>,
 }
 

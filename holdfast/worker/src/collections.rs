@@ -49,7 +49,7 @@ impl Collection {
         self.ended.cancelled().await;
     }
 
-    /// True where batches have to run by themselves.
+    /// Whether batches have to run by themselves.
     pub fn has_ended(&self) -> bool {
         self.ended.is_cancelled()
     }

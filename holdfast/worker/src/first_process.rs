@@ -19,7 +19,7 @@ const PASSED_ON: [Signal; 6] =
     [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM, Signal::USR1, Signal::USR2];
 
 /// Where this is process 1: runs the program again as a child to its end, and gives its exit code (128 and the
-/// signal's number where a signal ended it). None where this process is to do the work itself.
+/// signal's number where a signal ended it). None if this process is to do the work itself.
 ///
 /// To be called before the program has threads.
 pub fn stand_in() -> Option<u8> {
@@ -38,7 +38,7 @@ pub fn stand_in() -> Option<u8> {
     }
 }
 
-/// An error only where there is no child.
+/// An error only if there is no child.
 async fn supervise() -> io::Result<u8> {
     let mut signals = Vec::new();
     for number in PASSED_ON.into_iter().chain([Signal::CHILD]) {

@@ -69,31 +69,19 @@ pub const KNOWN_TYPES: [&str; 3] = ["command", "noop", api::run::TESTS];
 pub enum WorkerError {
     /// The coordinator will not have it as it is.
     #[error("the worker {worker_id:?} was refused: {source}")]
-    Refused {
-        /// Its id.
-        worker_id: String,
-        /// The answer.
-        source: ClientError,
-    },
+    Refused { worker_id: String, source: ClientError },
     /// The worker was stopped before it had registered.
     #[error("stopped before any coordinator accepted the registration (tried {addresses})")]
-    NeverRegistered {
-        /// The addresses.
-        addresses: String,
-    },
+    NeverRegistered { addresses: String },
     /// Another process is this worker now.
     #[error("another process has replaced this worker, so its tasks were stopped: {by}")]
-    Replaced {
-        /// The coordinator's answer.
-        by: String,
-    },
+    Replaced { by: String },
     /// A second signal, or its time limit, ended the drain.
     #[error(
         "stopped before {} tasks had ended; other workers run them {}: {}",
         .tasks.len(), if *.handed_back { "now" } else { "once their leases have expired" }, .tasks.join(", ")
     )]
     Killed {
-        /// What was unfinished.
         tasks: Vec<String>,
         /// The cluster knows that they are free.
         handed_back: bool,
@@ -101,7 +89,6 @@ pub enum WorkerError {
     /// The drain ended with results that nobody took.
     #[error("{} results were not delivered within {waited_seconds} s (--drain-report-seconds): {}", .tasks.len(), .tasks.join(", "))]
     Undelivered {
-        /// The tasks.
         tasks: Vec<String>,
         /// How long it tried.
         waited_seconds: u64,

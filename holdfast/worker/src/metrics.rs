@@ -7,7 +7,6 @@ use otlp::metrics::{Counter, Histogram, KeyValue, Meter};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// The instruments.
 #[derive(Debug)]
 pub struct Figures {
     ended: Counter<u64>,

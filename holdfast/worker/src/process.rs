@@ -44,7 +44,6 @@ const KILL_LIMIT: Duration = Duration::from_secs(10);
 /// The thread that waits for a child needs next to no stack.
 const WAITER_STACK_BYTES: usize = 128 * 1024;
 
-/// What to run.
 #[derive(Debug, Clone)]
 pub struct Spec {
     /// Program and arguments; not empty.
@@ -68,7 +67,6 @@ pub struct Spec {
 pub struct Stop {
     /// SIGTERM, and SIGKILL after [`Spec::kill_grace`].
     pub cancel: CancellationToken,
-    /// SIGKILL at once.
     pub kill: CancellationToken,
 }
 
@@ -85,9 +83,7 @@ pub struct Ran {
     pub killed: bool,
     /// True when [`Stop`] ended it.
     pub stopped: bool,
-    /// Standard output.
     pub stdout: String,
-    /// Standard error.
     pub stderr: String,
     /// Bytes of both that were dropped.
     pub dropped_bytes: u64,
@@ -172,7 +168,7 @@ fn cannot_start(spec: &Spec, error: &io::Error) -> String {
     })
 }
 
-/// Why nothing can run in `folder` here; none where it can.
+/// Why nothing can run in `folder` here; none if it can.
 pub(super) fn closed(folder: &Path) -> Option<String> {
     // `.` has to be entered for it.
     let error = std::fs::metadata(folder.join(".")).err()?;

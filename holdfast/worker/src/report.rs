@@ -98,7 +98,7 @@ impl Reporter {
     }
 }
 
-/// Delivers `report`; ends early when the lease is taken back or the worker is killed. True where
+/// Delivers `report`; ends early when the lease is taken back or the worker is killed. True if
 /// it was accepted.
 pub async fn deliver(
     session: &Session,
@@ -178,7 +178,7 @@ async fn send(session: &Session, batch: Vec<Waiting>) -> Vec<Waiting> {
     again
 }
 
-/// True where it was accepted, false where it is not wanted any more; none where it is to be sent
+/// Whether it was accepted, false if it is not wanted any more; none if it is to be sent
 /// again, perhaps without what was refused.
 fn judge(waiting: &mut Waiting, verdict: ResultVerdict) -> Option<bool> {
     let Some(problem) = verdict.problem else { return Some(true) };

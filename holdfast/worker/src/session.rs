@@ -47,11 +47,9 @@ const KILL_LIMIT: Duration = Duration::from_secs(5);
 /// One worker at work.
 #[derive(Debug)]
 pub struct Session {
-    /// What it is.
     pub config: WorkerConfig,
     /// This process, in every call: a worker's id belongs to one at a time.
     pub instance: String,
-    /// The cluster.
     pub client: Client,
     /// How it is stopped.
     pub shutdown: Shutdown,
@@ -61,7 +59,6 @@ pub struct Session {
     pub collections: Collections,
     /// The worker ids that running batches of pytest have.
     pub slot_numbers: SlotNumbers,
-    /// Its figures.
     pub figures: Figures,
     held: Mutex<LeaseSet>,
     /// False while heartbeats fail.
@@ -92,9 +89,7 @@ pub struct Session {
 /// A batch of tests whose runner is at work.
 #[derive(Debug)]
 pub struct RunningBatch {
-    /// The runner.
     pub runner: Runner,
-    /// The tests.
     pub batch: Arc<TestBatch>,
     /// Where the runner writes what it does.
     pub folder: PathBuf,

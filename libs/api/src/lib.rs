@@ -2,6 +2,8 @@
 //!
 //! Invariant: a path that was released stays. `testbed/tests/compatibility` compiles a client of each release.
 
+#![warn(missing_docs)]
+
 pub use api_types::*;
 pub use client::{self, Client, ClientError, http};
 

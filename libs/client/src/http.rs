@@ -225,7 +225,7 @@ impl Access {
         }
     }
 
-    /// The same request, showing the token where there is one.
+    /// The same request, showing the token if there is one.
     pub fn authorize(&self, request: reqwest::RequestBuilder) -> reqwest::RequestBuilder {
         match self.token() {
             Some(token) => request.bearer_auth(token),

@@ -5,6 +5,8 @@
 //! answer says that nothing was done (`retryable`), or when the caller declares the request
 //! idempotent. Everything else comes back as [`ClientError::UnknownOutcome`].
 
+#![warn(missing_docs)]
+
 pub mod body;
 pub mod files;
 pub mod http;
@@ -79,7 +81,7 @@ impl ClientError {
         }
     }
 
-    /// True where what was asked may have been done, or not.
+    /// Whether what was asked may have been done, or not.
     pub fn is_unknown_outcome(&self) -> bool {
         matches!(self, ClientError::UnknownOutcome { .. }) || self.code() == Some(ErrorCode::UnknownOutcome)
     }

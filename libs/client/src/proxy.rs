@@ -47,7 +47,7 @@ impl Proxies {
         proxies.fold(builder.no_proxy(), |builder, proxy| builder.proxy(proxy.no_proxy(direct.clone())))
     }
 
-    /// What to add to the error of a request to `url`; nothing where it took no proxy.
+    /// What to add to the error of a request to `url`; nothing if it took no proxy.
     pub(crate) fn hint(&self, url: &str) -> String {
         let value = |proxy: &Option<Variable>| proxy.as_ref().map(|(_, url)| url.clone()).unwrap_or_default();
         let (http, https) = (value(&self.http), value(&self.https));

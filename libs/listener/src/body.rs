@@ -85,7 +85,7 @@ impl AsRef<[u8]> for BudgetedBody {
     }
 }
 
-/// The whole body; none where there is no room for it. Only what has arrived takes room.
+/// The whole body; none if there is no room for it. Only what has arrived takes room.
 async fn gather(mut body: Limited<Body>, room: &'static Semaphore) -> Result<Option<Bytes>, axum::BoxError> {
     let mut held = BudgetedBody { bytes: Vec::new(), _room: None };
     while let Some(frame) = body.frame().await {

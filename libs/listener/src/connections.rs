@@ -51,7 +51,6 @@ pub const IDLE_LIMIT: Duration = Duration::from_secs(120);
 pub const WRITE_LIMIT: Duration = Duration::from_secs(60);
 /// The most fields of a head.
 pub const MAX_HEADERS: usize = 100;
-/// The largest head.
 pub const MAX_HEAD_BYTES: usize = 64 * 1024;
 /// After an error of accepting (no file descriptors, mostly).
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -116,7 +115,6 @@ impl Limit {
         self.most.store(most.min(self.share.most), Ordering::Relaxed);
     }
 
-    /// The bound.
     pub fn most(&self) -> usize {
         self.most.load(Ordering::Relaxed)
     }

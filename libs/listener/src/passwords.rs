@@ -45,12 +45,8 @@ pub enum LoginError {
     /// Name or password are wrong; which one is not said.
     #[error("the name or the password is wrong")]
     Wrong,
-    /// Too many failures.
     #[error("too many failed logins under this name from your address; try again in {} s", .wait.as_secs().max(1))]
-    Paused {
-        /// For how long.
-        wait: Duration,
-    },
+    Paused { wait: Duration },
     /// Too many logins at once.
     #[error("too many logins at once; try again")]
     Busy,

@@ -46,10 +46,7 @@ pub enum NodeState {
         why: String,
     },
     /// Nothing listens on its port, and no reporting peer hears it.
-    Down {
-        /// What was seen.
-        why: String,
-    },
+    Down { why: String },
 }
 
 impl NodeState {
@@ -74,7 +71,7 @@ pub struct NodeView {
     pub state: NodeState,
     /// Milliseconds its answer took, or the time until it was given up.
     pub took_ms: f64,
-    /// When it last gave a report; none where it never did since the observer started.
+    /// When it last gave a report; none if it never did since the observer started.
     pub last_report_at: Option<Timestamp>,
     /// Why there is no report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -87,11 +84,10 @@ pub struct NodeView {
     /// was seen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped_at: Option<Timestamp>,
-    /// Since when a new process listens there that has given no report yet; none where the process is
+    /// Since when a new process listens there that has given no report yet; none if the process is
     /// not known to be new.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub starting_since: Option<Timestamp>,
-    /// Its report.
     pub report: Option<Report>,
     /// What clients get from it; none from a node of an earlier release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -104,7 +100,7 @@ impl NodeView {
         self.node_id.as_deref().unwrap_or(&self.address)
     }
 
-    /// True where its host takes connections, or did until the queue was full, and its process answers nothing.
+    /// Whether its host takes connections, or did until the queue was full, and its process answers nothing.
     pub fn is_unresponsive(&self) -> bool {
         self.queue_is_full || matches!(self.failure, Some(ScrapeFailure::TimedOut { connected: true, .. }))
     }
@@ -126,12 +122,12 @@ impl NodeView {
         self.report.as_ref().map(|r| r.status.role)
     }
 
-    /// True where it reported a role that votes.
+    /// Whether it reported a role that votes.
     pub fn votes(&self) -> bool {
         matches!(self.role(), Some(Role::Leader | Role::Follower | Role::Candidate))
     }
 
-    /// True where it reported a role that takes part in replication.
+    /// Whether it reported a role that takes part in replication.
     pub fn takes_part(&self) -> bool {
         self.votes() || self.role() == Some(Role::Learner)
     }
@@ -140,13 +136,9 @@ impl NodeView {
 /// A node's claim to lead.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaderClaim {
-    /// Who claims it.
     pub node_id: String,
-    /// Where.
     pub address: String,
-    /// For which term.
     pub term: u64,
-    /// Of which cluster.
     pub cluster_id: Option<String>,
     /// The process that claims it.
     pub boot_nonce: String,
@@ -171,7 +163,7 @@ pub struct Quorum {
 }
 
 impl Quorum {
-    /// True where the voters that report are a majority.
+    /// Whether the voters that report are a majority.
     pub fn is_met(&self) -> bool {
         !self.voters.is_empty() && self.reporting.len() >= self.majority
     }
@@ -182,7 +174,7 @@ impl Quorum {
 pub struct Workload {
     /// Whose figures these are.
     pub from: String,
-    /// True where that node leads; else it is the one furthest ahead.
+    /// Whether that node leads; else it is the one furthest ahead.
     pub from_leader: bool,
     /// Live tasks by state.
     pub tasks: BTreeMap<TaskState, u64>,
@@ -193,7 +185,6 @@ pub struct Workload {
     pub slots: Slots,
     /// Totals since that process started.
     pub totals: BTreeMap<String, u64>,
-    /// Maintenance mode.
     pub maintenance: Maintenance,
 }
 
@@ -205,18 +196,15 @@ pub enum Hearing {
     Hears,
     /// It is not.
     Silent,
-    /// Nobody said.
     Unknown,
 }
 
 /// One cell of who hears whom.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Link {
-    /// Who listens.
     pub from: String,
     /// Whom it would hear.
     pub to: String,
-    /// Does it?
     pub hearing: Hearing,
     /// Round trip, milliseconds.
     pub rtt_ms: Option<f64>,
@@ -241,7 +229,6 @@ pub struct ClusterView {
     pub advice: String,
     /// How bad it is.
     pub severity: Severity,
-    /// What clients experience.
     #[serde(default)]
     pub service: ServiceHealth,
     /// Nodes that are watched, and that the leader does not list as members.
@@ -257,7 +244,7 @@ pub struct ClusterView {
     pub nodes: Vec<NodeView>,
     /// Node id of the leader, if one is certain.
     pub leader: Option<String>,
-    /// Since when it leads; none where the observer did not see the change.
+    /// Since when it leads; none if the observer did not see the change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader_since: Option<Timestamp>,
     /// Everyone who claims to lead.
@@ -277,11 +264,9 @@ pub struct ClusterView {
     /// The cluster that these nodes belonged to, where none of them does any more.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_cluster: Option<String>,
-    /// Who votes.
     pub quorum: Quorum,
     /// Checksums, pair by pair.
     pub checksums: Vec<PairComparison>,
-    /// Tasks and workers.
     pub work: Option<Workload>,
     /// Who hears whom: one entry for each ordered pair of nodes; among very many, only what a node
     /// says of a peer.
@@ -436,7 +421,7 @@ impl ClusterView {
         standing::of(self, node)
     }
 
-    /// True where a node leads and hears a majority, or enough voters report to elect one.
+    /// Whether a node leads and hears a majority, or enough voters report to elect one.
     pub fn has_majority(&self) -> bool {
         let hears_majority = |leader: &str| {
             let heard = |v: &&String| {
@@ -455,7 +440,7 @@ impl ClusterView {
             .map(|l| l.from.as_str())
     }
 
-    /// True where the node is a voter.
+    /// Whether the node is a voter.
     pub fn is_voter(&self, name: &str) -> bool {
         self.quorum.voters.iter().any(|v| v == name)
     }

@@ -33,14 +33,12 @@ pub enum EventKind {
     NodeWatched,
     /// An address is no longer asked.
     NodeUnwatched,
-    /// Something is wrong.
     FindingBegun,
     /// It no longer is.
     FindingEnded,
 }
 
 impl EventKind {
-    /// In two words.
     pub const fn title(self) -> &'static str {
         match self {
             EventKind::LeaderChanged => "new leader",
@@ -57,7 +55,6 @@ impl EventKind {
     }
 }
 
-/// Something that happened.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
     /// When it was seen.
@@ -100,7 +97,7 @@ impl EventLog {
         self.0.len()
     }
 
-    /// True where there are none.
+    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -115,7 +112,7 @@ pub fn term_told(text: &str) -> Option<u64> {
     digits.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
 }
 
-/// True where an event of a new leader is the first that a run of this observer saw: it does not know
+/// Whether an event of a new leader is the first that a run of this observer saw: it does not know
 /// who led before.
 pub fn is_first_sight(text: &str) -> bool {
     !text.contains(';')

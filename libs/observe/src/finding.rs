@@ -28,7 +28,6 @@ pub const STOPPED_ON_PURPOSE: &str = "it was stopped on purpose";
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
-    /// Good to know.
     Info,
     /// Someone should look at it by day.
     Warning,
@@ -37,7 +36,6 @@ pub enum Severity {
 }
 
 impl Severity {
-    /// Every severity.
     pub const ALL: [Severity; 3] = [Severity::Info, Severity::Warning, Severity::Critical];
 
     /// The name on the wire.
@@ -99,7 +97,6 @@ pub enum FaultKind {
 }
 
 impl FaultKind {
-    /// Every kind.
     pub const ALL: [FaultKind; 18] = [
         FaultKind::ProcessCrash,
         FaultKind::NetworkPartition,
@@ -178,11 +175,10 @@ impl std::fmt::Display for FaultKind {
 /// Something that is wrong.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
-    /// What.
     pub kind: FaultKind,
     /// What exactly; unknown in findings that were recalled from history.
     pub cause: Cause,
-    /// The nodes it concerns (node id, else address). Empty where it concerns the cluster as a
+    /// The nodes it concerns (node id, else address). Empty if it concerns the cluster as a
     /// whole, or nobody knows whom to blame.
     pub nodes: Vec<String>,
     /// How bad it is.

@@ -73,7 +73,6 @@ pub struct Scene {
     pub of: usize,
     /// Which of them leads.
     pub leader: usize,
-    /// In which term.
     pub term: u64,
     /// Between two rounds.
     pub interval_seconds: f64,

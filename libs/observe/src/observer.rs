@@ -21,7 +21,6 @@ const MAX_FOLLOWED: usize = 256;
 /// What one round showed.
 #[derive(Debug, Clone)]
 pub struct Round {
-    /// The cluster.
     pub snapshot: Arc<ClusterView>,
     /// What is wrong, the worst first.
     pub incidents: Vec<Incident>,
@@ -31,7 +30,6 @@ pub struct Round {
     pub begun: Vec<Finding>,
     /// Which are gone, as they were last seen.
     pub ended: Vec<Finding>,
-    /// What happened.
     pub events: Vec<Event>,
 }
 

@@ -50,7 +50,7 @@ pub enum ScrapeFailure {
         format!("no connection within {waited_ms} ms")
     })]
     TimedOut {
-        /// True where a connection stood, so that something on the host took it. Just after a
+        /// Whether a connection stood, so that something on the host took it. Just after a
         /// cut this is still true for the one round that used the old connection.
         connected: bool,
         /// How long it was waited for.
@@ -71,7 +71,6 @@ pub enum ScrapeFailure {
     /// It answered, but not with a report.
     #[error("answered with status {status}{}", if text.is_empty() { String::new() } else { format!(": {text}") })]
     HttpStatus {
-        /// The HTTP status.
         status: u16,
         /// The beginning of what it said.
         text: String,
@@ -96,10 +95,9 @@ impl ScrapeFailure {
         }
     }
 
-    /// Every kind.
     pub const KINDS: [&'static str; 5] = ["refused", "timed_out", "unreachable", "http_status", "malformed"];
 
-    /// True where something behind the address answered, though not with a report.
+    /// Whether something behind the address answered, though not with a report.
     pub const fn answered(&self) -> bool {
         matches!(
             self,
@@ -189,7 +187,7 @@ pub fn shorten(text: &str, most: usize) -> String {
     api::name::one_line(text, most)
 }
 
-/// Seconds from `earlier` to `later`, 0 where the clock went back.
+/// Seconds from `earlier` to `later`, 0 if the clock went back.
 pub fn seconds_between(earlier: Timestamp, later: Timestamp) -> f64 {
     later.duration_since(earlier).as_secs_f64().max(0.0)
 }

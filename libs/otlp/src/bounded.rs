@@ -112,7 +112,7 @@ impl Counts {
         self.0.items[signal as usize][outcome as usize].fetch_add(items as u64, Ordering::Relaxed);
     }
 
-    /// True where one more may wait; else it is counted as dropped.
+    /// Whether one more may wait; else it is counted as dropped.
     fn enter(&self, signal: Signal, limit: usize) -> bool {
         let waiting = &self.0.waiting[signal as usize];
         if waiting.fetch_add(1, Ordering::Relaxed) < limit {

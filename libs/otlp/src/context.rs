@@ -17,23 +17,20 @@ pub const TRACEPARENT_VARIABLE: &str = "TRACEPARENT";
 /// A span of a sampled trace: what comes of it may name it as its parent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Context {
-    /// The trace.
     pub trace: TraceId,
-    /// The span.
     pub span: SpanId,
 }
 
 /// A header that was read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Traceparent {
-    /// The caller's span.
     pub context: Context,
-    /// True where the caller records its trace.
+    /// Whether the caller records its trace.
     pub sampled: bool,
 }
 
 impl Traceparent {
-    /// Reads a header's value; none where it is not one. Versions to come are read as far as this
+    /// Reads a header's value; none if it is not one. Versions to come are read as far as this
     /// one goes, as the recommendation has it.
     pub fn parse(text: &str) -> Option<Traceparent> {
         let mut parts = text.trim().split('-');
@@ -61,7 +58,7 @@ impl Context {
         self.to_string()
     }
 
-    /// Reads a header's value; none where it is not one, or what it names is not sampled.
+    /// Reads a header's value; none if it is not one, or what it names is not sampled.
     pub fn sampled(text: &str) -> Option<Context> {
         Traceparent::parse(text).filter(|read| read.sampled).map(|read| read.context)
     }
@@ -89,7 +86,7 @@ pub fn current() -> Option<Context> {
     PRESENT.try_with(|present| present.context).ok()
 }
 
-/// A span below what is being done now; none where that is not sampled.
+/// A span below what is being done now; none if that is not sampled.
 pub fn child(name: &'static str, kind: SpanKind) -> Option<Span> {
     PRESENT.try_with(|present| present.tracer.span(name, kind, present.context.into())).ok().flatten()
 }

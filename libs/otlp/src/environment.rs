@@ -11,7 +11,7 @@ use std::time::Duration;
 /// What the variables ask for.
 #[derive(Debug, Default)]
 pub struct Environment {
-    /// None where they name no collector that can be used.
+    /// None if they name no collector that can be used.
     pub settings: Option<Settings>,
     /// Whether `OTEL_SDK_DISABLED` forbids any export.
     pub disabled: bool,

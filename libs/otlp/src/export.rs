@@ -36,12 +36,7 @@ pub enum ExportError {
     Client(String),
     /// The exporter of a signal can't be made.
     #[error("the exporter of {signal} can't be made: {why}; check the variables OTEL_EXPORTER_OTLP_…")]
-    Exporter {
-        /// The signal.
-        signal: &'static str,
-        /// What is wrong.
-        why: String,
-    },
+    Exporter { signal: &'static str, why: String },
 }
 
 /// Who exports: the attributes of the resource.
@@ -93,12 +88,10 @@ struct On {
     spans: Option<SpanQueue>,
     logs: Option<SdkLoggerProvider>,
     cluster: Cluster,
-    /// Exporting metrics.
     providers: Mutex<Vec<SdkMeterProvider>>,
 }
 
 impl Export {
-    /// Nothing is exported.
     pub fn off() -> Export {
         Export::default()
     }
@@ -154,7 +147,7 @@ impl Export {
         self.on.as_ref()?.logs.as_ref().map(OpenTelemetryTracingBridge::new)
     }
 
-    /// True where metrics are exported.
+    /// Whether metrics are exported.
     pub fn takes_metrics(&self) -> bool {
         self.on.as_ref().is_some_and(|on| on.settings.signals.metrics)
     }

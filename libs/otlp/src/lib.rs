@@ -18,7 +18,7 @@
 //! Invariants:
 //! - Nothing here waits for the collector but threads of its own. What does not fit the bounded
 //!   queues is dropped and counted.
-//! - Only what is sampled has a [`Context`]: where there is one, there are spans.
+//! - Only what is sampled has a [`Context`]: if there is one, there are spans.
 
 mod bounded;
 mod collector;

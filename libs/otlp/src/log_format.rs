@@ -21,7 +21,6 @@ const LEVELS: &str = "info,opentelemetry=warn,opentelemetry_sdk=warn,opentelemet
 /// How lines are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum LogFormat {
-    /// For people.
     #[default]
     Text,
     /// One JSON object a line.

@@ -16,16 +16,12 @@ pub const METRICS_INTERVAL_SECONDS: u64 = 15;
 /// Which signals are exported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Signals {
-    /// Spans.
     pub traces: bool,
-    /// Metrics.
     pub metrics: bool,
-    /// Log lines.
     pub logs: bool,
 }
 
 impl Signals {
-    /// All of them.
     pub const ALL: Signals = Signals { traces: true, metrics: true, logs: true };
 
     /// Those that are in both.
@@ -61,9 +57,8 @@ pub struct Settings {
     pub signal_urls: HashMap<&'static str, String>,
     /// Headers that go with everything.
     pub headers: HashMap<String, String>,
-    /// Certificate authority of the collector, PEM; the system's where there is none.
+    /// Certificate authority of the collector, PEM; the system's if there is none.
     pub ca: Option<PathBuf>,
-    /// What is exported.
     pub signals: Signals,
     /// Between two exports of metrics.
     pub metrics_interval: Duration,
@@ -78,29 +73,20 @@ pub enum SettingsError {
     #[error(
         "{endpoint:?} is no address of a collector: must be http://host:port or https://host:port, without user, query or path of a signal"
     )]
-    Endpoint {
-        /// What was given.
-        endpoint: String,
-    },
+    Endpoint { endpoint: String },
     /// A name is no signal.
     #[error("{0:?} is no signal: must be some of traces, metrics, logs")]
     Signal(String),
     /// The file with headers can't be read.
     #[error("headers {path}: {source}; check that it exists and that this user may read it")]
     HeadersFile {
-        /// The file.
         path: PathBuf,
         /// What the system said.
         source: std::io::Error,
     },
     /// The file with headers holds something else.
     #[error("headers {path}, line {line}: must be `name: value`")]
-    Headers {
-        /// The file.
-        path: PathBuf,
-        /// The line.
-        line: usize,
-    },
+    Headers { path: PathBuf, line: usize },
 }
 
 impl Settings {

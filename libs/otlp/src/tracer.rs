@@ -60,13 +60,13 @@ impl Tracer {
         Tracer(Some(Arc::new(Live { queue, begins_below, begins_always: ratio >= 1.0, scope })))
     }
 
-    /// True where spans are taken.
+    /// Whether spans are taken.
     #[inline]
     pub fn is_on(&self) -> bool {
         self.0.is_some()
     }
 
-    /// What the span of a request hangs on that came with this `traceparent`; none where it is
+    /// What the span of a request hangs on that came with this `traceparent`; none if it is
     /// not sampled. Where it came without one, a share of those with `may_begin` begins a trace.
     #[inline]
     pub fn accept(&self, traceparent: Option<&str>, may_begin: bool) -> Option<Parent> {
@@ -210,7 +210,6 @@ impl Span {
         }
     }
 
-    /// Adds an attribute.
     pub fn put(&mut self, name: &'static str, value: impl Into<Value>) {
         if let Some(data) = &mut self.0.data {
             data.attributes.push(KeyValue::new(name, value));
@@ -229,7 +228,7 @@ impl Span {
         self.0.data = None;
     }
 
-    /// It ends now; it may be dropped later, where there is time for it.
+    /// It ends now; it may be dropped later, if there is time for it.
     pub fn end(&mut self) {
         let took = self.0.begun.elapsed();
         self.0.ended = true;

@@ -15,7 +15,6 @@ pub enum ConfigError {
     /// The file can't be read.
     #[error("config {path}: can't read it: {source}")]
     Read {
-        /// The file.
         path: PathBuf,
         /// What the system said.
         source: std::io::Error,
@@ -23,7 +22,6 @@ pub enum ConfigError {
     /// The file is not JSON.
     #[error("config {path}: not valid JSON at line {line}, column {column}: {message}")]
     Json {
-        /// The file.
         path: PathBuf,
         /// Line of the fault.
         line: usize,
@@ -34,10 +32,7 @@ pub enum ConfigError {
     },
     /// The file is JSON, but no object.
     #[error("config {path}: must be a JSON object")]
-    NotAnObject {
-        /// The file.
-        path: PathBuf,
-    },
+    NotAnObject { path: PathBuf },
     /// A key is unknown.
     #[error("config: unknown key `{}`{}", short(key), nearest.as_ref().map(|n| format!("; did you mean `{n}`?")).unwrap_or_default())]
     UnknownKey {
@@ -49,7 +44,6 @@ pub enum ConfigError {
     /// A required key is missing.
     #[error("config: `{key}` is required{}", variable.as_ref().map(|name| format!("; set it in the file or as {name} in the environment")).unwrap_or_default())]
     Missing {
-        /// The key.
         key: String,
         /// The variable that can set it as well.
         variable: Option<String>,

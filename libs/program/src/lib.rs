@@ -31,7 +31,7 @@ pub fn begin() {
     }
 }
 
-/// True where this process ignores SIGHUP: `nohup` starts its program so, and it has to stay so.
+/// Whether this process ignores SIGHUP: `nohup` starts its program so, and it has to stay so.
 pub fn ignores_hangup() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));

@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
-/// Bytes of memory that this process may use; none where the system does not say.
+/// Bytes of memory that this process may use; none if the system does not say.
 pub fn memory_bytes() -> Option<u64> {
     memory_below(Path::new("/"))
 }
@@ -20,7 +20,7 @@ fn memory_below(root: &Path) -> Option<u64> {
     let machine = number_after(&text("/proc/meminfo"), "MemTotal:").map(|kib| kib * 1024);
     let groups = memory_groups(&text("/proc/self/cgroup"), &text("/proc/self/mountinfo"));
     let limits = groups.iter().flat_map(|folder| {
-        // Version 2 says `max`, version 1 a number beyond every machine, where there is no limit.
+        // Version 2 says `max`, version 1 a number beyond every machine, if there is no limit.
         let own =
             ["memory.max", "memory.limit_in_bytes"].map(|file| read(&folder.join(file)).trim().parse().ok());
         // Of groups that this process can't see, only this tells.

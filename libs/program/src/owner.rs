@@ -38,7 +38,7 @@ fn take_file_identity(uid: u32, gid: u32) -> rustix::io::Result<()> {
     rustix::thread::set_capabilities(None, rights)
 }
 
-/// Says who may use a file that this process may not read and write; none where it may, or it is not there.
+/// Says who may use a file that this process may not read and write; none if it may, or it is not there.
 pub fn refusal(path: &Path) -> Option<String> {
     let found = std::fs::metadata(path).ok()?;
     let wanted = Access::READ_OK | Access::WRITE_OK;

@@ -58,7 +58,6 @@ impl RotatingFile {
         RotatingFile { path: path.to_owned(), limits, open: None }
     }
 
-    /// Where it is.
     pub fn path(&self) -> &Path {
         &self.path
     }

@@ -40,7 +40,7 @@ impl StopMark {
         }
     }
 
-    /// The mark in `data_dir`; none where there is none, or the host has booted since.
+    /// The mark in `data_dir`; none if there is none, or the host has booted since.
     pub fn read(data_dir: &Path) -> io::Result<Option<StopMark>> {
         let bytes = match std::fs::read(data_dir.join(FILE)) {
             Ok(bytes) => bytes,

@@ -33,7 +33,6 @@ const MAX_SESSIONS: usize = 256;
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 const ANSWER_BYTES: usize = 256 * 1024;
 
-/// Who acts.
 #[derive(Clone)]
 pub(crate) struct Operator {
     pub name: String,

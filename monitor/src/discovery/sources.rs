@@ -26,7 +26,6 @@ impl NodesFile {
         NodesFile { path, secure, read: None }
     }
 
-    /// Where it is.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -100,7 +99,6 @@ impl NodesName {
         NodesName { name, looked: None }
     }
 
-    /// The name.
     pub fn name(&self) -> &str {
         &self.name
     }

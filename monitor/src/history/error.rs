@@ -8,31 +8,18 @@ pub enum HistoryError {
     /// The file can't be opened.
     #[error("history {path} can't be opened: {why}")]
     Open {
-        /// The file.
         path: PathBuf,
         /// Why, and what to do.
         why: String,
     },
     /// The file can't be used at the moment: another process has it open, or the disk is full.
     #[error("{path} is unavailable: {why}")]
-    Unavailable {
-        /// The file.
-        path: PathBuf,
-        /// Why.
-        why: String,
-    },
-    /// DuckDB refused something.
+    Unavailable { path: PathBuf, why: String },
     #[error("history: can't {tried}: {why}")]
-    Database {
-        /// What was tried.
-        tried: &'static str,
-        /// What DuckDB said.
-        why: String,
-    },
+    Database { tried: &'static str, why: String },
     /// A file beside it can't be written.
     #[error("history: can't write {path}: {source}")]
     File {
-        /// The file.
         path: PathBuf,
         /// What the system said.
         source: std::io::Error,
@@ -42,10 +29,7 @@ pub enum HistoryError {
     Busy,
     /// A question took too long.
     #[error("history: no answer within {limit_seconds} s; ask for less time or a wider step")]
-    Slow {
-        /// The limit.
-        limit_seconds: u64,
-    },
+    Slow { limit_seconds: u64 },
     /// An answer would be too long.
     #[error("history: more than {most} points; ask for fewer metrics, one node, less time or a wider step")]
     TooLong {
@@ -54,16 +38,10 @@ pub enum HistoryError {
     },
     /// The server that keeps history can't be asked.
     #[error("history: {url} can't be asked: {why}")]
-    Server {
-        /// Its address.
-        url: String,
-        /// Why.
-        why: String,
-    },
+    Server { url: String, why: String },
     /// This source of history can't do that.
     #[error("history: {0}")]
     Unsupported(String),
-    /// It ended.
     #[error("history has ended")]
     Ended,
 }

@@ -45,7 +45,7 @@ pub struct Metric {
     pub kind: Kind,
     /// One sentence for people.
     pub help: &'static str,
-    /// For a state: the name of each value, from 0. Empty where the answer names them.
+    /// For a state: the name of each value, from 0. Empty if the answer names them.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     pub states: &'static [&'static str],
     /// Its query on a Prometheus-compatible server.

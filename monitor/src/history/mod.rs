@@ -63,7 +63,6 @@ pub const MAX_ENTRIES: usize = 1_000;
 /// A finding that began.
 #[derive(Debug, Clone)]
 pub struct FindingStart {
-    /// What.
     pub finding: Finding,
     /// When it was found.
     pub at: Timestamp,
@@ -72,7 +71,6 @@ pub struct FindingStart {
 /// A finding that ended.
 #[derive(Debug, Clone)]
 pub struct FindingEnd {
-    /// Of what kind.
     pub kind: FaultKind,
     /// The nodes it concerned.
     pub nodes: Vec<String>,
@@ -85,13 +83,10 @@ pub struct FindingEnd {
 pub struct Record {
     /// When the round was.
     pub at: Timestamp,
-    /// Its samples.
     pub samples: Vec<Sample>,
     /// What happened in it.
     pub events: Vec<Event>,
-    /// Findings that began.
     pub begun: Vec<FindingStart>,
-    /// Findings that ended.
     pub ended: Vec<FindingEnd>,
     /// What changed in the incident records.
     pub incidents: crate::incidents::Changes,
@@ -118,7 +113,6 @@ pub struct PastEvent {
 /// A finding of the past, or one that still stands.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct PastFinding {
-    /// Of what kind.
     pub kind: String,
     /// The nodes it concerned.
     pub nodes: Vec<String>,
@@ -134,10 +128,9 @@ pub struct PastFinding {
     pub evidence: Vec<String>,
 }
 
-/// How history stands.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct Standing {
-    /// The file; none where it lies in memory or elsewhere.
+    /// The file; none if it lies in memory or elsewhere.
     pub file: Option<PathBuf>,
     /// The size of the file and its write-ahead log.
     pub file_bytes: u64,
@@ -242,7 +235,7 @@ impl std::fmt::Debug for History {
 }
 
 impl History {
-    /// Opens the file, or memory where there is none.
+    /// Opens the file, or memory if there is none.
     pub fn open(path: Option<&Path>, settings: &Settings) -> Result<History, HistoryError> {
         let settings = if path.is_some() { settings.clone() } else { settings.in_memory() };
         let ((open, put_aside), unavailable) = match schema::open(path, settings.memory_limit_mb) {
@@ -374,7 +367,7 @@ impl History {
         self.ask(QUESTION_LIMIT, move |connection| reader::findings(connection, from, to, limit)).await
     }
 
-    /// Writes a Parquet file of that time to `path`. Gives the rows in it.
+    /// Writes a Parquet file of that time to `path`. Returns the rows in it.
     pub async fn export(
         &self,
         what: Export,
@@ -423,7 +416,6 @@ impl History {
         self.shared.has_past.load(Ordering::Relaxed)
     }
 
-    /// How history stands.
     pub fn standing(&self) -> Standing {
         let shared = &self.shared;
         let bytes = |path: &Path| std::fs::metadata(path).map_or(0, |found| found.len());

@@ -75,7 +75,6 @@ impl Server {
         Ok(Server { url, selector: selector.to_owned(), http, access })
     }
 
-    /// Its address.
     pub fn url(&self) -> &str {
         &self.url
     }

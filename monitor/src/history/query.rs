@@ -41,7 +41,6 @@ pub struct HistoryParams {
 /// A question that can be answered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Query {
-    /// Which metrics.
     pub metrics: Vec<&'static Metric>,
     /// Only of this node; series of the cluster and of the monitor are given all the same.
     pub node: Option<String>,
@@ -185,22 +184,15 @@ pub struct Point {
     pub at: Timestamp,
     /// The mean; for a state the last.
     pub mean: f64,
-    /// The least.
     pub min: f64,
-    /// The greatest.
     pub max: f64,
-    /// The last.
     pub last: f64,
 }
 
-/// One series.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Series {
-    /// Which metric.
     pub metric: &'static Metric,
-    /// Of which node.
     pub node: Option<String>,
-    /// About which peer.
     pub peer: Option<String>,
     /// Steps in which there was a sample, in order. The others are missing: a gap is a gap.
     pub points: Vec<Point>,
@@ -208,12 +200,9 @@ pub struct Series {
     pub states: BTreeMap<u64, String>,
 }
 
-/// An answer.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Answer {
-    /// From when.
     pub from: Timestamp,
-    /// Until when.
     pub to: Timestamp,
     /// The width of a step.
     pub step_seconds: u64,

@@ -28,7 +28,6 @@ struct Cell {
     last: f64,
 }
 
-/// Answers a question.
 pub(super) fn ask(connection: &Connection, shared: &Shared, query: &Query) -> Result<Answer, HistoryError> {
     let wanted = wanted(shared, query);
     let answer = |series| Answer {
@@ -229,13 +228,11 @@ pub(super) fn findings(
 pub enum Export {
     /// Samples, from the finest tier that has the time.
     Samples,
-    /// Events.
     Events,
-    /// Findings.
     Findings,
 }
 
-/// Writes a Parquet file of that time. Gives the rows in it.
+/// Writes a Parquet file of that time. Returns the rows in it.
 pub(super) fn export(
     connection: &Connection,
     shared: &Shared,

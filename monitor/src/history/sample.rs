@@ -19,7 +19,6 @@ const MAX_RATE_SECONDS: f64 = 300.0;
 /// What a sample says.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value {
-    /// A figure.
     Number(f64),
     /// One of several things, by name.
     Name(String),
@@ -28,13 +27,9 @@ pub enum Value {
 /// One value of one series.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Sample {
-    /// Which metric.
     pub metric: &'static Metric,
-    /// Of which node.
     pub node: Option<String>,
-    /// About which peer.
     pub peer: Option<String>,
-    /// The value.
     pub value: Value,
 }
 

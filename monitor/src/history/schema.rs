@@ -208,7 +208,7 @@ fn tables_sql() -> String {
     )
 }
 
-/// Makes the tables where there are none, and reads what must be known to go on.
+/// Makes the tables if there are none, and reads what must be known to go on.
 fn prepare(connection: Connection) -> Result<Open, HistoryError> {
     let count = "SELECT count(*) FROM duckdb_tables() WHERE NOT internal";
     let tables: u64 = connection.query_row(count, [], |row| row.get(0)).tried("list the tables")?;

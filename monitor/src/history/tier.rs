@@ -27,9 +27,7 @@ pub struct TierRange {
 /// A part of an answer: which tier gives which time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Part {
-    /// The tier.
     pub tier: usize,
-    /// From here.
     pub from_ms: i64,
     /// Up to and without this.
     pub to_ms: i64,

@@ -16,7 +16,6 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use tokio_util::io::ReaderStream;
 
-/// The routes.
 pub(super) fn routes() -> Router<Arc<Shared>> {
     Router::new()
         .route("/api/history", get(history))

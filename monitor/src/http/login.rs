@@ -19,7 +19,6 @@ use std::sync::Arc;
 /// The largest form, bytes.
 const MAX_FORM_BYTES: usize = 16 * 1024;
 
-/// The routes.
 pub(super) fn routes() -> Router<Arc<Shared>> {
     Router::new()
         .route("/login", get(show).post(log_in))

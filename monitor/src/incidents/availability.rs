@@ -14,18 +14,14 @@ const LATE: SignedDuration = SignedDuration::from_secs(4);
 /// A stretch of time in one state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceSpan {
-    /// Its start.
     pub from: Timestamp,
-    /// Its end.
     pub to: Timestamp,
-    /// The state.
     pub state: ServiceState,
 }
 
 /// The seconds of some time, by state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub struct ServiceSeconds {
-    /// Tasks were accepted.
     pub serving: f64,
     /// They were not.
     pub not_serving: f64,

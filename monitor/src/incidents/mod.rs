@@ -61,11 +61,8 @@ pub struct IncidentRecord {
     pub started_at: Timestamp,
     /// When it was confirmed.
     pub detected_at: Timestamp,
-    /// When it ended.
     pub ended_at: Option<Timestamp>,
-    /// How.
     pub outcome: IncidentOutcome,
-    /// What clients lost.
     #[serde(flatten)]
     pub impact: Impact,
     /// What was seen last.
@@ -156,7 +153,6 @@ pub enum EntryKind {
     Symptom,
     /// Writes stopped or resumed.
     Service,
-    /// Leadership changed.
     Election,
     /// A node went or came.
     Node,
@@ -171,14 +167,11 @@ pub enum EntryKind {
 /// A line of a timeline.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TimelineEntry {
-    /// When.
     pub at: Timestamp,
     /// Its incident; none if it belongs to every incident of that time.
     #[serde(skip)]
     pub incident: Option<String>,
-    /// What it tells.
     pub kind: EntryKind,
-    /// In words.
     pub text: String,
     /// Who did it, if a person did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -199,9 +192,7 @@ impl TimelineEntry {
 /// A line of a node's log.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NodeLine {
-    /// The node.
     pub node: String,
-    /// The line.
     #[serde(flatten)]
     pub line: LogLine,
 }
@@ -215,14 +206,12 @@ pub struct Changes {
     pub spans: Vec<ServiceSpan>,
     /// New lines of timelines.
     pub entries: Vec<TimelineEntry>,
-    /// New log lines.
     pub lines: Vec<NodeLine>,
 }
 
 /// An incident with everything that happened around it.
 #[derive(Debug, Clone, Serialize)]
 pub struct IncidentReport {
-    /// The incident.
     #[serde(flatten)]
     pub record: IncidentRecord,
     /// The oldest first.

@@ -124,7 +124,6 @@ impl Recorder {
         records
     }
 
-    /// What clients experienced.
     pub fn availability(&self) -> &Availability {
         &self.availability
     }

@@ -43,7 +43,6 @@ pub fn node_labels(finding: &Finding, snapshot: &ClusterView) -> impl Iterator<I
 
 /// What was seen of each finding when it began, by kind and node: the page of an alert shows it.
 pub type Evidence = BTreeMap<(&'static str, String), String>;
-/// Characters of one.
 const EVIDENCE_CHARS: usize = 500;
 
 /// What the findings show. It keeps its first words while a finding lasts: each change would be a new series.
@@ -105,7 +104,7 @@ impl Series {
     }
 }
 
-/// True where a finding on that node would be seen, or nobody wants to know any more.
+/// Whether a finding on that node would be seen, or nobody wants to know any more.
 fn is_looked_at(snapshot: &ClusterView, node: &str) -> bool {
     if node.is_empty() {
         return snapshot.reporting().next().is_some();

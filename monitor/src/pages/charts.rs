@@ -57,7 +57,6 @@ impl Range {
         Range { name: "", seconds: to.duration_since(from).as_secs().max(1), until: Some(to) }
     }
 
-    /// When it ends.
     pub fn end(self, now: Timestamp) -> Timestamp {
         self.until.unwrap_or(now)
     }
@@ -148,7 +147,6 @@ pub enum Subject<'a> {
     Nodes,
     /// All nodes, during an incident.
     Incident,
-    /// One node.
     Node(&'a str),
 }
 

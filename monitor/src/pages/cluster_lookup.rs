@@ -15,12 +15,9 @@ pub struct ClusterLookup<T> {
     pub missing: Vec<String>,
 }
 
-/// Somebody's answer.
 #[derive(Debug, Clone)]
 pub struct LookupAnswer<T> {
-    /// Who.
     pub node: String,
-    /// What it said.
     pub value: T,
 }
 
@@ -34,7 +31,6 @@ pub enum LookupFailure {
 }
 
 impl<T> ClusterLookup<T> {
-    /// The answer's value.
     pub fn value(&self) -> Option<&T> {
         self.outcome.as_ref().ok().map(|answered| &answered.value)
     }

@@ -16,7 +16,6 @@ const SHOWN_EVIDENCE: usize = 8;
 pub struct AuditRecord {
     /// When, as it wrote it.
     pub at: String,
-    /// The fault's id.
     pub id: String,
     /// The kind of fault.
     pub kind: String,
@@ -24,7 +23,6 @@ pub struct AuditRecord {
     pub nodes: Vec<String>,
     /// Which phase of a repair.
     pub phase: String,
-    /// How it ended.
     pub outcome: String,
     /// Whether the brake was put on (or taken off), where that is what it tells.
     pub on: Option<bool>,
@@ -32,9 +30,7 @@ pub struct AuditRecord {
     pub cause: String,
     /// Who gave the order.
     pub by: String,
-    /// More about it.
     pub detail: String,
-    /// What showed it.
     pub evidence: Vec<String>,
     /// Milliseconds from first sight to the end.
     pub took_ms: Option<u64>,
@@ -43,7 +39,6 @@ pub struct AuditRecord {
 /// What the daemon would do about a fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// The fault's id.
     pub id: String,
     /// The gate that denies it; empty while a step is under way.
     pub gate: String,
@@ -62,7 +57,7 @@ pub struct Standing {
     pub brake: Option<String>,
     /// Why nothing is repaired at all.
     pub halted: Option<String>,
-    /// True where it sees nobody.
+    /// Whether it sees nobody.
     pub blind: bool,
     /// Nodes that reported to it, of how many.
     pub nodes: (u64, u64),
@@ -72,7 +67,6 @@ pub struct Standing {
     pub starts_nothing: bool,
 }
 
-/// All of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Daemon {
     /// Its last records, the latest first.
@@ -128,7 +122,7 @@ impl AuditRecord {
         self.at.parse().ok()
     }
 
-    /// False where it is about the daemon itself.
+    /// False if it is about the daemon itself.
     pub(crate) fn is_of_fault(&self) -> bool {
         !matches!(self.id.as_str(), "" | "daemon")
     }

@@ -31,7 +31,7 @@ pub fn percent(value: f64) -> String {
     if value.is_finite() { format!("{value:.1} %") } else { "–".to_owned() }
 }
 
-/// `part` of `whole`, 0 to 100, at least 1 where there is something.
+/// `part` of `whole`, 0 to 100, at least 1 if there is something.
 pub fn percent_of(part: u64, whole: u64) -> u8 {
     if part == 0 || whole == 0 {
         return 0;

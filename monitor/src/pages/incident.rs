@@ -148,7 +148,6 @@ pub(super) fn remarks(record: &IncidentRecord) -> Vec<String> {
     remarks.into_iter().flatten().collect()
 }
 
-/// The page.
 pub fn page(seen: &Seen, report: &IncidentReport, range: Range, past: &Past) -> IncidentPage {
     let (record, now) = (&report.record, seen.snapshot.at);
     let diagnosed = seen

@@ -18,7 +18,6 @@ const NAMED_SILENT: usize = 3;
 /// Nodes that the matrix shows; of more, it shows voters.
 const MAX_SHOWN: usize = 16;
 
-/// The matrix.
 pub(super) fn links(snapshot: &ClusterView) -> Links {
     let shown = shown(snapshot);
     let rows = shown.iter().map(|from| LinkRow {

@@ -29,7 +29,6 @@ pub struct LogQuery {
     pub node: String,
     /// Only lines that contain this, however it is written.
     pub text: String,
-    /// Lines.
     pub limit: usize,
     /// True while the page follows.
     pub follow: bool,
@@ -52,7 +51,6 @@ impl LogQuery {
 /// What one node gave.
 #[derive(Debug, Clone)]
 pub struct NodeLines {
-    /// The node.
     pub node: String,
     /// Its lines; or why it gives none, in a sentence, and those that the monitor had read before.
     pub outcome: Result<Vec<LogLine>, (String, Vec<LogLine>)>,
@@ -73,7 +71,6 @@ impl NodeLines {
     }
 }
 
-/// The merged lines.
 pub fn logs_page(seen: &Seen, wanted: &LogQuery, from: &[NodeLines]) -> LogsPage {
     let needle = wanted.text.to_lowercase();
     let fits = |line: &LogLine| {

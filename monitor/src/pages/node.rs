@@ -13,7 +13,6 @@ const SHOWN_CHECKPOINTS: usize = 8;
 /// Facts of a free-form group, and operations.
 const SHOWN_FACTS: usize = 24;
 
-/// The page's content.
 pub(super) fn page(seen: &Seen, node: &NodeView) -> Node {
     let snapshot = &seen.snapshot;
     let last = seen.cluster_history.last_of(node);

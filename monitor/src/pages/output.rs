@@ -87,7 +87,7 @@ pub(super) fn ending(text: &str, most_lines: usize, most_bytes: usize) -> (Strin
     (body[start..].to_owned(), start > 0)
 }
 
-/// An output; `all_href` is where all of it is shown, none where it is now.
+/// An output; `all_href` is where all of it is shown, none if it is now.
 pub(super) fn output(name: &str, id: &str, text: &str, all_href: Option<&str>) -> Output {
     let (plain, removed) = without_sequences(text);
     let plain = plain.replace("\r\n", "\n").replace('\r', "\n");

@@ -32,7 +32,6 @@ fn table<const N: usize>(columns: [&str; N], rows: impl IntoIterator<Item = [Str
     [line(columns), line(["---"; N])].into_iter().chain(rows).collect::<Vec<_>>().join("\n")
 }
 
-/// The draft.
 pub fn draft(report: &IncidentReport, now: Timestamp) -> String {
     let (record, row) = (&report.record, row(&report.record, now));
     let time = |at: Timestamp| at.strftime("%Y-%m-%d %H:%M:%S UTC").to_string();

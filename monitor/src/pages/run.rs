@@ -82,7 +82,6 @@ impl Tab {
 /// What is wanted of a run: what stands in the address.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ListQuery {
-    /// Which list.
     pub tab: Option<Tab>,
     /// What names must contain.
     pub find: String,
@@ -105,7 +104,6 @@ pub enum Question {
     Workers(String),
 }
 
-/// Its answer.
 #[derive(Debug, Clone)]
 pub enum Answer {
     /// To [`Question::Tests`].
@@ -178,7 +176,6 @@ pub fn path_of_former(run: &RunRecord) -> String {
     format!("/api/runs{}", query(&fields))
 }
 
-/// A run's page.
 pub fn run_page(
     seen: &Seen,
     run: &RunRecord,

@@ -72,7 +72,6 @@ impl RunQuery {
     }
 }
 
-/// A run's page.
 pub(super) fn run_href(run: u64) -> String {
     format!("/runs/{run}")
 }
@@ -189,12 +188,12 @@ fn waiting(run: &RunRecord, has_leader: bool) -> u64 {
     }
 }
 
-/// True where waiting tests are given to workers.
+/// Whether waiting tests are given to workers.
 fn goes_on(snapshot: &ClusterView) -> bool {
     snapshot.leader.is_some() && snapshot.work.as_ref().is_none_or(|work| !work.maintenance.enabled)
 }
 
-/// Why no test goes on, and that none is lost; empty where they do.
+/// Why no test goes on, and that none is lost; empty if they do.
 pub(super) fn paused(snapshot: &ClusterView, runs: &[&RunRecord]) -> String {
     let open: u64 = runs.iter().map(|run| waiting(run, false)).sum();
     let is_paused = snapshot.leaderless_seconds.is_some_and(|seconds| seconds >= LEADERLESS_SECONDS);
@@ -248,7 +247,7 @@ pub fn runs_page(seen: &Seen, wanted: &RunQuery, asked: &ClusterLookup<RunPage>)
 
 const NO_RUNS: &str = "No run yet. To start one, run this in a project's folder: holdfast test pytest";
 
-/// The newest runs and the first figures, for the cluster view; none where no coordinator ever gave a list.
+/// The newest runs and the first figures, for the cluster view; none if no coordinator ever gave a list.
 pub(super) fn newest(seen: &Seen, page: Option<&RunPage>) -> NewestRuns {
     let runs: &[RunRecord] = page.map_or(&[], |page| &page.runs);
     let is_shown = |(nth, run): &(usize, &RunRecord)| *nth < SHOWN_NEWEST || run.state == RunState::Running;

@@ -40,10 +40,8 @@ pub fn path_of_run(text: &str) -> Option<String> {
     Some(format!("/api/runs/{number}{}", query(&[LOCAL])))
 }
 
-/// What coordinators found.
 #[derive(Debug)]
 pub struct SearchResults {
-    /// Tests.
     pub tests: ClusterLookup<RunTestPage>,
     /// Runs by name.
     pub runs: ClusterLookup<RunPage>,
@@ -53,7 +51,7 @@ pub struct SearchResults {
     pub task: Option<TaskRecord>,
 }
 
-/// What was found; none where nothing was searched for.
+/// What was found; none if nothing was searched for.
 pub fn find_page(seen: &Seen, text: &str, found: Option<&SearchResults>) -> FindPage {
     let mut frame = super::frame(seen, "Find", Here::Nowhere, PLAIN_STREAM.into());
     frame.search = text.to_owned();

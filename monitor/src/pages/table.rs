@@ -15,12 +15,10 @@ const SHARE_BAD_PERCENT: f64 = 95.0;
 const LAG_SHOWN_ENTRIES: u64 = 1_000;
 const COMPARED_CHECKPOINTS: usize = 8;
 
-/// Every node.
 pub(super) fn nodes(seen: &Seen) -> Nodes {
     Nodes { rows: seen.snapshot.nodes.iter().map(|node| row(seen, node)).collect() }
 }
 
-/// One node's row.
 pub(super) fn row(seen: &Seen, node: &NodeView) -> NodeRow {
     let snapshot = &*seen.snapshot;
     let why = match &node.state {

@@ -33,7 +33,6 @@ pub struct TaskQuery {
     pub worker: String,
     /// Where the page begins.
     pub after: String,
-    /// Rows.
     pub limit: usize,
     /// From the database, finished ones; else from memory.
     pub record: bool,
@@ -74,7 +73,6 @@ impl TaskQuery {
     }
 }
 
-/// A task's page.
 pub(super) fn task_href(id: &str) -> String {
     format!("/tasks/{}", escape_path(id))
 }

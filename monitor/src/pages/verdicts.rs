@@ -33,9 +33,8 @@ const CANDIDATES: &str = "200";
 
 /// Where tests are listed.
 pub(super) struct Context<'a> {
-    /// What was seen.
     pub seen: &'a Seen,
-    /// True where the tests are of many runs.
+    /// Whether the tests are of many runs.
     pub of_many: bool,
 }
 
@@ -252,7 +251,7 @@ fn repeat(task: &TaskRecord, test: &str) -> Option<Command> {
     Some(Command { name: "Run this test alone".to_owned(), text })
 }
 
-/// A text as one word of a shell; none where a page can't show it as it is.
+/// A text as one word of a shell; none if a page can't show it as it is.
 fn shell_word(text: &str) -> Option<String> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-:=+,@%".contains(c);
     let is_shown = text.len() <= COMMAND_BYTES && web::escape::is_shown_as_it_is(text);

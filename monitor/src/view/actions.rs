@@ -67,7 +67,6 @@ fn form(
     }
 }
 
-/// GET /actions/{action}
 async fn confirm(
     State(shared): State<Arc<Shared>>,
     Path(action): Path<Action>,
@@ -82,7 +81,6 @@ async fn confirm(
     )
 }
 
-/// POST /actions/{action}
 async fn act(
     State(shared): State<Arc<Shared>>,
     Path(action): Path<Action>,

@@ -25,14 +25,10 @@ const MAX_QUESTIONS: usize = 12;
 pub enum AskError {
     /// No answer in time.
     #[error("{node} did not answer in {} s", TIMEOUT.as_secs())]
-    TimedOut {
-        /// The node.
-        node: String,
-    },
+    TimedOut { node: String },
     /// No connection, or it broke.
     #[error("{node} can't be reached: {why}")]
     Unreachable {
-        /// The node.
         node: String,
         /// What the client said.
         why: String,
@@ -40,46 +36,34 @@ pub enum AskError {
     /// It answered, and refused.
     #[error("{node} refused: {why}")]
     Refused {
-        /// The node.
         node: String,
-        /// What it said.
         why: String,
         /// The code, where it gave one.
         code: Option<ErrorCode>,
     },
     /// The answer is longer than a page may read.
     #[error("{node} has an answer of more than {most_mib} MiB; ask for less")]
-    TooLong {
-        /// The node.
-        node: String,
-        /// The bound.
-        most_mib: usize,
-    },
+    TooLong { node: String, most_mib: usize },
     /// The answer can't be read.
     #[error("{node} gave an answer that can't be read: {why}")]
     Unreadable {
-        /// The node.
         node: String,
         /// What is wrong with it.
         why: String,
     },
     /// Too many pages ask at once.
     #[error("{node} was not asked: too many pages ask at once")]
-    Busy {
-        /// The node.
-        node: String,
-    },
+    Busy { node: String },
 }
 
 impl AskError {
-    /// True where the node says that the thing asked for is not there.
+    /// Whether the node says that the thing asked for is not there.
     fn is_unknown(&self) -> bool {
         let AskError::Refused { code: Some(code), .. } = self else { return false };
         code.status() == 404 && *code != ErrorCode::UnknownEndpoint
     }
 }
 
-/// Asks coordinators.
 #[derive(Debug)]
 pub struct Asker {
     http: reqwest::Client,

@@ -34,7 +34,6 @@ struct ListAddress {
     before: Option<String>,
 }
 
-/// GET /incidents
 async fn list(State(shared): State<Arc<Shared>>, Query(address): Query<ListAddress>) -> Response {
     let seen = or_answer!(seen(&shared));
     let Ok(before) = address.before.map(|text| listener::time::parse(&text).ok_or(())).transpose() else {
@@ -66,7 +65,6 @@ async fn report(shared: &Shared, id: String) -> Result<Option<IncidentReport>, H
     shared.history.incident(id, recent.map(Arc::unwrap_or_clone)).await
 }
 
-/// GET /incidents/{id}
 async fn show(State(shared): State<Arc<Shared>>, Path(id): Path<String>) -> Response {
     let seen = or_answer!(seen(&shared));
     let report = match report(&shared, id).await {
@@ -88,12 +86,10 @@ async fn export(shared: &Shared, id: String, write: impl FnOnce(IncidentReport) 
     }
 }
 
-/// GET /api/incidents/{id}
 async fn json(State(shared): State<Arc<Shared>>, Path(id): Path<String>) -> Response {
     export(&shared, id, |report| Json(report).into_response()).await
 }
 
-/// GET /incidents/{id}/postmortem.md
 async fn markdown(State(shared): State<Arc<Shared>>, Path(id): Path<String>) -> Response {
     export(&shared, id, |report| {
         (

@@ -25,7 +25,6 @@ use std::time::Duration;
 /// The cluster view does not wait longer for its runs: it is read most when nodes don't answer.
 const NEWEST_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The routes.
 pub(super) fn routes() -> Router<Arc<Shared>> {
     Router::new()
         .route("/runs", get(runs_page))

@@ -30,7 +30,6 @@ const EVIDENCE_CHARS: usize = 200;
 pub struct Links {
     /// Address of the runbooks.
     pub runbooks: Option<String>,
-    /// Address of Grafana.
     pub grafana: Option<String>,
     /// Address of the monitor's pages.
     pub cluster_view: Option<String>,
@@ -54,19 +53,16 @@ impl Links {
 /// A fault that is open.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alert {
-    /// The fault's id.
     pub id: String,
     /// The kind of fault, as the API names it.
     pub kind: String,
     /// The same in words.
     pub title: String,
-    /// The nodes.
     pub nodes: Vec<String>,
     /// Why it is not repaired.
     pub why: String,
-    /// What shows it.
     pub evidence: Vec<String>,
-    /// True where it can wait for the morning.
+    /// Whether it can wait for the morning.
     pub can_wait: bool,
     /// First sight, Unix milliseconds.
     pub since_ms: u64,
@@ -78,7 +74,7 @@ pub struct Alert {
 }
 
 impl Alert {
-    /// True where both are about the same, which may have another id since it came back.
+    /// Whether both are about the same, which may have another id since it came back.
     fn is_same(&self, other: &Alert) -> bool {
         (&self.kind, &self.nodes) == (&other.kind, &other.nodes)
     }
@@ -209,7 +205,7 @@ impl AlertChanges {
         }
     }
 
-    /// True where there is nothing to tell.
+    /// Whether there is nothing to tell.
     pub fn is_empty(&self) -> bool {
         self.began.is_empty() && self.ended.is_empty()
     }

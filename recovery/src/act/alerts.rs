@@ -26,7 +26,6 @@ const TICK: Duration = Duration::from_secs(1);
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 /// The first pause after a failure; doubled for each further one.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
-/// The longest pause.
 const LAST_PAUSE: Duration = Duration::from_secs(300);
 /// Failures in a row, about a day of them, after which a message is given up.
 const MAX_FAILURES: u32 = 300;

@@ -23,13 +23,11 @@ const BACKUP_LIMIT: Duration = Duration::from_secs(1_800);
 /// How backups are taken.
 #[derive(Debug, Clone)]
 pub struct Backups {
-    /// Where they go.
     pub folder: PathBuf,
     /// The program `coordinator`.
     pub program: PathBuf,
     /// File with the token to show.
     pub token_file: Option<PathBuf>,
-    /// Authorities to trust.
     pub ca_path: Option<PathBuf>,
     /// The same, for this program.
     pub access: Access,

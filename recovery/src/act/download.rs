@@ -15,7 +15,6 @@ use xxhash_rust::xxh3::Xxh3;
 const SILENCE: Duration = Duration::from_secs(600);
 /// The archive's first file.
 const MANIFEST: &str = "manifest.json";
-/// The largest manifest.
 const MANIFEST_BYTES: u64 = 64 << 20;
 /// Bytes that are read at once.
 const PIECE_BYTES: usize = 256 * 1024;

@@ -54,13 +54,9 @@ const FORCE_SYNC: &str = "--force-sync";
 /// How a process was started.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LaunchRecord {
-    /// Program and arguments.
     pub command: Vec<String>,
-    /// Working directory.
     pub cwd: PathBuf,
-    /// Variables.
     pub env: BTreeMap<String, String>,
-    /// Who runs it.
     pub place: Place,
     /// User and group of its data, and of it.
     pub owner: Option<(u32, u32)>,
@@ -90,7 +86,6 @@ pub enum Place {
     /// A shell, a script, this daemon.
     #[default]
     Nobody,
-    /// This systemd unit.
     Unit(String),
     /// Something that this daemon can't ask; why.
     Elsewhere(String),
@@ -153,7 +148,7 @@ fn systemd_path(cgroup: &str) -> &str {
     paths.max_by_key(|path| path.len()).unwrap_or_default()
 }
 
-/// True where this daemon is a service of the system's service manager, and may give processes units of their own.
+/// Whether this daemon is a service of the system's service manager, and may give processes units of their own.
 pub fn is_a_system_service() -> bool {
     rustix::process::geteuid().is_root()
         && Path::new("/run/systemd/system").is_dir()

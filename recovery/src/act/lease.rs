@@ -101,7 +101,6 @@ impl Requests {
         self.failures = self.failures.saturating_add(1);
     }
 
-    /// How it stands.
     pub fn lease(&self, now_ms: u64) -> Lease {
         match self.grant.filter(|held| now_ms < held.until_ms) {
             Some(held) => Lease::Held(held.epoch),
@@ -146,7 +145,6 @@ impl LeaseKeeper {
         self.wanted.send_if_modified(|present| std::mem::replace(present, wanted) != wanted);
     }
 
-    /// How it stands.
     pub fn lease(&self) -> Lease {
         self.held.lock().lease(self.began.elapsed().as_millis() as u64)
     }

@@ -122,7 +122,7 @@ impl Actuators {
         self.by_node.read().get(node).cloned()
     }
 
-    /// True where something can start the node.
+    /// Whether something can start the node.
     pub fn can_start(&self, node: &str) -> bool {
         self.engines.contains_key(node)
             || self.of(node).is_some_and(|actuator| actuator.spec().is_startable())

@@ -62,7 +62,7 @@ const MAX_OLD_LOGS: u32 = 3;
 /// What a start brought.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StartOutcome {
-    /// The pid of the new process; none where whoever starts it does not say.
+    /// The pid of the new process; none if whoever starts it does not say.
     pub pid: Option<u32>,
     /// How long it took to lock its data directory, or an engine to take the order.
     pub took_ms: u64,
@@ -80,7 +80,6 @@ impl std::fmt::Display for StartOutcome {
 /// How the last child ended.
 type LastWords = Arc<Mutex<Option<String>>>;
 
-/// Starts one node.
 #[derive(Debug)]
 pub struct ProcessActuator {
     spec: ProcessSpec,
@@ -124,14 +123,14 @@ impl ProcessActuator {
         &self.spec
     }
 
-    /// True where the node's host is another one, as far as that can be told now.
+    /// Whether the node's host is another one, as far as that can be told now.
     pub fn is_elsewhere(&self) -> bool {
         let spec = &self.spec;
         let may_be_here = || spec.config.is_some() || spec.data_dir.exists();
         spec.only_if_here && !(may_be_here() && is_this_host(&spec.address) == Ok(true))
     }
 
-    /// Learns how the process that runs was started; none where none runs.
+    /// Learns how the process that runs was started; none if none runs.
     pub fn learn(&self) -> Option<LaunchRecord> {
         let Lock::Held(pid) = self.lock() else { return None };
         let Some(pid) = pid else {
@@ -157,7 +156,7 @@ impl ProcessActuator {
         }
     }
 
-    /// The actuator that starts the node as it was started before; none where that changes nothing. What the
+    /// The actuator that starts the node as it was started before; none if that changes nothing. What the
     /// config says is not changed, but where something else runs the node, it is not started beside that.
     pub fn following(&self, learned: &LaunchRecord) -> Option<ProcessActuator> {
         let mut spec = self.spec.clone();

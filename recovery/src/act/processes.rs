@@ -20,7 +20,6 @@ const MAX_CONFIG_BYTES: u64 = 1024 * 1024;
 /// A live process of the node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeProcess {
-    /// Its pid.
     pub pid: i32,
     /// What shows that it is the node's.
     pub why: String,
@@ -49,17 +48,17 @@ pub fn find(spec: &ProcessSpec) -> Result<Option<NodeProcess>, String> {
     Ok(None)
 }
 
-/// True where the pid is a process that is neither a zombie nor dead.
+/// Whether the pid is a process that is neither a zombie nor dead.
 pub fn pid_is_alive(pid: i32) -> bool {
     Process::new(pid).is_ok_and(|process| is_alive(&process))
 }
 
-/// True where somebody paused the process (SIGSTOP). One that a debugger holds is not meant.
+/// Whether somebody paused the process (SIGSTOP). One that a debugger holds is not meant.
 pub fn pid_is_paused(pid: i32) -> bool {
     Process::new(pid).and_then(|process| process.stat()).is_ok_and(|stat| stat.state == 'T')
 }
 
-/// True where the process has this very file open. A number that a node wrote down may be another process here: the
+/// Whether the process has this very file open. A number that a node wrote down may be another process here: the
 /// node runs in a container, or ended and its number was given away.
 pub fn has_open(pid: i32, file: &Metadata) -> bool {
     let Ok(open) = std::fs::read_dir(format!("/proc/{pid}/fd")) else { return false };

@@ -37,15 +37,11 @@ impl Default for Systemd {
 /// A process that gets a unit of its own.
 #[derive(Debug)]
 pub struct OwnUnit<'a> {
-    /// The node.
     pub node: &'a str,
-    /// Program and arguments.
     pub command: &'a [String],
-    /// Working directory.
     pub cwd: Option<&'a Path>,
     /// Its variables; they may hold secrets.
     pub env: &'a BTreeMap<String, String>,
-    /// User and group.
     pub owner: (u32, u32),
     /// Receives its standard output and error.
     pub log_file: &'a Path,
@@ -75,7 +71,7 @@ impl Systemd {
         Some(Timestamp::now() - SignedDuration::from_micros(up_us.saturating_sub(stopped_us).max(0)))
     }
 
-    /// True where the unit can start this process again: it is what the unit was made to run, or its child. What is
+    /// Whether the unit can start this process again: it is what the unit was made to run, or its child. What is
     /// merely started in a unit (a shell under `ssh.service`, a job of cron) is not, and a unit that was made for one
     /// start goes with its process.
     pub fn runs(&self, unit: &str, pid: i32) -> bool {

@@ -56,7 +56,7 @@ impl AttemptHistory {
         self.starts_ms.iter().filter(|at| **at >= since_ms).count()
     }
 
-    /// True where nothing has to be remembered.
+    /// Whether nothing has to be remembered.
     pub fn is_fresh(&self) -> bool {
         self.failures == 0 && !self.gave_up
     }
@@ -65,12 +65,10 @@ impl AttemptHistory {
 /// A fault that has not ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenIncident {
-    /// Which failure.
     pub kind: FaultKind,
     /// What exactly; none if an earlier release opened it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<Cause>,
-    /// The nodes.
     pub nodes: Vec<String>,
     /// First sight, Unix milliseconds.
     pub seen_ms: u64,
@@ -96,7 +94,6 @@ pub struct OpenIncident {
 pub struct OperatorRequest {
     /// Since when, Unix milliseconds.
     pub since_ms: u64,
-    /// Why.
     pub why: String,
 }
 
@@ -115,7 +112,7 @@ pub fn fault_key(kind: FaultKind, nodes: &[String]) -> String {
 /// Everything the daemon remembers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IncidentHistory {
-    /// Why the brake is on; none where it is off.
+    /// Why the brake is on; none if it is off.
     pub brake: Option<String>,
     /// The version of the last pause or resume.
     #[serde(default)]

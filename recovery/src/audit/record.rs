@@ -21,7 +21,6 @@ pub enum Phase {
     Intent,
     /// The step was taken; what was answered.
     Taken,
-    /// How it ended.
     Outcome,
     /// A person is needed; written when the reason changes.
     NeedsPerson,
@@ -43,7 +42,6 @@ pub enum Phase {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// Done and verified.
     Repaired,
     /// The step was taken; whether it ended the fault, the next look shows.
     Done,
@@ -78,22 +76,18 @@ pub struct Record {
     pub at: Timestamp,
     /// The fault's id, the same from first sight to end; `daemon` where it is about none.
     pub id: String,
-    /// Which failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kind: Option<FaultKind>,
     /// What exactly; records of earlier releases have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<Cause>,
-    /// The nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<String>,
     /// What this record tells.
     pub phase: Phase,
     /// The observation it rests on.
     pub generation: u64,
-    /// In words.
     pub detail: String,
-    /// What showed it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub evidence: Vec<String>,
     /// The step that is about to be taken.
@@ -105,7 +99,6 @@ pub struct Record {
     /// The gate that denied.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gate: Option<Gate>,
-    /// How it ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outcome: Option<Outcome>,
     /// Milliseconds from first sight to the end.
@@ -120,7 +113,6 @@ pub struct Record {
     /// Orders pauses and resumes across all daemons.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pause_version: Option<u64>,
-    /// The cluster's id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
     /// What the daemon remembers.

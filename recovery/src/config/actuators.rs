@@ -61,7 +61,6 @@ pub struct ActuatorConfig {
 /// Everything the process actuator has to know of a node.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ProcessSpec {
-    /// The node's id.
     pub node: String,
     /// `host:port` of its API.
     pub address: String,
@@ -71,7 +70,7 @@ pub struct ProcessSpec {
     pub config: Option<PathBuf>,
     /// The systemd unit that runs it, where it is known.
     pub unit: Option<String>,
-    /// True where it is not known yet whether the node is on this host: its name can't be resolved, or its data
+    /// Whether it is not known yet whether the node is on this host: its name can't be resolved, or its data
     /// directory does not exist.
     pub only_if_here: bool,
     /// It is started through that unit, and never beside it.
@@ -86,11 +85,9 @@ pub struct ProcessSpec {
     pub owner: Option<(u32, u32)>,
     /// Program and arguments; empty while they are not known.
     pub command: Vec<String>,
-    /// Working directory.
     pub cwd: Option<PathBuf>,
     /// Variables of the process.
     pub env: BTreeMap<String, String>,
-    /// Its log file.
     pub log_file: PathBuf,
 }
 
@@ -104,12 +101,12 @@ impl std::fmt::Debug for ProcessSpec {
 }
 
 impl ProcessSpec {
-    /// True where it is known how to start the process.
+    /// Whether it is known how to start the process.
     pub fn is_startable(&self) -> bool {
         self.elsewhere.is_none() && (self.by_unit || !self.command.is_empty())
     }
 
-    /// True where command and variables are those of an earlier process.
+    /// Whether command and variables are those of an earlier process.
     pub fn follows_a_process(&self) -> bool {
         self.learns && self.config.is_none()
     }
@@ -125,7 +122,7 @@ impl ProcessSpec {
 }
 
 impl NodeConfig {
-    /// How this node's process is started; none where it is on another host, or nobody may start it.
+    /// How this node's process is started; none if it is on another host, or nobody may start it.
     pub(super) fn process_spec(
         &self,
         position: usize,
@@ -253,7 +250,7 @@ pub fn normal(path: &Path) -> PathBuf {
     path.canonicalize().unwrap_or_else(|_| absolute(path))
 }
 
-/// True where `host:port` is on this machine: an address of it is one that can be bound here. An error while the
+/// Whether `host:port` is on this machine: an address of it is one that can be bound here. An error while the
 /// name has no address, as on a machine that boots.
 pub fn is_this_host(address: &str) -> Result<bool, String> {
     let mut found = address.to_socket_addrs().map_err(|e| format!("{address} can't be resolved: {e}"))?;

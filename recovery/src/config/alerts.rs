@@ -6,7 +6,6 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// Receivers of alerts.
 #[derive(Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AlertsConfig {
@@ -53,7 +52,6 @@ impl AlertsConfig {
         }
     }
 
-    /// The webhook's address.
     pub fn webhook(&self) -> Result<Option<reqwest::Url>, String> {
         let text = match (&self.webhook_url, &self.webhook_url_file) {
             (Some(url), _) => url.clone(),

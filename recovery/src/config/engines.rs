@@ -5,7 +5,6 @@ use crate::act::engine::{Commands, Docker, Engine, Pod, kubernetes_account};
 use program::config::ConfigError;
 use std::path::PathBuf;
 
-/// Where Docker listens.
 const DOCKER_SOCKET: &str = "/var/run/docker.sock";
 
 impl NodeConfig {

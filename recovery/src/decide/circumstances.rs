@@ -108,7 +108,7 @@ impl Tracker {
         judge(plan, round.policy, &circumstances)
     }
 
-    /// True where the node's data may differ from the majority's.
+    /// Whether the node's data may differ from the majority's.
     pub fn doubts(&self, node: &str) -> bool {
         self.doubts.concern(node)
     }

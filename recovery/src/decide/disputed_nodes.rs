@@ -64,7 +64,7 @@ impl DisputedNodes {
         }
     }
 
-    /// True where the node's data may differ from the majority's.
+    /// Whether the node's data may differ from the majority's.
     pub fn concern(&self, node: &str) -> bool {
         self.nodes.contains_key(node)
     }

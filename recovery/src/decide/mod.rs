@@ -51,13 +51,9 @@ const BINDING_MS: u64 = 5_000;
 /// What a round works with.
 #[derive(Debug)]
 pub struct Round<'a> {
-    /// The look.
     pub look: &'a Observation,
-    /// The rules.
     pub policy: &'a Policy,
-    /// What is remembered.
     pub history: &'a IncidentHistory,
-    /// Now.
     pub at: Timestamp,
     /// Counts up with every round.
     pub generation: u64,
@@ -111,26 +107,21 @@ pub enum Standing {
 /// A plan as people see it.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct PlanView {
-    /// The fault's id.
     pub id: String,
-    /// Which failure.
     pub kind: FaultKind,
-    /// What exactly.
     pub cause: Option<Cause>,
-    /// The nodes.
     pub nodes: Vec<String>,
     /// What would be done.
     pub steps: Vec<Step>,
     /// The same in words.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next_step: Option<String>,
-    /// True where it waits for an operator.
+    /// Whether it waits for an operator.
     pub needs_operator: bool,
     /// Whether `holdfast repair retry` makes the daemon act.
     pub can_retry: bool,
     /// Whether an operator has taken it over.
     pub acknowledged: bool,
-    /// Where it stands.
     pub standing: Standing,
     /// The gate that denies it.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -163,7 +154,7 @@ pub struct Decision {
 }
 
 impl Decision {
-    /// True where there is a step for which the cluster's lease is needed.
+    /// Whether there is a step for which the cluster's lease is needed.
     pub fn wants_lease(&self) -> bool {
         // What this daemon can't do or may not do, another one may.
         let left_to_others = |gate| {
@@ -187,7 +178,6 @@ pub(crate) struct TrackedIncident {
     shown_by: Option<Discriminant<Proof>>,
 }
 
-/// What spans rounds.
 #[derive(Debug, Default)]
 pub struct Tracker {
     pub(crate) faults: BTreeMap<String, TrackedIncident>,
@@ -307,7 +297,7 @@ impl Tracker {
         decision
     }
 
-    /// True where a repair under way accounts for the cause.
+    /// Whether a repair under way accounts for the cause.
     fn is_busy_with(&self, incident: &Incident) -> bool {
         let busy = |node: &String| {
             self.under_way.contains_key(node)

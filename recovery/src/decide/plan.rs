@@ -23,7 +23,6 @@ const REPEAT_AFTER_MS: u64 = 5_000;
 /// A step that was announced for a fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PastStep {
-    /// Which.
     pub step: Step,
     /// When, Unix milliseconds.
     pub at_ms: u64,
@@ -31,10 +30,8 @@ pub struct PastStep {
     pub outcome: Option<Outcome>,
 }
 
-/// What comes next.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Next {
-    /// This step.
     Take(Step),
     /// Nothing yet: it may end by itself.
     Wait(String),
@@ -47,7 +44,6 @@ pub enum Next {
 /// What a plan rests on, beside the cause.
 #[derive(Debug, Clone, Copy)]
 pub struct PlanInput<'a> {
-    /// The look.
     pub look: &'a Observation,
     /// The steps that were taken for this fault, oldest first.
     pub taken: &'a [PastStep],
@@ -68,11 +64,8 @@ pub struct PlanInput<'a> {
 /// What would be done about a fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// The fault's id.
     pub id: String,
-    /// What is wrong.
     pub incident: Incident,
-    /// What comes next.
     pub next: Next,
     /// The observation it was made on.
     pub generation: u64,
@@ -195,7 +188,7 @@ pub const fn risk(step: &Step, kind: FaultKind, serves: bool) -> Risk {
         (Action::FenceWrites | Action::SetAside | Action::ReplaceMember, _) => Risk::RepairsBroken,
         (Action::RestartProcess | Action::ForceSync | Action::Rejoin, _) if works => Risk::TakesWorking,
         (Action::RestartProcess | Action::ForceSync | Action::Rejoin, _) => Risk::RepairsBroken,
-        // It is for nothing where the step that it precedes may not be taken.
+        // It is for nothing if the step that it precedes may not be taken.
         (Action::Backup, FaultKind::StateDivergence | FaultKind::LogCorruption) => Risk::RepairsBroken,
         _ => Risk::None,
     }

@@ -92,7 +92,6 @@ impl Policy {
     }
 }
 
-/// Which gate objected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Gate {
@@ -102,7 +101,6 @@ pub enum Gate {
     Policy,
     /// The node was stopped on purpose, not long ago.
     Stopped,
-    /// Maintenance mode.
     Maintenance,
     /// A person acknowledged the fault.
     Acknowledged,
@@ -114,7 +112,6 @@ pub enum Gate {
     Quorum,
     /// Too soon after a failed repair.
     Cooldown,
-    /// Too many attempts.
     Budget,
     /// Not seen often enough yet.
     Confirmation,
@@ -129,7 +126,6 @@ pub enum Gate {
 }
 
 impl Gate {
-    /// Every gate.
     pub const ALL: [Gate; 15] = [
         Gate::Brake,
         Gate::Policy,
@@ -170,14 +166,11 @@ impl Gate {
     }
 }
 
-/// The verdict.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PolicyDecision {
-    /// Go on.
     Allow,
     /// Not now.
     Deny {
-        /// Which gate objected.
         gate: Gate,
         /// Why, for people. Stable from round to round, so that a change of mind can be seen.
         why: String,
@@ -189,9 +182,8 @@ pub enum PolicyDecision {
 pub struct Circumstances<'a> {
     /// Now, Unix milliseconds on the daemon's steady clock.
     pub now_ms: u64,
-    /// Why the brake is on; none where it is off.
+    /// Why the brake is on; none if it is off.
     pub brake: Option<&'a str>,
-    /// Maintenance mode.
     pub maintenance: bool,
     /// A person acknowledged this fault.
     pub acknowledged: bool,
@@ -224,9 +216,7 @@ pub struct Circumstances<'a> {
 /// The voters, and those of them that serve now.
 #[derive(Debug, Clone, Copy)]
 pub struct QuorumView<'a> {
-    /// Every voter.
     pub voters: &'a [String],
-    /// Nodes that serve.
     pub healthy: &'a [String],
 }
 
@@ -337,7 +327,6 @@ fn circumstances(step: &Step, now: &Circumstances<'_>) -> Option<(Gate, String)>
     now.busy_with.map(|repair| (Gate::Busy, format!("another repair is under way: {repair}")))
 }
 
-/// Cooldown and budget.
 fn attempts(step: &Step, policy: &Policy, rule: &Rule, now: &Circumstances<'_>) -> Option<PolicyDecision> {
     // These two follow when the attempts are spent.
     if matches!(step.action, Action::ReplaceMember | Action::Release) {

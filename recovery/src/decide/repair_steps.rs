@@ -55,7 +55,6 @@ const LONG_OPERATIONS: [&str; 10] = [
 pub enum Remedy {
     /// These steps, each if the one before did not help.
     Steps {
-        /// In order.
         steps: Vec<Step>,
         /// Whether the incident counts as contained once they are spent.
         contained: bool,
@@ -168,7 +167,7 @@ fn crash(node: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
     }
 }
 
-/// A node without data joins its cluster as a new member, where there is one. Where there is none, a new
+/// A node without data joins its cluster as a new member, if there is one. Where there is none, a new
 /// and empty one would take its place.
 fn emptied(node: &str, look: &Observation) -> Remedy {
     let (voters, healthy) = (look.voters(), look.healthy_voters());

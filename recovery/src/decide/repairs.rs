@@ -77,7 +77,7 @@ impl Repair {
         fault_key(self.kind, &self.nodes)
     }
 
-    /// True where no other such repair may run beside it, on whatever node.
+    /// Whether no other such repair may run beside it, on whatever node.
     pub(crate) const fn is_exclusive(&self) -> bool {
         is_exclusive(self.step.action)
     }

@@ -33,7 +33,6 @@ pub enum Action {
     Contain,
     /// Lengthen the election timeouts of all nodes for a while.
     StretchTimers,
-    /// Undo those two.
     Release,
     /// Make a stray cluster refuse writes.
     FenceWrites,
@@ -44,7 +43,6 @@ pub enum Action {
 }
 
 impl Action {
-    /// Every action.
     pub const ALL: [Action; 17] = [
         Action::StartProcess,
         Action::Backup,
@@ -88,17 +86,17 @@ impl Action {
         }
     }
 
-    /// True where data of the node is replaced.
+    /// Whether data of the node is replaced.
     pub const fn is_destructive(self) -> bool {
         matches!(self, Action::RebuildDatabase | Action::ForceSync | Action::Rejoin)
     }
 
-    /// True where all that is replaced is a file that is damaged, and goes into quarantine.
+    /// Whether all that is replaced is a file that is damaged, and goes into quarantine.
     pub(super) const fn replaces_only_damage(self) -> bool {
         matches!(self, Action::RebuildDatabase | Action::Rejoin)
     }
 
-    /// True where the step is over with its answer, and whether the fault ends is the next look's question.
+    /// Whether the step is over with its answer, and whether the fault ends is the next look's question.
     pub const fn ends_with_its_answer(self) -> bool {
         self.is_repeatable()
             || matches!(self, Action::Backup | Action::StepDown | Action::FenceWrites | Action::ReplaceMember)
@@ -114,7 +112,7 @@ impl Action {
         self.is_containment() || matches!(self, Action::TransferLeadership)
     }
 
-    /// True where this host has to do it, and not the node by its API.
+    /// Whether this host has to do it, and not the node by its API.
     pub const fn needs_actuator(self) -> bool {
         matches!(self, Action::StartProcess | Action::RestartProcess)
     }
@@ -133,7 +131,6 @@ pub enum Restart {
 /// One step of a repair.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step {
-    /// What is done.
     #[serde(rename = "step")]
     pub action: Action,
     /// The node that does it, or to which it is done.

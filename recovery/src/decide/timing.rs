@@ -15,7 +15,6 @@ const MIN_PAUSE: Duration = Duration::from_millis(20);
 /// All of it follows from the interval between two calm looks.
 #[derive(Debug, Clone, Copy)]
 pub struct Timing {
-    /// That interval.
     pub interval: Duration,
 }
 

@@ -24,7 +24,6 @@ pub const fn limit_ms(action: Action) -> u64 {
 /// What has to be reached.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
-    /// The node.
     pub node: String,
     /// The step that was taken.
     pub action: Action,
@@ -36,12 +35,10 @@ pub struct Target {
     pub deadline_ms: u64,
 }
 
-/// How it stands.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Judgement {
     /// Not there yet.
     Wait(String),
-    /// It is back.
     Repaired(String),
     /// It did not come back.
     Failed(String),

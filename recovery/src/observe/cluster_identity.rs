@@ -12,18 +12,12 @@ use crate::observe::observation::Observation;
 use monitor_observe::Cause;
 use std::collections::BTreeSet;
 
-/// Which cluster answers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Comparison {
     /// The known one, or nobody says.
     Known,
     /// One that is remembered from now on.
-    Adopt {
-        /// Its id.
-        id: String,
-        /// Why.
-        why: String,
-    },
+    Adopt { id: String, why: String },
     /// Another one, though nobody asked for it.
     Replaced(Incident),
 }

@@ -22,7 +22,6 @@ pub enum Proof {
     Emptied,
     /// It was stopped on purpose, at this time (Unix milliseconds) where it is known.
     Stopped {
-        /// When.
         at_ms: Option<u64>,
     },
     /// It looks dead, but the process lives: starting, or stuck.
@@ -38,13 +37,10 @@ pub enum Proof {
     NoActuator,
     /// The cause is gone; its containment is still in force.
     Over,
-    /// A detector's word.
     Finding,
     /// Another cluster stands where the known one was.
     Replaced {
-        /// The known one.
         known: String,
-        /// The other one.
         found: String,
     },
 }
@@ -52,9 +48,7 @@ pub enum Proof {
 /// An incident, with what the host proves of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Incident {
-    /// Which failure.
     pub kind: FaultKind,
-    /// What exactly.
     pub cause: Cause,
     /// The nodes, sorted.
     pub nodes: Vec<String>,

@@ -38,7 +38,6 @@ impl Clock {
         Clock { began: Timestamp::now(), since: Instant::now() }
     }
 
-    /// The time.
     pub fn now(&self) -> Timestamp {
         self.began.checked_add(self.since.elapsed()).unwrap_or(self.began)
     }

@@ -9,21 +9,14 @@ use std::sync::Arc;
 /// What the host knows of a node's process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ProcessState {
-    /// It runs.
     Running {
         /// Its pid, where it could be read.
         pid: Option<i32>,
     },
     /// It exists and gets no processor time: somebody paused it (SIGSTOP).
-    Paused {
-        /// Its pid.
-        pid: i32,
-    },
+    Paused { pid: i32 },
     /// It is ready to run, and gets almost no CPU.
-    Starved {
-        /// Its pid.
-        pid: i32,
-    },
+    Starved { pid: i32 },
     /// Proven dead: its lock is free, its port refuses, and no process of it is alive.
     Dead {
         /// What proves it, and what is known of its end.
@@ -31,15 +24,11 @@ pub enum ProcessState {
     },
     /// Not running, and its data directory has become empty, on the same file system as before: its disk is
     /// mounted, and its data is gone.
-    Emptied {
-        /// What proves it.
-        proof: Vec<String>,
-    },
+    Emptied { proof: Vec<String> },
     /// Stopped on purpose. It stays down until a person or its service manager starts it.
     Stopped {
-        /// When it was asked to stop, Unix milliseconds; none where only the service manager knows.
+        /// When it was asked to stop, Unix milliseconds; none if only the service manager knows.
         at_ms: Option<u64>,
-        /// Who says so.
         proof: Vec<String>,
     },
     /// Not running, and about to: its service manager replaces it by itself.
@@ -48,10 +37,7 @@ pub enum ProcessState {
         why: String,
     },
     /// Nobody can say: a contradiction or an error while looking. Never taken for dead.
-    Unclear {
-        /// Why.
-        why: String,
-    },
+    Unclear { why: String },
     /// Nobody could look: the node has no actuator here.
     NoActuator,
     /// Nobody had to look: its API answered.
@@ -63,9 +49,8 @@ pub enum ProcessState {
 pub struct NodeView {
     /// Its report, or why there is none.
     pub report: Result<Box<Report>, ScrapeFailure>,
-    /// Its process.
     pub process: ProcessState,
-    /// True where an actuator could start it.
+    /// Whether an actuator could start it.
     pub startable: bool,
 }
 
@@ -75,13 +60,13 @@ impl NodeView {
         self.report.as_ref().ok().map(|r| &**r)
     }
 
-    /// True where it takes part in the cluster, knows a leader, and no check of its own fails.
+    /// Whether it takes part in the cluster, knows a leader, and no check of its own fails.
     pub fn is_healthy(&self) -> bool {
         self.reported().is_some_and(|report| not_ready(report).is_none())
     }
 }
 
-/// Why a reporting node does not serve yet; none where it does.
+/// Why a reporting node does not serve yet; none if it does.
 pub fn not_ready(report: &Report) -> Option<String> {
     let status = &report.status;
     if !matches!(status.role, Role::Leader | Role::Follower | Role::Learner) {
@@ -136,13 +121,13 @@ impl Observation {
         leaders.max_by_key(|(_, report)| report.status.term).map(|(node, _)| node.as_str())
     }
 
-    /// True where a node that answers knows a leader. A learner holds no election, and goes on naming the last one.
+    /// Whether a node that answers knows a leader. A learner holds no election, and goes on naming the last one.
     pub fn has_leader(&self) -> bool {
         self.reports()
             .any(|(_, report)| report.status.current_leader.is_some() && report.status.role != Role::Learner)
     }
 
-    /// True where a detector names this fault at the node.
+    /// Whether a detector names this fault at the node.
     pub fn shows(&self, kind: FaultKind, node: &str) -> bool {
         self.findings.iter().any(|s| s.kind == kind && s.nodes.iter().any(|named| named == node))
     }
@@ -152,7 +137,7 @@ impl Observation {
         self.reports().map(|(_, report)| report.status.commit_index).max().unwrap_or(0)
     }
 
-    /// True where the cluster is in maintenance, as the node says that has applied most. One whose applier hangs
+    /// Whether the cluster is in maintenance, as the node says that has applied most. One whose applier hangs
     /// remembers for ever what it was told last.
     pub fn maintenance(&self) -> bool {
         let newest = self.reports().max_by_key(|(_, report)| {
@@ -162,7 +147,7 @@ impl Observation {
         newest.is_some_and(|(_, report)| report.status.maintenance.enabled)
     }
 
-    /// True where no node answered and the host can't say of each that it is dead, stopped or running:
+    /// Whether no node answered and the host can't say of each that it is dead, stopped or running:
     /// then the daemon may be the one that is cut off.
     pub fn is_blind(&self) -> bool {
         !self.nodes.is_empty()
@@ -215,7 +200,6 @@ impl Observation {
         self.cluster.quorum.copies.len() <= self.voters().len() / 2
     }
 
-    /// Nodes that serve.
     pub fn healthy(&self) -> Vec<String> {
         self.nodes.iter().filter(|(_, view)| view.is_healthy()).map(|(id, _)| id.clone()).collect()
     }

@@ -60,7 +60,6 @@ async fn serve(node: &str, port: u16) {
 
 /// Three fake nodes and a folder for the daemon. All processes end with it.
 pub struct Fakes {
-    /// Holds everything.
     pub dir: tempfile::TempDir,
     /// A loopback address of this program's own: a port there stays free while its node is down.
     pub host: String,

@@ -62,7 +62,6 @@ struct Leases {
     fresh: BTreeSet<u64>,
     /// Tokens whose result was accepted.
     reported: BTreeSet<u64>,
-    /// Tasks that succeeded.
     completed: BTreeSet<String>,
     /// Named leases: holder, epoch, expiry in log time.
     named: BTreeMap<String, (String, u64, u64)>,

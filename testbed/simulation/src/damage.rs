@@ -46,7 +46,7 @@ impl World {
         (self.nodes.iter().enumerate().filter(votes).count(), quorum(voters.len()))
     }
 
-    /// True where the node's leader has let it go, and it has stopped.
+    /// Whether the node's leader has let it go, and it has stopped.
     pub fn stops_for_damage(&mut self, at: usize) -> bool {
         let Some(running) = &self.nodes[at].running else { return true };
         let unasked = self.mutation == Mutation::UnaskedStop && running.replica.is_damaged();

@@ -42,7 +42,7 @@ pub struct Disk {
 pub struct CrashRemains {
     /// Records that were lost.
     pub lost: u64,
-    /// True where the check at the next start finds half a record.
+    /// Whether the check at the next start finds half a record.
     pub torn: bool,
 }
 
@@ -173,7 +173,7 @@ impl SharedDisk {
         self.0.borrow().unsynced.len()
     }
 
-    /// Takes the last synced record away, acknowledged or not; false where it can't be the one
+    /// Takes the last synced record away, acknowledged or not; false if it can't be the one
     /// that is damaged.
     pub fn damage_last_record(&self) -> bool {
         let mut disk = self.0.borrow_mut();

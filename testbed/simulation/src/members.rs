@@ -91,7 +91,7 @@ impl World {
             let counted = left.iter().filter(|v| up.contains(v) && caught_up.contains(v)).count();
             counted > left.len() / 2
         };
-        // A learner that has caught up votes, in its old number's place where there is one.
+        // A learner that has caught up votes, in its old number's place if there is one.
         for learner in conf.learners.iter().filter(|id| caught_up.contains(id) && up.contains(id)) {
             let old = conf.voters.iter().find(|v| *v % INCARNATION == learner % INCARNATION);
             let steps = match old {

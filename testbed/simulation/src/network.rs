@@ -116,7 +116,7 @@ impl Network {
         out
     }
 
-    /// True where both ways are open.
+    /// Whether both ways are open.
     pub fn open(&self, a: u64, b: u64) -> bool {
         !self.cut.contains(&(a, b)) && !self.cut.contains(&(b, a))
     }

@@ -41,14 +41,11 @@ pub enum ApplierInput {
     Install(String),
 }
 
-/// A process.
 pub struct Running {
     pub replica: Replica<SharedDisk>,
     pub machine: Machine,
     pub inbox: VecDeque<Input>,
-    /// The writer's queue.
     pub writes: VecDeque<LogWrite>,
-    /// The applier's.
     pub work: VecDeque<ApplierInput>,
     /// A snapshot that replaces the machine once the write of this number is durable.
     install: Option<(u64, String)>,
@@ -119,7 +116,7 @@ impl SimNode {
         self.torn || self.running.as_ref().is_some_and(|r| r.replica.standing().suspect)
     }
 
-    /// True where its log may not tell what was acknowledged.
+    /// Whether its log may not tell what was acknowledged.
     pub fn doubtful(&self) -> bool {
         self.damaged || self.suspect()
     }
@@ -260,7 +257,7 @@ impl World {
         self.process_ended(at);
     }
 
-    /// A step that lasts is done or about to be; true where the process ends here.
+    /// A step that lasts is done or about to be; true if the process ends here.
     fn reached(&mut self, at: usize, boundary: Boundary) -> bool {
         if self.healed || self.nodes[at].armed != Some(boundary) {
             return false;
@@ -306,7 +303,7 @@ impl World {
         (clock.mono * self.step_ms / 1000, (self.now * self.step_ms) as i64 + clock.wall_offset_ms)
     }
 
-    /// Notes that a node leads; true where it did not in this term before.
+    /// Notes that a node leads; true if it did not in this term before.
     pub fn leads_anew(&mut self, at: usize, term: u64) -> bool {
         let Some(running) = &mut self.nodes[at].running else { return false };
         std::mem::replace(&mut running.was_leader, term) != term

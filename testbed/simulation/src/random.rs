@@ -30,7 +30,6 @@ impl Random {
         self.below(1000) < per_mille
     }
 
-    /// One of them.
     pub fn pick<'a, T>(&mut self, of: &'a [T]) -> Option<&'a T> {
         if of.is_empty() { None } else { of.get(self.below(of.len() as u64) as usize) }
     }

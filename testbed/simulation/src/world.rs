@@ -15,7 +15,6 @@ use crate::site::{self, Site};
 
 /// Milliseconds of a step where the nodes stand alone.
 const STEP_MS: u64 = 10;
-/// Steps with faults.
 const STORMY_STEPS: u64 = 1_200;
 /// Steps after healing within which writes must go through.
 const PROGRESS_STEPS: u64 = 600;

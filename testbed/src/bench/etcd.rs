@@ -12,7 +12,6 @@ use tempfile::TempDir;
 const START_LIMIT: Duration = Duration::from_secs(20);
 const PROGRAM: &str = "etcd";
 
-/// etcd nodes.
 pub struct Etcd {
     nodes: Vec<ChildProcess>,
     addresses: Vec<String>,
@@ -120,7 +119,6 @@ impl Etcd {
         &self.addresses
     }
 
-    /// Its processes.
     pub fn pids(&self) -> Vec<u32> {
         self.nodes.iter().map(|node| node.process.pid).collect()
     }

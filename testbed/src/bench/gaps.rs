@@ -26,7 +26,6 @@ const WATCHED: Duration = Duration::from_secs(15);
 const RECOVERED: Duration = Duration::from_millis(700);
 /// How long a node may take to serve again.
 const BACK_LIMIT: Duration = Duration::from_secs(30);
-/// Sizes of cluster.
 const SIZES: [usize; 2] = [3, 5];
 
 /// How the leader goes.

@@ -21,10 +21,7 @@ static NEXT: AtomicU64 = AtomicU64::new(1);
 #[derive(Debug, Clone)]
 pub enum Call {
     /// Put this many bytes under a new key.
-    Put {
-        /// The value's length.
-        value_bytes: usize,
-    },
+    Put { value_bytes: usize },
     /// Read one key that is there.
     Range {
         /// True for a read that any node answers from what it has.

@@ -58,7 +58,6 @@ async fn show(InPath(task_id): InPath<String>) -> Json<serde_json::Value> {
 
 /// The handlers in a process of their own.
 pub struct HttpLimit {
-    /// Where it listens.
     pub address: String,
     process: ChildProcess,
 }
@@ -79,7 +78,6 @@ impl HttpLimit {
         Ok(HttpLimit { address, process })
     }
 
-    /// Its process.
     pub fn pid(&self) -> u32 {
         self.process.process.pid
     }

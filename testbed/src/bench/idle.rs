@@ -11,7 +11,6 @@ const REST: Duration = Duration::from_secs(3);
 /// How long it is watched.
 const WATCHED: Duration = Duration::from_secs(10);
 
-/// Measures it.
 pub async fn measure(arguments: &Arguments, findings: &mut Findings) -> Result<(), Error> {
     println!("watching {} idle coordinators", arguments.nodes);
     let cluster = Cluster::start(arguments.nodes).await?;

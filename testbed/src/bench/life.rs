@@ -18,7 +18,6 @@ use std::time::{Duration, Instant};
 
 /// Slots of a worker.
 const SLOTS: usize = 8;
-/// Workers at once.
 const WORKERS: usize = 64;
 /// How long a lease call waits at the server.
 const WAIT_MS: u64 = 1_000;
@@ -32,7 +31,6 @@ struct Leases {
     waits_ms: Vec<f64>,
 }
 
-/// Measures it.
 pub async fn measure(arguments: &Arguments, findings: &mut Findings) -> Result<(), Error> {
     println!("starting {} coordinators for tasks' whole lives", arguments.nodes);
     let cluster = Cluster::start(arguments.nodes).await?;
@@ -144,7 +142,7 @@ impl Worker {
         }
     }
 
-    /// Submits one, leases one, reports one. False where none came before the deadline.
+    /// Submits one, leases one, reports one. False if none came before the deadline.
     async fn one(&mut self, deadline: Instant) -> Result<bool, Error> {
         let pad = "x".repeat(BODY_BYTES - 36);
         let began = Instant::now();

@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 
 /// Tasks in one request.
 pub const BATCH_TASKS: u64 = 1_000;
-/// Requests at once.
 const FILLERS: u64 = 4;
 /// How often filling begins anew at most, after a refusal.
 const FILL_ROUNDS: usize = 100;
@@ -86,7 +85,7 @@ async fn fill(cluster: &Cluster, batches: u64) -> Result<u64, Error> {
     Err(Error::Http { address: "the cluster".into(), why: format!("it can't be filled: {why}") })
 }
 
-/// Submits batches until none is left or one is refused. Gives the tasks that were acknowledged, and
+/// Submits batches until none is left or one is refused. Returns the tasks that were acknowledged, and
 /// the refusal; what was refused is left for the next.
 async fn submit_batches(request: Request, left: Arc<AtomicU64>) -> (u64, Option<String>) {
     let mut done = 0;

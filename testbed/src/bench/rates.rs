@@ -69,13 +69,13 @@ impl Shot {
         Shot { subject, case: case.into(), clients, weight: 1, load, pids: pids.to_vec() }
     }
 
-    /// True where an acknowledgement is a task of ours.
+    /// Whether an acknowledgement is a task of ours.
     fn makes_tasks(&self) -> bool {
         self.subject == HOLDFAST && self.case.starts_with("write")
     }
 }
 
-/// Measures in turns. Gives the tasks that were acknowledged.
+/// Measures in turns. Returns the tasks that were acknowledged.
 pub(super) async fn in_turns(
     shots: &[Shot],
     arguments: &Arguments,
@@ -208,7 +208,7 @@ fn reads(
     shots
 }
 
-/// Makes the task that is read. Gives its id, and that it is one.
+/// Makes the task that is read. Returns its id, and that it is one.
 async fn one_task(leader: &str) -> Result<(String, u64), Error> {
     let mut connection = raw::Connection::open(leader).await?;
     let status = connection.post("/api/tasks", &body()).await?;

@@ -45,7 +45,6 @@ impl Request {
         )
     }
 
-    /// A GET.
     pub fn get(address: &str, path: &str) -> Request {
         Request::of(address, format!("GET {path} HTTP/1.1\r\nhost: {address}\r\n\r\n"))
     }
@@ -115,7 +114,6 @@ async fn closed_loop(
     }
 }
 
-/// One keep-alive connection.
 pub struct Connection {
     address: String,
     stream: TcpStream,
@@ -124,14 +122,12 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects.
     pub async fn open(address: &str) -> Result<Connection, Error> {
         let stream = TcpStream::connect(address).await.map_err(Error::io(format!("connect to {address}")))?;
         stream.set_nodelay(true).map_err(Error::io("set TCP_NODELAY"))?;
         Ok(Connection { address: address.to_owned(), stream, buffer: vec![0; 4096], filled: 0 })
     }
 
-    /// Where it goes.
     pub fn address(&self) -> &str {
         &self.address
     }

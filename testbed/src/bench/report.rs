@@ -19,11 +19,8 @@ pub struct Run {
     pub cpu_us: f64,
     /// Processor time of the load generator for one operation, microseconds.
     pub generator_cpu_us: f64,
-    /// Acknowledged requests.
     pub acknowledged: u64,
-    /// Requests answered otherwise.
     pub refused: u64,
-    /// Exchanges that broke.
     pub broken: u64,
     /// What was answered first instead of the acknowledgement.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -53,14 +50,12 @@ impl Run {
 pub struct Spread {
     /// The middle one (the lower of two).
     pub median: f64,
-    /// The least.
     pub min: f64,
-    /// The greatest.
     pub max: f64,
 }
 
 impl Spread {
-    /// Of these figures; zeros where there are none.
+    /// Of these figures; zeros if there are none.
     pub fn of(figures: impl Iterator<Item = f64>) -> Spread {
         let mut sorted: Vec<f64> = figures.collect();
         sorted.sort_by(f64::total_cmp);
@@ -73,13 +68,10 @@ impl Spread {
 /// Every run of one case.
 #[derive(Debug, Clone, Serialize)]
 pub struct Series {
-    /// Who was measured.
     pub subject: String,
-    /// What it did.
     pub case: String,
     /// Closed loops at once.
     pub clients: usize,
-    /// Operations a second.
     pub per_second: Spread,
     /// Median latency, ms.
     pub p50_ms: Spread,
@@ -93,7 +85,6 @@ pub struct Series {
     pub of_http_limit: Option<f64>,
     /// Operations a second beside etcd's (gRPC) in the same run.
     pub of_etcd: Option<f64>,
-    /// Each run.
     pub runs: Vec<Run>,
 }
 
@@ -126,15 +117,11 @@ impl Series {
 /// A figure that is no rate.
 #[derive(Debug, Clone, Serialize)]
 pub struct Figure {
-    /// Who was measured.
     pub subject: String,
-    /// What.
     pub name: String,
-    /// Its unit.
     pub unit: &'static str,
     /// Median, least and greatest.
     pub spread: Spread,
-    /// How many measurements.
     pub count: usize,
 }
 
@@ -149,18 +136,15 @@ impl Figure {
 /// The machine it ran on.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Machine {
-    /// Processor.
     pub cpu: String,
     /// Cores that this process may use.
     pub cores: usize,
     /// Memory, bytes.
     pub memory_bytes: u64,
-    /// Kernel.
     pub kernel: String,
 }
 
 impl Machine {
-    /// This one.
     pub fn this() -> Machine {
         let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
         let field = |text: &str, name: &str| {
@@ -184,7 +168,6 @@ impl Machine {
 /// What was asked for.
 #[derive(Debug, Clone, Serialize)]
 pub struct Settings {
-    /// The cases.
     pub cases: Vec<String>,
     /// Coordinators, where a case does not say otherwise.
     pub nodes: usize,
@@ -202,22 +185,15 @@ pub struct Settings {
     pub etcd: Option<String>,
 }
 
-/// Everything.
 #[derive(Debug, Clone, Serialize)]
 pub struct Report {
-    /// When.
     pub at: jiff::Timestamp,
-    /// Holdfast's version.
     pub version: &'static str,
     /// `release` or `debug`: how the testbed, and so the programs beside it, were built.
     pub build: &'static str,
-    /// Where.
     pub machine: Machine,
-    /// How.
     pub settings: Settings,
-    /// Rates.
     pub series: Vec<Series>,
-    /// Everything else.
     pub figures: Vec<Figure>,
     /// Tasks the cluster acknowledged, warm-ups included, where they were counted again.
     pub acknowledged: u64,

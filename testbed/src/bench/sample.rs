@@ -9,7 +9,6 @@ use tokio::task::JoinHandle;
 pub struct Sample {
     /// Requests that were acknowledged.
     pub acknowledged: u64,
-    /// Requests answered otherwise.
     pub refused: u64,
     /// Exchanges that broke; nobody knows what became of them.
     pub broken: u64,

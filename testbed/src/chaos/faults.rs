@@ -24,7 +24,7 @@ pub struct Failure {
     pub alert: &'static str,
     /// How it is made.
     pub made_by: &'static str,
-    /// The node it must be pinned on; none where it concerns all.
+    /// The node it must be pinned on; none if it concerns all.
     pub node: Option<&'static str>,
     /// The same for the program.
     pub way: Injection,
@@ -112,7 +112,6 @@ impl Failure {
 /// An observed cluster with a proxy on each link between its nodes.
 pub struct FaultInjector {
     injector: Injector,
-    /// The cluster.
     pub cluster: ObservedCluster,
 }
 

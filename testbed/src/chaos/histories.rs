@@ -150,7 +150,7 @@ async fn prepare() -> Result<(Cluster, Links), Error> {
     Ok((cluster, links))
 }
 
-/// One fault, to its end. Gives its name.
+/// One fault, to its end. Returns its name.
 async fn disturb(cluster: &mut Cluster, links: &Links, random: &mut StdRng) -> Result<&'static str, Error> {
     // The moment and the length are part of the fault.
     tokio::time::sleep(Duration::from_millis(random.random_range(0..1500))).await;

@@ -8,15 +8,13 @@ use std::collections::BTreeMap;
 /// What a holder was granted, or gave back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Grant {
-    /// The lease's epoch.
     pub epoch: u64,
-    /// Who asked.
     pub holder: usize,
     /// When it asked, microseconds.
     pub called_us: u64,
     /// When it was told.
     pub answered_us: u64,
-    /// How long it lasts; 0 where it was given back.
+    /// How long it lasts; 0 if it was given back.
     pub ttl_us: u64,
 }
 

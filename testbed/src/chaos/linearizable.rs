@@ -11,9 +11,7 @@ use std::collections::HashSet;
 pub enum State {
     /// Nobody has submitted it.
     Absent,
-    /// It waits.
     Pending,
-    /// It was cancelled.
     Cancelled,
 }
 
@@ -25,7 +23,7 @@ pub enum Action {
         /// New, or known before.
         created: bool,
     },
-    /// Cancelled; none where the cluster refused since the task was in this state.
+    /// Cancelled; none if the cluster refused since the task was in this state.
     Cancel {
         /// The state that forbade it.
         refused_in: Option<State>,
@@ -35,9 +33,7 @@ pub enum Action {
         /// The state that forbade it.
         refused_in: Option<State>,
     },
-    /// Read.
     Read {
-        /// What was seen.
         seen: State,
     },
     /// A write without an answer.
@@ -47,10 +43,8 @@ pub enum Action {
     },
 }
 
-/// A write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Write {
-    /// Of a task.
     Submit,
     /// Of a task that waits.
     Cancel,
@@ -71,7 +65,6 @@ impl Write {
 /// One operation, with the microseconds of its call and its answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Operation {
-    /// What.
     pub action: Action,
     /// When it was sent.
     pub called_us: u64,
@@ -101,7 +94,7 @@ impl Operation {
     }
 }
 
-/// True where such an order exists; the task is absent in the beginning.
+/// Whether such an order exists; the task is absent in the beginning.
 pub fn is_linearizable(operations: &[Operation]) -> bool {
     let mut done = vec![false; operations.len()];
     explain(operations, &mut done, State::Absent, &mut HashSet::new())

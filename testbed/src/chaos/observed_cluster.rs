@@ -145,7 +145,6 @@ impl ObservedCluster {
         Ok(records.iter().filter(wanted).cloned().collect())
     }
 
-    /// Who leads.
     pub async fn leader(&self) -> Result<String, Error> {
         let client = self.whole.client()?;
         wait::until("a leader", LIMIT, || async {

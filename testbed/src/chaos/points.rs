@@ -109,7 +109,6 @@ async fn arm_running(cluster: &Cluster, index: usize, point: &str) -> Result<(),
     awaited.await.map(drop)
 }
 
-/// Takes it back.
 pub fn disarm(cluster: &Cluster, index: usize) {
     let _ = std::fs::remove_file(file_of(cluster, index));
 }

@@ -279,7 +279,7 @@ fn nameless(text: &str) -> String {
     out
 }
 
-/// What makes `now` of `before`; none where they are the same.
+/// What makes `now` of `before`; none if they are the same.
 fn difference(before: &Value, now: &Value) -> Option<Value> {
     match (before, now) {
         _ if before == now => None,

@@ -42,22 +42,15 @@ impl Gaps {
     }
 }
 
-/// Everything.
 #[derive(Debug, Clone, Serialize)]
 pub struct Report {
-    /// When.
     pub at: jiff::Timestamp,
-    /// Holdfast's version.
     pub version: &'static str,
     /// `release` or `debug`.
     pub build: &'static str,
-    /// Where.
     pub machine: Machine,
-    /// Repeats the choices.
     pub seed: u64,
-    /// Coordinators.
     pub nodes: usize,
-    /// Clients that wrote.
     pub writers: usize,
     /// How long it took.
     pub seconds: f64,

@@ -14,7 +14,6 @@ mod waiting;
 
 pub use model::{Alarm, Board, Look, Panel, Query, Row, annotation_queries, full};
 
-/// Every dashboard.
 pub const ALL: [Board; 7] = [
     waiting::WAITING,
     boards::OVERVIEW,

@@ -16,7 +16,6 @@ const PANEL_HEIGHT: u64 = 8;
 const STAT_HEIGHT: u64 = 4;
 const STATS_ABREAST: u64 = 6;
 
-/// A dashboard.
 #[derive(Debug, Clone)]
 pub struct Board {
     /// Its uid without the prefix, and the name of its file.
@@ -34,7 +33,6 @@ pub struct Board {
 /// A row of panels.
 #[derive(Debug, Clone)]
 pub struct Row {
-    /// Its title.
     pub title: &'static str,
     /// Folded away at first.
     pub collapsed: bool,
@@ -45,9 +43,7 @@ pub struct Row {
 /// How a panel looks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Look {
-    /// Lines over time.
     Lines,
-    /// One large value.
     Stat,
     /// Which state each thing was in, over time: 0 or 1.
     States,
@@ -60,31 +56,25 @@ pub enum Alarm {
     Never,
     /// From this value on.
     From(f64),
-    /// Below this value.
     Below(f64),
 }
 
-/// A panel.
 #[derive(Debug, Clone)]
 pub struct Panel {
-    /// Its title.
     pub title: &'static str,
     /// What it tells, and what is normal.
     pub description: &'static str,
     /// Grafana's name of the unit.
     pub unit: &'static str,
-    /// How it looks.
     pub look: Look,
     /// When it is bad.
     pub alarm: Alarm,
-    /// What it shows.
     pub queries: &'static [Query],
 }
 
 /// PromQL with `$m` for the matchers, `$c` for those without a node, and `$ours` behind a metric that others have, and the legend; an empty one is Grafana's own.
 pub type Query = (&'static str, &'static str);
 
-/// Lines over time.
 pub(super) const fn lines(
     title: &'static str,
     unit: &'static str,
@@ -94,7 +84,6 @@ pub(super) const fn lines(
     Panel { look: Look::Lines, alarm: Alarm::Never, title, unit, description, queries }
 }
 
-/// One large value.
 pub(super) const fn stat(
     title: &'static str,
     unit: &'static str,
@@ -143,7 +132,6 @@ pub fn full(expression: &str) -> String {
     expression.replace("$ours", OURS).replace("$c", OF_CLUSTER).replace("$m", MATCHERS)
 }
 
-/// When leaders changed.
 const LEADER_CHANGES: &str = "increase(holdfast_raft_leader_changes_total{$m}[$__rate_interval]) > 0";
 /// When the recovery daemon last acted, as milliseconds.
 const REPAIRS: &str = "(holdfast_recovery_last_action_timestamp_seconds{$c} > 0) * 1000";

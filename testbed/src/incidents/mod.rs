@@ -11,7 +11,6 @@ pub mod recording;
 pub mod replay;
 pub mod scene;
 
-/// Something that happens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Incident {
     /// Its name, and that of its recording.
@@ -24,7 +23,6 @@ const fn incident(name: &'static str, what: &'static str) -> Incident {
     Incident { name, what }
 }
 
-/// All of them.
 pub const ALL: [Incident; 14] = [
     incident("leader-dead", "the leader's process is killed and stays down"),
     incident("leader-repaired", "the leader's process is killed, and the recovery daemon starts it again"),

@@ -13,11 +13,9 @@ use tokio_util::task::AbortOnDropHandle;
 /// One message to people.
 #[derive(Debug, Clone)]
 pub struct Message {
-    /// When it came.
     pub at: Instant,
     /// The receiver in the shipped routes: `people` or `people-urgent`.
     pub to: String,
-    /// What it says.
     pub notice: Notice,
 }
 
@@ -35,7 +33,6 @@ pub struct Notice {
 pub struct PagedAlert {
     /// `firing` or `resolved`.
     pub status: String,
-    /// Its labels.
     pub labels: BTreeMap<String, String>,
     /// Its texts and links.
     pub annotations: BTreeMap<String, String>,
@@ -86,11 +83,10 @@ impl Pager {
 pub struct Page {
     /// Seconds after the incident began.
     pub at_s: u64,
-    /// The receiver.
     pub to: String,
     /// The worst severity of its alerts.
     pub severity: String,
-    /// True where it says that the alerts of its group are over.
+    /// Whether it says that the alerts of its group are over.
     pub resolved: bool,
     /// The alert, and its summary.
     pub text: String,

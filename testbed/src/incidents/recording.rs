@@ -27,10 +27,8 @@ const SUBMISSIONS: &str = r#"{http_request_method="POST", http_route=~"/api/task
 /// Labels with the name, and a value for each step.
 pub type Series = (BTreeMap<String, String>, Vec<Option<String>>);
 
-/// One incident.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Recording {
-    /// What happened.
     pub what: String,
     /// The step at which it began.
     pub begins: usize,
@@ -38,7 +36,6 @@ pub struct Recording {
     pub ends: usize,
     /// What people were sent.
     pub pages: Vec<String>,
-    /// What was scraped.
     pub series: Vec<Series>,
 }
 
@@ -96,7 +93,6 @@ impl Recording {
         })
     }
 
-    /// The file.
     pub fn text(&self) -> String {
         let mut text = format!(
             "{}\nevery {STEP_S} s, begins at {}, ends at {}\n{}\n\n",

@@ -29,7 +29,6 @@ const FULL_PERCENT: u64 = 88;
 
 /// A cluster in which something happens. What was started for it ends with it.
 pub struct Scene {
-    /// The cluster.
     pub cluster: ObservedCluster,
     client: Client,
     started: RefCell<Vec<ChildProcess>>,

@@ -40,7 +40,7 @@ pub struct Caller {
     pub subject: String,
     /// What it may do.
     pub role: Role,
-    /// The one worker it may be; none where it may be any.
+    /// The one worker it may be; none if it may be any.
     pub worker_id: Option<String>,
 }
 
@@ -120,7 +120,7 @@ impl Access {
         self.tokens.as_deref()
     }
 
-    /// The users, where there is a login.
+    /// The users, if there is a login.
     pub fn logins(&self) -> Option<&Arc<Logins>> {
         self.logins.as_ref()
     }
@@ -141,12 +141,12 @@ impl Access {
             .map_err(|e| AccessError::Client(program::error_chain(&e)))
     }
 
-    /// True where a peer must show a certificate of the cluster's authority.
+    /// Whether a peer must show a certificate of the cluster's authority.
     pub fn wants_certificates(&self) -> bool {
         self.certified_peers
     }
 
-    /// True where peers have nothing to prove.
+    /// Whether peers have nothing to prove.
     pub fn peers_are_open(&self) -> bool {
         self.secret.is_none() && !self.certified_peers
     }

@@ -91,7 +91,7 @@ impl PeerSecret {
         hex(&tag(&self.key, &[b"answer", challenge.as_bytes(), number.as_bytes()]))
     }
 
-    /// True where the answer was made by somebody who knows the secret.
+    /// Whether the answer was made by somebody who knows the secret.
     pub fn is_answer(&self, challenge: &str, number: &str, proof: &str) -> bool {
         same(&tag(&self.key, &[b"answer", challenge.as_bytes(), number.as_bytes()]), proof)
     }

@@ -37,7 +37,7 @@ pub struct Settings {
     pub jwt_secret: Option<String>,
     /// Who may log in.
     pub users: Vec<User>,
-    /// What peers share; none where peers prove nothing.
+    /// What peers share; none if peers prove nothing.
     pub cluster_secret: Option<String>,
 }
 

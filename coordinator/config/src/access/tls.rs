@@ -39,7 +39,7 @@ struct Files {
     cert: PathBuf,
     key: PathBuf,
     ca: Option<PathBuf>,
-    /// The name by which other nodes call this one; none where there are no others.
+    /// The name by which other nodes call this one; none if there are no others.
     host: Option<String>,
 }
 
@@ -61,7 +61,7 @@ pub struct Tls {
 }
 
 impl Tls {
-    /// What the config asks for; none where it asks for none.
+    /// What the config asks for; none if it asks for none.
     pub fn from_config(config: &Config) -> Result<Option<Arc<Tls>>, AccessError> {
         if !config.enable_tls {
             return Ok(None);

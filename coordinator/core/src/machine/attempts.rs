@@ -54,7 +54,7 @@ impl Machine {
         Reply::Count(taken.count())
     }
 
-    /// Leases the task to the worker; false where they no longer fit.
+    /// Leases the task to the worker; false if they no longer fit.
     fn lease_out(&mut self, task_id: &str, worker_id: &str, at: Stamp, effects: &mut Vec<Effect>) -> bool {
         let Some(task) = self.tasks.by_id(task_id) else { return false };
         let Some(worker) = self.workers.get(worker_id) else { return false };
@@ -228,7 +228,7 @@ impl Machine {
         self.end_attempt(seq, end, at, effects);
     }
 
-    /// Ends the live attempt of a task and decides what follows. Gives the task's new state.
+    /// Ends the live attempt of a task and decides what follows. Returns the task's new state.
     pub(super) fn end_attempt(
         &mut self,
         seq: u64,

@@ -18,7 +18,6 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 pub struct Checkpoint {
     /// The index at which both were taken.
     pub index: u64,
-    /// The state's checksum.
     pub checksum: u128,
     /// The hash chain over the applied log.
     pub log_chain: u128,
@@ -35,7 +34,6 @@ impl Canon {
         Canon(bytes)
     }
 
-    /// A byte.
     pub fn u8(&mut self, value: u8) -> &mut Self {
         self.0.push(value);
         self

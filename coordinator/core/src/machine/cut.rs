@@ -131,7 +131,6 @@ impl CutTasks {
         self.0.is_empty()
     }
 
-    /// How many tasks.
     pub fn len(&self) -> usize {
         self.0.len()
     }
@@ -207,7 +206,7 @@ impl Machine {
         Cut { id, head: Head::of(self), workers, runs, migrating: self.migrating }
     }
 
-    /// The next tasks of a cut; empty at its end, none where the cut was given up for another.
+    /// The next tasks of a cut; empty at its end, none if the cut was given up for another.
     pub fn read_cut(&mut self, cut: &Cut, max: usize) -> Option<CutTasks> {
         self.tasks.read_cut(cut.id, max).map(CutTasks)
     }

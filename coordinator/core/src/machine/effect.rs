@@ -14,24 +14,17 @@ use std::sync::Arc;
 #[derive(Debug, Clone)]
 pub enum Effect {
     /// A task was taken.
-    TaskSubmitted {
-        /// The task.
-        spec: Arc<Spec>,
-    },
+    TaskSubmitted { spec: Arc<Spec> },
     /// A task was leased. Nothing is stored for it; dispatcher and metrics want it.
     Assigned {
-        /// The task.
         spec: Arc<Spec>,
-        /// Who got it.
         worker_id: Arc<str>,
-        /// The lease's token.
         token: u64,
         /// From submission or retry time to now, log time.
         waited_ms: u64,
     },
     /// An attempt is over.
     AttemptEnded {
-        /// The task.
         spec: Arc<Spec>,
         /// The attempt, with its outcome.
         attempt: Box<Attempt>,
@@ -44,9 +37,7 @@ pub enum Effect {
     },
     /// A task reached a final state.
     TaskFinished {
-        /// The task.
         spec: Arc<Spec>,
-        /// The state.
         state: TaskState,
         /// How many attempts were made.
         attempt: u32,
@@ -54,14 +45,11 @@ pub enum Effect {
         worker_id: Option<Arc<str>>,
         /// When, Unix milliseconds.
         finished_wall_ms: i64,
-        /// The last error.
         error: Option<Arc<str>>,
-        /// The accepted result.
         result: Option<Arc<str>>,
     },
     /// A finished task was put back into the queue by hand: its last result is void.
     TaskReopened {
-        /// The task.
         spec: Arc<Spec>,
         /// When, Unix milliseconds.
         wall_ms: i64,
@@ -80,18 +68,15 @@ pub enum Effect {
     },
     /// The verdicts of a batch of tests were counted. Nothing is stored for it; metrics want it.
     TestsCounted {
-        /// The run's number.
         run: u64,
         /// What they changed in its counts.
         tally: TestTally,
     },
     /// Something that people want to find later.
     Event {
-        /// What it is.
         kind: EventKind,
-        /// The task, run, worker or lease it is about; empty where it is about the cluster.
+        /// The task, run, worker or lease it is about; empty if it is about the cluster.
         subject: Arc<str>,
-        /// More about it.
         detail: String,
         /// When, Unix milliseconds.
         wall_ms: i64,
@@ -101,9 +86,7 @@ pub enum Effect {
 /// What an [`Effect::Event`] is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EventKind {
-    /// Maintenance mode began.
     MaintenanceEnabled,
-    /// Maintenance mode ended.
     MaintenanceDisabled,
     /// A worker came, or came again.
     WorkerRegistered,

@@ -18,10 +18,8 @@ use std::sync::Arc;
 /// Tasks that leave because one more ended.
 const MAX_SURPLUS: usize = 64;
 
-/// What has left.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct EvictedTotals {
-    /// How many tasks.
     pub(crate) tasks: u64,
     /// The hash over all of them.
     pub(crate) hash: u128,
@@ -47,7 +45,7 @@ impl Machine {
         Reply::Count(count + remembered - self.workers.len() - self.request_keys())
     }
 
-    /// True where an `Evict` with this bound would find something to do at this log time. In an idle
+    /// Whether an `Evict` with this bound would find something to do at this log time. In an idle
     /// cluster it is later than that of the last entry.
     pub fn evictable(&self, before_log_ms: u64, now_log_ms: u64) -> bool {
         self.task_is_due(before_log_ms)
@@ -55,12 +53,12 @@ impl Machine {
             || self.key_is_due(now_log_ms)
     }
 
-    /// True where the finished task that ended first is to leave.
+    /// Whether the finished task that ended first is to leave.
     fn task_is_due(&self, before_log_ms: u64) -> bool {
         self.has_surplus() || self.tasks.first_finished().is_some_and(|(ended, _)| ended < before_log_ms)
     }
 
-    /// True where finished tasks are more than memory may hold, or larger.
+    /// Whether finished tasks are more than memory may hold, or larger.
     fn has_surplus(&self) -> bool {
         self.tasks.finished_len() > self.limits.finished_tasks
             || self.tasks.finished_bytes() > self.limits.finished_bytes && !self.format1_rules

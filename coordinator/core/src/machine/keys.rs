@@ -163,7 +163,7 @@ impl Machine {
         }
     }
 
-    /// True where the time of the oldest key is over.
+    /// Whether the time of the oldest key is over.
     pub(super) fn key_is_due(&self, log_ms: u64) -> bool {
         let live_from = log_ms.saturating_sub(self.limits.request_key_ttl_ms);
         self.keys.order.first().is_some_and(|(done, _)| *done < live_from)

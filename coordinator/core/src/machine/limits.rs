@@ -20,7 +20,6 @@ pub struct Limits {
     pub superseded_error_bytes: u32,
     /// Registered workers, lost ones included.
     pub workers: u32,
-    /// Named leases.
     pub named_leases: u32,
     /// The longest back-off before a retry.
     pub backoff_cap_ms: u64,

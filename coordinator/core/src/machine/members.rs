@@ -28,9 +28,7 @@ const MAX_REMOVED: usize = 64;
 /// A member: who it is and where it is reached.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberRecord {
-    /// Its node id.
     pub node_id: String,
-    /// Its incarnation.
     pub incarnation: String,
     /// `host:port`, as it told.
     pub address: String,
@@ -65,9 +63,7 @@ pub struct MemberChange {
 /// A member that was taken out.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemovedMember {
-    /// Its Raft id.
     pub raft_id: u64,
-    /// Its node id.
     pub node_id: String,
     /// The index of the entry that took it out.
     pub index: u64,
@@ -86,7 +82,7 @@ pub struct Membership {
     pub outgoing: BTreeSet<u64>,
     /// In a joint configuration: voters that become learners when it ends.
     pub learners_next: BTreeSet<u64>,
-    /// True where the joint configuration ends by itself.
+    /// Whether the joint configuration ends by itself.
     pub auto_leave: bool,
     /// Who the Raft ids are.
     pub records: BTreeMap<u64, MemberRecord>,
@@ -205,7 +201,7 @@ impl Membership {
         }
     }
 
-    /// The hash that goes into the state's checksum; 0 where nobody was ever a member.
+    /// The hash that goes into the state's checksum; 0 if nobody was ever a member.
     pub(super) fn hash(&self) -> u128 {
         if *self == Membership::default() {
             return 0;
@@ -238,7 +234,6 @@ impl Machine {
         self.version = version.max(1);
     }
 
-    /// The members.
     pub fn members(&self) -> &Membership {
         &self.members
     }

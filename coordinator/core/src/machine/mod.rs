@@ -76,7 +76,6 @@ pub fn wall(ms: i64) -> jiff::Timestamp {
     jiff::Timestamp::from_millisecond(ms).unwrap_or(end)
 }
 
-/// The replicated state.
 #[derive(Debug)]
 pub struct Machine {
     limits: Limits,
@@ -254,7 +253,7 @@ impl Machine {
         sum.wrapping_add(self.keys.sum())
     }
 
-    /// Members and version; 0 where a log has neither.
+    /// Members and version; 0 if a log has neither.
     fn standing_hash(&self) -> u128 {
         let version = match self.version {
             0 | 1 => 0,

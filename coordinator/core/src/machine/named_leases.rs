@@ -15,11 +15,8 @@ use serde::{Deserialize, Serialize};
 /// A task's live lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaseView {
-    /// The fencing token.
     pub token: u64,
-    /// The task.
     pub task_id: String,
-    /// Who has it.
     pub worker_id: String,
     /// True once the worker confirmed that it has it.
     pub delivered: bool,
@@ -43,7 +40,6 @@ impl LeaseView {
     }
 }
 
-/// A named lease.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct NamedLease {
     pub(crate) holder: String,

@@ -22,13 +22,12 @@ use std::sync::Arc;
 /// What a task asks of its worker. Tasks that ask the same share one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Demand {
-    /// The task's type.
     pub kind: String,
     /// Labels the worker must carry.
     pub labels: BTreeMap<String, String>,
     /// Resources it takes from the worker.
     pub resources: BTreeMap<String, u64>,
-    /// Sets of labels of which the worker must carry one; empty where it need not.
+    /// Sets of labels of which the worker must carry one; empty if it need not.
     pub any_of: Vec<BTreeMap<String, String>>,
 }
 
@@ -93,7 +92,6 @@ struct DelayedTask {
     terms: Terms,
 }
 
-/// The pending tasks.
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
     classes: BTreeMap<Arc<Demand>, Class>,
@@ -171,7 +169,7 @@ impl Queue {
         }
     }
 
-    /// Log time since which the task waits that has waited longest; none where no task is due.
+    /// Log time since which the task waits that has waited longest; none if no task is due.
     pub(crate) fn waits_since_ms(&self, now_log_ms: u64) -> Option<u64> {
         let since = self.waiting.first().map(|(since, _)| *since);
         since.into_iter().chain(self.next_ready_at_ms().filter(|at| *at <= now_log_ms)).min()
@@ -263,7 +261,6 @@ impl<'a> Lane<'a> {
 }
 
 impl Iterator for Lane<'_> {
-    /// Priority and seq.
     type Item = (u8, u64);
 
     fn next(&mut self) -> Option<(u8, u64)> {

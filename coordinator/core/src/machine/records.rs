@@ -106,7 +106,6 @@ pub(crate) enum Item {
     /// A demand comes before the first task that has it; they are counted from 0.
     Demand(Demand),
     Task(TaskBody),
-    /// The last one.
     End {
         tasks: u64,
     },

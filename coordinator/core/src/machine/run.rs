@@ -26,7 +26,7 @@ pub struct Run {
     pub(crate) tasks: RunTasks,
     /// Its client has ended it: it takes no further tasks.
     pub(crate) closed: bool,
-    /// It is cancelled after this silence of its client; none where nobody attends to it.
+    /// It is cancelled after this silence of its client; none if nobody attends to it.
     pub(crate) grace_ms: Option<u64>,
     /// The last sign of life: of its client or, where nobody attends to it, of its tasks.
     pub(crate) alive_log_ms: u64,
@@ -71,12 +71,10 @@ impl Run {
         self
     }
 
-    /// Its number.
     pub fn number(&self) -> u64 {
         self.number
     }
 
-    /// Where it stands.
     pub fn state(&self) -> RunState {
         self.state
     }
@@ -258,7 +256,7 @@ impl Runs {
         (self.by_number.len() - self.over.len()) as u64
     }
 
-    /// Changes a run and its place in the indexes. Gives its old and new hash.
+    /// Changes a run and its place in the indexes. Returns its old and new hash.
     pub(crate) fn change(&mut self, run: u64, change: impl FnOnce(&mut Run)) -> Option<(u128, u128)> {
         let run = self.by_number.get_mut(&run)?;
         let (hash, running, place) = (run.hash, run.tasks.running, (run.ended_log_ms, run.number));

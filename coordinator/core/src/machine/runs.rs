@@ -124,7 +124,7 @@ impl Machine {
         self.standing_of_run(number, false)
     }
 
-    /// Why the run takes no further task; none where it does.
+    /// Why the run takes no further task; none if it does.
     pub(super) fn run_refuses(&self, number: u64) -> Option<Reply> {
         let run = match self.runs.get(number) {
             _ if number == 0 => return None,
@@ -141,7 +141,7 @@ impl Machine {
         Some(refused(ErrorCode::InvalidState, detail))
     }
 
-    /// Why a task can't be put back into the queue because of its run; none where it can.
+    /// Why a task can't be put back into the queue because of its run; none if it can.
     pub(super) fn run_keeps(&self, task: &Task) -> Option<String> {
         let (id, number) = (&task.spec.id, task.spec.run);
         match self.runs.get(number) {
@@ -345,11 +345,8 @@ impl RunFilter {
 /// A task of a run that is with a worker.
 #[derive(Debug, Clone)]
 pub struct RunningTask {
-    /// The task.
     pub spec: Arc<super::Spec>,
-    /// Who has it.
     pub worker_id: Arc<str>,
-    /// The lease's token.
     pub token: u64,
     /// Since when, Unix milliseconds.
     pub since_wall_ms: i64,

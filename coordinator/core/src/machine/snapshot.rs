@@ -46,26 +46,17 @@ pub enum SnapshotError {
     #[error(
         "the snapshot has version {found}, this program reads version {SNAPSHOT_VERSION}: update the program"
     )]
-    Newer {
-        /// Its version.
-        found: u16,
-    },
+    Newer { found: u16 },
     /// Its machine has a version that this program does not know.
     #[error(
         "the snapshot has machine version {found}, this program supports up to {MACHINE_VERSION}: update the program"
     )]
-    Machine {
-        /// The machine's version.
-        found: u32,
-    },
+    Machine { found: u32 },
     /// An older program wrote it.
     #[error(
         "the snapshot has version {found}, this program reads version {SNAPSHOT_VERSION}: use the program that wrote it"
     )]
-    Older {
-        /// Its version.
-        found: u16,
-    },
+    Older { found: u16 },
     /// It is cut short.
     #[error("the snapshot is truncated after byte {at}")]
     Short {

@@ -30,7 +30,6 @@ const LISTED_CONFIG_BYTES: usize = 4096;
 pub struct Spec {
     /// Order of submission, from 1; never used again.
     pub seq: u64,
-    /// The task's id.
     pub id: Arc<str>,
     /// Type, labels and resources.
     pub demand: Arc<Demand>,
@@ -40,7 +39,7 @@ pub struct Spec {
     pub config: Box<str>,
     /// Milliseconds one attempt may run.
     pub timeout_ms: u64,
-    /// True where the task names no limit, so that this one is the default.
+    /// Whether the task names no limit, so that this one is the default.
     pub default_timeout: bool,
     /// How many more attempts may follow a failed one.
     pub max_retries: u32,
@@ -55,7 +54,7 @@ pub struct Spec {
 }
 
 impl Spec {
-    /// True where a submission under the same id asks for the same.
+    /// Whether a submission under the same id asks for the same.
     ///
     /// Configs are compared as JSON: white space and the order of keys don't matter.
     pub(crate) fn same_body(&self, other: &TaskSpec) -> bool {
@@ -91,7 +90,7 @@ impl Spec {
     }
 }
 
-/// True where both texts are the same JSON value.
+/// Whether both texts are the same JSON value.
 pub(crate) fn same_json(a: &str, b: &str) -> bool {
     if a == b {
         return true;
@@ -124,7 +123,6 @@ pub struct Attempt {
     pub outcome: Option<AttemptOutcome>,
     /// The task's state after it; a repeated report is answered with it.
     pub led_to: Option<TaskState>,
-    /// What went wrong.
     #[serde(with = "super::snapshot::maybe_shared_text")]
     pub error: Option<Arc<str>>,
     /// What it used, as its worker reported.
@@ -227,7 +225,7 @@ impl Task {
         self.attempts.last().filter(|a| a.outcome.is_none())
     }
 
-    /// True where nothing else may run on its worker meanwhile.
+    /// Whether nothing else may run on its worker meanwhile.
     pub(crate) fn must_run_alone(&self) -> bool {
         self.lost_workers.len() >= LOST_BEFORE_ALONE
     }

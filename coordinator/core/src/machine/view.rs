@@ -85,7 +85,6 @@ impl Machine {
         self.applied_term
     }
 
-    /// The log's time.
     pub fn log_ms(&self) -> u64 {
         self.log_ms
     }
@@ -211,12 +210,10 @@ impl Machine {
         self.workers.values().map(Worker::view).collect()
     }
 
-    /// A worker.
     pub fn worker(&self, id: &str) -> Option<&Worker> {
         self.workers.get(id)
     }
 
-    /// Maintenance mode.
     pub fn maintenance(&self) -> Maintenance {
         Maintenance {
             enabled: self.maintenance,
@@ -290,7 +287,7 @@ impl Machine {
 
 impl Machine {
     /// Compares records with their hashes: tasks behind number `after`, at most `max`, and with
-    /// the first of them the workers and runs. Gives the last one's number (none at the end), how many
+    /// the first of them the workers and runs. Returns the last one's number (none at the end), how many
     /// there were, and each altered record with both hashes.
     pub fn check_records(&self, after: u64, max: usize) -> (Option<u64>, u64, Vec<String>) {
         let mut altered = Vec::new();

@@ -41,13 +41,13 @@ pub(crate) struct NotRun {
 }
 
 impl Machine {
-    /// True where a worker that takes tasks could run this one and is not among `tried`.
+    /// Whether a worker that takes tasks could run this one and is not among `tried`.
     pub fn another_could_run(&self, demand: &Demand, tried: &[Arc<str>]) -> bool {
         let mut workers = self.workers.values();
         workers.any(|w| w.standing == WorkerStatus::Active && !tried.contains(&w.id) && w.could_run(demand))
     }
 
-    /// True where another worker gets the task at once, as this one could not run it. What was given to a worker
+    /// Whether another worker gets the task at once, as this one could not run it. What was given to a worker
     /// only to try it always goes on.
     pub(super) fn passes_on(&self, task: &Task, worker_id: &Arc<str>) -> bool {
         let is_held = self.workers.get(worker_id).is_some_and(|worker| worker.standing == WorkerStatus::Held);

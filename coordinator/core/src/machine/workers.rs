@@ -20,7 +20,6 @@ use std::sync::Arc;
 /// Whether a worker may be given work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WorkerStatus {
-    /// It may.
     Active,
     /// It finishes what it has.
     Draining,
@@ -33,13 +32,12 @@ pub enum WorkerStatus {
 }
 
 impl WorkerStatus {
-    /// True where no process is this worker any more.
+    /// Whether no process is this worker any more.
     pub const fn is_gone(self) -> bool {
         matches!(self, WorkerStatus::Lost | WorkerStatus::Stopped)
     }
 }
 
-/// A registered worker.
 #[derive(Debug, Clone)]
 pub struct Worker {
     pub(crate) id: Arc<str>,
@@ -77,7 +75,6 @@ impl Worker {
         worker
     }
 
-    /// Its id.
     pub fn id(&self) -> &str {
         &self.id
     }
@@ -125,12 +122,12 @@ impl Worker {
         have.saturating_sub(self.taken.get(name).copied().unwrap_or(0))
     }
 
-    /// True where type and labels fit and it has the resources at all, be they taken or not.
+    /// Whether type and labels fit and it has the resources at all, be they taken or not.
     pub fn could_run(&self, demand: &Demand) -> bool {
         self.spec.could_run(demand)
     }
 
-    /// True where it may be given a task of this demand now, which perhaps must run alone.
+    /// Whether it may be given a task of this demand now, which perhaps must run alone.
     pub fn can_take(&self, demand: &Demand, alone: bool) -> bool {
         self.free_slots() > 0
             && (!alone || self.leases.is_empty())
@@ -216,7 +213,6 @@ impl Worker {
 pub struct WorkerView {
     /// What it registered as.
     pub spec: Arc<WorkerSpec>,
-    /// Where it stands.
     pub state: WorkerState,
     pub(super) registered_wall_ms: i64,
     running: u32,

@@ -17,7 +17,6 @@ pub const MAX_SILENCE_MS: u64 = 3000;
 pub const CAUGHT_UP_ENTRIES: u64 = 100;
 /// How long the old incarnation of a node must have been silent before a new one may join.
 pub const OLD_VOTER_SILENCE_MS: u64 = 10_000;
-/// Voters at most.
 pub const MAX_VOTERS: usize = 7;
 /// Voters and learners at most.
 pub const MAX_MEMBERS: usize = 16;
@@ -105,7 +104,7 @@ pub fn fault_of_member(node_id: &str, incarnation: &str, address: &str) -> Optio
         })
 }
 
-/// Does the cluster keep its quorum without `node`? None where that is not a member.
+/// Does the cluster keep its quorum without `node`? None if that is not a member.
 pub fn can_lose(members: &[MemberStatus], node: &str) -> Option<CanLose> {
     let verdict = |can_lose, why| Some(CanLose { node: node.to_owned(), can_lose, why });
     let member = members.iter().filter(|m| m.node_id == node).max_by_key(|m| m.voter)?;
@@ -164,7 +163,7 @@ pub enum Join {
 pub struct NotTaken {
     /// Why, and what to do.
     pub why: String,
-    /// True where waiting may help.
+    /// Whether waiting may help.
     pub later: bool,
 }
 
@@ -206,12 +205,7 @@ pub enum Promotion {
     /// Give it a vote.
     Vote(u64),
     /// Give it the vote of another, which goes, in one change.
-    Replace {
-        /// Who gets it.
-        new: u64,
-        /// Who goes.
-        old: u64,
-    },
+    Replace { new: u64, old: u64 },
     /// It is to take the leader's own place: leadership moves first.
     MoveLeadership,
 }

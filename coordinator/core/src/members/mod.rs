@@ -16,9 +16,7 @@ pub mod watch;
 /// A member as the node asked sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberStatus {
-    /// Its Raft id.
     pub raft_id: u64,
-    /// Its node id.
     pub node_id: String,
     /// Where it is reached.
     pub address: String,
@@ -32,13 +30,13 @@ pub struct MemberStatus {
     pub own: bool,
     /// True while it answers.
     pub reachable: bool,
-    /// True where it says that its log is damaged.
+    /// Whether it says that its log is damaged.
     pub damaged: bool,
     /// Whether its disk is full, failing or stalled.
     pub cannot_persist: bool,
     /// Milliseconds since it was heard, or first looked for.
     pub silent_ms: u64,
-    /// Entries between its log and the leader's; none where the node asked does not lead.
+    /// Entries between its log and the leader's; none if the node asked does not lead.
     pub lag_entries: Option<u64>,
     /// The newest machine version its program knows, once it told.
     pub machine_version: Option<u32>,

@@ -18,7 +18,7 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// A round as the leader; true where it may count on what it has not heard.
+    /// A round as the leader; true if it may count on what it has not heard.
     pub fn look(&mut self, now_ms: u64) -> bool {
         let unbroken = |(_, last): &(u64, u64)| now_ms.saturating_sub(*last) <= PAUSE_MS;
         let since = self.rounds.filter(unbroken).map_or(now_ms, |(since, _)| since);

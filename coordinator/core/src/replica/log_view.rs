@@ -28,7 +28,6 @@ pub trait OlderEntries {
 pub struct TruncationPoint {
     /// Index of the last entry that is gone.
     pub index: u64,
-    /// Its term.
     pub term: u64,
 }
 
@@ -61,7 +60,7 @@ pub struct LogView<O> {
 pub struct RecoveredLog {
     /// Term, vote and commit.
     pub hard_state: HardState,
-    /// Voters and learners at the snapshot's index, or as founded where there is none; changes
+    /// Voters and learners at the snapshot's index, or as founded if there is none; changes
     /// behind it are taken over again from the log.
     pub conf_state: ConfState,
     /// Where the log begins.
@@ -134,7 +133,6 @@ impl<O: OlderEntries> LogView<O> {
         self.snapshot.as_ref().map_or(0, |s| s.get_metadata().index)
     }
 
-    /// That snapshot.
     pub fn newest_snapshot(&self) -> Option<&Snapshot> {
         self.snapshot.as_ref()
     }

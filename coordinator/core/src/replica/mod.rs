@@ -71,7 +71,7 @@ pub struct ReplicaConfig {
     pub cache_limit_bytes: u64,
     /// Bytes of proposals that may be in flight; beyond it they are dropped.
     pub max_uncommitted_bytes: u64,
-    /// True where the log lost its end at the last crash.
+    /// Whether the log lost its end at the last crash.
     pub suspect: bool,
     /// Seed of the election timeouts.
     pub seed: u64,
@@ -92,7 +92,7 @@ pub struct LogWrite {
     pub install: Option<Snapshot>,
     /// Entries up to here may go, since this snapshot holds them.
     pub compact: Option<(Snapshot, TruncationPoint)>,
-    /// False where losing it costs nothing: only the commit index moved, or there is nothing to write
+    /// False if losing it costs nothing: only the commit index moved, or there is nothing to write
     /// and messages wait for what was handed out before.
     pub must_sync: bool,
 }
@@ -100,7 +100,6 @@ pub struct LogWrite {
 /// A committed entry, and who waits for it.
 #[derive(Debug, Clone)]
 pub struct Committed {
-    /// The entry.
     pub entry: Entry,
     /// The waiters of the commands in it, where this replica proposed it.
     pub tag: Option<Tag>,
@@ -112,7 +111,6 @@ pub struct Committed {
 /// What is to be done after a turn.
 #[derive(Debug, Default)]
 pub struct Turn {
-    /// Send now.
     pub send: Vec<Message>,
     /// Make durable, then send.
     pub writes: Vec<LogWrite>,
@@ -131,7 +129,7 @@ pub struct Turn {
     pub lost: Vec<Tag>,
     /// Changes of the membership that were committed as nothing: refused, nothing was done.
     pub refused: Vec<Tag>,
-    /// True where a member needs a snapshot and the newest one is from before it was a member:
+    /// Whether a member needs a snapshot and the newest one is from before it was a member:
     /// take one of the present state, and report it with [`Replica::on_snapshot`].
     pub wants_snapshot: bool,
 }
@@ -165,7 +163,6 @@ pub enum Place {
 /// What the replica says of itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplicaStatus {
-    /// Raft's role.
     pub role: StateRole,
     /// Its place among the members.
     pub place: Place,
@@ -175,9 +172,7 @@ pub struct ReplicaStatus {
     pub leader: u64,
     /// True once this leader has applied an entry of its own term.
     pub leader_ready: bool,
-    /// Term.
     pub term: u64,
-    /// Commit index.
     pub commit: u64,
     /// First index of the log.
     pub first: u64,

@@ -53,7 +53,7 @@ impl<O: OlderEntries> Replica<O> {
         Ok(())
     }
 
-    /// True where another entry follows within moments: what is committed meanwhile is told with it,
+    /// Whether another entry follows within moments: what is committed meanwhile is told with it,
     /// and not by messages of its own.
     pub fn commit_rides(&mut self, rides: bool) {
         self.raw.skip_bcast_commit(rides);

@@ -34,7 +34,6 @@ const FRESH_TICKS: u64 = 100;
 /// A replica asks whether it may stop voting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
-    /// Who asks.
     member: u64,
     /// Its start, so that no permission outlives a process.
     boot: u64,
@@ -97,7 +96,7 @@ impl<O: OlderEntries> Replica<O> {
         }
     }
 
-    /// True where its log is known to be damaged.
+    /// Whether its log is known to be damaged.
     pub fn is_damaged(&self) -> bool {
         self.releases.own.is_some()
     }
@@ -129,7 +128,6 @@ impl<O: OlderEntries> Replica<O> {
         self.releases.peers.insert(from, Peer { at_tick: self.ticks, fit, told });
     }
 
-    /// Once a tick.
     pub(super) fn mind_damage(&mut self) {
         let now = self.ticks;
         self.releases.peers.retain(|_, peer| now - peer.at_tick <= FRESH_TICKS);
@@ -175,7 +173,7 @@ impl<O: OlderEntries> Replica<O> {
         self.releases.granted
     }
 
-    /// Why this replica votes on with a damaged log; none where its log is sound.
+    /// Why this replica votes on with a damaged log; none if its log is sound.
     pub fn held(&self) -> Option<ReleaseObstacle> {
         self.releases.own?;
         let voters = self.conf_state().voters;

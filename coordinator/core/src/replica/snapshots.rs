@@ -13,7 +13,7 @@ use raft::{StateRole, Storage};
 const SNAPSHOT_TICKS: u32 = 300;
 
 impl<O: OlderEntries> Replica<O> {
-    /// A snapshot of the machine is on disk. Gives the compaction to write: entries up to
+    /// A snapshot of the machine is on disk. Returns the compaction to write: entries up to
     /// `upto` go, unless they are gone already.
     pub fn on_snapshot(&mut self, snapshot: Snapshot, upto: u64) -> Option<LogWrite> {
         let view = self.raw.mut_store();
@@ -34,7 +34,7 @@ impl<O: OlderEntries> Replica<O> {
     }
 
     /// The last entry that is gone and the newest snapshot's index: what lies between may go once
-    /// nobody needs it. None where nothing does.
+    /// nobody needs it. None if nothing does.
     pub fn compactable(&self) -> Option<(u64, u64)> {
         let view = self.raw.store();
         let (begin, snapshot) = (view.truncated().index, view.snapshot_index());
@@ -42,7 +42,7 @@ impl<O: OlderEntries> Replica<O> {
     }
 
     /// Lets the entries up to `upto` go, which the newest snapshot holds; for when nobody needs
-    /// them any more. None where that is nothing more than before.
+    /// them any more. None if that is nothing more than before.
     pub fn compact_behind_snapshot(&mut self, upto: u64) -> Option<LogWrite> {
         let (begin, newest) = self.compactable()?;
         let upto = upto.min(newest).min(self.applied);

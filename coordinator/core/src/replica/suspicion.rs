@@ -52,7 +52,7 @@ impl Suspicion {
         Suspicion { lost_in, ..Suspicion::default() }
     }
 
-    /// True where a candidate whose log ends there certainly has what was lost here.
+    /// Whether a candidate whose log ends there certainly has what was lost here.
     pub(super) fn may_elect(&self, end: TruncationPoint) -> bool {
         end.term > self.lost_in || self.floor.is_some_and(|floor| !behind(end, floor.end))
     }
@@ -71,7 +71,6 @@ pub(super) struct Floor {
 pub struct VoterSets {
     /// Index of that change, or of the snapshot that told the sets.
     pub index: u64,
-    /// The voters.
     pub voters: Vec<u64>,
     /// In a joint configuration, the voters before it.
     pub outgoing: Vec<u64>,
@@ -88,7 +87,7 @@ pub struct PeerLogEnd {
     pub sets: VoterSets,
 }
 
-/// True where log end `a` is behind `b`, as Raft compares logs.
+/// Whether log end `a` is behind `b`, as Raft compares logs.
 pub(super) fn behind(a: TruncationPoint, b: TruncationPoint) -> bool {
     (a.term, a.index) < (b.term, b.index)
 }

@@ -30,13 +30,13 @@ impl<O: OlderEntries> Replica<O> {
         self.heard.insert(from, self.ticks);
     }
 
-    /// True where the member was heard within the shortest election timeout.
+    /// Whether the member was heard within the shortest election timeout.
     pub fn heard_lately(&self, raft_id: u64) -> bool {
         let limit = self.shortest_timeout_ticks() as u64;
         self.heard.get(&raft_id).is_some_and(|at| self.ticks - at <= limit)
     }
 
-    /// True where the leader knows this member's log to reach almost to its own end.
+    /// Whether the leader knows this member's log to reach almost to its own end.
     pub(super) fn nearly_caught_up(&self, raft_id: u64) -> bool {
         let last = self.raw.raft.raft_log.last_index();
         self.raw.raft.prs().get(raft_id).is_some_and(|p| p.matched + LAG_ENTRIES > last)

@@ -58,7 +58,7 @@ impl Session {
         }
     }
 
-    /// Lines that change no state. False where the verb is a command.
+    /// Lines that change no state. False if the verb is a command.
     fn look(&mut self, verb: &str, rest: &[&str]) -> bool {
         match verb {
             "at" => self.log_ms = number(rest[0]),

@@ -46,7 +46,6 @@ impl Drop for Stage {
 }
 
 impl Stage {
-    /// What it holds.
     pub fn manifest(&self) -> &Manifest {
         &self.manifest
     }
@@ -179,7 +178,6 @@ impl Write for Pieces {
 pub struct VerifiedArchive {
     /// Where it was unpacked.
     pub(crate) folder: PathBuf,
-    /// What it holds.
     pub manifest: Manifest,
     /// Hash of the manifest: of everything.
     pub(crate) hash: u128,

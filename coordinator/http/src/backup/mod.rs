@@ -29,7 +29,6 @@ pub struct Manifest {
     version: u32,
     /// The program that wrote it.
     pub program: String,
-    /// When.
     pub created_at: jiff::Timestamp,
     /// The cluster it is of.
     #[serde(default = "unknown_cluster")]
@@ -51,7 +50,6 @@ pub struct Manifest {
 pub struct ManifestFile {
     /// Its path in the archive.
     pub name: String,
-    /// Its length.
     pub bytes: u64,
     /// Its hash, hex.
     pub xxh3_128: String,
@@ -63,7 +61,6 @@ pub enum BackupError {
     /// A file can't be read or written.
     #[error("{path}: {source}")]
     Io {
-        /// The file.
         path: std::path::PathBuf,
         /// What the system said.
         source: std::io::Error,
@@ -76,7 +73,6 @@ pub enum BackupError {
         "{path} is compressed with {program}, but only a plain tar can be read: unpack it with `{program} -dc '{path}' > '{path}.unpacked'` and give that file; nothing was changed"
     )]
     Compressed {
-        /// The file.
         path: std::path::PathBuf,
         /// The program that unpacks it.
         program: &'static str,
@@ -86,9 +82,7 @@ pub enum BackupError {
         "{part} has version {found}, this program reads version {known}: use the program that wrote it; nothing was changed"
     )]
     Version {
-        /// What of it.
         part: &'static str,
-        /// Its version.
         found: u32,
         /// The one that this program reads.
         known: u32,

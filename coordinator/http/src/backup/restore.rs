@@ -35,7 +35,6 @@ const STORE_LIMIT: Duration = Duration::from_secs(3600);
 /// How a restore is asked for.
 #[derive(Debug, Clone)]
 pub struct RestoreOptions {
-    /// The archive.
     pub archive: PathBuf,
     /// The configs of the nodes whose directories are on this host.
     pub configs: Vec<Config>,
@@ -45,7 +44,6 @@ pub struct RestoreOptions {
     pub quarantine_existing: bool,
 }
 
-/// What was restored.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub struct RestoreSummary {
     /// The new cluster's id.
@@ -209,7 +207,6 @@ fn set_aside(config: &Config, archive: &VerifiedArchive) -> Result<Aside, Backup
     Aside::until_replaced(&old, &state, &root, "restore", &why).map_err(io(&config.data_dir))
 }
 
-/// Snapshot and log.
 fn write_log(
     config: &Config,
     founding: &Founding,

@@ -23,7 +23,7 @@ fn present<'a>(machine: &'a Machine, worker_id: &str) -> Option<&'a Worker> {
     machine.worker(worker_id).filter(|worker| !worker.standing().is_gone())
 }
 
-/// True where this process is the worker.
+/// Whether this process is the worker.
 pub(super) fn owns(machine: &Machine, worker_id: &str, instance: Option<&str>) -> bool {
     present(machine, worker_id).is_some_and(|worker| worker.spec().instance.as_deref() == instance)
 }

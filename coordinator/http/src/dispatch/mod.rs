@@ -54,14 +54,10 @@ pub enum DispatchError {
     Node(#[from] NodeError),
     /// The worker is not registered, or was given up.
     #[error("worker `{worker_id}` is not registered, or was declared lost: register again")]
-    UnknownWorker {
-        /// The worker.
-        worker_id: String,
-    },
+    UnknownWorker { worker_id: String },
     /// Another process is this worker.
     #[error("worker id `{worker_id}` is in use by {holder}")]
     IdTaken {
-        /// The worker.
         worker_id: String,
         /// The process that has it, for people.
         holder: String,

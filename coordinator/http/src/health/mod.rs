@@ -36,9 +36,7 @@ const MEMORY_WARN_PERCENT: u64 = 90;
 /// Everything a verdict is made from.
 #[derive(Debug, Clone)]
 pub struct Vitals {
-    /// What Raft says.
     pub view: RaftView,
-    /// Highest applied index.
     pub applied_index: u64,
     /// Progress of the threads.
     pub progress: Progress,

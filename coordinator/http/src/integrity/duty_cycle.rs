@@ -16,7 +16,6 @@ impl DutyCycle {
         DutyCycle { share: share.clamp(0.001, 1.0) }
     }
 
-    /// Without rest.
     pub fn unpaced() -> DutyCycle {
         DutyCycle { share: 1.0 }
     }
@@ -31,7 +30,7 @@ impl DutyCycle {
         worked.mul_f64(1.0 / self.share - 1.0)
     }
 
-    /// Rests; false where `stop` came.
+    /// Rests; false if `stop` came.
     pub fn pause(self, worked: Duration, stop: &CancellationToken) -> bool {
         let rest = self.rest(worked);
         if rest.is_zero() {

@@ -87,7 +87,7 @@ pub(super) fn check(folder: &Path, node: &Node, pace: DutyCycle, stop: &Cancella
     }
 }
 
-/// False where the file is gone, or the disk can't read it back.
+/// False if the file is gone, or the disk can't read it back.
 fn may_be_sound(error: &std::io::Error) -> bool {
     error.kind() != ErrorKind::NotFound && error.raw_os_error() != Some(Errno::IO.raw_os_error())
 }
@@ -121,7 +121,7 @@ fn read(file: &Path, writing: impl Fn() -> Duration, stop: &CancellationToken) -
     Content::Unread("its last record is still being written".into())
 }
 
-/// Hashes the entries between the remembered checkpoints again. None where `stop` came.
+/// Hashes the entries between the remembered checkpoints again. None if `stop` came.
 fn follow_chain(node: &Node, pace: DutyCycle, stop: &CancellationToken) -> Result<Option<u64>, String> {
     let first = node.view().first_index;
     let points: Vec<_> = {

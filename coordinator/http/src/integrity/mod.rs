@@ -44,12 +44,10 @@ pub enum Part {
     Log,
     /// The state in memory.
     Machine,
-    /// DuckDB.
     Db,
 }
 
 impl Part {
-    /// Every part.
     pub const ALL: [Part; 3] = [Part::Log, Part::Machine, Part::Db];
 
     /// The name on the wire.
@@ -63,7 +61,6 @@ impl Part {
 pub(crate) enum Outcome {
     /// So many things were looked at, and nothing was wrong; what was left out and why.
     Sound(u64, String),
-    /// What is wrong.
     Damaged(u64, String),
     /// Nothing was found wrong, and this could not be read: it is no answer to damage found before.
     Unread(u64, String),
@@ -121,7 +118,7 @@ impl Integrity {
         self.shared.last.lock()[part as usize].clone()
     }
 
-    /// Checks a part at this pace; blocks the calling thread. None where `stop` came first.
+    /// Checks a part at this pace; blocks the calling thread. None if `stop` came first.
     pub fn check(&self, part: Part, pace: DutyCycle, stop: &CancellationToken) -> Option<IntegrityCheck> {
         let _one = self.shared.checking.lock();
         let began = Instant::now();
@@ -221,7 +218,7 @@ impl Integrity {
         )
     }
 
-    /// Adds all records up and compares them with the checksum. None where it was interrupted.
+    /// Adds all records up and compares them with the checksum. None if it was interrupted.
     fn sum(&self, pace: DutyCycle, stop: &CancellationToken) -> Option<Result<(), String>> {
         let node = &self.shared.node;
         let cut = node.with_machine_mut(Machine::begin_cut);
@@ -367,7 +364,7 @@ fn not_ahead(wall_ms: i64, began_ms: i64, since: Duration) -> i64 {
     wall_ms.min(began_ms.saturating_add(passed_ms))
 }
 
-/// Sleeps; true where `stop` came meanwhile.
+/// Sleeps; true if `stop` came meanwhile.
 fn sleep(stop: &CancellationToken, time: Duration) -> bool {
     let until = Instant::now() + time;
     while !stop.is_cancelled() {

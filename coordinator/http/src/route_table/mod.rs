@@ -76,7 +76,7 @@ pub struct Body {
     pub required: bool,
 }
 
-/// What a route refuses where there is no leader, or none that answers.
+/// What a route refuses if there is no leader, or none that answers.
 pub(crate) const NOT_LED: &[ErrorCode] =
     &[ErrorCode::NoLeader, ErrorCode::Overloaded, ErrorCode::UnknownOutcome];
 

@@ -17,7 +17,7 @@ pub struct Attempts {
 }
 
 impl Attempts {
-    /// True where another attempt may be made.
+    /// Whether another attempt may be made.
     pub fn due(&self, now: Duration) -> bool {
         let pause = FIRST_PAUSE * 2u32.pow(self.made.saturating_sub(1).min(16));
         self.made < MOST && self.last.is_none_or(|last| now >= last + pause)
@@ -36,7 +36,7 @@ impl Attempts {
         }
     }
 
-    /// True where no further attempt will be made until the part is repaired by other means.
+    /// Whether no further attempt will be made until the part is repaired by other means.
     pub fn given_up(&self) -> bool {
         self.made >= MOST
     }

@@ -45,7 +45,6 @@ const NAME_POLL: Duration = Duration::from_millis(50);
 /// Tasks copied out of the machine under one lock.
 const TASKS_AT_ONCE: usize = 256;
 
-/// What is repaired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum RepairTarget {
     Db,

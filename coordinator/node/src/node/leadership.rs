@@ -46,7 +46,7 @@ impl Node {
     }
 
     /// Gives leadership away if this node leads. The node goes on as a follower, so that what was
-    /// proposed here gets its answer. True where another leads now.
+    /// proposed here gets its answer. True if another leads now.
     pub async fn hand_over(&self) -> bool {
         let deadline = Instant::now() + HAND_OVER_LIMIT;
         while self.view().role == Role::Leader && self.members().0.len() > 1 {

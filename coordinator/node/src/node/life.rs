@@ -95,7 +95,7 @@ impl Life {
         Ok(())
     }
 
-    /// Asks the member; none where Raft does not run.
+    /// Asks the member; none if Raft does not run.
     pub(super) fn member<T>(&self, ask: impl FnOnce(&Member) -> T) -> Option<T> {
         match &*self.state.read() {
             State::Member { member, .. } => Some(ask(member)),

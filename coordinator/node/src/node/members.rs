@@ -124,7 +124,7 @@ impl Node {
     }
 
     /// Removes a node; on the leader only. A leader that is to be removed transfers leadership first and says
-    /// [`NodeError::NotLeader`]: ask again, and the next one does it. Gives the index by which it is out.
+    /// [`NodeError::NotLeader`]: ask again, and the next one does it. Returns the index by which it is out.
     pub async fn take_out(&self, node_id: &str) -> Result<u64, MembershipError> {
         if self.membership().id_of(node_id).is_none() {
             return Err(MembershipError::Unknown(node_id.to_owned()));

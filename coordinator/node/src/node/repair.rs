@@ -28,13 +28,13 @@ impl Node {
         self.shared.life.member(|_| self.shared.writer.disk.lock().damage = damage);
     }
 
-    /// True where a read gave reason to doubt the log or its snapshot since this was asked last.
+    /// Whether a read gave reason to doubt the log or its snapshot since this was asked last.
     pub fn take_log_doubt(&self) -> bool {
         let log = self.shared.life.member(|member| member.log.take_doubt());
         self.shared.snapshots.take_doubt() || log.unwrap_or_default()
     }
 
-    /// True where a snapshot gave reason to doubt the state in memory since this was asked last.
+    /// Whether a snapshot gave reason to doubt the state in memory since this was asked last.
     pub fn take_state_doubt(&self) -> bool {
         self.shared.snapshots.take_state_doubt()
     }

@@ -19,7 +19,7 @@ pub(super) const PROPOSAL_LIMIT: Duration = Duration::from_secs(10);
 const READ_LIMIT: Duration = Duration::from_secs(5);
 
 impl Node {
-    /// True where this node leads, ready or not.
+    /// Whether this node leads, ready or not.
     pub fn leads(&self) -> bool {
         self.shared.view.borrow().role == Role::Leader
     }

@@ -22,7 +22,6 @@ impl Node {
         self.shared.check.lock().clone()
     }
 
-    /// Replaces the containment.
     pub fn contain(&self, containment: Containment) {
         self.shared.check.lock().contained = Some((containment, Instant::now()));
     }

@@ -30,7 +30,6 @@ use tokio::sync::{oneshot, watch};
 pub struct AppliedCommand {
     /// Log index of its entry.
     pub index: u64,
-    /// The machine's answer.
     pub reply: Reply,
 }
 
@@ -39,7 +38,6 @@ pub type Waiter = oneshot::Sender<Result<AppliedCommand, NodeError>>;
 
 /// What the applier is given, in order.
 pub enum Work {
-    /// Apply these.
     Apply(Vec<ToApply>),
     /// Replace the machine by this snapshot, which lies verified in the folder.
     Install(SnapshotName),
@@ -57,7 +55,6 @@ pub enum SnapshotRefused {
     /// One is being written.
     #[error("another snapshot is being written")]
     Busy,
-    /// It failed.
     #[error("{0}")]
     Failed(String),
 }
@@ -84,9 +81,8 @@ struct LastSnapshot {
 
 /// A committed entry with the waiters of its commands, in their order.
 pub struct ToApply {
-    /// The entry.
     pub entry: Entry,
-    /// Empty where another node proposed it.
+    /// Empty if another node proposed it.
     pub waiters: Vec<Waiter>,
     /// When the first of its commands was proposed, if it was here.
     pub since: Option<Instant>,
@@ -97,7 +93,6 @@ pub struct ToApply {
 /// Counters of the applier, read by health and metrics.
 #[derive(Debug, Default)]
 pub struct ApplierProgress {
-    /// Entries applied.
     pub entries: AtomicU64,
     /// Since when the present batch goes on.
     pub busy_since: Mutex<Option<Instant>>,
@@ -105,13 +100,11 @@ pub struct ApplierProgress {
 
 /// What the applier works on.
 pub struct Applier {
-    /// The machine.
     pub machine: Arc<RwLock<Machine>>,
     /// Told the machine's settings.
     pub settings: Arc<Settings>,
     /// Takes what is to be recorded, in order; never blocks.
     pub store: Arc<Store>,
-    /// Where snapshots lie.
     pub snapshots: Snapshots,
     /// When one is due.
     pub limits: Arc<RaftLimits>,
@@ -129,9 +122,7 @@ pub struct Applier {
     pub inbox: Inbox,
     /// Wakes those who wait for an index.
     pub applied: Arc<watch::Sender<u64>>,
-    /// Its counters.
     pub progress: Arc<ApplierProgress>,
-    /// Metrics.
     pub telemetry: Telemetry,
     /// Told when the members have changed.
     pub members_changed: Arc<dyn Fn(&Membership) + Send + Sync>,

@@ -56,9 +56,7 @@ pub enum Stage {
 /// `GET /raft/identity`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdentityCard {
-    /// The node.
     pub node_id: String,
-    /// Its incarnation.
     pub incarnation: String,
     /// `host:port` as it tells peers.
     pub address: String,
@@ -86,14 +84,13 @@ pub struct Bootstrap {
 /// Why the node does not serve yet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Waiting {
-    /// True where its peers are a cluster that it has no place in.
+    /// Whether its peers are a cluster that it has no place in.
     pub joining: bool,
     /// What it waits for.
     pub why: String,
 }
 
 impl Bootstrap {
-    /// Round an identity.
     pub fn new(identity: Identity, config: &Config) -> Arc<Bootstrap> {
         Arc::new(Bootstrap {
             identity: Mutex::new(identity),

@@ -32,7 +32,7 @@ impl<O: OlderEntries> Driver<O> {
         waiting.damage = damage;
     }
 
-    /// True where the leader has let this node go: from now on it is what it would be after a restart.
+    /// Whether the leader has let this node go: from now on it is what it would be after a restart.
     pub(super) fn stops_for_damage(&self, waiting: &Waiting) -> bool {
         let damage = waiting.damage.as_deref().filter(|_| self.replica.is_released());
         if let Some(damage) = damage {

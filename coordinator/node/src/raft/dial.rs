@@ -29,13 +29,11 @@ pub async fn open(outbound: &Outbound, address: &str) -> std::io::Result<Box<dyn
 
 /// What asks for an upgrade.
 pub struct Greeting<'a> {
-    /// The peer's address.
     pub address: &'a str,
     /// The path of the upgrade.
     pub path: &'a str,
     /// The protocol to change to.
     pub protocol: &'a str,
-    /// This node's handshake.
     pub handshake: &'a str,
 }
 

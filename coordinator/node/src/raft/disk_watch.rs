@@ -38,7 +38,6 @@ pub struct DiskState {
 }
 
 impl DiskState {
-    /// Why writes fail.
     pub fn failure(&self) -> Option<Obstacle> {
         self.write_failure.clone().or_else(|| self.probe_failure.clone())
     }

@@ -51,7 +51,6 @@ pub enum Input {
     Peer(Vec<Message>),
     /// The log is durable up to this write; then these messages may leave.
     Durable {
-        /// The write's number.
         number: u64,
         /// Messages that waited for it.
         send: Vec<Message>,
@@ -74,14 +73,12 @@ pub enum Input {
         change: MemberChange,
         /// The applied index as of which the members were looked at.
         looked_at: u64,
-        /// Who is told.
         waiter: Waiter,
     },
     /// A client's linearizable read.
     Read(oneshot::Sender<Result<u64, NodeError>>),
     /// Hand leadership to this member, or to the best one.
     Transfer(Option<u64>, oneshot::Sender<Result<(), NodeError>>),
-    /// End.
     Stop,
 }
 
@@ -137,26 +134,21 @@ impl Inbox {
 
 /// Everything the owner thread works with.
 pub struct Driver<O: OlderEntries> {
-    /// The replica.
     pub replica: Replica<O>,
-    /// Its inputs.
     pub outbox: Outbox,
     /// The log writer's queue.
     pub writer: Sender<LogWrite>,
-    /// The applier's queue.
     pub applier: Sender<Work>,
     /// Up to which index DuckDB is durable; entries behind it are kept for it.
     pub store_durable: Box<dyn Fn() -> u64 + Send>,
     /// Index of the oldest snapshot that a peer is fetching; it needs the entries behind it.
     pub fetched_index: Box<dyn Fn() -> Option<u64> + Send>,
-    /// The peers.
     pub transport: Arc<Transport>,
     /// Where the view goes.
     pub publisher: Publisher,
     /// How much goes into an entry, and how many entries stay behind a snapshot, so that a peer
     /// that lags a little needs none.
     pub limits: Arc<RaftLimits>,
-    /// Metrics.
     pub telemetry: Telemetry,
     /// What tells whether this node should lead.
     pub fitness: Fitness,
@@ -164,7 +156,6 @@ pub struct Driver<O: OlderEntries> {
     pub turns: Arc<AtomicU64>,
     /// Ends Raft on this node, which then says why.
     pub fail: Arc<dyn Fn(String) + Send + Sync>,
-    /// This one's.
     pub raft_id: u64,
 }
 

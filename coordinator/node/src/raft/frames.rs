@@ -13,7 +13,6 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 pub(super) const KIND_MESSAGES: u8 = 1;
 /// How the sender stands, with its clock.
 pub(super) const KIND_PULSE: u8 = 2;
-/// A pulse's echo.
 pub(super) const KIND_ECHO: u8 = 3;
 /// The sender's process ends on purpose; without a payload.
 pub(super) const KIND_GOODBYE: u8 = 4;

@@ -23,11 +23,8 @@ use std::time::{Duration, Instant};
 
 /// What a leader looks at to know whether it should lead.
 pub struct Fitness {
-    /// The disk.
     pub capacity: Arc<Capacity>,
-    /// The log writer.
     pub writer: Arc<WriterProgress>,
-    /// The applier.
     pub applier: Arc<ApplierProgress>,
     /// What counts as a stall.
     pub stall: Stall,
@@ -157,7 +154,7 @@ impl<O: OlderEntries> Driver<O> {
         }
     }
 
-    /// True where so many voters have a full disk that the others make no quorum.
+    /// Whether so many voters have a full disk that the others make no quorum.
     fn full_voters(&self, waiting: &Waiting) -> bool {
         let voters = self.replica.conf_state().voters;
         let is_full = |id: &&u64| match **id == self.raft_id {

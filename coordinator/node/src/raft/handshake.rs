@@ -29,7 +29,7 @@ pub(super) struct Handshake {
     pub(super) address: String,
     /// The newest machine version its program knows.
     pub(super) machine_version: u32,
-    /// True where its log lost its end.
+    /// Whether its log lost its end.
     pub(super) suspect: bool,
     /// Last index of its log; none before its Raft has begun.
     pub(super) last_index: Option<u64>,
@@ -72,11 +72,10 @@ impl From<String> for Refusal {
 /// How a peer stands, for those who decide about members.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerHealth {
-    /// Its Raft id.
     pub raft_id: u64,
     /// True while a connection to it is up.
     pub reachable: bool,
-    /// True where it says that its log is damaged.
+    /// Whether it says that its log is damaged.
     pub damaged: bool,
     /// Whether it reports a full, failing or stalled disk.
     pub cannot_persist: bool,

@@ -23,9 +23,7 @@ use std::path::{Path, PathBuf};
 /// A member of the cluster as the founding record names it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Its node id.
     pub node_id: String,
-    /// Its incarnation.
     pub incarnation: String,
     /// `host:port`, as it told.
     pub address: String,
@@ -41,14 +39,13 @@ impl Member {
 /// The cluster as it was founded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Founding {
-    /// The cluster's id.
     pub cluster_id: String,
     /// The first voters, by node id.
     pub members: Vec<Member>,
     /// The machine version that every founder knew.
     #[serde(default = "first_version", skip_serializing_if = "is_first_version")]
     pub machine_version: u32,
-    /// The cluster whose tasks it took over; none where it began empty.
+    /// The cluster whose tasks it took over; none if it began empty.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_from: Option<String>,
 }
@@ -84,7 +81,6 @@ impl Founding {
 pub struct KnownMembers {
     /// Log index of the change that made them.
     pub index: u64,
-    /// The members.
     pub members: Vec<Member>,
 }
 
@@ -236,12 +232,10 @@ impl Identity {
         Ok(identity)
     }
 
-    /// The node's id.
     pub fn node_id(&self) -> &str {
         &self.stored.node_id
     }
 
-    /// Its incarnation.
     pub fn incarnation(&self) -> &str {
         &self.stored.incarnation
     }

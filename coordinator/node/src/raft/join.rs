@@ -15,12 +15,9 @@ pub const JOIN_PATH: &str = "/raft/join";
 /// How long a member may take to answer; the change has to be committed meanwhile.
 const ANSWER_LIMIT: Duration = Duration::from_secs(12);
 
-/// Who asks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinRequest {
-    /// Its node id.
     pub node_id: String,
-    /// Its incarnation.
     pub incarnation: String,
     /// `host:port`, where members reach it.
     pub address: String,

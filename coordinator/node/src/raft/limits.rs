@@ -21,7 +21,6 @@ impl RaftLimits {
         }
     }
 
-    /// Takes new ones.
     pub fn set(&self, config: &Config) {
         self.batch_commands.store(config.max_batch_size, Ordering::Relaxed);
         self.snapshot_threshold_entries.store(config.snapshot_threshold, Ordering::Relaxed);

@@ -75,7 +75,6 @@ pub fn open_engine(folder: &Path) -> Result<Engine, DataError> {
 /// Counters of the writer, read by health and metrics.
 #[derive(Debug, Default)]
 pub struct WriterProgress {
-    /// Batches synced.
     pub syncs: AtomicU64,
     /// Since when the present write goes on.
     pub busy_since: Mutex<Option<Instant>>,
@@ -127,7 +126,7 @@ impl RaftLog {
         Ok(RaftLog { engine, files: Arc::new(LogFiles::new(folder)), number, doubted: Arc::default() })
     }
 
-    /// True where something could not be read back since this was asked last: every record is to be checked.
+    /// Whether something could not be read back since this was asked last: every record is to be checked.
     pub fn take_doubt(&self) -> bool {
         self.doubted.swap(false, Ordering::Relaxed)
     }
@@ -164,13 +163,12 @@ impl RaftLog {
         }
     }
 
-    /// One entry.
     pub(super) fn entry(&self, index: u64) -> Result<Option<Entry>, String> {
         let entry = self.reading(|engine| engine.get_entry::<Entries>(GROUP, index));
         entry.map_err(|e| format!("reading entry {index}: {e}"))
     }
 
-    /// What a restart begins with: the sets of the newest snapshot, `founders` where there is none.
+    /// What a restart begins with: the sets of the newest snapshot, `founders` if there is none.
     pub fn recovered(&self, founders: ConfState) -> Result<RecoveredLog, String> {
         let hard_state = self
             .engine

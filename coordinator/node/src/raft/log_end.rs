@@ -35,7 +35,6 @@ pub enum LogEnd {
     /// The last record was bad and has been cut. Where both kinds of file were torn, this is the one
     /// to which entries are appended.
     Torn {
-        /// The file.
         file: PathBuf,
         /// Where it was cut.
         offset: u64,
@@ -44,11 +43,9 @@ pub enum LogEnd {
     },
     /// A record in the middle is bad; nothing was changed.
     Damaged {
-        /// The file.
         file: PathBuf,
         /// Where the bad record begins.
         offset: u64,
-        /// What is wrong.
         why: String,
     },
 }
@@ -202,7 +199,7 @@ fn walk(bytes: &[u8], mut each: impl FnMut(usize)) -> Result<(), (usize, String)
     Ok(())
 }
 
-/// The format that a file's header names; none where its beginning is none.
+/// The format that a file's header names; none if its beginning is none.
 fn format_of(bytes: &[u8]) -> Option<u64> {
     let header = bytes.get(..FILE_HEADER_BYTES)?.strip_prefix(FILE_MAGIC)?;
     Some(u64::from_be_bytes(header.try_into().ok()?))
@@ -227,7 +224,7 @@ fn record(bytes: &[u8]) -> Result<usize, String> {
     Ok(length)
 }
 
-/// True where the last four bytes are the CRC of those before.
+/// Whether the last four bytes are the CRC of those before.
 fn crc_fits(bytes: &[u8]) -> bool {
     let Some((body, crc)) = bytes.split_last_chunk::<CRC_BYTES>() else { return false };
     !body.is_empty() && crc32fast::hash(body) == u32::from_le_bytes(*crc)

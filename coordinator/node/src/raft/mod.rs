@@ -66,7 +66,6 @@ pub enum DataError {
     /// The directory can't be created or written.
     #[error("data directory {path}: {source}; {}", remedy(source))]
     Directory {
-        /// The directory.
         path: std::path::PathBuf,
         /// What the system said.
         source: std::io::Error,
@@ -82,7 +81,6 @@ pub enum DataError {
         "data directory {path}: in use by process {pid}; stop that process first, or give this node its own directory"
     )]
     InUse {
-        /// The directory.
         path: std::path::PathBuf,
         /// The process that holds its lock, as the lock file says.
         pid: String,
@@ -91,30 +89,17 @@ pub enum DataError {
     #[error(
         "data directory {path}: belongs to node `{owner}`, but this node is `{node_id}`; check data_dir and node_id"
     )]
-    Foreign {
-        /// The directory.
-        path: std::path::PathBuf,
-        /// Whose it is.
-        owner: String,
-        /// Who asks.
-        node_id: String,
-    },
+    Foreign { path: std::path::PathBuf, owner: String, node_id: String },
     /// A file in it is damaged.
     #[error("{path}: {why}")]
     Damaged {
-        /// The file.
         path: std::path::PathBuf,
         /// What is wrong with it.
         why: String,
     },
     /// The log engine failed.
     #[error("log in {path}: {why}")]
-    Engine {
-        /// The log's directory.
-        path: std::path::PathBuf,
-        /// What it said.
-        why: String,
-    },
+    Engine { path: std::path::PathBuf, why: String },
 }
 
 #[cfg(test)]

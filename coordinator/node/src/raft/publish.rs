@@ -17,7 +17,6 @@ const CATCHING_UP: &str = "catching up with the cluster it joined";
 /// What Raft says of itself, published by the owner thread after every turn.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RaftView {
-    /// The role.
     pub role: Role,
     /// Why, where it is not one that serves.
     pub role_detail: Option<String>,
@@ -25,9 +24,7 @@ pub struct RaftView {
     pub leader: Option<String>,
     /// True once this leader has applied an entry of its own term.
     pub leader_ready: bool,
-    /// Raft term.
     pub term: u64,
-    /// Commit index.
     pub commit_index: u64,
     /// First index of the log.
     pub first_index: u64,
@@ -35,7 +32,6 @@ pub struct RaftView {
     pub last_index: u64,
     /// Index of the newest snapshot.
     pub snapshot_index: u64,
-    /// Leader changes seen.
     pub leader_changes: u64,
 }
 

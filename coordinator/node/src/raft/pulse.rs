@@ -12,11 +12,10 @@ use serde::{Deserialize, Serialize};
 pub struct Pulse {
     /// True on the leader.
     pub leads: bool,
-    /// True where it knows one.
+    /// Whether it knows one.
     pub knows_leader: bool,
-    /// True where its log lost its end.
+    /// Whether its log lost its end.
     pub suspect: bool,
-    /// Its term.
     pub term: u64,
     /// Last index of its log.
     pub last_index: u64,
@@ -24,7 +23,6 @@ pub struct Pulse {
     pub last_term: u64,
     /// Where it is suspect: the index up to which its log is known to be its leader's.
     pub verified_index: u64,
-    /// Its commit index.
     pub commit_index: u64,
     /// Term of the entry there.
     pub commit_term: u64,

@@ -34,7 +34,7 @@ pub(super) fn queue() -> (Sender, Queue) {
 }
 
 impl Sender {
-    /// False where there is no room.
+    /// False if there is no room.
     pub(super) fn put(&self, message: Message) -> bool {
         let overtakes = matches!(
             message.get_msg_type(),

@@ -13,7 +13,6 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// What they are.
     pub fn current(&self) -> Arc<Limits> {
         self.limits.read().clone()
     }

@@ -42,7 +42,6 @@ pub struct SnapshotName {
     pub index: u64,
     /// Term of that entry.
     pub term: u64,
-    /// Its length.
     pub bytes: u64,
     /// xxh3-128 of its bytes, hex.
     pub hash: String,
@@ -54,37 +53,19 @@ pub enum SnapshotError {
     /// The file can't be read or written.
     #[error("snapshot {path}: {source}")]
     Io {
-        /// The file.
         path: PathBuf,
         /// What the system said.
         source: std::io::Error,
     },
     /// The bytes are not those that were named.
     #[error("snapshot {path}: {why}")]
-    Damaged {
-        /// The file.
-        path: PathBuf,
-        /// What differs.
-        why: String,
-    },
+    Damaged { path: PathBuf, why: String },
     /// The machine it was made of was replaced meanwhile, or its records are damaged.
     #[error("a snapshot at index {index} failed: {why}")]
-    Abandoned {
-        /// The index.
-        index: u64,
-        /// Why.
-        why: String,
-    },
+    Abandoned { index: u64, why: String },
     /// The peer did not give it.
     #[error("snapshot {file} from {address}: {why}")]
-    Fetch {
-        /// The file.
-        file: String,
-        /// Who was asked.
-        address: String,
-        /// What went wrong.
-        why: String,
-    },
+    Fetch { file: String, address: String, why: String },
 }
 
 /// The folder of snapshot files. Cheap to clone.
@@ -118,7 +99,7 @@ impl Snapshots {
         self.folder.with_file_name("quarantine")
     }
 
-    /// Where a file of that name lies; none where the name is none of ours.
+    /// Where a file of that name lies; none if the name is none of ours.
     pub fn path(&self, file: &str) -> Option<PathBuf> {
         let plain = file.ends_with(".snapshot")
             && file.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'.');
@@ -140,7 +121,6 @@ impl Snapshots {
         self.known.lock().damaged = Some(name.clone());
     }
 
-    /// It was replaced.
     pub fn forget_damaged(&self) {
         self.known.lock().damaged = None;
     }
@@ -261,12 +241,12 @@ impl Snapshots {
         Ok((bytes, length))
     }
 
-    /// True where a peer began to fetch a file again since this was asked last: it may be damaged.
+    /// Whether a peer began to fetch a file again since this was asked last: it may be damaged.
     pub fn take_doubt(&self) -> bool {
         std::mem::take(&mut self.known.lock().doubted)
     }
 
-    /// True where a snapshot failed because the records in memory contradict their hashes, since this was asked last.
+    /// Whether a snapshot failed because the records in memory contradict their hashes, since this was asked last.
     pub fn take_state_doubt(&self) -> bool {
         std::mem::take(&mut self.known.lock().state_doubted)
     }

@@ -64,9 +64,7 @@ const GOODBYE: Duration = Duration::from_millis(500);
 /// What this node says of itself in a handshake.
 #[derive(Debug, Clone)]
 pub struct LocalPeer {
-    /// The cluster.
     pub cluster_id: String,
-    /// This member.
     pub member: Member,
     /// How often it was started.
     pub boot_counter: u64,

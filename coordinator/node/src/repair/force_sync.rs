@@ -51,7 +51,6 @@ const PLAN_VERSION: u32 = 1;
 struct Plan {
     version: u32,
     snapshot: SnapshotName,
-    /// Who gave it.
     source: String,
     /// On whose word: node ids, index, checksum.
     majority: MajorityState,
@@ -67,13 +66,11 @@ struct Plan {
 /// What is asked for.
 #[derive(Debug, Clone)]
 pub struct Request {
-    /// Why.
     pub why: String,
     /// Only the snapshot file is damaged: the database stays.
     pub keep_database: bool,
 }
 
-/// What was done.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct SyncSummary {
     /// The request was the flag on the command line.
@@ -112,7 +109,7 @@ fn remove(data_dir: &Path, file: &str) -> Result<(), String> {
     }
 }
 
-/// True where the flag on the command line is a request that was not done yet. A start without
+/// Whether the flag on the command line is a request that was not done yet. A start without
 /// the flag makes the next one with it a new request.
 pub fn asked_by_flag(data_dir: &Path, flag: bool) -> Result<bool, String> {
     let done: Option<SyncSummary> = read(data_dir, "done.json")?;

@@ -37,9 +37,7 @@ const PAGE_ENTRIES: usize = 1_000;
 /// What one survivor holds.
 #[derive(Debug, Clone, Serialize)]
 pub struct Survivor {
-    /// Its directory.
     pub data_dir: PathBuf,
-    /// Its node id.
     pub node_id: String,
     /// The cluster it was in.
     pub cluster_id: String,
@@ -49,7 +47,7 @@ pub struct Survivor {
     pub last_index: u64,
     /// Up to here it knows the entries to be committed.
     pub commit_index: u64,
-    /// True where the log's last record was torn: something may be missing behind the end.
+    /// Whether the log's last record was torn: something may be missing behind the end.
     pub torn: bool,
     /// Tasks in memory at its end.
     pub tasks: u64,
@@ -66,7 +64,6 @@ pub enum RecoverError {
     /// What is in them can't be used.
     #[error("{path}: {why}")]
     Unusable {
-        /// The directory.
         path: PathBuf,
         /// Why, and what to do.
         why: String,
@@ -75,7 +72,6 @@ pub enum RecoverError {
 
 /// A survivor, its directory locked, with the machine at the end of its log.
 pub struct ExaminedSurvivor {
-    /// What it holds.
     pub survivor: Survivor,
     identity: Identity,
     machine: Machine,

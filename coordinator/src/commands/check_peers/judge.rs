@@ -221,7 +221,6 @@ mod tests {
         }
     }
 
-    /// The worst line.
     fn worst(seen: &PeerMeasurements) -> Line {
         judge(&config(), seen).into_iter().max_by_key(|line| line.grade).unwrap()
     }

@@ -23,7 +23,6 @@ pub enum Grade {
     Ok,
     /// It works, but not well.
     Warning,
-    /// Unknown yet.
     Unknown,
     /// It keeps the cluster from working.
     Failure,
@@ -32,7 +31,6 @@ pub enum Grade {
 /// One thing that was looked at.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Line {
-    /// How it stands.
     pub grade: Grade,
     /// What was looked at.
     pub subject: String,
@@ -43,7 +41,6 @@ pub struct Line {
 /// What was measured of the machine and the network.
 #[derive(Debug, Clone)]
 pub struct PeerMeasurements {
-    /// The peers.
     pub peers: Vec<PeerSeen>,
     /// Addresses of the own host.
     pub own: Result<Vec<String>, String>,
@@ -77,7 +74,6 @@ pub struct PeerSeen {
     pub address: String,
     /// What the name resolves to.
     pub resolved: Result<Vec<String>, String>,
-    /// Who answered.
     pub answer: Answer,
     /// Round trips, ms, in order of size.
     pub round_trips_ms: Vec<f64>,
@@ -96,7 +92,6 @@ pub enum Answer {
     Unasked,
     /// The host is there, the port is not open.
     Refused,
-    /// Nothing came back.
     Silent(String),
     /// Something else listens there.
     Foreign(String),
@@ -107,7 +102,6 @@ pub enum Answer {
 pub struct SyncTimes {
     /// Half of them took no longer.
     pub median_ms: f64,
-    /// The longest.
     pub longest_ms: f64,
     /// How many were made.
     pub count: usize,

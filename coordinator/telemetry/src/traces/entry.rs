@@ -38,7 +38,7 @@ impl Places {
         }
     }
 
-    /// True where nothing of the entry is sampled.
+    /// Whether nothing of the entry is sampled.
     pub fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
@@ -58,7 +58,7 @@ impl Places {
         self.list.iter().enumerate().filter(is_first).map(|(_, (_, place))| *place)
     }
 
-    /// The context of the entry; empty, and nothing allocated, where there are no places.
+    /// The context of the entry; empty, and nothing allocated, if there are no places.
     pub fn encode(&self, proposer: u64) -> Vec<u8> {
         if self.list.is_empty() {
             return Vec::new();

@@ -30,7 +30,7 @@ struct Followed {
 }
 
 impl InFlight {
-    /// True where nothing is followed.
+    /// Whether nothing is followed.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
@@ -60,7 +60,7 @@ impl InFlight {
         }
     }
 
-    /// Up to where each member's log is known to go; empty where this node does not lead.
+    /// Up to where each member's log is known to go; empty if this node does not lead.
     pub fn matched(
         &mut self,
         traces: &Traces,

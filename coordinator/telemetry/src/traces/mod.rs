@@ -95,7 +95,7 @@ impl Traces {
         Traces(tracer.is_on().then(|| Arc::new(live())))
     }
 
-    /// True where spans are taken.
+    /// Whether spans are taken.
     #[inline]
     pub fn is_on(&self) -> bool {
         self.0.is_some()

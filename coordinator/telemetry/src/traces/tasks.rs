@@ -19,7 +19,7 @@ pub struct TaskPlaces {
 }
 
 impl TaskPlaces {
-    /// True where no task has one.
+    /// Whether no task has one.
     pub fn is_empty(&self) -> bool {
         self.by_id.is_empty()
     }

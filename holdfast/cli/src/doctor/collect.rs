@@ -35,7 +35,7 @@ const PARTS: &[(&str, &str)] = &[
 pub struct NodeSeen {
     /// `host:port`.
     pub address: String,
-    /// Its report; none where it did not answer.
+    /// Its report; none if it did not answer.
     pub report: Option<Report>,
     /// Why there is no report.
     pub error: Option<String>,
@@ -43,7 +43,6 @@ pub struct NodeSeen {
     pub documents: BTreeMap<&'static str, Value>,
     /// What it could not be asked, by file name.
     pub missing: BTreeMap<&'static str, String>,
-    /// Its metrics.
     pub metrics: Option<String>,
 }
 

@@ -18,12 +18,10 @@ pub enum Severity {
     Fault,
     /// It serves, but something needs attention.
     Warning,
-    /// Worth knowing.
     Note,
 }
 
 impl Severity {
-    /// For people.
     pub const fn as_str(self) -> &'static str {
         match self {
             Severity::Fault => "FAULT",
@@ -38,11 +36,9 @@ impl Severity {
 pub struct Complaint {
     /// How bad it is.
     pub severity: Severity,
-    /// Which nodes it is about; empty where it is about the cluster.
+    /// Which nodes it is about; empty if it is about the cluster.
     pub nodes: Vec<String>,
-    /// What is wrong.
     pub what: String,
-    /// What to do.
     pub advice: String,
 }
 

@@ -56,7 +56,6 @@ impl Difference {
         difference
     }
 
-    /// Lines for people.
     pub fn describe(&self) -> Vec<String> {
         let slower: Vec<String> = self
             .slower

@@ -38,15 +38,12 @@ pub enum InputError {
         /// Counts from 1.
         line: usize,
     },
-    /// Too long.
     #[error("line {line} has {bytes} bytes; the limit is {MAX_LINE_BYTES}")]
     TooLong {
         /// Counts from 1.
         line: usize,
-        /// Its length.
         bytes: usize,
     },
-    /// Too many.
     #[error("the input has more than {MAX_LINES} lines; split it into several runs")]
     TooMany,
 }

@@ -87,9 +87,7 @@ pub struct Test<'a> {
 /// What stands in the report's head.
 #[derive(Debug)]
 pub struct Head<'a> {
-    /// The run's id.
     pub run_id: &'a str,
-    /// When it began.
     pub started_at: jiff::Timestamp,
     /// How long it took.
     pub took: Duration,
@@ -109,7 +107,7 @@ impl Junit {
         Ok(Junit { target, spool: BufWriter::new(spool), end, cases, broken, suites: BTreeMap::new() })
     }
 
-    /// True where nothing else may be printed on standard output.
+    /// Whether nothing else may be printed on standard output.
     pub fn is_on_standard_output(&self) -> bool {
         matches!(self.target, Target::StandardOutput(_))
     }
@@ -131,7 +129,6 @@ impl Junit {
         self.cases.insert(number, case);
     }
 
-    /// Writes the report.
     pub fn finish(mut self, head: &Head<'_>) -> io::Result<()> {
         let (written, begun) = match self.broken.take() {
             Some(error) => (Err(error), false),

@@ -69,7 +69,7 @@ impl Template {
         self.parts.join(&quoted(line))
     }
 
-    /// True where the command is pytest's, so that its collection output may be the input.
+    /// Whether the command is pytest's, so that its collection output may be the input.
     pub fn runs_pytest(&self) -> bool {
         self.parts.iter().any(|part| part.contains("pytest"))
     }

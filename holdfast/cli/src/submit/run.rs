@@ -31,7 +31,6 @@ pub enum EarlyExit {
 /// What is known of a run.
 pub struct Run<'a> {
     command: &'a SubmitCommand,
-    /// Where it shows.
     pub screen: &'a Screen,
     /// Where it is reported.
     pub report: Option<Junit>,

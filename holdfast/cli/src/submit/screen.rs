@@ -27,9 +27,7 @@ pub struct Screen {
 /// How the run stands.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// All tasks.
     pub total: u64,
-    /// Those that completed.
     pub passed: u64,
     /// Those that failed, for whatever reason.
     pub failed: u64,
@@ -84,7 +82,7 @@ impl Screen {
         }
     }
 
-    /// Shows a bar for `total` tasks where there is a terminal.
+    /// Shows a bar for `total` tasks if there is a terminal.
     pub fn begin(&self, total: u64) {
         if self.quiet || !std::io::stderr().is_terminal() {
             return;

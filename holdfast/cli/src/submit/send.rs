@@ -16,7 +16,6 @@ use std::time::{Duration, Instant};
 const MAX_BATCH_TASKS: usize = 500;
 /// A batch is cut when it reaches this size, well below what a coordinator takes.
 const MAX_BATCH_BYTES: usize = 2 * 1024 * 1024;
-/// One try.
 const TRY_LIMIT: Duration = Duration::from_secs(10);
 /// Between tries.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -24,11 +23,9 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// A task to send: its line and its body.
 #[derive(Debug, Clone)]
 pub struct OutgoingTask {
-    /// Its id.
     pub task_id: String,
     /// The line of the input it was made of.
     pub line: String,
-    /// What is sent.
     pub body: NewTask,
 }
 
@@ -49,7 +46,6 @@ pub struct SendError {
     pub sent: SendOutcome,
     /// How many there were to send.
     pub total: usize,
-    /// What went wrong.
     pub source: ClientError,
 }
 
@@ -58,7 +54,6 @@ struct Batch<'a> {
     tasks: Vec<&'a NewTask>,
 }
 
-/// Sends every job.
 pub async fn send(
     client: &Client,
     jobs: &[OutgoingTask],

@@ -86,7 +86,7 @@ impl Target {
         to.flush()
     }
 
-    /// True where a later document takes the place of an earlier one.
+    /// Whether a later document takes the place of an earlier one.
     pub fn is_file(&self) -> bool {
         matches!(self, Target::File(_))
     }

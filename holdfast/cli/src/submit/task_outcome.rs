@@ -11,7 +11,6 @@ const SHOWN_BYTES: usize = 2048;
 /// How a task counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// It completed.
     Passed,
     /// The command itself failed: an exit code or a signal.
     Failed(&'static str),
@@ -21,10 +20,8 @@ pub enum Kind {
     Unknown,
 }
 
-/// A task's end.
 #[derive(Debug, Clone)]
 pub struct TaskOutcome {
-    /// How it counts.
     pub kind: Kind,
     /// What went wrong, in one line.
     pub message: String,

@@ -13,23 +13,18 @@ pub const PATIENCE: Duration = Duration::from_secs(5);
 /// What the tasks of a run ask of a worker.
 #[derive(Debug, Clone)]
 pub struct WorkerNeeds {
-    /// Their type.
     pub kind: String,
-    /// Labels and resources.
     pub requirements: Requirements,
 }
 
-/// Why nothing starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WaitReason {
     /// No worker that runs could ever take these tasks.
     Unplaceable(String),
-    /// Their turn comes.
     Waits(String),
 }
 
 impl WorkerNeeds {
-    /// Asks the cluster.
     pub async fn why(&self, client: &Client) -> Result<WaitReason, ClientError> {
         let workers: WorkerList = client.get("/api/workers").await?;
         if let Some(why) = misfit(&self.kind, &self.requirements, &workers.workers) {

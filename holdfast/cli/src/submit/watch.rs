@@ -53,7 +53,6 @@ pub enum WatchOutcome {
     NotThere,
 }
 
-/// Receives the results.
 pub trait Observer {
     /// Task `number` has ended; said once of each.
     fn ended(&mut self, number: usize, end: WatchOutcome);
@@ -61,7 +60,7 @@ pub trait Observer {
     fn looked(&mut self, running: &Running, why: Option<&str>);
     /// The cluster has not answered for so long.
     fn unreachable(&mut self, silent_for: Duration, error: &ClientError);
-    /// True where the rest need not be followed.
+    /// Whether the rest need not be followed.
     fn is_enough(&self) -> bool {
         false
     }

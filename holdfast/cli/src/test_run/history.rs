@@ -77,7 +77,7 @@ impl History {
         self.seconds.get(test).copied().or(self.median).unwrap_or(UNKNOWN_SECONDS)
     }
 
-    /// True where it knows any test: then its sum means something.
+    /// Whether it knows any test: then its sum means something.
     pub fn is_known(&self) -> bool {
         self.median.is_some()
     }

@@ -13,7 +13,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 /// Which of the listed tests run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Choice {
-    /// Only these; all, where there is none.
+    /// Only these; all, if there is none.
     only: Option<HashSet<String>>,
     /// Not these.
     done: HashSet<String>,
@@ -36,12 +36,12 @@ impl Choice {
         self
     }
 
-    /// True where no test runs, whatever is listed.
+    /// Whether no test runs, whatever is listed.
     pub fn is_empty(&self) -> bool {
         self.only.as_ref().is_some_and(HashSet::is_empty)
     }
 
-    /// True where everything runs that is listed.
+    /// Whether everything runs that is listed.
     pub fn is_all(&self) -> bool {
         *self == Choice::default()
     }
@@ -126,7 +126,6 @@ impl Choice {
 /// Which tests of another run a run repeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RerunSelection {
-    /// The other run.
     pub run: u64,
     /// Those that failed or did not run; else all.
     pub failed: bool,
@@ -137,7 +136,6 @@ pub struct RerunSelection {
 pub struct Origin {
     runner: String,
     arguments: Vec<String>,
-    /// Its folder.
     pub cwd: String,
     labels: Vec<(String, String)>,
     env: Vec<(String, String)>,
@@ -171,7 +169,7 @@ impl Origin {
         }
     }
 
-    /// As the record keeps it; none where it is too long for that.
+    /// As the record keeps it; none if it is too long for that.
     pub fn encode(&self) -> Option<Box<RawValue>> {
         to_raw_value(self).ok().filter(|text| text.get().len() <= MAX_ORIGIN_BYTES)
     }

@@ -321,7 +321,7 @@ impl Report {
         }
     }
 
-    /// How many tests could not run, and why the first of them; none where all did.
+    /// How many tests could not run, and why the first of them; none if all did.
     pub fn why_not_run(&self) -> Option<String> {
         let mut given_up = self.in_order().filter(|seen| seen.worker == NOBODY);
         let why = first_line(given_up.next()?.result.message.as_deref());
@@ -407,7 +407,7 @@ impl Report {
         }
     }
 
-    /// True where every test has a verdict and none is bad.
+    /// Whether every test has a verdict and none is bad.
     pub fn is_green(&self) -> bool {
         let tally = self.tally();
         tally.failed + tally.errors + tally.not_collected + tally.not_run == 0
@@ -509,7 +509,7 @@ impl Report {
 }
 
 impl ReportedTest {
-    /// True where it failed, and not since it could not be run at all.
+    /// Whether it failed, and not since it could not be run at all.
     fn is_worth_a_try(&self) -> bool {
         self.is_bad() && self.worker != NOBODY
     }

@@ -72,7 +72,6 @@ pub struct Run<'a> {
     pub traced: Client,
     screen: &'a Screen,
     command: &'a TestCommand,
-    /// The runner's program.
     pub program: String,
     pub cwd: String,
     /// The files in it, where git knows them.
@@ -89,7 +88,7 @@ pub struct Run<'a> {
     workers: Vec<(String, usize)>,
     /// What had the workers begin.
     begun: Vec<RunnerProbe>,
-    /// True where some of the workers can't run its tests.
+    /// Whether some of the workers can't run its tests.
     is_choosy: bool,
     /// The tasks that were sent and have not ended, by their number.
     open: BTreeMap<usize, String>,
@@ -310,7 +309,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// These workers, for a batch; none where there are too many to name.
+    /// These workers, for a batch; none if there are too many to name.
     fn only(&self, workers: Vec<String>) -> Vec<String> {
         if workers.len() > MAX_NAMED { Vec::new() } else { workers }
     }

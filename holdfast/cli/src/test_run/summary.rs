@@ -25,7 +25,6 @@ pub struct About<'a> {
     pub again: &'a str,
 }
 
-/// The whole text.
 pub fn markdown(report: &Report, about: &About<'_>) -> String {
     let tally = report.tally();
     let mark = if report.is_green() { "✅" } else { "❌" };

@@ -33,7 +33,7 @@ impl Batch {
         Batch { tests, ..Batch::default() }
     }
 
-    /// Those without a verdict, in new batches; none where there is no hope. `is_lost` says that no runner reported.
+    /// Those without a verdict, in new batches; none if there is no hope. `is_lost` says that no runner reported.
     pub fn again(
         &self,
         missing: Vec<ListedTest>,

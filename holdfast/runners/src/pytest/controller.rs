@@ -57,7 +57,6 @@ struct CollectedTest {
     group: Option<usize>,
 }
 
-/// A running controller.
 #[derive(Debug)]
 pub struct Controller {
     child: Child,
@@ -78,9 +77,7 @@ pub struct Conclusion {
     pub is_complete: bool,
     /// Whether it wrote [`Listing::junit`].
     pub wrote_junit: bool,
-    /// Its standard output.
     pub out: String,
-    /// Its standard error.
     pub err: String,
     /// Details by test name.
     pub details: Vec<(String, TestDetails)>,

@@ -41,7 +41,7 @@ pub struct IntegrityCheck {
     /// When it ended.
     #[schema(value_type = String, format = DateTime)]
     pub checked_at: Timestamp,
-    /// True where nothing was wrong.
+    /// Whether nothing was wrong.
     pub sound: bool,
     /// Log entries and records, tasks, or rows that were looked at.
     pub checked: u64,
@@ -54,7 +54,7 @@ pub struct IntegrityCheck {
 /// Answer to `verify`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct Verified {
-    /// True where every part is.
+    /// Whether every part is.
     pub sound: bool,
     /// Each part.
     pub parts: Vec<IntegrityCheck>,
@@ -70,7 +70,7 @@ pub struct Rebuilt {
     /// Where the old file went.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quarantined: Option<String>,
-    /// True where finished tasks that have left memory are being fetched from a peer.
+    /// Whether finished tasks that have left memory are being fetched from a peer.
     pub history_follows: bool,
 }
 

@@ -75,7 +75,7 @@ pub struct PeerStatus {
     pub address: String,
     /// True while a connection to it is up and answers.
     pub reachable: bool,
-    /// Milliseconds since anything was heard of it; none where nothing ever was.
+    /// Milliseconds since anything was heard of it; none if nothing ever was.
     pub last_contact_ms: Option<u64>,
     /// Round trip, milliseconds, smoothed.
     pub rtt_ms: Option<f64>,
@@ -131,7 +131,7 @@ pub struct Status {
     pub node_id: String,
     /// The cluster's id; none before it is founded.
     pub cluster_id: Option<String>,
-    /// The cluster whose tasks this one took over from a backup or a survivor; none where it began empty.
+    /// The cluster whose tasks this one took over from a backup or a survivor; none if it began empty.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_from: Option<String>,
     /// The node's role.
@@ -418,7 +418,7 @@ pub struct Unplaceable {
 /// How a node's config stands.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct ConfigStanding {
-    /// The file it was read from; none where it came from the environment alone.
+    /// The file it was read from; none if it came from the environment alone.
     pub file: Option<String>,
     /// When the node was started with it.
     #[schema(value_type = Option<String>, format = DateTime)]
@@ -443,7 +443,7 @@ pub struct ConfigReload {
     pub applied: Vec<String>,
     /// Keys whose new values wait for a restart.
     pub needs_restart: Vec<String>,
-    /// Why nothing was taken; empty where it was.
+    /// Why nothing was taken; empty if it was.
     pub faults: Vec<String>,
 }
 
@@ -569,10 +569,10 @@ pub struct Member {
     /// True while it answers the node asked.
     #[serde(default)]
     pub reachable: bool,
-    /// Milliseconds since the node asked heard of it; none where it never did.
+    /// Milliseconds since the node asked heard of it; none if it never did.
     #[serde(default)]
     pub last_contact_ms: Option<u64>,
-    /// Entries between its log and the leader's; none where the node asked does not lead.
+    /// Entries between its log and the leader's; none if the node asked does not lead.
     #[serde(default)]
     pub lag_entries: Option<u64>,
     /// Node id of the voter whose place it takes when it has caught up.
@@ -613,7 +613,7 @@ pub struct AddMember {
 pub struct MemberChanged {
     /// The node.
     pub node_id: String,
-    /// Log index by which the change is made; none where nothing had to change.
+    /// Log index by which the change is made; none if nothing had to change.
     pub index: Option<u64>,
 }
 
@@ -630,7 +630,7 @@ pub struct Rejoin {
 pub struct RejoinStarted {
     /// The node.
     pub node_id: String,
-    /// The operation, as `/api/health/operations` lists it; none where the node asks to be taken in
+    /// The operation, as `/api/health/operations` lists it; none if the node asks to be taken in
     /// already.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operation: Option<String>,
@@ -641,7 +641,7 @@ pub struct RejoinStarted {
 pub struct CanLose {
     /// The node asked about.
     pub node: String,
-    /// True where the cluster keeps its quorum without it.
+    /// Whether the cluster keeps its quorum without it.
     pub can_lose: bool,
     /// Why, with the numbers.
     pub why: String,

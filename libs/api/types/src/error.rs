@@ -101,7 +101,7 @@ impl ErrorCode {
         }
     }
 
-    /// True where the request had no effect and may succeed later as it stands.
+    /// Whether the request had no effect and may succeed later as it stands.
     pub const fn retryable(self) -> bool {
         use ErrorCode::*;
         matches!(self, Maintenance | NoLeader | Overloaded | Unavailable | DiskFull | ChangePending)
@@ -169,7 +169,7 @@ pub struct Problem {
     pub detail: String,
     /// The machine-readable reason.
     pub code: ErrorCode,
-    /// True where the request had no effect and may be repeated as it stands.
+    /// Whether the request had no effect and may be repeated as it stands.
     pub retryable: bool,
     /// Address (`host:port`) of the leader, where it is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -17,11 +17,11 @@ pub struct ClusterEvent {
     pub node_id: String,
     /// What it is: `leader_changed`, `worker_lost`, ….
     pub kind: String,
-    /// The node, worker or lease it is about; empty where it is about the cluster.
+    /// The node, worker or lease it is about; empty if it is about the cluster.
     pub subject: String,
     /// More about it, for people.
     pub detail: String,
-    /// Index of the log's entry that made it; none where the node saw it by itself. What every
+    /// Index of the log's entry that made it; none if the node saw it by itself. What every
     /// node tells has the same index, kind and subject everywhere.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub index: Option<u64>,
@@ -36,7 +36,7 @@ pub struct EventList {
     pub events: Vec<ClusterEvent>,
     /// Asked with as `since`, it gives what follows.
     pub next: String,
-    /// True where events between `since` and the first one here are not kept any more, or the node
+    /// Whether events between `since` and the first one here are not kept any more, or the node
     /// was started anew meanwhile.
     pub gap: bool,
 }

@@ -5,6 +5,8 @@
 //!
 //! Invariant: a field or code that was released keeps its name and meaning; new ones are added.
 
+#![warn(missing_docs)]
+
 pub mod access;
 pub mod admin;
 mod bounded;

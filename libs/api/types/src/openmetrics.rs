@@ -21,7 +21,7 @@ pub fn answer(accept: Option<&str>, text: String) -> (&'static str, String) {
     }
 }
 
-/// True where OpenMetrics of the version written here is accepted at least as gladly as text.
+/// Whether OpenMetrics of the version written here is accepted at least as gladly as text.
 fn prefers_openmetrics(accept: &str) -> bool {
     let (mut openmetrics, mut text) = (0.0f64, 0.0f64);
     for range in accept.split(',') {

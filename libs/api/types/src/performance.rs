@@ -42,7 +42,7 @@ impl Latency {
         self.buckets.iter().fold(0, |sum, n| sum.saturating_add(*n))
     }
 
-    /// What happened after `earlier`, which must be of the same process; none where it can't be.
+    /// What happened after `earlier`, which must be of the same process; none if it can't be.
     pub fn since(&self, earlier: &Latency) -> Option<Latency> {
         if self.buckets.len() != earlier.buckets.len() {
             return None;
@@ -53,7 +53,7 @@ impl Latency {
     }
 
     /// The time that the share `q` (0 to 1) of all stayed below, seconds, by even spread inside a
-    /// bucket. Beyond the last boundary it is that boundary. None where there was nothing.
+    /// bucket. Beyond the last boundary it is that boundary. None if there was nothing.
     pub fn quantile(&self, q: f64) -> Option<f64> {
         let count = self.count();
         if count == 0 || self.buckets.len() != LATENCY.len() + 1 {

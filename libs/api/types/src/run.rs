@@ -376,7 +376,7 @@ impl TestOutcome {
         }
     }
 
-    /// True where it makes the run red.
+    /// Whether it makes the run red.
     pub const fn is_bad(self) -> bool {
         matches!(self, TestOutcome::Failed | TestOutcome::Error)
     }
@@ -404,7 +404,7 @@ pub struct TestResult {
 }
 
 impl TestResult {
-    /// The name by which a batch asked for it: its own or that of what it belongs to. None where nobody did.
+    /// The name by which a batch asked for it: its own or that of what it belongs to. None if nobody did.
     pub fn asked_as(&self, is_asked: impl Fn(&str) -> bool) -> Option<&str> {
         let names = [Some(&self.test), self.case.as_ref().map(|case| &case.of)];
         names.into_iter().flatten().map(String::as_str).find(|name| is_asked(name))
@@ -426,7 +426,7 @@ pub struct Case {
 pub struct BatchResult {
     /// The verdicts, in the order in which the tests ran. A test that is missing was not run.
     pub tests: Vec<TestResult>,
-    /// Why tests are missing; none where all have a verdict.
+    /// Why tests are missing; none if all have a verdict.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
     /// The end of what the runner printed, where tests are missing.

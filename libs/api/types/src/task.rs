@@ -74,7 +74,7 @@ impl TaskState {
         Self::ALL.into_iter().find(|s| s.as_str() == name)
     }
 
-    /// True where no attempt will follow by itself.
+    /// Whether no attempt will follow by itself.
     pub const fn is_final(self) -> bool {
         matches!(self, TaskState::Completed | TaskState::Failed | TaskState::Cancelled)
     }
@@ -106,7 +106,7 @@ pub struct Requirements {
 }
 
 impl Requirements {
-    /// True where any worker will do.
+    /// Whether any worker will do.
     pub fn is_empty(&self) -> bool {
         self.labels.is_empty() && self.resources.is_empty() && self.any_of.is_empty()
     }
@@ -270,7 +270,7 @@ pub const RETRY_MAX: u32 = 10_000;
 pub struct Retried {
     /// How many tasks were put back.
     pub retried: usize,
-    /// True where more fit; ask again.
+    /// Whether more fit; ask again.
     pub more: bool,
     /// Log index of the change.
     pub index: u64,

@@ -275,7 +275,7 @@ pub struct LeasedTask {
     pub token: u64,
     /// Seconds it may run.
     pub timeout_seconds: f64,
-    /// True where the task names no limit, and the setting `default_timeout_ms` is it.
+    /// Whether the task names no limit, and the setting `default_timeout_ms` is it.
     pub default_timeout: bool,
     /// Seconds that its processes may take to end after SIGTERM, before SIGKILL.
     pub kill_grace_seconds: f64,
@@ -317,7 +317,7 @@ pub struct WorkerRecord {
     /// When it registered last.
     #[schema(value_type = String, format = DateTime)]
     pub registered_at: Timestamp,
-    /// Milliseconds since the leader heard it; none where the node asked is not the leader.
+    /// Milliseconds since the leader heard it; none if the node asked is not the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_seen_ms: Option<u64>,
 }
@@ -337,7 +337,7 @@ pub fn held_text(worker_id: &str, why: &str) -> String {
 /// The label that every worker has of itself: its id. Tasks can ask for one worker by it, or for any but one.
 pub const ID_LABEL: &str = "worker";
 
-/// True where a worker with these labels and resources could ever take the task.
+/// Whether a worker with these labels and resources could ever take the task.
 pub fn satisfies(
     requirements: &Requirements,
     labels: &BTreeMap<String, String>,
@@ -349,7 +349,7 @@ pub fn satisfies(
         && requirements.resources.iter().all(|(k, n)| resources.get(k).is_some_and(|have| have >= n))
 }
 
-/// Why no worker that runs could ever take such a task; none where one could, be it busy now or not.
+/// Why no worker that runs could ever take such a task; none if one could, be it busy now or not.
 pub fn misfit(kind: &str, requirements: &Requirements, workers: &[WorkerRecord]) -> Option<String> {
     let fits = |worker: &&WorkerRecord| {
         worker.types.iter().any(|known| known == kind)

@@ -15,10 +15,7 @@ use std::collections::BTreeMap;
 #[serde(rename_all = "snake_case", tag = "is")]
 pub enum Agreement {
     /// Chain and checksum are equal at the highest index both passed.
-    Equal {
-        /// That index.
-        index: u64,
-    },
+    Equal { index: u64 },
     /// The logs are equal, the states are not.
     StateUnequal {
         /// The highest index where that shows.
@@ -30,10 +27,7 @@ pub enum Agreement {
         index: u64,
     },
     /// There is no index that both remember, or they are of different clusters.
-    NotComparable {
-        /// Which.
-        why: String,
-    },
+    NotComparable { why: String },
 }
 
 impl Agreement {
@@ -51,9 +45,7 @@ impl Agreement {
 /// Two nodes, compared.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PairComparison {
-    /// One.
     pub a: String,
-    /// The other.
     pub b: String,
     /// What came of it.
     pub agreement: Agreement,
@@ -71,11 +63,10 @@ pub enum DissentIn {
 /// Nodes that hold different things at one index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Dissent {
-    /// The index.
     pub index: u64,
     /// The nodes in each camp, the largest first.
     pub camps: Vec<(String, Vec<String>)>,
-    /// The nodes outside the camp that a majority of the voters stands in; none where no camp is
+    /// The nodes outside the camp that a majority of the voters stands in; none if no camp is
     /// that large, because then nobody knows who is right.
     pub minority: Option<Vec<String>>,
 }

@@ -30,7 +30,7 @@ pub struct Memory {
     /// Who led last, and since when where that was seen.
     #[serde(default)]
     led: Option<(Reign, Option<Timestamp>)>,
-    /// True where anybody reported in the last round.
+    /// Whether anybody reported in the last round.
     #[serde(default)]
     heard: bool,
     #[serde(default)]
@@ -70,7 +70,6 @@ pub(super) struct Remembered {
 /// A cluster, and where its nodes were last seen.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownCluster {
-    /// The cluster's id.
     pub cluster_id: String,
     /// Addresses at which a node of it reported.
     pub nodes: BTreeSet<String>,
@@ -81,7 +80,7 @@ impl KnownCluster {
         status.restored_from.as_ref() == Some(&self.cluster_id)
     }
 
-    /// True where nobody reports this cluster, and its nodes belong to another one or hold nothing.
+    /// Whether nobody reports this cluster, and its nodes belong to another one or hold nothing.
     fn is_gone(&self, nodes: &[NodeView]) -> bool {
         let is_known = |status: &Status| {
             status.cluster_id.as_ref() == Some(&self.cluster_id) || self.was_restored_as(status)
@@ -101,7 +100,7 @@ impl KnownCluster {
     }
 }
 
-/// True where a node answers, and still reads its data.
+/// Whether a node answers, and still reads its data.
 pub(super) fn is_starting(status: &Status) -> bool {
     status.role == Role::Uninitialised && status.role_detail.as_deref() == Some("starting")
 }
@@ -145,7 +144,7 @@ impl Memory {
         node.is_unresponsive().then(|| (node.address.clone(), rounds.saturating_add(1)))
     }
 
-    /// True where that address has long taken connections without an answer.
+    /// Whether that address has long taken connections without an answer.
     pub(super) fn has_long_been_unresponsive(&self, address: &str) -> bool {
         self.unresponsive.get(address).is_some_and(|rounds| *rounds >= LONG_UNRESPONSIVE_ROUNDS)
     }
@@ -198,7 +197,7 @@ impl Memory {
         self.cluster.as_ref().filter(|known| known.is_gone(nodes)).map(|known| known.cluster_id.clone())
     }
 
-    /// Since when that node leads that term; none where the change was not seen.
+    /// Since when that node leads that term; none if the change was not seen.
     pub(super) fn leads_since(&self, reign: &Reign, now: Timestamp) -> Option<Timestamp> {
         match &self.led {
             Some((led, since)) if led == reign => *since,

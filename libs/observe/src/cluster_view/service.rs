@@ -13,7 +13,6 @@ const OUTAGE_MS: u64 = 1_500;
 /// A peer that was silent for this long is not counted on, even if its connection is still open.
 const SILENT_MS: u64 = 1_500;
 
-/// What clients experience.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ServiceState {
@@ -60,7 +59,6 @@ impl ServiceState {
 /// What clients experience, and why.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceHealth {
-    /// The state.
     pub state: ServiceState,
     /// The same in words, with the reason for an outage.
     pub headline: String,

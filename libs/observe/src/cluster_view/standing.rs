@@ -52,7 +52,7 @@ impl Standing {
         }
     }
 
-    /// True where nothing is wrong with the node itself.
+    /// Whether nothing is wrong with the node itself.
     pub const fn is_sound(self) -> bool {
         matches!(self, Standing::Well | Standing::WaitsForLeader | Standing::WaitsForMajority)
     }

@@ -103,7 +103,7 @@ pub fn detect_all(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Fi
     findings
 }
 
-/// True where a node is away because it was stopped on purpose: it said so, not long ago, and the
+/// Whether a node is away because it was stopped on purpose: it said so, not long ago, and the
 /// others can do without it. What is seen of it meanwhile is no fault.
 pub fn is_pardoned(node: &NodeView, now: &ClusterView, window: &Window, limits: &Limits) -> bool {
     let away_seconds = node.stopped_at.map(|at| seconds_between(at, now.at));

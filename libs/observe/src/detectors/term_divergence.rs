@@ -165,7 +165,7 @@ struct Changes {
     changes: u64,
     /// Whose count that is.
     how: String,
-    /// Elections that nobody asked for, and hand-overs of leaders that failed; none where a node does
+    /// Elections that nobody asked for, and hand-overs of leaders that failed; none if a node does
     /// not tell.
     unasked: Option<u64>,
 }
@@ -214,7 +214,7 @@ fn changes_within(seconds: f64, now: &ClusterView, window: &Window) -> Changes {
 
 /// Elections that nodes began by themselves in these rounds, and forced hand-overs.
 ///
-/// Each process counts from its first report in them, or from nothing where it was started in them.
+/// Each process counts from its first report in them, or from nothing if it was started in them.
 fn unasked_in(rounds: &[&ClusterView]) -> Option<u64> {
     let mut processes: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
     let began = rounds.first()?.at;

@@ -18,7 +18,7 @@ pub struct Window {
 /// For how long something has been so, without a break up to now.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Streak {
-    /// Rounds in a row, the present one included; 0 where it is not so now.
+    /// Rounds in a row, the present one included; 0 if it is not so now.
     pub rounds: u32,
     /// The first of them.
     pub since: Timestamp,
@@ -27,7 +27,7 @@ pub struct Streak {
 }
 
 impl Streak {
-    /// True where it held in at least `rounds` rounds and for at least `seconds`.
+    /// Whether it held in at least `rounds` rounds and for at least `seconds`.
     pub fn at_least(&self, rounds: u32, seconds: f64) -> bool {
         self.rounds >= rounds.max(1) && self.seconds >= seconds
     }
@@ -66,7 +66,7 @@ impl Window {
         self.rounds.push_back(Arc::new(snapshot.compact()));
     }
 
-    /// True where only another cluster answers in `now` than in these rounds.
+    /// Whether only another cluster answers in `now` than in these rounds.
     pub fn is_of_another_cluster(&self, now: &ClusterView) -> bool {
         matches!((&now.cluster_ids[..], &self.cluster_id), ([id], Some(known)) if id != known)
     }
@@ -76,7 +76,7 @@ impl Window {
         self.rounds.len()
     }
 
-    /// True where it holds none.
+    /// Whether it holds none.
     pub fn is_empty(&self) -> bool {
         self.rounds.is_empty()
     }

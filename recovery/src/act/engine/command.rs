@@ -11,7 +11,7 @@ use std::process::{Output, Stdio};
 pub struct Commands {
     /// Says how its process is.
     pub probe: Vec<String>,
-    /// Starts it, and changes nothing where it runs.
+    /// Starts it, and changes nothing if it runs.
     pub start: Vec<String>,
     /// Ends it and starts it again.
     pub restart: Vec<String>,

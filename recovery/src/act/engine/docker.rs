@@ -15,7 +15,6 @@ const GRACE_SECONDS: u64 = 10;
 /// A node in a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Docker {
-    /// The engine's socket.
     pub socket: PathBuf,
     /// Name or id of the container.
     pub container: String,

@@ -17,7 +17,6 @@ const OVERDUE: jiff::SignedDuration = jiff::SignedDuration::from_secs(60);
 /// A node in a pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pod {
-    /// Its name.
     pub name: String,
     /// Its namespace; this daemon's own where it is missing.
     pub namespace: Option<String>,
@@ -121,7 +120,7 @@ impl Pod {
         format!("kubernetes has no pod {}: its StatefulSet makes one, unless it was scaled down", self.name)
     }
 
-    /// None where there is no such pod.
+    /// None if there is no such pod.
     async fn describe(&self) -> Result<Option<PodDescription>, String> {
         let response = self.send(Method::GET, None).await?;
         if response.status() == StatusCode::NOT_FOUND {

@@ -59,7 +59,7 @@ impl World {
         }
     }
 
-    /// True where the process ended.
+    /// Whether the process ended.
     fn take(&mut self, at: usize, input: Input) -> bool {
         let Some(running) = &mut self.nodes[at].running else { return true };
         match input {
@@ -272,7 +272,6 @@ impl World {
         }
     }
 
-    /// The applier thread.
     pub(super) fn apply(&mut self, at: usize) {
         if self.site.hosts.get(at).is_some_and(|host| host.stuck) || self.reached(at, Boundary::BeforeApply) {
             return;

@@ -220,7 +220,7 @@ impl Daemon {
             .collect()
     }
 
-    /// Writes them in order, up to the first that the disk does not take; false where there is one.
+    /// Writes them in order, up to the first that the disk does not take; false if there is one.
     fn write_all(&mut self, records: &[Record], now: u64) -> bool {
         let Some(at) = records.iter().position(|record| !self.write(record.clone(), now)) else {
             return true;
@@ -234,7 +234,7 @@ impl Daemon {
         (self.omission != Omission::None).then(|| self.omission.rule())
     }
 
-    /// Writes something down; false where the disk took it not.
+    /// Writes something down; false if the disk took it not.
     pub fn write(&mut self, record: Record, now: u64) -> bool {
         let Some(mind) = self.mind.as_mut().filter(|_| self.full_until <= now) else { return false };
         mind.history.take(&record);

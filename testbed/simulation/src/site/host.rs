@@ -20,7 +20,6 @@ const OWN_REBUILD_STEPS: u64 = 40;
 /// Steps for which a removed node stays down.
 const REMOVED_STEPS: u64 = 50;
 
-/// The node's process.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub enum Process {
     /// It runs the replica.
@@ -40,7 +39,6 @@ pub enum Process {
     Stopped(u64),
 }
 
-/// The node's database.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub enum Database {
     #[default]
@@ -57,7 +55,6 @@ pub struct Host {
     pub process: Process,
     /// When the process was started.
     pub began: u64,
-    /// Its applier hangs.
     pub stuck: bool,
     /// Its state is not what its log made.
     pub diverged: bool,
@@ -176,7 +173,7 @@ impl World {
         }
     }
 
-    /// True where nothing at all is wrong with the node.
+    /// Whether nothing at all is wrong with the node.
     pub fn is_well(&self, at: usize) -> bool {
         let host = &self.site.hosts[at];
         let id = self.nodes[at].id;
@@ -185,7 +182,7 @@ impl World {
         self.works(at) && linked && host.database == Database::Sound && !host.short_of_disk && !host.leaks
     }
 
-    /// True where the node can vote and be elected, so that with a majority of such nodes there has to be a leader.
+    /// Whether the node can vote and be elected, so that with a majority of such nodes there has to be a leader.
     /// One that hangs with a change of the membership before it does not ask for votes, and its log may be the longest.
     /// One that does not know yet that it has a vote gives none.
     pub fn can_lead(&self, at: usize) -> bool {
@@ -198,7 +195,7 @@ impl World {
         votes && knows_it && !node.suspect() && !self.site.hosts[at].stuck
     }
 
-    /// True where something is wrong with the node that shows without a leader too. A thread that hangs shows where
+    /// Whether something is wrong with the node that shows without a leader too. A thread that hangs shows where
     /// there is work for it; a state that nobody compares does not.
     pub fn ails_visibly(&self, at: usize) -> bool {
         let (node, host) = (&self.nodes[at], &self.site.hosts[at]);
@@ -210,13 +207,13 @@ impl World {
         hangs || node.doubtful() || host.database != Database::Sound || host.short_of_disk
     }
 
-    /// True where the node does a voter's work.
+    /// Whether the node does a voter's work.
     pub fn works(&self, at: usize) -> bool {
         let host = &self.site.hosts[at];
         self.serves(at) && !host.stuck && !host.diverged
     }
 
-    /// True where it does as far as anybody can know yet.
+    /// Whether it does as far as anybody can know yet.
     pub fn seems_to_work(&self, at: usize) -> bool {
         let host = &self.site.hosts[at];
         self.serves(at) && host.hidden_since.is_none_or(|since| self.now - since < HIDDEN_STEPS)
@@ -226,7 +223,7 @@ impl World {
         self.takes_part(at) && !self.nodes[at].damaged
     }
 
-    /// True where it follows or leads, whatever its log is worth.
+    /// Whether it follows or leads, whatever its log is worth.
     fn takes_part(&self, at: usize) -> bool {
         let node = &self.nodes[at];
         let Some(running) = &node.running else { return false };

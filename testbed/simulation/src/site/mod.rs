@@ -29,7 +29,6 @@ use std::collections::BTreeMap;
 
 /// Milliseconds of a step.
 pub const STEP_MS: u64 = 100;
-/// Steps with faults.
 pub const STORMY_STEPS: u64 = 900;
 /// Nodes of a cluster at most.
 const MOST_NODES: usize = 5;

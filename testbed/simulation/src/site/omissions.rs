@@ -50,7 +50,7 @@ impl Omission {
         Omission::ALL.iter().position(|omission| *omission == self).map_or(0, |at| at as u8 + 1)
     }
 
-    /// True where the daemon acts though this gate denies.
+    /// Whether the daemon acts though this gate denies.
     pub fn ignores(self, gate: Gate) -> bool {
         match self {
             Omission::Quorum => gate == Gate::Quorum,

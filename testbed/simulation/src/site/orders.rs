@@ -292,7 +292,7 @@ impl World {
         }
     }
 
-    /// The node restarts on the state of a majority of the others, or changes nothing where there is none.
+    /// The node restarts on the state of a majority of the others, or changes nothing if there is none.
     fn replace_state(&mut self, at: usize) {
         let own = self.nodes[at].id;
         let agrees = |other: &usize| {

@@ -13,7 +13,6 @@ use monitor_observe::ScrapeFailure;
 use raft::StateRole;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The cluster's id.
 pub const CLUSTER: &str = "cluster";
 /// Milliseconds after which a question is given up.
 const ANSWER_LIMIT_MS: u64 = 1_000;
@@ -30,7 +29,7 @@ fn name_of(id: u64) -> String {
 }
 
 impl World {
-    /// What a question to the node at `at` brings; `reached` is false where the way to it is cut.
+    /// What a question to the node at `at` brings; `reached` is false if the way to it is cut.
     pub fn answer(&self, at: usize, reached: bool) -> Result<Report, ScrapeFailure> {
         let silence = |connected| Err(ScrapeFailure::TimedOut { connected, waited_ms: ANSWER_LIMIT_MS });
         match (reached, self.site.hosts[at].process, &self.nodes[at].running) {

@@ -211,7 +211,7 @@ impl World {
         self.trace.tell(now, || format!("{kind}: {which}"));
     }
 
-    /// True where the state of the node at a place may be another than its log made.
+    /// Whether the state of the node at a place may be another than its log made.
     pub fn is_diverged(&self, at: usize) -> bool {
         self.site.hosts.get(at).is_some_and(|host| host.diverged)
     }

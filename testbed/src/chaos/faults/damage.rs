@@ -21,16 +21,13 @@ impl FileMark {
 /// What happens to a file that a process has open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Damage {
-    /// Bits flip.
     Flipped,
     /// Its end is cut off.
     Cut,
-    /// It is deleted.
     Deleted,
 }
 
 impl Damage {
-    /// Does it.
     pub(super) fn does(self, path: &Path) -> Result<(), Error> {
         let done = match self {
             Damage::Flipped => flip(path),

@@ -38,7 +38,6 @@ pub const INVALID_KEY: &str = "max_batch_size";
 /// What is done to a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Injection {
-    /// SIGKILL.
     Kill,
     /// The same while it writes a snapshot.
     KillInSnapshot,
@@ -46,7 +45,6 @@ pub enum Injection {
     KillWithInvalidConfig,
     /// The next write of its log fails, because its files may not grow.
     FailWrite,
-    /// SIGSTOP.
     Pause,
     /// SIGSTOP and SIGCONT in turn.
     Stutter,
@@ -125,7 +123,6 @@ impl Injection {
 
 /// Three coordinators with a proxy on each link between them.
 pub struct Injector {
-    /// The nodes.
     pub places: Vec<NodePlace>,
     /// A client that follows their leader.
     pub client: Client,

@@ -38,11 +38,9 @@ pub enum Blame {
     Cluster,
 }
 
-/// One independent cause.
 #[derive(Debug, Clone, Copy)]
 pub struct Fault {
     pub way: Injection,
-    /// The victim's index.
     pub node: usize,
     pub kind: &'static str,
     /// Its right names. An operator must be told the first.
@@ -108,7 +106,6 @@ impl Fault {
         Fault { way, node, kind, causes, blame, restarts, identities }
     }
 
-    /// The victim's id.
     pub fn victim(&self) -> String {
         format!("node-{}", self.node + 1)
     }

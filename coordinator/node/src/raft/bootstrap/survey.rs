@@ -108,7 +108,7 @@ pub(super) fn misled(own: &IdentityCard, itself: Vec<(String, bool)>, is_alone: 
 
 /// The cluster that the peers are in without this node, and the address of a member of it.
 ///
-/// None where there is none, or where this very incarnation is to be one of its founders.
+/// None if there is none, or where this very incarnation is to be one of its founders.
 pub(super) fn cluster_of_the_others(
     own: &IdentityCard,
     cards: &BTreeMap<String, (String, IdentityCard)>,

@@ -7,11 +7,9 @@ use serde::{Deserialize, Serialize};
 /// What a majority agrees on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct MajorityState {
-    /// Node ids.
     pub nodes: Vec<String>,
     /// The index that all of them passed.
     pub index: u64,
-    /// Their checksum there.
     pub checksum: String,
     /// Their log chain there.
     pub log_chain: String,

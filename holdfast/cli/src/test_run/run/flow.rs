@@ -26,7 +26,7 @@ pub struct Flow<'a> {
     slots: usize,
     pub report: &'a mut Report,
     pub listing: &'a Listing,
-    /// By their number; none where it has ended.
+    /// By their number; none if it has ended.
     pub sent: Vec<Option<Batch>>,
     pub next: Vec<Batch>,
     vain_in_a_row: usize,
@@ -112,7 +112,7 @@ impl<'a> Flow<'a> {
         self.sent.get(number).and_then(Option::as_ref).is_some_and(|batch| !batch.only.is_empty())
     }
 
-    /// A second try goes to another worker where there is one.
+    /// A second try goes to another worker if there is one.
     fn others(&self, worker: &str) -> Vec<String> {
         let others: Vec<String> =
             self.workers.iter().filter(|id| *id != worker).take(MAX_NAMED).cloned().collect();
