@@ -22,5 +22,5 @@ pub mod threads;
 
 pub use error::NodeError;
 pub use node::{MembershipError, Node};
-pub use raft::applier::AppliedCommand;
+pub use raft::inbox::AppliedCommand;
 pub use raft::publish::RaftView;

@@ -103,6 +103,7 @@ pub struct Plan {
     pub members: bool,
     pub logs: bool,
     pub timers: bool,
+    pub resets: bool,
 }
 
 impl Plan {
@@ -125,6 +126,7 @@ impl Plan {
             // Not drawn, so that a seed without it runs as if there were no such kind.
             logs: seed % 5 == 1,
             timers: seed % 4 == 2,
+            resets: seed % 7 < 4,
         }
     }
 }
@@ -159,6 +161,10 @@ impl World {
         }
         if plan.logs && self.random.chance(4) {
             self.damage_logs(at);
+        }
+        if plan.resets && self.random.chance(20) {
+            let other = (at + 1 + self.random.below(self.nodes.len() as u64 - 1) as usize) % self.nodes.len();
+            self.flap(at, other);
         }
         self.disturb_network();
         self.disturb_node(at);

@@ -15,6 +15,7 @@ mod mutations;
 mod network;
 mod node;
 mod random;
+mod resets;
 mod rules;
 mod runs;
 mod site;
@@ -22,6 +23,7 @@ mod world;
 
 pub use faults::Faults;
 pub use mutations::Mutation;
+pub use resets::{flap_links, steps_to_fail_over};
 pub use rules::{RULES, rules_table};
 pub use runs::{
     Failure, Run, attend_seed, attend_seeds, broken_without, caught_by, chosen_seeds, kinds, run_seed,

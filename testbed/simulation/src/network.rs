@@ -29,6 +29,8 @@ pub struct Pulse {
 pub enum Payload {
     Raft(Message),
     Pulse(Pulse),
+    /// The sender's host closed its connections and refused a new one.
+    Refused,
 }
 
 #[derive(Clone)]
@@ -47,6 +49,8 @@ pub struct Network {
     sent: u64,
     /// Links (from, to) that carry nothing.
     pub cut: BTreeSet<(u64, u64)>,
+    /// Links that carry nothing before this step.
+    pub down_until: BTreeMap<(u64, u64), u64>,
     /// Links that take so many more steps.
     pub slow: BTreeMap<(u64, u64), u64>,
     /// The newest packet that arrived on each link.
@@ -71,7 +75,7 @@ impl Network {
         random: &mut Random,
         faults: &mut Faults,
     ) {
-        if self.cut.contains(&(from, to)) {
+        if self.is_down((from, to), now) {
             faults.count("message cut off");
             return;
         }
@@ -102,7 +106,7 @@ impl Network {
         let mut out = Vec::with_capacity(due.len());
         for packet in due.into_values() {
             let link = (packet.from, packet.to);
-            if self.cut.contains(&link) {
+            if self.is_down(link, now) {
                 faults.count("message cut off");
                 continue;
             }
@@ -114,6 +118,10 @@ impl Network {
             out.push(packet);
         }
         out
+    }
+
+    fn is_down(&self, link: (u64, u64), now: u64) -> bool {
+        self.cut.contains(&link) || self.down_until.get(&link).is_some_and(|until| now < *until)
     }
 
     /// Whether both ways are open.

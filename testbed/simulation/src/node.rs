@@ -22,6 +22,7 @@ const FETCH_STEPS: u64 = 6;
 pub enum Input {
     Raft(Message),
     Pulse(u64, Pulse),
+    Refused(u64),
     Durable { number: u64, send: Vec<Message> },
     Applied(u64),
     Installed(u64, u64),
@@ -229,6 +230,9 @@ impl World {
         };
         let forget = self.mutation == Mutation::ForgottenTruncation;
         let Some(running) = self.nodes[at].running.take() else { return };
+        if self.plan.resets && matches!(end, ProcessEnd::Kill) {
+            self.refuse_connections(at);
+        }
         self.spare_the_last(at);
         let damage = self.plan.damage && others_sound && self.random.chance(250);
         let amnesia = self.mutation == Mutation::AmnesiacVoter && self.random.chance(300);

@@ -13,7 +13,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// What many seeds together must have injected, beside a crash at every boundary.
-const KINDS: [&str; 36] = [
+const KINDS: [&str; 38] = [
     "crash: anywhere",
     "power loss everywhere",
     "unsynced record lost",
@@ -33,6 +33,8 @@ const KINDS: [&str; 36] = [
     "message delayed",
     "message overtaken",
     "links slowed",
+    "link flapped",
+    "connections refused after a crash",
     "process paused",
     "disk stalled",
     "disk full",

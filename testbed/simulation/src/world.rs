@@ -132,6 +132,7 @@ impl World {
             let Some(running) = &mut node.running else { continue };
             match packet.payload {
                 Payload::Raft(message) => running.take_message(message, self.now),
+                Payload::Refused => running.inbox.push_back(Input::Refused(packet.from)),
                 Payload::Pulse(pulse) => running.inbox.push_back(Input::Pulse(packet.from, pulse)),
             }
         }

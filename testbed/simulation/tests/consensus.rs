@@ -44,6 +44,26 @@ fn the_same_seed_gives_the_same_run() {
     }
 }
 
+#[test]
+fn pre_vote_protects_a_leader_that_a_majority_hears() {
+    for seed in 1..=30 {
+        let (flaps, kept) = simulation::flap_links(seed, true);
+        assert!(flaps > 20 && kept, "seed {seed}: {flaps} resets, leader kept: {kept}");
+    }
+    assert!((1..=5).any(|seed| !simulation::flap_links(seed, false).1), "resets never cost a leader");
+}
+
+#[test]
+fn refused_connections_shorten_a_failover() {
+    let median = |refused| {
+        let mut steps: Vec<_> = (1..=31).map(|seed| simulation::steps_to_fail_over(seed, refused)).collect();
+        steps.sort_unstable();
+        steps[15]
+    };
+    let (refused, silent) = (median(true), median(false));
+    assert!(refused + 12 <= silent, "{refused} steps with refusals, {silent} without");
+}
+
 /// The checks are worth something only if they notice what they are there for.
 macro_rules! mutation_is_caught {
     ($($test:ident: $mutation:ident,)*) => {$(

@@ -22,6 +22,7 @@
 
 mod changes;
 mod deferred;
+mod failover;
 #[cfg(test)]
 mod fixture;
 mod log_view;
@@ -39,6 +40,7 @@ pub use release::{Release, ReleaseObstacle};
 pub use suspicion::{PeerLogEnd, VoterSets};
 
 use deferred::{DeferredCommit, UnsyncedWrite};
+use failover::CampaignTurns;
 use proposals::last_log_ms;
 use raft::eraftpb::{Entry, HardState, Message, MessageType, Snapshot};
 use raft::{Config, RawNode, ReadOnlyOption, StateRole};
@@ -236,6 +238,7 @@ pub struct Replica<O: OlderEntries> {
     drawn_ticks: usize,
     timer_factor: usize,
     avoids_leadership: bool,
+    campaign_turns: Option<CampaignTurns>,
 }
 
 impl<O: OlderEntries> Replica<O> {
@@ -303,6 +306,7 @@ impl<O: OlderEntries> Replica<O> {
             drawn_ticks: 0,
             timer_factor: 1,
             avoids_leadership: false,
+            campaign_turns: None,
             config,
         };
         replica.draw_timeout();
@@ -321,6 +325,7 @@ impl<O: OlderEntries> Replica<O> {
         }
         self.draw_timeout();
         self.count_election(term_before);
+        self.campaign_in_turn();
         self.age_reads();
         self.age_snapshots();
         self.leave_joint_if_due();

@@ -70,58 +70,8 @@ impl<O: OlderEntries> Replica<O> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::fixture::{Disk, config, replica, settle, voters};
-    use super::super::{RecoveredLog, ReplicaConfig};
+    use super::super::fixture::Group;
     use super::*;
-    use raft::eraftpb::{ConfState, Message};
-
-    /// Voters 1 to 3 and learner 4; messages take `delay` ticks.
-    struct Group {
-        replicas: Vec<Replica<Disk>>,
-        in_flight: Vec<(u64, Message)>,
-        cut_off: u64,
-        delay: u64,
-        now: u64,
-    }
-
-    impl Group {
-        fn led_by_1() -> Group {
-            let member = |id| {
-                let conf_state = ConfState { learners: vec![4], ..voters(&[1, 2, 3]) };
-                replica(
-                    ReplicaConfig { seed: id, ..config(id) },
-                    Vec::new(),
-                    RecoveredLog { conf_state, ..RecoveredLog::default() },
-                )
-            };
-            let mut group = Group {
-                replicas: (1..=4).map(member).collect(),
-                in_flight: Vec::new(),
-                cut_off: 0,
-                delay: 0,
-                now: 0,
-            };
-            group.replicas[0].campaign();
-            assert_eq!(group.leaders_after(20), [1; 4]);
-            group
-        }
-
-        fn leaders_after(&mut self, ticks: u64) -> Vec<u64> {
-            for _ in 0..ticks {
-                self.now += 1;
-                for replica in &mut self.replicas {
-                    replica.tick();
-                    self.in_flight.extend(settle(replica).into_iter().map(|m| (self.now + self.delay, m)));
-                }
-                for (_, message) in self.in_flight.extract_if(.., |(due, _)| *due <= self.now) {
-                    if ![message.from, message.to].contains(&self.cut_off) {
-                        self.replicas[message.to as usize - 1].step(message);
-                    }
-                }
-            }
-            self.replicas.iter().map(|replica| replica.standing().leader).collect()
-        }
-    }
 
     #[test]
     fn a_contained_voter_votes_promptly() {

@@ -2,7 +2,7 @@
 
 use super::Node;
 use crate::error::NodeError;
-use crate::raft::driver::Input;
+use crate::raft::inbox::Input;
 use api::cluster::Role;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;

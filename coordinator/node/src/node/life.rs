@@ -16,7 +16,7 @@
 //! there are connections, which is before there are threads.
 
 use crate::raft::applier::Work;
-use crate::raft::driver::{Inbox, Input};
+use crate::raft::inbox::{Inbox, Input};
 use crate::raft::log::RaftLog;
 use crate::raft::transport::Transport;
 use parking_lot::{Mutex, MutexGuard, RwLock};

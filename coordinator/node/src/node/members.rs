@@ -2,10 +2,10 @@
 
 use super::Node;
 use crate::error::NodeError;
-use crate::raft::applier::AppliedCommand;
-use crate::raft::driver::Input;
 use crate::raft::handshake::PeerHealth;
 use crate::raft::identity::{Founding, KnownMembers, Member};
+use crate::raft::inbox::AppliedCommand;
+use crate::raft::inbox::Input;
 use crate::raft::transport::{Listener, RefusalEffect, Transport};
 use coordinator_core::machine::members::{MemberChange, MemberRecord, MemberStep, Membership};
 use coordinator_core::machine::version::{MACHINE_VERSION, MEMBERS_SINCE};

@@ -4,8 +4,8 @@
 
 use super::Node;
 use crate::error::NodeError;
-use crate::raft::applier::AppliedCommand;
-use crate::raft::driver::Input;
+use crate::raft::inbox::AppliedCommand;
+use crate::raft::inbox::Input;
 use api::cluster::Role;
 use coordinator_core::command::Command;
 use coordinator_core::machine::Limits;

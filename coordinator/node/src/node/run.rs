@@ -3,9 +3,10 @@
 use super::Node;
 use super::life;
 use crate::raft::applier::{Applier, Work};
-use crate::raft::driver::{Driver, Inbox, Outbox, TICK, inbox};
+use crate::raft::driver::{Driver, TICK};
 use crate::raft::handover::Fitness;
 use crate::raft::identity::{Founding, Member};
+use crate::raft::inbox::{Inbox, Outbox, inbox};
 use crate::raft::log::RaftLog;
 use crate::raft::publish::Publisher;
 use crate::raft::transport::{LocalPeer, Transport};

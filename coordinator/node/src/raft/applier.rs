@@ -4,10 +4,9 @@
 //! Invariant: entries are applied in order, each once. An entry that can't be decoded, or one
 //! of a kind this version does not know, stops the node instead of letting it diverge.
 
-use crate::error::NodeError;
 use crate::events::{Events, NewEvent};
 use crate::operations::OperationBook;
-use crate::raft::driver::{Inbox, Input};
+use crate::raft::inbox::{AppliedCommand, Inbox, Input, Waiter};
 use crate::raft::limits::RaftLimits;
 use crate::raft::settings::Settings;
 use crate::raft::snapshots::{SnapshotName, Snapshots};
@@ -24,17 +23,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::{oneshot, watch};
-
-/// A command that was applied.
-#[derive(Debug, Clone)]
-pub struct AppliedCommand {
-    /// Log index of its entry.
-    pub index: u64,
-    pub reply: Reply,
-}
-
-/// Whoever waits for a command.
-pub type Waiter = oneshot::Sender<Result<AppliedCommand, NodeError>>;
 
 /// What the applier is given, in order.
 pub enum Work {
@@ -421,7 +409,7 @@ impl SnapshotThread {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::driver::inbox;
+    use crate::raft::inbox::inbox;
     use coordinator_config::Config;
     use coordinator_store::StoreOptions;
     use std::path::Path;

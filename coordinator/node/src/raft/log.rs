@@ -15,7 +15,7 @@
 use super::DataError;
 use super::disk_watch::{DiskState, LogFiles, write_obstacle};
 use crate::capacity::Capacity;
-use crate::raft::driver::{Inbox, Input};
+use crate::raft::inbox::{Inbox, Input};
 use api::service::Reason;
 use coordinator_core::replica::{LogWrite, OlderEntries, RecoveredLog, TruncationPoint};
 use coordinator_telemetry::Telemetry;
@@ -531,7 +531,7 @@ pub fn write_entries_for_test(engine: &Engine, index: u64) {
 mod tests {
     use super::*;
     use crate::capacity::CapacityLimits;
-    use crate::raft::driver::inbox;
+    use crate::raft::inbox::inbox;
     use crate::raft::log_end::{self, LogEnd};
     use std::path::PathBuf;
 

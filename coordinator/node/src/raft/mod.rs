@@ -1,6 +1,6 @@
 //! The IO round the replica: threads, disk, sockets, identity.
 //!
-//! - `driver`: the one thread that owns the replica. Everything reaches it by its inbox.
+//! - `driver`: the one thread that owns the replica. Everything reaches it by its `inbox`.
 //! - `handover`: a leader whose own threads or disk fail it gives leadership away.
 //! - `self_check`: what the owner thread measures of its node. `disk_watch`: whether a write would reach the disk.
 //! - `damage`: a node whose log a check found damaged stops voting where it may.
@@ -26,21 +26,12 @@ pub mod disk_watch;
 pub mod driver;
 pub mod election_lines;
 mod frames;
-
-fn remedy(error: &std::io::Error) -> &'static str {
-    match error.kind() {
-        ErrorKind::StorageFull => "the disk is full: free space or inodes on it (df -h, df -i)",
-        ErrorKind::QuotaExceeded => "the disk is full for this user: free space, or raise the quota",
-        ErrorKind::ReadOnlyFilesystem => "mount it read-write, and check dmesg for disk errors",
-        _ => "check that it exists on a mounted disk and that this user may write to it",
-    }
-}
-
 #[cfg(test)]
 mod golden;
 pub mod handover;
 pub mod handshake;
 pub mod identity;
+pub mod inbox;
 pub mod join;
 pub mod limits;
 pub mod log;
@@ -100,6 +91,15 @@ pub enum DataError {
     /// The log engine failed.
     #[error("log in {path}: {why}")]
     Engine { path: std::path::PathBuf, why: String },
+}
+
+fn remedy(error: &std::io::Error) -> &'static str {
+    match error.kind() {
+        ErrorKind::StorageFull => "the disk is full: free space or inodes on it (df -h, df -i)",
+        ErrorKind::QuotaExceeded => "the disk is full for this user: free space, or raise the quota",
+        ErrorKind::ReadOnlyFilesystem => "mount it read-write, and check dmesg for disk errors",
+        _ => "check that it exists on a mounted disk and that this user may write to it",
+    }
 }
 
 #[cfg(test)]

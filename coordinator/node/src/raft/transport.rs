@@ -17,12 +17,12 @@
 //! directory that was rolled back, is told so in the answer to its handshake ([`RefusalEffect`]).
 
 use crate::raft::dial::{self, Greeting};
-use crate::raft::driver::{Inbox, Input};
 use crate::raft::frames::{
     Frames, KIND_ECHO, KIND_GOODBYE, KIND_MESSAGES, KIND_PULSE, frame, invalid, pack, unpack,
 };
 use crate::raft::handshake::{HANDSHAKE, Handshake, PeerHealth, PeerState, Refusal, VERDICT};
 use crate::raft::identity::Member;
+use crate::raft::inbox::{Inbox, Input};
 use crate::raft::member_directory::MemberDirectory;
 use crate::raft::peer_http::PeerHttp;
 use crate::raft::pulse::{Pulse, Trouble};
@@ -54,6 +54,10 @@ pub use crate::raft::handshake::RefusalEffect;
 pub const CONNECT_PATH: &str = "/raft/connect";
 const PROTOCOL: &str = "holdfast-raft-1";
 const PULSE_EVERY: Duration = Duration::from_millis(100);
+/// The first pause between attempts to connect; it doubles with each failure.
+const RECONNECT_PAUSE: Duration = Duration::from_millis(20);
+/// The same after a connection that had lasted: a refusal shows that the peer has exited, and failover starts.
+const FIRST_PAUSE: Duration = Duration::from_millis(1);
 /// A connection that is silent for so long is given up.
 const SILENCE: Duration = Duration::from_secs(3);
 /// The owner thread turns every 10 ms; a longer pause than this was ours.
@@ -525,12 +529,12 @@ impl Transport {
 
     /// Keeps one connection to a peer, for as long as the node runs.
     async fn keep_connected(self: Arc<Self>, peer: Arc<Peer>, mut queue: Queue) {
-        let mut pause = Duration::from_millis(20);
+        let mut pause = RECONNECT_PAUSE;
         let mut failed: u32 = 0;
         loop {
             let attempt = async {
                 let stream = timeout(self.connect_timeout, self.connect(&peer)).await?;
-                pause = Duration::from_millis(20);
+                let connected_at = Instant::now();
                 failed = 0;
                 {
                     let mut state = peer.state.lock();
@@ -538,9 +542,16 @@ impl Transport {
                     state.error = None;
                 }
                 tracing::info!(peer = %peer.member.node_id, address = %self.address_of(&peer), "connected to a peer");
-                self.feed(&peer, stream, &mut queue).await
+                let result = self.feed(&peer, stream, &mut queue).await;
+                pause = if connected_at.elapsed() > PULSE_EVERY { FIRST_PAUSE } else { RECONNECT_PAUSE };
+                result
             };
             let result = tokio::select! { _ = peer.end.cancelled() => return, result = attempt => result };
+            let refused = result.as_ref().is_err_and(|e| e.kind() == std::io::ErrorKind::ConnectionRefused);
+            // A peer whose own connection is still open is alive, behind a firewall perhaps.
+            if refused && peer.state.lock().boot_heard_ms.is_none() {
+                self.inbox.tell(Input::Refused(peer.raft_id));
+            }
             let why = result.err().map_or_else(|| "closed".to_owned(), |e: std::io::Error| e.to_string());
             let was_connected = std::mem::take(&mut peer.state.lock().connected);
             if was_connected {

@@ -67,6 +67,7 @@ impl World {
                 running.heard_peer = true;
                 running.replica.step(message);
             }
+            Input::Refused(from) => running.replica.on_refused(from, true),
             Input::Pulse(from, pulse) => {
                 if pulse.leads {
                     running.replica.meet_leader(from, pulse.term, pulse.end.index);
@@ -168,7 +169,7 @@ impl World {
         }
     }
 
-    fn post(&mut self, at: usize, to: u64, payload: Payload) {
+    pub fn post(&mut self, at: usize, to: u64, payload: Payload) {
         let Some(to_boot) = self.nodes.iter().find(|n| n.id == to).map(|n| n.boots) else { return };
         let (link, unruly) = ((self.nodes[at].id, to, to_boot), self.unruly());
         self.network.send(link, payload, self.now, unruly, &mut self.random, &mut self.faults);

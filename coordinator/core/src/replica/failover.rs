@@ -1,0 +1,111 @@
+//! Failover without waiting for the election timeout, when the leader's process has exited.
+//!
+//! The kernel closes a dead process's connections and refuses new ones. A follower that sees both forgets its
+//! leader at once, so it answers candidates, and the remaining voters campaign in turns, in the order of their ids.
+//! Random timeouts this short would split the vote. After one election timeout the usual timers take over.
+//!
+//! Invariant: a replica acts only on what it saw itself, and starts with a pre-vote. Voters that still hear the
+//! leader ignore that, so a leader that a majority hears keeps its term.
+
+use super::{OlderEntries, Replica};
+use raft::StateRole;
+
+/// Turns that fit into the shortest election timeout. Operators size that timeout for their round trips.
+const TURNS_PER_TIMEOUT: usize = 6;
+
+/// When this replica campaigns, after the leader of `term` exited.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct CampaignTurns {
+    term: u64,
+    next_tick: u64,
+    period_ticks: u64,
+    last_tick: u64,
+}
+
+impl<O: OlderEntries> Replica<O> {
+    /// This member's connections are closed, and its address refused a new one. A replica that is not `fit` to
+    /// lead votes at once, but waits for its election timeout before it campaigns.
+    pub fn on_refused(&mut self, raft_id: u64, fit: bool) {
+        let raft = &mut self.raw.raft;
+        if raft.state != StateRole::Follower || raft.leader_id != raft_id {
+            return;
+        }
+        raft.leader_id = raft::INVALID_ID;
+        let term = raft.term;
+        let mut voters = self.conf_state().voters;
+        voters.retain(|voter| *voter != raft_id);
+        voters.sort_unstable();
+        let rank = voters.iter().position(|voter| *voter == self.config.raft_id);
+        let timeout_ticks = self.shortest_timeout_ticks();
+        let turn_ticks = (timeout_ticks / TURNS_PER_TIMEOUT).max(1);
+        let eager = fit && !self.avoids_leadership && !self.is_damaged();
+        self.campaign_turns = rank.filter(|_| eager).map(|rank| CampaignTurns {
+            term,
+            next_tick: self.ticks + 1 + (rank * turn_ticks) as u64,
+            period_ticks: (voters.len() * turn_ticks) as u64,
+            last_tick: self.ticks + timeout_ticks as u64,
+        });
+    }
+
+    /// Turns repeat, because the others may have noticed the exit later, or may have a shorter log.
+    pub(super) fn campaign_in_turn(&mut self) {
+        let raft = &self.raw.raft;
+        let undecided = |turns: &CampaignTurns| {
+            raft.term == turns.term && raft.leader_id == raft::INVALID_ID && self.ticks <= turns.last_tick
+        };
+        self.campaign_turns = self.campaign_turns.filter(undecided);
+        if let Some(turns) = self.campaign_turns.as_mut().filter(|turns| turns.next_tick <= self.ticks) {
+            turns.next_tick += turns.period_ticks;
+            self.campaign();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::fixture::Group;
+
+    #[test]
+    fn a_leader_that_exited_is_replaced_before_any_timeout() {
+        let mut group = Group::led_by_1();
+        group.cut_off = 1;
+        group.replicas[1..].iter_mut().for_each(|replica| replica.on_refused(1, true));
+        assert_eq!(group.leaders_after(6), [1, 2, 2, 2]);
+    }
+
+    #[test]
+    fn the_voter_with_the_longer_log_wins_in_its_turn() {
+        let mut group = Group::led_by_1();
+        group.cut_off = 2;
+        group.replicas[0].propose(&[], 0, 0, 1).unwrap();
+        group.leaders_after(3);
+        group.cut_off = 1;
+        group.replicas[1..].iter_mut().for_each(|replica| replica.on_refused(1, true));
+        assert_eq!(group.leaders_after(8), [1, 3, 3, 3]);
+    }
+
+    #[test]
+    fn a_voter_that_should_not_lead_votes_and_does_not_campaign() {
+        for contained in [false, true] {
+            let mut group = Group::led_by_1();
+            group.cut_off = 1;
+            group.replicas[1].contain(1, contained);
+            group.replicas[1].on_refused(1, contained);
+            group.replicas[2].on_refused(1, true);
+            assert_eq!(group.leaders_after(8), [1, 3, 3, 3]);
+        }
+    }
+
+    #[test]
+    fn a_follower_that_alone_is_refused_deposes_no_leader() {
+        let mut group = Group::led_by_1();
+        let term = group.replicas[0].standing().term;
+        for _ in 0..100 {
+            group.replicas[1].on_refused(1, true);
+            group.replicas[2].on_refused(2, true);
+            group.leaders_after(1);
+        }
+        assert_eq!(group.leaders_after(10), [1; 4]);
+        assert!(group.replicas.iter().all(|replica| replica.standing().term == term));
+    }
+}

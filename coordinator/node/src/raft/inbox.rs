@@ -1,0 +1,136 @@
+//! The owner thread's inbox: what peers, clients and the node's other threads send to it.
+
+use crate::error::NodeError;
+use crate::raft::pulse::Pulse;
+use crate::raft::snapshots::SnapshotName;
+use coordinator_core::command::Reply;
+use coordinator_core::machine::members::MemberChange;
+use crossbeam_channel::{Receiver, Sender, TrySendError};
+use raft::eraftpb::{ConfState, Message};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use tokio::sync::oneshot;
+
+/// Requests of clients that may wait for the owner thread.
+const CLIENT_QUEUE: usize = 16_384;
+/// Batches of peer messages that may wait for it; beyond it they are dropped, as a network would.
+const PEER_QUEUE: usize = 8_192;
+
+/// A command that was applied.
+#[derive(Debug, Clone)]
+pub struct AppliedCommand {
+    /// Log index of its entry.
+    pub index: u64,
+    pub reply: Reply,
+}
+
+/// Whoever waits for a command.
+pub type Waiter = oneshot::Sender<Result<AppliedCommand, NodeError>>;
+
+/// Inputs of the owner thread.
+pub enum Input {
+    /// Messages of a peer.
+    Peer(Vec<Message>),
+    /// The log is durable up to this write; then these messages may leave.
+    Durable {
+        number: u64,
+        /// Messages that waited for it.
+        send: Vec<Message>,
+    },
+    /// The machine has applied up to this index.
+    Applied(u64),
+    /// The machine was replaced by a peer's: its index and its log time.
+    Installed(u64, u64),
+    /// A snapshot of this node's machine is on disk, with the voters and learners at its index.
+    SnapshotWritten(SnapshotName, ConfState),
+    /// A message to this member could not be sent.
+    Unreachable(u64),
+    /// No connection to or from this member is open, and its address refused a new one.
+    Refused(u64),
+    /// A member told how it stands.
+    Pulse(u64, Pulse),
+    /// A client's command, and its place in a trace that is sampled.
+    Propose(Vec<u8>, Waiter, Option<otlp::Context>),
+    /// A change of the membership.
+    ChangeMembers {
+        /// What is to change.
+        change: MemberChange,
+        /// The applied index as of which the members were looked at.
+        looked_at: u64,
+        waiter: Waiter,
+    },
+    /// A client's linearizable read.
+    Read(oneshot::Sender<Result<u64, NodeError>>),
+    /// Hand leadership to this member, or to the best one.
+    Transfer(Option<u64>, oneshot::Sender<Result<(), NodeError>>),
+    Stop,
+}
+
+/// Where inputs go. Cheap to clone.
+#[derive(Clone)]
+pub struct Inbox {
+    threads: Sender<Input>,
+    clients: Sender<Input>,
+    peers_waiting: Arc<AtomicUsize>,
+}
+
+/// The other end of an [`Inbox`].
+pub struct Outbox {
+    pub(super) threads: Receiver<Input>,
+    pub(super) clients: Receiver<Input>,
+    pub(super) peers_waiting: Arc<AtomicUsize>,
+}
+
+/// An inbox and its other end.
+pub fn inbox() -> (Inbox, Outbox) {
+    let (threads, threads_out) = crossbeam_channel::unbounded();
+    let (clients, clients_out) = crossbeam_channel::bounded(CLIENT_QUEUE);
+    let waiting = Arc::new(AtomicUsize::new(0));
+    (
+        Inbox { threads, clients, peers_waiting: waiting.clone() },
+        Outbox { threads: threads_out, clients: clients_out, peers_waiting: waiting },
+    )
+}
+
+impl Inbox {
+    /// Tells something that must not get lost; false when the owner thread has ended.
+    pub fn tell(&self, input: Input) -> bool {
+        self.threads.send(input).is_ok()
+    }
+
+    /// Gives a peer's messages; dropped when too many wait.
+    pub fn peer(&self, messages: Vec<Message>) {
+        if self.peers_waiting.fetch_add(1, Ordering::Relaxed) >= PEER_QUEUE {
+            self.peers_waiting.fetch_sub(1, Ordering::Relaxed);
+            return;
+        }
+        let _ = self.threads.send(Input::Peer(messages));
+    }
+
+    /// Gives a client's request; refused when the queue is full.
+    pub fn client(&self, input: Input) -> Result<(), NodeError> {
+        self.clients.try_send(input).map_err(|e| match e {
+            TrySendError::Full(_) => NodeError::Overloaded,
+            TrySendError::Disconnected(_) => NodeError::NoLeader,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_inbox_refuses_a_request_and_says_so() {
+        let (inbox, outbox) = inbox();
+        let ask = || Input::Propose(Vec::new(), oneshot::channel().0, None);
+        for _ in 0..CLIENT_QUEUE {
+            assert_eq!(inbox.client(ask()), Ok(()));
+        }
+        assert_eq!(inbox.client(ask()), Err(NodeError::Overloaded));
+        // What peers and threads tell is not held up by clients.
+        assert!(inbox.tell(Input::Applied(1)));
+        drop(outbox);
+        assert_eq!(inbox.client(ask()), Err(NodeError::NoLeader), "the owner has ended");
+    }
+}
