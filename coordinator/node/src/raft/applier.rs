@@ -7,7 +7,7 @@
 use crate::events::{Events, NewEvent};
 use crate::operations::OperationBook;
 use crate::raft::inbox::{AppliedCommand, Inbox, Input, Waiter};
-use crate::raft::limits::RaftLimits;
+use crate::raft::limits::{RaftLimits, THRESHOLD_BYTES};
 use crate::raft::settings::Settings;
 use crate::raft::snapshots::{SnapshotName, Snapshots};
 use coordinator_core::command::{Batch, Reply};
@@ -186,6 +186,7 @@ impl Applier {
             last.put_off = None;
         }
         let cut = self.machine.write().begin_cut();
+        self.limits.note_growth(cut.index().saturating_sub(last.index), last.log_bytes);
         (last.index, last.at, last.log_bytes) = (cut.index(), Instant::now(), 0);
         let writer = SnapshotThread {
             machine: self.machine.clone(),
@@ -346,7 +347,7 @@ fn due(
     state_bytes: u64,
 ) -> bool {
     let worth_it = since_last >= SNAPSHOT_PAUSE && log_bytes * 4 >= state_bytes;
-    entries >= threshold && worth_it || entries >= most
+    (entries >= threshold || log_bytes >= THRESHOLD_BYTES) && worth_it || entries >= most
 }
 
 /// What writes a cut to a file.
@@ -494,6 +495,7 @@ mod tests {
         let after =
             |entries, log_bytes, state_bytes| due(entries, limits, SNAPSHOT_PAUSE, log_bytes, state_bytes);
         assert!(!after(999, 1 << 20, 0), "below the threshold");
+        assert!(after(20, THRESHOLD_BYTES, 0), "few entries, but large ones");
         assert!(after(1_000, 0, 0), "an empty state costs nothing");
         assert!(!after(9_999, 249, 1_000), "too little was written for so large a state");
         assert!(after(1_000, 250, 1_000));

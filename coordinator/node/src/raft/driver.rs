@@ -430,7 +430,7 @@ impl<O: OlderEntries> Driver<O> {
         }
         waiting.compacted_at = Instant::now();
         let Some((begin, snapshot)) = self.replica.compactable() else { return };
-        if snapshot.saturating_sub(self.limits.snapshot_threshold_entries()) <= begin {
+        if snapshot.saturating_sub(self.limits.kept_entries()) <= begin {
             return;
         }
         let upto = self.dispensable(snapshot);
@@ -442,7 +442,7 @@ impl<O: OlderEntries> Driver<O> {
     /// The last entry before a snapshot that neither DuckDB nor a peer needs.
     fn dispensable(&self, snapshot: u64) -> u64 {
         let fetched = (self.fetched_index)().unwrap_or(u64::MAX);
-        let kept = self.limits.snapshot_threshold_entries();
+        let kept = self.limits.kept_entries();
         snapshot.saturating_sub(kept).min((self.store_durable)()).min(fetched)
     }
 

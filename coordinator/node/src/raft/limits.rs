@@ -3,12 +3,17 @@
 use coordinator_config::Config;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
+/// Bytes of log that count like `snapshot_threshold` entries, so that large entries can't fill the disk.
+pub const THRESHOLD_BYTES: u64 = 128 << 20;
+
 /// The limits; the threads look each time.
 #[derive(Debug)]
 pub struct RaftLimits {
     batch_commands: AtomicUsize,
     snapshot_threshold_entries: AtomicU64,
     max_log_entries: AtomicU64,
+    /// The average size of the entries before the newest snapshot.
+    entry_bytes: AtomicU64,
 }
 
 impl RaftLimits {
@@ -18,6 +23,7 @@ impl RaftLimits {
             batch_commands: AtomicUsize::new(config.max_batch_size),
             snapshot_threshold_entries: AtomicU64::new(config.snapshot_threshold),
             max_log_entries: AtomicU64::new(config.max_log_size),
+            entry_bytes: AtomicU64::new(0),
         }
     }
 
@@ -32,13 +38,44 @@ impl RaftLimits {
         self.batch_commands.load(Ordering::Relaxed)
     }
 
-    /// Entries since the last snapshot that make one wished for; as many stay behind it.
+    /// Entries since the last snapshot after which the next is wanted.
     pub fn snapshot_threshold_entries(&self) -> u64 {
         self.snapshot_threshold_entries.load(Ordering::Relaxed)
+    }
+
+    /// Notes how much the log grew between the last two snapshots.
+    pub fn note_growth(&self, entries: u64, bytes: u64) {
+        if let Some(average) = bytes.checked_div(entries) {
+            self.entry_bytes.store(average, Ordering::Relaxed);
+        }
+    }
+
+    /// Entries that stay behind a snapshot, so that a peer that lags a little needs none.
+    pub fn kept_entries(&self) -> u64 {
+        let fitting = THRESHOLD_BYTES / self.entry_bytes.load(Ordering::Relaxed).max(1);
+        self.snapshot_threshold_entries().min(fitting)
     }
 
     /// Entries since the last snapshot at which one is taken in any case.
     pub fn max_log_entries(&self) -> u64 {
         self.max_log_entries.load(Ordering::Relaxed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fewer_entries_stay_behind_a_snapshot_if_they_are_large() {
+        let config = serde_json::json!({"node_id": "n1", "data_dir": "d", "host": "127.0.0.1",
+            "enable_redundancy": false, "snapshot_threshold": 1000});
+        let limits = RaftLimits::new(&serde_json::from_value(config).unwrap());
+        for (entries, bytes, kept) in
+            [(0, 0, 1_000), (100, 400 << 20, 32), (0, 0, 32), (2_000, 1 << 20, 1_000)]
+        {
+            limits.note_growth(entries, bytes);
+            assert_eq!(limits.kept_entries(), kept);
+        }
     }
 }
