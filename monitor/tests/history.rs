@@ -187,5 +187,9 @@ async fn a_file_that_another_program_has_open_is_taken_when_it_is_free() {
     drop(shell);
     let free =
         wait_for("the file", || async { Some(standing().await).filter(|now| now["error"].is_null()) }).await;
-    assert_eq!((&free["oldest"], &free["rounds_lost"]), (&locked["oldest"], &0.into()));
+    // A rollup in between moves `oldest` back to the start of its step.
+    let oldest = |standing: &serde_json::Value| {
+        standing["oldest"].as_str().unwrap().parse::<jiff::Timestamp>().unwrap()
+    };
+    assert!(oldest(&free) <= oldest(&locked) && free["rounds_lost"] == 0, "{free} after {locked}");
 }
