@@ -46,6 +46,15 @@ impl Variables<'_> {
         value
     }
 
+    fn check_protocols(&mut self) {
+        for signal in ["", "TRACES_", "METRICS_", "LOGS_"] {
+            let expected = "http/protobuf, the only protocol that Holdfast exports with; \
+                the endpoint must be the collector's HTTP port, usually 4318";
+            let name = format!("OTEL_EXPORTER_OTLP_{signal}PROTOCOL");
+            self.parse(&name, expected, |protocol: &String| protocol.eq_ignore_ascii_case("http/protobuf"));
+        }
+    }
+
     /// Only port 4317 proves gRPC: elsewhere a gateway may serve both protocols.
     fn endpoint(&mut self, name: &str, is_valid: fn(&str) -> bool) -> Option<String> {
         let protocol = self
@@ -85,6 +94,7 @@ impl Environment {
                 .parse(RATIO_VARIABLE, "a number from 0 to 1", |ratio: &f64| (0.0..=1.0).contains(ratio));
             let interval_ms =
                 variables.parse(INTERVAL_VARIABLE, "a number of milliseconds above 0", |ms: &u64| *ms > 0);
+            variables.check_protocols();
             Settings {
                 endpoint: endpoint.unwrap_or_default(),
                 signal_urls,
@@ -129,6 +139,16 @@ mod tests {
         {
             let read = read(&format!("EXPORTER_OTLP_ENDPOINT={endpoint}"));
             assert!(read.settings.is_none() && read.ignored[0].0 == ENDPOINT_VARIABLE, "{endpoint}");
+        }
+    }
+
+    #[test]
+    fn another_protocol_is_reported_and_http_is_used() {
+        for (protocol, reports) in
+            [("PROTOCOL=grpc", 1), ("LOGS_PROTOCOL=http/json", 1), ("PROTOCOL=http/protobuf", 0)]
+        {
+            let read = read(&format!("EXPORTER_OTLP_ENDPOINT=http://c:443 EXPORTER_OTLP_{protocol}"));
+            assert!(read.settings.is_some() && read.ignored.len() == reports, "{protocol}: {read:?}");
         }
     }
 
