@@ -147,11 +147,11 @@ pub fn exit(outcome: Result<u8, CliError>) -> ExitCode {
     }
 }
 
-/// Reads a file's name that this variable may set. A CI sets it to nothing if it has no value for it.
-pub(crate) fn file_of(variable: &'static str) -> impl clap::builder::TypedValueParser<Value = PathBuf> {
+/// Reads a file's name as it was meant.
+pub(crate) fn file_name() -> impl clap::builder::TypedValueParser<Value = PathBuf> {
     use clap::builder::{OsStringValueParser, TypedValueParser};
     OsStringValueParser::new().try_map(move |name| match name.is_empty() {
-        true => Err(format!("no file is named; if {variable} is set to nothing, unset it")),
+        true => Err("the file name is empty"),
         false => Ok(name.to_str().map_or_else(|| PathBuf::from(&name), |name| program::input::path(name).0)),
     })
 }
@@ -169,10 +169,10 @@ pub struct ClusterArgs {
     )]
     pub coordinators: Vec<String>,
     /// File with the access token; without it, HOLDFAST_TOKEN is used.
-    #[arg(long, env = "HOLDFAST_TOKEN_FILE", value_name = "FILE", value_parser = file_of("HOLDFAST_TOKEN_FILE"))]
+    #[arg(long, env = "HOLDFAST_TOKEN_FILE", value_name = "FILE", value_parser = file_name())]
     pub token_file: Option<PathBuf>,
     /// Certificates (PEM) of the authorities to trust for https, instead of the system's.
-    #[arg(long, env = "HOLDFAST_CA", value_name = "FILE", value_parser = file_of("HOLDFAST_CA"))]
+    #[arg(long, env = "HOLDFAST_CA", value_name = "FILE", value_parser = file_name())]
     pub ca: Option<PathBuf>,
     /// Print one JSON document instead of tables.
     #[arg(long)]
@@ -292,13 +292,13 @@ mod tests {
     }
 
     #[test]
-    fn a_variable_that_is_set_to_nothing_is_named() {
-        let file = clap::Arg::new("ca").long("ca").value_parser(file_of("HOLDFAST_CA"));
+    fn an_empty_file_name_is_refused() {
+        let file = clap::Arg::new("ca").long("ca").value_parser(file_name());
         let read =
             |name: &str| clap::Command::new("x").arg(file.clone()).try_get_matches_from(["x", "--ca", name]);
         assert_eq!(read("a b").unwrap().get_one::<PathBuf>("ca").unwrap(), Path::new("a b"));
         let refused = read("").unwrap_err().to_string();
-        assert!(refused.contains("--ca") && refused.contains("HOLDFAST_CA is set to nothing"), "{refused}");
+        assert!(refused.contains("--ca") && refused.contains("the file name is empty"), "{refused}");
     }
 
     #[test]

@@ -125,7 +125,8 @@ impl From<Error> for CliError {
 
 /// Makes the addresses of the running stack the defaults of every command, unless the user names a cluster.
 pub fn with_its_addresses(command: clap::Command) -> clap::Command {
-    let names_a_cluster = std::env::var_os("HOLDFAST_COORDINATORS").is_some()
+    let names_a_cluster = std::env::var("HOLDFAST_COORDINATORS")
+        .is_ok_and(|value| !program::input::unquoted(&value).is_empty())
         || std::env::args_os().any(|word| word.as_encoded_bytes().starts_with(b"--coordinators"));
     if names_a_cluster {
         return command;

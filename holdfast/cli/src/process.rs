@@ -30,6 +30,7 @@ pub fn parse<Arguments: clap::Parser>() -> Arguments {
 }
 
 fn parse_as<Arguments: clap::Parser>(declared: clap::Command) -> Arguments {
+    let declared = with_variables_as_meant(declared, &|name| std::env::var(name).ok());
     declared.try_get_matches().and_then(|matches| Arguments::from_arg_matches(&matches)).unwrap_or_else(
         |error| {
             if error.use_stderr() {
@@ -39,6 +40,27 @@ fn parse_as<Arguments: clap::Parser>(declared: clap::Command) -> Arguments {
             error.exit()
         },
     )
+}
+
+/// CI systems and Compose set a variable to nothing if they have no value for it, and `docker run --env-file` keeps
+/// quotes and line ends. An empty variable counts as unset, and the others are cleaned.
+fn with_variables_as_meant(
+    command: clap::Command,
+    lookup: &dyn Fn(&std::ffi::OsStr) -> Option<String>,
+) -> clap::Command {
+    command
+        .mut_args(|arg| {
+            let Some(literal) = arg.get_env().and_then(lookup) else { return arg };
+            match program::input::unquoted(&literal) {
+                "" => arg.env(None),
+                // `file_name` cleans paths, after looking for a file under the literal name.
+                meant if meant == literal || arg.get_value_names().is_some_and(|names| names == ["FILE"]) => {
+                    arg
+                }
+                meant => arg.env(None).default_value(&*meant.to_owned().leak()),
+            }
+        })
+        .mut_subcommands(|subcommand| with_variables_as_meant(subcommand, lookup))
 }
 
 /// Runs the whole of a program on threads of its own.
@@ -70,5 +92,29 @@ impl Command {
         }
         program::owner::create_for_owner_of(|| self.output());
         block_on(self.run())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_empty_variable_is_unset_and_quotes_are_dropped() {
+        for (literal, expected) in
+            [("", vec!["default"]), ("\"\"", vec!["default"]), ("\"a:1,b:2\"\r", vec!["a:1", "b:2"])]
+        {
+            // Clap reads the real variable, and PATH is always set.
+            let nodes = clap::Arg::new("nodes")
+                .long("nodes")
+                .env("PATH")
+                .value_delimiter(',')
+                .default_value("default");
+            let command = clap::Command::new("holdfast").subcommand(clap::Command::new("status").arg(nodes));
+            let command = with_variables_as_meant(command, &|_| Some(literal.to_owned()));
+            let matches = command.get_matches_from(["holdfast", "status"]);
+            let nodes = matches.subcommand().unwrap().1.get_many::<String>("nodes").unwrap();
+            assert_eq!(nodes.collect::<Vec<_>>(), expected, "{literal:?}");
+        }
     }
 }

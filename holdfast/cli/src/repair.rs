@@ -65,7 +65,7 @@ pub struct DaemonArgs {
     pub recovery: String,
     /// File with the token that the daemon's `webhook_token_file`, or else its `token_file`, holds; without it,
     /// HOLDFAST_TOKEN is used.
-    #[arg(long, env = "HOLDFAST_RECOVERY_TOKEN_FILE", value_name = "FILE", value_parser = crate::file_of("HOLDFAST_RECOVERY_TOKEN_FILE"))]
+    #[arg(long, env = "HOLDFAST_RECOVERY_TOKEN_FILE", value_name = "FILE", value_parser = crate::file_name())]
     pub token_file: Option<PathBuf>,
     /// Print one JSON document instead of text.
     #[arg(long)]
