@@ -21,7 +21,7 @@ impl RepairTraces {
         let Some(kind) = record.kind.filter(|_| record.id != DAEMON) else { return };
         if !self.0.contains_key(&record.id)
             && let Some(root) =
-                Export::installed().tracer().span("recovery.repair", SpanKind::Internal, Parent::first())
+                Export::installed().tracer().span("recovery.repair", SpanKind::Internal, Parent::None)
         {
             let root = root
                 .with("holdfast.incident.id", record.id.clone())

@@ -220,12 +220,15 @@ impl<'a> Batch<'a> {
                 continue;
             }
             let tracer = &self.session.config.tracer;
-            let Some(span) = tracer.span(test.test.clone(), SpanKind::Internal, place.into()) else { return };
+            let Some(span) =
+                tracer.span_since(test.test.clone(), SpanKind::Internal, place.into(), seconds(ago))
+            else {
+                return;
+            };
             told += 1;
             let status = if test.outcome.is_bad() { "fail" } else { "pass" };
-            let (began, took) = (seconds(ago), seconds(test.seconds));
             let mut span = span
-                .lasted(began, took)
+                .lasted(seconds(test.seconds))
                 .with("test.case.name", test.test.clone())
                 .with("test.case.result.status", status)
                 .with("holdfast.test.outcome", test.outcome.as_str());

@@ -5,10 +5,7 @@
 //! item is *sent*, *failed* (the collector did not take it) or *dropped* (too many waited). A line
 //! is logged when a signal begins to fail, and one when it goes through again.
 
-use crate::context;
-use opentelemetry::logs::LogRecord as _;
 use opentelemetry::metrics::{AsyncInstrument, Meter};
-use opentelemetry::trace::TraceFlags;
 use opentelemetry::{InstrumentationScope, KeyValue};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::OTelSdkResult;
@@ -149,53 +146,43 @@ impl Counts {
     }
 }
 
-/// Spans on their way out. Cheap to clone.
-#[derive(Debug, Clone)]
-pub(crate) struct SpanQueue {
-    counts: Counts,
-    processor: Arc<dyn SpanProcessor>,
-    closed: Arc<AtomicBool>,
+/// Counts what enters a batch processor, and what has no room in it.
+#[derive(Debug)]
+pub(crate) struct CountingProcessor<P> {
+    pub(crate) counts: Counts,
+    pub(crate) inner: P,
 }
 
-impl SpanQueue {
-    pub(crate) fn new(counts: Counts, processor: Arc<dyn SpanProcessor>) -> SpanQueue {
-        SpanQueue { counts, processor, closed: Arc::default() }
-    }
+impl<P: SpanProcessor> SpanProcessor for CountingProcessor<P> {
+    fn on_start(&self, _: &mut opentelemetry_sdk::trace::Span, _: &opentelemetry::Context) {}
 
-    /// Never waits.
-    pub(crate) fn push(&self, span: SpanData) {
-        if self.closed.load(Ordering::Relaxed) {
-            self.counts.count(Signal::Traces, Outcome::Dropped, 1);
-        } else if self.counts.enter(Signal::Traces, MAX_SPANS) {
-            self.processor.on_end(span);
+    fn on_end(&self, span: SpanData) {
+        if self.counts.enter(Signal::Traces, MAX_SPANS) {
+            self.inner.on_end(span);
         }
     }
 
-    pub(crate) fn shutdown(&self, limit: Duration) {
-        self.closed.store(true, Ordering::Relaxed);
-        // What could not be sent in time is lost with the process, as it would be without.
-        let _ = self.processor.shutdown_with_timeout(limit);
+    fn force_flush(&self) -> OTelSdkResult {
+        self.inner.force_flush()
     }
-}
 
-/// Log records on their way out: those of our own programs, with the place in the trace.
-#[derive(Debug)]
-pub(crate) struct LogGate<P> {
-    pub(crate) counts: Counts,
-    pub(crate) inner: P,
+    fn shutdown_with_timeout(&self, timeout: Duration) -> OTelSdkResult {
+        self.inner.shutdown_with_timeout(timeout)
+    }
+
+    fn set_resource(&mut self, resource: &Resource) {
+        self.inner.set_resource(resource);
+    }
 }
 
 /// Libraries of the way out itself: a line of theirs would make the next.
 const OWN_LIBRARIES: [&str; 6] = ["opentelemetry", "hyper", "reqwest", "h2", "rustls", "tower"];
 
-impl<P: LogProcessor> LogProcessor for LogGate<P> {
+impl<P: LogProcessor> LogProcessor for CountingProcessor<P> {
     fn emit(&self, record: &mut SdkLogRecord, scope: &InstrumentationScope) {
         let target = record.target().map_or("", |target| target.as_ref());
         if OWN_LIBRARIES.iter().any(|library| target.starts_with(library)) {
             return;
-        }
-        if let Some(place) = context::current() {
-            record.set_trace_context(place.trace, place.span, Some(TraceFlags::SAMPLED));
         }
         if self.counts.enter(Signal::Logs, MAX_LOGS) {
             self.inner.emit(record, scope);
@@ -280,34 +267,6 @@ impl<E: PushMetricExporter> PushMetricExporter for CountingExporter<E> {
 mod tests {
     use super::*;
     use opentelemetry_sdk::error::OTelSdkError;
-    use std::sync::mpsc::{Receiver, Sender, channel};
-
-    /// Gives every span to a channel.
-    #[derive(Debug)]
-    struct ToChannel(Sender<SpanData>);
-
-    impl SpanProcessor for ToChannel {
-        fn on_start(&self, _: &mut opentelemetry_sdk::trace::Span, _: &opentelemetry::Context) {}
-
-        fn on_end(&self, span: SpanData) {
-            let _ = self.0.send(span);
-        }
-
-        fn force_flush(&self) -> OTelSdkResult {
-            Ok(())
-        }
-
-        fn shutdown_with_timeout(&self, _: Duration) -> OTelSdkResult {
-            Ok(())
-        }
-    }
-
-    impl SpanQueue {
-        pub(crate) fn for_test() -> (SpanQueue, Receiver<SpanData>) {
-            let (sender, receiver) = channel();
-            (SpanQueue::new(Counts::default(), Arc::new(ToChannel(sender))), receiver)
-        }
-    }
 
     fn of(counts: &Counts, signal: &str) -> Vec<u64> {
         counts.read().into_iter().filter(|(s, ..)| *s == signal).map(|(.., n)| n).collect()

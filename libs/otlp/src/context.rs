@@ -1,10 +1,11 @@
-//! A place in a trace, and the place of what is being done now.
-//!
-//! A place is written as the W3C's header `traceparent` has it. The present place is kept by task
-//! (or, on a thread of its own, by call), so that a log line written anywhere below knows it.
+//! A position in a trace: as the W3C header `traceparent`, and as OpenTelemetry's current context.
 
 use crate::tracer::{Span, Tracer};
-use opentelemetry::trace::{SpanId, SpanKind, TraceId};
+use opentelemetry::context::FutureExt;
+use opentelemetry::propagation::TextMapPropagator;
+use opentelemetry::trace::{SpanContext, SpanId, SpanKind, TraceContextExt, TraceFlags, TraceId, TraceState};
+use opentelemetry_sdk::propagation::TraceContextPropagator;
+use std::collections::HashMap;
 use std::fmt;
 
 /// The header that carries a place to the next process.
@@ -21,46 +22,41 @@ pub struct Context {
     pub span: SpanId,
 }
 
-/// A header that was read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Traceparent {
-    pub context: Context,
-    /// Whether the caller records its trace.
-    pub sampled: bool,
-}
-
-impl Traceparent {
-    /// Reads a header's value; none if it is not one. Versions to come are read as far as this
-    /// one goes, as the recommendation has it.
-    pub fn parse(text: &str) -> Option<Traceparent> {
-        let mut parts = text.trim().split('-');
-        let (version, trace, span, flags) = (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
-        let version = lower_hex(version, 2)?;
-        if version == 0xff || (version == 0 && parts.next().is_some()) {
-            return None;
-        }
-        let trace = TraceId::from(lower_hex(trace, 32)?);
-        let span = SpanId::from(lower_hex(span, 16)? as u64);
-        let sampled = lower_hex(flags, 2)? & 1 == 1;
-        let valid = trace != TraceId::INVALID && span != SpanId::INVALID;
-        valid.then_some(Traceparent { context: Context { trace, span }, sampled })
-    }
-}
-
-fn lower_hex(text: &str, digits: usize) -> Option<u128> {
-    let fits = text.len() == digits && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
-    fits.then(|| u128::from_str_radix(text, 16).ok())?
+/// Reads a `traceparent` header; none if it is malformed.
+pub fn parse(text: &str) -> Option<SpanContext> {
+    // The SDK also takes fields that are too short or have a sign, which the W3C forbids.
+    let is_hex = |field: &str| field.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let mut fields = text.trim().split('-').zip([2, 32, 16, 2]);
+    fields.all(|(field, digits)| field.len() == digits && is_hex(field)).then_some(())?;
+    let headers = HashMap::from([(TRACEPARENT.to_owned(), text.to_owned())]);
+    let caller = TraceContextPropagator::new().extract_with_context(&opentelemetry::Context::new(), &headers);
+    Some(caller.span().span_context().clone()).filter(SpanContext::is_valid)
 }
 
 impl Context {
-    /// The header's value for whoever goes on from here: version 0, sampled.
+    /// The header's value for the next process: version 0, sampled.
     pub fn traceparent(&self) -> String {
         self.to_string()
     }
 
-    /// Reads a header's value; none if it is not one, or what it names is not sampled.
+    /// Reads a header's value; none if it is malformed or not sampled.
     pub fn sampled(text: &str) -> Option<Context> {
-        Traceparent::parse(text).filter(|read| read.sampled).map(|read| read.context)
+        parse(text).filter(SpanContext::is_sampled).as_ref().map(Context::of)
+    }
+
+    pub(crate) fn of(context: &SpanContext) -> Context {
+        Context { trace: context.trace_id(), span: context.span_id() }
+    }
+
+    pub(crate) fn span_context(self, remote: bool) -> SpanContext {
+        SpanContext::new(self.trace, self.span, TraceFlags::SAMPLED, remote, TraceState::NONE)
+    }
+
+    /// The tracer travels with the context: a process may hold several nodes, each with its own.
+    fn with_tracer(self, tracer: &Tracer) -> opentelemetry::Context {
+        opentelemetry::Context::new()
+            .with_value(tracer.clone())
+            .with_remote_span_context(self.span_context(false))
     }
 }
 
@@ -70,43 +66,36 @@ impl fmt::Display for Context {
     }
 }
 
-/// Where something is being done, and who takes its spans.
-#[derive(Debug, Clone)]
-struct Present {
-    tracer: Tracer,
-    context: Context,
-}
-
-tokio::task_local! {
-    static PRESENT: Present;
-}
-
-/// The place of what is being done now, where it is sampled.
+/// The span in which the caller runs, if it is sampled.
 pub fn current() -> Option<Context> {
-    PRESENT.try_with(|present| present.context).ok()
+    opentelemetry::Context::map_current(|now| {
+        now.has_active_span().then(|| Context::of(now.span().span_context()))
+    })
 }
 
-/// A span below what is being done now; none if that is not sampled.
+/// A span below the current one; none if that is not sampled.
 pub fn child(name: &'static str, kind: SpanKind) -> Option<Span> {
-    PRESENT.try_with(|present| present.tracer.span(name, kind, present.context.into())).ok().flatten()
+    let tracer = opentelemetry::Context::map_current(|now| now.get::<Tracer>().cloned())?;
+    tracer.span(name, kind, current()?.into())
 }
 
-/// Does `work` in this span: lines written and spans begun by it belong to it.
+/// Runs `work` in this span, to which its log lines and spans then belong.
 pub async fn within<T>(span: &Span, work: impl Future<Output = T>) -> T {
-    PRESENT.scope(Present { tracer: span.tracer(), context: span.context() }, work).await
+    work.with_context(span.context().with_tracer(&span.tracer)).await
 }
 
-/// As [`within`], at a place that another process named; without one, it is just done.
+/// As [`within`], in a span that another process named, if any.
 pub async fn at<T>(tracer: &Tracer, place: Option<Context>, work: impl Future<Output = T>) -> T {
     match place {
-        Some(context) => PRESENT.scope(Present { tracer: tracer.clone(), context }, work).await,
+        Some(context) => work.with_context(context.with_tracer(tracer)).await,
         None => work.await,
     }
 }
 
-/// As [`within`], for work of one thread.
+/// As [`within`], for blocking work.
 pub fn call_within<T>(tracer: &Tracer, context: Context, work: impl FnOnce() -> T) -> T {
-    PRESENT.sync_scope(Present { tracer: tracer.clone(), context }, work)
+    let _current = context.with_tracer(tracer).attach();
+    work()
 }
 
 #[cfg(test)]
@@ -117,16 +106,16 @@ mod tests {
 
     #[test]
     fn a_header_is_read_and_written() {
-        let read = Traceparent::parse(HEADER).unwrap();
-        assert!(read.sampled);
-        assert_eq!(read.context.traceparent(), HEADER);
-        assert_eq!(Context::sampled(HEADER), Some(read.context));
+        let read = parse(HEADER).unwrap();
+        assert!(read.is_sampled());
+        assert_eq!(Context::of(&read).traceparent(), HEADER);
+        assert_eq!(Context::sampled(HEADER), Some(Context::of(&read)));
         let unsampled = HEADER.replace("-01", "-00");
-        assert!(!Traceparent::parse(&unsampled).unwrap().sampled);
+        assert!(!parse(&unsampled).unwrap().is_sampled());
         assert_eq!(Context::sampled(&unsampled), None);
-        assert!(Traceparent::parse(&HEADER.replace("-01", "-ff")).unwrap().sampled);
+        assert!(parse(&HEADER.replace("-01", "-ff")).unwrap().is_sampled());
         // A later version may say more.
-        assert_eq!(Traceparent::parse(&format!("{}-more", HEADER.replacen("00", "cc", 1))), Some(read));
+        assert_eq!(parse(&format!("{}-more", HEADER.replacen("00", "cc", 1))), Some(read));
     }
 
     #[test]
@@ -144,7 +133,7 @@ mod tests {
             &zero_trace,
             &zero_span,
         ] {
-            assert_eq!(Traceparent::parse(text), None, "{text:?}");
+            assert_eq!(parse(text), None, "{text:?}");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The whole way out, put together.
 
-use crate::bounded::{CountingExporter, Counts, LogGate, MAX_LOGS, MAX_SPANS, SIGNALS, Signal, SpanQueue};
+use crate::bounded::{CountingExporter, CountingProcessor, Counts, MAX_LOGS, MAX_SPANS, SIGNALS, Signal};
 use crate::collector::{Cluster, Collector};
 use crate::settings::Settings;
 use crate::tracer::Tracer;
@@ -11,7 +11,7 @@ use opentelemetry_otlp::{LogExporter, MetricExporter, SpanExporter, WithExportCo
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::logs::{BatchLogProcessor, SdkLogger, SdkLoggerProvider};
 use opentelemetry_sdk::metrics::{MeterProviderBuilder, PeriodicReader, SdkMeterProvider};
-use opentelemetry_sdk::trace::{BatchSpanProcessor, SpanProcessor};
+use opentelemetry_sdk::trace::BatchSpanProcessor;
 use parking_lot::Mutex;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -85,7 +85,6 @@ struct On {
     settings: Settings,
     resource: Resource,
     runtime: tokio::runtime::Handle,
-    spans: Option<SpanQueue>,
     logs: Option<SdkLoggerProvider>,
     cluster: Cluster,
     providers: Mutex<Vec<SdkMeterProvider>>,
@@ -105,15 +104,11 @@ impl Export {
         let resource = origin.resource();
         let cluster = Cluster::default();
         let runtime = tokio::runtime::Handle::current();
-        let mut on =
-            On { settings, resource, runtime, spans: None, logs: None, cluster, providers: Mutex::default() };
-        if on.settings.signals.traces {
-            on.spans = Some(on.span_queue(&counts)?);
-        }
+        let mut on = On { settings, resource, runtime, logs: None, cluster, providers: Mutex::default() };
+        let tracer = if on.settings.signals.traces { on.tracer(&counts)? } else { Tracer::default() };
         if on.settings.signals.logs {
             on.logs = Some(on.logger(&counts)?);
         }
-        let tracer = on.spans.clone().map(|queue| Tracer::new(queue, on.settings.ratio)).unwrap_or_default();
         Ok(Export { on: Some(Arc::new(on)), counts, tracer, warnings: Vec::new() })
     }
 
@@ -193,12 +188,11 @@ impl Export {
     /// Sends what waits and the last figures, for so long at most, and ends.
     pub async fn shutdown(&self, limit: Duration) {
         let Some(on) = self.on.clone() else { return };
+        let tracer = self.tracer.clone();
         let ending = tokio::task::spawn_blocking(move || {
             // All at once: a collector that is down costs the limit once.
             std::thread::scope(|scope| {
-                if let Some(spans) = &on.spans {
-                    scope.spawn(|| spans.shutdown(limit));
-                }
+                scope.spawn(|| tracer.shutdown(limit));
                 // What can't be sent in time is lost with the process.
                 for provider in std::mem::take(&mut *on.providers.lock()) {
                     scope.spawn(move || drop(provider.shutdown_with_timeout(limit)));
@@ -225,7 +219,7 @@ impl On {
         }))
     }
 
-    fn span_queue(&self, counts: &Counts) -> Result<SpanQueue, ExportError> {
+    fn tracer(&self, counts: &Counts) -> Result<Tracer, ExportError> {
         let exporter = SpanExporter::builder()
             .with_http()
             .with_shared_http_client(self.collector(Signal::Traces, counts)?)
@@ -239,10 +233,10 @@ impl On {
             .with_max_export_batch_size(MESSAGE_ITEMS)
             .with_scheduled_delay(GATHER)
             .build();
-        let mut processor =
+        let inner =
             BatchSpanProcessor::new(CountingExporter { counts: counts.clone(), inner: exporter }, config);
-        processor.set_resource(&self.resource);
-        Ok(SpanQueue::new(counts.clone(), Arc::new(processor)))
+        let processor = CountingProcessor { counts: counts.clone(), inner };
+        Ok(Tracer::new(processor, self.resource.clone(), self.settings.ratio))
     }
 
     fn logger(&self, counts: &Counts) -> Result<SdkLoggerProvider, ExportError> {
@@ -263,7 +257,7 @@ impl On {
             BatchLogProcessor::builder(CountingExporter { counts: counts.clone(), inner: exporter })
                 .with_batch_config(config)
                 .build();
-        let gate = LogGate { counts: counts.clone(), inner: batches };
+        let gate = CountingProcessor { counts: counts.clone(), inner: batches };
         Ok(SdkLoggerProvider::builder().with_resource(self.resource.clone()).with_log_processor(gate).build())
     }
 

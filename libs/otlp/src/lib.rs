@@ -11,9 +11,8 @@
 //! - `collector`: the HTTP client; `bounded`: what limits, counts and reports; [`export`] puts
 //!   them together.
 //!
-//! Spans are made by hand where something happens, with the times at hand, and not by
-//! `tracing` spans: a write passes through threads that work on many requests at once, and what is
-//! not sampled must cost nothing.
+//! Spans come from the SDK's tracer and not from `tracing-opentelemetry`. Those of a write are recorded afterwards,
+//! by threads that work on many requests at once, and that bridge can't give a span an earlier start.
 //!
 //! Invariants:
 //! - Nothing here waits for the collector but threads of its own. What does not fit the bounded
@@ -34,7 +33,7 @@ pub use context::Context;
 pub use environment::Environment;
 pub use export::{Export, ExportError, Origin};
 pub use settings::{Settings, SettingsError, Signals};
-pub use tracer::{Parent, Span, Tracer};
+pub use tracer::{Parent, Span, Tracer, with_span_id};
 
 pub use opentelemetry::Value;
 pub use opentelemetry::trace::{SpanId, SpanKind, TraceId};

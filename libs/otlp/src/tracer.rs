@@ -1,265 +1,229 @@
-//! What is sampled, and the spans of it.
+//! The SDK's tracer behind a sampling decision.
 //!
-//! Sampling follows the parent: what a caller records is recorded here, what a caller says is not
-//! sampled is not, and of requests that come without a trace a share begins one.
+//! A request follows its caller's decision, and a share of those without a trace begins one. The decision is made
+//! before the SDK is called, because it builds a span and a context even for what it does not sample.
 
-use crate::bounded::SpanQueue;
-use crate::context::{Context, Traceparent};
-use opentelemetry::trace::{SpanContext, SpanId, SpanKind, Status, TraceFlags, TraceId, TraceState};
+use crate::context::{self, Context};
+use opentelemetry::trace::{
+    Span as _, SpanBuilder, SpanId, SpanKind, Status, TraceContextExt, TraceId, TracerProvider,
+};
 use opentelemetry::{InstrumentationScope, KeyValue, Value};
-use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanLinks};
+use opentelemetry_sdk::trace::{IdGenerator, RandomIdGenerator, Sampler, SdkTracer, SdkTracerProvider};
+use opentelemetry_sdk::{Resource, trace::SpanProcessor};
+use std::borrow::Cow;
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-/// Makes spans, or nothing. Cheap to clone; off it is one branch.
+/// Makes spans, or nothing if traces are off. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub struct Tracer(Option<Arc<Live>>);
+pub struct Tracer(Option<Arc<SampledTracer>>);
 
 #[derive(Debug)]
-struct Live {
-    queue: SpanQueue,
-    /// A random number below this begins a trace.
-    begins_below: u64,
-    begins_always: bool,
-    scope: InstrumentationScope,
+struct SampledTracer {
+    provider: SdkTracerProvider,
+    sdk: SdkTracer,
+    ratio: f64,
 }
 
-/// What a span hangs on.
+/// The parent of a sampled span.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Parent {
-    trace: TraceId,
-    /// Invalid for the first span of a trace.
-    span: SpanId,
-    remote: bool,
+pub enum Parent {
+    /// The span begins a trace.
+    None,
+    Local(Context),
+    /// A span of another process.
+    Remote(Context),
 }
 
 impl From<Context> for Parent {
     fn from(context: Context) -> Parent {
-        Parent { trace: context.trace, span: context.span, remote: false }
-    }
-}
-
-impl Parent {
-    /// None: the span begins a trace.
-    pub fn first() -> Parent {
-        let trace = u128::from(random()) << 64 | u128::from(random());
-        Parent { trace: TraceId::from(trace), span: SpanId::INVALID, remote: false }
-    }
-
-    /// A span of another process.
-    pub fn remote(context: Context) -> Parent {
-        Parent { remote: true, ..context.into() }
+        Parent::Local(context)
     }
 }
 
 impl Tracer {
-    /// A tracer that gives its spans to `queue` and begins a trace for this share of requests.
-    pub(crate) fn new(queue: SpanQueue, ratio: f64) -> Tracer {
+    /// `ratio` is the share of requests that begin a trace.
+    pub(crate) fn new(processor: impl SpanProcessor + 'static, resource: Resource, ratio: f64) -> Tracer {
+        let provider = SdkTracerProvider::builder()
+            .with_sampler(Sampler::AlwaysOn)
+            .with_id_generator(SpanIds)
+            .with_span_processor(processor)
+            .with_resource(resource)
+            .build();
         let scope = InstrumentationScope::builder("holdfast").with_version(api::VERSION).build();
-        let begins_below = (ratio.clamp(0.0, 1.0) * u64::MAX as f64) as u64;
-        Tracer(Some(Arc::new(Live { queue, begins_below, begins_always: ratio >= 1.0, scope })))
+        Tracer(Some(Arc::new(SampledTracer { sdk: provider.tracer_with_scope(scope), provider, ratio })))
     }
 
-    /// Whether spans are taken.
     #[inline]
     pub fn is_on(&self) -> bool {
         self.0.is_some()
     }
 
-    /// What the span of a request hangs on that came with this `traceparent`; none if it is
-    /// not sampled. Where it came without one, a share of those with `may_begin` begins a trace.
-    #[inline]
+    /// The parent for a request with this `traceparent`; none if it is not sampled. With `may_begin`, a request
+    /// without the header may begin a trace.
     pub fn accept(&self, traceparent: Option<&str>, may_begin: bool) -> Option<Parent> {
-        self.0.as_ref()?.accept(traceparent, may_begin)
-    }
-
-    /// Begins a span below what is being done now, or one that begins a trace, where this is sampled.
-    pub fn begin(&self, name: &'static str, kind: SpanKind) -> Option<Span> {
-        crate::context::child(name, kind.clone()).or_else(|| self.span(name, kind, self.accept(None, true)?))
-    }
-
-    /// Begins a span, now.
-    pub fn span(
-        &self,
-        name: impl Into<std::borrow::Cow<'static, str>>,
-        kind: SpanKind,
-        parent: Parent,
-    ) -> Option<Span> {
-        let live = self.0.as_ref()?;
-        let context = Context { trace: parent.trace, span: SpanId::from(random()) };
-        let now = SystemTime::now();
-        let data = SpanData {
-            span_context: span_context(context),
-            parent_span_id: parent.span,
-            parent_span_is_remote: parent.remote,
-            span_kind: kind,
-            name: name.into(),
-            start_time: now,
-            end_time: now,
-            attributes: Vec::new(),
-            dropped_attributes_count: 0,
-            events: SpanEvents::default(),
-            links: SpanLinks::default(),
-            status: Status::Unset,
-            instrumentation_scope: live.scope.clone(),
-        };
-        let begun = Instant::now();
-        Some(Span(Box::new(Open { live: Arc::clone(live), data: Some(data), begun, ended: false })))
-    }
-}
-
-impl Live {
-    fn accept(&self, traceparent: Option<&str>, may_begin: bool) -> Option<Parent> {
-        match traceparent.and_then(Traceparent::parse) {
-            Some(read) => read.sampled.then(|| Parent::remote(read.context)),
-            None if may_begin && self.begins() => Some(Parent::first()),
-            None => None,
+        let ratio = self.0.as_ref()?.ratio;
+        match traceparent.and_then(context::parse) {
+            Some(caller) => caller.is_sampled().then(|| Parent::Remote(Context::of(&caller))),
+            None => (may_begin && rand::random::<f64>() < ratio).then_some(Parent::None),
         }
     }
 
-    fn begins(&self) -> bool {
-        self.begins_always || (self.begins_below > 0 && rand::random::<u64>() < self.begins_below)
+    /// Begins a span below the current one, or a new trace if that is sampled.
+    pub fn begin(&self, name: &'static str, kind: SpanKind) -> Option<Span> {
+        context::child(name, kind.clone()).or_else(|| self.span(name, kind, self.accept(None, true)?))
+    }
+
+    pub fn span(&self, name: impl Into<Cow<'static, str>>, kind: SpanKind, parent: Parent) -> Option<Span> {
+        self.span_since(name, kind, parent, Duration::ZERO)
+    }
+
+    /// A span that began `age` ago.
+    pub fn span_since(
+        &self,
+        name: impl Into<Cow<'static, str>>,
+        kind: SpanKind,
+        parent: Parent,
+        age: Duration,
+    ) -> Option<Span> {
+        let tracer = &self.0.as_ref()?.sdk;
+        let root = opentelemetry::Context::new();
+        let parent = match parent {
+            Parent::None => root,
+            Parent::Local(parent) => root.with_remote_span_context(parent.span_context(false)),
+            Parent::Remote(parent) => root.with_remote_span_context(parent.span_context(true)),
+        };
+        let now = SystemTime::now();
+        let start = now.checked_sub(age).unwrap_or(now);
+        let builder = SpanBuilder::from_name(name).with_kind(kind).with_start_time(start);
+        let sdk = Box::new(builder.start_with_context(tracer, &parent));
+        Some(Span { sdk, tracer: self.clone(), start, created: (now, Instant::now()), end: None })
+    }
+
+    /// What can't be sent within `limit` is lost.
+    pub(crate) fn shutdown(&self, limit: Duration) {
+        if let Some(tracer) = &self.0 {
+            let _ = tracer.provider.shutdown_with_timeout(limit);
+        }
     }
 }
 
-/// Ids are never zero.
-fn random() -> u64 {
-    rand::random::<u64>().max(1)
+thread_local! {
+    static NEXT_SPAN_ID: Cell<Option<SpanId>> = const { Cell::new(None) };
 }
 
-fn span_context(context: Context) -> SpanContext {
-    SpanContext::new(context.trace, context.span, TraceFlags::SAMPLED, false, TraceState::NONE)
+/// Gives the span that `begin` begins an id that another process can compute, too.
+pub fn with_span_id<T>(id: SpanId, begin: impl FnOnce() -> T) -> T {
+    NEXT_SPAN_ID.set(Some(id));
+    let span = begin();
+    NEXT_SPAN_ID.set(None);
+    span
 }
 
-/// A span that has begun. It is handed over when it is dropped, and has ended then at the latest.
+#[derive(Debug)]
+struct SpanIds;
+
+impl IdGenerator for SpanIds {
+    fn new_trace_id(&self) -> TraceId {
+        RandomIdGenerator::default().new_trace_id()
+    }
+
+    fn new_span_id(&self) -> SpanId {
+        NEXT_SPAN_ID.take().unwrap_or_else(|| RandomIdGenerator::default().new_span_id())
+    }
+}
+
+/// An SDK span whose duration comes from the monotonic clock. It is exported when it is dropped.
 #[must_use = "a span ends when it is dropped"]
 #[derive(Debug)]
-pub struct Span(Box<Open>);
-
-#[derive(Debug)]
-struct Open {
-    live: Arc<Live>,
-    data: Option<SpanData>,
-    begun: Instant,
-    ended: bool,
+pub struct Span {
+    sdk: Box<opentelemetry_sdk::trace::Span>,
+    pub(crate) tracer: Tracer,
+    start: SystemTime,
+    created: (SystemTime, Instant),
+    end: Option<SystemTime>,
 }
 
 impl Span {
-    /// Its place, for what comes of it.
     pub fn context(&self) -> Context {
-        let context = self.0.data.as_ref().map(|data| &data.span_context);
-        context.map_or(Context { trace: TraceId::INVALID, span: SpanId::INVALID }, |context| Context {
-            trace: context.trace_id(),
-            span: context.span_id(),
-        })
+        Context::of(self.sdk.span_context())
     }
 
-    pub(crate) fn tracer(&self) -> Tracer {
-        Tracer(Some(Arc::clone(&self.0.live)))
-    }
-
-    fn change(mut self, change: impl FnOnce(&mut SpanData)) -> Span {
-        if let Some(data) = &mut self.0.data {
-            change(data);
-        }
-        self
-    }
-
-    /// The same span under an id that another process can tell without being told.
-    pub fn with_id(self, id: SpanId) -> Span {
-        self.change(|data| {
-            let trace = data.span_context.trace_id();
-            data.span_context = span_context(Context { trace, span: id });
-        })
-    }
-
-    /// The same span, which began so long ago.
-    pub fn began_ago(mut self, ago: Duration) -> Span {
-        self.0.begun = self.0.begun.checked_sub(ago).unwrap_or(self.0.begun);
-        self.change(|data| data.start_time -= ago)
-    }
-
-    /// The same span, which began so long ago, took so long, and is over.
-    pub fn lasted(mut self, ago: Duration, took: Duration) -> Span {
-        self.0.ended = true;
-        self.change(|data| {
-            data.start_time -= ago;
-            data.end_time = data.start_time + took;
-        })
-    }
-
-    /// The same span, which began at this moment.
-    pub fn began_at(self, moment: Instant) -> Span {
-        let ago = self.0.begun.saturating_duration_since(moment);
-        self.began_ago(ago)
-    }
-
-    /// The same span with an attribute.
+    /// Adds an attribute.
     pub fn with(mut self, name: &'static str, value: impl Into<Value>) -> Span {
         self.put(name, value);
         self
     }
 
-    /// The same span with a reference to another one that has to do with it.
-    pub fn linked(self, to: Option<Context>) -> Span {
-        match to {
-            None => self,
-            Some(to) => self.change(|data| {
-                data.links.links.push(opentelemetry::trace::Link::with_context(span_context(to)));
-            }),
-        }
-    }
-
+    /// Adds an attribute.
     pub fn put(&mut self, name: &'static str, value: impl Into<Value>) {
-        if let Some(data) = &mut self.0.data {
-            data.attributes.push(KeyValue::new(name, value));
-        }
+        self.sdk.set_attribute(KeyValue::new(name, value));
     }
 
-    /// Says that it failed.
-    pub fn fail(&mut self, why: impl Into<std::borrow::Cow<'static, str>>) {
-        if let Some(data) = &mut self.0.data {
-            data.status = Status::error(why);
+    pub fn linked(mut self, to: Option<Context>) -> Span {
+        if let Some(to) = to {
+            self.sdk.add_link(to.span_context(false), Vec::new());
         }
+        self
     }
 
-    /// Drops it without handing it over.
-    pub fn forget(mut self) {
-        self.0.data = None;
+    pub fn fail(&mut self, why: impl Into<Cow<'static, str>>) {
+        self.sdk.set_status(Status::error(why));
     }
 
-    /// It ends now; it may be dropped later, if there is time for it.
-    pub fn end(&mut self) {
-        let took = self.0.begun.elapsed();
-        self.0.ended = true;
-        if let Some(data) = &mut self.0.data {
-            data.end_time = data.start_time + took;
-        }
+    /// Ends it `duration` after its start.
+    pub fn lasted(mut self, duration: Duration) -> Span {
+        self.end = self.start.checked_add(duration);
+        self
+    }
+
+    /// Ends it now; attributes can still be added.
+    pub fn end(&mut self) -> SystemTime {
+        *self.end.get_or_insert_with(|| self.created.0 + self.created.1.elapsed())
     }
 }
 
 impl Drop for Span {
     fn drop(&mut self) {
-        if !self.0.ended {
-            self.end();
-        }
-        if let Some(data) = self.0.data.take() {
-            self.0.live.queue.push(data);
-        }
+        let end = self.end();
+        self.sdk.end_with_timestamp(end);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bounded::SpanQueue;
+    use opentelemetry_sdk::error::OTelSdkResult;
+    use opentelemetry_sdk::trace::SpanData;
+    use std::sync::mpsc::{Receiver, Sender, channel};
 
     const SAMPLED: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
     const UNSAMPLED: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-00";
 
-    fn tracer(ratio: f64) -> (Tracer, std::sync::mpsc::Receiver<SpanData>) {
-        let (queue, spans) = SpanQueue::for_test();
-        (Tracer::new(queue, ratio), spans)
+    /// Gives every span to a channel.
+    #[derive(Debug)]
+    struct ToChannel(Sender<SpanData>);
+
+    impl SpanProcessor for ToChannel {
+        fn on_start(&self, _: &mut opentelemetry_sdk::trace::Span, _: &opentelemetry::Context) {}
+
+        fn on_end(&self, span: SpanData) {
+            let _ = self.0.send(span);
+        }
+
+        fn force_flush(&self) -> OTelSdkResult {
+            Ok(())
+        }
+
+        fn shutdown_with_timeout(&self, _: Duration) -> OTelSdkResult {
+            Ok(())
+        }
+    }
+
+    fn tracer(ratio: f64) -> (Tracer, Receiver<SpanData>) {
+        let (sender, spans) = channel();
+        (Tracer::new(ToChannel(sender), Resource::builder_empty().build(), ratio), spans)
     }
 
     #[test]
@@ -268,14 +232,13 @@ mod tests {
         assert_eq!(never.accept(None, true), None);
         assert_eq!(never.accept(Some("nonsense"), true), None);
         assert_eq!(never.accept(Some(UNSAMPLED), true), None);
-        assert!(never.accept(Some(SAMPLED), false).unwrap().remote);
+        assert_eq!(never.accept(Some(SAMPLED), false), Context::sampled(SAMPLED).map(Parent::Remote));
 
         let (always, _spans) = tracer(1.0);
         assert_eq!(always.accept(Some(UNSAMPLED), true), None, "the caller does not record it");
         assert_eq!(always.accept(None, false), None);
-        let first = always.accept(None, true).unwrap();
-        assert_eq!(first.span, SpanId::INVALID);
-        assert_ne!(first.trace, always.accept(None, true).unwrap().trace);
+        let trace = || always.begin("first", SpanKind::Server).unwrap().context().trace;
+        assert_ne!(trace(), trace());
 
         let (some, _spans) = tracer(0.25);
         let begun = (0..4_000).filter(|_| some.accept(None, true).is_some()).count();
@@ -298,8 +261,22 @@ mod tests {
         assert_eq!((told[0].span_context.span_id(), told[0].parent_span_id), (inner_id, outer_id));
         assert!(!told[0].parent_span_is_remote && told[1].parent_span_is_remote);
         assert_eq!(told[1].parent_span_id.to_string(), "00f067aa0ba902b7");
-        assert!(told.iter().all(|span| span.span_context.trace_id() == parent.trace));
+        assert!(
+            told.iter().all(|span| span.span_context.trace_id() == Context::sampled(SAMPLED).unwrap().trace)
+        );
         assert!(told.iter().all(|span| span.end_time >= span.start_time));
+    }
+
+    #[test]
+    fn a_past_span_keeps_its_times_and_a_given_id() {
+        let (tracer, spans) = tracer(1.0);
+        let (id, age, duration) = (SpanId::from(7), Duration::from_secs(60), Duration::from_secs(2));
+        let span = with_span_id(id, || tracer.span_since("past", SpanKind::Client, Parent::None, age));
+        drop(span.unwrap().lasted(duration));
+        let span = spans.recv().unwrap();
+        assert_eq!((span.span_context.span_id(), span.end_time), (id, span.start_time + duration));
+        assert!(span.start_time + age <= SystemTime::now());
+        assert_ne!(tracer.begin("next", SpanKind::Client).unwrap().context().span, id);
     }
 
     #[test]

@@ -280,7 +280,7 @@ impl Applier {
     fn apply_entry(&self, machine: &mut Machine, entry: &Entry, own: bool) -> Result<Vec<Reply>, String> {
         let (index, term) = (entry.index, entry.term);
         let traces = self.telemetry.traces();
-        let mut applying = traces.applying(entry);
+        let mut applying = traces.applying(entry, index <= self.replay_until);
         let mut effects = Vec::new();
         let mut replies = Vec::new();
         if !entry.data.is_empty() {
@@ -301,7 +301,7 @@ impl Applier {
             traces.tell(index, term, &effects, applying, own);
             self.events.applied(index, term, &effects);
         } else {
-            traces.remember(&effects, applying);
+            traces.remember(&effects, &applying);
         }
         self.store.append(index, effects);
         Ok(replies)

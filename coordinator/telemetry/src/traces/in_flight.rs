@@ -14,11 +14,11 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// Traced entries on their way to commit and peers. Empty, it costs one look a turn.
 #[derive(Debug, Default)]
 pub struct InFlight {
-    entries: VecDeque<Followed>,
+    entries: VecDeque<TracedEntry>,
 }
 
 #[derive(Debug)]
-struct Followed {
+struct TracedEntry {
     index: u64,
     places: Places,
     /// When the first of its commands came.
@@ -40,7 +40,7 @@ impl InFlight {
         if self.entries.len() < MAX_ENTRIES {
             let (committed, acknowledged) = (false, Vec::new());
             let proposed = Instant::now();
-            self.entries.push_back(Followed { index, places, asked, proposed, committed, acknowledged });
+            self.entries.push_back(TracedEntry { index, places, asked, proposed, committed, acknowledged });
         }
     }
 
@@ -50,11 +50,9 @@ impl InFlight {
             entry.committed = true;
             for place in entry.places.firsts() {
                 let waited_ms = entry.proposed.duration_since(entry.asked).as_secs_f64() * 1_000.0;
-                let span = traces.span("raft.commit", SpanKind::Internal, place);
+                let span = traces.span_from("raft.commit", SpanKind::Internal, place, entry.asked);
                 drop(span.map(|span| {
-                    span.began_at(entry.asked)
-                        .with("holdfast.raft.index", index as i64)
-                        .with("holdfast.raft.queued_ms", waited_ms)
+                    span.with("holdfast.raft.index", index as i64).with("holdfast.raft.queued_ms", waited_ms)
                 }));
             }
         }
@@ -91,14 +89,13 @@ impl InFlight {
     }
 }
 
-impl Followed {
+impl TracedEntry {
     fn replicated(&self, traces: &Traces, peer: u64, name: Option<String>, failure: Option<&'static str>) {
         let name = name.unwrap_or_else(|| format!("{peer:016x}"));
         for place in self.places.firsts() {
-            let Some(span) = traces.span("raft.replicate", SpanKind::Client, place) else { return };
+            let begin = || traces.span_from("raft.replicate", SpanKind::Client, place, self.proposed);
+            let Some(span) = otlp::with_span_id(replicate_id(place.span, peer), begin) else { return };
             let mut span = span
-                .with_id(replicate_id(place.span, peer))
-                .began_at(self.proposed)
                 .with("holdfast.raft.index", self.index as i64)
                 .with("holdfast.peer.node.id", name.clone());
             if let Some(why) = failure {

@@ -71,7 +71,7 @@ struct Unwritten {
 /// A traced command that was applied.
 #[derive(Debug)]
 struct ApplySpan {
-    span: Span,
+    span: Option<Span>,
     place: Context,
     effects: Range<usize>,
 }
@@ -81,6 +81,7 @@ struct ApplySpan {
 pub struct Applying {
     places: Places,
     applied: Vec<ApplySpan>,
+    replayed: bool,
 }
 
 impl Traces {
@@ -108,9 +109,9 @@ impl Traces {
         }
     }
 
-    /// A span at this place.
-    pub fn span(&self, name: &'static str, kind: SpanKind, place: Context) -> Option<Span> {
-        self.0.as_ref()?.tracer.span(name, kind, place.into())
+    /// A span below `place` that began at `start`.
+    fn span_from(&self, name: &'static str, kind: SpanKind, place: Context, start: Instant) -> Option<Span> {
+        self.0.as_ref()?.tracer.span_since(name, kind, place.into(), start.elapsed())
     }
 
     /// The span of a request, where it is sampled. `may_begin`: it may be the first of its trace.
@@ -127,12 +128,12 @@ impl Traces {
         }
     }
 
-    /// An entry is about to be applied.
+    /// An entry is about to be applied. One that is `replayed` after a restart gets no spans.
     #[inline]
-    pub fn applying(&self, entry: &Entry) -> Applying {
+    pub fn applying(&self, entry: &Entry, replayed: bool) -> Applying {
         match &self.0 {
             Some(_) if !entry.context.is_empty() => {
-                Applying { places: Places::decode(&entry.context), applied: Vec::new() }
+                Applying { places: Places::decode(&entry.context), applied: Vec::new(), replayed }
             }
             _ => Applying::default(),
         }
@@ -140,12 +141,13 @@ impl Traces {
 
     /// The command at this position is about to be applied; the span of it, where it is traced.
     #[inline]
-    pub fn begin(&self, applying: &Applying, position: usize) -> Option<(Span, Context)> {
+    pub fn begin(&self, applying: &Applying, position: usize) -> Option<(Option<Span>, Context)> {
         if applying.places.is_empty() {
             return None;
         }
         let place = applying.places.at(position)?;
-        Some((self.span("machine.apply", SpanKind::Internal, place)?, place))
+        let span = || self.span_from("machine.apply", SpanKind::Internal, place, Instant::now());
+        Some((if applying.replayed { None } else { span() }, place))
     }
 
     /// Tells what an entry did, each line at its task's place in its trace. `own`: this node
@@ -160,12 +162,9 @@ impl Traces {
 
     /// An entry was applied again after a restart: only the places of its tasks are taken.
     #[inline]
-    pub fn remember(&self, effects: &[Effect], applying: Applying) {
+    pub fn remember(&self, effects: &[Effect], applying: &Applying) {
         if let Some(live) = &self.0 {
-            let Applying { applied, .. } = applying;
-            live.note_tasks(effects, &applied);
-            // Their time has passed.
-            applied.into_iter().for_each(|applied| applied.span.forget());
+            live.note_tasks(effects, &applying.applied);
         }
     }
 
@@ -200,8 +199,8 @@ impl Traces {
 
 impl Applying {
     /// A traced command was applied; it made these of the effects.
-    pub fn applied(&mut self, (mut span, place): (Span, Context), effects: Range<usize>) {
-        span.end();
+    pub fn applied(&mut self, (mut span, place): (Option<Span>, Context), effects: Range<usize>) {
+        span.as_mut().map(Span::end);
         self.applied.push(ApplySpan { span, place, effects });
     }
 }
@@ -242,12 +241,11 @@ impl Live {
             for place in places.firsts() {
                 let parent = match places.proposer == own {
                     true => Parent::from(place),
-                    false => Parent::remote(Context { span: replicate_id(place.span, own), ..place }),
+                    false => Parent::Remote(Context { span: replicate_id(place.span, own), ..place }),
                 };
-                let span = self.tracer.span("raft.sync", SpanKind::Internal, parent);
+                let span = self.tracer.span_since("raft.sync", SpanKind::Internal, parent, begun.elapsed());
                 drop(span.map(|span| {
-                    span.began_at(begun)
-                        .with("holdfast.raft.index", entry.index as i64)
+                    span.with("holdfast.raft.index", entry.index as i64)
                         .with("holdfast.raft.term", entry.term as i64)
                 }));
             }
@@ -275,14 +273,15 @@ impl Live {
         }
         self.note_tasks(effects, &applied);
         let recorded = |applied: &&ApplySpan| !applied.effects.is_empty();
-        let places: Vec<Context> = applied.iter().filter(recorded).map(|a| a.span.context()).collect();
+        let places: Vec<Context> =
+            applied.iter().filter(recorded).filter_map(|a| a.span.as_ref().map(Span::context)).collect();
         if !places.is_empty() {
             let mut unwritten = self.unwritten.lock();
             if unwritten.len() < MAX_UNWRITTEN {
                 unwritten.push_back(Unwritten { index, since: Instant::now(), places });
             }
         }
-        for ApplySpan { span, .. } in applied {
+        for span in applied.into_iter().filter_map(|applied| applied.span) {
             drop(span.with("holdfast.raft.index", index as i64).with("holdfast.raft.term", term as i64));
         }
     }
@@ -290,10 +289,10 @@ impl Live {
     /// The time that a task waited for its worker.
     fn queued(&self, effect: &Effect, place: Context, index: u64) {
         let Effect::Assigned { spec, worker_id, token, waited_ms } = effect else { return };
-        let span = self.tracer.span("task.queue", SpanKind::Internal, place.into());
+        let waited = std::time::Duration::from_millis(*waited_ms);
+        let span = self.tracer.span_since("task.queue", SpanKind::Internal, place.into(), waited);
         drop(span.map(|span| {
-            span.began_ago(std::time::Duration::from_millis(*waited_ms))
-                .with("holdfast.task.id", spec.id.to_string())
+            span.with("holdfast.task.id", spec.id.to_string())
                 .with("holdfast.task.token", *token as i64)
                 .with("cicd.worker.id", worker_id.to_string())
                 .with("holdfast.raft.index", index as i64)
@@ -327,8 +326,9 @@ impl Live {
         }
         drop(unwritten);
         let Some(first) = written.first() else { return };
-        let span = self.tracer.span("store.write", SpanKind::Internal, Parent::first());
-        let Some(span) = span.map(|span| span.began_at(first.since)) else { return };
+        let span =
+            self.tracer.span_since("store.write", SpanKind::Internal, Parent::None, first.since.elapsed());
+        let Some(span) = span else { return };
         let places = written.iter().flat_map(|done| &done.places).take(MAX_LINKS);
         let span = places.fold(span, |span, place| span.linked(Some(*place)));
         drop(span.with("holdfast.raft.index", index as i64));

@@ -26,7 +26,7 @@ use api::task::{CommandConfig, CommandLine, MAX_PRIORITY, NewTask, Requirements}
 use client::Client;
 use input::TaskLines;
 use junit::Junit;
-use otlp::context::{TRACEPARENT_VARIABLE, Traceparent};
+use otlp::context::TRACEPARENT_VARIABLE;
 use quote::Template;
 use run::{EarlyExit, Run};
 use screen::Screen;
@@ -131,7 +131,7 @@ pub struct SubmitCommand {
 
 /// What is submitted belongs to the trace that this process was started in, if it was told one.
 pub(crate) fn in_callers_trace(client: &Client) -> Client {
-    let told = std::env::var(TRACEPARENT_VARIABLE).ok().filter(|text| Traceparent::parse(text).is_some());
+    let told = std::env::var(TRACEPARENT_VARIABLE).ok().filter(|text| otlp::context::parse(text).is_some());
     told.map_or_else(|| client.clone(), |place| client.with_traceparent(place.trim()))
 }
 
