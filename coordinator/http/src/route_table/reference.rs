@@ -5,6 +5,7 @@
 
 use super::openapi::document;
 use super::{Body, Content, Endpoint, RouteAccess, table};
+use api::ErrorCode;
 use axum::http::header;
 use axum::response::{Html, IntoResponse};
 use pulldown_cmark::{CowStr, Event, Options, Parser, Tag, TagEnd};
@@ -15,17 +16,40 @@ use std::sync::LazyLock;
 
 const INTRODUCTION: &str = "# HTTP API
 
-Every coordinator serves these calls and forwards to the leader what only the leader can answer. Each node also has this page, at \
-`/api/docs`, and an OpenAPI 3.1 document for generated clients, at `/api/openapi.json`.
+Every coordinator serves these endpoints, and forwards a request to the leader if only the leader can answer it. Each node \
+also serves this page at `/api/docs`, and an OpenAPI 3.1 document for client generators at `/api/openapi.json`.
 
-**Requests.** Bodies are JSON, with `content-type: application/json`. Where `enable_auth` is set, a call needs the header \
-`authorization: Bearer TOKEN`; `POST /api/auth/login` issues the token. Times are RFC 3339 in UTC.
-
-**Errors.** An error is an RFC 9457 problem document ([Problem](#problem)). Decide by `code` and `retryable`, not by the text. Every \
-call can be refused with 401 `unauthorized`, 403 `forbidden` or `forbidden_origin`, 422 `validation` or 503 `overloaded`; a call \
-with a body also with 400 `malformed_json`, 408 `request_timeout`, 413 `body_too_large` or 415 `unsupported_media_type`. Other \
-codes are listed with each call.
+Bodies are JSON, sent with `content-type: application/json`. Times are RFC 3339 in UTC. If `enable_auth` is set, send \
+`authorization: Bearer TOKEN`; `POST /api/auth/login` issues tokens.
 ";
+
+const READ_OPTIONS: &str = "
+## Read options
+
+By default a read is linearizable: on any node, it sees every write that was acknowledged before it began. With \
+`consistency=local`, the node answers from its own state, which may be slightly behind. `min_index=N` makes the node wait until \
+it has applied log entry N. Use both to read your own write cheaply.
+";
+
+/// The query parameters that [`READ_OPTIONS`] describes.
+const READ_PARAMETERS: [&str; 2] = ["consistency", "min_index"];
+
+const ERRORS: &str = "
+## Errors
+
+An error is an RFC 9457 problem document ([Problem](#problem)). Decide by `code` and `retryable`, not by the text. A retryable \
+error means that the request had no effect and may succeed later.
+
+Any endpoint can return `unauthorized`, `forbidden`, `forbidden_origin`, `validation` or `overloaded`. One that takes a body \
+can also return `malformed_json`, `request_timeout`, `body_too_large` or `unsupported_media_type`. Each endpoint lists its \
+other codes.
+
+| code | status | retryable | meaning |
+|---|---|---|---|
+";
+
+/// Codes that some rows list although any endpoint can return them.
+const GENERAL_ERRORS: [ErrorCode; 2] = [ErrorCode::Validation, ErrorCode::Overloaded];
 
 const FRAME: (&str, &str) = (
     "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><meta name=\"viewport\" content=\"width=device-width\">\
@@ -55,10 +79,13 @@ fn markdown() -> String {
         .filter(|(name, _)| rows().any(|row| row.tag == *name))
         .collect();
     let contents: Vec<String> =
-        tags.iter().map(|(name, _)| format!("[{}](#{name})", capitalised(name))).collect();
-    let _ = write!(page, "\n{} · [Types](#types)\n", contents.join(" · "));
+        tags.iter().map(|(name, _)| format!("[{}](#{name}-endpoints)", capitalised(name))).collect();
+    let _ = write!(page, "\n[Errors](#errors) · {} · [Types](#types)\n", contents.join(" · "));
+    page += READ_OPTIONS;
+    error_codes(&mut page);
     for (name, about) in tags {
-        let _ = write!(page, "\n## {}\n\n{about}\n", capitalised(name));
+        // Some types have the name of a tag, and need the plain anchor.
+        let _ = write!(page, "\n## {} endpoints\n\n{about}\n", capitalised(name));
         for row in rows().filter(|row| row.tag == name) {
             call(&mut page, row, &document["paths"][row.path][row.method.to_lowercase()], &mut types);
         }
@@ -73,17 +100,29 @@ fn markdown() -> String {
         written.insert(name);
     }
     for name in &written {
-        let _ = write!(page, "\n### {name}\n\n");
+        let _ = write!(page, "\n### {name}\n");
         describe(&mut page, &schemas[name], schemas, &mut types);
     }
     page
 }
 
+fn error_codes(page: &mut String) {
+    page.push_str(ERRORS);
+    let mut codes = ErrorCode::MEANINGS.to_vec();
+    codes.sort_by_key(|(code, _)| code.status());
+    for (code, meaning) in codes {
+        let retryable = if code.retryable() { "yes" } else { "" };
+        let _ = writeln!(page, "| `{code}` | {} | {retryable} | {} |", code.status(), meaning.trim());
+    }
+}
+
 fn call(page: &mut String, row: &Endpoint, operation: &Value, types: &mut BTreeSet<String>) {
     let who = operation["description"].as_str().unwrap_or_default();
-    let _ = write!(page, "\n### {} {}\n\n{} {who}\n", row.method, row.path, row.summary);
-    let query: Vec<&Value> =
-        operation["parameters"].as_array().into_iter().flatten().filter(|p| p["in"] != "path").collect();
+    let parameters = operation["parameters"].as_array().into_iter().flatten().filter(|p| p["in"] != "path");
+    let (read, query): (Vec<&Value>, Vec<&Value>) =
+        parameters.partition(|p| READ_PARAMETERS.contains(&p["name"].as_str().unwrap_or_default()));
+    let options = if read.is_empty() { "" } else { " Takes the [read options](#read-options)." };
+    let _ = write!(page, "\n### {} {}\n\n{} {who}{options}\n", row.method, row.path, row.summary);
     if !query.is_empty() {
         page.push_str("\n| parameter | type | meaning |\n|---|---|---|\n");
         for parameter in query {
@@ -93,9 +132,11 @@ fn call(page: &mut String, row: &Endpoint, operation: &Value, types: &mut BTreeS
             let _ = writeln!(page, "| `{name}`{place} | {kind} | {} |", line(&parameter["description"]));
         }
     }
-    if let Some(Body { content, required }) = row.body {
+    let body = &operation["requestBody"];
+    if let Some(Body { content, required }) = row.body
+        && name_of(&body["content"]["application/json"]["schema"]) != Some("Nothing")
+    {
         let optional = if required { "" } else { ", optional" };
-        let body = &operation["requestBody"];
         let _ = write!(page, "\nBody{optional}: {}\n", form(content, body, types));
     }
     page.push('\n');
@@ -103,8 +144,8 @@ fn call(page: &mut String, row: &Endpoint, operation: &Value, types: &mut BTreeS
         let answer = &operation["responses"][status.to_string()];
         let _ = writeln!(page, "- **{status}** {what} {}", form(*content, answer, types));
     }
-    let errors: BTreeSet<String> =
-        row.errors.iter().map(|code| format!("{} `{code}`", code.status())).collect();
+    let specific = row.errors.iter().filter(|code| !GENERAL_ERRORS.contains(code));
+    let errors: BTreeSet<String> = specific.map(|code| format!("`{code}`")).collect();
     if !errors.is_empty() {
         let _ = writeln!(page, "- Errors: {}", errors.into_iter().collect::<Vec<_>>().join(", "));
     }
@@ -123,7 +164,9 @@ fn form(content: Content, described: &Value, types: &mut BTreeSet<String>) -> St
 /// A type's meaning, its values or its fields.
 fn describe(page: &mut String, schema: &Value, schemas: &Value, types: &mut BTreeSet<String>) {
     let about = schema["description"].as_str().unwrap_or_default().replace("[`", "`").replace("`]", "`");
-    let _ = writeln!(page, "{about}");
+    if !about.is_empty() && !only_names_an_endpoint(&about) {
+        let _ = write!(page, "\n{about}\n");
+    }
     if let Some(values) = schema["enum"].as_array() {
         let values: Vec<String> = values.iter().filter_map(|v| Some(format!("`{}`", v.as_str()?))).collect();
         let _ = write!(page, "\nOne of {}.\n", values.join(", "));
@@ -138,6 +181,12 @@ fn describe(page: &mut String, schema: &Value, schemas: &Value, types: &mut BTre
         let optional = if required { "" } else { ", optional" };
         let _ = writeln!(page, "| `{name}` | {}{optional} | {about} |", type_of(field, types));
     }
+}
+
+/// Whether a type's description only says where it is used, which the endpoint's section already shows.
+fn only_names_an_endpoint(about: &str) -> bool {
+    let rest = about.strip_prefix("Answer to ").unwrap_or(about);
+    rest.starts_with('`') && rest.ends_with("`.") && rest.matches('`').count() == 2
 }
 
 /// Name, schema and "is always there" of every field, those of included types first.
@@ -162,6 +211,9 @@ fn referred<'a>(schema: &'a Value, schemas: &'a Value) -> &'a Value {
 /// A type in a few words; a named one as a link to its description.
 fn type_of(schema: &Value, types: &mut BTreeSet<String>) -> String {
     if let Some(name) = name_of(schema) {
+        if name == "ErrorCode" {
+            return "[error code](#errors)".into();
+        }
         types.insert(name.to_owned());
         return format!("[{name}](#{})", name.to_lowercase());
     }
@@ -176,7 +228,7 @@ fn type_of(schema: &Value, types: &mut BTreeSet<String>) -> String {
     match kind.and_then(Value::as_str) {
         Some("string") if schema["format"] == "date-time" => "time".into(),
         Some("string") => "text".into(),
-        Some("boolean") => "true or false".into(),
+        Some("boolean") => "boolean".into(),
         Some("array") => format!("list of {}", type_of(&schema["items"], types)),
         Some("object") if schema["additionalProperties"].is_object() => {
             format!("object of {}", type_of(&schema["additionalProperties"], types))
@@ -251,11 +303,22 @@ mod tests {
     }
 
     #[test]
+    fn every_error_code_has_its_status_and_meaning() {
+        let page = markdown();
+        assert!(page.contains("| `no_leader` | 503 | yes | The node knows of no leader. |"));
+        let document = serde_json::to_value(document()).unwrap();
+        for code in document["components"]["schemas"]["ErrorCode"]["enum"].as_array().unwrap() {
+            let code = code.as_str().unwrap();
+            assert!(page.contains(&format!("\n| `{code}` | ")), "{code} has no row");
+        }
+    }
+
+    #[test]
     fn every_link_of_the_page_leads_to_a_heading() {
         let page = html(&markdown());
         for link in page.split("href=\"#").skip(1) {
             let id = link.split('"').next().unwrap();
-            assert!(page.contains(&format!("id=\"{id}\"")), "#{id} leads nowhere");
+            assert_eq!(page.matches(&format!("id=\"{id}\"")).count(), 1, "headings with the id {id}");
         }
     }
 }

@@ -1,79 +1,94 @@
 //! Errors as RFC 9457 problem documents.
 //!
-//! A client decides by `code` and `retryable`, a person reads `title` and `detail`. `retryable`
-//! means: the request had no effect, and the same request may succeed later. An unknown outcome
-//! is therefore *not* retryable in general; it is safe to repeat only with the same task id.
+//! Programs decide by `code` and `retryable`; `title` and `detail` are for people. `retryable` means that the
+//! request had no effect and may succeed later. An unknown outcome is therefore *not* retryable in general: it
+//! is safe to repeat only with the same task id.
 
 use serde::{Deserialize, Serialize};
 
-/// Why a request was refused. The JSON form is snake_case.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema)]
-#[serde(rename_all = "snake_case")]
-#[non_exhaustive]
-pub enum ErrorCode {
-    /// A field has a wrong type or value. 422.
+/// Declares [`ErrorCode`], so that the API reference can print each variant's doc comment (one line).
+macro_rules! error_codes {
+    ($(#[doc = $meaning:tt] $code:ident,)*) => {
+        /// Why a request was refused.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema)]
+        #[serde(rename_all = "snake_case")]
+        #[non_exhaustive]
+        pub enum ErrorCode {
+            $(#[doc = $meaning] $code,)*
+        }
+
+        impl ErrorCode {
+            /// Every code with its doc comment.
+            #[doc(hidden)]
+            pub const MEANINGS: &'static [(ErrorCode, &'static str)] = &[$((ErrorCode::$code, $meaning),)*];
+        }
+    };
+}
+
+error_codes! {
+    /// A field has the wrong type or value.
     Validation,
-    /// The body is not JSON. 400.
+    /// The body is not valid JSON.
     MalformedJson,
-    /// A POST came without `content-type: application/json`. 415.
+    /// The request lacks `content-type: application/json`.
     UnsupportedMediaType,
-    /// The body is above the limit. 413.
+    /// The body exceeds the size limit.
     BodyTooLarge,
-    /// The path is none of ours. 404.
+    /// There is no such path.
     UnknownEndpoint,
-    /// The method does not fit the path. 405.
+    /// The path does not take this method.
     MethodNotAllowed,
-    /// No task has this id. 404.
+    /// No task has this id.
     UnknownTask,
-    /// No worker has this id; it has to register again. 404.
+    /// No worker has this id. The worker has to register again.
     UnknownWorker,
-    /// No member has this node id. 404.
+    /// No member has this node id.
     UnknownMember,
-    /// No run has this number or id. 404.
+    /// No run has this number or id.
     UnknownRun,
-    /// The task id is taken by a task with another body. 409.
+    /// A task with a different body already has this id.
     TaskIdTaken,
-    /// Another process is the worker with this id. 409.
+    /// Another process is using this worker id.
     WorkerIdTaken,
-    /// The fencing token is not that of the task's present lease. 409.
+    /// The fencing token does not belong to the task's current lease.
     StaleToken,
-    /// The state of the thing forbids the request. 409.
+    /// The current state of the task, run, node or cluster does not allow the request.
     InvalidState,
-    /// The named lease is held by another. 409.
+    /// Another holder has the named lease.
     LeaseHeld,
-    /// The fencing epoch is older than one already seen. 409.
+    /// The node has already seen a newer fencing epoch.
     StaleEpoch,
-    /// The request comes from a page or a host name that is not ours. 403.
+    /// The request came from another site's page, or used a host name that is not in `host_names`.
     ForbiddenOrigin,
-    /// No new tasks are accepted: maintenance mode. 503.
+    /// The cluster is in maintenance and accepts no new tasks.
     Maintenance,
-    /// No leader is known; nothing was done. 503.
+    /// The node knows of no leader.
     NoLeader,
-    /// A queue is full; nothing was done. 503.
+    /// A queue is full, or a limit on connections, tasks or memory is reached.
     Overloaded,
-    /// The node's role or state does not let it serve this; nothing was done. 503.
+    /// The node can't serve the request in its current role or state. Try another node.
     Unavailable,
-    /// The node's free disk space is below the limit; nothing was done. 503.
+    /// The node's free disk space is below the limit.
     DiskFull,
-    /// Leadership or time ran out in flight: it may have happened or not. 504.
+    /// The leader changed or time ran out, so the request may or may not have taken effect.
     UnknownOutcome,
-    /// The body did not arrive in time. 408.
+    /// The body did not arrive in time.
     RequestTimeout,
-    /// This version does not have it. 501.
+    /// This version does not support the request.
     NotImplemented,
-    /// A fault of ours. 500.
+    /// The server hit an unexpected error.
     Internal,
-    /// The credentials are missing or wrong. 401.
+    /// The credentials are missing or wrong.
     Unauthorized,
-    /// The caller's role does not allow this. 403.
+    /// The caller's role does not allow the request.
     Forbidden,
-    /// Too many failed logins; later again. 429.
+    /// Too many logins have failed. Try again later.
     RateLimited,
-    /// The Idempotency-Key was used for another request. 422.
+    /// The `Idempotency-Key` was already used for a different request.
     IdempotencyKeyReused,
-    /// Another change of the membership is under way; nothing was done. 409.
+    /// Another membership change is in progress.
     ChangePending,
-    /// No open fault or audit record has this id. 404.
+    /// The recovery daemon has no open incident or audit record with this id.
     UnknownFault,
 }
 
@@ -101,7 +116,7 @@ impl ErrorCode {
         }
     }
 
-    /// Whether the request had no effect and may succeed later as it stands.
+    /// Whether the request had no effect and may succeed later unchanged.
     pub const fn retryable(self) -> bool {
         use ErrorCode::*;
         matches!(self, Maintenance | NoLeader | Overloaded | Unavailable | DiskFull | ChangePending)
@@ -169,9 +184,9 @@ pub struct Problem {
     pub detail: String,
     /// The machine-readable reason.
     pub code: ErrorCode,
-    /// Whether the request had no effect and may be repeated as it stands.
+    /// Whether the request had no effect and may be sent again unchanged.
     pub retryable: bool,
-    /// Address (`host:port`) of the leader, where it is known.
+    /// Address (`host:port`) of the leader, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
 }
