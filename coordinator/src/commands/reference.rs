@@ -1,36 +1,67 @@
 //! `docs/cli.md`, written from the command line's own declarations.
 
-use clap::{Arg, Command};
+use clap::{Arg, Command, Subcommand};
 use std::fmt::Write as _;
 
 const INTRODUCTION: &str = "# Command line
 
-The small program `holdfast` has the same commands as `coordinator`, except `backup`, `restore` and `recover-quorum`, and does not run a node.
+Use `holdfast` to run tests and workers and to operate a cluster. [`coordinator`](#coordinator) runs a node and has the commands \
+that need a node's storage code, such as backup and restore. It also accepts every command of `holdfast`.
 
-Results go to standard output, progress and errors to standard error. Exit codes, unless a command documents others: 0 done; 1 the answer \
-is no, the request was refused, or a task failed; 2 unknown: there was no answer, or the usage was wrong.
+Results go to standard output, progress and errors to standard error. Unless a command says otherwise, the exit code is 0 for \
+success; 1 if the answer is no, the request was refused or a task failed; and 2 if the outcome is unknown or the usage was wrong.
 
 ## Common options
 
-Every command that talks to a cluster takes these.
+Commands that talk to a cluster take these options.
 ";
 
-/// The page for a command and all that stand under it.
+/// The page for the command line of `coordinator`, which includes that of `holdfast`.
 pub fn page(command: &Command) -> String {
     let common = command.find_subcommand("status").map(rows).unwrap_or_default();
     let mut page = format!("{INTRODUCTION}{HEAD}{}", common.concat());
-    section(&mut page, command, command.get_name(), &common);
+    let (client, node): (Vec<&Command>, Vec<&Command>) = subcommands(command)
+        .into_iter()
+        .partition(|below| coordinator_cli::Command::has_subcommand(below.get_name()));
+    for below in client {
+        tree(&mut page, below, "holdfast", &common, &[]);
+    }
+    section(&mut page, command, "coordinator", &common, &[]);
+    for below in node {
+        tree(&mut page, below, "coordinator", &common, &[]);
+    }
     page
 }
 
-const HEAD: &str = "\n| | default | |\n|---|---|---|\n";
+const HEAD: &str = "\n| argument | default | meaning |\n|---|---|---|\n";
 
-fn section(page: &mut String, command: &Command, path: &str, common: &[String]) {
+fn subcommands(command: &Command) -> Vec<&Command> {
+    command.get_subcommands().filter(|below| below.get_name() != "help" && !below.is_hide_set()).collect()
+}
+
+/// A command and its subcommands. Options that all the subcommands take are listed once.
+fn tree(page: &mut String, command: &Command, parent: &str, common: &[String], listed: &[String]) {
+    let path = format!("{parent} {}", command.get_name());
+    section(page, command, &path, common, listed);
+    let below = subcommands(command);
+    let mut shared = if below.len() > 1 { rows(below[0]) } else { Vec::new() };
+    shared.retain(|row| !common.contains(row) && below.iter().all(|one| rows(one).contains(row)));
+    if !shared.is_empty() {
+        let _ = write!(page, "\nAll its subcommands take these options.\n{HEAD}{}", shared.concat());
+    }
+    for one in below {
+        tree(page, one, &path, common, &shared);
+    }
+}
+
+/// One command, without the rows that are `listed` with its parent.
+fn section(page: &mut String, command: &Command, path: &str, common: &[String], listed: &[String]) {
     let _ = write!(page, "\n## `{path}`\n");
     if let Some(about) = command.get_long_about().or_else(|| command.get_about()) {
         let _ = write!(page, "\n{}\n", about.to_string().trim());
     }
     let mut shown = rows(command);
+    shown.retain(|row| !listed.contains(row));
     let takes_common = common.iter().all(|row| shown.contains(row));
     if takes_common {
         shown.retain(|row| !common.contains(row));
@@ -40,10 +71,6 @@ fn section(page: &mut String, command: &Command, path: &str, common: &[String]) 
     }
     if takes_common {
         page.push_str("\nTakes the [common options](#common-options).\n");
-    }
-    for below in command.get_subcommands().filter(|below| below.get_name() != "help" && !below.is_hide_set())
-    {
-        section(page, below, &format!("{path} {}", below.get_name()), common);
     }
 }
 
@@ -70,7 +97,12 @@ fn row(arg: &Arg) -> String {
         arg.get_env().map(|env| format!(" (environment: `{}`)", env.to_string_lossy())).unwrap_or_default();
     let help = arg.get_long_help().or_else(|| arg.get_help()).map(ToString::to_string).unwrap_or_default();
     let help = help.split_whitespace().collect::<Vec<_>>().join(" ").replace('|', "\\|");
-    format!("| `{name}` | {default} | {help}{env} |\n")
+    let choices: Vec<String> = arg
+        .get_possible_values()
+        .iter()
+        .filter_map(|value| Some(format!("<br>`{}`: {}", value.get_name(), value.get_help()?)))
+        .collect();
+    format!("| `{name}` | {default} | {help}{env}{} |\n", choices.concat())
 }
 
 #[cfg(test)]
