@@ -29,7 +29,8 @@ pub fn remove_secrets(key: &str, value: &mut Value) {
     }
 }
 
-/// `docs/configuration.md`, written from the declarations.
+/// The config keys of `docs/configuration.md`. `coordinator-http` appends the replicated settings, and tests
+/// that the page is current.
 pub fn page() -> String {
     let mut page = String::from(INTRODUCTION);
     let defaults = defaults();
@@ -69,34 +70,29 @@ fn defaults() -> Map<String, Value> {
 
 const INTRODUCTION: &str = "# Configuration
 
-A coordinator reads its config from the JSON file that `--config` names. `coordinator --config FILE --check-config` prints
-the effective config without its secrets, with all warnings and errors, and exits with 0 if a node would start with it.
+Each coordinator has its own config file, and the cluster as a whole has [replicated settings](#replicated-settings). The
+[monitor](monitor.md#config) and the [recovery daemon](recovery.md#config) have their own keys.
 
-Every key can also be set in the environment, as `HOLDFAST_` and the key in upper case, for instance `HOLDFAST_PORT`.
-This takes precedence over the file. Without a file, as in a container, the names count without the prefix, too: `NODE_ID`, `HOST`,
-`DATA_DIR` and `PEERS` are a whole config.
+A coordinator reads the JSON file that `--config` names. `coordinator --config FILE --check-config` prints the effective
+config without secrets, lists all warnings, errors and keys set by the environment, and exits with 0 if a node would start.
 
-On SIGHUP a node reloads the file. Keys with reload \"yes\" take effect at once, the others after a restart; the log says
-which. If the new config has an error, nothing changes. A change of `peers` only changes addresses: use
-[`coordinator members`](members.md) to add or remove members.
+**Environment.** `HOLDFAST_` plus the key in upper case, such as `HOLDFAST_PORT`, overrides the file. If there is no file, as in a
+container, the names also work without the prefix: `NODE_ID`, `HOST`, `DATA_DIR` and `PEERS` make a complete config. Variables that
+Kubernetes sets for a Service are ignored with a warning; `enableServiceLinks: false` in the pod turns them off. Quotes around a
+whole value are dropped, except in `JWT_SECRET`.
+
+**Syntax.** Save files as UTF-8; byte order marks and Windows line endings are accepted. `\"8080\"` and `8080.0` count as numbers,
+and a duplicate key causes a warning. `~/` is the home directory, but data that already exists under a literal name such as
+`./~/holdfast` is still used, with a warning.
+
+**Reload.** On SIGHUP a node reloads the file. Keys marked \"yes\" take effect at once, the others after a restart, and the log says
+which. If the file has an error, nothing changes. Editing `peers` changes only addresses, not the
+[members](operator_guide.md#members).
 ";
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_page_is_current() {
-        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/configuration.md");
-        if std::env::var_os("UPDATE").is_some() {
-            std::fs::write(&path, page()).unwrap();
-        }
-        let stands = std::fs::read_to_string(&path).unwrap_or_default();
-        assert!(
-            stands == page(),
-            "docs/configuration.md is not current: UPDATE=1 cargo test -p coordinator-config the_page_is_current"
-        );
-    }
 
     #[test]
     fn secrets_are_removed_at_any_depth() {

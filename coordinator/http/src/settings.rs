@@ -51,11 +51,21 @@ fn settings(machine: &Machine) -> Settings {
 mod tests {
     use super::*;
 
-    /// The text of `docs/settings.md`.
+    const INTRODUCTION: &str = "
+## Replicated settings
+
+Settings are stored in the Raft log, so they are the same on every node. Change them at run time with
+`holdfast settings set lease_ttl_ms=20000`, or `POST /api/settings` with `{\"lease_ttl_ms\": 20000}`. A change applies to all the
+given settings or to none, and is recorded as a `setting_changed` event. A task keeps the defaults it was submitted with.
+
+| setting | default | minimum | maximum | meaning |
+|---|---|---|---|---|
+";
+
+    /// The text of `docs/configuration.md`: a node's keys, then the settings.
     fn page() -> String {
-        let mut page = String::from(
-            "# Replicated settings\n\nThey are part of the replicated log, the same on every node, and can be changed while the cluster runs:\n`coordinator settings set lease_ttl_ms=20000`, or `POST /api/settings` with `{\"lease_ttl_ms\": 20000}`. A change\napplies to all given settings or to none, takes effect with its log entry, and is recorded as an event\n`setting_changed`. A task keeps the defaults with which it was submitted.\n\n| setting | default | minimum | maximum | meaning |\n|---|---|---|---|---|\n",
-        );
+        let mut page = coordinator_config::effective::page();
+        page += INTRODUCTION;
         let defaults = Limits::default();
         for setting in SETTINGS {
             let (name, help) = (setting.name, setting.help);
@@ -70,15 +80,15 @@ mod tests {
     }
 
     #[test]
-    fn the_page_of_settings_is_current() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/settings.md");
+    fn the_configuration_page_is_current() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md");
         if std::env::var_os("UPDATE").is_some() {
             std::fs::write(path, page()).unwrap();
         }
         let found = std::fs::read_to_string(path).unwrap_or_default();
         assert!(
             found == page(),
-            "docs/settings.md is not current: UPDATE=1 cargo test -p coordinator-http the_page_of_settings_is_current"
+            "docs/configuration.md is not current: UPDATE=1 cargo test -p coordinator-http the_configuration_page_is_current"
         );
     }
 }

@@ -64,20 +64,20 @@ fn row(metric: &Metric) -> String {
 const BEGIN: &str = "\
 # Metrics
 
-Each program serves its metrics for Prometheus at `GET /metrics`: a coordinator on `prometheus_port`, the monitor and
-the recovery daemon on the port of their API. A histogram also has `_bucket`, `_sum` and `_count`.
+Each program serves Prometheus metrics at `GET /metrics`: a coordinator on `prometheus_port`, the monitor and the recovery
+daemon on their API port. A histogram has the series `_bucket`, `_sum` and `_count`.
 
-Every coordinator counts all tasks, so take the `max` over the nodes, not the sum. Requests and proposals are counted
-where they arrive: add these up.
+Every coordinator counts all tasks, so take the `max` over the nodes, not the sum. Requests and proposals are counted on
+the node that receives them, so add those up.
 
-A series with a label (a peer, a kind of failure) begins when that happens for the first time. Only the leader has
+A labelled series, such as one for a peer or a kind of failure, appears when it first has a value. Only the leader reports
 `holdfast_peer_lag`, and `holdfast_tls_certificate_end_timestamp_seconds` needs TLS.
 ";
 
 const END: &str = "
-## From elsewhere
+## Other series
 
-A coordinator also shows what its log engine measures (`raft_engine_` and so on, described in the text itself) and
+A coordinator also exports the metrics of its log engine (`raft_engine_…`, described by their help text) and
 `target_info`, whose labels name the service, the node and the version.
 ";
 
