@@ -1,4 +1,4 @@
-//! What each release stored still opens, and what was written against it still works (`docs/upgrading.md`).
+//! What each release stored still opens, and what was written against it still works (`docs/operator_guide.md`).
 //!
 //! `record.py` made each fixture with the release's own programs. `check.py` knows today's programs only from outside,
 //! so that no change to a Rust type can change the check along with it.

@@ -140,7 +140,7 @@ impl SelfRepair {
                 part,
                 attempt,
                 why,
-                "this node could not repair itself and has stopped retrying: see docs/storage.md, repairs of one node"
+                "this node could not repair itself and has stopped retrying: see docs/storage.md, repair a node by hand"
             ),
             Err(why) => tracing::error!(part, attempt, why, "this node could not repair itself; retrying"),
         }
