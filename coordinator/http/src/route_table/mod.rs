@@ -42,6 +42,8 @@ impl RouteAccess {
 
 /// Looks.
 pub const VIEW: RouteAccess = RouteAccess::Roles(&[Role::Admin, Role::Operator, Role::Viewer, Role::Node]);
+const ANYBODY: RouteAccess = RouteAccess::Anybody;
+const PEERS: RouteAccess = RouteAccess::Peers;
 /// Works with tasks, and repairs.
 pub const OPERATE: RouteAccess = RouteAccess::Roles(&[Role::Admin, Role::Operator]);
 /// The worker protocol.

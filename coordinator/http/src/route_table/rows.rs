@@ -1,8 +1,8 @@
 //! The rows of the table, by resource.
 
 use super::{
-    ADMINISTER, Content, Endpoint, OPERATE, RouteAccess, VIEW, WORK, WORK_OR_OPERATE, delete, get, openapi,
-    post, put, reference,
+    ADMINISTER, ANYBODY, Content, Endpoint, OPERATE, PEERS, VIEW, WORK, WORK_OR_OPERATE, delete, get,
+    openapi, post, put, reference,
 };
 use crate::divergence;
 use crate::read::Freshness;
@@ -46,26 +46,16 @@ fn node() -> Vec<Endpoint> {
             node_health::show_report,
         )
         .gives::<service::ServiceReport>(200, "The report."),
-        get(
-            "/",
-            RouteAccess::Anybody,
-            "The same as `/api/health`, for probes that name no path.",
-            node_health::overall,
-        )
-        .gives::<wire::Health>(200, "It serves.")
-        .gives::<wire::Health>(503, "It does not serve."),
-        get("/api/health", RouteAccess::Anybody, "Each check of the node's health.", node_health::overall)
+        get("/", ANYBODY, "The same as `/api/health`, for probes that name no path.", node_health::overall)
             .gives::<wire::Health>(200, "It serves.")
             .gives::<wire::Health>(503, "It does not serve."),
-        get(
-            "/api/health/live",
-            RouteAccess::Anybody,
-            "Do the node's threads make progress?",
-            node_health::live,
-        )
-        .gives::<wire::Health>(200, "They do.")
-        .gives::<wire::Health>(503, "One is stuck."),
-        get("/api/health/ready", RouteAccess::Anybody, "Are reads and writes served?", node_health::ready)
+        get("/api/health", ANYBODY, "Each check of the node's health.", node_health::overall)
+            .gives::<wire::Health>(200, "It serves.")
+            .gives::<wire::Health>(503, "It does not serve."),
+        get("/api/health/live", ANYBODY, "Do the node's threads make progress?", node_health::live)
+            .gives::<wire::Health>(200, "They do.")
+            .gives::<wire::Health>(503, "One is stuck."),
+        get("/api/health/ready", ANYBODY, "Are reads and writes served?", node_health::ready)
             .gives::<wire::Health>(200, "They are.")
             .gives::<wire::Health>(503, "They are not."),
         get("/api/health/db", VIEW, "Health of the DuckDB database.", node_health::db)
@@ -521,21 +511,22 @@ fn changes_settings(row: Endpoint) -> Endpoint {
 
 fn access_and_description() -> Vec<Endpoint> {
     vec![
-        post(
-            "/api/auth/login",
-            RouteAccess::Anybody,
-            "Issues a token for a name and its password.",
-            auth::login,
-        )
-        .takes::<access::Login>()
-        .gives::<access::LoggedIn>(200, "The token.")
-        .refuses(&[Unauthorized, RateLimited, InvalidState, Unavailable]),
+        post("/api/auth/login", ANYBODY, "Issues a token for a name and its password.", auth::login)
+            .takes::<access::Login>()
+            .gives::<access::LoggedIn>(200, "The token.")
+            .refuses(&[Unauthorized, RateLimited, InvalidState, Unavailable]),
         get("/api/auth/whoami", VIEW, "The name and role in the caller's token.", auth::whoami)
             .gives::<access::TokenHolder>(200, "Its holder."),
-        get("/api/docs", RouteAccess::Anybody, "This description, as a page for people.", reference::show)
-            .answers(200, "The page.", Content::Other("text/html")),
-        get("/api/openapi.json", RouteAccess::Anybody, "This description, for programs.", openapi::show)
-            .answers(200, "An OpenAPI 3.1 document.", Content::AnyJson),
+        get("/api/docs", ANYBODY, "This description, as a page for people.", reference::show).answers(
+            200,
+            "The page.",
+            Content::Other("text/html"),
+        ),
+        get("/api/openapi.json", ANYBODY, "This description, for programs.", openapi::show).answers(
+            200,
+            "An OpenAPI 3.1 document.",
+            Content::AnyJson,
+        ),
     ]
 }
 
@@ -547,46 +538,45 @@ fn of_peers() -> Vec<Endpoint> {
     use coordinator_node::raft::transport::CONNECT_PATH;
     use coordinator_node::repair::force_sync::SNAPSHOT_NOW_PATH;
     vec![
-        get(IDENTITY_PATH, RouteAccess::Peers, "The identity of this node.", peers::identity).answers(
+        get(IDENTITY_PATH, PEERS, "The identity of this node.", peers::identity).answers(
             200,
             "Its identity card.",
             Content::AnyJson,
         ),
-        post(FOUND_PATH, RouteAccess::Peers, "Accepts the bootstrap record of a new cluster.", peers::found)
+        post(FOUND_PATH, PEERS, "Accepts the bootstrap record of a new cluster.", peers::found)
             .takes_json()
             .answers(204, "Accepted, durably.", Content::Empty)
             .refuses(&[InvalidState, BodyTooLarge]),
-        get(
-            CONNECT_PATH,
-            RouteAccess::Peers,
-            "Upgrades the connection to the peer protocol.",
-            peers::connect,
-        )
-        .answers(101, "The connection uses the peer protocol.", Content::Empty)
-        .answers(426, "The request did not ask for the upgrade.", Content::Other("application/problem+json"))
-        .refuses(&[StaleEpoch, InvalidState, Unavailable]),
+        get(CONNECT_PATH, PEERS, "Upgrades the connection to the peer protocol.", peers::connect)
+            .answers(101, "The connection uses the peer protocol.", Content::Empty)
+            .answers(
+                426,
+                "The request did not ask for the upgrade.",
+                Content::Other("application/problem+json"),
+            )
+            .refuses(&[StaleEpoch, InvalidState, Unavailable]),
         post(
             divergence::SAMPLE_PATH,
-            RouteAccess::Peers,
+            PEERS,
             "Hashes or fields of records, for a comparison.",
             divergence::give_sample,
         )
         .takes_json()
         .answers(200, "The sample.", Content::AnyJson)
         .refuses(&[Unavailable]),
-        post(JOIN_PATH, RouteAccess::Peers, "Asks to join the cluster.", peers::join)
+        post(JOIN_PATH, PEERS, "Asks to join the cluster.", peers::join)
             .takes_json()
             .answers(200, "The node was added.", Content::AnyJson)
             .refuses(super::NOT_LED)
             .refuses(&[InvalidState, ChangePending]),
-        post(SNAPSHOT_NOW_PATH, RouteAccess::Peers, "Takes a snapshot for a peer.", peers::snapshot_now)
+        post(SNAPSHOT_NOW_PATH, PEERS, "Takes a snapshot for a peer.", peers::snapshot_now)
             .may_take::<Nothing>()
             .answers(200, "Its name.", Content::AnyJson)
             .refuses(&[InvalidState, Unavailable]),
-        get(HISTORY_PATH, RouteAccess::Peers, "Finished tasks for a peer, as Parquet.", history::give)
+        get(HISTORY_PATH, PEERS, "Finished tasks for a peer, as Parquet.", history::give)
             .answers(200, "A file.", Content::Other("application/octet-stream"))
             .refuses(&[InvalidState, Unavailable]),
-        get(SNAPSHOT_PATH, RouteAccess::Peers, "A snapshot file.", peers::snapshot).answers(
+        get(SNAPSHOT_PATH, PEERS, "A snapshot file.", peers::snapshot).answers(
             200,
             "The file.",
             Content::Other("application/octet-stream"),
