@@ -91,8 +91,8 @@ fn every_alert_has_a_test_that_it_fires_and_one_that_it_does_not() {
 
 #[test]
 fn no_rule_or_dashboard_knows_a_scrape_job_by_name() {
-    let boards = testbed::dashboards::ALL.iter().map(|board| (board.name, board.text()));
-    let rules = RULES.iter().map(|(file, text)| (*file, (*text).to_owned()));
+    let boards = testbed::dashboards::all().into_iter().map(|(name, board)| (name, format!("{board:#}")));
+    let rules = RULES.iter().map(|(file, text)| ((*file).to_owned(), (*text).to_owned()));
     for (place, text) in rules.chain(boards) {
         let text = text.replace("job=~\\\"$job\\\"", "");
         assert!(!text.contains("job=") && !text.contains(" job:"), "{place} selects by the name of a job");

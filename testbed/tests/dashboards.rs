@@ -1,56 +1,28 @@
-//! The dashboards are current and keep to their conventions.
+//! The dashboards keep to their conventions.
 
 use serde_json::Value;
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
-use testbed::dashboards::{ALL, Board};
+use testbed::dashboards::{self, panels};
 
-fn folder() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../dashboards")
-}
-
-fn files() -> Vec<(String, Value)> {
-    let mut found: Vec<_> = std::fs::read_dir(folder())
-        .unwrap()
-        .map(|entry| entry.unwrap().path())
-        .filter(|path| path.extension().is_some_and(|e| e == "json"))
-        .map(|path| {
-            let name = path.file_name().unwrap().to_string_lossy().into_owned();
-            let text = std::fs::read_to_string(&path).unwrap();
-            (name, serde_json::from_str(&text).unwrap())
-        })
-        .collect();
-    found.sort_by(|a, b| a.0.cmp(&b.0));
-    found
-}
-
-/// The panels of a dashboard, folded ones included.
-fn panels(board: &Value) -> Vec<Value> {
-    let outer = board["panels"].as_array().unwrap();
-    let inner = outer.iter().flat_map(|panel| panel["panels"].as_array().into_iter().flatten());
-    outer.iter().chain(inner).cloned().collect()
-}
-
+/// Each file has its own copy of these parts.
 #[test]
-fn the_dashboards_are_current() {
-    if std::env::var_os("UPDATE").is_some() {
-        for board in ALL {
-            std::fs::write(folder().join(board.file()), board.text()).unwrap();
+fn all_dashboards_have_the_same_variables_links_and_annotations() {
+    let all = dashboards::all();
+    let (first_name, first) = &all[0];
+    for (name, board) in &all {
+        // The fourth variable, the node, takes only one value in `node.json`.
+        let variables = ["/templating/list/0", "/templating/list/1", "/templating/list/2", "/templating/list/3/query"];
+        for part in variables.into_iter().chain(["/links", "/annotations"]) {
+            let (own, wanted) = (board.pointer(part).unwrap(), first.pointer(part).unwrap());
+            assert_eq!(own, wanted, "{part} differs between {name} and {first_name}");
         }
-    }
-    let wanted: BTreeSet<String> = ALL.iter().map(Board::file).collect();
-    assert_eq!(files().into_iter().map(|(name, _)| name).collect::<BTreeSet<_>>(), wanted);
-    for board in ALL {
-        let stands = std::fs::read_to_string(folder().join(board.file())).unwrap_or_default();
-        let update = "UPDATE=1 cargo test -p testbed --test dashboards";
-        assert!(stands == board.text(), "dashboards/{} is not current: {update}", board.file());
     }
 }
 
 #[test]
 fn every_dashboard_keeps_to_the_conventions() {
     let mut uids = BTreeSet::new();
-    for (name, board) in files() {
+    for (name, board) in dashboards::all() {
         assert!(
             board["id"].is_null() && board["schemaVersion"] == 42 && board["graphTooltip"] == 1,
             "{name}"
@@ -117,7 +89,7 @@ fn no_overlap(name: &str, places: &[(Value, String)]) {
 
 #[test]
 fn the_dashboards_that_alerts_name_exist() {
-    let uids: BTreeSet<String> = files().iter().map(|(_, b)| b["uid"].as_str().unwrap().to_owned()).collect();
+    let uids: BTreeSet<String> = dashboards::all().iter().map(|(_, b)| b["uid"].as_str().unwrap().to_owned()).collect();
     for (file, text) in testbed::observability::RULES {
         for line in text.lines().filter(|line| line.trim().starts_with("dashboard_url: ")) {
             let uid = line.split("/d/").nth(1).and_then(|rest| rest.split('?').next()).unwrap_or_default();

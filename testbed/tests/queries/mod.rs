@@ -1,7 +1,7 @@
 //! Every query of every dashboard, asked of a real Prometheus.
 
 use std::time::Duration;
-use testbed::dashboards::{ALL, annotation_queries, full};
+use testbed::dashboards::{self, panels};
 use testbed::prometheus::Prometheus;
 use testbed::wait;
 
@@ -33,11 +33,16 @@ pub enum Of {
 
 /// Where each query stands, and what Prometheus is asked.
 fn queries() -> Vec<(String, String)> {
-    let mut queries = annotation_queries().map(|q| ("annotation".to_owned(), q)).to_vec();
-    for board in ALL {
-        for panel in board.rows.iter().flat_map(|row| row.panels) {
-            let place = format!("{}: {}", board.name, panel.title);
-            queries.extend(panel.queries.iter().map(|(query, _)| (place.clone(), full(query))));
+    let mut queries = Vec::new();
+    let expression = |target: &serde_json::Value| target["expr"].as_str().unwrap().to_owned();
+    for (name, board) in dashboards::all() {
+        for annotation in board["annotations"]["list"].as_array().unwrap() {
+            queries.push((format!("{name}: {}", annotation["name"]), expression(&annotation["target"])));
+        }
+        for panel in panels(&board).into_iter().filter(|panel| panel["type"] != "row") {
+            for target in panel["targets"].as_array().unwrap() {
+                queries.push((format!("{name}: {}", panel["title"]), expression(target)));
+            }
         }
     }
     let filled = |query: String| {
