@@ -122,13 +122,6 @@ pub enum Error {
         /// The first of them.
         first: String,
     },
-    /// A failure was made, and not everybody named it.
-    #[error("not reported within {within_s} s in /api/anomalies, on the page and by the alert: {what}")]
-    NotNamed {
-        /// How long it was watched.
-        within_s: u64,
-        what: String,
-    },
     /// Nothing was wrong, and something was found all the same.
     #[error("{count} false alarms, first: {first}")]
     NotCalm {

@@ -2,7 +2,6 @@
 
 pub mod calm;
 pub mod crash;
-pub mod detect;
 pub mod faults;
 pub mod histories;
 pub mod incidents;
@@ -26,9 +25,8 @@ pub enum Part {
     Crash(crash::Arguments),
     /// Record what concurrent clients are told through faults, and check that it can be true
     Histories(histories::Arguments),
-    /// Make failures one after another, and measure how soon each is named and alerted
-    Detect(detect::Arguments),
     /// Make failures with the recovery daemon at work, and judge what came of each
+    #[command(visible_alias = "detect")]
     Matrix(matrix::Arguments),
     /// Make failures, and record what the monitor saw of each for its tests
     Record(record::Arguments),
@@ -43,7 +41,6 @@ pub async fn run(part: Part) -> Result<(), Error> {
     match part {
         Part::Crash(arguments) => crash::run(arguments).await,
         Part::Histories(arguments) => histories::run(arguments).await,
-        Part::Detect(arguments) => detect::run(arguments).await,
         Part::Matrix(arguments) => matrix::run(arguments).await,
         Part::Record(arguments) => record::run(arguments).await,
         Part::Incidents(arguments) => incidents::run(arguments).await,

@@ -105,13 +105,6 @@ impl ObservedCluster {
         Ok(found)
     }
 
-    /// The page of findings, as a browser gets it.
-    pub async fn findings_page(&self) -> Result<String, String> {
-        let url = self.monitor_url("/anomalies");
-        let why = |e: reqwest::Error| format!("{url}: {}", program::error_chain(&e));
-        self.http.get(&url).send().await.map_err(why)?.text().await.map_err(why)
-    }
-
     /// Alerts that fire for what is there now, with the node or instance they name.
     pub async fn firing(&self) -> Result<KindAndNode, String> {
         let mut firing = KindAndNode::new();

@@ -1,4 +1,4 @@
-//! `chaos record`: makes failures as `chaos detect` does, and keeps what the monitor saw round it.
+//! `chaos record`: injects failures one after another, and records what the monitor saw of each.
 //!
 //! A recording is what the detectors are tried on ever after (`libs/observe/tests/recorded`): some quiet
 //! rounds, the failure until it is named, its end, and some quiet rounds again. It holds every node's
@@ -7,9 +7,8 @@
 //! before: in an object the keys that changed (`null`: gone), in an array of equal length the places
 //! that changed, by number.
 
-use super::detect::{calm, choose};
-use super::faults::{Failure, FaultInjector};
-use super::observed_cluster::{LIMIT, ObservedCluster};
+use super::faults::{FAILURES, Failure, FaultInjector};
+use super::observed_cluster::{KindAndNode, LIMIT, ObservedCluster};
 use crate::load::Writers;
 use crate::{Error, wait};
 use clap::Args;
@@ -60,6 +59,42 @@ pub async fn run(arguments: Arguments) -> Result<(), Error> {
     }
     writers.finish().await;
     Ok(())
+}
+
+/// The failures of these names; all without any.
+fn choose(only: &[String]) -> Result<Vec<Failure>, Error> {
+    let known: Vec<&str> = FAILURES.iter().map(|failure| failure.kind).collect();
+    if let Some(other) = only.iter().find(|kind| !known.contains(&kind.as_str())) {
+        return Err(Error::Setting(format!("--only {other}: what can be made is {}", known.join(", "))));
+    }
+    Ok(FAILURES.into_iter().filter(|f| only.is_empty() || only.iter().any(|kind| kind == f.kind)).collect())
+}
+
+/// Alerts of these failures among those that fire. Others look back over minutes, and would speak of
+/// the failure before.
+fn ours(firing: KindAndNode) -> KindAndNode {
+    firing.into_iter().filter(|(name, _)| FAILURES.iter().any(|failure| failure.alert == name)).collect()
+}
+
+/// Lets the daemon repair what is left of the failure before, and waits until nothing is found.
+async fn calm(cluster: &ObservedCluster) -> Result<(), Error> {
+    cluster.brake(false).await?;
+    wait::until("the cluster to be calm", LIMIT, || async {
+        let (findings, alerts) = (cluster.findings().await?, ours(cluster.firing().await?));
+        if !findings.is_empty() || !alerts.is_empty() {
+            return Err(format!("{findings:?} {alerts:?}"));
+        }
+        for place in cluster.whole.places() {
+            wait::answers(&cluster.http, &place.url("/api/health/ready")).await?;
+        }
+        Ok(())
+    })
+    .await?;
+    // What is hurt is a follower, so that every trial is alike.
+    if cluster.leader().await? == "node-2" {
+        cluster.transfer(Some("node-1")).await?;
+    }
+    cluster.brake(true).await
 }
 
 /// Rounds as they come, oldest first.
@@ -330,5 +365,13 @@ mod tests {
                 "rtt_ms": 0.5, "at": "2026-11-23T10:37:39.7Z", "via": "node:8080/x", "checksum": "0123456789ab", "role": "uninitialised",
             })
         );
+    }
+
+    #[test]
+    fn an_unknown_failure_is_named() {
+        assert_eq!(choose(&[]).unwrap().len(), FAILURES.len());
+        assert_eq!(choose(&["deadlock".into()]).unwrap()[0].kind, "deadlock");
+        let error = choose(&["deadlok".into()]).unwrap_err().to_string();
+        assert!(error.contains("deadlok") && error.contains("process_crash"), "{error}");
     }
 }
