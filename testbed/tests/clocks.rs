@@ -1,85 +1,162 @@
-//! Wall clocks that jump: nobody's lease ends, nothing stops.
+//! Wall clocks that jump: no lease ends, nothing stops, and the nodes see each other's offset.
 //!
-//! The coordinators run under libfaketime, which shifts the wall clock and leaves the monotonic
-//! one alone, as a step by an administrator or a time server does.
+//! The coordinators preload a library that shifts the wall clock and leaves the monotonic one alone, as a step by an
+//! administrator or a time server does.
 
-use api::cluster::Role;
+use api::ErrorCode;
+use api::cluster::{LogPage, NamedLease, NamedLeaseRequest, Report, Role};
 use api::task::{Submitted, TaskRecord, TaskState};
-use client::Repeat;
-use serde_json::json;
+use client::{Client, Repeat};
+use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 use testbed::binaries::Binaries;
 use testbed::cluster::READY_LIMIT;
-use testbed::{Cluster, judge, load::WriteOutcomes, wait};
+use testbed::load::WriteOutcomes;
+use testbed::{Cluster, judge, wait};
 
 const LIMIT: Duration = Duration::from_secs(60);
+const HOUR_MS: i64 = 3_600_000;
 
-/// libfaketime as Debian lays it, also where `./dev test` unpacked it.
-fn library() -> Option<PathBuf> {
-    let unpacked = Path::new(env!("CARGO_MANIFEST_DIR")).join("../.tools");
-    let roots = [PathBuf::from("/"), unpacked];
-    let machines = ["x86_64-linux-gnu", "aarch64-linux-gnu"];
-    let all = roots.iter().flat_map(|root| machines.map(|m| root.join("usr/lib").join(m)));
-    all.map(|folder| folder.join("faketime/libfaketimeMT.so.1")).find(|path| path.is_file())
+/// Compiles a library that adds the seconds in the file `HOLDFAST_CLOCK_FILE` to a process's wall clock.
+fn stepping_library(folder: &Path) -> PathBuf {
+    const SOURCE: &str = "
+        #define _GNU_SOURCE
+        #include <stdio.h>
+        #include <stdlib.h>
+        #include <sys/syscall.h>
+        #include <time.h>
+        #include <unistd.h>
+        int clock_gettime(clockid_t clock, struct timespec *now) {
+            int result = syscall(SYS_clock_gettime, clock, now);
+            const char *name = getenv(\"HOLDFAST_CLOCK_FILE\");
+            if (result == 0 && clock == CLOCK_REALTIME && name) {
+                FILE *file = fopen(name, \"r\");
+                long seconds = 0;
+                if (file) {
+                    if (fscanf(file, \"%ld\", &seconds) == 1) now->tv_sec += seconds;
+                    fclose(file);
+                }
+            }
+            return result;
+        }
+    ";
+    let (source, library) = (folder.join("clock.c"), folder.join("clock.so"));
+    std::fs::write(&source, SOURCE).unwrap();
+    let compiled =
+        Command::new("cc").args(["-shared", "-fPIC", "-O1", "-o"]).arg(&library).arg(&source).status();
+    assert!(compiled.expect("a C compiler (cc)").success(), "the library that steps clocks does not compile");
+    library
 }
 
-fn set_clock(file: &Path, offset: &str) {
+fn clock_file(cluster: &Cluster, index: usize) -> PathBuf {
+    cluster.folder().join(format!("clock-{index}"))
+}
+
+fn set_clock(cluster: &Cluster, index: usize, offset_seconds: i64) {
+    let file = clock_file(cluster, index);
     let new = file.with_extension("new");
-    std::fs::write(&new, format!("{offset}\n")).and_then(|()| std::fs::rename(&new, file)).unwrap();
+    std::fs::write(&new, offset_seconds.to_string()).and_then(|()| std::fs::rename(&new, file)).unwrap();
 }
 
-#[test]
-fn a_clock_that_jumps_by_an_hour_ends_no_lease() {
-    let Some(library) = library() else {
-        println!("SKIPPED: libfaketime is not here (Debian package libfaketime)");
-        assert_ne!(std::env::var("CI").as_deref(), Ok("true"), "CI=true allows no skip");
-        return;
-    };
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime");
-    runtime.block_on(async {
-        let mut cluster = Cluster::prepare(3, Binaries::find().unwrap(), "coordinator").unwrap();
-        let clocks: Vec<PathBuf> = (0..3).map(|i| cluster.folder().join(format!("clock-{i}"))).collect();
-        for (index, clock) in clocks.iter().enumerate() {
-            set_clock(clock, "+0");
-            for (name, value) in [
-                ("LD_PRELOAD", library.display().to_string()),
-                ("FAKETIME_TIMESTAMP_FILE", clock.display().to_string()),
-                ("FAKETIME_NO_CACHE", "1".into()),
-                ("FAKETIME_DONT_FAKE_MONOTONIC", "1".into()),
-                ("DONT_FAKE_MONOTONIC", "1".into()),
-            ] {
-                cluster.set_environment(index, name, &value);
-            }
-        }
-        cluster.start_all().await.unwrap();
-        cluster.start_worker("", 2).await.unwrap();
-        let client = cluster.client().unwrap().with_deadline(LIMIT);
-        let running = json!({
-            "task_id": "long", "type": "command", "config": {"command": "sleep 8"}, "timeout_seconds": 60, "max_retries": 3,
-        });
-        let submitted: Submitted = client.post("/api/tasks", &running, Repeat::Idempotent).await.unwrap();
-        let mut told = WriteOutcomes { acknowledged: vec![("long".into(), submitted.index)], ..WriteOutcomes::default() };
-        wait::until("the task to run", LIMIT, || async {
-            let task: TaskRecord = client.get("/api/tasks/long").await.map_err(|e| e.to_string())?;
-            if task.state == TaskState::Running { Ok(()) } else { Err(task.state.to_string()) }
-        })
-        .await
-        .unwrap();
-        let leader = cluster.leader(READY_LIMIT).await.unwrap();
-        for (step, offset) in ["+3600", "-3600", "+0"].into_iter().enumerate() {
-            set_clock(&clocks[leader], offset);
-            for number in 0..20 {
-                let id = format!("step-{step}-{number}");
-                let task = json!({"task_id": id, "type": "noop"});
-                let answer: Submitted = client.post("/api/tasks", &task, Repeat::Idempotent).await.unwrap();
-                told.acknowledged.push((id, answer.index));
-            }
-        }
-        let verdict = judge::all(&cluster, &told).await.unwrap();
-        assert!(verdict.is_clean(), "{verdict:#?}");
-        let task: TaskRecord = client.get("/api/tasks/long").await.unwrap();
-        assert_eq!(task.attempts.len(), 1, "its lease was ended by the clock: {:?}", task.attempts);
-        assert_ne!(cluster.status(leader).await.unwrap().role, Role::Failed);
+/// Three coordinators whose clocks can be stepped, and a worker.
+async fn start_cluster() -> Cluster {
+    let mut cluster = Cluster::prepare(3, Binaries::find().unwrap(), "coordinator").unwrap();
+    let library = stepping_library(cluster.folder());
+    for index in 0..cluster.len() {
+        let file = clock_file(&cluster, index);
+        cluster.set_environment(index, "LD_PRELOAD", library.to_str().unwrap());
+        cluster.set_environment(index, "HOLDFAST_CLOCK_FILE", file.to_str().unwrap());
+    }
+    cluster.start_all().await.unwrap();
+    cluster.start_worker("", 2).await.unwrap();
+    cluster
+}
+
+/// Starts the task `long`, which runs until the file `end` exists. Returns the index of its submission.
+async fn start_long_task(client: &Client, end: &Path) -> u64 {
+    let command = format!("until [ -e '{}' ]; do sleep 0.1; done", end.display());
+    let task = json!({
+        "task_id": "long", "type": "command", "config": {"command": command}, "timeout_seconds": 600, "max_retries": 3,
     });
+    let submitted: Submitted = client.post("/api/tasks", &task, Repeat::Idempotent).await.unwrap();
+    wait::until("the task to run", LIMIT, || async {
+        let task: TaskRecord = client.get("/api/tasks/long").await.map_err(|e| e.to_string())?;
+        if task.state == TaskState::Running { Ok(()) } else { Err(task.state.to_string()) }
+    })
+    .await
+    .unwrap();
+    submitted.index
+}
+
+/// Waits until another node reports this offset for node `index`.
+async fn await_offset(cluster: &Cluster, index: usize, offset_seconds: i64) {
+    let id = &cluster.place(index).id;
+    let url = cluster.place((index + 1) % cluster.len()).url("/api/report");
+    wait::until("the offset to show", LIMIT, || async {
+        let report: Report = wait::get(&wait::http(), &url).await?;
+        let peer = report.status.peers.into_iter().find(|peer| peer.node_id == *id).ok_or("no peer")?;
+        let offset_ms = peer.clock_offset_ms.ok_or("no offset")?;
+        let near = (offset_ms - offset_seconds * 1000).abs() < 60_000;
+        if near && peer.rtt_ms.is_some() { Ok(()) } else { Err(format!("{offset_ms} ms")) }
+    })
+    .await
+    .unwrap();
+}
+
+/// The log's times, in the order of the log.
+async fn log_times(cluster: &Cluster, index: usize) -> Vec<(i64, i64)> {
+    let page: LogPage =
+        wait::get(&wait::http(), &cluster.place(index).url("/api/debug/raft_log?limit=1000")).await.unwrap();
+    let commands = page.entries.into_iter().flat_map(|entry| entry.commands);
+    commands
+        .map(|command: Value| (command["log_ms"].as_i64().unwrap(), command["wall_ms"].as_i64().unwrap()))
+        .collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_clock_that_is_stepped_ends_no_lease_and_shows() {
+    let cluster = start_cluster().await;
+    let client = cluster.client().unwrap().with_deadline(LIMIT);
+    let end = cluster.folder().join("end");
+    let mut writes = WriteOutcomes::default();
+    writes.acknowledged.push(("long".into(), start_long_task(&client, &end).await));
+    let ask = |holder: &str| NamedLeaseRequest { holder: holder.into(), ttl_ms: 600_000 };
+    let first: NamedLease = client.post("/api/leases/l", &ask("a"), Repeat::Idempotent).await.unwrap();
+    for (round, seconds) in [3600, -3600, 0].into_iter().enumerate() {
+        let leader = cluster.leader(READY_LIMIT).await.unwrap();
+        set_clock(&cluster, leader, seconds);
+        await_offset(&cluster, leader, seconds).await;
+        for number in 0..20 {
+            let id = format!("step-{round}-{number}");
+            let task = json!({"task_id": id, "type": "noop"});
+            let answer: Submitted = client.post("/api/tasks", &task, Repeat::Idempotent).await.unwrap();
+            writes.acknowledged.push((id, answer.index));
+        }
+        let other = client.post::<_, NamedLease>("/api/leases/l", &ask("b"), Repeat::Idempotent).await;
+        assert_eq!(other.unwrap_err().code(), Some(ErrorCode::LeaseHeld), "an hour did not pass");
+        set_clock(&cluster, leader, 0);
+        // Across leaders too.
+        let _: Value =
+            client.post("/api/cluster/transfer", &json!({}), Repeat::Never).await.unwrap_or_default();
+    }
+    let again: NamedLease = client.post("/api/leases/l", &ask("a"), Repeat::Idempotent).await.unwrap();
+    assert_eq!(again.epoch, first.epoch, "renewed, not taken anew");
+
+    std::fs::write(end, "").unwrap();
+    let discrepancies = judge::all(&cluster, &writes).await.unwrap();
+    assert!(discrepancies.is_clean(), "{discrepancies:#?}");
+    let task: TaskRecord = client.get("/api/tasks/long").await.unwrap();
+    assert_eq!(task.attempts.len(), 1, "its lease was ended by the clock: {:?}", task.attempts);
+    for index in 0..cluster.len() {
+        assert_ne!(cluster.status(index).await.unwrap().role, Role::Failed);
+    }
+
+    let times = log_times(&cluster, cluster.leader(READY_LIMIT).await.unwrap()).await;
+    assert!(times.windows(2).all(|pair| pair[0].0 <= pair[1].0), "log time went back: {times:?}");
+    assert!(times.last().unwrap().0 < HOUR_MS, "log time jumped with the clock: {times:?}");
+    let walls = times.iter().map(|(_, wall)| wall);
+    let span = walls.clone().max().unwrap() - walls.min().unwrap();
+    assert!(span > HOUR_MS, "the wall clock was stepped: {span} ms");
 }
