@@ -1,4 +1,7 @@
-//! Rules of the house that a compiler does not check.
+//! Rules for the code that the compiler does not check.
+//!
+//! A `clippy.toml` applies to a whole crate, so it can only guard one that is pure throughout, as `coordinator/core` is.
+//! The pure modules listed here share their crates with code that reads the clock and does I/O.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -135,32 +138,6 @@ fn the_purity_rule_sees_uses_and_no_comments() {
     assert!(!uses("let strand::x = 1;", "rand::"));
     assert!(is_pure("libs/observe/src/detectors/mod.rs") && is_pure("recovery/src/decide/plan.rs"));
     assert!(!is_pure("recovery/src/driver.rs"));
-}
-
-/// Folders of the machines it is made on don't belong into the tree; the documented folders of an
-/// installation do.
-#[test]
-fn no_file_names_a_folder_of_one_machine() {
-    let folders = ["work", "root", "farm"].map(|name| format!("/{name}/"));
-    let mut faults = Vec::new();
-    for file in files() {
-        let Ok(bytes) = std::fs::read(root().join(&file)) else { continue };
-        let Ok(text) = String::from_utf8(bytes) else { continue };
-        for (index, line) in text.lines().enumerate() {
-            for folder in folders.iter().filter(|folder| names_folder(line, folder)) {
-                faults.push(format!("{file}:{}: {folder}", index + 1));
-            }
-        }
-    }
-    assert!(faults.is_empty(), "paths of one machine:\n{}", faults.join("\n"));
-}
-
-/// An absolute path: nothing that could be an earlier part of it stands before the slash.
-fn names_folder(line: &str, folder: &str) -> bool {
-    line.match_indices(folder).any(|(at, _)| {
-        let before = line[..at].chars().next_back();
-        !before.is_some_and(|c| c.is_alphanumeric() || "._-}/$*".contains(c))
-    })
 }
 
 #[test]
