@@ -1,9 +1,9 @@
 //! What the loop publishes for the API, the alerts and the check-ins, and how they wake it.
 
+use crate::decide::step::Gate;
 use crate::act::alert_changes::Alert;
 use crate::audit::record::Record;
 use crate::decide::PlanView;
-use crate::decide::policy::Gate;
 use crate::metrics::Metrics;
 use crate::observe::observation::Observation;
 use api::name::one_line;

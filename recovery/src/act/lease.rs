@@ -5,7 +5,7 @@
 //! anyway, as well as the cluster can give it, so that the audit names the epoch. A cluster without a leader gives
 //! no lease, and that stops no start.
 
-use crate::decide::step::Action;
+use crate::decide::step::Lease;
 use api::ErrorCode;
 use api::cluster::{NamedLease, NamedLeaseRequest};
 use client::{Client, Repeat};
@@ -25,54 +25,6 @@ const RELEASE_LIMIT: Duration = Duration::from_millis(500);
 
 /// Requests in a row that fail before the cluster is said to give none: an election takes a moment.
 const MAX_FAILURES: u32 = 3;
-
-/// How it stands with the lease.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Lease {
-    /// This daemon holds it, in this epoch.
-    Held(u64),
-    /// It was asked for, or is not wanted.
-    Asked,
-    /// Another daemon holds it.
-    Taken,
-    /// The cluster gives none.
-    Unavailable,
-}
-
-impl Lease {
-    /// The epoch, while the lease is held.
-    pub const fn epoch(self) -> Option<u64> {
-        match self {
-            Lease::Held(epoch) => Some(epoch),
-            _ => None,
-        }
-    }
-
-    /// Why this daemon may not do that now.
-    pub fn fault(self, action: Action) -> Option<String> {
-        let why = match (self, action) {
-            // A start takes nothing away, and a leader that is the fault may never grant the lease.
-            (_, Action::StartProcess)
-            | (Lease::Held(_), _)
-            | (Lease::Unavailable, Action::TransferLeadership) => {
-                return None;
-            }
-            (Lease::Asked | Lease::Unavailable, _)
-                if action.is_containment() || action == Action::StepDown =>
-            {
-                return None;
-            }
-            (Lease::Asked, _) => "the cluster was asked for the lease `recovery`",
-            (Lease::Taken, _) => {
-                "another recovery daemon holds the lease `recovery` and repairs; this one watches"
-            }
-            (Lease::Unavailable, _) => {
-                "the cluster gives no lease `recovery`: it has no leader, or does not take this daemon's token"
-            }
-        };
-        Some(why.to_owned())
-    }
-}
 
 #[derive(Debug, Clone, Copy)]
 struct LockGrant {

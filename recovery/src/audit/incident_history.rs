@@ -4,10 +4,8 @@
 //! on their own; they follow from the records. A daemon that crashed and a daemon that ran on
 //! therefore know the same.
 
-use crate::audit::record::{Outcome, Phase, Record};
-use crate::decide::plan::PastStep;
-use crate::decide::policy::Gate;
-use crate::decide::step::{Action, Restart};
+use crate::audit::record::{Phase, Record};
+use crate::decide::step::{Action, Restart, Outcome, Gate, PastStep};
 use api::service::RepairPause;
 use monitor_observe::{Cause, FaultKind};
 use serde::{Deserialize, Serialize};

@@ -227,7 +227,7 @@ fn sync_dir(dir: &Path) -> Result<(), RecoveryError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::audit::record::Outcome;
+    use crate::decide::step::Outcome;
     use monitor_observe::FaultKind;
 
     fn at(ms: i64) -> Timestamp {

@@ -1,8 +1,7 @@
 //! PURE. One line of the audit.
 
 use crate::audit::incident_history::IncidentHistory;
-use crate::decide::policy::Gate;
-use crate::decide::step::Step;
+use crate::decide::step::{Step, Gate, Outcome};
 use jiff::Timestamp;
 use monitor_observe::{Cause, FaultKind};
 use serde::{Deserialize, Serialize};
@@ -36,37 +35,6 @@ pub enum Phase {
     Cluster,
     /// What the daemon remembers, at the head of a file.
     State,
-}
-
-/// How a repair ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Outcome {
-    Repaired,
-    /// The step was taken; whether it ended the fault, the next look shows.
-    Done,
-    /// The daemon, its lease, or another failure of the node ended the step before its outcome was known.
-    Interrupted,
-    /// The step failed, or what it brought could not be verified.
-    Failed,
-    /// The fault went away before anything was done.
-    Gone,
-    /// It would have been done.
-    DryRun,
-}
-
-impl Outcome {
-    /// The name on the wire.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Outcome::Repaired => "repaired",
-            Outcome::Done => "done",
-            Outcome::Interrupted => "interrupted",
-            Outcome::Failed => "failed",
-            Outcome::Gone => "gone",
-            Outcome::DryRun => "dry_run",
-        }
-    }
 }
 
 /// One line of the audit.

@@ -2,9 +2,9 @@
 
 use super::disputed_nodes::DisputedNodes;
 use super::plan::Plan;
-use super::policy::{Circumstances, Gate, PolicyDecision, QuorumView, judge};
+use super::policy::{Circumstances, PolicyDecision, QuorumView, judge};
 use super::repairs::{Repair, is_exclusive};
-use super::step::{Action, Restart, Step};
+use super::step::{Action, Restart, Step, Gate};
 use super::{Round, TrackedIncident, Tracker};
 use crate::audit::incident_history::AttemptHistory;
 use crate::observe::incidents::Incident;

@@ -3,9 +3,8 @@
 //! A restart cures none of them. What helps clients is that the troubled node does not lead, and that the timers
 //! fit the network. A step is planned only while the reports show that it is not in force.
 
-use super::plan::PlanInput;
-use super::repair_steps::Remedy;
-use super::step::{Action, Restart, Step};
+use super::remedy::{PlanInput, Remedy};
+use super::step::{Action, Restart, Step, PastStep};
 use crate::audit::incident_history::{IncidentHistory, OpenIncident};
 use crate::observe::incidents::{Incident, Proof};
 use crate::observe::observation::Observation;
@@ -124,7 +123,7 @@ pub(super) fn orderly_restart(node: &str, input: &PlanInput<'_>) -> Option<Step>
 }
 
 /// The step that undoes what is still in force of an incident's containment.
-pub(super) fn release(taken: &[super::plan::PastStep], look: &Observation) -> Option<Step> {
+pub(super) fn release(taken: &[PastStep], look: &Observation) -> Option<Step> {
     let was_contained = |node: &&str| {
         taken.iter().any(|past| past.step.action.is_containment() && past.step.nodes().contains(node))
     };

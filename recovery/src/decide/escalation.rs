@@ -1,9 +1,8 @@
 //! PURE. When a denied plan needs an operator.
 
+use super::step::{Gate, Lease};
 use super::plan::Plan;
-use super::policy::Gate;
 use super::{Round, Tracker};
-use crate::act::lease::Lease;
 use crate::observe::incidents::Proof;
 use monitor_observe::Cause;
 

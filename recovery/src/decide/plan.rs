@@ -7,28 +7,16 @@
 //! Invariant: a step that failed is not repeated for the same fault, except the start of a dead process
 //! and a containment, which have a budget and a cooldown ([`crate::decide::policy`]). At the end of its ladder a fault waits for an operator.
 
-use crate::audit::record::Outcome;
-use crate::decide::repair_steps::{Remedy, remedy};
-use crate::decide::step::{Action, Restart, Step};
+use crate::decide::remedy::{Remedy, PlanInput};
+use crate::decide::repair_steps::remedy;
+use crate::decide::step::{Action, Restart, Step, Outcome, PastStep};
 use crate::observe::incidents::Incident;
-use crate::observe::observation::Observation;
 use monitor_observe::FaultKind;
-use serde::{Deserialize, Serialize};
 
 /// Interruptions (the daemon or the lease ended in the middle) after which a step counts as failed.
 const MAX_INTERRUPTIONS: usize = 2;
 /// A step that may be repeated is not repeated sooner: reports take a moment to show it.
 const REPEAT_AFTER_MS: u64 = 5_000;
-
-/// A step that was announced for a fault.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PastStep {
-    pub step: Step,
-    /// When, Unix milliseconds.
-    pub at_ms: u64,
-    /// How it ended; none while that is not known.
-    pub outcome: Option<Outcome>,
-}
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Next {
@@ -39,26 +27,6 @@ pub enum Next {
     Contained(String),
     /// An operator is needed, for this reason.
     Operator(String),
-}
-
-/// What a plan rests on, beside the cause.
-#[derive(Debug, Clone, Copy)]
-pub struct PlanInput<'a> {
-    pub look: &'a Observation,
-    /// The steps that were taken for this fault, oldest first.
-    pub taken: &'a [PastStep],
-    /// The node was stopped on purpose, and has not been seen since.
-    pub was_stopped: bool,
-    /// Milliseconds since first sight.
-    pub age_ms: u64,
-    /// A backup is wanted before data is replaced.
-    pub backup: bool,
-    /// The node may be restarted though it works: all others have long been healthy, and that was not tried lately.
-    pub may_restart: bool,
-    /// Nodes that may replace a voter now: the configured spares, once the incident is older than `dead_node_seconds`.
-    pub spares: &'a [String],
-    /// Steps that earlier incidents of this kind and these nodes took within the last ten minutes.
-    pub earlier_steps: u64,
 }
 
 /// What would be done about a fault.

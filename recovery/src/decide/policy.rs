@@ -3,12 +3,10 @@
 //! The gates stand between a diagnosis that may be wrong and an action that can't be taken back.
 //! [`judge`] is asked again right before each step, with fresh circumstances.
 
-use crate::act::lease::Lease;
 use crate::audit::incident_history::{AttemptHistory, START_WINDOW_MS};
 use crate::decide::plan::{Next, Plan, Risk, risk};
-use crate::decide::step::{Action, Restart, Step};
+use crate::decide::step::{Action, Restart, Step, Lease, Gate};
 use monitor_observe::FaultKind;
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Starts of one node within [`START_WINDOW_MS`] at most: above it the node is in a crash loop,
@@ -89,80 +87,6 @@ impl Policy {
     /// The same, to change it.
     pub fn rule_mut(&mut self, kind: FaultKind) -> &mut Rule {
         self.rules.entry(kind).or_insert_with(|| self.fallback.clone())
-    }
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Gate {
-    /// The brake is on.
-    Brake,
-    /// The policy does not allow it, or there is nothing that could be done.
-    Policy,
-    /// The node was stopped on purpose, not long ago.
-    Stopped,
-    Maintenance,
-    /// A person acknowledged the fault.
-    Acknowledged,
-    /// The evidence is stale, or the daemon itself may be cut off.
-    Evidence,
-    /// Another repair is under way.
-    Busy,
-    /// It would endanger the quorum.
-    Quorum,
-    /// Too soon after a failed repair.
-    Cooldown,
-    Budget,
-    /// Not seen often enough yet.
-    Confirmation,
-    /// The cluster's lease `recovery` is not held by this daemon.
-    Lease,
-    /// Nothing can carry it out.
-    Actuator,
-    /// `--dry-run`.
-    DryRun,
-    /// No step is left, and clients are served.
-    Contained,
-}
-
-impl Gate {
-    pub const ALL: [Gate; 15] = [
-        Gate::Brake,
-        Gate::Policy,
-        Gate::Stopped,
-        Gate::Maintenance,
-        Gate::Acknowledged,
-        Gate::Evidence,
-        Gate::Busy,
-        Gate::Quorum,
-        Gate::Cooldown,
-        Gate::Budget,
-        Gate::Confirmation,
-        Gate::Lease,
-        Gate::Actuator,
-        Gate::DryRun,
-        Gate::Contained,
-    ];
-
-    /// The name on the wire.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Gate::Brake => "brake",
-            Gate::Policy => "policy",
-            Gate::Stopped => "stopped",
-            Gate::Maintenance => "maintenance",
-            Gate::Acknowledged => "acknowledged",
-            Gate::Evidence => "evidence",
-            Gate::Busy => "busy",
-            Gate::Quorum => "quorum",
-            Gate::Cooldown => "cooldown",
-            Gate::Budget => "budget",
-            Gate::Confirmation => "confirmation",
-            Gate::Lease => "lease",
-            Gate::Actuator => "actuator",
-            Gate::DryRun => "dry_run",
-            Gate::Contained => "contained",
-        }
     }
 }
 

@@ -3,10 +3,9 @@
 //! Only steps that make sense on the present look are listed: a node that does not answer can't be asked to cancel
 //! anything. What an operator should do once no step is left comes from the diagnosis.
 
+use super::remedy::{PlanInput, Remedy};
 use super::containment::{self, orderly_restart};
-use super::plan::PlanInput;
-use super::step::{Action, Restart, Step};
-use crate::audit::record::Outcome;
+use super::step::{Action, Restart, Step, Outcome};
 use crate::observe::incidents::{Incident, Proof};
 use crate::observe::observation::{Observation, ProcessState};
 use api::cluster::{HealthStatus, Operation, Report, Role};
@@ -49,37 +48,6 @@ const LONG_OPERATIONS: [&str; 10] = [
     "mend_snapshot",
     "history",
 ];
-
-/// What can be done about an incident.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Remedy {
-    /// These steps, each if the one before did not help.
-    Steps {
-        steps: Vec<Step>,
-        /// Whether the incident counts as contained once they are spent.
-        contained: bool,
-    },
-    /// It may end by itself.
-    Wait(String),
-    /// Nothing, for this reason. The diagnosis says what an operator should do.
-    Operator(String),
-    /// Nothing, because of what only this daemon knows. The text says what to do.
-    Blocked(String),
-}
-
-impl Remedy {
-    fn repair(steps: Vec<Step>) -> Self {
-        Remedy::Steps { steps, contained: false }
-    }
-
-    fn one(action: Action, node: &str) -> Self {
-        Remedy::repair(vec![Step::new(action, node)])
-    }
-
-    pub(super) fn contain(steps: Vec<Step>) -> Self {
-        Remedy::Steps { steps, contained: true }
-    }
-}
 
 fn operator(why: impl Into<String>) -> Remedy {
     Remedy::Operator(why.into())

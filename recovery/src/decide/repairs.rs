@@ -8,9 +8,9 @@
 //! Steps that an earlier daemon announced are looked at, and not blindly repeated.
 
 use crate::audit::incident_history::{OpenIncident, fault_key};
-use crate::audit::record::{Outcome, Phase, Record};
+use crate::audit::record::{Phase, Record};
 use crate::decide::plan::Plan;
-use crate::decide::step::{Action, Step};
+use crate::decide::step::{Action, Step, Outcome};
 use crate::decide::verify::{self, Judgement, Target};
 use crate::decide::{Decision, PlanView, Round, Standing, Tracker, fault_record};
 use crate::error::RecoveryError;

@@ -1,4 +1,6 @@
-//! PURE. The steps that a repair can take.
+//! PURE. The steps that a repair can take, what can deny one, and how one ends.
+//!
+//! Plans, the policy, the audit and the actuators all use these types, so this file imports none of them.
 
 use api::service::{Containment, MAX_CONTAINMENT_MS};
 use serde::{Deserialize, Serialize};
@@ -214,5 +216,169 @@ impl std::fmt::Display for Step {
             Action::SetAside => write!(f, "set the stray cluster of {node} aside, and have it rejoin"),
             Action::ReplaceMember => write!(f, "replace {node} with the spare {}", self.others.join(", ")),
         }
+    }
+}
+
+/// How a repair ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Outcome {
+    Repaired,
+    /// The step was taken; whether it ended the fault, the next look shows.
+    Done,
+    /// The daemon, its lease, or another failure of the node ended the step before its outcome was known.
+    Interrupted,
+    /// The step failed, or what it brought could not be verified.
+    Failed,
+    /// The fault went away before anything was done.
+    Gone,
+    /// It would have been done.
+    DryRun,
+}
+
+impl Outcome {
+    /// The name on the wire.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Outcome::Repaired => "repaired",
+            Outcome::Done => "done",
+            Outcome::Interrupted => "interrupted",
+            Outcome::Failed => "failed",
+            Outcome::Gone => "gone",
+            Outcome::DryRun => "dry_run",
+        }
+    }
+}
+
+/// A step that was announced for a fault.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PastStep {
+    pub step: Step,
+    /// When, Unix milliseconds.
+    pub at_ms: u64,
+    /// How it ended; none while that is not known.
+    pub outcome: Option<Outcome>,
+}
+
+/// A check that can deny a step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Gate {
+    /// The brake is on.
+    Brake,
+    /// The policy does not allow it, or there is nothing that could be done.
+    Policy,
+    /// The node was stopped on purpose, not long ago.
+    Stopped,
+    Maintenance,
+    /// A person acknowledged the fault.
+    Acknowledged,
+    /// The evidence is stale, or the daemon itself may be cut off.
+    Evidence,
+    /// Another repair is under way.
+    Busy,
+    /// It would endanger the quorum.
+    Quorum,
+    /// Too soon after a failed repair.
+    Cooldown,
+    Budget,
+    /// Not seen often enough yet.
+    Confirmation,
+    /// The cluster's lease `recovery` is not held by this daemon.
+    Lease,
+    /// Nothing can carry it out.
+    Actuator,
+    /// `--dry-run`.
+    DryRun,
+    /// No step is left, and clients are served.
+    Contained,
+}
+
+impl Gate {
+    pub const ALL: [Gate; 15] = [
+        Gate::Brake,
+        Gate::Policy,
+        Gate::Stopped,
+        Gate::Maintenance,
+        Gate::Acknowledged,
+        Gate::Evidence,
+        Gate::Busy,
+        Gate::Quorum,
+        Gate::Cooldown,
+        Gate::Budget,
+        Gate::Confirmation,
+        Gate::Lease,
+        Gate::Actuator,
+        Gate::DryRun,
+        Gate::Contained,
+    ];
+
+    /// The name on the wire.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Gate::Brake => "brake",
+            Gate::Policy => "policy",
+            Gate::Stopped => "stopped",
+            Gate::Maintenance => "maintenance",
+            Gate::Acknowledged => "acknowledged",
+            Gate::Evidence => "evidence",
+            Gate::Busy => "busy",
+            Gate::Quorum => "quorum",
+            Gate::Cooldown => "cooldown",
+            Gate::Budget => "budget",
+            Gate::Confirmation => "confirmation",
+            Gate::Lease => "lease",
+            Gate::Actuator => "actuator",
+            Gate::DryRun => "dry_run",
+            Gate::Contained => "contained",
+        }
+    }
+}
+
+/// How it stands with the lease.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Lease {
+    /// This daemon holds it, in this epoch.
+    Held(u64),
+    /// It was asked for, or is not wanted.
+    Asked,
+    /// Another daemon holds it.
+    Taken,
+    /// The cluster gives none.
+    Unavailable,
+}
+
+impl Lease {
+    /// The epoch, while the lease is held.
+    pub const fn epoch(self) -> Option<u64> {
+        match self {
+            Lease::Held(epoch) => Some(epoch),
+            _ => None,
+        }
+    }
+
+    /// Why this daemon may not do that now.
+    pub fn fault(self, action: Action) -> Option<String> {
+        let why = match (self, action) {
+            // A start takes nothing away, and a leader that is the fault may never grant the lease.
+            (_, Action::StartProcess)
+            | (Lease::Held(_), _)
+            | (Lease::Unavailable, Action::TransferLeadership) => {
+                return None;
+            }
+            (Lease::Asked | Lease::Unavailable, _)
+                if action.is_containment() || action == Action::StepDown =>
+            {
+                return None;
+            }
+            (Lease::Asked, _) => "the cluster was asked for the lease `recovery`",
+            (Lease::Taken, _) => {
+                "another recovery daemon holds the lease `recovery` and repairs; this one watches"
+            }
+            (Lease::Unavailable, _) => {
+                "the cluster gives no lease `recovery`: it has no leader, or does not take this daemon's token"
+            }
+        };
+        Some(why.to_owned())
     }
 }

@@ -1,14 +1,13 @@
 //! Rounds: what is done over time, with a cluster that exists only as looks.
 
+use recovery::decide::step::{Outcome, Gate, Lease};
 use crate::sample::{dead, look, refusing, sighting, silent, stopped, well, well_in};
 use crate::simulated::Daemon;
 use jiff::Timestamp;
 use monitor_observe::{FaultKind, ScrapeFailure};
 use proptest::prelude::*;
-use recovery::act::lease::Lease;
-use recovery::audit::record::{Outcome, Phase, Record};
+use recovery::audit::record::{Phase, Record};
 use recovery::decide::CheckUrgency;
-use recovery::decide::policy::Gate;
 use recovery::observe::observation::{NodeView, ProcessState};
 use std::collections::BTreeMap;
 

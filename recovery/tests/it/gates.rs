@@ -1,17 +1,15 @@
 //! Policy, diagnosis and verification as tables.
 
+use recovery::decide::remedy::PlanInput;
+use recovery::decide::step::{Gate, Lease};
 use crate::sample::diagnose;
 use crate::sample::found;
 use crate::sample::{case, dead, look, refusing, report, sighting, silent, target, well};
 use monitor_observe::FaultKind::{self, *};
 use monitor_observe::{Cause, Finding};
-use recovery::act::lease::Lease;
 use recovery::audit::incident_history::AttemptHistory;
-use recovery::decide::plan::{Next, Plan, PlanInput, Risk, plan};
-use recovery::decide::policy::{
-    Circumstances, Gate, MAX_STARTS_IN_WINDOW, Policy, PolicyDecision, QuorumView, Rule, backoff_ms,
-    check_quorum, judge,
-};
+use recovery::decide::plan::{Next, Plan, Risk, plan};
+use recovery::decide::policy::{Circumstances, MAX_STARTS_IN_WINDOW, Policy, PolicyDecision, QuorumView, Rule, backoff_ms, check_quorum, judge};
 use recovery::decide::verify::{self, Judgement};
 use recovery::observe::incidents::{Incident, Proof};
 use recovery::observe::observation::{NodeView, ProcessState};

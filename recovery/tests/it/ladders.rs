@@ -1,5 +1,6 @@
 //! Which step comes next, as a table of faults and what was tried; and whole repairs.
 
+use recovery::decide::remedy::PlanInput;
 use crate::sample::diagnose;
 use crate::sample::found;
 use crate::sample::{case, look, refusing, reporting, sighting, well};
@@ -7,9 +8,8 @@ use crate::simulated::Daemon;
 use api::cluster::{Operation, Report, Role};
 use monitor_observe::Cause;
 use monitor_observe::FaultKind::{self, *};
-use recovery::audit::record::Outcome;
-use recovery::decide::plan::{Next, PastStep, PlanInput, plan};
-use recovery::decide::step::{Action, Step};
+use recovery::decide::plan::{Next, plan};
+use recovery::decide::step::{Action, Step, Outcome, PastStep};
 use recovery::observe::observation::{NodeView, Observation, ProcessState};
 
 /// What would be done on seeing this, after these steps.

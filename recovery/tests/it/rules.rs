@@ -1,13 +1,12 @@
 //! The rules that no repair may break: each test tries to make the daemon break one.
 
+use recovery::decide::step::{Outcome, Gate, Lease};
 use crate::sample::{dead, look, refusing, reporting, sighting, silent, stopped, well};
 use crate::simulated::Daemon;
 use api::cluster::Role;
 use jiff::Timestamp;
 use monitor_observe::FaultKind::{self, *};
-use recovery::act::lease::Lease;
-use recovery::audit::record::{Outcome, Phase, Record};
-use recovery::decide::policy::Gate;
+use recovery::audit::record::{Phase, Record};
 use recovery::observe::observation::{NodeView, Observation, ProcessState};
 use std::io::Write;
 

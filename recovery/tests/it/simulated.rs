@@ -1,11 +1,11 @@
 //! A daemon whose cluster exists only as looks.
 
+use recovery::decide::step::{Outcome, Lease};
 use crate::sample::look;
 use jiff::Timestamp;
 use monitor_observe::FaultKind;
-use recovery::act::lease::Lease;
 use recovery::audit::incident_history::IncidentHistory;
-use recovery::audit::record::{Outcome, Phase, Record};
+use recovery::audit::record::{Phase, Record};
 use recovery::decide::policy::{Policy, Rule};
 use recovery::decide::{Decision, Round, Tracker};
 use recovery::observe::observation::{NodeView, Observation};

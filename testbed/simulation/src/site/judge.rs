@@ -12,8 +12,8 @@ use crate::world::World;
 use coordinator_core::fence::LEASE;
 use monitor_observe::FaultKind;
 use recovery::decide::PlanView;
-use recovery::decide::policy::{Gate, MAX_STEPS_IN_WINDOW, backoff_ms};
-use recovery::decide::step::Action;
+use recovery::decide::policy::{MAX_STEPS_IN_WINDOW, backoff_ms};
+use recovery::decide::step::{Action, Gate};
 use recovery::decide::timing::Timing;
 
 /// A partition, or clocks that are off, may be unknown for so many steps.

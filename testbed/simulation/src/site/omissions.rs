@@ -1,6 +1,6 @@
 //! What is taken out of a daemon, to show that the judge would notice: one safeguard for each rule.
 
-use recovery::decide::policy::Gate;
+use recovery::decide::step::Gate;
 
 /// A safeguard that is missing.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
