@@ -30,9 +30,10 @@ pub mod workers;
 
 pub use charts::{Range, Subject};
 pub use daemon::AuditFeed;
-pub(crate) use format::{capital, escape_path};
+pub(crate) use format::capital;
 pub use login::login_page;
 
+use program::percent_encode;
 use crate::cluster_history::ClusterHistory;
 use crate::history::Answer;
 use crate::incidents::IncidentRecord;
@@ -166,7 +167,7 @@ pub fn nodes_page(seen: &Seen, range: Range, past: &Past) -> NodesPage {
 /// The page of one node, if it is watched.
 pub fn node_page(seen: &Seen, name: &str, range: Range, past: &Past) -> Option<NodePage> {
     let node = seen.snapshot.node(name)?;
-    let stream = format!("/api/stream?node={}", escape_path(node.name()));
+    let stream = format!("/api/stream?node={}", percent_encode(node.name()));
     let mut frame = frame(seen, node.name(), Here::Nodes, stream);
     frame.poll_seconds = poll_seconds(range);
     Some(NodePage {
@@ -301,7 +302,7 @@ fn words(name: &str) -> String {
 }
 
 fn node_href(name: &str) -> String {
-    format!("/nodes/{}", escape_path(name))
+    format!("/nodes/{}", percent_encode(name))
 }
 
 /// How a severity looks.

@@ -11,10 +11,11 @@ pub(crate) mod runs;
 
 pub use ask::Asker;
 
+use program::percent_encode;
 use crate::history;
 use crate::pages::logs::{self, LogQuery, NodeLines};
 use crate::pages::tasks::{self, TaskQuery};
-use crate::pages::{self, Asides, Past, Range, Seen, Subject, escape_path, workers};
+use crate::pages::{self, Asides, Past, Range, Seen, Subject, workers};
 use crate::shared::Shared;
 use api::cluster::LogLines;
 use api::task::TaskState;
@@ -223,7 +224,7 @@ async fn task_page(
     Query(address): Query<TaskAddress>,
 ) -> Response {
     let seen = or_answer!(seen(&shared));
-    let path = format!("/api/tasks/{}?consistency=local", escape_path(&id));
+    let path = format!("/api/tasks/{}?consistency=local", percent_encode(&id));
     let asked = shared.asker.ask_any(&seen, &path, TASK_BYTES).await;
     match tasks::task_page(&seen, &id, &asked, address.output == "all") {
         Ok(found) => page(StatusCode::OK, &found),

@@ -198,7 +198,7 @@ impl Driver {
         listen: String,
         wakes: bool,
     ) -> Result<(), RecoveryError> {
-        let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_owned();
+        let host = program::machine::host_name();
         self.shared.published.write().check_in =
             CheckIn { id, host, listen, pause: self.audit.history().pause(), notes: Vec::new() };
         self.exits = wakes.then(BTreeMap::new);

@@ -87,7 +87,7 @@ async fn switch(client: &Client, to: &str) -> Result<Maintenance, CliError> {
 fn author() -> String {
     let user = std::env::var("USER").or_else(|_| std::env::var("LOGNAME"));
     let user = user.unwrap_or_else(|_| format!("uid {}", rustix::process::getuid().as_raw()));
-    let name = format!("{user}@{}", coordinator_worker::host_name());
+    let name = format!("{user}@{}", program::machine::host_name());
     name.chars().filter(|c| !c.is_control()).take(32).collect()
 }
 

@@ -96,7 +96,7 @@ pub async fn end(
     run: &str,
     cancelled_because: Option<&str>,
 ) -> Result<RunStanding, CliError> {
-    let path = format!("/api/runs/{}/end", coordinator_worker::path_segment(run));
+    let path = format!("/api/runs/{}/end", program::percent_encode(run));
     let body = EndRun { cancelled_because: cancelled_because.map(str::to_owned) };
     Ok(client.post(&path, &body, Repeat::Idempotent).await?)
 }
@@ -122,7 +122,7 @@ fn project_name(told: &str, cwd: &Path) -> String {
 pub fn started_by() -> Option<String> {
     let user =
         std::env::var("USER").or_else(|_| std::env::var("LOGNAME")).ok().filter(|name| !name.is_empty())?;
-    Some(format!("{user}@{}", coordinator_worker::host_name()))
+    Some(format!("{user}@{}", program::machine::host_name()))
 }
 
 #[cfg(test)]

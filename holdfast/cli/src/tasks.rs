@@ -1,12 +1,12 @@
 //! `coordinator tasks`: list, show, cancel, retry.
 
+use program::percent_encode;
 use super::{CliError, ClusterArgs, EXIT_UNKNOWN, print};
 use api::task::{
     CommandOutput, PAGE_DEFAULT, PAGE_MAX, RETRY_MAX, Retried, RetryMany, TaskPage, TaskRecord, TaskStanding,
     TaskState,
 };
 use client::{Client, Repeat};
-use coordinator_worker::path_segment;
 use serde_json::json;
 
 /// List, show, cancel and retry tasks.
@@ -86,7 +86,7 @@ impl TasksCommand {
         match self {
             TasksCommand::List(command) => command.run().await,
             TasksCommand::Show { cluster, task_id } => {
-                let path = format!("/api/tasks/{}", path_segment(&task_id));
+                let path = format!("/api/tasks/{}", percent_encode(&task_id));
                 let task: TaskRecord = cluster.client()?.get(&path).await?;
                 if cluster.json {
                     print::json(&task)
@@ -147,7 +147,7 @@ impl ListCommand {
         ];
         for (name, value) in filters {
             if let Some(value) = value {
-                path.push_str(&format!("&{name}={}", path_segment(value)));
+                path.push_str(&format!("&{name}={}", percent_encode(value)));
             }
         }
         Ok(client.get(&path).await?)
@@ -256,7 +256,7 @@ impl ManyCommand {
         let mut answers = Vec::new();
         let mut code = 0;
         for task_id in &self.task_ids {
-            let path = format!("/api/tasks/{}/{verb}", path_segment(task_id));
+            let path = format!("/api/tasks/{}/{verb}", percent_encode(task_id));
             match client.post::<_, TaskStanding>(&path, &json!({}), repeat).await {
                 Ok(standing) => answers.push(json!(standing)),
                 Err(error) => {

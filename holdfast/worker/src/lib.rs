@@ -167,30 +167,13 @@ pub async fn run(
 /// A default id: the host's name and a random part, so that two workers on a host differ and a
 /// restarted one is a new worker.
 pub fn default_id() -> String {
-    format!("{}-{}", host_name(), random_part())
+    format!("{}-{}", program::machine::host_name(), random_part())
 }
 
 /// A few characters that no other process has.
 fn random_part() -> String {
     let random = ulid::Ulid::generate().to_string().to_lowercase();
     random[random.len() - 8..].to_owned()
-}
-
-/// The host's name, for people.
-pub fn host_name() -> String {
-    sysinfo::System::host_name().unwrap_or_else(|_| "worker".into())
-}
-
-/// A segment of a URL's path: everything but unreserved characters is escaped.
-pub fn path_segment(text: &str) -> String {
-    text.bytes()
-        .map(|b| match b {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'~' => char::from(b).to_string(),
-            // A segment of dots alone would be taken for a directory.
-            b'.' if text.bytes().any(|b| b != b'.') => ".".into(),
-            _ => format!("%{b:02X}"),
-        })
-        .collect()
 }
 
 #[cfg(test)]

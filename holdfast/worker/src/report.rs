@@ -7,7 +7,7 @@
 //! While one call is on its way, results gather for the next. So a worker of many short tasks
 //! makes few calls, and one with a long task waits for nobody.
 
-use super::path_segment;
+use program::percent_encode;
 use super::session::Session;
 use api::ErrorCode;
 use api::task::ReportedStatus;
@@ -147,7 +147,7 @@ pub async fn deliver_all(session: Arc<Session>, end: CancellationToken) {
 
 /// One call. Gives back what has to be sent again.
 async fn send(session: &Session, batch: Vec<Waiting>) -> Vec<Waiting> {
-    let path = format!("/api/workers/{}/results", path_segment(&session.config.worker_id));
+    let path = format!("/api/workers/{}/results", percent_encode(&session.config.worker_id));
     let client = session.client.with_deadline(TRY_LIMIT);
     let registration = session.registration();
     let body = ResultBatch {

@@ -1,12 +1,13 @@
 //! The worker's side of the protocol: register, lease, heartbeat, drain.
 
+use program::percent_encode;
 use super::collections::Collections;
 use super::guard::Guard;
 use super::lease_set::{Admission, LeaseSet};
 use super::metrics::{self, Figures};
 use super::report::Reporter;
 use super::slot_numbers::SlotNumbers;
-use super::{Shutdown, WorkerConfig, WorkerError, attempt, host_name, path_segment, random_part};
+use super::{Shutdown, WorkerConfig, WorkerError, attempt, random_part};
 use api::ErrorCode;
 use api::run::TestBatch;
 use api::worker::{
@@ -195,7 +196,7 @@ impl Session {
             resources: self.config.resources.clone(),
             slots: self.config.slots,
             types: self.config.types.clone(),
-            host: Some(host_name()),
+            host: Some(program::machine::host_name()),
         };
         let client = self.client.with_deadline(CALL_LIMIT);
         let answer: Registered = client.post("/api/workers/register", &body, Repeat::Idempotent).await?;
@@ -260,7 +261,7 @@ impl Session {
     }
 
     fn path(&self, call: &str) -> String {
-        format!("/api/workers/{}/{call}", path_segment(&self.config.worker_id))
+        format!("/api/workers/{}/{call}", percent_encode(&self.config.worker_id))
     }
 
     fn heartbeat_interval(&self) -> Duration {

@@ -13,6 +13,9 @@ pub mod private;
 pub mod rotating_file;
 pub mod stop_mark;
 pub mod systemd;
+mod url;
+
+pub use url::percent_encode;
 
 use std::io::Write;
 

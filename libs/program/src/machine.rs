@@ -67,14 +67,18 @@ fn memory_groups(cgroup: &str, mountinfo: &str) -> Vec<PathBuf> {
     folders
 }
 
+/// This machine's host name.
+pub fn host_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}
+
 /// What this machine calls itself: its name, and those that stand beside it in its own list of hosts, which is
 /// where the name with its domain is found.
 pub fn names() -> Vec<String> {
-    let read = |path| std::fs::read_to_string(path).unwrap_or_default();
-    names_in(&read("/proc/sys/kernel/hostname"), &read("/etc/hosts"))
+    names_in(&host_name(), &std::fs::read_to_string("/etc/hosts").unwrap_or_default())
 }
 
-/// PURE. The same for these two files.
+/// PURE. The same for this name and list of hosts.
 fn names_in(hostname: &str, hosts: &str) -> Vec<String> {
     let own = plain_name(hostname);
     let mut names = vec![own.clone()];

@@ -1,6 +1,7 @@
 //! PURE. What each action says it will do, and the requests that do it.
 
-use crate::pages::{Seen, escape_path};
+use program::percent_encode;
+use crate::pages::Seen;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -87,7 +88,7 @@ impl Action {
                 .map(|record| &record.title)
                 .ok_or("That incident is no longer open.")
         };
-        let id = escape_path(target);
+        let id = percent_encode(target);
         let (title, verb, path, body) = match self {
             Action::Pause => (
                 "Pause automatic repair".into(),
@@ -164,7 +165,7 @@ impl Action {
             ),
             Action::Transfer => (
                 format!("Transfer leadership to {target}"),
-                format!("transfer --to {}", escape_path(target)),
+                format!("transfer --to {}", percent_encode(target)),
                 "/api/cluster/transfer",
                 json!({"to": target}),
             ),

@@ -7,6 +7,7 @@
 //! The server knows instances, people know nodes: `target_info` of the same time joins the two, and
 //! where it is missing the instance stands for the node.
 
+use program::percent_encode;
 use super::error::HistoryError;
 use super::metric::Metric;
 use super::query::{MAX_ANSWER_POINTS, Point, Query, Series};
@@ -153,7 +154,7 @@ impl Server {
             // VictoriaMetrics moves the times to its cache's steps otherwise; Prometheus ignores it.
             ("nocache", "1".to_owned()),
         ];
-        let body: Vec<String> = form.iter().map(|(key, value)| format!("{key}={}", escape(value))).collect();
+        let body: Vec<String> = form.iter().map(|(key, value)| format!("{key}={}", percent_encode(value))).collect();
         let request = self
             .http
             .post(format!("{}/api/v1/query_range", self.url))
@@ -212,18 +213,6 @@ fn point((at, value): &(f64, String), query: &Query) -> Option<Point> {
     let begin_ms = (at * 1_000.0).round() as i64 - query.step_seconds as i64 * 1_000;
     let at = Timestamp::from_millisecond(begin_ms).ok()?;
     Some(Point { at, mean: value, min: value, max: value, last: value })
-}
-
-/// A value of a form.
-fn escape(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len() * 2);
-    for byte in text.bytes() {
-        match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => escaped.push(byte as char),
-            _ => escaped.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    escaped
 }
 
 #[cfg(test)]
@@ -299,7 +288,7 @@ mod tests {
     async fn a_rate_spans_four_scrapes() {
         let answer = async |form: String| {
             let values = Vec::from_iter(
-                (form.contains("idelta") || form.contains(&escape("[240s]"))).then_some((60, "60.01")),
+                (form.contains("idelta") || form.contains(&percent_encode("[240s]"))).then_some((60, "60.01")),
             );
             axum::Json(
                 serde_json::json!({"status": "success", "data": {"result": [{"metric": {}, "values": values}]}}),

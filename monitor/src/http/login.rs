@@ -58,7 +58,7 @@ pub(super) async fn check(State(shared): State<Arc<Shared>>, request: Request, n
         && text_of(headers, header::ACCEPT).is_some_and(|accepted| accepted.contains("text/html"));
     if wants_page {
         let place = request.uri().path_and_query().map_or("/", |place| place.as_str());
-        return Redirect::to(&format!("/login?next={}", pages::escape_path(place))).into_response();
+        return Redirect::to(&format!("/login?next={}", program::percent_encode(place))).into_response();
     }
     let why = "log in at /login, or send `Authorization: Bearer` with the token of `access_token_file`";
     let mut refused = refuse(&Problem::new(ErrorCode::Unauthorized, why));

@@ -1,5 +1,6 @@
 //! PURE. Numbers and times as people read them.
 
+use program::percent_encode;
 use jiff::Timestamp;
 use web::fragments::Moment;
 
@@ -71,20 +72,6 @@ pub fn capital(words: &str) -> String {
     letters.next().map(|first| first.to_uppercase().chain(letters).collect()).unwrap_or_default()
 }
 
-/// A name as one segment of a path.
-pub fn escape_path(name: &str) -> String {
-    let mut path = String::with_capacity(name.len());
-    for byte in name.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => {
-                path.push(char::from(byte))
-            }
-            _ => path.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    path
-}
-
 /// A coordinator answers from what it has, also without a leader.
 pub const LOCAL: (&str, &str) = ("consistency", "local");
 
@@ -95,7 +82,7 @@ pub fn query(fields: &[(&str, &str)]) -> String {
         query.push(if query.is_empty() { '?' } else { '&' });
         query.push_str(name);
         query.push('=');
-        query.push_str(&escape_path(value));
+        query.push_str(&percent_encode(value));
     }
     query
 }
@@ -140,10 +127,5 @@ mod tests {
             "a  \u{202e}b".chars().take(1).chain("…\u{202e}b".chars()).collect::<String>()
         );
         assert_eq!(without_middle("a  b", 4), "a  b");
-    }
-
-    #[test]
-    fn a_name_can_not_leave_its_path_segment() {
-        assert_eq!(escape_path("a/../b?c#d\"é"), "a%2F..%2Fb%3Fc%23d%22%C3%A9");
     }
 }

@@ -1,6 +1,7 @@
 //! PURE. Lists of incidents, and the availability of the last 24 hours.
 
-use super::format::{escape_path, grouped, moment, query};
+use program::percent_encode;
+use super::format::{grouped, moment, query};
 use super::{Seen, daemon, findings, incident, tone};
 use crate::incidents::availability::{DAY, ServiceSeconds};
 use crate::incidents::{IncidentOutcome, IncidentRecord, MAX_RECENT, TimelineEntry};
@@ -18,7 +19,7 @@ const DAY_ROWS: usize = 10;
 const DAY_SLOTS: i32 = 96;
 
 pub(super) fn href(record: &IncidentRecord) -> String {
-    format!("/incidents/{}", escape_path(&record.id))
+    format!("/incidents/{}", percent_encode(&record.id))
 }
 
 pub(super) fn seconds(seconds: f64) -> String {

@@ -1,6 +1,7 @@
 //! PURE. Log lines of all nodes, merged by time.
 
-use super::format::{escape_path, exact_moment, moment, query};
+use program::percent_encode;
+use super::format::{exact_moment, moment, query};
 use super::tasks::task_href;
 use super::{Seen, node_href};
 use api::cluster::{LogLine, LogLines};
@@ -160,7 +161,7 @@ pub(super) fn row(seen: &Seen, node: &str, line: &LogLine) -> LogRow {
     let fields = line.fields.iter().take(SHOWN_FIELDS);
     LogRow {
         // After a restart a node counts its lines anew.
-        key: format!("{}-{}-{}", escape_path(node), line.at.as_millisecond(), line.seq),
+        key: format!("{}-{}-{}", percent_encode(node), line.at.as_millisecond(), line.seq),
         at: exact_moment(line.at, seen.snapshot.at),
         level: Mark::new(tone, line.level.to_lowercase()),
         node: node.to_owned(),

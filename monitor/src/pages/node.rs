@@ -1,7 +1,8 @@
 //! PURE. The page of one node.
 
+use program::percent_encode;
 use super::format::{grouped, milliseconds, moment, percent};
-use super::{Seen, escape_path, findings, links, table};
+use super::{Seen, findings, links, table};
 use api::cluster::{HealthStatus, PartHealth, Report};
 use monitor_observe::report::{Span, bytes, shorten};
 use monitor_observe::{ClusterView, NodeView};
@@ -43,7 +44,7 @@ pub(super) fn page(seen: &Seen, node: &NodeView) -> Node {
         warnings: report
             .map(|r| r.status.warnings.iter().take(SHOWN_FACTS).map(|w| shorten(w, 400)).collect())
             .unwrap_or_default(),
-        elsewhere: vec![("Log lines".into(), format!("/logs?node={}", escape_path(node.name())))],
+        elsewhere: vec![("Log lines".into(), format!("/logs?node={}", percent_encode(node.name())))],
         as_of: last.and_then(|last| Some(moment(last.last_report_at?, snapshot.at))),
     }
 }

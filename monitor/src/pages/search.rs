@@ -31,7 +31,7 @@ pub fn path_of_runs(text: &str) -> String {
 /// Where it has the task of that id, if that can be one.
 pub fn path_of_task(text: &str) -> Option<String> {
     (text.len() <= MAX_TASK_ID_BYTES)
-        .then(|| format!("/api/tasks/{}{}", super::escape_path(text), query(&[LOCAL])))
+        .then(|| format!("/api/tasks/{}{}", program::percent_encode(text), query(&[LOCAL])))
 }
 
 /// Where it has the run of that number: `418` or `#418`.

@@ -1,6 +1,7 @@
 //! PURE. The table of nodes.
 
-use super::format::{escape_path, grouped, percent};
+use program::percent_encode;
+use super::format::{grouped, percent};
 use super::{Seen, stale};
 use api::cluster::{DISK_PLENTY_BYTES, Report, Resources, Role};
 use monitor_observe::cluster_view::{Agreement, DissentIn, Standing, dissents};
@@ -27,7 +28,7 @@ pub(super) fn row(seen: &Seen, node: &NodeView) -> NodeRow {
     };
     NodeRow {
         name: node.name().to_owned(),
-        href: format!("/nodes/{}", escape_path(node.name())),
+        href: format!("/nodes/{}", percent_encode(node.name())),
         address: node.address.clone(),
         state: state(snapshot.standing(node)),
         why,

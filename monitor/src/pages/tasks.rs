@@ -1,7 +1,8 @@
 //! PURE. Tasks: lists of them, and one task's whole life.
 
+use program::percent_encode;
 use super::cluster_lookup::{ClusterLookup, LookupFailure, NO_LIST};
-use super::format::{LOCAL, escape_path, grouped, moment, query, without_middle};
+use super::format::{LOCAL, grouped, moment, query, without_middle};
 use super::output::output;
 use super::runs::run_href;
 use super::{Seen, words};
@@ -74,7 +75,7 @@ impl TaskQuery {
 }
 
 pub(super) fn task_href(id: &str) -> String {
-    format!("/tasks/{}", escape_path(id))
+    format!("/tasks/{}", percent_encode(id))
 }
 
 fn worker_href(worker: &str) -> String {

@@ -1,6 +1,6 @@
 //! Addresses of pages that an earlier release had.
 
-use crate::pages::escape_path;
+use program::percent_encode;
 use axum::Router;
 use axum::extract::Query;
 use axum::response::Redirect;
@@ -22,6 +22,6 @@ async fn find_task(Query(search): Query<TaskSearch>) -> Redirect {
         "" => Redirect::to("/tasks"),
         // Routes match before decoding, so this reaches a task that is called `find`.
         "find" => Redirect::to("/tasks/%66ind"),
-        id => Redirect::to(&format!("/tasks/{}", escape_path(id))),
+        id => Redirect::to(&format!("/tasks/{}", percent_encode(id))),
     }
 }

@@ -2,6 +2,7 @@
 
 mod compare;
 
+use program::percent_encode;
 use super::run_record::{PagesArgs, end, project_of};
 use super::test_run::origin::{Choice, Origin, RerunSelection};
 use super::{CliError, ClusterArgs, EXIT_NOT_SO, print};
@@ -12,7 +13,6 @@ use api::run::{
 use api::task::{PAGE_MAX, TaskPage, TaskRecord, TaskStanding, TaskState};
 use client::{Client, Repeat};
 use coordinator_runners::BatchContext;
-use coordinator_worker::path_segment;
 use serde_json::json;
 use std::collections::HashSet;
 use std::path::Path;
@@ -136,14 +136,14 @@ impl RunsCommand {
 }
 
 async fn record(client: &Client, run: &str) -> Result<RunRecord, CliError> {
-    Ok(client.get(&format!("/api/runs/{}", path_segment(run))).await?)
+    Ok(client.get(&format!("/api/runs/{}", percent_encode(run))).await?)
 }
 
 /// Every test of a run that fits the query.
 async fn tests(client: &Client, run: &str, query: &str) -> Result<Vec<RunTest>, CliError> {
     let (mut tests, mut after) = (Vec::new(), 0);
     loop {
-        let path = format!("/api/runs/{}/tests?limit={PAGE_MAX}&after={after}{query}", path_segment(run));
+        let path = format!("/api/runs/{}/tests?limit={PAGE_MAX}&after={after}{query}", percent_encode(run));
         let page: RunTestPage = client.get(&path).await?;
         tests.extend(page.tests);
         match page.next {
@@ -194,7 +194,7 @@ impl ListCommand {
         let mut path = format!("/api/runs?limit={}", self.limit);
         for (name, value) in [("project", &self.project), ("name", &self.name)] {
             if let Some(value) = value {
-                path.push_str(&format!("&{name}={}", path_segment(value)));
+                path.push_str(&format!("&{name}={}", percent_encode(value)));
             }
         }
         if self.running {
@@ -367,7 +367,7 @@ async fn identities_of_failures(client: &Client, run: u64) -> Result<Vec<String>
         failures.iter().map(|test| (&test.result.test, &test.task_id)).unzip();
     let mut identities = Vec::new();
     for task in tasks {
-        let task: TaskRecord = match client.get(&format!("/api/tasks/{}", path_segment(task))).await {
+        let task: TaskRecord = match client.get(&format!("/api/tasks/{}", percent_encode(task))).await {
             Err(error) if error.code() == Some(api::ErrorCode::UnknownTask) => continue,
             answer => answer?,
         };
@@ -391,14 +391,14 @@ async fn put_back(client: &Client, run: &RunRecord, failed_only: bool) -> Result
             let page: TaskPage = client.get(&path).await?;
             tasks.extend(page.tasks.into_iter().map(|task| task.task_id));
             match page.next {
-                Some(next) => after = format!("&after={}", path_segment(&next)),
+                Some(next) => after = format!("&after={}", percent_encode(&next)),
                 None => break,
             }
         }
     }
     let (mut retried, mut code) = (0, 0);
     for task in tasks {
-        let path = format!("/api/tasks/{}/retry", path_segment(&task));
+        let path = format!("/api/tasks/{}/retry", percent_encode(&task));
         match client.post::<_, TaskStanding>(&path, &json!({}), Repeat::Never).await {
             Ok(_) => retried += 1,
             Err(error) => {
@@ -427,7 +427,7 @@ impl CancelCommand {
 impl SlowCommand {
     async fn run(self) -> Result<u8, CliError> {
         let path =
-            format!("/api/runs/{}/tests?order=slowest&limit={}", path_segment(&self.one.run), self.limit);
+            format!("/api/runs/{}/tests?order=slowest&limit={}", percent_encode(&self.one.run), self.limit);
         let page: RunTestPage = self.one.cluster.client()?.get(&path).await?;
         if self.one.cluster.json {
             print::json(&page);
@@ -448,7 +448,7 @@ impl FlakyCommand {
         let project = self.project.unwrap_or_else(of_folder);
         let path = format!(
             "/api/tests/history?project={}&order=flaky&last={}&limit={PAGE_MAX}",
-            path_segment(&project),
+            percent_encode(&project),
             self.last
         );
         let mut page: TestHistoryPage = self.cluster.client()?.get(&path).await?;

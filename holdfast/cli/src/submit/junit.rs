@@ -208,7 +208,7 @@ fn document(
         ("wall_seconds".to_owned(), format!("{:.3}", head.took.as_secs_f64())),
         ("run_id".to_owned(), head.run_id.to_owned()),
     ];
-    let host = attribute(&coordinator_worker::host_name());
+    let host = attribute(&program::machine::host_name());
     target.write(|to| {
         if target.is_file() {
             to.write_all(DECLARATION.as_bytes())?;

@@ -208,7 +208,7 @@ impl Watch {
         let client = &self.client;
         let mut answers = futures_util::stream::iter(asked)
             .map(|(number, id)| async move {
-                let path = format!("/api/tasks/{}", coordinator_worker::path_segment(&id));
+                let path = format!("/api/tasks/{}", program::percent_encode(&id));
                 (number, client.get::<TaskRecord>(&path).await)
             })
             .buffer_unordered(MAX_CONCURRENT);
@@ -306,7 +306,7 @@ impl Watch {
             path.push_str(&format!("&run={run}"));
         }
         if let Some(after) = after {
-            path.push_str(&format!("&after={}", coordinator_worker::path_segment(after)));
+            path.push_str(&format!("&after={}", program::percent_encode(after)));
         }
         self.client.get(&path).await
     }

@@ -2,11 +2,11 @@
 //!
 //! A plan made without it is worse, and nothing else depends on it. So whatever fails here counts as no history.
 
+use program::percent_encode;
 use api::run::{BatchResult, RunPage, TestBatch, TestHistoryPage};
 use api::task::{TaskPage, TaskRecord};
 use client::{Client, ClientError};
 use coordinator_runners::{ListedTest, Runner};
-use coordinator_worker::path_segment;
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
 
@@ -92,7 +92,7 @@ pub fn listed_name<'a>(test: &'a str, listed: &HashSet<&str>) -> Option<&'a str>
 async fn tests(client: &Client, project: &str) -> Result<HashMap<String, f64>, ClientError> {
     let path = format!(
         "/api/tests/history?project={}&order=name&last={LAST_RUNS}&limit={MAX_TESTS}&consistency=local",
-        path_segment(project)
+        percent_encode(project)
     );
     let page: TestHistoryPage = client.get(&path).await?;
     Ok(page.tests.into_iter().map(|test| (test.test, test.seconds)).collect())
@@ -101,13 +101,13 @@ async fn tests(client: &Client, project: &str) -> Result<HashMap<String, f64>, C
 /// The least that a batch of the last run took beside its tests: one that had to wait for something took longer.
 async fn start_seconds(client: &Client, project: &str, runner: Runner) -> Result<Option<f64>, ClientError> {
     let runs: RunPage =
-        client.get(&format!("/api/runs?project={}&state=finished&limit=1", path_segment(project))).await?;
+        client.get(&format!("/api/runs?project={}&state=finished&limit=1", percent_encode(project))).await?;
     let Some(last) = runs.runs.first() else { return Ok(None) };
     let path = format!("/api/tasks?run={}&status=completed&limit={LOOKED_AT}", last.run);
     let batches: TaskPage = client.get(&path).await?;
     let mut least: Option<f64> = None;
     for batch in batches.tasks {
-        let task: TaskRecord = client.get(&format!("/api/tasks/{}", path_segment(&batch.task_id))).await?;
+        let task: TaskRecord = client.get(&format!("/api/tasks/{}", percent_encode(&batch.task_id))).await?;
         let config = serde_json::from_str::<TestBatch>(task.config.get());
         if !config.is_ok_and(|batch| batch.runner == runner.name()) {
             continue;

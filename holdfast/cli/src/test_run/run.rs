@@ -276,7 +276,7 @@ impl<'a> Run<'a> {
         let (client, began) = (self.client, Instant::now());
         let asked =
             futures_util::stream::iter(begun).map(|RunnerProbe { task_id, worker, is_busy }| async move {
-                let path = format!("/api/tasks/{}", coordinator_worker::path_segment(&task_id));
+                let path = format!("/api/tasks/{}", program::percent_encode(&task_id));
                 let record = loop {
                     let record = client.get::<TaskRecord>(&path).await.ok()?;
                     if record.state.is_final() || is_busy || began.elapsed() >= ANSWER_LIMIT {
@@ -485,7 +485,7 @@ impl<'a> Run<'a> {
 
 /// Cancels a task. One that has just ended can't be cancelled, and the next look at it shows that.
 async fn cancel(client: &Client, task_id: &str) {
-    let path = format!("/api/tasks/{}/cancel", coordinator_worker::path_segment(task_id));
+    let path = format!("/api/tasks/{}/cancel", program::percent_encode(task_id));
     if let Err(error) = client.post::<_, TaskStanding>(&path, &json!({}), Repeat::Idempotent).await {
         tracing::debug!(%error, task_id, "the task was not cancelled");
     }
