@@ -1,7 +1,7 @@
 //! Reads the output of `--list`, within limits: the command may never end.
 
 use crate::verdicts::shown;
-use crate::{ListError, end_of, text};
+use crate::{ListError, end_of};
 use std::io::{self, Read};
 use std::os::fd::OwnedFd;
 use std::process::{Command, Output, Stdio};
@@ -31,7 +31,7 @@ pub fn lines(shell: &mut Command, list: &str) -> Result<Vec<String>, ListError> 
 }
 
 fn parse(output: &[u8]) -> Result<Vec<String>, String> {
-    let text = text::decode(output);
+    let text = program::input::decode_lossy(output).map_err(|e| format!("text that can't be read ({e})"))?;
     let end = if text.contains('\n') { '\n' } else { '\r' };
     let lines = text.split(end).map(str::trim_end).filter(|line| !line.is_empty());
     let check = |(at, line): (usize, &str)| match line {
@@ -79,6 +79,7 @@ mod tests {
             ("seq 1000001", "1000000 tests"),
             ("seq -s, 50000", "128 KiB"),
             (r"printf 'a\0b'", "NUL"),
+            (r"printf 'a\0b\0'", "UTF-16 without a byte order mark"),
         ] {
             let error = lines(&mut Command::new("sh"), list).unwrap_err().to_string();
             assert!(error.contains(limit), "{error}");

@@ -1,7 +1,8 @@
 //! PURE. Reads the JUnit reports of other runners, including those that end in the middle.
 
+use program::input::decode_lossy;
 use crate::result::{MAX_TEXT_BYTES, Properties, TestDetails};
-use crate::text::{decode, shorten};
+use crate::text::shorten;
 use api::run::TestOutcome;
 use quick_xml::escape::resolve_predefined_entity;
 use quick_xml::events::{BytesStart, Event};
@@ -56,7 +57,7 @@ pub struct JunitReport {
 
 pub fn parse(bytes: &[u8]) -> JunitReport {
     let mut parser = Parser::default();
-    parser.report.error = parser.read(&decode(bytes)).err();
+    parser.report.error = decode_lossy(bytes).map_err(|e| e.to_string()).and_then(|xml| parser.read(&xml)).err();
     parser.add_counted_failure();
     parser.report
 }

@@ -1,6 +1,4 @@
-//! PURE. Decodes texts, and fits many into one budget, so that each keeps its beginning and its end.
-
-use std::borrow::Cow;
+//! PURE. Fits many texts into one budget, so that each keeps its beginning and its end.
 
 /// Marks the place where a text was cut.
 pub const CUT: &str = "\n[… cut …]\n";
@@ -34,18 +32,6 @@ pub fn shorten(text: &str, limit: usize, size: fn(char) -> usize) -> String {
     let Some(room) = limit.checked_sub(CUT.chars().map(size).sum()) else { return String::new() };
     let (head, tail) = (fitting(&mut text.chars(), room / 2), fitting(&mut text.chars().rev(), room / 2));
     format!("{}{CUT}{}", &text[..head], &text[text.len() - tail..])
-}
-
-/// UTF-8, or what a byte order mark says.
-pub(crate) fn decode(bytes: &[u8]) -> Cow<'_, str> {
-    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        String::from_utf16_lossy(&rest.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>())
-    };
-    match bytes {
-        [0xFF, 0xFE, rest @ ..] => utf16(rest, u16::from_le_bytes).into(),
-        [0xFE, 0xFF, rest @ ..] => utf16(rest, u16::from_be_bytes).into(),
-        [0xEF, 0xBB, 0xBF, rest @ ..] | rest => String::from_utf8_lossy(rest),
-    }
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! The one reader of users' files and variables, as editors, Windows and templates leave them.
 
+use std::borrow::Cow;
 use std::io::{Error, ErrorKind, Read, Result};
 use std::path::{Path, PathBuf};
 
@@ -10,28 +11,59 @@ fn invalid(why: impl Into<String>) -> Error {
     Error::new(ErrorKind::InvalidData, why.into())
 }
 
-/// The bytes without a UTF-8 byte order mark; an error for an encoding that is no superset of ASCII.
-pub fn without_mark(bytes: &[u8]) -> Result<&[u8]> {
+/// A text without its byte order mark.
+enum Encoded<'a> {
+    /// UTF-8, or another superset of ASCII.
+    Bytes(&'a [u8]),
+    Utf16(Vec<u16>),
+}
+
+fn detect_encoding(bytes: &[u8]) -> Result<Encoded<'_>> {
+    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
+        Ok(Encoded::Utf16(rest.as_chunks().0.iter().copied().map(unit).collect()))
+    };
     match bytes {
-        [0xef, 0xbb, 0xbf, rest @ ..] => Ok(rest),
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => {
             Err(invalid("it is encoded as UTF-32; save it as UTF-8"))
         }
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [1..=255, 0, 1..=255, 0, ..] | [0, 1..=255, 0, 1..=255, ..] => {
-            Err(invalid("it is encoded as UTF-16; save it as UTF-8"))
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [1..=255, 0, 1..=255, 0, ..] | [0, 1..=255, 0, 1..=255, ..] => {
+            Err(invalid("it is encoded as UTF-16 without a byte order mark; save it as UTF-8"))
         }
-        _ => Ok(bytes),
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => Ok(Encoded::Bytes(rest)),
     }
 }
 
-/// A file's bytes, without a byte order mark.
+/// Removes a byte order mark and converts UTF-16 to UTF-8. Other bytes pass unchecked.
+///
+/// Fails for UTF-32, and for UTF-16 that has no mark or is damaged.
+pub fn decode(bytes: &[u8]) -> Result<Cow<'_, [u8]>> {
+    match detect_encoding(bytes)? {
+        Encoded::Bytes(rest) => Ok(rest.into()),
+        Encoded::Utf16(units) => match String::from_utf16(&units) {
+            Ok(text) if bytes.len().is_multiple_of(2) => Ok(text.into_bytes().into()),
+            _ => Err(invalid("it begins as UTF-16, but is not valid UTF-16; save it as UTF-8")),
+        },
+    }
+}
+
+/// Like [`decode`], for the output of other programs, which may be cut off: invalid characters become U+FFFD.
+pub fn decode_lossy(bytes: &[u8]) -> Result<Cow<'_, str>> {
+    Ok(match detect_encoding(bytes)? {
+        Encoded::Bytes(rest) => String::from_utf8_lossy(rest),
+        Encoded::Utf16(units) => String::from_utf16_lossy(&units).into(),
+    })
+}
+
+/// A file's bytes after [`decode`].
 pub fn read(path: &Path) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
     std::fs::File::open(path)?.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > MAX_FILE_BYTES {
         return Err(invalid(format!("it is larger than the limit of {} MiB", MAX_FILE_BYTES >> 20)));
     }
-    without_mark(&bytes).map(<[u8]>::to_vec)
+    decode(&bytes).map(Cow::into_owned)
 }
 
 /// A file's text, without a byte order mark.
@@ -77,8 +109,13 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         for (bytes, expected) in [
             (&b"\xef\xbb\xbfab"[..], "ab"),
-            (b"\xff\xfea\0b\0", "it is encoded as UTF-16"),
-            (b"\0a\0b", "it is encoded as UTF-16"),
+            (b"\xff\xfea\0b\0", "ab"),
+            (b"\xfe\xff\0a\0\xe9", "aé"),
+            (b"\0a\0b", "it is encoded as UTF-16 without a byte order mark"),
+            (b"a\0b\0", "it is encoded as UTF-16 without a byte order mark"),
+            (b"\xff\xfea\0\n", "it begins as UTF-16, but"),
+            (b"\xff\xfea\0\0\xd8", "it begins as UTF-16, but"),
+            (b"\xff\xfe\0\0a\0\0\0", "it is encoded as UTF-32"),
             (b"a\n\xe9", "line 2 is not valid UTF-8"),
         ] {
             std::fs::write(&file, bytes).unwrap();
@@ -86,6 +123,12 @@ mod tests {
             assert!(read.starts_with(expected), "{read}");
         }
         assert!(read(Path::new("/dev/zero")).unwrap_err().to_string().contains("4 MiB"));
+    }
+
+    #[test]
+    fn damaged_output_keeps_what_can_be_read() {
+        assert_eq!(decode_lossy(b"a\xe9").unwrap(), "a\u{fffd}");
+        assert_eq!(decode_lossy(b"\xff\xfea\0\0\xd8b").unwrap(), "a\u{fffd}");
     }
 
     #[test]

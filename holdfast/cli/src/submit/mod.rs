@@ -18,6 +18,7 @@ mod task_outcome;
 pub(crate) mod waiting;
 pub(crate) mod watch;
 
+use std::borrow::Cow;
 use super::run_record::{END_LIMIT, StartedRun, end, started_by};
 use super::{CliError, ClusterArgs, amount, pair, print};
 use api::name::one_line;
@@ -371,7 +372,7 @@ fn read_all(files: &[PathBuf]) -> Result<Vec<u8>, CliError> {
     for path in files {
         let reading = |source| CliError::Io { what: format!("reading {}", path.display()), source };
         let start = input.len();
-        let left = MAX_INPUT_BYTES + 1 - start as u64;
+        let left = (MAX_INPUT_BYTES + 1).saturating_sub(start as u64);
         if path == Path::new("-") {
             std::io::stdin().lock().take(left).read_to_end(&mut input).map_err(reading)?;
         } else {
@@ -383,8 +384,16 @@ fn read_all(files: &[PathBuf]) -> Result<Vec<u8>, CliError> {
                 "the input has more than {MAX_INPUT_BYTES} bytes; split it into several runs"
             )));
         }
-        let text = program::input::without_mark(&input[start..]).map_err(reading)?.len();
-        input.drain(start..input.len() - text);
+        match program::input::decode(&input[start..]).map_err(reading)? {
+            Cow::Borrowed(text) => {
+                let mark = start..input.len() - text.len();
+                input.drain(mark);
+            }
+            Cow::Owned(text) => {
+                input.truncate(start);
+                input.extend(text);
+            }
+        }
         input.push(b'\n');
     }
     Ok(input)
@@ -431,7 +440,9 @@ mod tests {
         let twice = [file.path().to_owned(), file.path().to_owned()];
         std::fs::write(&file, "\u{feff}true").unwrap();
         assert_eq!(read_all(&twice).unwrap(), b"true\ntrue\n");
-        std::fs::write(&file, b"\xff\xfet\0").unwrap();
+        std::fs::write(&file, b"\xff\xfel\0s\0").unwrap();
+        assert_eq!(read_all(&twice).unwrap(), b"ls\nls\n");
+        std::fs::write(&file, b"l\0s\0").unwrap();
         assert!(program::error_chain(&read_all(&twice).unwrap_err()).contains("save it as UTF-8"));
     }
 }
