@@ -139,6 +139,10 @@ impl Screen {
         }
     }
 
+    pub fn say_all(&self, lines: impl IntoIterator<Item = String>) {
+        lines.into_iter().for_each(|line| self.say(&line));
+    }
+
     /// Takes the bar away.
     pub fn end(&self) {
         if let Some(bar) = self.bar.take() {

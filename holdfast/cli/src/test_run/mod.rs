@@ -219,7 +219,7 @@ impl TestCommand {
         }
         let mut report = Report::new(&known.listing);
         report.fails_on_flaky = self.fail_on_flaky;
-        report.tell_broken(&screen);
+        screen.say_all(report.collection_errors());
         let record = self.record(&run, &known, repeats);
         let record = StartedRun::start(&client, &record, run::GIVE_UP, &screen).await?;
         run.number = record.number;

@@ -3,7 +3,7 @@
 mod junit;
 
 use super::run::RunOutcome;
-use crate::submit::screen::{Counts, Screen};
+use crate::submit::screen::Counts;
 use crate::{EXIT_NOT_SO, EXIT_UNKNOWN, print};
 use api::run::{TestOutcome, TestResult};
 use coordinator_runners::{
@@ -148,19 +148,15 @@ impl Report {
         }
     }
 
-    /// Takes the verdicts of a batch; `is_repeat` if its tests failed before.
+    /// Takes the verdicts of a batch; `is_repeat` if its tests failed before. Returns the lines of [`Self::take`].
     pub fn take_batch(
         &mut self,
         mut verdicts: Vec<TestResult>,
         supplement: Supplement,
         worker: &str,
         is_repeat: bool,
-        screen: &Screen,
-    ) {
+    ) -> Vec<String> {
         self.batches += 1;
-        if supplement.is_truncated {
-            screen.remark("a batch's report exceeds 512 KiB compressed: its properties are lost, and a file may count as one test");
-        }
         if !supplement.verdicts.is_empty() {
             if supplement.verdicts.len() > verdicts.len() {
                 self.settled.extend(supplement.verdicts.iter().map(|verdict| verdict.test.clone()));
@@ -174,27 +170,29 @@ impl Report {
         }
         let is_ours = |name: &String| !name.starts_with("HOLDFAST_") && std::env::var_os(name).is_some();
         self.unset.extend(supplement.unset.into_iter().filter(is_ours));
+        let mut lines = Vec::new();
         for verdict in verdicts {
             let was_rerun = self.details.get(&verdict.test).is_some_and(|details| details.was_rerun);
             let (test, outcome) = (verdict.test.clone(), verdict.outcome);
-            self.take(verdict, worker, is_repeat, screen);
+            lines.extend(self.take(verdict, worker, is_repeat));
             if was_rerun && self.settled.insert(test.clone()) && outcome == TestOutcome::Passed {
-                self.mark_flaky(&test, worker, screen);
+                lines.extend(self.mark_flaky(&test, worker));
             }
         }
+        lines
     }
 
-    fn mark_flaky(&mut self, test: &str, worker: &str, screen: &Screen) {
-        let Some(seen) = self.seen.get_mut(test) else { return };
+    fn mark_flaky(&mut self, test: &str, worker: &str) -> Option<String> {
+        let seen = self.seen.get_mut(test)?;
         seen.passed_on = Some(worker.to_owned());
         *self.running.of(seen.result.outcome) -= 1;
         self.running.flaky += 1;
         let first = if seen.worker == worker { "the same worker" } else { &seen.worker };
-        screen.say(&format!("FLAKY  {}   passed on {worker} after failing on {first}", print::name(test)));
+        Some(format!("FLAKY  {}   passed on {worker} after failing on {first}", print::name(test)))
     }
 
     /// A runner that ended with an error although no test of its batch did.
-    pub fn blame_runner(&mut self, runner: Runner, why: &str, screen: &Screen) {
+    pub fn blame_runner(&mut self, runner: Runner, why: &str) -> Vec<String> {
         let mut own = ListedTest { test: runner.name().to_owned(), place: String::new() };
         // A test may have the runner's name.
         while self.unanswered.contains(&own.test)
@@ -205,7 +203,7 @@ impl Report {
         if !self.seen.contains_key(&own.test) {
             self.order.push(own.test.clone());
         }
-        self.give_up(&[own], why, screen);
+        self.give_up(&[own], why)
     }
 
     /// How the run stands.
@@ -242,15 +240,15 @@ impl Report {
     }
 
     /// What could not be collected: those tests are missing in everything that follows.
-    pub fn tell_broken(&self, screen: &Screen) {
-        for broken in &self.broken {
-            screen.say(&format!(
+    pub fn collection_errors(&self) -> impl Iterator<Item = String> {
+        self.broken.iter().map(|broken| {
+            format!(
                 "ERROR  {}   can't be collected: {}\n{}",
                 print::name(&broken.place),
                 print::visible(&broken.message),
                 print::visible(&broken.output)
-            ));
-        }
+            )
+        })
     }
 
     /// How the test ended the first time.
@@ -263,22 +261,24 @@ impl Report {
         self.seen.get(test).map_or(0.0, |seen| seen.result.seconds)
     }
 
-    /// Takes a verdict; `is_repeat` where the test failed before.
-    pub fn take(&mut self, result: TestResult, worker: &str, is_repeat: bool, screen: &Screen) {
+    /// Takes a verdict; `is_repeat` if the test failed before. Returns a line for the user if the verdict is news: one
+    /// of the first failures with its message, or a test that turned out flaky.
+    pub fn take(&mut self, result: TestResult, worker: &str, is_repeat: bool) -> Option<String> {
         if let Some(seen) = self.seen.get_mut(&result.test) {
             if !is_repeat || !seen.is_bad() {
-                return;
+                return None;
             }
             match result.outcome {
-                TestOutcome::Passed => self.mark_flaky(&result.test, worker, screen),
+                TestOutcome::Passed => return self.mark_flaky(&result.test, worker),
                 // Only a pass clears a failure.
                 TestOutcome::Skipped => {}
                 TestOutcome::Failed | TestOutcome::Error => seen.failed_on = Some(worker.to_owned()),
             }
-            return;
+            return None;
         }
         *self.running.of(result.outcome) += 1;
         let is_listed = self.unanswered.remove(&result.test);
+        let mut line = None;
         if result.outcome.is_bad() {
             let message = print::visible(first_line(result.message.as_deref()));
             let same = self.causes.entry(message.clone()).or_default();
@@ -289,7 +289,7 @@ impl Report {
             if *same <= SHOWN_OF_ONE_CAUSE {
                 let label = if result.outcome == TestOutcome::Error { "ERROR " } else { "FAILED" };
                 let test = print::name(&result.test);
-                screen.say(&format!("{label} {test}   {message}   {worker}, {:.2} s", result.seconds));
+                line = Some(format!("{label} {test}   {message}   {worker}, {:.2} s", result.seconds));
             }
         }
         if let Some(case) = result.case.as_ref().filter(|case| !is_listed && case.of != result.test) {
@@ -304,10 +304,12 @@ impl Report {
             failed_on: None,
         };
         self.seen.insert(seen.result.test.clone(), seen);
+        line
     }
 
     /// Tests that got no verdict in any round.
-    pub fn give_up(&mut self, missing: &[ListedTest], why: &str, screen: &Screen) {
+    pub fn give_up(&mut self, missing: &[ListedTest], why: &str) -> Vec<String> {
+        let mut lines = Vec::new();
         for test in missing {
             let result = TestResult {
                 test: test.test.clone(),
@@ -317,8 +319,9 @@ impl Report {
                 output: None,
                 case: None,
             };
-            self.take(result, NOBODY, false, screen);
+            lines.extend(self.take(result, NOBODY, false));
         }
+        lines
     }
 
     /// How many tests could not run, and why the first of them; none if all did.
@@ -550,10 +553,12 @@ mod tests {
     #[test]
     fn a_test_that_passes_the_second_time_is_flaky_and_the_run_green() {
         let mut report = report(2);
-        report.take(result("0", TestOutcome::Failed, "x"), "anna", false, &Screen::new(true));
-        report.take(result("1", TestOutcome::Passed, ""), "anna", false, &Screen::new(true));
+        let failed = report.take(result("0", TestOutcome::Failed, "x"), "anna", false);
+        assert_eq!(failed.as_deref(), Some("FAILED 0   x   anna, 0.10 s"));
+        assert_eq!(report.take(result("1", TestOutcome::Passed, ""), "anna", false), None);
         assert_eq!(report.failed(), 1);
-        report.take(result("0", TestOutcome::Passed, ""), "ben", true, &Screen::new(true));
+        let flaky = report.take(result("0", TestOutcome::Passed, ""), "ben", true);
+        assert_eq!(flaky.as_deref(), Some("FLAKY  0   passed on ben after failing on anna"));
         assert_eq!((report.failed(), report.seen["0"].passed_on.as_deref()), (0, Some("ben")));
         let code = report.conclude(Duration::ZERO, &RunOutcome::Complete, |_| {});
         assert_eq!(code, 0);
@@ -569,24 +574,24 @@ mod tests {
     #[test]
     fn what_has_no_verdict_is_never_green() {
         let mut report = report(2);
-        report.take(result("0", TestOutcome::Passed, ""), "anna", false, &Screen::new(true));
+        report.take(result("0", TestOutcome::Passed, ""), "anna", false);
         assert_eq!(report.conclude(Duration::ZERO, &RunOutcome::Complete, |_| {}), EXIT_NOT_SO);
         report.broken.push(CollectionError {
             place: "f".into(),
             message: String::new(),
             output: String::new(),
         });
-        report.take(result("1", TestOutcome::Passed, ""), "anna", false, &Screen::new(true));
+        report.take(result("1", TestOutcome::Passed, ""), "anna", false);
         assert_eq!(report.conclude(Duration::ZERO, &RunOutcome::Complete, |_| {}), EXIT_NOT_SO);
     }
 
     #[test]
     fn the_run_says_why_tests_could_not_run() {
         let mut report = report(3);
-        report.take(result("0", TestOutcome::Failed, "x"), "anna", false, &Screen::new(true));
+        report.take(result("0", TestOutcome::Failed, "x"), "anna", false);
         assert_eq!(report.why_not_run(), None);
         let listed = |test: &str| ListedTest { test: test.into(), place: String::new() };
-        report.give_up(&[listed("1"), listed("2")], "pytest: exit code 3", &Screen::new(true));
+        report.give_up(&[listed("1"), listed("2")], "pytest: exit code 3");
         assert_eq!(report.why_not_run().as_deref(), Some("2 tests could not run: pytest: exit code 3"));
     }
 
@@ -598,7 +603,7 @@ mod tests {
             ..result(name, outcome, "x")
         };
         for found in [case("0::a", TestOutcome::Passed), case("0::b", TestOutcome::Failed)] {
-            report.take(found, "anna", false, &Screen::new(true));
+            report.take(found, "anna", false);
         }
         let tally = report.tally();
         assert_eq!((tally.passed, tally.failed, tally.not_run, report.counts().total), (1, 1, 1, 3));
@@ -615,16 +620,16 @@ mod tests {
         for n in 0..30 {
             let message = format!("reason {}\nand more {n}", n % 3);
             let failed = result(&n.to_string(), TestOutcome::Failed, &message);
-            many.take(failed.clone(), "anna", false, &Screen::new(true));
+            many.take(failed.clone(), "anna", false);
             if n < 5 {
-                few.take(failed, "anna", false, &Screen::new(true));
+                few.take(failed, "anna", false);
             }
         }
         assert_eq!(names(many.new_causes()), ["0", "1", "2"]);
         assert_eq!((names(many.new_causes()), names(many.worth_repeating())), (vec![], vec![]));
         assert_eq!(names(few.new_causes()), ["0", "1", "2"]);
         assert_eq!(names(few.worth_repeating()), ["3", "4"]);
-        many.take(result("0", TestOutcome::Passed, ""), "ben", true, &Screen::new(true));
+        many.take(result("0", TestOutcome::Passed, ""), "ben", true);
         let causes: Vec<_> = many.unnamed_causes().collect();
         assert_eq!(causes, [("reason 0", 9), ("reason 1", 10), ("reason 2", 10)], "a flaky one did not fail");
     }
@@ -640,17 +645,15 @@ mod tests {
             report.take(
                 result(&n.to_string(), TestOutcome::Failed, &message),
                 "ben",
-                false,
-                &Screen::new(true),
-            );
+                false);
         }
         for test in names(report.new_causes()) {
-            report.take(result(&test, TestOutcome::Passed, ""), "anna", true, &Screen::new(true));
+            report.take(result(&test, TestOutcome::Passed, ""), "anna", true);
         }
         let rest = names(report.worth_repeating());
         assert_eq!(rest.len(), 54, "all others, however many");
         for test in rest {
-            report.take(result(&test, TestOutcome::Passed, ""), "anna", true, &Screen::new(true));
+            report.take(result(&test, TestOutcome::Passed, ""), "anna", true);
         }
         assert_eq!(report.conclude(Duration::ZERO, &RunOutcome::Complete, |_| {}), 0);
         assert_eq!(report.faulty_workers(), BTreeSet::from(["ben".to_owned()]));
@@ -662,10 +665,10 @@ mod tests {
     /// At this size, a pass over all tests for each verdict or cause would take minutes.
     #[test]
     fn a_large_run_with_many_causes_is_counted() {
-        let (mut report, screen) = (report(50_000), Screen::new(true));
+        let mut report = report(50_000);
         for n in 0..50_000 {
             let outcome = if n % 10 == 0 { TestOutcome::Failed } else { TestOutcome::Passed };
-            report.take(result(&n.to_string(), outcome, &(n / 50).to_string()), "w", false, &screen);
+            report.take(result(&n.to_string(), outcome, &(n / 50).to_string()), "w", false);
             assert_eq!(report.counts().failed, n / 10 + 1);
         }
         assert_eq!(report.tally().describe(), "45,000 passed, 5,000 failed");

@@ -99,7 +99,6 @@ pub fn append(path: &Path, text: &str) -> std::io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::submit::screen::Screen;
     use api::run::TestOutcome;
     use coordinator_runners::{ListedTest, Listing};
 
@@ -117,7 +116,7 @@ mod tests {
             output,
             case: None,
         };
-        report.take(result, "anna", false, &Screen::new(true));
+        report.take(result, "anna", false);
         let about =
             About { number: 7, page: Some("http://m/runs/7"), took: Duration::from_secs(2), again: "x" };
         let text = markdown(&report, &about);

@@ -182,10 +182,13 @@ impl<'a> Flow<'a> {
                 |test: &TestResult| test.message.as_ref().is_some_and(|why| why.starts_with(RUNNER_ENDED));
             self.dead_starts += usize::from(verdicts.first().is_some_and(died));
             if let Some(why) = &supplement.runner_failure {
-                self.report.blame_runner(self.runner, why, self.screen);
+                self.screen.say_all(self.report.blame_runner(self.runner, why));
             }
         }
-        self.report.take_batch(verdicts, supplement, worker, is_rerun, self.screen);
+        if supplement.is_truncated {
+            self.screen.remark("a batch's report exceeds 512 KiB compressed: its properties are lost, and a file may count as one test");
+        }
+        self.screen.say_all(self.report.take_batch(verdicts, supplement, worker, is_rerun));
     }
 
     fn take(&mut self, batch: &Batch, task: TaskRecord) {
@@ -220,7 +223,7 @@ impl<'a> Flow<'a> {
         if missing.is_empty() {
             // All have a verdict, and their runner ended with an error all the same.
             if batch.repeats.is_none() {
-                self.report.blame_runner(self.runner, &error, self.screen);
+                self.screen.say_all(self.report.blame_runner(self.runner, &error));
             }
             return;
         }
@@ -235,7 +238,7 @@ impl<'a> Flow<'a> {
             }
             // A test that failed keeps its first verdict.
             None if batch.repeats.is_some() => {}
-            None => self.report.give_up(&missing, coordinator_runners::cause(&error), self.screen),
+            None => self.screen.say_all(self.report.give_up(&missing, coordinator_runners::cause(&error))),
         }
     }
 }
@@ -260,7 +263,7 @@ impl Observer for Flow<'_> {
                 let why = "the cluster does not know its task any more";
                 match again {
                     Some(again) => self.next.extend(again),
-                    None => self.report.give_up(&batch.tests, why, self.screen),
+                    None => self.screen.say_all(self.report.give_up(&batch.tests, why)),
                 }
             }
         }
