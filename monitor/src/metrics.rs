@@ -10,11 +10,9 @@ use monitor_observe::NodeReport;
 use monitor_observe::cluster_view::ServiceState;
 use monitor_observe::observer::Round;
 use monitor_observe::report::seconds_between;
-use opentelemetry::KeyValue;
-use opentelemetry::metrics::{Counter, Gauge, Histogram, Meter, MeterProvider};
-use opentelemetry_sdk::metrics::SdkMeterProvider;
+use instruments::observed::{self, plain};
+use instruments::{Counter, Gauge, Histogram, KeyValue, Meter, Registry, counter, gauge, histogram};
 use parking_lot::Mutex;
-use prometheus::{Registry, TextEncoder};
 use series::{Evidence, Series, label};
 use std::sync::Arc;
 
@@ -28,7 +26,7 @@ pub enum MetricsError {
     Setup(String),
     /// The text can't be made.
     #[error("metrics can't be written as text: {0}")]
-    Encode(#[from] prometheus::Error),
+    Encode(String),
 }
 
 /// What the last round showed: metric name, label values in their declared order, value.
@@ -47,27 +45,13 @@ pub struct MonitorMetrics {
     detection_delay: Histogram<f64>,
     nodes: Gauge<u64>,
     own: Arc<Mutex<OwnState>>,
-    // Instruments stop when their provider goes.
-    provider: SdkMeterProvider,
 }
 
 impl MonitorMetrics {
     /// Instruments in a registry of their own.
     pub fn new() -> Result<Self, MetricsError> {
-        let registry = Registry::new();
-        let exporter = opentelemetry_prometheus::exporter()
-            .with_registry(registry.clone())
-            .scope_info_enabled(false)
-            .without_target_info()
-            .build()
-            .map_err(|error| MetricsError::Setup(error.to_string()))?;
-        let export = otlp::Export::installed();
-        let provider = export
-            .provide(SdkMeterProvider::builder().with_reader(exporter))
-            .map_err(|error| MetricsError::Setup(error.to_string()))?;
-        let meter = provider.meter("holdfast.monitor");
-        export.counts().observe(&meter);
-        gauge(&meter, &declared::BUILD_INFO).record(1, &[KeyValue::new("version", api::VERSION)]);
+        let registry = Registry::new("holdfast.monitor").map_err(MetricsError::Setup)?;
+        let meter = &registry.meter;
         let rows = Rows::default();
         for metric in [
             &declared::MONITOR_ANOMALIES,
@@ -77,39 +61,28 @@ impl MonitorMetrics {
             &declared::MONITOR_REPAIRING,
             &declared::MONITOR_INCIDENT_START,
         ] {
-            observe_rows(&meter, metric, rows.clone());
+            observe_rows(meter, metric, rows.clone());
         }
         let own: Arc<Mutex<OwnState>> = Arc::default();
-        observe_own(&meter, &own);
+        observe_own(meter, &own);
         Ok(MonitorMetrics {
-            scrape_duration: histogram(&meter, &declared::MONITOR_SCRAPE_DURATION),
-            scrape_failures: meter
-                .u64_counter(declared::MONITOR_SCRAPE_FAILURES.name)
-                .with_unit(declared::MONITOR_SCRAPE_FAILURES.unit)
-                .with_description(declared::MONITOR_SCRAPE_FAILURES.help)
-                .build(),
-            round_duration: histogram(&meter, &declared::MONITOR_ROUND_DURATION),
-            detection_delay: histogram(&meter, &declared::MONITOR_DETECTION_DELAY),
-            nodes: gauge(&meter, &declared::MONITOR_NODES),
+            scrape_duration: histogram(meter, &declared::MONITOR_SCRAPE_DURATION),
+            scrape_failures: counter(meter, &declared::MONITOR_SCRAPE_FAILURES),
+            round_duration: histogram(meter, &declared::MONITOR_ROUND_DURATION),
+            detection_delay: histogram(meter, &declared::MONITOR_DETECTION_DELAY),
+            nodes: gauge(meter, &declared::MONITOR_NODES),
             registry,
             rows,
             series: Mutex::default(),
             evidence: Mutex::default(),
             own,
-            provider,
         })
     }
 
     /// Shows when the certificate in force ends.
     pub fn show_certificate(&self, tls: Arc<Tls>) {
         let metric = &declared::TLS_CERTIFICATE_END;
-        self.provider
-            .meter("holdfast.monitor")
-            .f64_observable_gauge(metric.name)
-            .with_unit(metric.unit)
-            .with_description(metric.help)
-            .with_callback(move |observer| observer.observe(tls.not_after_s() as f64, &[]))
-            .build();
+        observed::gauge_f64(&self.registry.meter, metric, move || plain(tls.not_after_s() as f64));
     }
 
     /// Counts what one round brought.
@@ -189,40 +162,27 @@ impl MonitorMetrics {
     }
 
     pub fn text(&self) -> Result<String, MetricsError> {
-        Ok(TextEncoder::new().encode_to_string(&self.registry.gather())?)
+        self.registry.text().map_err(MetricsError::Encode)
     }
 }
 
 /// Exports the rows of this metric. A series whose row is gone is no longer exported.
 fn observe_rows(meter: &Meter, metric: &'static declared::Metric, rows: Rows) {
-    meter
-        .u64_observable_gauge(metric.name)
-        .with_unit(metric.unit)
-        .with_description(metric.help)
-        .with_callback(move |observer| {
-            for (_, values, value) in rows.lock().iter().filter(|(name, ..)| *name == metric.name) {
-                let labels: Vec<KeyValue> = metric
-                    .labels
-                    .iter()
-                    .zip(values)
-                    .map(|(key, value)| KeyValue::new(*key, value.clone()))
-                    .collect();
-                observer.observe(*value, &labels);
-            }
-        })
-        .build();
+    observed::gauge(meter, metric, move || {
+        let labels = |values: &[String]| -> Vec<KeyValue> {
+            metric.labels.iter().zip(values).map(|(key, value)| KeyValue::new(*key, value.clone())).collect()
+        };
+        let rows = rows.lock();
+        let own = rows.iter().filter(|(name, ..)| *name == metric.name);
+        own.map(|(_, values, value)| (*value, labels(values))).collect()
+    });
 }
 
 /// The monitor's own figures, read when somebody scrapes.
 fn observe_own(meter: &Meter, own: &Arc<Mutex<OwnState>>) {
     let number = |metric: &'static declared::Metric, read: fn(&OwnState) -> u64| {
         let own = own.clone();
-        meter
-            .u64_observable_gauge(metric.name)
-            .with_unit(metric.unit)
-            .with_description(metric.help)
-            .with_callback(move |observer| observer.observe(read(&own.lock()), &[]))
-            .build();
+        observed::gauge(meter, metric, move || plain(read(&own.lock())));
     };
     number(&declared::MONITOR_HISTORY_SIZE, |own| own.history.file_bytes);
     number(&declared::MONITOR_SOURCES_FAILING, |own| {
@@ -236,42 +196,14 @@ fn observe_own(meter: &Meter, own: &Arc<Mutex<OwnState>>) {
     number(&declared::FORMER_PROCESS_THREADS, |own| own.process.threads);
     let count = |metric: &'static declared::Metric, read: fn(&OwnState) -> u64| {
         let own = own.clone();
-        meter
-            .u64_observable_counter(metric.name)
-            .with_unit(metric.unit)
-            .with_description(metric.help)
-            .with_callback(move |observer| observer.observe(read(&own.lock()), &[]))
-            .build();
+        observed::counter(meter, metric, move || plain(read(&own.lock())));
     };
     count(&declared::MONITOR_ROUNDS_DROPPED, |own| own.dropped_rounds);
     count(&declared::MONITOR_HISTORY_LOST, |own| own.history.rounds_lost);
     let late = own.clone();
-    meter
-        .f64_observable_gauge(declared::MONITOR_ROUND_LATE.name)
-        .with_unit(declared::MONITOR_ROUND_LATE.unit)
-        .with_description(declared::MONITOR_ROUND_LATE.help)
-        .with_callback(move |observer| observer.observe(late.lock().late_ms / 1_000.0, &[]))
-        .build();
+    observed::gauge_f64(meter, &declared::MONITOR_ROUND_LATE, move || plain(late.lock().late_ms / 1_000.0));
     for metric in [&declared::PROCESS_CPU, &declared::FORMER_PROCESS_CPU] {
         let cpu = own.clone();
-        meter
-            .f64_observable_counter(metric.name)
-            .with_unit(metric.unit)
-            .with_description(metric.help)
-            .with_callback(move |observer| observer.observe(cpu.lock().process.cpu_seconds, &[]))
-            .build();
+        observed::counter_f64(meter, metric, move || plain(cpu.lock().process.cpu_seconds));
     }
-}
-
-fn gauge(meter: &Meter, metric: &declared::Metric) -> Gauge<u64> {
-    meter.u64_gauge(metric.name).with_unit(metric.unit).with_description(metric.help).build()
-}
-
-fn histogram(meter: &Meter, metric: &declared::Metric) -> Histogram<f64> {
-    meter
-        .f64_histogram(metric.name)
-        .with_unit(metric.unit)
-        .with_description(metric.help)
-        .with_boundaries(metric.boundaries.to_vec())
-        .build()
 }

@@ -4,15 +4,12 @@ use crate::audit::record::{Phase, Record};
 use crate::error::RecoveryError;
 use api::metrics as declared;
 use monitor_observe::FaultKind;
-use opentelemetry::KeyValue;
-use opentelemetry::metrics::{Counter, Gauge, Histogram, Meter, MeterProvider};
-use opentelemetry_sdk::metrics::SdkMeterProvider;
+use instruments::{Counter, Gauge, Histogram, KeyValue, Registry, counter, gauge, gauge_f64, histogram};
 
 /// The instruments and the registry they show in.
 #[derive(Debug)]
 pub struct Metrics {
-    registry: prometheus::Registry,
-    _provider: SdkMeterProvider,
+    registry: Registry,
     attempts: Counter<u64>,
     outcomes: Counter<u64>,
     duration: Histogram<f64>,
@@ -28,38 +25,21 @@ pub struct Metrics {
 impl Metrics {
     /// Instruments in a registry of their own.
     pub fn new() -> Result<Self, RecoveryError> {
-        let registry = prometheus::Registry::new();
-        let exporter = opentelemetry_prometheus::exporter()
-            .with_registry(registry.clone())
-            .scope_info_enabled(false)
-            .without_target_info()
-            .build()
-            .map_err(|e| RecoveryError::Setup { what: "metrics", why: e.to_string() })?;
-        let export = otlp::Export::installed();
-        let provider = export
-            .provide(SdkMeterProvider::builder().with_reader(exporter))
-            .map_err(|e| RecoveryError::Setup { what: "export of metrics", why: e.to_string() })?;
-        let meter = provider.meter("holdfast.recovery");
-        export.counts().observe(&meter);
-        let build = gauge(&meter, &declared::BUILD_INFO);
-        build.record(1, &[KeyValue::new("version", api::VERSION)]);
+        let registry =
+            Registry::new("holdfast.recovery").map_err(|why| RecoveryError::Setup { what: "metrics", why })?;
+        let meter = &registry.meter;
         let metrics = Metrics {
-            attempts: counter(&meter, &declared::RECOVERY_ATTEMPTS),
-            outcomes: counter(&meter, &declared::RECOVERY_OUTCOMES),
-            duration: histogram(&meter, &declared::RECOVERY_DURATION),
-            round: histogram(&meter, &declared::RECOVERY_ROUND_DURATION),
-            halted: gauge(&meter, &declared::RECOVERY_HALTED),
-            faults: gauge(&meter, &declared::RECOVERY_FAULTS),
-            denials: counter(&meter, &declared::RECOVERY_DENIALS),
-            alerts: counter(&meter, &declared::RECOVERY_ALERTS),
-            brake: gauge(&meter, &declared::RECOVERY_BRAKE),
-            last_action: meter
-                .f64_gauge(declared::RECOVERY_LAST_ACTION.name)
-                .with_unit(declared::RECOVERY_LAST_ACTION.unit)
-                .with_description(declared::RECOVERY_LAST_ACTION.help)
-                .build(),
+            attempts: counter(meter, &declared::RECOVERY_ATTEMPTS),
+            outcomes: counter(meter, &declared::RECOVERY_OUTCOMES),
+            duration: histogram(meter, &declared::RECOVERY_DURATION),
+            round: histogram(meter, &declared::RECOVERY_ROUND_DURATION),
+            halted: gauge(meter, &declared::RECOVERY_HALTED),
+            faults: gauge(meter, &declared::RECOVERY_FAULTS),
+            denials: counter(meter, &declared::RECOVERY_DENIALS),
+            alerts: counter(meter, &declared::RECOVERY_ALERTS),
+            brake: gauge(meter, &declared::RECOVERY_BRAKE),
+            last_action: gauge_f64(meter, &declared::RECOVERY_LAST_ACTION),
             registry,
-            _provider: provider,
         };
         metrics.show_brake(false);
         metrics.show_last_action(0);
@@ -118,25 +98,6 @@ impl Metrics {
 
     /// Everything as Prometheus text.
     pub fn text(&self) -> Result<String, RecoveryError> {
-        prometheus::TextEncoder::new()
-            .encode_to_string(&self.registry.gather())
-            .map_err(|e| RecoveryError::Setup { what: "metrics text", why: e.to_string() })
+        self.registry.text().map_err(|why| RecoveryError::Setup { what: "metrics text", why })
     }
-}
-
-fn counter(meter: &Meter, metric: &declared::Metric) -> Counter<u64> {
-    meter.u64_counter(metric.name).with_unit(metric.unit).with_description(metric.help).build()
-}
-
-fn histogram(meter: &Meter, metric: &declared::Metric) -> Histogram<f64> {
-    meter
-        .f64_histogram(metric.name)
-        .with_unit(metric.unit)
-        .with_description(metric.help)
-        .with_boundaries(metric.boundaries.to_vec())
-        .build()
-}
-
-fn gauge(meter: &Meter, metric: &declared::Metric) -> Gauge<u64> {
-    meter.u64_gauge(metric.name).with_unit(metric.unit).with_description(metric.help).build()
 }

@@ -11,7 +11,7 @@ use coordinator_config::live::Live;
 use coordinator_node::members::member_reconciler::forgotten;
 use coordinator_node::{Node, RaftView};
 use coordinator_store::Store;
-use coordinator_telemetry::instruments::{counter, counter_f64, gauge, gauge_f64, plain};
+use instruments::observed::{counter, counter_f64, gauge, gauge_f64, plain};
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::Meter;
 use std::sync::Arc;
@@ -215,7 +215,7 @@ fn store(meter: &Meter, node: &Node, store: &Arc<Store>) {
 fn process(meter: &Meter, sampler: &Sampler) {
     for metric in [&metrics::PROCESS_CPU, &metrics::FORMER_PROCESS_CPU] {
         let cpu = sampler.clone();
-        counter_f64(meter, metric, move || Some(cpu.cpu_seconds()));
+        counter_f64(meter, metric, move || plain(cpu.cpu_seconds()));
     }
     let of_process = |metric: &'static Metric, read: fn(&api::cluster::Resources) -> u64| {
         let sampler = sampler.clone();

@@ -8,7 +8,7 @@
 //! Invariant: nothing here waits for consensus, so that figures and logs can be had when it is
 //! stuck.
 
-pub mod instruments;
+mod metrics;
 pub mod log_file;
 pub mod logs;
 mod performance;
@@ -20,7 +20,7 @@ mod worker_results;
 
 use api::task::{AttemptOutcome, TaskState};
 use coordinator_core::machine::{Effect, EventKind, Spec, WorkerStatus};
-use instruments::Histograms;
+use metrics::Histograms;
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{Meter, MeterProvider, NoopMeterProvider};
 use opentelemetry_sdk::Resource;
@@ -197,7 +197,7 @@ impl Telemetry {
             false => NoopMeterProvider::new().meter("holdfast"),
         };
         let counters = Arc::new(Counters::default());
-        instruments::observe_counters(&meter, &counters);
+        metrics::observe_counters(&meter, &counters);
         export.counts().observe(&meter);
         let histograms = Arc::new(Histograms::new(&meter));
         let traces = Traces::new(export.tracer());

@@ -3,7 +3,8 @@
 use super::session::Session;
 use api::metrics::{self, Metric};
 use api::task::ReportedStatus;
-use otlp::metrics::{Counter, Histogram, KeyValue, Meter};
+use instruments::observed::{self, Series, plain};
+use instruments::{Counter, Histogram, KeyValue, Meter, counter, histogram};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -16,15 +17,9 @@ pub struct Figures {
 impl Figures {
     /// Instruments of this meter.
     pub fn new(meter: &Meter) -> Figures {
-        let (ended, run_time) = (&metrics::WORKER_TASKS, &metrics::WORKER_TASK_DURATION);
         Figures {
-            ended: meter.u64_counter(ended.name).with_unit(ended.unit).with_description(ended.help).build(),
-            run_time: meter
-                .f64_histogram(run_time.name)
-                .with_unit(run_time.unit)
-                .with_description(run_time.help)
-                .with_boundaries(run_time.boundaries.to_vec())
-                .build(),
+            ended: counter(meter, &metrics::WORKER_TASKS),
+            run_time: histogram(meter, &metrics::WORKER_TASK_DURATION),
         }
     }
 
@@ -42,28 +37,16 @@ impl Figures {
     }
 }
 
-/// Values with their labels.
-type Series = Vec<(u64, Vec<KeyValue>)>;
-
 /// Registers what stands in the session and is read when figures are sent.
 pub fn observe(meter: &Meter, session: &Arc<Session>) {
-    let gauge = |metric: &Metric, read: fn(&Session) -> Series| {
+    let gauge = |metric: &Metric, read: fn(&Session) -> Series<u64>| {
         let session: Weak<Session> = Arc::downgrade(session);
-        meter
-            .u64_observable_gauge(metric.name)
-            .with_unit(metric.unit)
-            .with_description(metric.help)
-            .with_callback(move |observer| {
-                for (value, labels) in session.upgrade().iter().flat_map(|session| read(session)) {
-                    observer.observe(value, &labels);
-                }
-            })
-            .build();
+        observed::gauge(meter, metric, move || session.upgrade().map(|session| read(&session)).unwrap_or_default());
     };
     gauge(&metrics::WORKER_CAPACITY, |session| {
         let busy = session.busy_slots() as u64;
         let free = u64::from(session.config.slots).saturating_sub(busy);
         [("busy", busy), ("free", free)].map(|(state, n)| (n, vec![KeyValue::new("state", state)])).to_vec()
     });
-    gauge(&metrics::WORKER_CONNECTED, |session| vec![(u64::from(session.is_connected()), Vec::new())]);
+    gauge(&metrics::WORKER_CONNECTED, |session| plain(u64::from(session.is_connected())));
 }

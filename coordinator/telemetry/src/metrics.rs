@@ -1,9 +1,11 @@
 //! The instruments that are recorded, built from their declarations in [`api::metrics`].
 
+use instruments::observed::{Series, counter, gauge, gauge_f64, plain};
+use instruments::{histogram, histogram_u64};
 use super::Counters;
 use api::metrics::{self, Metric};
 use opentelemetry::KeyValue;
-use opentelemetry::metrics::{AsyncInstrument, Histogram, Meter};
+use opentelemetry::metrics::{Histogram, Meter};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -25,99 +27,20 @@ pub(crate) struct Histograms {
 impl Histograms {
     pub(crate) fn new(meter: &Meter) -> Self {
         Histograms {
-            proposal: durations(meter, &metrics::RAFT_PROPOSAL_DURATION),
-            commit: durations(meter, &metrics::RAFT_COMMIT_DURATION),
-            entry_commands: counts(meter, &metrics::RAFT_ENTRY_COMMANDS),
-            apply: durations(meter, &metrics::APPLY_DURATION),
-            log_sync: durations(meter, &metrics::LOG_SYNC_DURATION),
-            log_sync_entries: counts(meter, &metrics::LOG_SYNC_ENTRIES),
-            queue_wait: durations(meter, &metrics::TASK_QUEUE_WAIT),
-            run_time: durations(meter, &metrics::TASK_RUN_TIME),
-            store_batch: counts(meter, &metrics::STORE_BATCH),
-            store_write: durations(meter, &metrics::STORE_DURATION),
-            http_request: durations(meter, &metrics::HTTP_REQUEST_DURATION),
-            snapshot: durations(meter, &metrics::SNAPSHOT_DURATION),
+            proposal: histogram(meter, &metrics::RAFT_PROPOSAL_DURATION),
+            commit: histogram(meter, &metrics::RAFT_COMMIT_DURATION),
+            entry_commands: histogram_u64(meter, &metrics::RAFT_ENTRY_COMMANDS),
+            apply: histogram(meter, &metrics::APPLY_DURATION),
+            log_sync: histogram(meter, &metrics::LOG_SYNC_DURATION),
+            log_sync_entries: histogram_u64(meter, &metrics::LOG_SYNC_ENTRIES),
+            queue_wait: histogram(meter, &metrics::TASK_QUEUE_WAIT),
+            run_time: histogram(meter, &metrics::TASK_RUN_TIME),
+            store_batch: histogram_u64(meter, &metrics::STORE_BATCH),
+            store_write: histogram(meter, &metrics::STORE_DURATION),
+            http_request: histogram(meter, &metrics::HTTP_REQUEST_DURATION),
+            snapshot: histogram(meter, &metrics::SNAPSHOT_DURATION),
         }
     }
-}
-
-fn durations(meter: &Meter, metric: &Metric) -> Histogram<f64> {
-    meter
-        .f64_histogram(metric.name)
-        .with_unit(metric.unit)
-        .with_description(metric.help)
-        .with_boundaries(metric.boundaries.to_vec())
-        .build()
-}
-
-fn counts(meter: &Meter, metric: &Metric) -> Histogram<u64> {
-    meter
-        .u64_histogram(metric.name)
-        .with_unit(metric.unit)
-        .with_description(metric.help)
-        .with_boundaries(metric.boundaries.to_vec())
-        .build()
-}
-
-/// Labelled values of one metric.
-type Series<T> = Vec<(T, Vec<KeyValue>)>;
-
-/// Tells an instrument what is read, each value with its labels.
-fn telling<T>(read: impl Fn() -> Series<T> + Send + Sync) -> impl Fn(&dyn AsyncInstrument<T>) + Send + Sync {
-    move |observer| {
-        for (value, labels) in read() {
-            observer.observe(value, &labels);
-        }
-    }
-}
-
-/// A counter that is kept elsewhere and read when asked.
-pub fn counter(meter: &Meter, metric: &Metric, read: impl Fn() -> Series<u64> + Send + Sync + 'static) {
-    meter
-        .u64_observable_counter(metric.name)
-        .with_unit(metric.unit)
-        .with_description(metric.help)
-        .with_callback(telling(read))
-        .build();
-}
-
-/// The same in fractions.
-pub fn counter_f64(meter: &Meter, metric: &Metric, read: impl Fn() -> Option<f64> + Send + Sync + 'static) {
-    meter
-        .f64_observable_counter(metric.name)
-        .with_unit(metric.unit)
-        .with_description(metric.help)
-        .with_callback(move |observer| {
-            if let Some(value) = read() {
-                observer.observe(value, &[]);
-            }
-        })
-        .build();
-}
-
-/// A gauge in whole units.
-pub fn gauge(meter: &Meter, metric: &Metric, read: impl Fn() -> Series<u64> + Send + Sync + 'static) {
-    meter
-        .u64_observable_gauge(metric.name)
-        .with_unit(metric.unit)
-        .with_description(metric.help)
-        .with_callback(telling(read))
-        .build();
-}
-
-/// A gauge in fractions.
-pub fn gauge_f64(meter: &Meter, metric: &Metric, read: impl Fn() -> Series<f64> + Send + Sync + 'static) {
-    meter
-        .f64_observable_gauge(metric.name)
-        .with_unit(metric.unit)
-        .with_description(metric.help)
-        .with_callback(telling(read))
-        .build();
-}
-
-/// One value without labels.
-pub fn plain<T>(value: T) -> Series<T> {
-    vec![(value, Vec::new())]
 }
 
 /// Exports counters that differ by one label.
