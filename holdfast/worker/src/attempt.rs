@@ -2,7 +2,7 @@
 
 use super::output;
 use super::process::{self, Ran, Spec, Stop};
-use super::session::Session;
+use super::state::WorkerState;
 use api::task::{CommandConfig, CommandLine, CommandOutput, ReportedStatus, timeout_source};
 use api::worker::{FinishedAttempt, LeasedTask};
 use jiff::Timestamp;
@@ -24,16 +24,16 @@ pub(super) const MAX_ERROR_BYTES: usize = 4096;
 
 /// Runs one lease to its end and delivers the result. Its lines stand at the task's place in its trace, also where this
 /// worker exports no spans.
-pub async fn carry_out(session: Arc<Session>, task: LeasedTask, taken_back: CancellationToken) {
-    let span = begin(&session, &task);
+pub async fn carry_out(worker: Arc<WorkerState>, task: LeasedTask, taken_back: CancellationToken) {
+    let span = begin(&worker, &task);
     let told = || task.traceparent.as_deref().and_then(Context::sampled);
     let place = span.as_ref().map(Span::context).or_else(told);
-    let tracer = session.config.tracer.clone();
-    otlp::context::at(&tracer, place, Box::pin(run_lease(session, task, taken_back, span, place))).await;
+    let tracer = worker.config.tracer.clone();
+    otlp::context::at(&tracer, place, Box::pin(run_lease(worker, task, taken_back, span, place))).await;
 }
 
 async fn run_lease(
-    session: Arc<Session>,
+    worker: Arc<WorkerState>,
     task: LeasedTask,
     taken_back: CancellationToken,
     mut span: Option<Span>,
@@ -42,14 +42,14 @@ async fn run_lease(
     let (started_at, began) = (Timestamp::now(), Instant::now());
     let done = match task.kind.as_str() {
         "noop" => Some(AttemptReport { status: ReportedStatus::Completed, ..AttemptReport::failed(None) }),
-        "command" => command(&session, &task, place, &taken_back).await,
-        api::run::TESTS => super::batch::run(&session, &task, place, &taken_back).await,
+        "command" => command(&worker, &task, place, &taken_back).await,
+        api::run::TESTS => super::batch::run(&worker, &task, place, &taken_back).await,
         other => {
             let error = format!("this worker can't run tasks of type {other:?}");
             Some(AttemptReport { status: ReportedStatus::NotRun, ..AttemptReport::failed(Some(error)) })
         }
     };
-    session.figures.ended(&task.kind, done.as_ref().map(|done| done.status), began.elapsed());
+    worker.figures.ended(&task.kind, done.as_ref().map(|done| done.status), began.elapsed());
     if let (Some(span), Some(done)) = (&mut span, &done) {
         done.attributes.iter().for_each(|(name, value)| span.put(name, value.clone()));
         if let Some(error) = &done.error {
@@ -70,24 +70,24 @@ async fn run_lease(
             resources: done.resources,
             traceparent: place.map(|place| place.traceparent()),
         };
-        session.reports(task.token);
-        accepted = super::report::deliver(&session, &task.task_id, report, &taken_back).await;
+        worker.reports(task.token);
+        accepted = worker.reporter.deliver(&task.task_id, report, &taken_back, &worker.shutdown.kill).await;
     }
-    if !accepted && session.shutdown.kill.is_cancelled() && !taken_back.is_cancelled() {
-        session.left_unfinished(task.token, &task.task_id);
+    if !accepted && worker.shutdown.kill.is_cancelled() && !taken_back.is_cancelled() {
+        worker.left_unfinished(task.token, &task.task_id);
     }
-    session.release(task.token, accepted);
+    worker.release(task.token, accepted);
 }
 
 /// The span of the work, below that of the lease.
-fn begin(session: &Session, task: &LeasedTask) -> Option<Span> {
-    let parent = session.config.tracer.accept(task.traceparent.as_deref(), false)?;
-    let span = session.config.tracer.span("task.run", SpanKind::Consumer, parent)?;
+fn begin(worker: &WorkerState, task: &LeasedTask) -> Option<Span> {
+    let parent = worker.config.tracer.accept(task.traceparent.as_deref(), false)?;
+    let span = worker.config.tracer.span("task.run", SpanKind::Consumer, parent)?;
     Some(
         span.with("holdfast.task.id", task.task_id.clone())
             .with("holdfast.task.token", task.token as i64)
             .with("holdfast.task.attempt", i64::from(task.attempt))
-            .with("cicd.worker.id", session.config.worker_id.clone()),
+            .with("cicd.worker.id", worker.config.worker_id.clone()),
     )
 }
 
@@ -115,7 +115,7 @@ impl AttemptReport {
 
 /// Runs a `command` task. None when it was stopped from outside.
 async fn command(
-    session: &Session,
+    worker: &WorkerState,
     task: &LeasedTask,
     place: Option<Context>,
     taken_back: &CancellationToken,
@@ -124,7 +124,7 @@ async fn command(
         Ok(spec) => spec,
         Err(error) => return Some(AttemptReport::failed(Some(error))),
     };
-    let ran = run_process(session, task, &spec, taken_back).await;
+    let ran = run_process(worker, task, &spec, taken_back).await;
     if ran.stopped {
         return None;
     }
@@ -137,15 +137,15 @@ async fn command(
 
 /// Runs the task's process to its end, or until `stop`.
 pub(super) async fn run_process(
-    session: &Session,
+    worker: &WorkerState,
     task: &LeasedTask,
     spec: &Spec,
     stop: &CancellationToken,
 ) -> Ran {
-    let worker_id = session.config.worker_id.as_str();
+    let worker_id = worker.config.worker_id.as_str();
     tracing::info!(task_id = %task.task_id, worker_id, token = task.token, attempt = task.attempt, "starts");
-    let stop = Stop { cancel: stop.clone(), kill: session.shutdown.kill.clone() };
-    let ran = process::run(spec, &session.guard, &stop).await;
+    let stop = Stop { cancel: stop.clone(), kill: worker.shutdown.kill.clone() };
+    let ran = process::run(spec, &worker.guard, &stop).await;
     if ran.stopped {
         tracing::info!(task_id = %task.task_id, worker_id, token = task.token, "stopped");
         return ran;

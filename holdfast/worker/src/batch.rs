@@ -5,9 +5,9 @@
 //! test may take, it is stopped, and the test that ran is named.
 
 use super::attempt::{self, AttemptReport, MAX_ERROR_BYTES};
-use super::collections::{Collection, Collections};
+use super::collections::Collection;
 use super::process::{self, Ran, Spec};
-use super::session::{RunningBatch, Session};
+use super::state::{RunningBatch, WorkerState};
 use api::run::{BatchResult, DEFAULT_STUCK_AFTER_SECONDS, TestBatch};
 use api::task::ReportedStatus;
 use api::worker::LeasedTask;
@@ -31,7 +31,7 @@ const LOOK: Duration = Duration::from_secs(1);
 
 /// A batch that this worker can run.
 struct Batch<'a> {
-    session: &'a Arc<Session>,
+    worker: &'a WorkerState,
     task: &'a LeasedTask,
     place: Option<Context>,
     runner: Runner,
@@ -42,13 +42,13 @@ struct Batch<'a> {
 
 /// Runs a `tests` task. None when it was stopped from outside.
 pub async fn run(
-    session: &Arc<Session>,
+    worker: &WorkerState,
     task: &LeasedTask,
     place: Option<Context>,
     taken_back: &CancellationToken,
 ) -> Option<AttemptReport> {
     // Another worker may have what is missing here.
-    match run_here(session, task, place, taken_back).await {
+    match run_here(worker, task, place, taken_back).await {
         Ok(done) => done,
         Err(error) => {
             Some(AttemptReport { status: ReportedStatus::NotRun, ..AttemptReport::failed(Some(error)) })
@@ -57,12 +57,12 @@ pub async fn run(
 }
 
 async fn run_here(
-    session: &Arc<Session>,
+    worker: &WorkerState,
     task: &LeasedTask,
     place: Option<Context>,
     taken_back: &CancellationToken,
 ) -> Result<Option<AttemptReport>, String> {
-    let batch = Batch::prepare(session, task, place)?;
+    let batch = Batch::prepare(worker, task, place)?;
     let only_begins = batch.config.tests.is_empty();
     batch.has_the_files(only_begins).await?;
     let collection = batch.collection();
@@ -79,7 +79,7 @@ async fn run_here(
 
 impl<'a> Batch<'a> {
     fn prepare(
-        session: &'a Arc<Session>,
+        worker: &'a WorkerState,
         task: &'a LeasedTask,
         place: Option<Context>,
     ) -> Result<Batch<'a>, String> {
@@ -98,7 +98,7 @@ impl<'a> Batch<'a> {
             )
         })?;
         Ok(Batch {
-            session,
+            worker,
             task,
             place,
             runner,
@@ -127,7 +127,7 @@ impl<'a> Batch<'a> {
     /// The process that has collected its suite, or does now.
     fn collection(&self) -> Option<Arc<Collection>> {
         let name = self.config.session.as_deref().filter(|_| self.runner.has_sessions())?;
-        Collections::join(self.session, name, self.runner, |folder| {
+        self.worker.collections.join(name, self.runner, |folder| {
             let spec = self.spec(self.runner.start_session(&self.config, &self.program, folder))?;
             // It lasts as long as it is used.
             Ok(Spec { timeout: Duration::MAX, ..spec })
@@ -140,7 +140,7 @@ impl<'a> Batch<'a> {
         taken_back: &CancellationToken,
     ) -> Result<Option<AttemptReport>, String> {
         let slot =
-            self.session.slot_numbers.take(&self.context, &self.session.config.worker_id, self.task.token);
+            self.worker.slot_numbers.take(&self.context, &self.worker.config.worker_id, self.task.token);
         if let Some(collection) = collection.filter(|collection| !collection.has_ended()) {
             let folder = folder()?;
             let spec = self.spec(self.runner.start_in(
@@ -172,9 +172,9 @@ impl<'a> Batch<'a> {
         let stop = taken_back.child_token();
         let limit_seconds = self.config.stuck_after_seconds.unwrap_or(DEFAULT_STUCK_AFTER_SECONDS);
         let (batch, folder_at) = (Arc::clone(&self.config), folder.path().to_owned());
-        self.session
+        self.worker
             .batch_runs(self.task.token, RunningBatch { runner: self.runner, batch, folder: folder_at });
-        let running = attempt::run_process(self.session, self.task, &spec, &stop);
+        let running = attempt::run_process(self.worker, self.task, &spec, &stop);
         tokio::pin!(running);
         let (ran, is_stuck) = tokio::select! {
             ran = &mut running => (ran, false),
@@ -183,7 +183,7 @@ impl<'a> Batch<'a> {
                 (running.await, true)
             }
         };
-        self.session.batch_ended(self.task.token);
+        self.worker.batch_ended(self.task.token);
         if ran.stopped && !is_stuck {
             return None;
         }
@@ -219,7 +219,7 @@ impl<'a> Batch<'a> {
             if told == MAX_TEST_SPANS || !(test.outcome.is_bad() || self.config.again.is_some()) {
                 continue;
             }
-            let tracer = &self.session.config.tracer;
+            let tracer = &self.worker.config.tracer;
             let Some(span) =
                 tracer.span_since(test.test.clone(), SpanKind::Internal, place.into(), seconds(ago))
             else {

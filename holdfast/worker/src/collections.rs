@@ -5,7 +5,7 @@
 //! in processes of their own.
 
 use super::process::{self, Spec, Stop};
-use super::session::Session;
+use super::guard::Guard;
 use coordinator_runners::Runner;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -25,8 +25,12 @@ const UNUSED_LOOKS: u32 = 4;
 const END_LIMIT: Duration = Duration::from_secs(5);
 
 /// The collections of a worker, by the session that their batches name.
-#[derive(Debug, Default)]
-pub struct Collections(Mutex<BTreeMap<String, Arc<Collection>>>);
+#[derive(Debug)]
+pub struct Collections {
+    by_name: Mutex<BTreeMap<String, Arc<Collection>>>,
+    guard: Arc<Guard>,
+    kill: CancellationToken,
+}
 
 /// One of them. Whoever holds it uses it.
 #[derive(Debug)]
@@ -56,14 +60,18 @@ impl Collection {
 }
 
 impl Collections {
+    pub fn new(guard: Arc<Guard>, kill: CancellationToken) -> Collections {
+        Collections { by_name: Mutex::default(), guard, kill }
+    }
+
     /// The collection of that name; `spec` says how to start it in a folder.
     pub fn join(
-        session: &Arc<Session>,
+        self: &Arc<Self>,
         name: &str,
         runner: Runner,
         spec: impl FnOnce(&Path) -> Result<Spec, String>,
     ) -> Option<Arc<Collection>> {
-        let mut all = session.collections.0.lock();
+        let mut all = self.by_name.lock();
         if let Some(known) = all.get(name) {
             return Some(known.clone());
         }
@@ -77,16 +85,16 @@ impl Collections {
             .ok()?;
         let collection = Arc::new(Collection { folder, ended: CancellationToken::new() });
         all.insert(name.to_owned(), collection.clone());
-        tokio::spawn(keep(session.clone(), name.to_owned(), runner, collection.clone(), spec));
+        tokio::spawn(keep(self.clone(), name.to_owned(), runner, collection.clone(), spec));
         Some(collection)
     }
 }
 
 /// Runs the process until nobody uses it, then forgets it.
-async fn keep(session: Arc<Session>, name: String, runner: Runner, collection: Arc<Collection>, spec: Spec) {
-    let stop = Stop { cancel: CancellationToken::new(), kill: session.shutdown.kill.clone() };
+async fn keep(all: Arc<Collections>, name: String, runner: Runner, collection: Arc<Collection>, spec: Spec) {
+    let stop = Stop { cancel: CancellationToken::new(), kill: all.kill.clone() };
     let running = async {
-        let ran = process::run(&spec, &session.guard, &stop).await;
+        let ran = process::run(&spec, &all.guard, &stop).await;
         collection.ended.cancel();
         let why = runner.why_unshareable(collection.folder());
         tracing::debug!(
@@ -103,7 +111,7 @@ async fn keep(session: Arc<Session>, name: String, runner: Runner, collection: A
         // The table keeps what was of no use as long, so that it is not tried again for each batch.
         () = &mut running => unused.await,
         () = &mut unused => {
-            session.collections.0.lock().remove(&name);
+            all.by_name.lock().remove(&name);
             runner.end_session(collection.folder());
             if tokio::time::timeout(END_LIMIT, &mut running).await.is_err() {
                 stop.cancel.cancel();
@@ -111,7 +119,7 @@ async fn keep(session: Arc<Session>, name: String, runner: Runner, collection: A
             }
         }
     }
-    session.collections.0.lock().remove(&name);
+    all.by_name.lock().remove(&name);
 }
 
 async fn unused(collection: &Arc<Collection>) {

@@ -3,7 +3,8 @@
 //! One [`session`] speaks the protocol of `api::worker`. Three things go on at once: a long poll
 //! for new leases while a slot is free, a heartbeat that never waits for anything else, and one
 //! piece of work for each lease ([`attempt`]), which ends with the delivery of its result
-//! ([`report`]). What is held stands in one table ([`lease_set`]).
+//! ([`report`]). What is held stands in one table ([`lease_set`]). The session owns the
+//! [`registration`] and the [`state`]; attempts get only the state.
 //!
 //! Invariants:
 //! - A token is named in every call until its result was accepted or refused. Were it dropped
@@ -28,10 +29,12 @@ pub mod lease_set;
 mod metrics;
 pub mod output;
 pub mod process;
+pub mod registration;
 pub mod report;
 pub mod secrets;
 pub mod session;
 mod slot_numbers;
+pub mod state;
 
 use client::ClientError;
 use futures_util::stream::{self, Stream, StreamExt};

@@ -1,11 +1,9 @@
 //! What a worker says of its own work, to the collector: here the time of a run is spent.
 
-use super::session::Session;
-use api::metrics::{self, Metric};
+use api::metrics;
 use api::task::ReportedStatus;
-use instruments::observed::{self, Series, plain};
+use instruments::observed::{self, plain};
 use instruments::{Counter, Histogram, KeyValue, Meter, counter, histogram};
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 #[derive(Debug)]
@@ -37,16 +35,21 @@ impl Figures {
     }
 }
 
-/// Registers what stands in the session and is read when figures are sent.
-pub fn observe(meter: &Meter, session: &Arc<Session>) {
-    let gauge = |metric: &Metric, read: fn(&Session) -> Series<u64>| {
-        let session: Weak<Session> = Arc::downgrade(session);
-        observed::gauge(meter, metric, move || session.upgrade().map(|session| read(&session)).unwrap_or_default());
-    };
-    gauge(&metrics::WORKER_CAPACITY, |session| {
-        let busy = session.busy_slots() as u64;
-        let free = u64::from(session.config.slots).saturating_sub(busy);
+/// What the gauges show.
+pub struct WorkerStatus {
+    pub busy_slots: u64,
+    pub is_connected: bool,
+}
+
+/// Registers the gauges. `read` returns none once the worker has ended.
+pub fn observe(meter: &Meter, slots: u32, read: impl Fn() -> Option<WorkerStatus> + Clone + Send + Sync + 'static) {
+    let read_slots = read.clone();
+    observed::gauge(meter, &metrics::WORKER_CAPACITY, move || {
+        let Some(WorkerStatus { busy_slots: busy, .. }) = read_slots() else { return Vec::new() };
+        let free = u64::from(slots).saturating_sub(busy);
         [("busy", busy), ("free", free)].map(|(state, n)| (n, vec![KeyValue::new("state", state)])).to_vec()
     });
-    gauge(&metrics::WORKER_CONNECTED, |session| plain(u64::from(session.is_connected())));
+    observed::gauge(meter, &metrics::WORKER_CONNECTED, move || {
+        read().map(|status| plain(u64::from(status.is_connected))).unwrap_or_default()
+    });
 }

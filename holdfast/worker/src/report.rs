@@ -7,14 +7,12 @@
 //! While one call is on its way, results gather for the next. So a worker of many short tasks
 //! makes few calls, and one with a long task waits for nobody.
 
-use program::percent_encode;
-use super::session::Session;
+use super::registration::Registration;
 use api::ErrorCode;
 use api::task::ReportedStatus;
 use api::worker::{FinishedAttempt, ResultBatch, ResultVerdict, ResultVerdicts};
 use client::{ClientError, Repeat};
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -96,62 +94,63 @@ impl Reporter {
             queue.push_front(waiting);
         }
     }
-}
 
-/// Delivers `report`; ends early when the lease is taken back or the worker is killed. True if
-/// it was accepted.
-pub async fn deliver(
-    session: &Session,
-    task_id: &str,
-    report: FinishedAttempt,
-    taken_back: &CancellationToken,
-) -> bool {
-    let outcome = session.reporter.push(report);
-    tokio::select! {
-        accepted = outcome => accepted.unwrap_or(false),
-        () = taken_back.cancelled() => {
-            tracing::debug!(task_id, "the lease is over; nothing more to deliver");
-            false
+    /// Delivers `report`; ends early when the lease is taken back or the worker is killed. True if
+    /// it was accepted.
+    pub async fn deliver(
+        &self,
+        task_id: &str,
+        report: FinishedAttempt,
+        taken_back: &CancellationToken,
+        kill: &CancellationToken,
+    ) -> bool {
+        let outcome = self.push(report);
+        tokio::select! {
+            accepted = outcome => accepted.unwrap_or(false),
+            () = taken_back.cancelled() => {
+                tracing::debug!(task_id, "the lease is over; nothing more to deliver");
+                false
+            }
+            () = kill.cancelled() => false,
         }
-        () = session.shutdown.kill.cancelled() => false,
     }
-}
 
-/// Delivers what there is until `end`.
-pub async fn deliver_all(session: Arc<Session>, end: CancellationToken) {
-    let mut pause = FIRST_PAUSE;
-    loop {
-        let batch = session.reporter.next();
-        if batch.is_empty() {
+    /// Delivers what there is until `end`.
+    pub async fn deliver_all(&self, registration: &Registration, end: &CancellationToken) {
+        let mut pause = FIRST_PAUSE;
+        loop {
+            let batch = self.next();
+            if batch.is_empty() {
+                tokio::select! {
+                    () = self.more.notified() => continue,
+                    () = end.cancelled() => return,
+                }
+            }
+            let left = tokio::select! {
+                left = send(registration, batch) => left,
+                () = end.cancelled() => return,
+            };
+            if left.is_empty() {
+                pause = FIRST_PAUSE;
+                continue;
+            }
+            self.put_back(left);
             tokio::select! {
-                () = session.reporter.more.notified() => continue,
+                () = tokio::time::sleep(pause) => {}
                 () = end.cancelled() => return,
             }
+            pause = (pause * 2).min(LONGEST_PAUSE);
         }
-        let left = tokio::select! {
-            left = send(&session, batch) => left,
-            () = end.cancelled() => return,
-        };
-        if left.is_empty() {
-            pause = FIRST_PAUSE;
-            continue;
-        }
-        session.reporter.put_back(left);
-        tokio::select! {
-            () = tokio::time::sleep(pause) => {}
-            () = end.cancelled() => return,
-        }
-        pause = (pause * 2).min(LONGEST_PAUSE);
     }
 }
 
 /// One call. Gives back what has to be sent again.
-async fn send(session: &Session, batch: Vec<Waiting>) -> Vec<Waiting> {
-    let path = format!("/api/workers/{}/results", percent_encode(&session.config.worker_id));
-    let client = session.client.with_deadline(TRY_LIMIT);
-    let registration = session.registration();
+async fn send(registration: &Registration, batch: Vec<Waiting>) -> Vec<Waiting> {
+    let path = registration.path("results");
+    let client = registration.client.with_deadline(TRY_LIMIT);
+    let generation = registration.generation();
     let body = ResultBatch {
-        instance: Some(session.instance.clone()),
+        instance: Some(registration.instance.clone()),
         results: batch.iter().map(|waiting| waiting.report.clone()).collect(),
     };
     let answer = client.post::<_, ResultVerdicts>(&path, &body, Repeat::Idempotent).await;
@@ -166,7 +165,7 @@ async fn send(session: &Session, batch: Vec<Waiting>) -> Vec<Waiting> {
             );
             return batch;
         }
-        Err(error) => return refused(session, registration, batch, &error).await,
+        Err(error) => return refused(registration, generation, batch, &error).await,
     };
     let mut again = Vec::new();
     for (mut waiting, verdict) in batch.into_iter().zip(verdicts) {
@@ -203,16 +202,16 @@ fn judge(waiting: &mut Waiting, verdict: ResultVerdict) -> Option<bool> {
 
 /// The whole call was refused or lost.
 async fn refused(
-    session: &Session,
-    registration: u64,
+    registration: &Registration,
+    generation: u64,
     mut batch: Vec<Waiting>,
     error: &ClientError,
 ) -> Vec<Waiting> {
-    if session.gives_way(error) {
+    if registration.gives_way(error) {
         return batch;
     }
     match error.code() {
-        Some(ErrorCode::UnknownWorker) => session.register_again(registration).await,
+        Some(ErrorCode::UnknownWorker) => registration.register_again(generation).await,
         Some(ErrorCode::Validation | ErrorCode::MalformedJson | ErrorCode::BodyTooLarge)
             if batch.len() > 1 =>
         {

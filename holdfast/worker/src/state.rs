@@ -1,0 +1,114 @@
+//! What the attempts of a worker share with each other and with its session.
+
+use super::collections::Collections;
+use super::guard::Guard;
+use super::lease_set::LeaseSet;
+use super::metrics::Figures;
+use super::report::Reporter;
+use super::slot_numbers::SlotNumbers;
+use super::{Shutdown, WorkerConfig};
+use api::run::TestBatch;
+use coordinator_runners::Runner;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use tokio::sync::Notify;
+
+/// The leases of a worker, and what runs them. It has no client: an attempt only queues its result.
+#[derive(Debug)]
+pub struct WorkerState {
+    pub config: WorkerConfig,
+    pub shutdown: Shutdown,
+    /// Ends the tasks' processes should the worker be killed.
+    pub guard: Arc<Guard>,
+    /// Runners that have collected a suite.
+    pub collections: Arc<Collections>,
+    /// The worker ids that running batches of pytest have.
+    pub slot_numbers: SlotNumbers,
+    pub figures: Figures,
+    pub leases: Mutex<LeaseSet>,
+    /// Wakes the lease call when a slot was freed that the coordinator can't know of.
+    pub freed: Notify,
+    /// Takes results to be delivered.
+    pub reporter: Reporter,
+    /// Tasks that the kill ended, by token. They are no longer held.
+    unfinished: Mutex<BTreeMap<u64, String>>,
+    /// Batches of tests whose runners are at work, by token.
+    batches: Mutex<BTreeMap<u64, RunningBatch>>,
+}
+
+/// A batch of tests whose runner is at work.
+#[derive(Debug)]
+pub struct RunningBatch {
+    pub runner: Runner,
+    pub batch: Arc<TestBatch>,
+    /// Where the runner writes what it does.
+    pub folder: PathBuf,
+}
+
+impl WorkerState {
+    pub fn new(config: WorkerConfig, shutdown: Shutdown) -> WorkerState {
+        let slots = usize::try_from(config.slots).unwrap_or(usize::MAX / 2);
+        let guard = Arc::new(Guard::default());
+        WorkerState {
+            collections: Arc::new(Collections::new(guard.clone(), shutdown.kill.clone())),
+            slot_numbers: SlotNumbers::default(),
+            figures: Figures::new(&config.meter),
+            leases: Mutex::new(LeaseSet::new(slots)),
+            freed: Notify::new(),
+            reporter: Reporter::default(),
+            unfinished: Mutex::default(),
+            batches: Mutex::default(),
+            config,
+            shutdown,
+            guard,
+        }
+    }
+
+    /// The lease is over. Where its result was accepted, the coordinator knows that a slot is free;
+    /// else the call that waits has to be made again, as it names one slot too few.
+    pub fn release(&self, token: u64, accepted: bool) {
+        self.leases.lock().release(token);
+        if !accepted {
+            self.freed.notify_waiters();
+        }
+    }
+
+    /// The kill ended the task's processes before they were done, or the delivery of its result.
+    pub fn left_unfinished(&self, token: u64, task_id: &str) {
+        self.unfinished.lock().insert(token, task_id.to_owned());
+    }
+
+    /// The lease's work is done; its result is on its way.
+    pub fn reports(&self, token: u64) {
+        self.leases.lock().reports(token);
+    }
+
+    /// The runner of a batch is at work until [`Self::batch_ended`].
+    pub fn batch_runs(&self, token: u64, batch: RunningBatch) {
+        self.batches.lock().insert(token, batch);
+    }
+
+    /// The runner of a batch has ended.
+    pub fn batch_ended(&self, token: u64) {
+        self.batches.lock().remove(&token);
+    }
+
+    /// The test that runs now, by the token of its batch.
+    pub fn running_tests(&self) -> BTreeMap<u64, String> {
+        let batches = self.batches.lock();
+        let running = |(token, running): (&u64, &RunningBatch)| {
+            Some((*token, running.runner.running(&running.batch, &running.folder)?))
+        };
+        batches.iter().filter_map(running).collect()
+    }
+
+    /// Leases without a delivered result, and their tasks. A kill that came while the drain was being
+    /// said has emptied the tracker already, so what it ended counts as well as what is held.
+    pub fn left(&self) -> (Vec<u64>, Vec<String>) {
+        let mut left = self.unfinished.lock().clone();
+        left.extend(self.leases.lock().tasks());
+        left.into_iter().unzip()
+    }
+}
