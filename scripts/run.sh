@@ -1,0 +1,38 @@
+# shellcheck shell=bash
+# Sourced by ./dev: starts and stops a cluster, or the testbed.
+
+testbed() { # builds, then becomes the testbed
+    local profile
+    profile=$(profile_among "$@")
+    setup
+    build_programs "$profile"
+    exec "$(target_folder)/$profile/testbed" "$@"
+}
+
+up() {
+    local profile argument arguments=() fresh=(--fresh) drill=(--drill)
+    profile=$(profile_among "$@")
+    while [ $# -gt 0 ]; do
+        argument=$1
+        shift
+        case "$argument" in
+            --profile) shift; continue ;;
+            --profile=*) continue ;;
+            --keep) fresh=(); continue ;;
+            --no-recovery) drill=() ;;
+            --observability) observability_tools ;;
+        esac
+        arguments+=("$argument")
+    done
+    setup
+    build_programs "$profile"
+    exec "$(target_folder)/$profile/holdfast" up --data .holdfast --workers 2 "${fresh[@]}" "${drill[@]}" "${arguments[@]}"
+}
+
+down() { # builds nothing if a program that can do it is there
+    local program
+    for program in "$(target_folder)"/{release,debug}/holdfast; do
+        if "$program" down --help >/dev/null 2>&1; then exec "$program" down --data .holdfast "$@"; fi
+    done
+    testbed down "$@"
+}

@@ -1,0 +1,130 @@
+# shellcheck shell=bash
+# Sourced by ./dev: finds or fetches the DuckDB library.
+
+# The DuckDB that crate `duckdb` 1.10506 binds, as its makers publish it for Node. The hashes are
+# those of the library file itself, so it does not matter which way it came.
+duckdb_version=1.5.6
+duckdb_package_version=1.5.6-r.1
+duckdb_sha256_linux_x64=3f4962cdd266eab2b479a5b5a4a6d063d279b2954ae814ed00385d553b747633
+
+sha256_of() {
+    if command -v sha256sum >/dev/null; then sha256sum "$1" | cut -d' ' -f1
+    else shasum -a 256 "$1" | cut -d' ' -f1; fi
+}
+
+platform() {
+    case "$(uname -s)-$(uname -m)" in
+        Linux-x86_64) echo linux-x64 ;;
+        Linux-aarch64) echo linux-arm64 ;;
+        Darwin-x86_64) echo darwin-x64 ;;
+        Darwin-arm64) echo darwin-arm64 ;;
+        *) echo other ;;
+    esac
+}
+
+library_name() { if [ "$(uname -s)" = Darwin ]; then echo libduckdb.dylib; else echo libduckdb.so; fi; }
+
+# The hash that the library here must have: the pinned one, or, where none is pinned, the one that
+# was recorded when it was downloaded.
+expected_hash() {
+    case "$(platform)" in
+        linux-x64) echo "$duckdb_sha256_linux_x64" ;;
+        *) cat .duckdb/sha256 2>/dev/null || true ;;
+    esac
+}
+
+library_is_right() {
+    local file expected
+    file=.duckdb/$(library_name)
+    expected=$(expected_hash)
+    [ -f "$file" ] && [ -n "$expected" ] && [ "$(sha256_of "$file")" = "$expected" ]
+}
+
+install_library() { # FILE: moved into place in one step, so that no half file is ever linked
+    mkdir -p .duckdb
+    cp "$1" ".duckdb/incoming.$$"
+    mv -f ".duckdb/incoming.$$" ".duckdb/$(library_name)"
+}
+
+# Way 1: the npm package. npm checks the package's integrity, we check the library's hash.
+library_from_npm() {
+    [ "$(platform)" = linux-x64 ] || return 1
+    command -v npm >/dev/null || { say "  npm is not here"; return 1; }
+    local folder found
+    folder=$(mktemp -d)
+    say "  from npm: @duckdb/node-bindings-linux-x64@$duckdb_package_version (24 MB)"
+    if ! (cd "$folder" && npm pack --silent "@duckdb/node-bindings-linux-x64@$duckdb_package_version" >npm.log 2>&1 \
+        && tar xzf ./*.tgz package/libduckdb.so); then
+        tail -n 3 "$folder/npm.log" 2>/dev/null || true
+        rm -rf "$folder"
+        return 1
+    fi
+    found=$(sha256_of "$folder/package/libduckdb.so")
+    if [ "$found" != "$duckdb_sha256_linux_x64" ]; then
+        rm -rf "$folder"
+        fail "the library from npm has sha256 $found, expected $duckdb_sha256_linux_x64; not used"
+    fi
+    install_library "$folder/package/libduckdb.so"
+    rm -rf "$folder"
+}
+
+# Way 2: the download that libduckdb-sys does by itself. It only does it where DUCKDB_LIB_DIR is not
+# set, so cargo is run from a folder outside this one, where .cargo/config.toml is not read.
+library_from_crate() {
+    local elsewhere found
+    elsewhere=$(mktemp -d)
+    say "  by the crate's own download of DuckDB $duckdb_version"
+    if ! (cd "$elsewhere" && env -u DUCKDB_LIB_DIR DUCKDB_DOWNLOAD_LIB=1 cargo check --locked --quiet \
+        --manifest-path "$root/Cargo.toml" --target-dir "$elsewhere/target" -p libduckdb-sys \
+        >"$elsewhere/log" 2>&1); then
+        grep -m 3 -iE 'failed|error' "$elsewhere/log" || true
+        rm -rf "$elsewhere"
+        return 1
+    fi
+    found=$(find "$elsewhere/target" -name "$(library_name)" -type f | head -n 1)
+    if [ -z "$found" ]; then
+        rm -rf "$elsewhere"
+        return 1
+    fi
+    if [ "$(platform)" = linux-x64 ] && [ "$(sha256_of "$found")" != "$duckdb_sha256_linux_x64" ]; then
+        say "  the download has sha256 $(sha256_of "$found"), not the pinned one; not used"
+        rm -rf "$elsewhere"
+        return 1
+    fi
+    install_library "$found"
+    sha256_of "$found" >.duckdb/sha256
+    say "  no hash is pinned for $(platform): recorded $(cat .duckdb/sha256) as seen now"
+    rm -rf "$elsewhere"
+}
+
+choose_bundled() {
+    say "DuckDB will be compiled into the programs: about 25 minutes on two cores, once a target folder."
+    say "(Plain cargo then needs: --features coordinator/bundled)"
+    mkdir -p .duckdb
+    touch .duckdb/bundled
+}
+
+setup() {
+    [ "${1:-}" != --bundled ] || { choose_bundled; return; }
+    [ $# -eq 0 ] || fail "setup takes --bundled or nothing, not: $*"
+    command -v cc >/dev/null || fail "a C compiler is missing (Debian package build-essential)"
+    if [ -n "${DUCKDB_LIB_DIR:-}" ]; then
+        [ -f "$DUCKDB_LIB_DIR/$(library_name)" ] || fail "DUCKDB_LIB_DIR is $DUCKDB_LIB_DIR, but $(library_name) is not there"
+        return
+    fi
+    if library_is_right; then
+        rm -f .duckdb/bundled
+        return
+    fi
+    [ ! -f .duckdb/bundled ] || return 0
+    command -v cargo >/dev/null || fail "cargo is missing: install Rust (rustup) first"
+    say "setting up libduckdb $duckdb_version in .duckdb"
+    if library_from_npm || library_from_crate; then
+        say "  done"
+    else
+        say "  no prebuilt library could be had"
+        choose_bundled
+    fi
+}
+
+features() { [ ! -f .duckdb/bundled ] || printf '%s' "--features=coordinator/bundled"; }

@@ -1,0 +1,182 @@
+# shellcheck shell=bash
+# Sourced by ./dev: the steps of `./dev test`, and their table.
+
+# Every kustomization renders, and what it renders fits the schemas of Kubernetes.
+kubernetes_manifests() {
+    local overlay rendered
+    rendered=$(mktemp -d)
+    for overlay in deploy/kubernetes/*/; do
+        overlay=$(basename "$overlay")
+        PATH="$PATH:$root/.tools/kubernetes/bin" kubectl kustomize "deploy/kubernetes/$overlay" >"$rendered/$overlay.yaml"
+        .tools/kubernetes-validate/bin/kubernetes-validate --strict "$rendered/$overlay.yaml" >"$rendered/log" 2>&1 \
+            || { grep -v '^INFO' "$rendered/log"; return 1; }
+        say "deploy/kubernetes/$overlay: $(grep -c '^INFO' "$rendered/log") resources are valid"
+    done
+    rm -rf "$rendered"
+}
+
+# What the browser tests stand on, from npm, as web/tests/package-lock.json has it.
+browser_tests() {
+    (cd web/tests && npm ci --silent --no-audit --no-fund && timeout -k 10 900 npm test --silent)
+}
+
+# The dashboards against Grafana's own types, from npm, as testbed/dashboard-schema/package-lock.json has them.
+dashboard_types() {
+    (cd testbed/dashboard-schema && npm ci --silent --no-audit --no-fund && npm test --silent)
+}
+
+step_in_browser() { # EVERY-LOOK, or nothing
+    local lacking='' name="browser tests"
+    [ -z "$1" ] || { name="browser, every look"; export HOLDFAST_EVERY_LOOK=1; }
+    command -v npm >/dev/null || lacking="npm and node are missing"
+    [ -n "$lacking" ] || chromium_program || lacking="Chromium is missing (Debian package chromium)"
+    if [ -z "$lacking" ]; then
+        step "$name" browser_tests
+    else
+        skipped "$name" "$lacking"
+    fi
+}
+
+steps_passed=0
+steps_failed=0
+steps_skipped=0
+table=''
+
+row() { # RESULT NAME NOTE
+    table+=$(printf '%-8s %-22s %s' "$1" "$2" "$3")$'\n'
+}
+
+step() { # NAME COMMAND...
+    local name=$1 began=$SECONDS
+    shift
+    printf '\n=== %s: %s\n' "$name" "$*"
+    if "$@"; then
+        steps_passed=$((steps_passed + 1))
+        row passed "$name" "$((SECONDS - began)) s"
+    else
+        steps_failed=$((steps_failed + 1))
+        row FAILED "$name" "$((SECONDS - began)) s: $*"
+    fi
+}
+
+skipped() { # NAME WHY
+    steps_skipped=$((steps_skipped + 1))
+    row skipped "$1" "$2"
+    [ "${CI:-}" != true ] || { steps_failed=$((steps_failed + 1)); row FAILED "$1" "skipped, and CI=true allows no skip"; }
+}
+
+step_with() { # TOOL DEBIAN-PACKAGE NAME COMMAND...
+    local program=$1 package=$2 name=$3
+    shift 3
+    if tool "$program" "$package"; then
+        step "$name" "$@"
+    else
+        skipped "$name" "$program is missing (Debian package $package)"
+    fi
+}
+
+document() { RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps "$@"; }
+
+# From here on cargo compiles the workspace through clippy's own compiler: one build gives the lints, the
+# programs and the tests. `cargo clippy` would compile every dependency a second time.
+lint_while_building() {
+    command -v clippy-driver >/dev/null || fail "clippy is missing: rustup component add clippy"
+    export RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings
+}
+
+run_tests() {
+    local all=''
+    [ "${1:-}" != --all ] || { all=yes; shift; }
+    [ $# -eq 0 ] || fail "test takes --all or nothing; for one test use: cargo nextest run NAME"
+    setup
+    local extra=()
+    [ ! -f .duckdb/bundled ] || extra=(--features coordinator/bundled)
+    export PATH="$root/.tools/usr/bin:$PATH"
+    if ! { cargo fmt --version && cargo clippy --version; } >/dev/null 2>&1 && command -v rustup >/dev/null; then
+        rustup component add rustfmt clippy
+    fi
+    step format cargo fmt --all --check
+    lint_while_building
+    # Also the programs that the tests with real processes run.
+    step "build and lint" cargo build --locked --workspace --all-targets "${extra[@]}"
+    step failpoints build_failpoints dev
+    # The tests of alerts and dashboards run them; without them those say SKIPPED.
+    if ! prometheus_server || ! alertmanager; then
+        steps_skipped=$((steps_skipped + 1))
+        row skipped "live alerts" "prometheus or alertmanager is missing (Debian packages prometheus, prometheus-alertmanager)"
+    fi
+    # The monitor reads history from them; without one its test says SKIPPED.
+    local server
+    for server in prometheus victoria-metrics; do
+        if ! tool "$server" "$server"; then
+            steps_skipped=$((steps_skipped + 1))
+            row skipped "history from $server" "$server is missing (Debian package $server)"
+        fi
+    done
+    # The receiver of what is exported; without it that test says SKIPPED.
+    if ! python_package opentelemetry-proto "$opentelemetry_proto_version"; then
+        steps_skipped=$((steps_skipped + 1))
+        row skipped "traces and export" "opentelemetry-proto $opentelemetry_proto_version could not be installed (python3 with venv and pip)"
+    fi
+    # A suite of it runs through the cluster; without it that test says SKIPPED.
+    if ! python_package pytest "$pytest_version"; then
+        steps_skipped=$((steps_skipped + 1))
+        row skipped "a pytest suite" "pytest $pytest_version could not be installed (python3 with venv and pip)"
+    fi
+    if [ "$(id -u)" != 0 ]; then
+        steps_skipped=$((steps_skipped + 1))
+        row skipped "tests that need root" "full disks, files of another user; without user namespaces also the guide and pid 1"
+    fi
+    command -v python3 >/dev/null || skipped "earlier releases" "python3 is missing"
+    if python_package "${pytest_plugins[@]}"; then
+        step "Python lints" .tools/pytest-xdist/bin/ruff check --no-cache holdfast/runners/python testbed/tests/compatibility
+        step "Python types" .tools/pytest-xdist/bin/mypy --strict --cache-dir "$(target_folder)/mypy" holdfast/runners/python
+    else
+        skipped "pytest plugins" "pytest-xdist and the other plugins could not be installed (python3 with venv and pip)"
+    fi
+    # Some slow tests boot machines with systemd and start containers; where they can't, they say SKIPPED.
+    if [ -n "$all" ] && ! container_tools; then
+        steps_skipped=$((steps_skipped + 1))
+        row skipped "real containers" "they need root and the Debian packages ${container_packages[*]}"
+    fi
+    # What the slow tests install and build an image of.
+    [ -z "$all" ] || step "quick release" release --profile debug
+    # Slow tests stand in modules `slow`: see .config/nextest.toml.
+    if cargo nextest --version >/dev/null 2>&1; then
+        local run=(cargo nextest run --locked --workspace --no-fail-fast "${extra[@]}")
+        step tests "${run[@]}"
+        [ -z "$all" ] || step "slow tests" "${run[@]}" --profile all slow::
+    else
+        local run=(cargo test --locked --workspace --no-fail-fast --lib --bins --tests "${extra[@]}")
+        step tests "${run[@]}" -- --skip slow::
+        [ -z "$all" ] || step "slow tests" "${run[@]}" -- slow::
+    fi
+    if python_package schemathesis "$schemathesis_version"; then
+        local ask=(python3 testbed/openapi/run.py "$(target_folder)/debug/coordinator" .tools/schemathesis/bin/schemathesis)
+        step "API document" "${ask[@]}"
+        [ -z "$all" ] || step "API document, longer" "${ask[@]}" --seconds 300
+    else
+        skipped "API document" "schemathesis $schemathesis_version could not be installed (python3 with venv and pip)"
+    fi
+    [ -z "$all" ] || step documentation document "${extra[@]}"
+    step_in_browser "$all"
+    if command -v npm >/dev/null; then step "dashboard types" dashboard_types
+    else skipped "dashboard types" "npm and node are missing"; fi
+    step_with promtool prometheus "alert rules" promtool check rules alerts/rules/*.yml
+    step_with promtool prometheus "alert rule tests" promtool test rules alerts/tests/*.yml
+    step_with promtool prometheus "scrape configs" promtool check config --syntax-only deploy/{,compose/,kubernetes/}prometheus.yml
+    step_with amtool prometheus-alertmanager "alert routes" alerts/test-routes.sh
+    if [ -n "$all" ]; then
+        if kustomizer && python_package kubernetes-validate "$kubernetes_validate_version"; then
+            step "Kubernetes manifests" kubernetes_manifests
+        else
+            skipped "Kubernetes manifests" "kubectl 1.27 or newer, or kubernetes-validate $kubernetes_validate_version, is missing"
+        fi
+    fi
+    step_with shellcheck shellcheck "shell scripts" shellcheck -x --check-sourced dev .ci/run alerts/test-routes.sh deploy/as-holdfast deploy/debian/{postinst,prerm,postrm} \
+        testbed/src/bench/suites.sh
+
+    printf '\n%s\n' "$table"
+    say "steps: $steps_passed passed, $steps_failed failed, $steps_skipped skipped"
+    [ "$steps_failed" -eq 0 ]
+}
