@@ -3,11 +3,11 @@
 
 target_folder() { printf '%s' "${CARGO_TARGET_DIR:-$root/target}"; }
 
-build_programs() { # PROFILE (release, debug or dist)
+build_programs() { # PROFILE (release, debug or dist) [MORE-PACKAGES...]
     local cargo_profile=$1
     [ "$1" != debug ] || cargo_profile=dev
     # shellcheck disable=SC2046 # features is one word or none
-    cargo build --locked --profile "$cargo_profile" -p coordinator -p coordinator-cli -p monitor -p recovery -p testbed --bins $(features)
+    cargo build --locked --profile "$cargo_profile" -p coordinator -p coordinator-cli -p monitor -p recovery "${@:2}" --bins $(features)
 }
 
 build() {
@@ -23,7 +23,7 @@ build() {
     done
     case "$profile" in release | debug | dist) ;; *) fail "--profile is release, debug or dist, not: $profile" ;; esac
     setup
-    build_programs "$profile"
+    build_programs "$profile" -p testbed
     say "programs: $(target_folder)/$profile/{coordinator,holdfast,monitor,recovery,testbed}"
 }
 
@@ -38,7 +38,7 @@ release() {
     [ ! -f .duckdb/bundled ] || fail "a release ships the prebuilt libduckdb; remove .duckdb/bundled and run ./dev setup"
     version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
     if [ "$profile" = debug ]; then
-        build_programs debug
+        build_programs debug -p testbed
     else
         python_package cargo-zigbuild "$cargo_zigbuild_version" || fail "cargo-zigbuild is missing (PyPI)"
         HOLDFAST_BUILD="$version ($(git describe --always --dirty --abbrev=10))"

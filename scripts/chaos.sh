@@ -21,7 +21,7 @@ chaos() {
                 esac
                 shift
             done
-            build_programs "$profile"
+            build_programs "$profile" -p testbed
             exec "$(target_folder)/$profile/testbed" chaos "${arguments[@]}"
             ;;
         *) testbed chaos "$@" ;;
