@@ -15,14 +15,13 @@ kubernetes_manifests() {
     rm -rf "$rendered"
 }
 
-# What the browser tests stand on, from npm, as web/tests/package-lock.json has it.
 browser_tests() {
-    (cd web/tests && npm ci --silent --no-audit --no-fund && timeout -k 10 900 npm test --silent)
+    npm_packages web/tests && (cd web/tests && timeout -k 10 900 npm test --silent)
 }
 
-# The dashboards against Grafana's own types, from npm, as testbed/dashboard-schema/package-lock.json has them.
+# The dashboards against Grafana's own types.
 dashboard_types() {
-    (cd testbed/dashboard-schema && npm ci --silent --no-audit --no-fund && npm test --silent)
+    npm_packages testbed/dashboard-schema && (cd testbed/dashboard-schema && npm test --silent)
 }
 
 step_in_browser() { # EVERY-LOOK, or nothing
@@ -37,32 +36,27 @@ step_in_browser() { # EVERY-LOOK, or nothing
     fi
 }
 
-steps_passed=0
-steps_failed=0
-steps_skipped=0
-table=''
-
+# The table is a file, so that steps in the background can add to it.
 row() { # RESULT NAME NOTE
-    table+=$(printf '%-8s %-22s %s' "$1" "$2" "$3")$'\n'
+    printf '%-8s %-22s %s\n' "$1" "$2" "$3" >>"$table"
 }
+
+rows_with() { grep -c "^$1 " "$table" || true; }
 
 step() { # NAME COMMAND...
     local name=$1 began=$SECONDS
     shift
     printf '\n=== %s: %s\n' "$name" "$*"
     if "$@"; then
-        steps_passed=$((steps_passed + 1))
         row passed "$name" "$((SECONDS - began)) s"
     else
-        steps_failed=$((steps_failed + 1))
         row FAILED "$name" "$((SECONDS - began)) s: $*"
     fi
 }
 
 skipped() { # NAME WHY
-    steps_skipped=$((steps_skipped + 1))
     row skipped "$1" "$2"
-    [ "${CI:-}" != true ] || { steps_failed=$((steps_failed + 1)); row FAILED "$1" "skipped, and CI=true allows no skip"; }
+    [ "${CI:-}" != true ] || row FAILED "$1" "skipped, and CI=true allows no skip"
 }
 
 step_with() { # TOOL DEBIAN-PACKAGE NAME COMMAND...
@@ -84,6 +78,82 @@ lint_while_building() {
     export RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings
 }
 
+fetch_test_tools() {
+    # The tests of alerts and dashboards run them; without them those say SKIPPED.
+    if ! prometheus_server || ! alertmanager; then
+        row skipped "live alerts" "prometheus or alertmanager is missing (Debian packages prometheus, prometheus-alertmanager)"
+    fi
+    # The monitor reads history from them; without one its test says SKIPPED.
+    local server
+    for server in prometheus victoria-metrics; do
+        if ! tool "$server" "$server"; then
+            row skipped "history from $server" "$server is missing (Debian package $server)"
+        fi
+    done
+    # The receiver of what is exported; without it that test says SKIPPED.
+    if ! python_package opentelemetry-proto "$opentelemetry_proto_version"; then
+        row skipped "traces and export" "opentelemetry-proto $opentelemetry_proto_version could not be installed (python3 with venv and pip)"
+    fi
+    # A suite of it runs through the cluster; without it that test says SKIPPED.
+    if ! python_package pytest "$pytest_version"; then
+        row skipped "a pytest suite" "pytest $pytest_version could not be installed (python3 with venv and pip)"
+    fi
+    # The steps that use these try again, and report what is missing.
+    python_package schemathesis "$schemathesis_version" || true
+    if command -v npm >/dev/null; then
+        npm_packages web/tests || true
+        chromium_program || true
+    fi
+}
+
+# The steps that need nothing compiled and have no deadlines.
+check_files() { # ALL, or nothing
+    if python_package "${pytest_plugins[@]}"; then
+        step "Python lints" .tools/pytest-xdist/bin/ruff check --no-cache holdfast/runners/python testbed/tests/compatibility
+        step "Python types" .tools/pytest-xdist/bin/mypy --strict --cache-dir "$(target_folder)/mypy" holdfast/runners/python
+    else
+        skipped "pytest plugins" "pytest-xdist and the other plugins could not be installed (python3 with venv and pip)"
+    fi
+    if command -v npm >/dev/null; then step "dashboard types" dashboard_types
+    else skipped "dashboard types" "npm and node are missing"; fi
+    step_with promtool prometheus "alert rules" promtool check rules alerts/rules/*.yml
+    step_with promtool prometheus "alert rule tests" promtool test rules alerts/tests/*.yml
+    step_with promtool prometheus "scrape configs" promtool check config --syntax-only deploy/{,compose/,kubernetes/}prometheus.yml
+    step_with amtool prometheus-alertmanager "alert routes" alerts/test-routes.sh
+    if [ -n "$1" ]; then
+        if kustomizer && python_package kubernetes-validate "$kubernetes_validate_version"; then
+            step "Kubernetes manifests" kubernetes_manifests
+        else
+            skipped "Kubernetes manifests" "kubectl 1.27 or newer, or kubernetes-validate $kubernetes_validate_version, is missing"
+        fi
+    fi
+    step_with shellcheck shellcheck "shell scripts" shellcheck -x --check-sourced dev .ci/run alerts/test-routes.sh deploy/as-holdfast deploy/debian/{postinst,prerm,postrm} \
+        testbed/src/bench/suites.sh
+}
+
+# Downloads mostly wait, and a build leaves cores idle. The job has its own process group, so that it ends with ./dev.
+start_beside_build() { # ALL, or nothing
+    set -m
+    { fetch_test_tools; check_files "$1"; } </dev/null >"$scratch/beside.log" 2>&1 &
+    beside_build=$!
+    set +m
+}
+
+# Nothing runs beside the tests: their deadlines assume an idle machine.
+finish_beside_build() {
+    local status=0
+    printf '\n=== waiting for the downloads and checks that ran beside the build\n'
+    wait "$beside_build" || status=$?
+    beside_build=''
+    cat "$scratch/beside.log"
+    [ "$status" -eq 0 ] || row FAILED "tools and file checks" "ended early with status $status"
+}
+
+clean_up_tests() {
+    [ -z "$beside_build" ] || kill -- "-$beside_build" 2>/dev/null || true
+    rm -rf "$scratch"
+}
+
 run_tests() {
     local all=''
     [ "${1:-}" != --all ] || { all=yes; shift; }
@@ -95,48 +165,23 @@ run_tests() {
     if ! { cargo fmt --version && cargo clippy --version; } >/dev/null 2>&1 && command -v rustup >/dev/null; then
         rustup component add rustfmt clippy
     fi
+    scratch=$(mktemp -d)
+    table=$scratch/table
+    beside_build=''
+    trap clean_up_tests EXIT
+    start_beside_build "$all"
     step format cargo fmt --all --check
     lint_while_building
     # Also the programs that the tests with real processes run.
     step "build and lint" cargo build --locked --workspace --all-targets "${extra[@]}"
     step failpoints build_failpoints dev
-    # The tests of alerts and dashboards run them; without them those say SKIPPED.
-    if ! prometheus_server || ! alertmanager; then
-        steps_skipped=$((steps_skipped + 1))
-        row skipped "live alerts" "prometheus or alertmanager is missing (Debian packages prometheus, prometheus-alertmanager)"
-    fi
-    # The monitor reads history from them; without one its test says SKIPPED.
-    local server
-    for server in prometheus victoria-metrics; do
-        if ! tool "$server" "$server"; then
-            steps_skipped=$((steps_skipped + 1))
-            row skipped "history from $server" "$server is missing (Debian package $server)"
-        fi
-    done
-    # The receiver of what is exported; without it that test says SKIPPED.
-    if ! python_package opentelemetry-proto "$opentelemetry_proto_version"; then
-        steps_skipped=$((steps_skipped + 1))
-        row skipped "traces and export" "opentelemetry-proto $opentelemetry_proto_version could not be installed (python3 with venv and pip)"
-    fi
-    # A suite of it runs through the cluster; without it that test says SKIPPED.
-    if ! python_package pytest "$pytest_version"; then
-        steps_skipped=$((steps_skipped + 1))
-        row skipped "a pytest suite" "pytest $pytest_version could not be installed (python3 with venv and pip)"
-    fi
+    finish_beside_build
     if [ "$(id -u)" != 0 ]; then
-        steps_skipped=$((steps_skipped + 1))
         row skipped "tests that need root" "full disks, files of another user; without user namespaces also the guide and pid 1"
     fi
     command -v python3 >/dev/null || skipped "earlier releases" "python3 is missing"
-    if python_package "${pytest_plugins[@]}"; then
-        step "Python lints" .tools/pytest-xdist/bin/ruff check --no-cache holdfast/runners/python testbed/tests/compatibility
-        step "Python types" .tools/pytest-xdist/bin/mypy --strict --cache-dir "$(target_folder)/mypy" holdfast/runners/python
-    else
-        skipped "pytest plugins" "pytest-xdist and the other plugins could not be installed (python3 with venv and pip)"
-    fi
     # Some slow tests boot machines with systemd and start containers; where they can't, they say SKIPPED.
     if [ -n "$all" ] && ! container_tools; then
-        steps_skipped=$((steps_skipped + 1))
         row skipped "real containers" "they need root and the Debian packages ${container_packages[*]}"
     fi
     # What the slow tests install and build an image of.
@@ -160,23 +205,8 @@ run_tests() {
     fi
     [ -z "$all" ] || step documentation document "${extra[@]}"
     step_in_browser "$all"
-    if command -v npm >/dev/null; then step "dashboard types" dashboard_types
-    else skipped "dashboard types" "npm and node are missing"; fi
-    step_with promtool prometheus "alert rules" promtool check rules alerts/rules/*.yml
-    step_with promtool prometheus "alert rule tests" promtool test rules alerts/tests/*.yml
-    step_with promtool prometheus "scrape configs" promtool check config --syntax-only deploy/{,compose/,kubernetes/}prometheus.yml
-    step_with amtool prometheus-alertmanager "alert routes" alerts/test-routes.sh
-    if [ -n "$all" ]; then
-        if kustomizer && python_package kubernetes-validate "$kubernetes_validate_version"; then
-            step "Kubernetes manifests" kubernetes_manifests
-        else
-            skipped "Kubernetes manifests" "kubectl 1.27 or newer, or kubernetes-validate $kubernetes_validate_version, is missing"
-        fi
-    fi
-    step_with shellcheck shellcheck "shell scripts" shellcheck -x --check-sourced dev .ci/run alerts/test-routes.sh deploy/as-holdfast deploy/debian/{postinst,prerm,postrm} \
-        testbed/src/bench/suites.sh
 
-    printf '\n%s\n' "$table"
-    say "steps: $steps_passed passed, $steps_failed failed, $steps_skipped skipped"
-    [ "$steps_failed" -eq 0 ]
+    printf '\n%s\n\n' "$(cat "$table")"
+    say "steps: $(rows_with passed) passed, $(rows_with FAILED) failed, $(rows_with skipped) skipped"
+    [ "$(rows_with FAILED)" -eq 0 ]
 }

@@ -79,6 +79,13 @@ pip_wheel() { # prints where pip's wheel of Debian's package lies
     compgen -G "$root/.tools/usr/share/python-wheels/pip-*.whl"
 }
 
+# The npm packages of a folder, as its package-lock.json has them.
+npm_packages() { # FOLDER
+    local installed=$1/node_modules/.installed-lock.json
+    cmp -s "$1/package-lock.json" "$installed" && return
+    (cd "$1" && npm ci --silent --no-audit --no-fund) && cp "$1/package-lock.json" "$installed"
+}
+
 # Chromium for the browser tests: the system's, or Debian's out of its packages, with the libraries
 # that this machine lacks, into .tools.
 chromium_program() {
