@@ -125,11 +125,6 @@ impl Cluster {
         environment.push((name.into(), value.into()));
     }
 
-    /// Takes a variable out of it.
-    pub fn unset_environment(&mut self, index: usize, name: &str) {
-        self.environments[index].retain(|(known, _)| known != name);
-    }
-
     /// How many coordinators there are.
     pub fn len(&self) -> usize {
         self.places.len()

@@ -3,8 +3,8 @@
 use crate::cluster::READY_LIMIT;
 use crate::load::WriteOutcomes;
 use crate::{Cluster, Error, wait};
-use api::task::{AttemptOutcome, NewTask, TaskRecord, TaskState};
-use client::Client;
+use api::task::{AttemptOutcome, NewTask, TaskRecord, TaskState, Submitted};
+use client::{Client, Repeat};
 use futures_util::{StreamExt, stream};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -53,6 +53,12 @@ pub fn task(number: u64) -> NewTask {
         retry_backoff_seconds: Some(0.1),
         run: None,
     }
+}
+
+/// Submits a task that does nothing, and panics if that fails.
+pub async fn write(client: &Client, id: &str) -> Submitted {
+    let task = serde_json::json!({"task_id": id, "type": "noop"});
+    client.post("/api/tasks", &task, Repeat::Idempotent).await.expect("the task is accepted")
 }
 
 /// Waits until no task is left that has not ended.

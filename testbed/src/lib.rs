@@ -26,3 +26,8 @@ pub use cluster::Cluster;
 pub use stack::{
     Error, binaries, down, error, layout, load, observability, process, prometheus, record, up, wait,
 };
+
+/// A runtime for a test.
+pub fn runtime() -> tokio::runtime::Runtime {
+    tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime")
+}

@@ -12,14 +12,10 @@ use testbed::binaries::Binaries;
 use testbed::layout::{NodePlace, write_node_configs};
 use testbed::ports::Ports;
 use testbed::process::{ChildProcess, Lifetime};
-use testbed::wait;
+use testbed::{wait, runtime};
 
 const LIMIT: Duration = Duration::from_secs(90);
 const SECRET: &str = "0123456789abcdef0123456789abcdef0123456789abcdef";
-
-fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime")
-}
 
 /// An authority of its own.
 struct Authority {

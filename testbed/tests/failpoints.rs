@@ -18,7 +18,7 @@ use testbed::chaos::faults;
 use testbed::chaos::points::{self, Point, Stir, When};
 use testbed::cluster::READY_LIMIT;
 use testbed::load::Writers;
-use testbed::{Cluster, judge, wait};
+use testbed::{Cluster, judge, wait, runtime};
 
 const NODES: usize = 3;
 const PACE: Duration = Duration::from_millis(10);
@@ -27,10 +27,6 @@ const UNHURRIED: Duration = Duration::from_millis(100);
 const PROGRESS_LIMIT: Duration = Duration::from_secs(60);
 /// Until a database that was lost holds everything again, and was checked.
 const WHOLE_LIMIT: Duration = Duration::from_secs(60);
-
-fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime")
-}
 
 async fn await_progress(writers: &Writers, before: &str) {
     let goal = writers.acknowledged() + 10;

@@ -2,6 +2,7 @@
 //! themselves when there is room. Each test runs in mounts of its own (`unshare -m`), so that its
 //! disks vanish with it.
 
+use testbed::judge::write;
 use api::cluster::{NamedLease, NamedLeaseRequest, PartHealth, Role};
 use api::task::{Submitted, TaskPage, TaskRecord};
 use client::{Client, Repeat};
@@ -12,7 +13,7 @@ use std::process::Command;
 use std::time::Duration;
 use testbed::binaries::Binaries;
 use testbed::cluster::READY_LIMIT;
-use testbed::{Cluster, judge, wait};
+use testbed::{Cluster, judge, wait, runtime};
 
 const LIMIT: Duration = Duration::from_secs(90);
 const DISK_MB: u64 = 96;
@@ -39,10 +40,6 @@ fn elsewhere(test: &str) -> bool {
         .unwrap();
     assert!(status.success(), "{test} failed in its own mounts");
     true
-}
-
-fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime")
 }
 
 fn mount_small_disk(at: &Path) {
@@ -96,11 +93,6 @@ async fn take_the_leaders_reserve(cluster: &Cluster) {
     .await
     .unwrap();
     fill(cluster, leader);
-}
-
-async fn write(client: &Client, id: &str) -> Submitted {
-    let task = json!({"task_id": id, "type": "noop"});
-    client.post("/api/tasks", &task, Repeat::Idempotent).await.unwrap()
 }
 
 async fn all_there(client: &Client, ids: &[String]) {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use testbed::chaos::histories;
 use testbed::cluster::READY_LIMIT;
 use testbed::load::{WriteOutcomes, Writers};
-use testbed::{Cluster, judge, wait};
+use testbed::{Cluster, judge, wait, runtime};
 
 const NODES: usize = 3;
 const WRITERS: usize = 4;
@@ -25,10 +25,6 @@ fn seed() -> u64 {
     };
     println!("HOLDFAST_SEED={seed}");
     seed
-}
-
-fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime")
 }
 
 fn survive_kills(kills: usize) {

@@ -1,16 +1,16 @@
 //! Faults that comparable systems shipped, each shown not to be here, with real processes.
 
+use testbed::judge::write;
 use api::cluster::Role;
-use api::task::{Submitted, TaskRecord};
-use client::Repeat;
-use serde_json::{Value, json};
+use api::task::TaskRecord;
+use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use testbed::bench::raw;
 use testbed::chaos::points;
 use testbed::cluster::READY_LIMIT;
 use testbed::load::Writers;
-use testbed::{Cluster, judge, wait};
+use testbed::{Cluster, judge, wait, runtime};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -55,10 +55,6 @@ const LESSONS: [&str; 36] = [
     "repeat_webhook_acts_once",
 ];
 
-fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime")
-}
-
 fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(folder).expect("a folder of the tree").flatten() {
         let path = entry.path();
@@ -91,11 +87,6 @@ fn every_lesson_has_a_test_of_its_name() {
     }
     let missing: Vec<_> = LESSONS.iter().filter(|name| !tests.iter().any(|t| t == *name)).collect();
     assert!(missing.is_empty(), "no test has these names: {missing:?}");
-}
-
-async fn write(client: &client::Client, id: &str) -> Submitted {
-    let task = json!({"task_id": id, "type": "noop"});
-    client.post("/api/tasks", &task, Repeat::Idempotent).await.unwrap()
 }
 
 /// What looking must not change: term, log and syncs of every node. None while the cluster is not

@@ -1,5 +1,6 @@
 //! Members that come, go, lose their disks and come back, with writers running.
 
+use testbed::judge::write;
 use api::cluster::{AddMember, MemberChanged, Members, Role, Status};
 use api::task::{NewTask, TaskPage};
 use client::{Client, Repeat};
@@ -13,22 +14,13 @@ use std::time::{Duration, Instant};
 use testbed::binaries::Binaries;
 use testbed::cluster::READY_LIMIT;
 use testbed::load::{WriteOutcomes, Writers};
-use testbed::{Cluster, wait};
+use testbed::{Cluster, wait, runtime};
 
 const LIMIT: Duration = Duration::from_secs(120);
 const PACE: Duration = Duration::from_millis(20);
 
-fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime")
-}
-
 fn noop(_: u64) -> NewTask {
     serde_json::from_value(json!({"type": "noop"})).expect("a task")
-}
-
-async fn write(client: &Client, id: &str) {
-    let task = json!({"task_id": id, "type": "noop"});
-    let _: Value = client.post("/api/tasks", &task, Repeat::Idempotent).await.unwrap();
 }
 
 /// The members as the leader sees them.

@@ -13,7 +13,7 @@ use testbed::full_product::FullProduct;
 use testbed::ports::Ports;
 use testbed::process::{ChildProcess, Lifetime};
 use testbed::scrape::Samples;
-use testbed::{Cluster, wait};
+use testbed::{Cluster, wait, runtime};
 
 const LIMIT: Duration = Duration::from_secs(90);
 
@@ -28,10 +28,6 @@ const NOT_HERE: [(&str, &str); 5] = [
     (WORKERS_HELD.name, "no worker is held back for what it could not run"),
     (RECOVERY_ALERTS.name, "the daemon has no receivers here"),
 ];
-
-fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime")
-}
 
 fn task(id: &str, kind: &str, config: Value) -> NewTask {
     serde_json::from_value(json!({"task_id": id, "type": kind, "config": config, "max_retries": 0})).unwrap()

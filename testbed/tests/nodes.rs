@@ -1,8 +1,9 @@
 //! Nodes on real disks: bad starts, log ends that were torn or damaged, snapshots between nodes.
 
+use testbed::judge::write;
 use api::admin::Verified;
 use api::cluster::{Role, Status};
-use api::task::{Submitted, TaskRecord};
+use api::task::TaskRecord;
 use client::{Client, Repeat};
 use serde_json::{Value, json};
 use std::os::unix::fs::FileExt;
@@ -11,18 +12,9 @@ use std::time::Duration;
 use testbed::binaries::Binaries;
 use testbed::cluster::READY_LIMIT;
 use testbed::ports::Ports;
-use testbed::{Cluster, judge, wait};
+use testbed::{Cluster, judge, wait, runtime};
 
 const LIMIT: Duration = Duration::from_secs(60);
-
-fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime")
-}
-
-async fn write(client: &Client, id: &str) -> Submitted {
-    let task = json!({"task_id": id, "type": "noop"});
-    client.post("/api/tasks", &task, Repeat::Idempotent).await.unwrap()
-}
 
 /// A node that follows.
 async fn follower(cluster: &Cluster) -> usize {

@@ -4,7 +4,7 @@ use client::Repeat;
 use queries::Of;
 use serde_json::{Value, json};
 use std::time::Duration;
-use testbed::Error;
+use testbed::{Error, runtime};
 use testbed::binaries::Binaries;
 use testbed::chaos::calm::rolling_restart;
 use testbed::chaos::observed_cluster::ObservedCluster;
@@ -19,10 +19,6 @@ use testbed::{judge, wait};
 mod queries;
 
 const LIMIT: Duration = Duration::from_secs(120);
-
-fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime")
-}
 
 /// False if the two programs are not there; with CI=true that is a failure.
 fn tools_are_here() -> bool {

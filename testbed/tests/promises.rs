@@ -5,13 +5,9 @@
 use serde_json::{Value, json};
 use std::time::Duration;
 use testbed::cluster::READY_LIMIT;
-use testbed::{Cluster, judge, wait};
+use testbed::{Cluster, judge, wait, runtime};
 
 const LIMIT: Duration = Duration::from_secs(90);
-
-fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime")
-}
 
 fn http() -> reqwest::Client {
     client::http::builder().timeout(Duration::from_secs(30)).build().unwrap()

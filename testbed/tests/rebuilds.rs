@@ -1,6 +1,7 @@
 //! What a node makes anew of itself, with real processes: its place among the members where its log is
 //! not the majority's, and its database where the queue before it overflowed.
 
+use testbed::judge::write;
 use api::admin::Verified;
 use api::cluster::{Health, HealthStatus, PartHealth};
 use api::task::TaskPage;
@@ -11,18 +12,9 @@ use std::time::Duration;
 use testbed::chaos::points;
 use testbed::cluster::READY_LIMIT;
 use testbed::scrape::Samples;
-use testbed::{Cluster, judge, log_tampering, wait};
+use testbed::{Cluster, judge, log_tampering, wait, runtime};
 
 const LIMIT: Duration = Duration::from_secs(180);
-
-fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime")
-}
-
-async fn write(client: &Client, id: &str) {
-    let task = json!({"task_id": id, "type": "noop"});
-    let _: Value = client.post("/api/tasks", &task, Repeat::Idempotent).await.unwrap();
-}
 
 fn incarnation(data_dir: &Path) -> String {
     let text = std::fs::read(data_dir.join("identity.json")).unwrap();

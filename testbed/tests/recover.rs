@@ -8,13 +8,9 @@ use std::process::Output;
 use std::time::Duration;
 use testbed::binaries::Binaries;
 use testbed::cluster::READY_LIMIT;
-use testbed::{Cluster, wait};
+use testbed::{Cluster, wait, runtime};
 
 const LIMIT: Duration = Duration::from_secs(120);
-
-fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime")
-}
 
 async fn recover(arguments: &[&str]) -> (Output, String) {
     let program = Binaries::find().unwrap().path("coordinator").unwrap();

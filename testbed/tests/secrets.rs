@@ -6,15 +6,11 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use testbed::binaries::Binaries;
 use testbed::cluster::READY_LIMIT;
-use testbed::{Cluster, wait};
+use testbed::{Cluster, wait, runtime};
 
 const SECRET: &str = "the-signing-secret-of-the-tokens-0123456789abcdef";
 const CLUSTER_SECRET: &str = "what-only-the-nodes-know-0123456789";
 const PASSWORD: &str = "correct-horse-battery-staple";
-
-fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime")
-}
 
 fn program() -> Command {
     Command::new(Binaries::find().unwrap().path("coordinator").unwrap())

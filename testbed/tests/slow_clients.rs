@@ -12,7 +12,7 @@ use testbed::cluster::READY_LIMIT;
 use testbed::load::Writers;
 use testbed::ports::Ports;
 use testbed::process::{ChildProcess, Lifetime};
-use testbed::{Cluster, judge, wait};
+use testbed::{Cluster, judge, wait, runtime};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinHandle;
 
@@ -21,10 +21,6 @@ const PACE: Duration = Duration::from_millis(20);
 /// What a node takes, and what it takes beyond for peers alone.
 const PLACES: usize = 40;
 const RESERVE: usize = 64;
-
-fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime")
-}
 
 /// What a slow client begins with; it never comes to an end. Heads are cut off sooner than bodies.
 const BEGINNINGS: [(&str, &str); 4] = [

@@ -1,9 +1,10 @@
 //! Storage on real nodes: databases and snapshots that are damaged, a state that is replaced by
 //! the majority's, backups that come back.
 
+use testbed::judge::write;
 use api::admin::Verified;
 use api::cluster::PartHealth;
-use api::task::{Submitted, TaskPage, TaskRecord};
+use api::task::{TaskPage, TaskRecord};
 use client::{Client, Repeat};
 use serde_json::{Value, json};
 use std::os::unix::fs::MetadataExt;
@@ -13,18 +14,9 @@ use std::time::Duration;
 use testbed::binaries::Binaries;
 use testbed::cluster::READY_LIMIT;
 use testbed::scrape::Samples;
-use testbed::{Cluster, judge, wait};
+use testbed::{Cluster, judge, wait, runtime};
 
 const LIMIT: Duration = Duration::from_secs(90);
-
-fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime")
-}
-
-async fn write(client: &Client, id: &str) -> Submitted {
-    let task = json!({"task_id": id, "type": "noop"});
-    client.post("/api/tasks", &task, Repeat::Idempotent).await.unwrap()
-}
 
 async fn follower(cluster: &Cluster) -> usize {
     (cluster.leader(READY_LIMIT).await.unwrap() + 1) % cluster.len()

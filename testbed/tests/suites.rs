@@ -10,14 +10,10 @@ use std::process::{Command, Output, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use testbed::Cluster;
+use testbed::{Cluster, runtime};
 use testbed::binaries::Binaries;
 
 const LIMIT: Duration = Duration::from_secs(60);
-
-fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime")
-}
 
 /// pytest, as `./dev test` installs it. A run that allows no skip needs it.
 fn pytest() -> Option<PathBuf> {
