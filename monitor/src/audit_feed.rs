@@ -2,7 +2,7 @@
 //! absent, and then that is said.
 
 pub use crate::pages::daemon::AuditFeed;
-use crate::pages::daemon::{AuditRecord, Daemon, Plan, Standing};
+use crate::pages::daemon::{AuditRecord, Daemon, Plan, DaemonStatus};
 use jiff::Timestamp;
 
 use serde_json::Value;
@@ -32,7 +32,7 @@ async fn fetch(http: &reqwest::Client, url: &str) -> Result<Daemon, String> {
     Ok(Daemon {
         records: records(&audit),
         plans: plans.map(|value| list(&value, "plans").take(MAX_PLANS).map(Plan::read).collect()),
-        standing: health.map(|value| Standing::read(&value)),
+        standing: health.map(|value| DaemonStatus::read(&value)),
     })
 }
 

@@ -6,7 +6,7 @@ pub(crate) mod history;
 mod login;
 
 use crate::access::session_of;
-use crate::pages::{self, Seen};
+use crate::pages::{self, PageModel};
 use crate::self_check::OwnState;
 use crate::shared::Shared;
 use crate::stream::WatchedPage;
@@ -113,7 +113,7 @@ async fn health(State(shared): State<Arc<Shared>>) -> Response {
 
 async fn anomalies(State(shared): State<Arc<Shared>>) -> Response {
     let Some(seen) = shared.seen() else { return refuse(&not_yet()) };
-    let Seen { snapshot, findings, .. } = seen.as_ref();
+    let PageModel { snapshot, findings, .. } = seen.as_ref();
     let answer = serde_json::json!({ "round": snapshot.round, "at": snapshot.at, "anomalies": findings });
     Json(answer).into_response()
 }

@@ -22,10 +22,10 @@ const LEVELS: [&str; 5] = crate::pages::logs::LEVELS;
 
 /// The last lines of nodes, by address.
 #[derive(Debug, Default)]
-pub struct LastLines(Mutex<BTreeMap<String, Kept>>);
+pub struct LastLines(Mutex<BTreeMap<String, NodeLogTail>>);
 
 #[derive(Debug, Default)]
-struct Kept {
+struct NodeLogTail {
     /// The process that wrote the newest of them.
     boot_nonce: String,
     /// Where its next lines begin.

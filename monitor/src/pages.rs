@@ -49,7 +49,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use web::fragments::{EventRow, Mark, SummaryLine, Tone};
-use web::pages::{CLUSTER_STREAM, ClusterPage, Connections, Frame, Here, MessagePage, NodePage, NodesPage};
+use web::pages::{CLUSTER_STREAM, ClusterPage, Connections, Frame, NavSection, MessagePage, NodePage, NodesPage};
 
 /// Events a page shows; the rest are counted.
 const SHOWN_EVENTS: usize = 60;
@@ -61,11 +61,11 @@ const PLAIN_STREAM: &str = "/api/stream?page=plain";
 const NODES_STREAM: &str = "/api/stream?page=nodes";
 
 /// What history says of a range, or why it says nothing.
-pub type Past = Result<Answer, String>;
+pub type HistoryAnswer = Result<Answer, String>;
 
 /// Everything a page can show.
 #[derive(Debug, Clone)]
-pub struct Seen {
+pub struct PageModel {
     pub snapshot: Arc<ClusterView>,
     pub findings: Vec<Finding>,
     /// The same, with symptoms, impact and instruction.
@@ -89,7 +89,7 @@ pub struct Seen {
     pub own: OwnState,
 }
 
-impl Seen {
+impl PageModel {
     /// What the recovery daemon said last, if it answers.
     pub fn daemon(&self) -> Option<&daemon::Daemon> {
         self.audit.as_ref()?.outcome.as_ref().ok()
@@ -122,16 +122,16 @@ pub struct RenderedParts {
 
 /// What a cluster view asks for beside the last round.
 #[derive(Debug)]
-pub struct Asides {
+pub struct ClusterPageExtras {
     /// What history says of the range.
-    pub past: Past,
+    pub past: HistoryAnswer,
     /// The newest runs; none if no coordinator ever gave them.
     pub runs: Option<Arc<RunPage>>,
 }
 
 /// The cluster view; without `asides` as a file that stands alone has it.
-pub fn cluster_page(seen: &Seen, range: Range, asides: Option<&Asides>) -> ClusterPage {
-    let mut frame = frame(seen, "Overview", Here::Cluster, CLUSTER_STREAM.into());
+pub fn cluster_page(seen: &PageModel, range: Range, asides: Option<&ClusterPageExtras>) -> ClusterPage {
+    let mut frame = frame(seen, "Overview", NavSection::Cluster, CLUSTER_STREAM.into());
     frame.poll_seconds = poll_seconds(range);
     ClusterPage {
         frame,
@@ -147,14 +147,14 @@ pub fn cluster_page(seen: &Seen, range: Range, asides: Option<&Asides>) -> Clust
     }
 }
 
-fn connections(seen: &Seen, range: Range) -> Connections {
+fn connections(seen: &PageModel, range: Range) -> Connections {
     let leadership = leadership::leadership(seen, range.duration(), range.end(seen.snapshot.at));
     Connections { leadership, links: links::links(&seen.snapshot) }
 }
 
 /// The page of all nodes.
-pub fn nodes_page(seen: &Seen, range: Range, past: &Past) -> NodesPage {
-    let mut frame = frame(seen, "Nodes", Here::Nodes, NODES_STREAM.into());
+pub fn nodes_page(seen: &PageModel, range: Range, past: &HistoryAnswer) -> NodesPage {
+    let mut frame = frame(seen, "Nodes", NavSection::Nodes, NODES_STREAM.into());
     frame.poll_seconds = poll_seconds(range);
     NodesPage {
         frame,
@@ -165,10 +165,10 @@ pub fn nodes_page(seen: &Seen, range: Range, past: &Past) -> NodesPage {
 }
 
 /// The page of one node, if it is watched.
-pub fn node_page(seen: &Seen, name: &str, range: Range, past: &Past) -> Option<NodePage> {
+pub fn node_page(seen: &PageModel, name: &str, range: Range, past: &HistoryAnswer) -> Option<NodePage> {
     let node = seen.snapshot.node(name)?;
     let stream = format!("/api/stream?node={}", percent_encode(node.name()));
-    let mut frame = frame(seen, node.name(), Here::Nodes, stream);
+    let mut frame = frame(seen, node.name(), NavSection::Nodes, stream);
     frame.poll_seconds = poll_seconds(range);
     Some(NodePage {
         frame,
@@ -178,12 +178,12 @@ pub fn node_page(seen: &Seen, name: &str, range: Range, past: &Past) -> Option<N
 }
 
 /// A page that has only a message, also before anything was seen.
-pub fn message_page(seen: Option<&Seen>, interval: Duration, heading: &str, text: &str) -> MessagePage {
+pub fn message_page(seen: Option<&PageModel>, interval: Duration, heading: &str, text: &str) -> MessagePage {
     let frame = match seen {
-        Some(seen) => frame(seen, heading, Here::Nowhere, PLAIN_STREAM.into()),
+        Some(seen) => frame(seen, heading, NavSection::Nowhere, PLAIN_STREAM.into()),
         None => Frame {
             title: heading.to_owned(),
-            here: Here::Nowhere,
+            here: NavSection::Nowhere,
             search: String::new(),
             verdict: None,
             problems: String::new(),
@@ -202,7 +202,7 @@ pub fn message_page(seen: Option<&Seen>, interval: Duration, heading: &str, text
 }
 
 /// The cluster view as a file that needs nothing else, also where nothing was seen.
-pub fn report(seen: Option<&Seen>, interval: Duration) -> askama::Result<String> {
+pub fn report(seen: Option<&PageModel>, interval: Duration) -> askama::Result<String> {
     let alone = |frame: &mut Frame| {
         frame.stream = String::new();
         frame.poll_seconds = 0;
@@ -220,7 +220,7 @@ pub fn report(seen: Option<&Seen>, interval: Duration) -> askama::Result<String>
 }
 
 /// Every part that changes, for the event stream; of nodes' pages those that are watched.
-pub fn draw(seen: &Seen, watched: &BTreeSet<String>) -> RenderedParts {
+pub fn draw(seen: &PageModel, watched: &BTreeSet<String>) -> RenderedParts {
     let snapshot = &seen.snapshot;
     let parts: [(&'static str, askama::Result<String>); 8] = [
         ("topology", topology::topology(seen).render()),
@@ -247,7 +247,7 @@ pub fn draw(seen: &Seen, watched: &BTreeSet<String>) -> RenderedParts {
 }
 
 /// What changes of a node's page.
-pub fn draw_node(seen: &Seen, name: &str) -> Option<String> {
+pub fn draw_node(seen: &PageModel, name: &str) -> Option<String> {
     node::page(seen, seen.snapshot.node(name)?).render().ok()
 }
 
@@ -260,7 +260,7 @@ fn refresh_seconds(interval: Duration) -> u64 {
     interval.as_secs().max(2)
 }
 
-fn frame(seen: &Seen, title: &str, here: Here, stream: String) -> Frame {
+fn frame(seen: &PageModel, title: &str, here: NavSection, stream: String) -> Frame {
     Frame {
         title: title.to_owned(),
         here,
@@ -280,15 +280,15 @@ fn frame(seen: &Seen, title: &str, here: Here, stream: String) -> Frame {
 }
 
 /// The frame of a page that is asked for again and again.
-fn polled(seen: &Seen, title: &str, here: Here) -> Frame {
+fn polled(seen: &PageModel, title: &str, here: NavSection) -> Frame {
     let mut frame = frame(seen, title, here, PLAIN_STREAM.into());
     frame.poll_seconds = POLL_SECONDS;
     frame
 }
 
 /// The frame of a page with a form, which must not reload itself.
-pub fn still_frame(seen: &Seen, title: &str) -> Frame {
-    Frame { refresh_seconds: None, ..frame(seen, title, Here::Nowhere, PLAIN_STREAM.into()) }
+pub fn still_frame(seen: &PageModel, title: &str) -> Frame {
+    Frame { refresh_seconds: None, ..frame(seen, title, NavSection::Nowhere, PLAIN_STREAM.into()) }
 }
 
 /// The label and the address of a button that leads to the confirmation of an action.
@@ -314,7 +314,7 @@ fn tone(severity: Severity) -> Tone {
     }
 }
 
-fn verdict(seen: &Seen) -> SummaryLine {
+fn verdict(seen: &PageModel) -> SummaryLine {
     let snapshot = &seen.snapshot;
     let tone = match snapshot.severity {
         Severity::Info => Tone::Good,
@@ -344,7 +344,7 @@ fn last_known(snapshot: &ClusterView, node: &str) -> String {
     format!("Last known state at {at} UTC, from {node}: there is no leader.")
 }
 
-fn events(seen: &Seen) -> web::fragments::Events {
+fn events(seen: &PageModel) -> web::fragments::Events {
     let rows = seen
         .events
         .iter()

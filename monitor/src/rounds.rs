@@ -4,11 +4,11 @@ use crate::cluster_history::{self, ClusterHistory};
 use crate::config::MonitorConfig;
 use crate::discovery::sources::{NodesFile, NodesName, resolve};
 use crate::discovery::{Change, Roster};
-use crate::history::sample::{OwnFigures, Sampling, above_info};
+use crate::history::sample::{OwnFigures, Sampler, above_info};
 use crate::history::{FindingEnd, FindingStart, HistoryError, Record};
 use crate::incidents::{Changes, Inputs, Recorder};
 use crate::journal::Journal;
-use crate::pages::Seen;
+use crate::pages::PageModel;
 use crate::self_check::{OwnProcess, OwnState, RoundTiming};
 use crate::shared::Shared;
 use jiff::{SignedDuration, Timestamp};
@@ -86,7 +86,7 @@ pub(crate) async fn run(
     let mut observer = Observer::new(config.limits.clone(), config.interval.as_secs_f64()).knowing(known);
     observer.secure = config.secure;
     let mut log = EventLog::default();
-    let mut sampling = Sampling::default();
+    let mut sampling = Sampler::default();
     let mut discovery = Discovery::new(config);
     let mut has_past = shared.history.has_past();
     let (mut cluster_history, mut recorder) = remembered(shared).await;
@@ -134,7 +134,7 @@ pub(crate) async fn run(
         shared.metrics.take(&reports, &round, &own, &records);
         cluster_history.take(&round);
         log.extend(round.events);
-        shared.show(Seen {
+        shared.show(PageModel {
             snapshot: round.snapshot,
             findings: round.findings,
             incidents: round.incidents,
@@ -207,7 +207,7 @@ fn of_change(change: &Change, at: Timestamp) -> Event {
 
 /// What a round leaves to history.
 fn past(
-    sampling: &mut Sampling,
+    sampling: &mut Sampler,
     round: &Round,
     took: Duration,
     late: Duration,

@@ -5,7 +5,7 @@
 //! where a page shows them, in words.
 
 use crate::discovery::SourceState;
-use crate::history::Standing;
+use crate::history::HistoryStatus;
 use monitor_observe::report::Span;
 use procfs::WithCurrentSystemInfo;
 use serde::Serialize;
@@ -31,7 +31,7 @@ pub struct OwnState {
     pub dropped_rounds: u64,
     /// What the process uses.
     pub process: ProcessFigures,
-    pub history: Standing,
+    pub history: HistoryStatus,
     /// Where the addresses come from.
     pub sources: Vec<SourceState>,
     /// What is wrong with the monitor itself, in sentences; empty if nothing is.
@@ -161,7 +161,7 @@ mod tests {
     fn it_says_when_it_is_itself_late_or_can_not_write() {
         let well = OwnState { interval_ms: 1_000, late_ms: 900.0, ..OwnState::default() };
         assert!(well.judge().troubles.is_empty());
-        let history = Standing { error: Some("disk full".into()), ..Standing::default() };
+        let history = HistoryStatus { error: Some("disk full".into()), ..HistoryStatus::default() };
         let error = Some("no such name".to_owned());
         let source = SourceState { kind: "dns", name: Some("a:1".into()), addresses: vec![], error };
         let ill = OwnState {

@@ -14,7 +14,7 @@ use crate::metrics::MetricsError;
 use crate::pages;
 use crate::rounds;
 use crate::shared::Shared;
-use crate::view::{self, Asker};
+use crate::view::{self, CoordinatorReader};
 use listener::connections::{self, Limit};
 use monitor_observe::Scraper;
 use monitor_observe::scrape::ScraperError;
@@ -78,7 +78,7 @@ pub struct Service {
     config: MonitorConfig,
     listener: TcpListener,
     scraper: Scraper,
-    asker: Asker,
+    asker: CoordinatorReader,
     journal: Option<Journal>,
     history: History,
     gate: Gate,
@@ -95,7 +95,7 @@ impl Service {
             .map_err(|why| ServiceError::Listen { address, why })?;
         let access = client::http::Access::from_flags(config.token_file.as_deref(), config.ca.as_deref())
             .map_err(ScraperError::from)?;
-        let asker = Asker::new(access.clone(), config.secure)?;
+        let asker = CoordinatorReader::new(access.clone(), config.secure)?;
         let scraper = Scraper::with_access(config.nodes.clone(), config.timeout, access, config.secure)?;
         let journal = config.output_dir.as_deref().map(Journal::open).transpose()?;
         let file = config.output_dir.as_deref().map(|folder| folder.join(HISTORY_FILE));

@@ -5,9 +5,9 @@ use crate::audit_feed::AuditFeed;
 use crate::history::History;
 use crate::last_lines::LastLines;
 use crate::metrics::{MetricsError, MonitorMetrics};
-use crate::pages::{self, Seen};
+use crate::pages::{self, PageModel};
 use crate::stream::Hub;
-use crate::view::Asker;
+use crate::view::CoordinatorReader;
 use api::run::RunPage;
 use jiff::Timestamp;
 use parking_lot::RwLock;
@@ -29,7 +29,7 @@ pub struct Shared {
     /// Cancelled when everything is to end.
     pub end: CancellationToken,
     /// Asks the coordinators what a page wants to know.
-    pub asker: Asker,
+    pub asker: CoordinatorReader,
     /// The newest runs as a coordinator gave them last: what the cluster view has when none answers.
     pub newest_runs: RwLock<Option<Arc<RunPage>>>,
     /// What nodes wrote into their logs last.
@@ -38,7 +38,7 @@ pub struct Shared {
     pub actions: crate::actions::Actions,
     /// Comparisons that wait for the next round.
     pub divergences: parking_lot::Mutex<Vec<api::divergence::Divergence>>,
-    seen: RwLock<Option<Arc<Seen>>>,
+    seen: RwLock<Option<Arc<PageModel>>>,
     last_round: RwLock<Instant>,
     audit: RwLock<Option<AuditFeed>>,
 }
@@ -48,7 +48,7 @@ impl Shared {
         interval: Duration,
         history: History,
         gate: Gate,
-        asker: Asker,
+        asker: CoordinatorReader,
         actions: crate::actions::Actions,
         end: CancellationToken,
     ) -> Result<Arc<Self>, MetricsError> {
@@ -71,7 +71,7 @@ impl Shared {
         }))
     }
 
-    pub fn seen(&self) -> Option<Arc<Seen>> {
+    pub fn seen(&self) -> Option<Arc<PageModel>> {
         self.seen.read().clone()
     }
 
@@ -91,7 +91,7 @@ impl Shared {
     }
 
     /// Takes in a round: for requests, and for who watches.
-    pub fn show(&self, seen: Seen) {
+    pub fn show(&self, seen: PageModel) {
         self.hub.publish(pages::draw(&seen, &self.hub.watched_nodes()));
         *self.seen.write() = Some(Arc::new(seen));
         *self.last_round.write() = Instant::now();

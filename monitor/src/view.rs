@@ -9,13 +9,13 @@ mod incidents;
 mod moved_pages;
 pub(crate) mod runs;
 
-pub use ask::Asker;
+pub use ask::CoordinatorReader;
 
 use program::percent_encode;
 use crate::history;
 use crate::pages::logs::{self, LogQuery, NodeLines};
 use crate::pages::tasks::{self, TaskQuery};
-use crate::pages::{self, Asides, Past, Range, Seen, Subject, workers};
+use crate::pages::{self, ClusterPageExtras, HistoryAnswer, Range, PageModel, Subject, workers};
 use crate::shared::Shared;
 use api::cluster::LogLines;
 use api::task::TaskState;
@@ -78,7 +78,7 @@ pub(crate) fn message(shared: &Shared, status: StatusCode, heading: &str, text: 
 }
 
 /// What was seen last, or the page that says that there was nothing yet.
-fn seen(shared: &Shared) -> Result<Arc<Seen>, Box<Response>> {
+fn seen(shared: &Shared) -> Result<Arc<PageModel>, Box<Response>> {
     shared.seen().ok_or_else(|| {
         Box::new(message(
             shared,
@@ -135,7 +135,7 @@ impl RangeAddress {
 }
 
 /// What history says of a range.
-async fn past(shared: &Shared, subject: Subject<'_>, range: Range, seen: &Seen) -> Past {
+async fn past(shared: &Shared, subject: Subject<'_>, range: Range, seen: &PageModel) -> HistoryAnswer {
     let metrics = pages::charts::metrics(subject);
     let mut query =
         history::Query::last(metrics, range.seconds(), pages::charts::POINTS, range.end(seen.snapshot.at))?;
@@ -148,7 +148,7 @@ async fn cluster_page(State(shared): State<Arc<Shared>>, Query(address): Query<R
     let range = or_answer!(address.read(&shared));
     let past = past(&shared, Subject::Cluster, range, &seen);
     let (past, runs) = tokio::join!(past, runs::newest(&shared, &seen));
-    page(StatusCode::OK, &pages::cluster_page(&seen, range, Some(&Asides { past, runs })))
+    page(StatusCode::OK, &pages::cluster_page(&seen, range, Some(&ClusterPageExtras { past, runs })))
 }
 
 async fn nodes_page(State(shared): State<Arc<Shared>>, Query(address): Query<RangeAddress>) -> Response {
@@ -292,7 +292,7 @@ async fn logs_page(State(shared): State<Arc<Shared>>, Query(address): Query<Logs
 }
 
 /// Asks every wanted node at once, also those that gave no report: their lines may say why.
-async fn lines(shared: &Shared, seen: &Seen, wanted: &LogQuery) -> Vec<NodeLines> {
+async fn lines(shared: &Shared, seen: &PageModel, wanted: &LogQuery) -> Vec<NodeLines> {
     let limit = if wanted.text.is_empty() { wanted.limit } else { SEARCHED_LINES };
     let path = format!("/api/logs?level={}&limit={limit}", wanted.level);
     let nodes = seen.snapshot.nodes.iter().filter(|n| wanted.node.is_empty() || n.name() == wanted.node);

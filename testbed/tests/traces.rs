@@ -424,7 +424,7 @@ async fn a_submission_belongs_to_its_callers_trace(traced: &Traced) {
 }
 
 /// What a program beside the cluster must have told: a root span with one below it, a metric, a line.
-struct WriteOutcomes<'a> {
+struct ExpectedSignals<'a> {
     service: &'a str,
     instance: String,
     root: &'a str,
@@ -433,7 +433,7 @@ struct WriteOutcomes<'a> {
     line: &'a str,
 }
 
-impl WriteOutcomes<'_> {
+impl ExpectedSignals<'_> {
     /// Looks for all of it, with the right resource; gives the span below the root.
     fn look(&self, seen: &Seen) -> Result<Value, String> {
         let own = |item: &&Value| item["resource"]["service.name"] == self.service;
@@ -471,7 +471,7 @@ async fn monitor_and_daemon_tell_theirs(traced: &Traced) {
         ["--interval", "1", "--listen", &listen(0), "--nodes"].map(str::to_owned).into();
     arguments.extend(traced.cluster.addresses());
     let mut monitor = beside(traced, "monitor", &arguments, &all);
-    let told = WriteOutcomes {
+    let told = ExpectedSignals {
         service: "holdfast-monitor",
         instance: listen(0),
         root: "scrape.round",
@@ -508,7 +508,7 @@ async fn monitor_and_daemon_tell_theirs(traced: &Traced) {
     let arguments =
         ["--config", &config.display().to_string(), "--interval", "1", "--daemon", "--listen", &listen(1)];
     let mut daemon = beside(traced, "recovery", &arguments.map(str::to_owned), &all);
-    let told = WriteOutcomes {
+    let told = ExpectedSignals {
         service: "holdfast-recovery",
         instance: listen(1),
         root: "recovery.round",

@@ -21,9 +21,9 @@ impl Escaper for Plain {
             let Some(instead) = instead_of(c) else { continue };
             dest.write_str(&text[plain_from..at])?;
             match instead {
-                Instead::Entity(entity) => dest.write_str(entity)?,
-                Instead::Picture(picture) => dest.write_char(picture)?,
-                Instead::Code => write!(dest, "⟨U+{:04X}⟩", u32::from(c))?,
+                Replacement::Entity(entity) => dest.write_str(entity)?,
+                Replacement::Picture(picture) => dest.write_char(picture)?,
+                Replacement::Code => write!(dest, "⟨U+{:04X}⟩", u32::from(c))?,
             }
             plain_from = at + c.len_utf8();
         }
@@ -33,33 +33,33 @@ impl Escaper for Plain {
 
 /// Whether a page shows exactly these characters, so that a reader can copy them.
 pub fn is_shown_as_it_is(text: &str) -> bool {
-    text.chars().all(|c| !c.is_control() && matches!(instead_of(c), None | Some(Instead::Entity(_))))
+    text.chars().all(|c| !c.is_control() && matches!(instead_of(c), None | Some(Replacement::Entity(_))))
 }
 
-enum Instead {
+enum Replacement {
     Entity(&'static str),
     Picture(char),
     Code,
 }
 
-fn instead_of(c: char) -> Option<Instead> {
+fn instead_of(c: char) -> Option<Replacement> {
     Some(match c {
-        '<' => Instead::Entity("&#60;"),
-        '>' => Instead::Entity("&#62;"),
-        '&' => Instead::Entity("&#38;"),
-        '"' => Instead::Entity("&#34;"),
-        '\'' => Instead::Entity("&#39;"),
+        '<' => Replacement::Entity("&#60;"),
+        '>' => Replacement::Entity("&#62;"),
+        '&' => Replacement::Entity("&#38;"),
+        '"' => Replacement::Entity("&#34;"),
+        '\'' => Replacement::Entity("&#39;"),
         '\t' | '\n' | '\r' => return None,
         // U+2400 on are the pictures of the control characters.
-        '\0'..='\u{1f}' => Instead::Picture(char::from_u32(0x2400 + u32::from(c))?),
-        '\u{7f}' => Instead::Picture('\u{2421}'),
+        '\0'..='\u{1f}' => Replacement::Picture(char::from_u32(0x2400 + u32::from(c))?),
+        '\u{7f}' => Replacement::Picture('\u{2421}'),
         '\u{80}'..='\u{9f}' | '\u{ad}' | '\u{61c}' | '\u{180e}' | '\u{200b}' | '\u{200e}' | '\u{200f}' => {
-            Instead::Code
+            Replacement::Code
         }
         '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}' | '\u{fff9}'..='\u{fffb}' => {
-            Instead::Code
+            Replacement::Code
         }
-        '\u{e0000}'..='\u{e007f}' => Instead::Code,
+        '\u{e0000}'..='\u{e007f}' => Replacement::Code,
         _ => return None,
     })
 }

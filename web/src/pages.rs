@@ -9,7 +9,7 @@ use askama::Template;
 
 /// Which of the pages in the navigation this is, or belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Here {
+pub enum NavSection {
     Cluster,
     /// Runs, their tests and tasks.
     Runs,
@@ -25,7 +25,7 @@ pub enum Here {
 /// An entry of the navigation.
 #[derive(Debug, Clone, Copy)]
 pub struct Place {
-    pub here: Here,
+    pub here: NavSection,
     pub href: &'static str,
     /// What it is called.
     pub name: &'static str,
@@ -34,12 +34,12 @@ pub struct Place {
 }
 
 pub const PLACES: [Place; 6] = [
-    Place { here: Here::Cluster, href: "/", name: "Overview", key: 'o' },
-    Place { here: Here::Runs, href: "/runs", name: "Runs", key: 'r' },
-    Place { here: Here::Findings, href: "/incidents", name: "Incidents", key: 'i' },
-    Place { here: Here::Nodes, href: "/nodes", name: "Nodes", key: 'n' },
-    Place { here: Here::Workers, href: "/workers", name: "Workers", key: 'w' },
-    Place { here: Here::Logs, href: "/logs", name: "Logs", key: 'l' },
+    Place { here: NavSection::Cluster, href: "/", name: "Overview", key: 'o' },
+    Place { here: NavSection::Runs, href: "/runs", name: "Runs", key: 'r' },
+    Place { here: NavSection::Findings, href: "/incidents", name: "Incidents", key: 'i' },
+    Place { here: NavSection::Nodes, href: "/nodes", name: "Nodes", key: 'n' },
+    Place { here: NavSection::Workers, href: "/workers", name: "Workers", key: 'w' },
+    Place { here: NavSection::Logs, href: "/logs", name: "Logs", key: 'l' },
 ];
 
 /// The event stream of the cluster view.
@@ -51,7 +51,7 @@ pub struct Frame {
     /// The title of the document, before the program's name.
     pub title: String,
     /// Which page this is.
-    pub here: Here,
+    pub here: NavSection,
     /// What the search in the head of the page holds.
     pub search: String,
     /// The sentence on the cluster; none before anything was seen.
@@ -110,7 +110,7 @@ impl Frame {
 
     /// True for the entry that counts the problems.
     pub fn counts_problems(&self, place: &Place) -> bool {
-        place.here == Here::Findings
+        place.here == NavSection::Findings
     }
 }
 

@@ -166,7 +166,7 @@ pub struct RunWorkerRow {
 
 /// What is listed of a run.
 #[derive(Debug, Clone)]
-pub enum Listed {
+pub enum RunListing {
     /// Failed tests, those with the same error together.
     Failures(Vec<Failure>),
     /// Tests in some order.
@@ -179,15 +179,15 @@ pub enum Listed {
     Workers(Vec<RunWorkerRow>),
 }
 
-impl Listed {
+impl RunListing {
     /// Whether there is nothing.
     pub fn is_empty(&self) -> bool {
         match self {
-            Listed::Failures(rows) => rows.is_empty(),
-            Listed::Tests(rows) => rows.is_empty(),
-            Listed::Batches(rows) => rows.is_empty(),
-            Listed::Tasks(rows) => rows.is_empty(),
-            Listed::Workers(rows) => rows.is_empty(),
+            RunListing::Failures(rows) => rows.is_empty(),
+            RunListing::Tests(rows) => rows.is_empty(),
+            RunListing::Batches(rows) => rows.is_empty(),
+            RunListing::Tasks(rows) => rows.is_empty(),
+            RunListing::Workers(rows) => rows.is_empty(),
         }
     }
 }
@@ -221,7 +221,7 @@ pub struct RunPage {
     pub worker: Option<(String, String)>,
     /// Whom the page asked for the list.
     pub source: Source,
-    pub listed: Listed,
+    pub listed: RunListing,
     /// Why it is empty, or what it leaves out.
     pub note: String,
     /// The first page of the list, where this is another.

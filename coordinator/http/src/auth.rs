@@ -11,11 +11,11 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use coordinator_config::access::login::LoginError;
 use coordinator_config::access::token;
-use listener::connections::CameFrom;
+use listener::connections::RemoteAddress;
 
 pub(crate) async fn login(
     State(app): State<App>,
-    CameFrom(from): CameFrom,
+    RemoteAddress(from): RemoteAddress,
     JsonBody(body): JsonBody<Login>,
 ) -> ApiResult<Response> {
     let (Some(tokens), Some(logins)) = (app.access.tokens(), app.access.logins()) else {

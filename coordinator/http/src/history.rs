@@ -47,21 +47,21 @@ const RETRY: Duration = Duration::from_secs(2);
 
 /// What a node gives of its history.
 #[derive(Clone)]
-pub(crate) struct Giver {
+pub(crate) struct HistorySource {
     store: Arc<Store>,
     folder: PathBuf,
     turns: Arc<tokio::sync::Semaphore>,
 }
 
-impl Giver {
+impl HistorySource {
     /// `folder` holds files while they are sent.
-    pub(crate) fn new(store: Arc<Store>, folder: PathBuf) -> Giver {
-        Giver { store, folder, turns: Arc::new(tokio::sync::Semaphore::new(MAKING)) }
+    pub(crate) fn new(store: Arc<Store>, folder: PathBuf) -> HistorySource {
+        HistorySource { store, folder, turns: Arc::new(tokio::sync::Semaphore::new(MAKING)) }
     }
 }
 
-impl FromRef<App> for Giver {
-    fn from_ref(app: &App) -> Giver {
+impl FromRef<App> for HistorySource {
+    fn from_ref(app: &App) -> HistorySource {
         app.history.clone()
     }
 }
@@ -74,7 +74,7 @@ pub(crate) struct SliceQuery {
 }
 
 pub(crate) async fn give(
-    State(giver): State<Giver>,
+    State(giver): State<HistorySource>,
     Id(table): Id,
     Params(query): Params<SliceQuery>,
 ) -> Response<Body> {

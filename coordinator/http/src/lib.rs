@@ -75,7 +75,7 @@ use coordinator_telemetry::Telemetry;
 use coordinator_telemetry::ring::LogRing;
 use coordinator_telemetry::task_log;
 use fence::Fence;
-use history::Giver;
+use history::HistorySource;
 use listener::connections::Limit;
 use listener::names::Names;
 use problem::{ApiError, ApiResult};
@@ -129,7 +129,7 @@ pub struct Parts {
     /// Where this node is reached, as a header says it.
     pub(crate) own_address: HeaderValue,
     /// The history that peers may take.
-    pub(crate) history: Giver,
+    pub(crate) history: HistorySource,
     /// Names under which this node may be asked.
     pub own_names: Names,
     /// Why `/metrics` is not served, though it should be.
@@ -201,7 +201,7 @@ impl App {
             config.data_dir.clone(),
         );
         let fence = Arc::new(Fence::open(&config.data_dir));
-        let history = Giver::new(Arc::clone(&store), config.data_dir.join("tmp"));
+        let history = HistorySource::new(Arc::clone(&store), config.data_dir.join("tmp"));
         let own_address = HeaderValue::from_str(&config.address())
             .map_err(|e| format!("the node's address can't be used in a header: {e}"))?;
         let app = App(Arc::new(Parts {

@@ -109,7 +109,7 @@ impl Fetch {
         // One that another user put there would stay theirs to read.
         let _ = tokio::fs::remove_file(to).await;
         let mut out = tokio::fs::File::create_new(to).await.map_err(io)?;
-        let (mut received_bytes, mut waiting) = (0, print::Waiting::default());
+        let (mut received_bytes, mut waiting) = (0, print::WaitNotice::default());
         loop {
             let piece = tokio::time::timeout(SILENCE, answer.chunk()).await;
             let piece =

@@ -14,15 +14,15 @@ use std::collections::BTreeMap;
 
 /// A task, boiled down.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Print {
+pub struct TaskFingerprint {
     pub spec: u128,
     /// How it ended, where it has.
     pub result: Option<u128>,
 }
 
 /// The tasks that these effects tell of.
-pub fn prints_of(effects: &[Effect]) -> BTreeMap<u64, Print> {
-    let mut prints: BTreeMap<u64, Print> = BTreeMap::new();
+pub fn prints_of(effects: &[Effect]) -> BTreeMap<u64, TaskFingerprint> {
+    let mut prints: BTreeMap<u64, TaskFingerprint> = BTreeMap::new();
     for effect in effects {
         match effect {
             Effect::TaskSubmitted { spec } => {
@@ -52,7 +52,7 @@ pub fn prints_of(effects: &[Effect]) -> BTreeMap<u64, Print> {
 
 impl Store {
     /// The tasks from number `first` to `last` as the database holds them.
-    pub fn prints(&self, first: u64, last: u64) -> Result<BTreeMap<u64, Print>, StoreError> {
+    pub fn prints(&self, first: u64, last: u64) -> Result<BTreeMap<u64, TaskFingerprint>, StoreError> {
         self.ask(|connection| prints(connection, first, last))
     }
 
@@ -73,8 +73,8 @@ impl Store {
     }
 }
 
-fn prints(connection: &Connection, first: u64, last: u64) -> Result<BTreeMap<u64, Print>, StoreError> {
-    let mut prints: BTreeMap<u64, Print> = BTreeMap::new();
+fn prints(connection: &Connection, first: u64, last: u64) -> Result<BTreeMap<u64, TaskFingerprint>, StoreError> {
+    let mut prints: BTreeMap<u64, TaskFingerprint> = BTreeMap::new();
     let sql = "SELECT seq, task_id, kind, priority, config, labels, resources, timeout_ms, max_retries,
         retry_backoff_ms, epoch_ms(created_at), run FROM tasks WHERE seq BETWEEN ? AND ?";
     let mut statement = connection.prepare(sql).tried("prepare the comparison of tasks")?;

@@ -32,7 +32,7 @@ mod runs;
 mod schema;
 mod writer;
 
-pub use content::{Print, prints_of};
+pub use content::{TaskFingerprint, prints_of};
 pub use error::StoreError;
 pub use history::Slice;
 pub use maintenance::Retention;

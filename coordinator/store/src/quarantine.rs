@@ -5,7 +5,7 @@
 //! the same file system either happened or did not. The newest folder never leaves by itself.
 //!
 //! Invariant: all of it goes, or nothing. A folder has a record of what it takes (`unfinished.json`) before the
-//! first file moves, and until its [`Aside`] is kept. What an error stops is undone at once, what a crash
+//! first file moves, and until its [`QuarantinedFiles`] is kept. What an error stops is undone at once, what a crash
 //! stops by whoever next takes the data directory ([`put_back`]).
 
 use serde::{Deserialize, Serialize};
@@ -79,17 +79,17 @@ fn quarantine_by(
     if !paths.iter().any(|path| path.symlink_metadata().is_ok()) {
         return Ok(None);
     }
-    Aside::take(rename, paths, root, label, why)?.keep()
+    QuarantinedFiles::take(rename, paths, root, label, why)?.keep()
 }
 
 /// Files that were set aside for new ones. They go back when this is dropped before it was kept.
 #[derive(Debug)]
-pub struct Aside {
+pub struct QuarantinedFiles {
     /// The first is below the root, the others are on other file systems.
     folders: Vec<PathBuf>,
 }
 
-impl Aside {
+impl QuarantinedFiles {
     /// Sets `paths` aside, as [`quarantine`] does, until `new` stands in their place: if that comes to nothing, what
     /// is there of `new` is removed.
     pub fn until_replaced(
@@ -98,8 +98,8 @@ impl Aside {
         root: &Path,
         label: &str,
         why: &str,
-    ) -> std::io::Result<Aside> {
-        let aside = Aside::take(&|from, to| std::fs::rename(from, to), paths, root, label, why)?;
+    ) -> std::io::Result<QuarantinedFiles> {
+        let aside = QuarantinedFiles::take(&|from, to| std::fs::rename(from, to), paths, root, label, why)?;
         // Not before: until now some of these were the old ones.
         let mut record = read_record(&aside.folders[0])?.unwrap_or_default();
         for path in new {
@@ -122,8 +122,8 @@ impl Aside {
         root: &Path,
         label: &str,
         why: &str,
-    ) -> std::io::Result<Aside> {
-        let mut aside = Aside { folders: vec![new_folder(root, label)?] };
+    ) -> std::io::Result<QuarantinedFiles> {
+        let mut aside = QuarantinedFiles { folders: vec![new_folder(root, label)?] };
         let elsewhere = aside.fill(rename, paths, root, why)?;
         for (root, paths) in elsewhere {
             let folder = new_folder(&root, label)?;
@@ -189,7 +189,7 @@ impl Aside {
     }
 }
 
-impl Drop for Aside {
+impl Drop for QuarantinedFiles {
     fn drop(&mut self) {
         if let Some(folder) = self.folders.first()
             && let Err(error) = undo(folder)
@@ -451,7 +451,7 @@ mod tests {
         std::fs::write(at("state"), b"old").unwrap();
         let new = [at("state"), at("log"), at("volume")];
         let replace = || {
-            let aside = Aside::until_replaced(&[at("state")], &new, &root, "test", "why").unwrap();
+            let aside = QuarantinedFiles::until_replaced(&[at("state")], &new, &root, "test", "why").unwrap();
             std::fs::write(at("state"), b"new").unwrap();
             std::fs::create_dir(at("log")).unwrap();
             std::fs::write(at("log/1"), b"new").unwrap();

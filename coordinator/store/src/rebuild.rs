@@ -7,7 +7,7 @@
 
 use super::error::StoreContext;
 use super::rows::{self, append, set_applied, transaction};
-use super::schema::{Open, staging_sql};
+use super::schema::{OpenDatabase, staging_sql};
 use super::{RebuildJob, StoreError};
 use std::collections::BTreeMap;
 
@@ -37,7 +37,7 @@ DROP TABLE missing_results;
 ";
 
 /// Merges the job's effects into the file. Returns the rows by table afterwards.
-pub(super) fn merge(open: &Open, job: &RebuildJob) -> Result<BTreeMap<String, u64>, StoreError> {
+pub(super) fn merge(open: &OpenDatabase, job: &RebuildJob) -> Result<BTreeMap<String, u64>, StoreError> {
     let connection = &open.connection;
     let entries = [(job.index, job.effects.clone())];
     connection.execute_batch(&staging_sql()).tried("create the staging tables")?;

@@ -78,7 +78,7 @@ pub(super) fn staging_sql() -> String {
         .collect()
 }
 
-pub(super) struct Open {
+pub(super) struct OpenDatabase {
     pub(super) connection: Connection,
     pub(super) applied_index: u64,
     pub(super) rows: BTreeMap<String, u64>,
@@ -86,7 +86,7 @@ pub(super) struct Open {
     _mark: File,
 }
 
-impl Open {
+impl OpenDatabase {
     /// A second connection, for queries.
     pub(super) fn reader(&self) -> Result<Connection, StoreError> {
         self.connection.try_clone().tried("open a second connection")
@@ -97,7 +97,7 @@ impl Open {
 pub(super) fn open_or_quarantine(
     path: &Path,
     options: &StoreOptions,
-) -> Result<(Open, Option<PathBuf>), StoreError> {
+) -> Result<(OpenDatabase, Option<PathBuf>), StoreError> {
     match open(path, options) {
         Ok(open) => Ok((open, None)),
         Err(StoreError::Corrupt { why, .. }) => {
@@ -136,7 +136,7 @@ pub fn paths_of(path: &Path) -> [PathBuf; 4] {
 }
 
 /// Opens the file, or makes it.
-pub(super) fn open(path: &Path, options: &StoreOptions) -> Result<Open, StoreError> {
+pub(super) fn open(path: &Path, options: &StoreOptions) -> Result<OpenDatabase, StoreError> {
     if let Some(folder) = path.parent().filter(|p| !p.as_os_str().is_empty()) {
         std::fs::create_dir_all(folder).map_err(|e| StoreError::io("create", folder, e))?;
     }
@@ -181,7 +181,7 @@ pub(super) fn open(path: &Path, options: &StoreOptions) -> Result<Open, StoreErr
                 let written = mark.write_all(text.as_bytes()).and_then(|()| mark.sync_all());
                 written.map_err(|e| StoreError::io("write", &mark_path, e))?;
             }
-            Ok(Open { connection, applied_index, rows, _mark: mark })
+            Ok(OpenDatabase { connection, applied_index, rows, _mark: mark })
         }
         Err(error) => {
             if !marked {

@@ -6,7 +6,7 @@
 use super::background_io::BackgroundIo;
 use super::maintenance::ChoreRequest;
 use super::rows::{append, set_applied, transaction};
-use super::schema::{self, Open};
+use super::schema::{self, OpenDatabase};
 use super::{BATCH_EFFECTS, Rebuild, RebuildJob, Shared, StoreError, rebuild};
 use coordinator_core::machine::Effect;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ enum WriterStep {
 
 pub(super) struct Writer {
     pub(super) shared: Arc<Shared>,
-    pub(super) open: Option<Open>,
+    pub(super) open: Option<OpenDatabase>,
     last_commit: Instant,
 }
 
@@ -47,7 +47,7 @@ pub(super) fn spawn(writer: Writer) -> Result<JoinHandle<()>, StoreError> {
 }
 
 impl Writer {
-    pub(super) fn new(shared: Arc<Shared>, open: Option<Open>) -> Self {
+    pub(super) fn new(shared: Arc<Shared>, open: Option<OpenDatabase>) -> Self {
         Writer { shared, open, last_commit: Instant::now() }
     }
 
@@ -263,7 +263,7 @@ impl Writer {
         }
     }
 
-    fn adopt(&mut self, open: Open) {
+    fn adopt(&mut self, open: OpenDatabase) {
         match open.reader() {
             Ok(reader) => *self.shared.reader.lock() = Some(reader),
             Err(error) => self.failed(&error),

@@ -116,7 +116,7 @@ pub(super) fn since(now: &Maintenance) -> String {
 /// waited for.
 async fn settle(client: &Client, limit: Duration, quiet: bool) -> Result<u64, CliError> {
     let started = Instant::now();
-    let mut waiting = print::Waiting::default();
+    let mut waiting = print::WaitNotice::default();
     loop {
         let left = unfinished(client).await;
         match left {

@@ -212,7 +212,7 @@ async fn wait_for_vote(
     gone: Option<&str>,
 ) -> Result<(), CliError> {
     let started = Instant::now();
-    let mut waiting = print::Waiting::default();
+    let mut waiting = print::WaitNotice::default();
     loop {
         let seen = match of_leader(client).await {
             Ok(members) => {

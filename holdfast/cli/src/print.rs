@@ -27,18 +27,18 @@ pub fn say(text: &str) {
 
 /// What a command says on standard error while it waits.
 #[derive(Debug)]
-pub struct Waiting {
+pub struct WaitNotice {
     said: String,
     at: Instant,
 }
 
-impl Default for Waiting {
+impl Default for WaitNotice {
     fn default() -> Self {
-        Waiting { said: String::new(), at: Instant::now() }
+        WaitNotice { said: String::new(), at: Instant::now() }
     }
 }
 
-impl Waiting {
+impl WaitNotice {
     /// Says it when it is news, and again after a long silence.
     pub fn tell(&mut self, text: String) {
         if text != self.said {

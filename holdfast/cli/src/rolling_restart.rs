@@ -128,7 +128,7 @@ impl RollingRestartCommand {
         F: Future<Output = Result<(), String>>,
     {
         let started = Instant::now();
-        let mut waiting = print::Waiting::default();
+        let mut waiting = print::WaitNotice::default();
         loop {
             let Err(why) = so().await else { return Ok(()) };
             waiting.tell(format!("waiting until {what}: {why}"));

@@ -34,7 +34,7 @@ fn read_password() -> Result<String, CliError> {
     if stdin.is_terminal() {
         eprint!("Password: ");
         std::io::stderr().flush().map_err(failed)?;
-        let hidden = Hidden::begin();
+        let hidden = HiddenInput::begin();
         let read = stdin.read_line(&mut text);
         drop(hidden);
         eprintln!();
@@ -46,20 +46,20 @@ fn read_password() -> Result<String, CliError> {
 }
 
 /// A terminal that does not show what is typed, until it is dropped.
-struct Hidden(Option<rustix::termios::Termios>);
+struct HiddenInput(Option<rustix::termios::Termios>);
 
-impl Hidden {
-    fn begin() -> Hidden {
+impl HiddenInput {
+    fn begin() -> HiddenInput {
         let stdin = std::io::stdin();
-        let Ok(before) = rustix::termios::tcgetattr(&stdin) else { return Hidden(None) };
+        let Ok(before) = rustix::termios::tcgetattr(&stdin) else { return HiddenInput(None) };
         let mut quiet = before.clone();
         quiet.local_modes.remove(rustix::termios::LocalModes::ECHO);
         let set = rustix::termios::tcsetattr(&stdin, rustix::termios::OptionalActions::Now, &quiet);
-        Hidden(set.is_ok().then_some(before))
+        HiddenInput(set.is_ok().then_some(before))
     }
 }
 
-impl Drop for Hidden {
+impl Drop for HiddenInput {
     fn drop(&mut self) {
         if let Some(before) = &self.0 {
             let now = rustix::termios::OptionalActions::Now;

@@ -239,7 +239,7 @@ struct BatchReports<'a> {
     repeated: HashMap<String, String>,
     /// A verdict other than a pass, by the name without its number.
     not_passed: HashMap<String, TestResult>,
-    tests: Together,
+    tests: MergedResults,
     /// Files and packages of which a report has some tests, and may lack others.
     torn: HashSet<&'a str>,
     /// A test of these files failed, be it asked for or not.
@@ -259,7 +259,7 @@ impl<'a> BatchReports<'a> {
             names: Numbering::default(),
             repeated: HashMap::new(),
             not_passed: HashMap::new(),
-            tests: Together::default(),
+            tests: MergedResults::default(),
             torn: HashSet::new(),
             has_failure: false,
             has_own_report: false,
@@ -322,7 +322,7 @@ impl<'a> BatchReports<'a> {
 
     /// Those that count. A file whose report is torn has none.
     fn verdicts(self, supplement: &mut Supplement) -> Vec<TestResult> {
-        let BatchReports { tests: Together { mut tests, .. }, torn, asked, repeated, not_passed, .. } = self;
+        let BatchReports { tests: MergedResults { mut tests, .. }, torn, asked, repeated, not_passed, .. } = self;
         // Namesakes may have changed places since the first try, so none passes unless all do.
         for test in tests.iter_mut().filter(|test| test.outcome == TestOutcome::Passed) {
             if let Some(other) = repeated.get(&test.test).and_then(|name| not_passed.get(name)) {
@@ -368,7 +368,7 @@ fn fit(tests: Vec<TestResult>, is_alone: bool, limit: usize) -> Vec<TestResult> 
         bytes -= size;
         left_out.insert(largest);
     }
-    let mut kept = Together::default();
+    let mut kept = MergedResults::default();
     for test in tests {
         match file(&test).filter(|file| left_out.contains(file)) {
             None => kept.add(test),
@@ -381,12 +381,12 @@ fn fit(tests: Vec<TestResult>, is_alone: bool, limit: usize) -> Vec<TestResult> 
 
 /// Verdicts, one for each name: the worst one counts.
 #[derive(Default)]
-struct Together {
+struct MergedResults {
     tests: Vec<TestResult>,
     places: HashMap<String, usize>,
 }
 
-impl Together {
+impl MergedResults {
     fn add(&mut self, test: TestResult) {
         match self.places.get(&test.test) {
             Some(at) => worst(&mut self.tests[*at], test),

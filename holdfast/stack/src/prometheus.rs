@@ -33,7 +33,7 @@ pub struct Alert {
 
 /// Whether everything that was configured works.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Working {
+pub struct PrometheusHealth {
     pub targets_up: usize,
     /// Rules that were evaluated without an error.
     pub rules_ok: usize,
@@ -60,8 +60,8 @@ impl Prometheus {
     }
 
     /// Looks at every target and every rule.
-    pub async fn working(&self) -> Result<Working, String> {
-        let mut working = Working::default();
+    pub async fn working(&self) -> Result<PrometheusHealth, String> {
+        let mut working = PrometheusHealth::default();
         for target in list(&self.api("targets", &[("state", "active")]).await?["activeTargets"]) {
             if target["health"] == "up" {
                 working.targets_up += 1;

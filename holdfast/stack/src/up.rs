@@ -57,7 +57,7 @@ pub async fn run(options: Options, binaries: &Binaries) -> Result<(), Error> {
     data_dir::refuse_twin(&layout.data)?;
     check_ports(&options)?;
     let lock = data_dir::prepare(layout, options.keep)?;
-    let mut running = Running { record: Record::new(layout.clone()), children: Vec::new() };
+    let mut running = RunningStack { record: Record::new(layout.clone()), children: Vec::new() };
     running.record.supervisor = ProcessRef::of("holdfast up", std::process::id());
     running.record.write()?;
     drop(lock);
@@ -178,12 +178,12 @@ impl Stop {
 }
 
 /// What runs, and its record on disk.
-struct Running {
+struct RunningStack {
     record: Record,
     children: Vec<ChildProcess>,
 }
 
-impl Running {
+impl RunningStack {
     async fn start_all(&mut self, options: &Options, programs: &Programs) -> Result<(), Error> {
         let layout = &options.layout;
         let nodes = layout.node_places();

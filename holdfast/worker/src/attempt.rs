@@ -1,7 +1,7 @@
 //! What a lease asks for, and what is said of it afterwards.
 
 use super::output;
-use super::process::{self, Ran, Spec, Stop};
+use super::process::{self, ProcessOutcome, Spec, Stop};
 use super::state::WorkerState;
 use api::task::{CommandConfig, CommandLine, CommandOutput, ReportedStatus, timeout_source};
 use api::worker::{FinishedAttempt, LeasedTask};
@@ -141,7 +141,7 @@ pub(super) async fn run_process(
     task: &LeasedTask,
     spec: &Spec,
     stop: &CancellationToken,
-) -> Ran {
+) -> ProcessOutcome {
     let worker_id = worker.config.worker_id.as_str();
     tracing::info!(task_id = %task.task_id, worker_id, token = task.token, attempt = task.attempt, "starts");
     let stop = Stop { cancel: stop.clone(), kill: worker.shutdown.kill.clone() };
@@ -220,12 +220,12 @@ fn is_full(folder: &Path) -> bool {
     written.is_err_and(|e| matches!(e.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded))
 }
 
-pub(super) fn resources(ran: &Ran) -> Option<BTreeMap<String, u64>> {
+pub(super) fn resources(ran: &ProcessOutcome) -> Option<BTreeMap<String, u64>> {
     let cpu_ms = u64::try_from(ran.cpu?.as_millis()).unwrap_or(u64::MAX);
     Some(BTreeMap::from([("cpu_ms".to_owned(), cpu_ms)]))
 }
 
-pub(super) fn output(ran: Ran) -> CommandOutput {
+pub(super) fn output(ran: ProcessOutcome) -> CommandOutput {
     CommandOutput {
         exit_code: ran.exit_code,
         signal: ran.signal,
@@ -238,7 +238,7 @@ pub(super) fn output(ran: Ran) -> CommandOutput {
 }
 
 /// Success is exit code 0 and nothing else. What this worker lacks is told from a failure: others may have it.
-fn judge(ran: Ran, full_disk: Option<String>, task: &LeasedTask) -> AttemptReport {
+fn judge(ran: ProcessOutcome, full_disk: Option<String>, task: &LeasedTask) -> AttemptReport {
     let not_run =
         ran.not_started.is_some() || matches!(ran.exit_code, Some(126 | 127)) || full_disk.is_some();
     let error = failure(&ran, full_disk, task).map(|e| output::shorten(&e, MAX_ERROR_BYTES).text);
@@ -260,7 +260,7 @@ fn judge(ran: Ran, full_disk: Option<String>, task: &LeasedTask) -> AttemptRepor
 }
 
 /// What went wrong; none after exit code 0.
-pub(super) fn failure(ran: &Ran, full_disk: Option<String>, task: &LeasedTask) -> Option<String> {
+pub(super) fn failure(ran: &ProcessOutcome, full_disk: Option<String>, task: &LeasedTask) -> Option<String> {
     if let Some(error) = ran.not_started.as_ref().or(ran.error.as_ref()) {
         return Some(error.clone());
     }
@@ -388,23 +388,23 @@ mod tests {
 
     #[test]
     fn only_exit_code_zero_is_success() {
-        let judged = |ran: Ran| {
+        let judged = |ran: ProcessOutcome| {
             let done = judge(ran, None, &leased("{}"));
             (done.status, done.error)
         };
-        assert_eq!(judged(Ran { exit_code: Some(0), ..Ran::default() }), (ReportedStatus::Completed, None));
+        assert_eq!(judged(ProcessOutcome { exit_code: Some(0), ..ProcessOutcome::default() }), (ReportedStatus::Completed, None));
         for (ran, error) in [
-            (Ran { exit_code: Some(3), ..Ran::default() }, "exit code 3"),
-            (Ran { signal: Some(9), ..Ran::default() }, "ended by signal 9 (SIGKILL)"),
+            (ProcessOutcome { exit_code: Some(3), ..ProcessOutcome::default() }, "exit code 3"),
+            (ProcessOutcome { signal: Some(9), ..ProcessOutcome::default() }, "ended by signal 9 (SIGKILL)"),
             (
-                Ran { timed_out: true, signal: Some(15), ..Ran::default() },
+                ProcessOutcome { timed_out: true, signal: Some(15), ..ProcessOutcome::default() },
                 "timed out after 1.5 s (timeout_seconds of the task)",
             ),
             (
-                Ran { timed_out: true, killed: true, signal: Some(9), ..Ran::default() },
+                ProcessOutcome { timed_out: true, killed: true, signal: Some(9), ..ProcessOutcome::default() },
                 "timed out after 1.5 s (timeout_seconds of the task); killed, as it did not end within 2 s of SIGTERM (setting kill_grace_ms)",
             ),
-            (Ran { exit_code: Some(0), error: Some("odd".into()), ..Ran::default() }, "odd"),
+            (ProcessOutcome { exit_code: Some(0), error: Some("odd".into()), ..ProcessOutcome::default() }, "odd"),
         ] {
             assert_eq!(judged(ran), (ReportedStatus::Failed, Some(error.to_owned())));
         }
@@ -412,8 +412,8 @@ mod tests {
 
     #[test]
     fn what_the_worker_lacks_is_told_from_a_failure() {
-        let exit = |code| Ran { exit_code: Some(code), ..Ran::default() };
-        let not_started = Ran { not_started: Some("no program".into()), ..Ran::default() };
+        let exit = |code| ProcessOutcome { exit_code: Some(code), ..ProcessOutcome::default() };
+        let not_started = ProcessOutcome { not_started: Some("no program".into()), ..ProcessOutcome::default() };
         for (ran, full, error) in [
             (not_started, None, "no program"),
             (exit(126), None, "exit code 126 (a command can't be executed)"),

@@ -6,7 +6,7 @@
 
 use super::attempt::{self, AttemptReport, MAX_ERROR_BYTES};
 use super::collections::Collection;
-use super::process::{self, Ran, Spec};
+use super::process::{self, ProcessOutcome, Spec};
 use super::state::{RunningBatch, WorkerState};
 use api::run::{BatchResult, DEFAULT_STUCK_AFTER_SECONDS, TestBatch};
 use api::task::ReportedStatus;
@@ -279,7 +279,7 @@ fn judge(report: BatchReport, resources: Option<BTreeMap<String, u64>>) -> Attem
     AttemptReport { status, result: report.encode().ok(), error, resources, attributes }
 }
 
-fn end_of(ran: &Ran) -> String {
+fn end_of(ran: &ProcessOutcome) -> String {
     let printed = if ran.stderr.trim().is_empty() { &ran.stdout } else { &ran.stderr };
     super::output::shorten(printed, SHOWN_BYTES).text
 }

@@ -7,15 +7,15 @@ use instruments::{Counter, Histogram, KeyValue, Meter, counter, histogram};
 use std::time::Duration;
 
 #[derive(Debug)]
-pub struct Figures {
+pub struct TaskMetrics {
     ended: Counter<u64>,
     run_time: Histogram<f64>,
 }
 
-impl Figures {
+impl TaskMetrics {
     /// Instruments of this meter.
-    pub fn new(meter: &Meter) -> Figures {
-        Figures {
+    pub fn new(meter: &Meter) -> TaskMetrics {
+        TaskMetrics {
             ended: counter(meter, &metrics::WORKER_TASKS),
             run_time: histogram(meter, &metrics::WORKER_TASK_DURATION),
         }

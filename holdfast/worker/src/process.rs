@@ -72,7 +72,7 @@ pub struct Stop {
 
 /// What became of it.
 #[derive(Debug, Default)]
-pub struct Ran {
+pub struct ProcessOutcome {
     /// The exit code, where it ended by itself.
     pub exit_code: Option<i32>,
     /// The signal that ended it, where one did.
@@ -100,18 +100,18 @@ pub struct Ran {
 }
 
 /// Runs `spec` to its end. Dropping the future kills the group.
-pub async fn run(spec: &Spec, guard: &Guard, stop: &Stop) -> Ran {
+pub async fn run(spec: &Spec, guard: &Guard, stop: &Stop) -> ProcessOutcome {
     let started = Instant::now();
     let (mut process, watched) = match Process::spawn(spec, guard).await {
         Ok(started) => started,
         Err(error) => {
-            return Ran { not_started: Some(cannot_start(spec, &error)), ..Ran::default() };
+            return ProcessOutcome { not_started: Some(cannot_start(spec, &error)), ..ProcessOutcome::default() };
         }
     };
     let stdout = Capture::start(process.stdout.take(), spec);
     let stderr = Capture::start(process.stderr.take(), spec);
 
-    let mut ran = Ran::default();
+    let mut ran = ProcessOutcome::default();
     let first_signal = tokio::select! {
         biased;
         () = process.exited() => None,

@@ -15,7 +15,7 @@ fn shell(line: &str) -> Spec {
     }
 }
 
-async fn ran(spec: Spec) -> Ran {
+async fn ran(spec: Spec) -> ProcessOutcome {
     run(&spec, &Guard::default(), &Stop::default()).await
 }
 

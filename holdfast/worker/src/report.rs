@@ -28,7 +28,7 @@ const MAX_BYTES: usize = 2 * 1024 * 1024;
 
 /// A result that waits to be delivered.
 #[derive(Debug)]
-struct Waiting {
+struct PendingResult {
     report: FinishedAttempt,
     /// Told whether it was accepted. Closed when nobody waits any more.
     settled: oneshot::Sender<bool>,
@@ -37,7 +37,7 @@ struct Waiting {
     alone: bool,
 }
 
-impl Waiting {
+impl PendingResult {
     /// Replaces a result that the cluster will never accept with a failure that says so.
     fn fail(&mut self, error: &dyn std::fmt::Display) {
         tracing::error!(task_id = %self.report.task_id, %error, "the result was refused; reporting without its output");
@@ -55,20 +55,20 @@ impl Waiting {
 /// The results that wait.
 #[derive(Debug, Default)]
 pub struct Reporter {
-    queue: parking_lot::Mutex<VecDeque<Waiting>>,
+    queue: parking_lot::Mutex<VecDeque<PendingResult>>,
     more: Notify,
 }
 
 impl Reporter {
     fn push(&self, report: FinishedAttempt) -> oneshot::Receiver<bool> {
         let (settled, outcome) = oneshot::channel();
-        self.queue.lock().push_back(Waiting { report, settled, said: false, alone: false });
+        self.queue.lock().push_back(PendingResult { report, settled, said: false, alone: false });
         self.more.notify_one();
         outcome
     }
 
     /// The next results for one call; those that nobody waits for any more are dropped.
-    fn next(&self) -> Vec<Waiting> {
+    fn next(&self) -> Vec<PendingResult> {
         let mut queue = self.queue.lock();
         let mut bytes = 0;
         let mut taken = Vec::new();
@@ -88,7 +88,7 @@ impl Reporter {
         taken
     }
 
-    fn put_back(&self, waiting: Vec<Waiting>) {
+    fn put_back(&self, waiting: Vec<PendingResult>) {
         let mut queue = self.queue.lock();
         for waiting in waiting.into_iter().rev() {
             queue.push_front(waiting);
@@ -145,7 +145,7 @@ impl Reporter {
 }
 
 /// One call. Gives back what has to be sent again.
-async fn send(registration: &Registration, batch: Vec<Waiting>) -> Vec<Waiting> {
+async fn send(registration: &Registration, batch: Vec<PendingResult>) -> Vec<PendingResult> {
     let path = registration.path("results");
     let client = registration.client.with_deadline(TRY_LIMIT);
     let generation = registration.generation();
@@ -179,7 +179,7 @@ async fn send(registration: &Registration, batch: Vec<Waiting>) -> Vec<Waiting> 
 
 /// Whether it was accepted, false if it is not wanted any more; none if it is to be sent
 /// again, perhaps without what was refused.
-fn judge(waiting: &mut Waiting, verdict: ResultVerdict) -> Option<bool> {
+fn judge(waiting: &mut PendingResult, verdict: ResultVerdict) -> Option<bool> {
     let Some(problem) = verdict.problem else { return Some(true) };
     let (task_id, token) = (&waiting.report.task_id, waiting.report.token);
     match problem.code {
@@ -204,9 +204,9 @@ fn judge(waiting: &mut Waiting, verdict: ResultVerdict) -> Option<bool> {
 async fn refused(
     registration: &Registration,
     generation: u64,
-    mut batch: Vec<Waiting>,
+    mut batch: Vec<PendingResult>,
     error: &ClientError,
-) -> Vec<Waiting> {
+) -> Vec<PendingResult> {
     if registration.gives_way(error) {
         return batch;
     }
@@ -242,7 +242,7 @@ mod tests {
         let at = "2026-01-02T03:04:05Z";
         let report = json!({"task_id": "t", "token": 1, "status": "completed", "result": 1, "started_at": at, "finished_at": at});
         let report = serde_json::from_str(&report.to_string()).unwrap();
-        let mut waiting = Waiting { report, settled: oneshot::channel().0, said: false, alone: false };
+        let mut waiting = PendingResult { report, settled: oneshot::channel().0, said: false, alone: false };
         let problem = Some(api::Problem::new(ErrorCode::Validation, "not a batch"));
         assert_eq!(
             judge(&mut waiting, ResultVerdict { task_id: "t".into(), token: 1, state: None, problem }),

@@ -3,7 +3,7 @@
 use super::collections::Collections;
 use super::guard::Guard;
 use super::lease_set::LeaseSet;
-use super::metrics::Figures;
+use super::metrics::TaskMetrics;
 use super::report::Reporter;
 use super::slot_numbers::SlotNumbers;
 use super::{Shutdown, WorkerConfig};
@@ -26,7 +26,7 @@ pub struct WorkerState {
     pub collections: Arc<Collections>,
     /// The worker ids that running batches of pytest have.
     pub slot_numbers: SlotNumbers,
-    pub figures: Figures,
+    pub figures: TaskMetrics,
     pub leases: Mutex<LeaseSet>,
     /// Wakes the lease call when a slot was freed that the coordinator can't know of.
     pub freed: Notify,
@@ -54,7 +54,7 @@ impl WorkerState {
         WorkerState {
             collections: Arc::new(Collections::new(guard.clone(), shutdown.kill.clone())),
             slot_numbers: SlotNumbers::default(),
-            figures: Figures::new(&config.meter),
+            figures: TaskMetrics::new(&config.meter),
             leases: Mutex::new(LeaseSet::new(slots)),
             freed: Notify::new(),
             reporter: Reporter::default(),

@@ -164,14 +164,14 @@ pub struct CertifiedPeer;
 
 /// The address that a request came from. Behind a proxy it is the proxy's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct CameFrom(pub IpAddr);
+pub struct RemoteAddress(pub IpAddr);
 
-impl<S: Sync> FromRequestParts<S> for CameFrom {
+impl<S: Sync> FromRequestParts<S> for RemoteAddress {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, Infallible> {
         // None is there only where no socket is, in tests of a router.
-        Ok(parts.extensions.get().copied().unwrap_or(CameFrom(Ipv4Addr::UNSPECIFIED.into())))
+        Ok(parts.extensions.get().copied().unwrap_or(RemoteAddress(Ipv4Addr::UNSPECIFIED.into())))
     }
 }
 
@@ -279,7 +279,7 @@ async fn speak<S>(
             if certified {
                 request.extensions_mut().insert(CertifiedPeer);
             }
-            request.extensions_mut().insert(CameFrom(place.from));
+            request.extensions_mut().insert(RemoteAddress(place.from));
             request.extensions_mut().insert(ConnectionPermit(Arc::clone(&place)));
             let of_peer = request.uri().path().starts_with("/raft/");
             let response = if place.is_beyond && !of_peer && !is_probe && place.limit.turns_away(&request) {

@@ -15,10 +15,10 @@ const REREAD: Duration = Duration::from_secs(1);
 
 /// Names that are ours, beside every IP address.
 #[derive(Debug, Default)]
-pub struct Names(Mutex<Known>);
+pub struct Names(Mutex<NameCache>);
 
 #[derive(Debug, Default)]
-struct Known {
+struct NameCache {
     configured: Vec<String>,
     all: BTreeSet<String>,
     read_at: Option<Instant>,
@@ -49,7 +49,7 @@ impl Names {
     }
 }
 
-impl Known {
+impl NameCache {
     fn read(&mut self) {
         let names = self.configured.iter().cloned().chain(machine::names());
         let mut all = BTreeSet::from(["localhost".to_owned()]);

@@ -12,7 +12,7 @@ pub(crate) use order::{Action, Order};
 use crate::access::{digest, new_secret};
 use crate::config::MonitorConfig;
 use crate::incidents::{EntryKind, TimelineEntry};
-use crate::pages::Seen;
+use crate::pages::PageModel;
 use api::access::LoggedIn;
 use api::{AccessRole, Problem};
 use axum::http::{HeaderMap, header, uri::Authority};
@@ -90,7 +90,7 @@ impl Actions {
     }
 
     /// Who sends this request, if they may act.
-    pub(crate) fn operator(&self, headers: &HeaderMap, seen: &Seen) -> Option<Operator> {
+    pub(crate) fn operator(&self, headers: &HeaderMap, seen: &PageModel) -> Option<Operator> {
         let (mut sessions, key) = (self.sessions.lock(), session_key(headers));
         sessions.retain(|(_, operator)| {
             operator.login.as_ref().is_some_and(|login| login.expires_at > Timestamp::now())
@@ -105,7 +105,7 @@ impl Actions {
     /// Logs in at the cluster. Returns the operator, and the secret of the new session.
     pub(crate) async fn log_in(
         &self,
-        seen: &Seen,
+        seen: &PageModel,
         name: &str,
         password: &str,
     ) -> Result<(Operator, String), String> {
@@ -212,7 +212,7 @@ fn is_local(headers: &HeaderMap) -> bool {
         && !["forwarded", "x-forwarded-for", "x-real-ip"].iter().any(|name| headers.contains_key(*name))
 }
 
-fn asks_for_tokens(seen: &Seen) -> bool {
+fn asks_for_tokens(seen: &PageModel) -> bool {
     let refuses = |node: &monitor_observe::NodeView| {
         matches!(node.failure, Some(ScrapeFailure::HttpStatus { status: 401 | 403, .. }))
     };

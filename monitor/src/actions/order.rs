@@ -1,7 +1,7 @@
 //! PURE. What each action says it will do, and the requests that do it.
 
 use program::percent_encode;
-use crate::pages::Seen;
+use crate::pages::PageModel;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -43,7 +43,7 @@ pub(crate) struct Order {
 impl Action {
     /// `target` is a node or a daemon's incident, and must be one that the monitor knows. `note` is the reason for a
     /// pause, and `by` the operator's name.
-    pub(crate) fn order(self, seen: &Seen, target: &str, note: &str, by: &str) -> Result<Order, String> {
+    pub(crate) fn order(self, seen: &PageModel, target: &str, note: &str, by: &str) -> Result<Order, String> {
         match self {
             Action::Pause | Action::Resume | Action::TakeOver | Action::Retry => {
                 self.for_daemon(seen, target, note)
@@ -79,7 +79,7 @@ impl Action {
         }
     }
 
-    fn for_daemon(self, seen: &Seen, target: &str, note: &str) -> Result<Order, String> {
+    fn for_daemon(self, seen: &PageModel, target: &str, note: &str) -> Result<Order, String> {
         let url = &seen.audit.as_ref().ok_or("This monitor knows no recovery daemon. Start it with --recovery URL, or use `holdfast repair`.")?.url;
         let incident = || {
             seen.records
@@ -122,7 +122,7 @@ impl Action {
         })
     }
 
-    fn for_nodes(self, seen: &Seen, target: &str, by: &str) -> Result<Order, String> {
+    fn for_nodes(self, seen: &PageModel, target: &str, by: &str) -> Result<Order, String> {
         let snapshot = &seen.snapshot;
         let chosen: Vec<_> = snapshot
             .reporting()

@@ -129,7 +129,7 @@ pub struct PastFinding {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
-pub struct Standing {
+pub struct HistoryStatus {
     /// The file; none if it lies in memory or elsewhere.
     pub file: Option<PathBuf>,
     /// The size of the file and its write-ahead log.
@@ -175,7 +175,7 @@ struct CommittedState {
 }
 
 impl Shared {
-    fn publish(&self, open: &schema::Open) {
+    fn publish(&self, open: &schema::OpenDatabase) {
         let mut known = self.known.lock();
         if known.series.len() != open.series.len() {
             known.series = Arc::new(open.series.clone());
@@ -416,7 +416,7 @@ impl History {
         self.shared.has_past.load(Ordering::Relaxed)
     }
 
-    pub fn standing(&self) -> Standing {
+    pub fn standing(&self) -> HistoryStatus {
         let shared = &self.shared;
         let bytes = |path: &Path| std::fs::metadata(path).map_or(0, |found| found.len());
         let file_bytes = shared
@@ -428,7 +428,7 @@ impl History {
             (known.rows, known.series.len())
         };
         let oldest_ms = shared.held().iter().filter(|h| h.from_ms < h.to_ms).map(|h| h.from_ms).min();
-        Standing {
+        HistoryStatus {
             file: shared.path.clone(),
             file_bytes,
             rows,

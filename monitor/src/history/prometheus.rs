@@ -45,11 +45,11 @@ struct Answer {
 
 #[derive(Deserialize)]
 struct Data {
-    result: Vec<Found>,
+    result: Vec<RangeSeries>,
 }
 
 #[derive(Deserialize)]
-struct Found {
+struct RangeSeries {
     metric: BTreeMap<String, String>,
     #[serde(default)]
     values: Vec<(f64, String)>,
@@ -107,7 +107,7 @@ impl Server {
         metric: &'static Metric,
         query: &Query,
         window_seconds: u64,
-    ) -> Result<Vec<Found>, HistoryError> {
+    ) -> Result<Vec<RangeSeries>, HistoryError> {
         let promql = metric.promql.unwrap_or_default().replace("$w", &format!("{window_seconds}s"));
         self.range(&self.selecting(&promql), query).await
     }
@@ -134,13 +134,13 @@ impl Server {
             "max by (instance, service_instance_id) (target_info{$j} and on (job, instance) holdfast_raft_term{$j})",
         );
         let found = self.range(&promql, query).await?;
-        let name = |mut found: Found| {
+        let name = |mut found: RangeSeries| {
             Some((found.metric.remove("instance")?, found.metric.remove("service_instance_id")?))
         };
         Ok(found.into_iter().filter_map(name).collect())
     }
 
-    async fn range(&self, promql: &str, query: &Query) -> Result<Vec<Found>, HistoryError> {
+    async fn range(&self, promql: &str, query: &Query) -> Result<Vec<RangeSeries>, HistoryError> {
         let failed = |why: String| HistoryError::Server { url: self.url.clone(), why };
         let step = query.step_seconds as f64;
         let start = query.from.as_millisecond() as f64 / 1_000.0 + step;
@@ -180,7 +180,7 @@ impl Server {
 /// What was found of a metric, as series of the nodes that `names` knows by their instances.
 fn named(
     metric: &'static Metric,
-    found: Vec<Found>,
+    found: Vec<RangeSeries>,
     query: &Query,
     names: &BTreeMap<String, String>,
 ) -> Vec<Series> {

@@ -44,7 +44,7 @@ pub struct OwnFigures {
 
 /// Totals of a node's last report, for the rates of the next.
 #[derive(Debug, Clone)]
-struct Before {
+struct PreviousReport {
     boot_nonce: String,
     at: Timestamp,
     report: Totals,
@@ -66,11 +66,11 @@ struct Totals {
 
 /// Turns rounds into samples. Keeps the totals of the round before.
 #[derive(Debug, Default)]
-pub struct Sampling {
-    before: BTreeMap<String, Before>,
+pub struct Sampler {
+    before: BTreeMap<String, PreviousReport>,
 }
 
-impl Sampling {
+impl Sampler {
     /// The samples of one round.
     pub fn take(&mut self, now: &ClusterView, findings: usize, own: OwnFigures) -> Vec<Sample> {
         let mut out = Samples(Vec::with_capacity(32 * now.nodes.len() + 16));
@@ -97,7 +97,7 @@ impl Sampling {
     fn rates(&mut self, out: &mut Samples, name: &str, report: &Report, now: &ClusterView) {
         let totals = totals(report);
         let next =
-            Before { boot_nonce: report.status.boot_nonce.clone(), at: report.now, report: totals.clone() };
+            PreviousReport { boot_nonce: report.status.boot_nonce.clone(), at: report.now, report: totals.clone() };
         let Some(before) = self.before.insert(name.to_owned(), next) else { return };
         // By the node's own clock: both figures are of the moment it looked.
         let seconds = seconds_between(before.at, report.now);
@@ -253,7 +253,7 @@ mod tests {
 
     #[test]
     fn counters_become_rates_between_two_reports_of_one_process() {
-        let mut sampling = Sampling::default();
+        let mut sampling = Sampler::default();
         let own = OwnFigures::default();
         let first = sampling.take(&round(1.0, |_| {}), 0, own);
         assert_eq!(value(&first, &metric::WRITES, Some("node-1")), None);
@@ -276,7 +276,7 @@ mod tests {
 
     #[test]
     fn what_a_round_does_not_show_leaves_a_gap() {
-        let mut sampling = Sampling::default();
+        let mut sampling = Sampler::default();
         let own = OwnFigures { round_ms: 3.0, late_ms: 0.5 };
         sampling.take(&round(1.0, |_| {}), 0, own);
         let samples = sampling.take(
@@ -306,7 +306,7 @@ mod tests {
 
     #[test]
     fn every_metric_of_a_round_is_there_and_replicas_are_not_added_up() {
-        let mut sampling = Sampling::default();
+        let mut sampling = Sampler::default();
         sampling.take(&round(1.0, |_| {}), 0, OwnFigures::default());
         let samples = sampling.take(
             &round(2.0, |a| {

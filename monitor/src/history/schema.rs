@@ -24,7 +24,7 @@ pub(super) type SeriesKey = (String, Option<String>, Option<String>);
 pub(super) type SeriesIds = BTreeMap<SeriesKey, u32>;
 
 /// An open file with what is known of it.
-pub(super) struct Open {
+pub(super) struct OpenDatabase {
     pub(super) connection: Connection,
     pub(super) series: SeriesIds,
     pub(super) names: BTreeMap<String, u64>,
@@ -39,7 +39,7 @@ pub(super) struct Open {
 pub(super) fn open(
     path: Option<&Path>,
     memory_limit_mb: u64,
-) -> Result<(Open, Option<PathBuf>), HistoryError> {
+) -> Result<(OpenDatabase, Option<PathBuf>), HistoryError> {
     let Some(path) = path else {
         let connection =
             Connection::open_in_memory_with_flags(config(memory_limit_mb)?).tried("open memory")?;
@@ -114,7 +114,7 @@ impl Refusal {
     }
 }
 
-fn open_file(path: &Path, memory_limit_mb: u64) -> Result<Open, Refusal> {
+fn open_file(path: &Path, memory_limit_mb: u64) -> Result<OpenDatabase, Refusal> {
     // Creating it on a full disk leaves an empty file, which DuckDB takes for a damaged one.
     if path.metadata().is_ok_and(|found| found.is_file() && found.len() == 0) {
         let _ = std::fs::remove_file(path);
@@ -209,13 +209,13 @@ fn tables_sql() -> String {
 }
 
 /// Makes the tables if there are none, and reads what must be known to go on.
-fn prepare(connection: Connection) -> Result<Open, HistoryError> {
+fn prepare(connection: Connection) -> Result<OpenDatabase, HistoryError> {
     let count = "SELECT count(*) FROM duckdb_tables() WHERE NOT internal";
     let tables: u64 = connection.query_row(count, [], |row| row.get(0)).tried("list the tables")?;
     if tables == 0 {
         connection.execute_batch(&tables_sql()).tried("make the tables")?;
     }
-    let mut open = Open {
+    let mut open = OpenDatabase {
         series: BTreeMap::new(),
         names: BTreeMap::new(),
         held: [TierRange { from_ms: 0, to_ms: 0 }; tier::COUNT],
@@ -260,7 +260,7 @@ fn prepare(connection: Connection) -> Result<Open, HistoryError> {
     Ok(open)
 }
 
-fn read_series(open: &mut Open) -> duckdb::Result<()> {
+fn read_series(open: &mut OpenDatabase) -> duckdb::Result<()> {
     let mut statement = open.connection.prepare("SELECT id, metric, node, peer FROM series")?;
     let row = |row: &Row| Ok(((row.get(1)?, row.get(2)?, row.get(3)?), row.get(0)?));
     open.series = statement.query_map([], row)?.collect::<duckdb::Result<_>>()?;

@@ -8,7 +8,7 @@
 
 use super::error::{HistoryContext, HistoryError};
 use super::sample::{Sample, Value};
-use super::schema::{self, Open, SeriesKey};
+use super::schema::{self, OpenDatabase, SeriesKey};
 use super::settings::Settings;
 use super::tier::{self, TierRange};
 use super::unsaved::UnsavedRounds;
@@ -39,7 +39,7 @@ pub(super) enum Order {
 }
 
 pub(super) struct Writer {
-    pub(super) open: Open,
+    pub(super) open: OpenDatabase,
     pub(super) settings: Settings,
     pub(super) shared: Arc<Shared>,
     last_commit: Option<Instant>,
@@ -53,7 +53,7 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    pub(super) fn new(open: Open, settings: Settings, shared: Arc<Shared>) -> Self {
+    pub(super) fn new(open: OpenDatabase, settings: Settings, shared: Arc<Shared>) -> Self {
         shared.publish(&open);
         Writer {
             open,

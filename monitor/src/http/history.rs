@@ -71,13 +71,13 @@ async fn metrics(State(shared): State<Arc<Shared>>) -> Response {
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct SpanAsked {
+struct SpanQuery {
     from: Option<String>,
     to: Option<String>,
     limit: Option<usize>,
 }
 
-impl SpanAsked {
+impl SpanQuery {
     fn read(&self) -> Result<(Timestamp, Timestamp, usize), String> {
         // So that what happens while this is answered is not cut off by our own clock.
         let (from, to) = query::span(self.from.as_deref(), self.to.as_deref(), Timestamp::now())?;
@@ -91,7 +91,7 @@ impl SpanAsked {
 
 async fn events(
     State(shared): State<Arc<Shared>>,
-    asked: Result<UrlQuery<SpanAsked>, QueryRejection>,
+    asked: Result<UrlQuery<SpanQuery>, QueryRejection>,
 ) -> Response {
     listed("events", asked, |from, to, limit| async move { shared.history.events(from, to, limit).await })
         .await
@@ -99,7 +99,7 @@ async fn events(
 
 async fn findings(
     State(shared): State<Arc<Shared>>,
-    asked: Result<UrlQuery<SpanAsked>, QueryRejection>,
+    asked: Result<UrlQuery<SpanQuery>, QueryRejection>,
 ) -> Response {
     listed("findings", asked, |from, to, limit| async move { shared.history.findings(from, to, limit).await })
         .await
@@ -107,7 +107,7 @@ async fn findings(
 
 async fn incidents(
     State(shared): State<Arc<Shared>>,
-    asked: Result<UrlQuery<SpanAsked>, QueryRejection>,
+    asked: Result<UrlQuery<SpanQuery>, QueryRejection>,
 ) -> Response {
     listed(
         "incidents",
@@ -119,7 +119,7 @@ async fn incidents(
 
 async fn actions(
     State(shared): State<Arc<Shared>>,
-    asked: Result<UrlQuery<SpanAsked>, QueryRejection>,
+    asked: Result<UrlQuery<SpanQuery>, QueryRejection>,
 ) -> Response {
     listed("actions", asked, |from, to, limit| async move { shared.history.actions(from, to, limit).await })
         .await
@@ -128,7 +128,7 @@ async fn actions(
 /// The answer that lists, under `key`, what `ask` finds in the time asked for.
 async fn listed<T: Serialize, F>(
     key: &str,
-    asked: Result<UrlQuery<SpanAsked>, QueryRejection>,
+    asked: Result<UrlQuery<SpanQuery>, QueryRejection>,
     ask: impl FnOnce(Timestamp, Timestamp, usize) -> F,
 ) -> Response
 where
@@ -146,7 +146,7 @@ where
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct ExportAsked {
+struct ExportQuery {
     #[serde(default = "samples")]
     what: Export,
     from: Option<String>,
@@ -160,7 +160,7 @@ const fn samples() -> Export {
 /// A Parquet file, written whole before the answer begins, and gone when it ends.
 async fn export(
     State(shared): State<Arc<Shared>>,
-    asked: Result<UrlQuery<ExportAsked>, QueryRejection>,
+    asked: Result<UrlQuery<ExportQuery>, QueryRejection>,
 ) -> Response {
     let asked = match asked {
         Ok(UrlQuery(asked)) => asked,

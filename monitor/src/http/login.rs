@@ -12,7 +12,7 @@ use axum::middleware::Next;
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
 use listener::answer::refuse;
-use listener::connections::CameFrom;
+use listener::connections::RemoteAddress;
 use serde::Deserialize;
 use std::sync::Arc;
 
@@ -90,7 +90,7 @@ struct LoginForm {
 
 async fn log_in(
     State(shared): State<Arc<Shared>>,
-    CameFrom(from): CameFrom,
+    RemoteAddress(from): RemoteAddress,
     Form(form): Form<LoginForm>,
 ) -> Response {
     let next = guard::local_path(&form.next);

@@ -28,7 +28,7 @@ const MAX_NODES: usize = 32;
 /// Kind, node and severity.
 pub type Labels = (&'static str, String, &'static str);
 /// How many findings there are, by labels.
-pub type Counted = BTreeMap<Labels, u64>;
+pub type FindingCounts = BTreeMap<Labels, u64>;
 
 /// The name of a node in labels.
 pub fn label(node: &NodeView) -> String {
@@ -72,7 +72,7 @@ pub struct Series {
 
 impl Series {
     /// What to export after a round.
-    pub fn take(&mut self, findings: &[Finding], snapshot: &ClusterView) -> Counted {
+    pub fn take(&mut self, findings: &[Finding], snapshot: &ClusterView) -> FindingCounts {
         let now = snapshot.at;
         let began_at = *self.began_at.get_or_insert(now);
         let looked_seconds = seconds_between(began_at, now);
@@ -126,7 +126,7 @@ fn possible(snapshot: &ClusterView) -> impl Iterator<Item = Labels> {
     })
 }
 
-fn active(findings: &[Finding], snapshot: &ClusterView) -> Counted {
+fn active(findings: &[Finding], snapshot: &ClusterView) -> FindingCounts {
     let mut active = BTreeMap::new();
     for finding in findings {
         let (kind, severity) = (finding.kind.as_str(), finding.severity.as_str());
@@ -156,8 +156,8 @@ mod tests {
         }
 
         /// `rounds` rounds, a second apart; what is exported after the last of them.
-        fn rounds(&mut self, rounds: usize, mut bend: impl FnMut(&mut Answers)) -> Counted {
-            let mut exported = Counted::new();
+        fn rounds(&mut self, rounds: usize, mut bend: impl FnMut(&mut Answers)) -> FindingCounts {
+            let mut exported = FindingCounts::new();
             for _ in 0..rounds {
                 self.seconds += 1.0;
                 let mut answers = Answers::healthy(3, 1, 7, self.seconds);
@@ -184,7 +184,7 @@ mod tests {
         assert_eq!(watch.rounds(5, kill_3)[&crash_of("node-3", "warning")], 1);
         assert_eq!(watch.rounds(1, |_| {})[&crash_of("node-3", "warning")], 0);
         watch.seconds += 3_700.0;
-        assert_eq!(watch.rounds(1, |_| {}), Counted::new());
+        assert_eq!(watch.rounds(1, |_| {}), FindingCounts::new());
     }
 
     #[test]
@@ -235,12 +235,12 @@ mod tests {
     #[test]
     fn a_monitor_that_starts_ends_what_the_one_before_it_exported() {
         let mut watch = Watch::new(0.0);
-        assert_eq!(watch.rounds(60, |_| {}), Counted::new(), "a slow detector may still find something");
+        assert_eq!(watch.rounds(60, |_| {}), FindingCounts::new(), "a slow detector may still find something");
         let exported = watch.rounds(20, |_| {});
         assert_eq!(exported[&crash_of("node-3", "critical")], 0);
         assert_eq!(exported.len(), 4 * FaultKind::ALL.len() * Severity::ALL.len());
         watch.seconds += 3_700.0;
-        assert_eq!(watch.rounds(1, |_| {}), Counted::new(), "only for as long as an alert could go on");
+        assert_eq!(watch.rounds(1, |_| {}), FindingCounts::new(), "only for as long as an alert could go on");
     }
 
     #[test]

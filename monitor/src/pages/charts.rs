@@ -2,7 +2,7 @@
 
 use super::format::query;
 use super::leadership::{Axis, takeovers};
-use super::{Seen, node_href};
+use super::{PageModel, node_href};
 use crate::history::metric::{self, Kind, Metric, Scope};
 use crate::history::{Answer, Series};
 use jiff::{SignedDuration, Timestamp};
@@ -189,7 +189,7 @@ pub fn metrics(subject: Subject<'_>) -> Vec<&'static Metric> {
 }
 
 /// The charts of a page, from what history answered.
-pub fn charts(seen: &Seen, subject: Subject<'_>, range: Range, answer: &Result<Answer, String>) -> Charts {
+pub fn charts(seen: &PageModel, subject: Subject<'_>, range: Range, answer: &Result<Answer, String>) -> Charts {
     let path = subject.path();
     let ranges = RANGES.into_iter().map(|choice| Choice {
         name: choice.name.to_owned(),

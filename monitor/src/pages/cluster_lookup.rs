@@ -1,6 +1,6 @@
 //! PURE. What a page asked the coordinators, and how that is told.
 
-use super::{Seen, last_known};
+use super::{PageModel, last_known};
 use web::listings::Source;
 
 /// What stands in place of a list.
@@ -36,7 +36,7 @@ impl<T> ClusterLookup<T> {
     }
 
     /// Whose word it is, where that matters: between elections, and where nobody answers.
-    pub(super) fn troubles(&self, seen: &Seen) -> Source {
+    pub(super) fn troubles(&self, seen: &PageModel) -> Source {
         let text = match &self.outcome {
             Ok(_) if seen.snapshot.leader.is_some() => return Source::default(),
             Ok(answered) => last_known(&seen.snapshot, &answered.node),

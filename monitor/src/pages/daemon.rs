@@ -1,7 +1,7 @@
 //! PURE. What the recovery daemon says of itself, and how that is shown.
 
 use super::format::capital;
-use super::{Seen, button};
+use super::{PageModel, button};
 use jiff::Timestamp;
 use monitor_observe::report::shorten;
 use serde_json::Value;
@@ -52,7 +52,7 @@ pub struct Plan {
 
 /// How the daemon stands.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Standing {
+pub struct DaemonStatus {
     /// Why the brake is on.
     pub brake: Option<String>,
     /// Why nothing is repaired at all.
@@ -74,7 +74,7 @@ pub struct Daemon {
     /// What it would do now, or why that is not known.
     pub plans: Result<Vec<Plan>, String>,
     /// How it stands, or why that is not known.
-    pub standing: Result<Standing, String>,
+    pub standing: Result<DaemonStatus, String>,
 }
 
 /// What the daemon said last.
@@ -141,12 +141,12 @@ impl Plan {
     }
 }
 
-impl Standing {
+impl DaemonStatus {
     /// Takes from the daemon's health what is shown.
     pub fn read(value: &Value) -> Self {
         let some = |key| Some(text(value, key, 200)).filter(|t| !t.is_empty());
         let number = |key: &str| value.get(key).and_then(Value::as_u64).unwrap_or(0);
-        Standing {
+        DaemonStatus {
             brake: some("brake"),
             halted: some("halted"),
             blind: value.get("blind").and_then(Value::as_bool).unwrap_or(false),
@@ -158,7 +158,7 @@ impl Standing {
 }
 
 /// The command that lets the daemon repair again.
-pub(super) fn resume(seen: &Seen) -> Option<Command> {
+pub(super) fn resume(seen: &PageModel) -> Option<Command> {
     let url = &seen.audit.as_ref()?.url;
     let address = url.split_once("://").map_or(url.as_str(), |(_, address)| address);
     let text = format!("holdfast repair resume --recovery {}", address.trim_end_matches('/'));
@@ -166,7 +166,7 @@ pub(super) fn resume(seen: &Seen) -> Option<Command> {
 }
 
 /// That an operator has paused automatic repair, and why.
-pub(super) fn paused_repair(seen: &Seen) -> Option<String> {
+pub(super) fn paused_repair(seen: &PageModel) -> Option<String> {
     let why = match seen.daemon().and_then(|daemon| daemon.standing.as_ref().ok()) {
         Some(standing) => standing.brake.as_ref(),
         None => seen.snapshot.live_daemons().into_iter().map(|daemon| &daemon.pause).max()?.why.as_ref(),
@@ -175,18 +175,18 @@ pub(super) fn paused_repair(seen: &Seen) -> Option<String> {
 }
 
 /// Whether anything repairs the cluster, and what an operator can do to the cluster as a whole.
-pub(super) fn recovery(seen: &Seen) -> Recovery {
+pub(super) fn recovery(seen: &PageModel) -> Recovery {
     let standing = seen.daemon().and_then(|daemon| daemon.standing.as_ref().ok());
     let hosts: Vec<&str> =
         seen.snapshot.live_daemons().into_iter().map(|daemon| daemon.host.as_str()).collect();
     let is_paused = paused_repair(seen).is_some();
     let mark = match standing {
-        Some(Standing { halted: Some(why), .. }) => {
+        Some(DaemonStatus { halted: Some(why), .. }) => {
             Mark::new(Tone::Bad, format!("The recovery daemon repairs nothing: {why}"))
         }
-        Some(Standing { blind: true, .. }) => Mark::new(Tone::Warn, "The recovery daemon reaches no node"),
+        Some(DaemonStatus { blind: true, .. }) => Mark::new(Tone::Warn, "The recovery daemon reaches no node"),
         _ if is_paused => Mark::new(Tone::Warn, PAUSED),
-        Some(Standing { starts_nothing: true, .. }) => Mark::new(
+        Some(DaemonStatus { starts_nothing: true, .. }) => Mark::new(
             Tone::Warn,
             "The recovery daemon can restart no node (recovery --check-config says why)",
         ),
@@ -195,7 +195,7 @@ pub(super) fn recovery(seen: &Seen) -> Recovery {
     };
     let detail = match (&seen.audit, standing) {
         (Some(AuditFeed { url, outcome: Err(why) }), _) => format!("{url} does not answer: {why}"),
-        (_, Some(Standing { nodes: (reporting, all), .. })) => format!("it hears {reporting} of {all} nodes"),
+        (_, Some(DaemonStatus { nodes: (reporting, all), .. })) => format!("it hears {reporting} of {all} nodes"),
         _ if seen.has_recovery => String::new(),
         _ => "no recovery daemon was named (--recovery), so its audit is not shown".into(),
     };

@@ -2,7 +2,7 @@
 
 use super::format::{capital, moment};
 use super::runs::paused;
-use super::{Seen, incident, incidents, node_href, tone};
+use super::{PageModel, incident, incidents, node_href, tone};
 
 use api::run::RunRecord;
 
@@ -10,7 +10,7 @@ use monitor_observe::cluster_view::Standing;
 use monitor_observe::{ClusterView, Finding, NodeState, NodeView, Severity};
 use web::fragments::{FindingRow, Findings, Mark, Tone};
 
-fn row(seen: &Seen, finding: &Finding) -> FindingRow {
+fn row(seen: &PageModel, finding: &Finding) -> FindingRow {
     let record = seen.record_of(finding);
     let diagnosed = seen.incidents.iter().find(|incident| incident.finding == *finding);
     FindingRow {
@@ -25,13 +25,13 @@ fn row(seen: &Seen, finding: &Finding) -> FindingRow {
 }
 
 /// Findings of this round, as rows.
-pub(super) fn findings<'a>(seen: &Seen, found: impl Iterator<Item = &'a Finding>, empty: &str) -> Findings {
+pub(super) fn findings<'a>(seen: &PageModel, found: impl Iterator<Item = &'a Finding>, empty: &str) -> Findings {
     let rows = found.map(|finding| row(seen, finding));
     Findings { rows: rows.collect(), own_faults: Vec::new(), empty: empty.to_owned() }
 }
 
 /// What is wrong now, for the cluster view.
-pub(super) fn now(seen: &Seen) -> Findings {
+pub(super) fn now(seen: &PageModel) -> Findings {
     let mut now = findings(seen, seen.findings.iter(), &calm(&seen.snapshot));
     now.own_faults = seen.own.faults();
     if is_without_majority(&seen.snapshot) {
@@ -41,7 +41,7 @@ pub(super) fn now(seen: &Seen) -> Findings {
 }
 
 /// How many problems there are, as the navigation shows it.
-pub(super) fn count(seen: &Seen) -> String {
+pub(super) fn count(seen: &PageModel) -> String {
     let found = seen.findings.iter().filter(|finding| finding.severity > Severity::Info).count();
     match found.max(usize::from(is_without_majority(&seen.snapshot))) {
         0 => String::new(),
@@ -59,7 +59,7 @@ fn is_without_majority(snapshot: &ClusterView) -> bool {
 }
 
 /// Whom it hurts that there is no majority, and what ends it.
-fn no_majority(seen: &Seen) -> FindingRow {
+fn no_majority(seen: &PageModel) -> FindingRow {
     let (snapshot, quorum) = (&seen.snapshot, &seen.snapshot.quorum);
     let mut evidence = Vec::new();
     if !quorum.voters.is_empty() {

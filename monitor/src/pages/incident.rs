@@ -2,7 +2,7 @@
 
 use super::format::{grouped, moment};
 use super::incidents::{counted, href, row, seconds};
-use super::{Past, Range, Seen, Subject, button, charts, logs, node_href, words};
+use super::{HistoryAnswer, Range, PageModel, Subject, button, charts, logs, node_href, words};
 use crate::incidents::{EntryKind, IncidentRecord, IncidentReport, MARGIN, TimelineEntry};
 use api::divergence::Divergence;
 use jiff::Timestamp;
@@ -10,10 +10,10 @@ use monitor_observe::Incident;
 use monitor_observe::report::{Span, seconds_between};
 use web::fragments::{Advice, Mark, Tone};
 use web::incidents::{DivergenceTable, IncidentPage, TimelineRow};
-use web::pages::Here;
+use web::pages::NavSection;
 
 /// What the daemon does about an ongoing incident, and what is left for an operator.
-pub(super) fn advice(seen: &Seen, record: Option<&IncidentRecord>, diagnosed: Option<&Incident>) -> Advice {
+pub(super) fn advice(seen: &PageModel, record: Option<&IncidentRecord>, diagnosed: Option<&Incident>) -> Advice {
     let mut plans = seen.daemon().into_iter().flat_map(|daemon| daemon.plans.iter().flatten());
     let plan = plans.find(|plan| record.is_some_and(|record| record.has_id(&plan.id)));
     let repair = plan.map(|plan| match plan.gate.as_str() {
@@ -148,13 +148,13 @@ pub(super) fn remarks(record: &IncidentRecord) -> Vec<String> {
     remarks.into_iter().flatten().collect()
 }
 
-pub fn page(seen: &Seen, report: &IncidentReport, range: Range, past: &Past) -> IncidentPage {
+pub fn page(seen: &PageModel, report: &IncidentReport, range: Range, past: &HistoryAnswer) -> IncidentPage {
     let (record, now) = (&report.record, seen.snapshot.at);
     let diagnosed = seen
         .incidents
         .iter()
         .find(|incident| seen.record_of(&incident.finding).is_some_and(|own| own.id == record.id));
-    let mut frame = super::polled(seen, &record.title, Here::Findings);
+    let mut frame = super::polled(seen, &record.title, NavSection::Findings);
     if record.ended_at.is_some_and(|end| now > end + MARGIN * 4) {
         frame.poll_seconds = 0;
     }

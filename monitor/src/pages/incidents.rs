@@ -2,7 +2,7 @@
 
 use program::percent_encode;
 use super::format::{grouped, moment, query};
-use super::{Seen, daemon, findings, incident, tone};
+use super::{PageModel, daemon, findings, incident, tone};
 use crate::incidents::availability::{DAY, ServiceSeconds};
 use crate::incidents::{IncidentOutcome, IncidentRecord, MAX_RECENT, TimelineEntry};
 use jiff::Timestamp;
@@ -10,7 +10,7 @@ use monitor_observe::FaultKind;
 use monitor_observe::report::{Span, seconds_between};
 use web::fragments::{Mark, Tone};
 use web::incidents::{Day, DaySlot, IncidentRow, IncidentsPage};
-use web::pages::Here;
+use web::pages::NavSection;
 
 /// Incidents on one page of the list.
 pub const PAGE_ROWS: usize = 50;
@@ -95,7 +95,7 @@ pub(super) fn row(record: &IncidentRecord, now: Timestamp) -> IncidentRow {
 
 /// One page of `records`. It ends only where the start time changes, which is where the next page begins.
 pub fn page(
-    seen: &Seen,
+    seen: &PageModel,
     records: &[IncidentRecord],
     actions: &[TimelineEntry],
     is_first: bool,
@@ -104,7 +104,7 @@ pub fn page(
     let last = records.get(PAGE_ROWS - 1).map_or(Timestamp::MIN, |record| record.started_at);
     let shown = records.partition_point(|record| record.started_at.as_millisecond() >= last.as_millisecond());
     IncidentsPage {
-        frame: super::polled(seen, "Incidents", Here::Findings),
+        frame: super::polled(seen, "Incidents", NavSection::Findings),
         findings: findings::now(seen),
         rows: records[..shown].iter().map(|record| row(record, now)).collect(),
         first: (!is_first).then(|| "/incidents".into()),
@@ -130,7 +130,7 @@ fn losses(spent: ServiceSeconds) -> Vec<String> {
         .collect()
 }
 
-pub(super) fn day(seen: &Seen) -> Day {
+pub(super) fn day(seen: &PageModel) -> Day {
     let now = seen.availability.present().map_or(seen.snapshot.at, |span| span.to);
     let slot = |number: i32| {
         let from = now - DAY + DAY / DAY_SLOTS * number;

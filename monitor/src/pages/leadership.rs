@@ -1,6 +1,6 @@
 //! PURE. Who led when, as a drawing.
 
-use super::Seen;
+use super::PageModel;
 use super::format::{grouped, moment};
 use crate::cluster_history::{LeaderIdentity, Reign};
 use jiff::{SignedDuration, Timestamp};
@@ -20,7 +20,7 @@ const SHOWN_REIGNS: usize = 50;
 const NOBODY: &str = "nobody";
 
 /// The drawing of the `range` up to `now`.
-pub(super) fn leadership(seen: &Seen, range: SignedDuration, now: Timestamp) -> Leadership {
+pub(super) fn leadership(seen: &PageModel, range: SignedDuration, now: Timestamp) -> Leadership {
     let from = now.checked_sub(range).unwrap_or(now);
     let reigns: Vec<&Reign> =
         seen.cluster_history.reigns.iter().filter(|reign| reign.until >= from && reign.from <= now).collect();
@@ -74,7 +74,7 @@ impl Axis {
 }
 
 /// When another node began to lead than before, as far as the axis reaches.
-pub(super) fn takeovers(seen: &Seen, axis: &Axis) -> Vec<Tick> {
+pub(super) fn takeovers(seen: &PageModel, axis: &Axis) -> Vec<Tick> {
     let mut last: Option<&str> = None;
     let mut marks = Vec::new();
     for reign in seen.cluster_history.reigns.iter() {
@@ -88,7 +88,7 @@ pub(super) fn takeovers(seen: &Seen, axis: &Axis) -> Vec<Tick> {
     marks
 }
 
-fn lanes(seen: &Seen, reigns: &[&Reign], axis: &Axis) -> Vec<Lane> {
+fn lanes(seen: &PageModel, reigns: &[&Reign], axis: &Axis) -> Vec<Lane> {
     let led = reigns.iter().filter_map(|reign| match &reign.who {
         LeaderIdentity::Leads { node, .. } => Some(node.as_str()),
         _ => None,
@@ -108,7 +108,7 @@ fn lanes(seen: &Seen, reigns: &[&Reign], axis: &Axis) -> Vec<Lane> {
     names.into_iter().enumerate().map(lane).collect()
 }
 
-fn span(seen: &Seen, reign: &Reign, lane: &str, axis: &Axis) -> Option<timeline::Span> {
+fn span(seen: &PageModel, reign: &Reign, lane: &str, axis: &Axis) -> Option<timeline::Span> {
     let (class, what, label) = match &reign.who {
         LeaderIdentity::Leads { node, term } if node == lane => {
             ("leads", format!("{node} led term {}", grouped(*term)), format!("term {}", grouped(*term)))
@@ -130,7 +130,7 @@ fn span(seen: &Seen, reign: &Reign, lane: &str, axis: &Axis) -> Option<timeline:
     })
 }
 
-fn summary(seen: &Seen, reigns: &[&Reign], range: SignedDuration) -> String {
+fn summary(seen: &PageModel, reigns: &[&Reign], range: SignedDuration) -> String {
     let led = reigns.iter().filter(|reign| matches!(reign.who, LeaderIdentity::Leads { .. })).count();
     let changes = led.saturating_sub(1);
     let known = seen.cluster_history.led_since.map_or(0.0, |since| seconds_between(since, seen.snapshot.at));
@@ -154,7 +154,7 @@ fn summary(seen: &Seen, reigns: &[&Reign], range: SignedDuration) -> String {
     format!("{times} {over}{gap}.")
 }
 
-fn table(seen: &Seen, reigns: &[&Reign]) -> Vec<timeline::Reign> {
+fn table(seen: &PageModel, reigns: &[&Reign]) -> Vec<timeline::Reign> {
     let now = seen.snapshot.at;
     let last = reigns.len().saturating_sub(1);
     let rows = reigns.iter().enumerate().rev().take(SHOWN_REIGNS).map(|(n, reign)| {

@@ -3,12 +3,12 @@
 use program::percent_encode;
 use super::format::{exact_moment, moment, query};
 use super::tasks::task_href;
-use super::{Seen, node_href};
+use super::{PageModel, node_href};
 use api::cluster::{LogLine, LogLines};
 use monitor_observe::report::shorten;
 use web::fragments::{Mark, Tone};
 use web::listings::{Entry, LogRow, Logs, Source};
-use web::pages::{Here, LogsPage};
+use web::pages::{NavSection, LogsPage};
 
 /// Lines a page may have.
 pub const LIMITS: [usize; 4] = [100, 200, 500, 1000];
@@ -72,7 +72,7 @@ impl NodeLines {
     }
 }
 
-pub fn logs_page(seen: &Seen, wanted: &LogQuery, from: &[NodeLines]) -> LogsPage {
+pub fn logs_page(seen: &PageModel, wanted: &LogQuery, from: &[NodeLines]) -> LogsPage {
     let needle = wanted.text.to_lowercase();
     let fits = |line: &LogLine| {
         let contains = |text: &str| text.to_lowercase().contains(&needle);
@@ -130,7 +130,7 @@ pub fn logs_page(seen: &Seen, wanted: &LogQuery, from: &[NodeLines]) -> LogsPage
         rows: lines.into_iter().map(|(node, line)| row(seen, node, line)).collect(),
         empty,
     };
-    let mut frame = super::polled(seen, "Logs", Here::Logs);
+    let mut frame = super::polled(seen, "Logs", NavSection::Logs);
     if !wanted.follow {
         (frame.poll_seconds, frame.refresh_seconds) = (0, None);
     }
@@ -141,12 +141,12 @@ fn entry(value: &str, name: &str, present: &str) -> Entry {
     Entry { value: value.to_owned(), name: name.to_owned(), chosen: value == present }
 }
 
-fn nodes(seen: &Seen, wanted: &LogQuery) -> Vec<Entry> {
+fn nodes(seen: &PageModel, wanted: &LogQuery) -> Vec<Entry> {
     let all = std::iter::once(entry("", "all", &wanted.node));
     all.chain(seen.snapshot.nodes.iter().map(|n| entry(n.name(), n.name(), &wanted.node))).collect()
 }
 
-pub(super) fn row(seen: &Seen, node: &str, line: &LogLine) -> LogRow {
+pub(super) fn row(seen: &PageModel, node: &str, line: &LogLine) -> LogRow {
     let tone = match line.level.as_str() {
         "ERROR" => Tone::Bad,
         "WARN" => Tone::Warn,

@@ -2,7 +2,7 @@
 
 use program::percent_encode;
 use super::format::{grouped, milliseconds, moment, percent};
-use super::{Seen, findings, links, table};
+use super::{PageModel, findings, links, table};
 use api::cluster::{HealthStatus, PartHealth, Report};
 use monitor_observe::report::{Span, bytes, shorten};
 use monitor_observe::{ClusterView, NodeView};
@@ -14,7 +14,7 @@ const SHOWN_CHECKPOINTS: usize = 8;
 /// Facts of a free-form group, and operations.
 const SHOWN_FACTS: usize = 24;
 
-pub(super) fn page(seen: &Seen, node: &NodeView) -> Node {
+pub(super) fn page(seen: &PageModel, node: &NodeView) -> Node {
     let snapshot = &seen.snapshot;
     let last = seen.cluster_history.last_of(node);
     let shown = last.unwrap_or(node);

@@ -1,6 +1,6 @@
 //! PURE. One run: how it stands, and its tests as somebody who waits for them wants them, failures first.
 
-use super::Seen;
+use super::PageModel;
 use super::cluster_lookup::{ClusterLookup, NO_LIST};
 use super::format::{LOCAL, grouped, percent_of, query};
 use super::runs::{before, paused, row, run_href};
@@ -14,8 +14,8 @@ use api::task::TaskPage;
 use monitor_observe::report::{Span, seconds_between, shorten};
 use web::fragments::{Command, Mark, Tone};
 use web::listings::{Choice, Source};
-use web::pages::Here;
-use web::runs::{BatchRow, Listed, RunWorkerRow};
+use web::pages::NavSection;
+use web::runs::{BatchRow, RunListing, RunWorkerRow};
 
 /// Failures of a page: those with the same error are found among so many.
 const FAILURES: usize = 200;
@@ -177,7 +177,7 @@ pub fn path_of_former(run: &RunRecord) -> String {
 }
 
 pub fn run_page(
-    seen: &Seen,
+    seen: &PageModel,
     run: &RunRecord,
     former: Option<&RunPage>,
     wanted: &ListQuery,
@@ -193,7 +193,7 @@ pub fn run_page(
         RunState::Running => format!("{} %, {} #{}", done * 100 / all.max(1), shown.name, run.run),
         _ => format!("{} #{}: {}", shown.name, run.run, shown.state.text),
     };
-    let mut frame = super::polled(seen, &title, Here::Runs);
+    let mut frame = super::polled(seen, &title, NavSection::Runs);
     frame.refresh_seconds = Some(REFRESH_SECONDS);
     if run.state != RunState::Running {
         // It does not change any more.
@@ -304,19 +304,19 @@ fn tabs(run: &RunRecord, wanted: &ListQuery, shown: Tab, has_leader: bool) -> Ve
 /// A list as it is shown.
 struct List {
     source: Source,
-    listed: Listed,
+    listed: RunListing,
     note: String,
     next: Option<String>,
 }
 
-fn list(seen: &Seen, run: &RunRecord, wanted: &ListQuery, tab: Tab, answer: &Answer) -> List {
+fn list(seen: &PageModel, run: &RunRecord, wanted: &ListQuery, tab: Tab, answer: &Answer) -> List {
     let (source, listed, next, total) = match answer {
         Answer::Tests(asked) => {
             let context = Context { seen, of_many: false };
             let tests = asked.value().map_or(&[][..], |page| &page.tests);
             let listed = match tab {
-                Tab::Failed => Listed::Failures(failures(&context, tests)),
-                _ => Listed::Tests(test_rows(&context, tests)),
+                Tab::Failed => RunListing::Failures(failures(&context, tests)),
+                _ => RunListing::Tests(test_rows(&context, tests)),
             };
             let next = asked.value().and_then(|page| page.next).map(|after| after.to_string());
             (asked.troubles(seen), listed, next, asked.value().map(|page| page.total))
@@ -325,18 +325,18 @@ fn list(seen: &Seen, run: &RunRecord, wanted: &ListQuery, tab: Tab, answer: &Ans
             let batches = asked.value().map_or(&[][..], |answer| &answer.batches);
             let rows: Vec<BatchRow> = batches.iter().map(|batch| batch_row(seen, batch)).collect();
             let total = asked.value().map(|_| rows.len() as u64);
-            (asked.troubles(seen), Listed::Batches(rows), None, total)
+            (asked.troubles(seen), RunListing::Batches(rows), None, total)
         }
         Answer::Workers(asked) => {
             let rows = worker_rows(run, asked.value().map_or(&[], |answer| &answer.workers));
             let total = asked.value().map(|_| rows.len() as u64);
-            (asked.troubles(seen), Listed::Workers(rows), None, total)
+            (asked.troubles(seen), RunListing::Workers(rows), None, total)
         }
         Answer::Tasks(asked) => {
             let rows = asked.value().map(|page| task_rows(seen, page)).unwrap_or_default();
             let next = asked.value().and_then(|page| page.next.clone());
             let total = asked.value().map(|_| rows.len() as u64);
-            (asked.troubles(seen), Listed::Tasks(rows), next, total)
+            (asked.troubles(seen), RunListing::Tasks(rows), next, total)
         }
     };
     let note = match total {
@@ -390,7 +390,7 @@ fn worker_rows(run: &RunRecord, workers: &[RunWorker]) -> Vec<RunWorkerRow> {
     workers.iter().map(row).collect()
 }
 
-fn batch_row(seen: &Seen, batch: &RunningBatch) -> BatchRow {
+fn batch_row(seen: &PageModel, batch: &RunningBatch) -> BatchRow {
     let what = match (&batch.test, batch.tests) {
         (Some(test), _) => test,
         (None, 0) => &batch.task_id,

@@ -1,6 +1,6 @@
 //! PURE. Runs: the list of them, and how each stands.
 
-use super::Seen;
+use super::PageModel;
 use super::cluster_lookup::{ClusterLookup, NO_LIST};
 use super::format::{LOCAL, grouped, moment, query};
 use super::last_known;
@@ -12,7 +12,7 @@ use monitor_observe::ClusterView;
 use monitor_observe::report::{Span, seconds_between, shorten};
 use web::fragments::{Mark, Tone};
 use web::listings::Choice;
-use web::pages::Here;
+use web::pages::NavSection;
 use web::runs::{Figure, NewestRuns, Progress, RunRow, RunsPage, Stretch};
 
 /// Every state, in the order in which it is offered.
@@ -133,7 +133,7 @@ fn troubles(run: &RunRecord) -> Vec<Mark> {
 }
 
 /// A run in a list; `others` are runs of which one may be the one before it.
-pub(super) fn row(seen: &Seen, run: &RunRecord, others: &[RunRecord]) -> RunRow {
+pub(super) fn row(seen: &PageModel, run: &RunRecord, others: &[RunRecord]) -> RunRow {
     let (done, all) = progress(run);
     let known_at = seen.snapshot.known_at;
     let noun = if run.spec.tests == 0 { "task" } else { "test" };
@@ -213,7 +213,7 @@ pub(super) fn paused(snapshot: &ClusterView, runs: &[&RunRecord]) -> String {
 }
 
 /// A page of runs.
-pub fn runs_page(seen: &Seen, wanted: &RunQuery, asked: &ClusterLookup<RunPage>) -> RunsPage {
+pub fn runs_page(seen: &PageModel, wanted: &RunQuery, asked: &ClusterLookup<RunPage>) -> RunsPage {
     let runs: &[RunRecord] = asked.value().map_or(&[], |page| &page.runs);
     let with_state = |state| RunQuery { state, before: None, ..wanted.clone() };
     let choice = |state: Option<RunState>| Choice {
@@ -231,7 +231,7 @@ pub fn runs_page(seen: &Seen, wanted: &RunQuery, asked: &ClusterLookup<RunPage>)
     };
     let next = asked.value().and_then(|page| page.next);
     RunsPage {
-        frame: super::polled(seen, "Runs", Here::Runs),
+        frame: super::polled(seen, "Runs", NavSection::Runs),
         states: std::iter::once(None).chain(STATES.map(Some)).map(choice).collect(),
         state: wanted.state.map_or("", RunState::as_str).to_owned(),
         name: wanted.name.clone(),
@@ -248,7 +248,7 @@ pub fn runs_page(seen: &Seen, wanted: &RunQuery, asked: &ClusterLookup<RunPage>)
 const NO_RUNS: &str = "No run yet. To start one, run this in a project's folder: holdfast test pytest";
 
 /// The newest runs and the first figures, for the cluster view; none if no coordinator ever gave a list.
-pub(super) fn newest(seen: &Seen, page: Option<&RunPage>) -> NewestRuns {
+pub(super) fn newest(seen: &PageModel, page: Option<&RunPage>) -> NewestRuns {
     let runs: &[RunRecord] = page.map_or(&[], |page| &page.runs);
     let is_shown = |(nth, run): &(usize, &RunRecord)| *nth < SHOWN_NEWEST || run.state == RunState::Running;
     let shown = runs.iter().enumerate().filter(is_shown).map(|(_, run)| run).take(SHOWN_RUNNING);
@@ -262,7 +262,7 @@ pub(super) fn newest(seen: &Seen, page: Option<&RunPage>) -> NewestRuns {
     }
 }
 
-fn figures(seen: &Seen, runs: &[RunRecord]) -> Vec<Figure> {
+fn figures(seen: &PageModel, runs: &[RunRecord]) -> Vec<Figure> {
     let snapshot = &seen.snapshot;
     let figure = |value: String, name: &str, detail: String| Figure { value, name: name.to_owned(), detail };
     let mut figures = Vec::new();

@@ -6,10 +6,10 @@ use super::node_href;
 use super::runs::row;
 use super::tasks::task_href;
 use super::verdicts::{Context, test_rows};
-use super::{PLAIN_STREAM, Seen};
+use super::{PLAIN_STREAM, PageModel};
 use api::run::{RunPage, RunRecord, RunTestPage};
 use api::task::{MAX_TASK_ID_BYTES, TaskRecord};
-use web::pages::Here;
+use web::pages::NavSection;
 use web::runs::FindPage;
 
 /// Tests and runs that a page shows.
@@ -52,8 +52,8 @@ pub struct SearchResults {
 }
 
 /// What was found; none if nothing was searched for.
-pub fn find_page(seen: &Seen, text: &str, found: Option<&SearchResults>) -> FindPage {
-    let mut frame = super::frame(seen, "Find", Here::Nowhere, PLAIN_STREAM.into());
+pub fn find_page(seen: &PageModel, text: &str, found: Option<&SearchResults>) -> FindPage {
+    let mut frame = super::frame(seen, "Find", NavSection::Nowhere, PLAIN_STREAM.into());
     frame.search = text.to_owned();
     frame.refresh_seconds = None;
     let mut page = FindPage {
@@ -103,7 +103,7 @@ pub fn only_hit(page: &FindPage) -> Option<&str> {
     all.next().filter(|_| all.next().is_none())
 }
 
-fn nodes(seen: &Seen, text: &str) -> Vec<(&'static str, String, String)> {
+fn nodes(seen: &PageModel, text: &str) -> Vec<(&'static str, String, String)> {
     let wanted = text.to_lowercase();
     let names = seen.snapshot.nodes.iter().map(|node| node.name());
     let fits = names.filter(|name| name.to_lowercase().contains(&wanted));

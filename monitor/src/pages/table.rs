@@ -2,7 +2,7 @@
 
 use program::percent_encode;
 use super::format::{grouped, percent};
-use super::{Seen, stale};
+use super::{PageModel, stale};
 use api::cluster::{DISK_PLENTY_BYTES, Report, Resources, Role};
 use monitor_observe::cluster_view::{Agreement, DissentIn, Standing, dissents};
 use monitor_observe::report::Span;
@@ -16,11 +16,11 @@ const SHARE_BAD_PERCENT: f64 = 95.0;
 const LAG_SHOWN_ENTRIES: u64 = 1_000;
 const COMPARED_CHECKPOINTS: usize = 8;
 
-pub(super) fn nodes(seen: &Seen) -> Nodes {
+pub(super) fn nodes(seen: &PageModel) -> Nodes {
     Nodes { rows: seen.snapshot.nodes.iter().map(|node| row(seen, node)).collect() }
 }
 
-pub(super) fn row(seen: &Seen, node: &NodeView) -> NodeRow {
+pub(super) fn row(seen: &PageModel, node: &NodeView) -> NodeRow {
     let snapshot = &*seen.snapshot;
     let why = match &node.state {
         NodeState::Reporting => None,

@@ -5,7 +5,7 @@ use super::cluster_lookup::{ClusterLookup, LookupFailure, NO_LIST};
 use super::format::{LOCAL, grouped, moment, query, without_middle};
 use super::output::output;
 use super::runs::run_href;
-use super::{Seen, words};
+use super::{PageModel, words};
 use api::run::{BatchResult, TESTS, TestBatch, TestResult};
 use api::task::{
     Attempt, AttemptOutcome, CommandConfig, CommandLine, CommandOutput, TaskPage, TaskRecord, TaskState,
@@ -14,7 +14,7 @@ use jiff::Timestamp;
 use monitor_observe::report::{Span, seconds_between, shorten};
 use web::fragments::{Fact, Mark, Tone};
 use web::listings::{Choice, Entry, LifeRow, LifeSpan, Output, Task, TaskRow, Tasks};
-use web::pages::{Here, TasksPage};
+use web::pages::{NavSection, TasksPage};
 
 /// Rows a page may have.
 pub const LIMITS: [usize; 4] = [25, 50, 100, 200];
@@ -93,7 +93,7 @@ pub(super) fn state_mark(state: TaskState) -> Mark {
 }
 
 /// A page of tasks.
-pub fn tasks_page(seen: &Seen, wanted: &TaskQuery, asked: &ClusterLookup<TaskPage>) -> TasksPage {
+pub fn tasks_page(seen: &PageModel, wanted: &TaskQuery, asked: &ClusterLookup<TaskPage>) -> TasksPage {
     let rows: Vec<TaskRow> = asked.value().map(|page| task_rows(seen, page)).unwrap_or_default();
     let next = asked.value().and_then(|page| page.next.clone());
     let other = if wanted.record {
@@ -128,10 +128,10 @@ pub fn tasks_page(seen: &Seen, wanted: &TaskQuery, asked: &ClusterLookup<TaskPag
         next: next.map(|after| TaskQuery { after, ..wanted.clone() }.href()),
         other,
     };
-    TasksPage { frame: super::polled(seen, "Tasks", Here::Runs), tasks }
+    TasksPage { frame: super::polled(seen, "Tasks", NavSection::Runs), tasks }
 }
 
-fn states(seen: &Seen, wanted: &TaskQuery) -> Vec<Choice> {
+fn states(seen: &PageModel, wanted: &TaskQuery) -> Vec<Choice> {
     let counts = seen.snapshot.work.as_ref().map(|work| &work.tasks).filter(|_| !wanted.record);
     let choice = |state: Option<TaskState>| Choice {
         name: state.map_or("all", TaskState::as_str).to_owned(),
@@ -148,7 +148,7 @@ fn states(seen: &Seen, wanted: &TaskQuery) -> Vec<Choice> {
 }
 
 /// Why a list is empty.
-fn empty(seen: &Seen, wanted: &TaskQuery, asked: &ClusterLookup<TaskPage>) -> String {
+fn empty(seen: &PageModel, wanted: &TaskQuery, asked: &ClusterLookup<TaskPage>) -> String {
     if asked.value().is_none() {
         return NO_LIST.into();
     }
@@ -170,7 +170,7 @@ fn empty(seen: &Seen, wanted: &TaskQuery, asked: &ClusterLookup<TaskPage>) -> St
 }
 
 /// Tasks as a list shows them.
-pub(super) fn task_rows(seen: &Seen, page: &TaskPage) -> Vec<TaskRow> {
+pub(super) fn task_rows(seen: &PageModel, page: &TaskPage) -> Vec<TaskRow> {
     let (now, known_at) = (seen.snapshot.at, seen.snapshot.known_at);
     let row = |task: &TaskRecord| TaskRow {
         id: shorten(&task.task_id, 120),
@@ -240,7 +240,7 @@ fn command_line(config: &CommandConfig) -> String {
 
 /// One task, or why there is none.
 pub fn task_page(
-    seen: &Seen,
+    seen: &PageModel,
     id: &str,
     asked: &ClusterLookup<TaskRecord>,
     whole: bool,
@@ -282,7 +282,7 @@ pub fn task_page(
         outputs_empty,
         elsewhere,
     };
-    let mut frame = super::polled(seen, &format!("Task {}", task.id), Here::Runs);
+    let mut frame = super::polled(seen, &format!("Task {}", task.id), NavSection::Runs);
     if record.state.is_final() || whole {
         // It does not change any more by itself.
         (frame.poll_seconds, frame.refresh_seconds) = (0, None);
@@ -290,7 +290,7 @@ pub fn task_page(
     Ok(web::pages::TaskPage { frame, task })
 }
 
-fn summary(seen: &Seen, task: &TaskRecord) -> String {
+fn summary(seen: &PageModel, task: &TaskRecord) -> String {
     let now = seen.snapshot.known_at;
     let waited = |until| Span(seconds_between(task.created_at, until)).to_string();
     match (task.state, &task.worker_id, task.finished_at) {

@@ -1,5 +1,5 @@
 use super::cluster_lookup::{ClusterLookup, LookupAnswer, LookupFailure};
-use super::daemon::{Daemon, Plan, Standing};
+use super::daemon::{Daemon, Plan, DaemonStatus};
 use super::logs::{LogQuery, NodeLines};
 use super::tasks::TaskQuery;
 use super::*;
@@ -14,9 +14,9 @@ use serde_json::json;
 
 pub(super) const HOSTILE: &str = "<script>alert(1)</script>\"'&\u{202e}\u{1b}[31m\0";
 
-pub(super) fn seen() -> Seen {
+pub(super) fn seen() -> PageModel {
     let (snapshot, _) = Scene::new(3).round(|_| {});
-    Seen {
+    PageModel {
         snapshot: Arc::new(snapshot),
         findings: vec![],
         records: Vec::new(),
@@ -32,7 +32,7 @@ pub(super) fn seen() -> Seen {
     }
 }
 
-fn crash(seen: &Seen) -> Finding {
+fn crash(seen: &PageModel) -> Finding {
     Finding {
         kind: FaultKind::ProcessCrash,
         cause: monitor_observe::Cause::Crashed,
@@ -46,7 +46,7 @@ fn crash(seen: &Seen) -> Finding {
 }
 
 /// The same with a crash of node-3, found by the observer.
-fn seen_crash() -> Seen {
+fn seen_crash() -> PageModel {
     let mut seen = seen();
     let finding = crash(&seen);
     let round = Round {
@@ -207,7 +207,7 @@ fn an_incident_says_what_the_daemon_does_and_keeps_hostile_text_as_text() {
     let daemon = Daemon {
         records: vec![],
         plans: Ok(vec![Plan::read(&plan)]),
-        standing: Ok(Standing::read(&standing)),
+        standing: Ok(DaemonStatus::read(&standing)),
     };
     seen.audit = Some(AuditFeed { url: "http://127.0.0.1:1".into(), outcome: Ok(daemon) });
     let entry = TimelineEntry {
@@ -259,12 +259,12 @@ fn the_pages_of_findings_and_nodes_are_drawn_with_and_without_history() {
     let seen = seen_crash();
     let html = incidents::page(&seen, &[], &[], true).render().unwrap();
     assert!(html.contains("No incident is on record") && html.contains("id=\"problems\">(1)<"), "{html}");
-    let past: Past = Err("it is busy".into());
+    let past: HistoryAnswer = Err("it is busy".into());
     let html = node_page(&seen, "node-3", Range::default(), &past).unwrap().render().unwrap();
     assert!(html.contains("it is busy") && html.contains("/logs?node=node-3"), "{html}");
     let html = nodes_page(&seen, Range::default(), &past).render().unwrap();
     assert!(html.contains("No change of leader") && html.contains("all nodes are connected"), "{html}");
-    let html = cluster_page(&seen, Range::default(), Some(&Asides { past, runs: None })).render().unwrap();
+    let html = cluster_page(&seen, Range::default(), Some(&ClusterPageExtras { past, runs: None })).render().unwrap();
     assert!(!html.contains("No change of leader") && html.contains("it is busy"), "{html}");
 }
 
@@ -281,7 +281,7 @@ fn without_a_majority_a_problem_says_whom_it_hurts_and_what_to_do() {
     let mut run = runs::tests::run(418, 300);
     run.outcomes.passed = 83;
     let runs = Some(Arc::new(RunPage { runs: vec![run], next: None }));
-    let seen = Seen { snapshot: Arc::new(snapshot), runs, ..seen() };
+    let seen = PageModel { snapshot: Arc::new(snapshot), runs, ..seen() };
     let html = incidents::page(&seen, &[], &[], true).render().unwrap();
     for part in [
         "<strong>Not accepting tasks</strong>",
@@ -320,17 +320,17 @@ fn a_dead_node_is_shown_as_it_was_last() {
         cluster_history.take(&round);
         last = Some(snapshot);
     }
-    let seen = Seen { snapshot: last.unwrap(), cluster_history, ..seen() };
+    let seen = PageModel { snapshot: last.unwrap(), cluster_history, ..seen() };
     let row = table::nodes(&seen).rows.remove(0);
     assert!(row.figures.is_none() && row.last.starts_with("Last known: follower, in step, disk"), "{row:?}");
-    let past: Past = Err("it is busy".into());
+    let past: HistoryAnswer = Err("it is busy".into());
     let html = node_page(&seen, "node-1", Range::default(), &past).unwrap().render().unwrap();
     assert!(html.contains("Last known state at") && html.contains("Commit index"), "{html}");
 }
 
 #[test]
 fn nothing_is_called_well_before_it_was_checked() {
-    let text = |seen: &Seen| incidents::page(seen, &[], &[], true).render().unwrap();
+    let text = |seen: &PageModel| incidents::page(seen, &[], &[], true).render().unwrap();
     assert!(text(&seen()).contains("No problems. All 3 nodes are reporting."));
     let mut seen = seen();
     let (snapshot, findings) = Scene::new(3).round(|a| {
@@ -351,7 +351,7 @@ fn without_a_leader_tasks_and_workers_are_a_memory_and_no_clock_runs() {
         let (snapshot, _) = scene.round(|a| {
             a.kill(1).kill(2);
         });
-        let seen = Seen { snapshot: Arc::new(snapshot), ..seen() };
+        let seen = PageModel { snapshot: Arc::new(snapshot), ..seen() };
         let html = runs::newest(&seen, None).render().unwrap();
         assert!(html.contains("Last known state at 14:13:22 UTC, from node-3"), "{html}");
         let task =

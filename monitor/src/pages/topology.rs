@@ -1,7 +1,7 @@
 //! PURE. The picture of nodes and links: nodes on a circle, a line for each pair.
 
 use super::format::without_middle;
-use super::{Seen, links, node_href};
+use super::{PageModel, links, node_href};
 use monitor_observe::cluster_view::Hearing;
 use monitor_observe::{NodeState, NodeView, Severity};
 use std::f64::consts::TAU;
@@ -12,7 +12,7 @@ use web::topology::{Edge, Topology, Vertex};
 const CENTRE: (f64, f64) = (150.0, 95.0);
 const RADII: (f64, f64) = (100.0, 58.0);
 
-pub(super) fn topology(seen: &Seen) -> Topology {
+pub(super) fn topology(seen: &PageModel) -> Topology {
     let (snapshot, nodes) = (&seen.snapshot, links::shown(&seen.snapshot));
     let place = |number: usize| {
         let (sin, cos) = (TAU * number as f64 / nodes.len() as f64).sin_cos();

@@ -1,6 +1,6 @@
 //! PURE. Tests of runs: rows, failures by their error, one test's own page.
 
-use super::Seen;
+use super::PageModel;
 use super::cluster_lookup::ClusterLookup;
 use super::format::{LOCAL, grouped, moment, query, without_middle};
 use super::output::{ending, output};
@@ -13,7 +13,7 @@ use serde::Deserialize;
 use std::collections::HashMap;
 use web::fingerprint;
 use web::fragments::{Command, Mark, Tone};
-use web::pages::Here;
+use web::pages::NavSection;
 use web::runs::{Failure, TestPage, TestRow};
 
 /// Characters of a name that a list shows.
@@ -33,7 +33,7 @@ const CANDIDATES: &str = "200";
 
 /// Where tests are listed.
 pub(super) struct Context<'a> {
-    pub seen: &'a Seen,
+    pub seen: &'a PageModel,
     /// Whether the tests are of many runs.
     pub of_many: bool,
 }
@@ -187,7 +187,7 @@ fn failure(context: &Context<'_>, group: &[&RunTest], with_output: bool) -> Fail
 
 /// What stands round a test's verdict, as far as a coordinator gave it.
 #[derive(Debug)]
-pub struct Around {
+pub struct TestBackground {
     /// Its verdicts in the runs before, the newest first.
     pub past: Vec<RunTest>,
     /// What the last runs say of it.
@@ -205,12 +205,12 @@ pub fn path_of_failures(run: u64) -> String {
 }
 
 /// A test's own page.
-pub fn test_page(seen: &Seen, run: &RunRecord, test: &RunTest, around: &Around) -> TestPage {
+pub fn test_page(seen: &PageModel, run: &RunRecord, test: &RunTest, around: &TestBackground) -> TestPage {
     let name = &test.result.test;
     let context = Context { seen, of_many: true };
     let known = around.history.value().and_then(|page| page.tests.iter().find(|known| known.test == *name));
     let text = test.result.output.as_deref().filter(|text| !text.trim().is_empty());
-    let mut frame = super::frame(seen, &shorten(name, 120), Here::Runs, super::PLAIN_STREAM.into());
+    let mut frame = super::frame(seen, &shorten(name, 120), NavSection::Runs, super::PLAIN_STREAM.into());
     frame.refresh_seconds = None;
     let failed = around.failed.as_ref().map_or(&[][..], |page| &page.tests);
     let place = failed.iter().position(|other| other.result.test == *name);

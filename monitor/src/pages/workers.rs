@@ -1,13 +1,13 @@
 //! PURE. The workers.
 
-use super::Seen;
+use super::PageModel;
 use super::cluster_lookup::{ClusterLookup, NO_LIST};
 use super::format::{grouped, moment, percent_of, query};
 use api::worker::{WorkerList, WorkerRecord, WorkerState};
 use monitor_observe::report::{Span, shorten};
 use web::fragments::{Mark, Tone};
 use web::listings::{Choice, WorkerRow, Workers};
-use web::pages::{Here, WorkersPage};
+use web::pages::{NavSection, WorkersPage};
 
 /// Workers that a page shows.
 const SHOWN_WORKERS: usize = 500;
@@ -32,7 +32,7 @@ fn mark(state: WorkerState, has_leader: bool) -> Mark {
 
 /// The workers, all or those in one state.
 pub fn workers_page(
-    seen: &Seen,
+    seen: &PageModel,
     state: Option<WorkerState>,
     asked: &ClusterLookup<WorkerList>,
 ) -> WorkersPage {
@@ -60,10 +60,10 @@ pub fn workers_page(
         empty,
         more: fitting.len().saturating_sub(SHOWN_WORKERS),
     };
-    WorkersPage { frame: super::polled(seen, "Workers", Here::Workers), workers }
+    WorkersPage { frame: super::polled(seen, "Workers", NavSection::Workers), workers }
 }
 
-fn row(seen: &Seen, worker: &WorkerRecord) -> WorkerRow {
+fn row(seen: &PageModel, worker: &WorkerRecord) -> WorkerRow {
     let labels = worker.labels.iter().take(SHOWN_LABELS).map(|(k, v)| shorten(&format!("{k}={v}"), 80));
     let resources: Vec<String> =
         worker.resources.iter().take(SHOWN_LABELS).map(|(k, n)| format!("{} {k}", grouped(*n))).collect();

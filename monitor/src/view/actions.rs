@@ -3,7 +3,7 @@
 use super::{message, or_answer, page, seen};
 use crate::access::guard::local_path;
 use crate::actions::{Action, COOKIE, Operator, Order};
-use crate::pages::{self, Seen};
+use crate::pages::{self, PageModel};
 use crate::shared::Shared;
 use axum::Router;
 use axum::extract::{Form, Path, Query, State};
@@ -36,7 +36,7 @@ struct Fields {
 
 fn order(
     shared: &Shared,
-    seen: &Seen,
+    seen: &PageModel,
     action: Action,
     fields: &Fields,
     by: &str,
@@ -47,7 +47,7 @@ fn order(
 }
 
 fn form(
-    seen: &Seen,
+    seen: &PageModel,
     action: Action,
     order: &Order,
     fields: &Fields,

@@ -3,7 +3,7 @@
 //! A page waits for a node at most [`TIMEOUT`], and reads at most as many bytes as its question
 //! allows. At most [`MAX_QUESTIONS`] are under way at once, however many browsers there are.
 
-use crate::pages::Seen;
+use crate::pages::PageModel;
 use crate::pages::cluster_lookup::{ClusterLookup, LookupAnswer, LookupFailure};
 use api::{ErrorCode, Problem};
 use client::body::{self, BodyError};
@@ -65,14 +65,14 @@ impl AskError {
 }
 
 #[derive(Debug)]
-pub struct Asker {
+pub struct CoordinatorReader {
     http: reqwest::Client,
     access: Access,
     secure: bool,
     places: Semaphore,
 }
 
-impl Asker {
+impl CoordinatorReader {
     /// One that shows and trusts what `access` says; over https where `secure`.
     pub fn new(access: Access, secure: bool) -> Result<Self, ScraperError> {
         let http = access
@@ -84,7 +84,7 @@ impl Asker {
             .tcp_nodelay(true)
             .user_agent(concat!("holdfast-monitor/", env!("CARGO_PKG_VERSION")))
             .build()?;
-        Ok(Asker { http, access, secure, places: Semaphore::new(MAX_QUESTIONS) })
+        Ok(CoordinatorReader { http, access, secure, places: Semaphore::new(MAX_QUESTIONS) })
     }
 
     /// One question to one node.
@@ -130,7 +130,7 @@ impl Asker {
     /// furthest ahead. Nodes that do not report are not asked.
     pub async fn ask_any<T: DeserializeOwned>(
         &self,
-        seen: &Seen,
+        seen: &PageModel,
         path: &str,
         most_bytes: usize,
     ) -> ClusterLookup<T> {
@@ -155,7 +155,7 @@ impl Asker {
 }
 
 /// Reporting nodes, the leader first, then by what they have applied.
-fn by_freshness(seen: &Seen) -> Vec<&NodeView> {
+fn by_freshness(seen: &PageModel) -> Vec<&NodeView> {
     let leader = seen.snapshot.leader.as_deref();
     let mut nodes: Vec<&NodeView> = seen.snapshot.nodes.iter().filter(|n| n.report.is_some()).collect();
     nodes.sort_by_key(|node| {
@@ -166,7 +166,7 @@ fn by_freshness(seen: &Seen) -> Vec<&NodeView> {
 }
 
 /// A sentence for each node that does not report and so is not asked.
-pub(super) fn silent(seen: &Seen) -> impl Iterator<Item = String> {
+pub(super) fn silent(seen: &PageModel) -> impl Iterator<Item = String> {
     seen.snapshot.nodes.iter().filter_map(|node| match &node.state {
         NodeState::Reporting => None,
         NodeState::Unknown { why } => Some(format!("{} does not report: {why}", node.name())),

@@ -2,12 +2,12 @@
 //! without a majority nobody can say any more how many tests wait.
 
 use super::{LIST_BYTES, TASK_BYTES, TEXT_CHARS, bad_address, message, not_found, or_answer, page, seen};
-use crate::pages::Seen;
+use crate::pages::PageModel;
 use crate::pages::cluster_lookup::{ClusterLookup, LookupFailure};
 use crate::pages::run::{self, Answer, ListQuery, Question, Tab};
 use crate::pages::runs::{self, RunQuery};
 use crate::pages::search::{self, SearchResults};
-use crate::pages::verdicts::{self, Around, TestQuery};
+use crate::pages::verdicts::{self, TestBackground, TestQuery};
 use crate::shared::Shared;
 use api::run::{RunPage, RunRecord, RunTest, RunTestPage, TestHistoryPage};
 use api::task::TaskRecord;
@@ -52,7 +52,7 @@ pub(crate) async fn follow_newest(shared: Arc<Shared>) {
 }
 
 /// The newest runs, or what was known of them last.
-pub(super) async fn newest(shared: &Shared, seen: &Seen) -> Option<Arc<RunPage>> {
+pub(super) async fn newest(shared: &Shared, seen: &PageModel) -> Option<Arc<RunPage>> {
     let question = shared.asker.ask_any::<RunPage>(seen, runs::NEWEST_PATH, LIST_BYTES);
     let asked = tokio::time::timeout(NEWEST_TIMEOUT, question).await;
     if let Some(answered) = asked.ok().and_then(|asked| asked.outcome.ok()) {
@@ -109,7 +109,7 @@ fn found<T>(shared: &Shared, asked: ClusterLookup<T>, what: &str) -> Result<T, B
     }
 }
 
-async fn record(shared: &Shared, seen: &Seen, number: &str) -> Result<RunRecord, Box<Response>> {
+async fn record(shared: &Shared, seen: &PageModel, number: &str) -> Result<RunRecord, Box<Response>> {
     let Ok(number) = number.parse::<u64>() else {
         let text = format!("Runs have numbers, and {} is none.", shorten(number, 60));
         return Err(Box::new(not_found(shared, "No such run", &text)));
@@ -149,7 +149,7 @@ async fn run_page(
     page(StatusCode::OK, &run::run_page(&seen, &run, former.value(), &wanted, &answer))
 }
 
-async fn answer(shared: &Shared, seen: &Seen, question: Question) -> Answer {
+async fn answer(shared: &Shared, seen: &PageModel, question: Question) -> Answer {
     let asker = &shared.asker;
     match question {
         Question::Tests(path) => Answer::Tests(asker.ask_any(seen, &path, LIST_BYTES).await),
@@ -181,12 +181,12 @@ async fn test_page(
         maybe::<RunTestPage>(&shared, &seen, is_bad.then(|| verdicts::path_of_failures(run.run))),
         maybe::<TaskRecord>(&shared, &seen, search::path_of_task(&test.task_id)),
     );
-    let around = Around { past, history, failed, task };
+    let around = TestBackground { past, history, failed, task };
     page(StatusCode::OK, &verdicts::test_page(&seen, &run, test, &around))
 }
 
 /// The page of a run's tests that has this one, if any has.
-async fn page_with(shared: &Shared, seen: &Seen, run: u64, wanted: &TestQuery) -> ClusterLookup<RunTestPage> {
+async fn page_with(shared: &Shared, seen: &PageModel, run: u64, wanted: &TestQuery) -> ClusterLookup<RunTestPage> {
     const MAX_PAGES: usize = 50;
     let mut asked = shared.asker.ask_any(seen, &wanted.path_in(run), LIST_BYTES).await;
     for _ in 1..MAX_PAGES {
@@ -197,7 +197,7 @@ async fn page_with(shared: &Shared, seen: &Seen, run: u64, wanted: &TestQuery) -
 }
 
 /// How a test ended in the runs of that name before `run`.
-async fn past(shared: &Shared, seen: &Seen, run: &RunRecord, wanted: &TestQuery) -> Vec<RunTest> {
+async fn past(shared: &Shared, seen: &PageModel, run: &RunRecord, wanted: &TestQuery) -> Vec<RunTest> {
     let asked = shared.asker.ask_any::<RunPage>(seen, &run::path_of_former(run), LIST_BYTES).await;
     let former = asked.value().map_or(&[][..], |page| &page.runs);
     let verdict = |former: &RunRecord| {
@@ -218,7 +218,7 @@ struct FindAddress {
 }
 
 /// What is found under that path, if there is one.
-async fn maybe<T: DeserializeOwned>(shared: &Shared, seen: &Seen, path: Option<String>) -> Option<T> {
+async fn maybe<T: DeserializeOwned>(shared: &Shared, seen: &PageModel, path: Option<String>) -> Option<T> {
     let asked = shared.asker.ask_any::<T>(seen, &path?, TASK_BYTES).await;
     asked.outcome.ok().map(|answered| answered.value)
 }

@@ -79,7 +79,7 @@ impl Audit {
         Ok(Audit::remember(dir, read(&path(dir))?, None))
     }
 
-    fn remember(dir: &Path, past: Past, file: Option<File>) -> Audit {
+    fn remember(dir: &Path, past: AuditFile, file: Option<File>) -> Audit {
         let mut history = IncidentHistory::default();
         for record in &past.records {
             history.take(record);
@@ -180,20 +180,20 @@ fn path(dir: &Path) -> PathBuf {
     dir.join("audit.jsonl")
 }
 
-struct Past {
+struct AuditFile {
     records: Vec<Record>,
     good_bytes: u64,
     torn: Option<Vec<u8>>,
     damaged: Option<usize>,
 }
 
-fn read(path: &Path) -> Result<Past, RecoveryError> {
+fn read(path: &Path) -> Result<AuditFile, RecoveryError> {
     let bytes = match std::fs::read(path) {
         Ok(bytes) => bytes,
         Err(e) if e.kind() == ErrorKind::NotFound => Vec::new(),
         Err(e) => return Err(RecoveryError::file("can't read", path, e)),
     };
-    let mut past = Past { records: Vec::new(), good_bytes: 0, torn: None, damaged: None };
+    let mut past = AuditFile { records: Vec::new(), good_bytes: 0, torn: None, damaged: None };
     for (i, line) in bytes.split_inclusive(|b| *b == b'\n').enumerate() {
         let whole = line.last() == Some(&b'\n');
         let is_last = past.good_bytes as usize + line.len() == bytes.len();

@@ -94,7 +94,7 @@ pub enum CheckUrgency {
 /// Where a plan stands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Standing {
+pub enum PlanState {
     /// Its steps are being taken.
     Allowed,
     /// A gate denies it.
@@ -123,7 +123,7 @@ pub struct PlanView {
     pub can_retry: bool,
     /// Whether an operator has taken it over.
     pub acknowledged: bool,
-    pub standing: Standing,
+    pub standing: PlanState,
     /// The gate that denies it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gate: Option<Gate>,
@@ -399,7 +399,7 @@ impl Tracker {
                 intent.step = Some(step.clone());
                 decision.records.push(cause_record(round, &plan, Phase::Planned, step.to_string()));
                 decision.records.push(intent);
-                decision.plans.push(plan_view(&plan, Standing::Allowed, None, step.to_string(), age_ms));
+                decision.plans.push(plan_view(&plan, PlanState::Allowed, None, step.to_string(), age_ms));
                 self.begin(round, &plan, step, tracked.first_ms);
                 decision.start.push(plan);
             }
@@ -408,7 +408,7 @@ impl Tracker {
                 let (why, escalates) = self.escalation(round, &plan, gate, why, age_ms);
                 let record = denial(round, &plan, gate, why.clone(), rule.escalate && escalates);
                 let is_contained = gate == Gate::Contained && self.outage_since_ms.is_none();
-                let standing = if is_contained { Standing::Contained } else { Standing::Denied };
+                let standing = if is_contained { PlanState::Contained } else { PlanState::Denied };
                 let mut view = plan_view(&plan, standing, Some(gate), why, age_ms);
                 view.acknowledged = open.is_some_and(|open| open.acknowledged);
                 view.needs_operator = confirmed && record.phase == Phase::NeedsPerson;
@@ -554,7 +554,7 @@ fn gate_of_stop(round: &Round<'_>, incident: &Incident, first_ms: u64) -> Gate {
     if overdue { Gate::Policy } else { Gate::Stopped }
 }
 
-fn plan_view(plan: &Plan, standing: Standing, gate: Option<Gate>, why: String, age_ms: u64) -> PlanView {
+fn plan_view(plan: &Plan, standing: PlanState, gate: Option<Gate>, why: String, age_ms: u64) -> PlanView {
     PlanView {
         id: plan.id.clone(),
         kind: plan.incident.kind,

@@ -12,7 +12,7 @@ use crate::audit::record::{Phase, Record};
 use crate::decide::plan::Plan;
 use crate::decide::step::{Action, Step, Outcome};
 use crate::decide::verify::{self, Judgement, Target};
-use crate::decide::{Decision, PlanView, Round, Standing, Tracker, fault_record};
+use crate::decide::{Decision, PlanView, Round, PlanState, Tracker, fault_record};
 use crate::error::RecoveryError;
 use crate::observe::observation::{Observation, ProcessState};
 use api::cluster::Role;
@@ -146,7 +146,7 @@ impl Repair {
             needs_operator: false,
             acknowledged: false,
             can_retry: false,
-            standing: Standing::Verifying,
+            standing: PlanState::Verifying,
             gate: None,
             why,
             evidence: self.evidence.clone(),

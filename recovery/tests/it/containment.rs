@@ -6,7 +6,7 @@ use crate::simulated::Daemon;
 use api::cluster::{HealthStatus, Report, Role};
 use api::service::{Containment, MAX_CONTAINMENT_MS};
 use monitor_observe::Cause::{self, *};
-use recovery::decide::{Decision, Standing};
+use recovery::decide::{Decision, PlanState};
 use recovery::observe::observation::{NodeView, Observation, ProcessState};
 use std::ops::Range;
 
@@ -72,7 +72,7 @@ fn a_slow_node_is_contained_then_reported_and_released_when_it_is_fast_again() {
         let mut daemon = Daemon::repairing();
         watch(&mut daemon, 1..3, &with(cause, &["n2"], look(0, all_well())));
         let plan = watch(&mut daemon, 3..50, &with(cause, &["n2"], contained())).plans.remove(0);
-        assert_eq!((plan.standing, plan.needs_operator), (Standing::Contained, false));
+        assert_eq!((plan.standing, plan.needs_operator), (PlanState::Contained, false));
         assert!(watch(&mut daemon, 50..100, &with(cause, &["n2"], contained())).plans[0].needs_operator);
         let mut daemon = daemon.restarted();
         watch(&mut daemon, 100..102, &contained());

@@ -59,7 +59,7 @@ pub struct Network {
 
 /// How unruly the network is, per mille of the packets.
 #[derive(Clone, Copy, Default)]
-pub struct Unruly {
+pub struct PacketFaults {
     pub lost: u64,
     pub doubled: u64,
     pub delayed: u64,
@@ -71,7 +71,7 @@ impl Network {
         (from, to, to_boot): (u64, u64, u64),
         payload: Payload,
         now: u64,
-        unruly: Unruly,
+        unruly: PacketFaults,
         random: &mut Random,
         faults: &mut Faults,
     ) {

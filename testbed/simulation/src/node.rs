@@ -42,7 +42,7 @@ pub enum ApplierInput {
     Install(String),
 }
 
-pub struct Running {
+pub struct RunningNode {
     pub replica: Replica<SharedDisk>,
     pub machine: Machine,
     pub inbox: VecDeque<Input>,
@@ -81,7 +81,7 @@ pub struct Clock {
 pub struct SimNode {
     pub id: u64,
     pub disk: SharedDisk,
-    pub running: Option<Running>,
+    pub running: Option<RunningNode>,
     pub boots: u64,
     pub down_until: u64,
     /// The log's end has to be cut at the next start.
@@ -123,7 +123,7 @@ impl SimNode {
     }
 }
 
-impl Running {
+impl RunningNode {
     /// A snapshot's file is fetched first, one at a time.
     pub fn take_message(&mut self, message: Message, now: u64) {
         if message.get_msg_type() != MessageType::MsgSnapshot {
@@ -195,7 +195,7 @@ impl World {
             )
         });
         let replica = Replica::new(config, recovered, node.disk.clone()).expect("the disk's state is sound");
-        node.running = Some(Running {
+        node.running = Some(RunningNode {
             snapshot_index: machine.applied_index(),
             told_applied: machine.applied_index(),
             replica,

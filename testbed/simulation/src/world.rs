@@ -7,7 +7,7 @@ use crate::clients::Clients;
 use crate::faults::{Faults, Plan};
 use crate::members::founders;
 use crate::mutations::Mutation;
-use crate::network::{Network, Payload, Unruly};
+use crate::network::{Network, Payload, PacketFaults};
 use crate::node::{Input, SimNode};
 use crate::random::Random;
 use crate::site::omissions::Omission;
@@ -138,11 +138,11 @@ impl World {
         }
     }
 
-    pub fn unruly(&self) -> Unruly {
+    pub fn unruly(&self) -> PacketFaults {
         match (self.healed, self.plan.unruly) {
-            (true, _) => Unruly::default(),
-            (false, true) => Unruly { lost: 40, doubled: 30, delayed: 100 },
-            (false, false) => Unruly { lost: 2, doubled: 0, delayed: 20 },
+            (true, _) => PacketFaults::default(),
+            (false, true) => PacketFaults { lost: 40, doubled: 30, delayed: 100 },
+            (false, false) => PacketFaults { lost: 2, doubled: 0, delayed: 20 },
         }
     }
 

@@ -39,14 +39,14 @@ pub type PagesByIncident = BTreeMap<String, Vec<Page>>;
 type Target = (String, String);
 
 /// The recordings on a stage.
-struct Played {
+struct Playback {
     speed: u64,
     /// Set when the programs that look at it are there.
     begun: OnceLock<Instant>,
     by_name: BTreeMap<String, (Recording, Vec<Target>)>,
 }
 
-impl Played {
+impl Playback {
     /// Seconds of the incidents since the lead began.
     fn seconds(&self, at: Instant) -> u64 {
         let begun = self.begun.get().copied().unwrap_or(at);
@@ -131,7 +131,7 @@ pub async fn play(recordings: Vec<(&str, Recording)>, speed: u64) -> Result<Page
         (name.to_owned(), (recording, targets))
     };
     let by_name = recordings.into_iter().map(with_targets).collect();
-    let played = Arc::new(Played { speed, begun: OnceLock::new(), by_name });
+    let played = Arc::new(Playback { speed, begun: OnceLock::new(), by_name });
     let pager = Pager::start().await?;
     let (port, _serving) = ports::serve(router(Arc::clone(&played))).await?;
     let _watchers = start_watchers(&played, port, &pager).await?;
@@ -153,9 +153,9 @@ pub async fn play(recordings: Vec<(&str, Recording)>, speed: u64) -> Result<Page
     Ok(heard)
 }
 
-fn router(played: Arc<Played>) -> Router {
+fn router(played: Arc<Playback>) -> Router {
     let show = async |Path((name, number)): Path<(String, usize)>,
-                      Extension(played): Extension<Arc<Played>>| {
+                      Extension(played): Extension<Arc<Playback>>| {
         played.metrics(&name, number).ok_or(StatusCode::SERVICE_UNAVAILABLE)
     };
     Router::new().route("/{name}/{number}", get(show)).layer(Extension(played))
@@ -174,7 +174,7 @@ impl Drop for Watchers {
     }
 }
 
-async fn start_watchers(played: &Played, port: u16, pager: &Pager) -> Result<Watchers, Error> {
+async fn start_watchers(played: &Playback, port: u16, pager: &Pager) -> Result<Watchers, Error> {
     let tools = Tools::find()?;
     let folder = tempfile::tempdir().map_err(Error::io("create a temporary folder"))?;
     let laid_out = |base_port| Layout { data: folder.path().to_owned(), nodes: 0, base_port };

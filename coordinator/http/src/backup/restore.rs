@@ -19,7 +19,7 @@ use coordinator_node::raft::data_dir::{holds_state, state};
 use coordinator_node::raft::identity::{Founding, Identity, Member, lock, random_hex};
 use coordinator_node::raft::log::RaftLog;
 use coordinator_node::raft::snapshots::{SnapshotName, Snapshots};
-use coordinator_store::quarantine::{Aside, put_back};
+use coordinator_store::quarantine::{QuarantinedFiles, put_back};
 use coordinator_store::{Rebuild, Store, StoreOptions};
 use raft::eraftpb::Snapshot;
 use std::collections::BTreeMap;
@@ -197,14 +197,14 @@ fn look(config: &Config, quarantine_existing: bool) -> Result<(), String> {
     }
 }
 
-fn set_aside(config: &Config, archive: &VerifiedArchive) -> Result<Aside, BackupError> {
+fn set_aside(config: &Config, archive: &VerifiedArchive) -> Result<QuarantinedFiles, BackupError> {
     let (state, root) = (state(config), config.data_dir.join("quarantine"));
     let why = format!(
         "replaced by the backup of {} at index {}",
         archive.manifest.created_at, archive.manifest.index
     );
     let old: Vec<PathBuf> = state.iter().filter(|path| holds_state(path)).cloned().collect();
-    Aside::until_replaced(&old, &state, &root, "restore", &why).map_err(io(&config.data_dir))
+    QuarantinedFiles::until_replaced(&old, &state, &root, "restore", &why).map_err(io(&config.data_dir))
 }
 
 fn write_log(

@@ -6,7 +6,7 @@
 use super::{DutyCycle, Outcome};
 use coordinator_core::machine::Effect;
 use coordinator_node::Node;
-use coordinator_store::{Print, Store, StoreError, prints_of};
+use coordinator_store::{TaskFingerprint, Store, StoreError, prints_of};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
@@ -114,7 +114,7 @@ fn compare(
 
 /// The next tasks in memory: the last one's number, the index at which they were so, and what the
 /// database has to hold of them.
-fn piece(node: &Node, after: u64, keep_from_ms: i64) -> Option<(u64, u64, BTreeMap<u64, Print>)> {
+fn piece(node: &Node, after: u64, keep_from_ms: i64) -> Option<(u64, u64, BTreeMap<u64, TaskFingerprint>)> {
     let (last, index, mut effects) = {
         let machine = node.machine();
         let (tasks, last) = machine.tasks_after(after, TASKS);
@@ -138,9 +138,9 @@ fn piece(node: &Node, after: u64, keep_from_ms: i64) -> Option<(u64, u64, BTreeM
 
 /// PURE. The tasks of ours that the others do not hold like that.
 fn differing<'a>(
-    own: &'a BTreeMap<u64, Print>,
-    theirs: &'a BTreeMap<u64, Print>,
-) -> impl Iterator<Item = (u64, Option<&'a Print>)> {
+    own: &'a BTreeMap<u64, TaskFingerprint>,
+    theirs: &'a BTreeMap<u64, TaskFingerprint>,
+) -> impl Iterator<Item = (u64, Option<&'a TaskFingerprint>)> {
     own.iter().filter_map(|(seq, print)| {
         let there = theirs.get(seq);
         // What ended since is ahead of us, and no fault.
@@ -187,7 +187,7 @@ mod tests {
 
     #[test]
     fn what_ended_since_is_no_difference() {
-        let print = |spec, result| Print { spec, result };
+        let print = |spec, result| TaskFingerprint { spec, result };
         let own = BTreeMap::from([
             (1, print(1, None)),
             (2, print(2, Some(5))),

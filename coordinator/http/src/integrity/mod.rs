@@ -85,12 +85,12 @@ struct Shared {
     last: Mutex<[Option<IntegrityCheck>; 3]>,
     /// One check at a time: two would only take each other's cut.
     checking: Mutex<()>,
-    scrubbing: Mutex<Scrubbing>,
+    scrubbing: Mutex<ScrubControl>,
 }
 
 /// Who asks for a check doesn't wait for the scrub, which may take hours.
 #[derive(Default)]
-struct Scrubbing {
+struct ScrubControl {
     /// Ends what the scrub checks now.
     until: CancellationToken,
     /// How many `verify` are at work; they check everything that the scrub would.

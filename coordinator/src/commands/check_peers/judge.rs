@@ -1,6 +1,6 @@
 //! What the measurements mean for this config. PURE.
 
-use super::{Answer, Grade, Line, PeerMeasurements, PeerSeen, PortTaken, SyncTimes};
+use super::{Answer, Grade, Line, PeerMeasurements, PeerObservation, PortTaken, SyncTimes};
 use crate::boot::{OWN_NAME, PEERS_NAME, loopback_answer};
 use api::name::is_loopback;
 use coordinator_config::Config;
@@ -54,7 +54,7 @@ fn line(grade: Grade, subject: &str, says: String) -> Line {
     Line { grade, subject: subject.to_owned(), says }
 }
 
-fn judge_peer(config: &Config, peer: &PeerSeen) -> Vec<Line> {
+fn judge_peer(config: &Config, peer: &PeerObservation) -> Vec<Line> {
     let say = |grade, says| line(grade, &peer.name, says);
     let addresses = match &peer.resolved {
         Ok(addresses) => addresses.join(", "),
@@ -126,7 +126,7 @@ fn judge_peer(config: &Config, peer: &PeerSeen) -> Vec<Line> {
 }
 
 /// Is this loopback address of a peer one at which the node itself listens?
-fn leads_to_itself(config: &Config, peer: &PeerSeen) -> bool {
+fn leads_to_itself(config: &Config, peer: &PeerObservation) -> bool {
     let is_own_port = peer.address.ends_with(&format!(":{}", config.port));
     match &peer.answer {
         Answer::Node(id) => *id == config.node_id && peer.expected_id.as_ref().is_some_and(|own| own != id),
@@ -135,7 +135,7 @@ fn leads_to_itself(config: &Config, peer: &PeerSeen) -> bool {
     }
 }
 
-fn say_round_trips(config: &Config, peer: &PeerSeen, longest: f64) -> Line {
+fn say_round_trips(config: &Config, peer: &PeerObservation, longest: f64) -> Line {
     let median = peer.round_trips_ms[peer.round_trips_ms.len() / 2];
     let seen = format!("round trip: median {median:.1} ms, maximum {longest:.1} ms");
     let least = config.election_timeout_min as f64;
@@ -198,8 +198,8 @@ mod tests {
         .unwrap()
     }
 
-    fn peer(answer: Answer) -> PeerSeen {
-        PeerSeen {
+    fn peer(answer: Answer) -> PeerObservation {
+        PeerObservation {
             name: "node-2".into(),
             expected_id: Some("node-2".into()),
             address: "b:8080".into(),
@@ -210,7 +210,7 @@ mod tests {
         }
     }
 
-    fn measured(peer: PeerSeen) -> PeerMeasurements {
+    fn measured(peer: PeerObservation) -> PeerMeasurements {
         PeerMeasurements {
             peers: vec![peer],
             own: Ok(vec!["10.0.0.1".into()]),
@@ -262,7 +262,7 @@ mod tests {
 
     #[test]
     fn a_list_may_name_the_node_itself() {
-        let own = PeerSeen { expected_id: None, ..peer(Answer::Node("node-1".into())) };
+        let own = PeerObservation { expected_id: None, ..peer(Answer::Node("node-1".into())) };
         let lines = judge(&config(), &measured(own));
         assert!(
             lines.iter().any(|line| line.grade == Grade::Ok && line.says.contains("is this node itself"))

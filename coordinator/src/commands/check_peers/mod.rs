@@ -41,7 +41,7 @@ pub struct Line {
 /// What was measured of the machine and the network.
 #[derive(Debug, Clone)]
 pub struct PeerMeasurements {
-    pub peers: Vec<PeerSeen>,
+    pub peers: Vec<PeerObservation>,
     /// Addresses of the own host.
     pub own: Result<Vec<String>, String>,
     /// What keeps this node from showing who it is: a certificate or secret that can't be used.
@@ -65,7 +65,7 @@ pub enum PortTaken {
 
 /// A peer as it was seen.
 #[derive(Debug, Clone)]
-pub struct PeerSeen {
+pub struct PeerObservation {
     /// As the config names it.
     pub name: String,
     /// The node id that the config expects.

@@ -1,6 +1,6 @@
 //! Measuring: names, ports, peers, clocks, syncs.
 
-use super::{Answer, PeerMeasurements, PeerSeen, PortTaken, SyncTimes};
+use super::{Answer, PeerMeasurements, PeerObservation, PortTaken, SyncTimes};
 use crate::boot::lookup;
 use coordinator_config::access::Access;
 use coordinator_config::access::outbound::{Outbound, PeerError};
@@ -24,7 +24,7 @@ const SYNC_BYTES: usize = 4096;
 
 /// Measures everything the config names.
 pub(super) async fn measure(config: &Config) -> PeerMeasurements {
-    let asking = Asking::new(config);
+    let asking = PeerProbe::new(config);
     let access = asking.as_ref().map(drop).map_err(Clone::clone);
     let certificate = asking.as_ref().ok().and_then(|asking| asking.outbound.tls()?.objection());
     // Without a usable certificate or secret, only names, ports and the disk can be looked at.
@@ -60,16 +60,16 @@ pub(super) async fn measure(config: &Config) -> PeerMeasurements {
 
 /// Asks as this node does when it runs: with its certificate, and with the proof that it knows the
 /// cluster secret.
-struct Asking {
+struct PeerProbe {
     outbound: Outbound,
     limit: Duration,
 }
 
-impl Asking {
-    fn new(config: &Config) -> Result<Asking, String> {
+impl PeerProbe {
+    fn new(config: &Config) -> Result<PeerProbe, String> {
         let access = Access::from_config(config).map_err(|e| e.to_string())?;
         let outbound = access.outbound().map_err(|e| e.to_string())?;
-        Ok(Asking { outbound, limit: Duration::from_secs(config.connection_timeout + 2) })
+        Ok(PeerProbe { outbound, limit: Duration::from_secs(config.connection_timeout + 2) })
     }
 
     async fn get(&self, address: &str, path: &str) -> Result<reqwest::Response, PeerError> {
@@ -84,9 +84,9 @@ async fn why_not(host: Option<&str>, port: u16) -> String {
     }
 }
 
-async fn look_at(http: Option<&Asking>, config: &Config, peer: &Peer) -> PeerSeen {
+async fn look_at(http: Option<&PeerProbe>, config: &Config, peer: &Peer) -> PeerObservation {
     let address = peer.address();
-    let mut seen = PeerSeen {
+    let mut seen = PeerObservation {
         name: peer.id.clone().unwrap_or_else(|| address.clone()),
         expected_id: peer.id.clone(),
         resolved: lookup(&peer.host).await,
@@ -122,7 +122,7 @@ async fn look_at(http: Option<&Asking>, config: &Config, peer: &Peer) -> PeerSee
 }
 
 /// Asks who listens at an address.
-async fn who(http: &Asking, address: &str) -> Answer {
+async fn who(http: &PeerProbe, address: &str) -> Answer {
     match http.get(address, IDENTITY_PATH).await {
         Err(PeerError::Refused(_)) => Answer::Refused,
         Err(error @ (PeerError::Unproved { .. } | PeerError::Untrusted(_))) => {
@@ -148,7 +148,7 @@ async fn why(answer: reqwest::Response) -> String {
 }
 
 /// The peer's clock minus ours, taken in the middle of the round trip.
-async fn clock_offset_ms(http: &Asking, address: &str) -> Option<i64> {
+async fn clock_offset_ms(http: &PeerProbe, address: &str) -> Option<i64> {
     let sent_ms = Timestamp::now().as_millisecond();
     let answer = http.get(address, "/api/report").await.ok()?;
     let report: serde_json::Value = client::body::json(answer.error_for_status().ok()?).await.ok()?;

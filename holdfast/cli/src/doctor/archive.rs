@@ -1,6 +1,6 @@
 //! The archive: one tar.gz with a folder for each node.
 
-use super::collect::NodeSeen;
+use super::collect::NodeObservation;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde::Serialize;
@@ -10,7 +10,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 /// Writes it; a file that is there already is left alone.
-pub fn write(path: &Path, nodes: &[NodeSeen], verdict: &str) -> io::Result<()> {
+pub fn write(path: &Path, nodes: &[NodeObservation], verdict: &str) -> io::Result<()> {
     // Only its owner reads it: log lines may name hosts and people.
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
     let mut tar = tar::Builder::new(GzEncoder::new(file, Compression::default()));
@@ -75,11 +75,11 @@ mod tests {
     fn the_archive_holds_what_was_seen_and_is_not_overwritten() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("a.tar.gz");
-        let node = NodeSeen {
+        let node = NodeObservation {
             address: "../h:1".into(),
             error: Some("refused".into()),
             documents: [("logs.json", serde_json::json!({"lines": []}))].into(),
-            ..NodeSeen::default()
+            ..NodeObservation::default()
         };
         write(&path, std::slice::from_ref(&node), "all is well").unwrap();
         let mut tar = tar::Archive::new(flate2::read::GzDecoder::new(std::fs::File::open(&path).unwrap()));

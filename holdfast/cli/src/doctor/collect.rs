@@ -32,7 +32,7 @@ const PARTS: &[(&str, &str)] = &[
 
 /// What one node said.
 #[derive(Debug, Clone, Default)]
-pub struct NodeSeen {
+pub struct NodeObservation {
     /// `host:port`.
     pub address: String,
     /// Its report; none if it did not answer.
@@ -46,7 +46,7 @@ pub struct NodeSeen {
     pub metrics: Option<String>,
 }
 
-impl NodeSeen {
+impl NodeObservation {
     /// Its id, where it is known.
     pub fn node_id(&self) -> Option<&str> {
         self.report.as_ref().map(|report| report.status.node_id.as_str())
@@ -64,7 +64,7 @@ impl NodeSeen {
 }
 
 /// Asks the nodes that are named, and those they name.
-pub async fn collect(client: &Client) -> Vec<NodeSeen> {
+pub async fn collect(client: &Client) -> Vec<NodeObservation> {
     let mut given: Vec<String> = client.addresses().to_vec();
     given.sort();
     given.dedup();
@@ -85,7 +85,7 @@ pub async fn collect(client: &Client) -> Vec<NodeSeen> {
 
 /// Watches the nodes as the monitor does. Some findings take 10 s to hold, so it stays while a node looks unwell
 /// and no incident says why.
-pub async fn watch(cluster: &ClusterArgs, nodes: &[NodeSeen]) -> Result<Round, CliError> {
+pub async fn watch(cluster: &ClusterArgs, nodes: &[NodeObservation]) -> Result<Round, CliError> {
     let access = client::http::Access::from_flags(cluster.token_file.as_deref(), cluster.ca.as_deref())
         .map_err(client::ClientError::from)?;
     let secure = cluster.coordinators.iter().any(|address| address.trim().starts_with("https://"));
@@ -106,8 +106,8 @@ pub async fn watch(cluster: &ClusterArgs, nodes: &[NodeSeen]) -> Result<Round, C
     }
 }
 
-async fn look_at(client: &Client, address: &str) -> NodeSeen {
-    let mut seen = NodeSeen { address: address.to_owned(), ..NodeSeen::default() };
+async fn look_at(client: &Client, address: &str) -> NodeObservation {
+    let mut seen = NodeObservation { address: address.to_owned(), ..NodeObservation::default() };
     let client = client.at(address).with_deadline(LIMIT);
     match client.get::<Report>("/api/report").await {
         Ok(report) => seen.report = Some(report),
@@ -149,7 +149,7 @@ fn clean(file: &str, document: &mut Value) {
 }
 
 /// The Prometheus endpoint asks for the same token and shows the same certificate as the API.
-async fn metrics(client: &Client, seen: &NodeSeen) -> Option<String> {
+async fn metrics(client: &Client, seen: &NodeObservation) -> Option<String> {
     let config = seen.documents.get("config.json")?;
     if config["enable_prometheus"] != true {
         return None;

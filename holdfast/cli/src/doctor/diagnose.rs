@@ -1,6 +1,6 @@
 //! PURE. The incidents of the shared diagnosis as complaints, and remarks on the set-up, which no detector judges.
 
-use super::collect::NodeSeen;
+use super::collect::NodeObservation;
 use api::cluster::{HealthStatus, Report};
 use api::task::TaskState;
 use api::worker::WorkerState;
@@ -48,7 +48,7 @@ fn complain(severity: Severity, nodes: &[&str], what: impl Into<String>, advice:
 }
 
 /// Everything that is wrong, the worst first.
-pub fn diagnose(round: &Round, nodes: &[NodeSeen]) -> Vec<Complaint> {
+pub fn diagnose(round: &Round, nodes: &[NodeObservation]) -> Vec<Complaint> {
     let snapshot = &round.snapshot;
     let outage = snapshot
         .service
@@ -176,7 +176,7 @@ fn of_config(report: &Report) -> Vec<Complaint> {
     found
 }
 
-fn timers(node: &NodeSeen, report: &Report) -> Option<Complaint> {
+fn timers(node: &NodeObservation, report: &Report) -> Option<Complaint> {
     let least = node.config_number("election_timeout_min")?;
     let slowest = report
         .status

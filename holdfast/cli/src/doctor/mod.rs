@@ -75,7 +75,7 @@ impl DoctorCommand {
 }
 
 /// The verdict as text.
-fn verdict(complaints: &[Complaint], nodes: &[collect::NodeSeen]) -> String {
+fn verdict(complaints: &[Complaint], nodes: &[collect::NodeObservation]) -> String {
     let answered = nodes.iter().filter(|node| node.report.is_some()).count();
     let mut text = format!("{answered} of {} nodes respond", nodes.len());
     if complaints.is_empty() {

@@ -42,7 +42,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use stop::Stop;
 use waiting::WorkerNeeds;
-pub use watch::Stopped;
+pub use watch::WatchError;
 use watch::Watch;
 
 /// The most input that is read.

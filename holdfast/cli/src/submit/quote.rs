@@ -34,17 +34,17 @@ impl Template {
     /// quotes, and the shell would read the line's own text as code.
     pub fn parse(text: &str) -> Result<Template, TemplateError> {
         #[derive(PartialEq)]
-        enum Within {
+        enum Quoting {
             Nothing,
             Single,
             Double,
         }
-        let mut within = Within::Nothing;
+        let mut within = Quoting::Nothing;
         let mut parts = vec![String::new()];
         let mut chars = text.chars().peekable();
         while let Some(c) = chars.next() {
             if c == '{' && chars.peek() == Some(&'}') {
-                if within != Within::Nothing {
+                if within != Quoting::Nothing {
                     return Err(TemplateError::PlaceInQuotes(text.into()));
                 }
                 chars.next();
@@ -54,10 +54,10 @@ impl Template {
             let part = parts.last_mut().expect("there is always one part");
             part.push(c);
             match (c, &within) {
-                ('\\', Within::Nothing | Within::Double) => part.extend(chars.next()),
-                ('\'', Within::Nothing) => within = Within::Single,
-                ('\'', Within::Single) | ('"', Within::Double) => within = Within::Nothing,
-                ('"', Within::Nothing) => within = Within::Double,
+                ('\\', Quoting::Nothing | Quoting::Double) => part.extend(chars.next()),
+                ('\'', Quoting::Nothing) => within = Quoting::Single,
+                ('\'', Quoting::Single) | ('"', Quoting::Double) => within = Quoting::Nothing,
+                ('"', Quoting::Nothing) => within = Quoting::Double,
                 _ => {}
             }
         }

@@ -5,7 +5,7 @@ use super::junit::{Head, Junit};
 use super::screen::{Counts, Screen};
 use super::send::OutgoingTask;
 use super::task_outcome::{Kind, TaskOutcome};
-use super::watch::{self, Observer, Running};
+use super::watch::{self, Observer, RunningTasks};
 use super::{SubmitCommand, how_to_go_on, writing};
 use crate::{CliError, EXIT_NOT_SO, EXIT_UNKNOWN, print};
 use client::ClientError;
@@ -230,7 +230,7 @@ impl Observer for Run<'_> {
         self.screen.progress(&self.counts);
     }
 
-    fn looked(&mut self, running: &Running, why: Option<&str>) {
+    fn looked(&mut self, running: &RunningTasks, why: Option<&str>) {
         self.is_unreachable = false;
         let progress = self.counts.progress();
         let longest = running.iter().min_by_key(|(_, (_, since))| *since);

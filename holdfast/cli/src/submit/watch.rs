@@ -57,7 +57,7 @@ pub trait Observer {
     /// Task `number` has ended; said once of each.
     fn ended(&mut self, number: usize, end: WatchOutcome);
     /// A look at the cluster found these running, and perhaps why nothing starts.
-    fn looked(&mut self, running: &Running, why: Option<&str>);
+    fn looked(&mut self, running: &RunningTasks, why: Option<&str>);
     /// The cluster has not answered for so long.
     fn unreachable(&mut self, silent_for: Duration, error: &ClientError);
     /// Whether the rest need not be followed.
@@ -67,11 +67,11 @@ pub trait Observer {
 }
 
 /// Running tasks by number: the worker, and since when it was seen to have the task.
-pub type Running = BTreeMap<usize, (String, Instant)>;
+pub type RunningTasks = BTreeMap<usize, (String, Instant)>;
 
 /// Why the tasks are no longer followed.
 #[derive(Debug, thiserror::Error)]
-pub enum Stopped {
+pub enum WatchError {
     /// Nobody has answered for too long.
     #[error("{0}; the tasks keep running")]
     Silent(ClientError),
@@ -86,12 +86,12 @@ pub struct Watch {
     client: Client,
     numbers: HashMap<String, usize>,
     /// Those that have not ended, by number, with how often the cluster did not know them.
-    open: BTreeMap<usize, Open>,
+    open: BTreeMap<usize, OpenTask>,
     /// Where in the list of pending tasks ours begin.
     start_after: Option<String>,
     /// Pages of the pending list that the next sweep reads after the first of ours was seen.
     pages: usize,
-    running: Running,
+    running: RunningTasks,
     wanted: WorkerNeeds,
     fail_if_unplaceable: bool,
     /// The run that all of them belong to: lists have no others then.
@@ -99,7 +99,7 @@ pub struct Watch {
 }
 
 #[derive(Debug)]
-struct Open {
+struct OpenTask {
     task_id: String,
     misses: u32,
 }
@@ -118,7 +118,7 @@ impl Watch {
             open: BTreeMap::new(),
             start_after: None,
             pages: 1,
-            running: Running::new(),
+            running: RunningTasks::new(),
             wanted,
             fail_if_unplaceable,
             run: None,
@@ -137,12 +137,12 @@ impl Watch {
         for task_id in ids {
             let number = self.numbers.len();
             self.numbers.insert(task_id.clone(), number);
-            self.open.insert(number, Open { task_id, misses: 0 });
+            self.open.insert(number, OpenTask { task_id, misses: 0 });
         }
     }
 
     /// Follows until every task has ended; an error when nobody has answered for `give_up`.
-    pub async fn follow(&mut self, give_up: Duration, observer: &mut impl Observer) -> Result<(), Stopped> {
+    pub async fn follow(&mut self, give_up: Duration, observer: &mut impl Observer) -> Result<(), WatchError> {
         let mut pause = SHORT_PAUSE;
         let mut silent_since: Option<Instant> = None;
         let mut idle_since = Instant::now();
@@ -168,7 +168,7 @@ impl Watch {
                     let since = *silent_since.get_or_insert_with(Instant::now);
                     observer.unreachable(since.elapsed(), &error);
                     if since.elapsed() >= give_up {
-                        return Err(Stopped::Silent(error));
+                        return Err(WatchError::Silent(error));
                     }
                     pause = LONG_PAUSE.min(give_up);
                 }
@@ -183,9 +183,9 @@ impl Watch {
     }
 
     /// Why nothing of ours starts, as far as the cluster tells.
-    async fn why(&self) -> Result<Option<String>, Stopped> {
+    async fn why(&self) -> Result<Option<String>, WatchError> {
         match self.wanted.why(&self.client).await {
-            Ok(WaitReason::Unplaceable(why)) if self.fail_if_unplaceable => Err(Stopped::Unplaceable(why)),
+            Ok(WaitReason::Unplaceable(why)) if self.fail_if_unplaceable => Err(WatchError::Unplaceable(why)),
             Ok(WaitReason::Unplaceable(why) | WaitReason::Waits(why)) => Ok(Some(why)),
             // The next sweep meets the same trouble.
             Err(_) => Ok(None),

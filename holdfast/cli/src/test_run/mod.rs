@@ -265,7 +265,7 @@ impl TestCommand {
             file.finish(&head, &report, self.runner, &known.listing, &ended)?;
         }
         if let Some(path) = &self.summary {
-            let about = summary::About { number: record.number, page: page.as_deref(), took, again: &again };
+            let about = summary::RunHeader { number: record.number, page: page.as_deref(), took, again: &again };
             summary::append(path, &summary::markdown(&report, &about))
                 .map_err(|source| writing(path, source))?;
         }

@@ -13,7 +13,7 @@ use super::unfinished_batches::Batch;
 use crate::submit::screen::Screen;
 use crate::submit::send::{self, OutgoingTask};
 use crate::submit::waiting::WorkerNeeds;
-use crate::submit::watch::{Stopped, Watch};
+use crate::submit::watch::{WatchError, Watch};
 use crate::{CliError, print};
 use api::run::{Checkout, TESTS, TestBatch};
 use api::task::{MAX_PRIORITY, NewTask, Requirements, TaskRecord, TaskStanding, TaskState};
@@ -359,7 +359,7 @@ impl<'a> Run<'a> {
             self.open.retain(|number, _| flow.sent[*number].is_some());
             match followed {
                 Ok(()) => {}
-                Err(Stopped::Silent(error)) => {
+                Err(WatchError::Silent(error)) => {
                     return RunOutcome::Unknown(format!(
                         "{error}; the cluster cancels the rest when it is back"
                     ));

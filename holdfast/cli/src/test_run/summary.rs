@@ -17,7 +17,7 @@ const MAX_OUTPUT_CHARS: usize = 4_000;
 
 /// What the summary says of the run beside its tests.
 #[derive(Debug)]
-pub struct About<'a> {
+pub struct RunHeader<'a> {
     pub number: u64,
     pub page: Option<&'a str>,
     pub took: Duration,
@@ -25,7 +25,7 @@ pub struct About<'a> {
     pub again: &'a str,
 }
 
-pub fn markdown(report: &Report, about: &About<'_>) -> String {
+pub fn markdown(report: &Report, about: &RunHeader<'_>) -> String {
     let tally = report.tally();
     let mark = if report.is_green() { "✅" } else { "❌" };
     let mut text = format!("### {mark} {} in {}\n\n", tally.describe(), print::duration(about.took));
@@ -118,7 +118,7 @@ mod tests {
         };
         report.take(result, "anna", false);
         let about =
-            About { number: 7, page: Some("http://m/runs/7"), took: Duration::from_secs(2), again: "x" };
+            RunHeader { number: 7, page: Some("http://m/runs/7"), took: Duration::from_secs(2), again: "x" };
         let text = markdown(&report, &about);
         assert!(
             text.starts_with("### ❌ 1 failed in 2.0s\n\n[Run 7](http://m/runs/7) · again: `x`\n"),

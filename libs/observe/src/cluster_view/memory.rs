@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// What an observer keeps from round to round.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Memory {
-    pub(super) nodes: BTreeMap<String, Remembered>,
+    pub(super) nodes: BTreeMap<String, LastKnownNode>,
     /// Addresses at which nothing listened when they were last asked (none), or since when a process
     /// listens that has given no report yet.
     #[serde(default)]
@@ -56,7 +56,7 @@ const LONG_UNRESPONSIVE_ROUNDS: u32 = 3;
 type Reign = (Option<String>, String, u64);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Remembered {
+pub(super) struct LastKnownNode {
     pub(super) node_id: String,
     pub(super) last_report_at: Timestamp,
     /// The process that gave it.
@@ -133,7 +133,7 @@ impl Memory {
                     None => self.nodes.remove(&node.address).map(|r| r.boot_nonce).unwrap_or_default(),
                 };
                 let (node_id, stopped_at) = (node_id.clone(), node.stopped_at);
-                let kept = Remembered { node_id, last_report_at, boot_nonce, stopped_at };
+                let kept = LastKnownNode { node_id, last_report_at, boot_nonce, stopped_at };
                 self.nodes.insert(node.address.clone(), kept);
             }
         }

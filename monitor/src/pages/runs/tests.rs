@@ -3,7 +3,7 @@ use crate::pages::cluster_lookup::{ClusterLookup, LookupFailure};
 use crate::pages::run::{self, Answer, ListQuery, Question, Tab};
 use crate::pages::search::{self, SearchResults};
 use crate::pages::tests::{HOSTILE, answered, assert_harmless, seen};
-use crate::pages::verdicts::{self, Around, TestQuery};
+use crate::pages::verdicts::{self, TestBackground, TestQuery};
 use api::run::{NotCollected, RunTest, RunTestPage, RunningBatches, TestCounts, TestHistoryPage};
 use askama::Template;
 use jiff::Timestamp;
@@ -29,7 +29,7 @@ pub(in crate::pages) fn run(number: u64, tests: u32) -> RunRecord {
     serde_json::from_str(&record.to_string()).unwrap()
 }
 
-fn seen_at(seconds: f64) -> Seen {
+fn seen_at(seconds: f64) -> PageModel {
     let mut seen = seen();
     let snapshot = Arc::make_mut(&mut seen.snapshot);
     (snapshot.at, snapshot.known_at) = (at(seconds), at(seconds));
@@ -49,7 +49,7 @@ fn tests_page(tests: Vec<RunTest>) -> ClusterLookup<RunTestPage> {
     answered(RunTestPage { tests, total, next: None })
 }
 
-fn page_of(seen: &Seen, run: &RunRecord, tests: Vec<RunTest>) -> web::runs::RunPage {
+fn page_of(seen: &PageModel, run: &RunRecord, tests: Vec<RunTest>) -> web::runs::RunPage {
     run::run_page(seen, run, None, &ListQuery::default(), &Answer::Tests(tests_page(tests)))
 }
 
@@ -103,7 +103,7 @@ fn in_maintenance_a_run_is_paused_and_has_no_end() {
     run.outcomes.passed = 83;
     let text = paused(&snapshot, &[&run]);
     assert!(text.ends_with(": maintenance is on. 217 tests wait, none is lost."), "{text}");
-    let seen = Seen { snapshot: Arc::new(snapshot), ..seen() };
+    let seen = PageModel { snapshot: Arc::new(snapshot), ..seen() };
     assert!(row(&seen, &run, &[]).left.is_empty());
 }
 
@@ -118,7 +118,7 @@ fn without_a_majority_a_run_is_paused_and_nothing_is_lost() {
     run.outcomes.passed = 83;
     let text = paused(&snapshot, &[&run]);
     assert_eq!(text, "Paused since 14:13:22: no majority. 217 tests wait, none is lost.");
-    let seen = Seen { snapshot: Arc::new(snapshot), ..seen() };
+    let seen = PageModel { snapshot: Arc::new(snapshot), ..seen() };
     let html = page_of(&seen, &run, vec![]).render().unwrap();
     assert!(html.contains(&text) && !html.contains(" left</strong>"), "{html}");
     run.state = RunState::Finished;
@@ -137,7 +137,7 @@ fn failures_with_the_same_error_stand_together() {
         test("test_d", "error", ""),
     ];
     let page = page_of(&seen_at(60.0), &run, tests);
-    let web::runs::Listed::Failures(groups) = &page.listed else { panic!("{:?}", page.listed) };
+    let web::runs::RunListing::Failures(groups) = &page.listed else { panic!("{:?}", page.listed) };
     let firsts: Vec<&str> = groups.iter().map(|group| group.test.name.as_str()).collect();
     assert_eq!(firsts, ["test_a", "test_b", "test_d"]);
     assert_eq!(groups[0].others_count, "the same error in 1 more");
@@ -179,7 +179,7 @@ fn tests_with_hostile_names_are_text_and_are_found_again() {
     let page = RunTestPage { total: 3, next: None, tests: tests.clone() };
     for wanted in &tests {
         let listed = page_of(&seen, &run, vec![wanted.clone()]);
-        let web::runs::Listed::Failures(groups) = &listed.listed else { panic!("{:?}", listed.listed) };
+        let web::runs::RunListing::Failures(groups) = &listed.listed else { panic!("{:?}", listed.listed) };
         let (_, address) = groups[0].test.href.split_once('?').unwrap();
         assert!(address.len() < 2_000, "{} bytes", address.len());
         let uri: axum::http::Uri = format!("http://m/?{address}").parse().unwrap();
@@ -189,7 +189,7 @@ fn tests_with_hostile_names_are_text_and_are_found_again() {
     let history = json!({"total": 1, "tests": [
         {"test": HOSTILE, "runs": 20, "failed": 3, "flaky": 1, "seconds": 1.2, "last_run": 418}]});
     let history: ClusterLookup<TestHistoryPage> = answered(serde_json::from_value(history).unwrap());
-    let around = Around { past: tests.clone(), history, failed: Some(page), task: None };
+    let around = TestBackground { past: tests.clone(), history, failed: Some(page), task: None };
     let html = verdicts::test_page(&seen, &run, &tests[0], &around).render().unwrap();
     assert_harmless(&html);
     assert!(html.contains("Failure 1 of 3") && html.contains("Next failure") && !html.contains("Previous"));
@@ -247,7 +247,7 @@ fn a_test_is_repeated_by_a_command_that_says_exactly_what_ran() {
             "created_at": at(0.0)});
         let task = serde_json::from_str(&task.to_string()).unwrap();
         let history = answered(TestHistoryPage { tests: vec![], total: 0 });
-        let around = Around { past: vec![], history, failed: None, task: Some(task) };
+        let around = TestBackground { past: vec![], history, failed: None, task: Some(task) };
         let page = verdicts::test_page(&seen, &run, &test, &around);
         page.commands.first().map(|command| command.text.clone())
     };

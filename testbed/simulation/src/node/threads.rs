@@ -4,7 +4,7 @@
 //! reports; the applier applies and answers; the snapshot thread writes a file. Each goes on when the dice say
 //! so, so that each may lag behind the others, and between any two steps the process may end.
 
-use super::{ApplierInput, Input, PendingSnapshot, Running};
+use super::{ApplierInput, Input, PendingSnapshot, RunningNode};
 use crate::disk::{ProcessEnd, Record};
 use crate::faults::Boundary;
 use crate::mutations::Mutation;
@@ -126,7 +126,7 @@ impl World {
     }
 
     fn compare_ends(&mut self, at: usize) {
-        let Some(Running { replica, ends, .. }) = &mut self.nodes[at].running else { return };
+        let Some(RunningNode { replica, ends, .. }) = &mut self.nodes[at].running else { return };
         let told = |pulse: &Pulse| PeerLogEnd {
             end: pulse.end,
             knows_leader: pulse.leads || pulse.knows_leader,

@@ -70,14 +70,14 @@ pub struct Daemon {
     pub alerts: u64,
     back_at: u64,
     boot: u64,
-    mind: Option<Mind>,
+    mind: Option<VolatileState>,
     ids: u64,
     omission: Omission,
 }
 
 /// What dies with the process.
 #[derive(Debug)]
-struct Mind {
+struct VolatileState {
     policy: Policy,
     history: IncidentHistory,
     tracker: Tracker,
@@ -164,7 +164,7 @@ impl Daemon {
         }
         let addresses = (0..super::MOST_NODES).map(|at| (address(at), name(at))).collect();
         self.boot += 1;
-        self.mind = Some(Mind {
+        self.mind = Some(VolatileState {
             policy: self.rules.clone(),
             tracker: Tracker::restore(&history),
             generation: history.generation,
@@ -280,7 +280,7 @@ impl World {
     }
 
     /// OperatorRequest for the lease while it is wanted, and gives it back.
-    fn mind_lease(&mut self, number: usize, mind: &mut Mind) {
+    fn mind_lease(&mut self, number: usize, mind: &mut VolatileState) {
         let (now, steps) = (self.now, |limit: Duration| limit.as_millis() as u64 / STEP_MS);
         let holder = format!("recovery-{number}");
         let ask = |ttl: Duration| Command::NamedLease {
@@ -315,7 +315,7 @@ impl World {
     }
 
     /// Goes on with a look, or begins one.
-    fn look(&mut self, daemon: &Daemon, mind: &mut Mind) {
+    fn look(&mut self, daemon: &Daemon, mind: &mut VolatileState) {
         let now = self.now;
         if mind.seen.is_some() || (mind.look.is_none() && now < mind.next_look) {
             return;

@@ -4,7 +4,7 @@ use monitor_observe::{NodeReport, Observer, ScrapeFailure};
 use serde_json::json;
 
 /// A node of a sound cluster of three, of which node-1 leads.
-fn sound(n: usize) -> NodeSeen {
+fn sound(n: usize) -> NodeObservation {
     let peers: Vec<_> = (1..=3)
         .filter(|other| *other != n)
         .map(|other| {
@@ -30,23 +30,23 @@ fn sound(n: usize) -> NodeSeen {
             "disk_free_bytes": 1, "disk_total_bytes": 1, "data_dir_bytes": 1, "open_fds": 1, "max_fds": 1024, "threads": 1},
         "operations": {"operations": []}, "progress": api::cluster::Progress::default(),
     });
-    NodeSeen {
+    NodeObservation {
         address: format!("h{n}:8080"),
         report: Some(serde_json::from_value(report).unwrap()),
         documents: [("config.json", json!({"election_timeout_min": 150}))].into(),
-        ..NodeSeen::default()
+        ..NodeObservation::default()
     }
 }
 
-fn cluster() -> Vec<NodeSeen> {
+fn cluster() -> Vec<NodeObservation> {
     (1..=3).map(sound).collect()
 }
 
-fn changed(change: impl FnOnce(&mut [NodeSeen])) -> Vec<Complaint> {
+fn changed(change: impl FnOnce(&mut [NodeObservation])) -> Vec<Complaint> {
     let mut nodes = cluster();
     change(&mut nodes);
     let at = jiff::Timestamp::UNIX_EPOCH;
-    let answer = |node: &NodeSeen| {
+    let answer = |node: &NodeObservation| {
         let failure = node
             .error
             .clone()
@@ -65,11 +65,11 @@ fn changed(change: impl FnOnce(&mut [NodeSeen])) -> Vec<Complaint> {
     diagnose(&observer.take(&answers, at), &nodes)
 }
 
-fn report(nodes: &mut [NodeSeen], n: usize) -> &mut Report {
+fn report(nodes: &mut [NodeObservation], n: usize) -> &mut Report {
     nodes[n - 1].report.as_mut().unwrap()
 }
 
-fn lose(nodes: &mut [NodeSeen], n: usize) {
+fn lose(nodes: &mut [NodeObservation], n: usize) {
     nodes[n - 1].report = None;
 }
 

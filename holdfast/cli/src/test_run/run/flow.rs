@@ -3,7 +3,7 @@
 use super::{GIVE_UP_RUNNING, MAX_NAMED, Run};
 use crate::print;
 use crate::submit::screen::Screen;
-use crate::submit::watch::{Observer, Running, WatchOutcome};
+use crate::submit::watch::{Observer, RunningTasks, WatchOutcome};
 use crate::test_run::plan::{MAX_TESTS, fits_one_batch};
 use crate::test_run::report::{MAX_REPEATED, Report};
 use crate::test_run::unfinished_batches::Batch;
@@ -271,7 +271,7 @@ impl Observer for Flow<'_> {
         self.screen.progress(&self.report.counts());
     }
 
-    fn looked(&mut self, running: &Running, why: Option<&str>) {
+    fn looked(&mut self, running: &RunningTasks, why: Option<&str>) {
         let progress = self.report.counts().progress();
         let idle = why.map(|why| format!("nothing starts: {}", print::visible(why)));
         self.screen.doing(match &idle {
