@@ -25,7 +25,7 @@ mod table;
 pub mod tasks;
 mod time_left;
 mod topology;
-pub mod verdicts;
+pub mod test_results;
 pub mod workers;
 
 pub use charts::{Range, Subject};

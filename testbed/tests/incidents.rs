@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
-use testbed::incidents::hurry::hurried;
+use testbed::incidents::time_scale::hurried;
 use testbed::incidents::pager::{Page, PagedAlert, Pager};
 use testbed::incidents::recording::Recording;
 use testbed::incidents::scene::Scene;

@@ -6,7 +6,7 @@
 //! its program and itself: `bytes::test_bytes roundtrip`. Tests in documentation are compiled while they run, and only
 //! `cargo test --doc` runs them. A program with `harness = false` that lists no tests is one test, judged by its exit code.
 
-use super::verdicts::settle;
+use super::outcomes::settle;
 use super::{
     CollectionError, ListError, ListedTest, Listing, RunnerExit, Start, end_of, environment, last_lines,
     read_toml,

@@ -9,7 +9,7 @@
 
 use super::junit::{self, JunitReport, ReportedCase};
 use super::result::{MAX_RESULT_BYTES, MAX_TEXT_BYTES, bare_bytes};
-use super::verdicts::{Numbering, settle, shown};
+use super::outcomes::{Numbering, settle, shown};
 use super::{
     ListError, ListedTest, Listing, RunnerExit, Start, Supplement, command_list, environment, placeholder,
 };

@@ -1,6 +1,6 @@
 //! Reads the output of `--list`, within limits: the command may never end.
 
-use crate::verdicts::shown;
+use crate::outcomes::shown;
 use crate::{ListError, end_of};
 use std::io::{self, Read};
 use std::os::fd::OwnedFd;

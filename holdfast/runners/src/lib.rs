@@ -23,12 +23,12 @@ mod pytest;
 mod result;
 pub mod secrets;
 pub mod text;
-mod verdicts;
+mod outcomes;
 
 pub use context::BatchContext;
 pub use pytest::controller::{Conclusion, Controller};
 pub use result::{BatchReport, Properties, Supplement, TestDetails};
-pub use verdicts::cause;
+pub use outcomes::cause;
 
 use api::run::{BatchResult, Case, TestBatch, TestOutcome, TestResult};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -107,7 +107,7 @@ pub struct Listing {
 impl Listing {
     /// Numbers tests that share a name, and groups them: only one process can tell them apart.
     fn number_namesakes(&mut self) {
-        let mut names = verdicts::Numbering::default();
+        let mut names = outcomes::Numbering::default();
         for (at, listed) in self.tests.iter_mut().enumerate() {
             let unique = names.unique(&listed.test);
             if unique != listed.test {
@@ -361,7 +361,7 @@ fn environment(batch: &TestBatch) -> BTreeMap<String, String> {
 /// Why tests are missing where a process ended.
 fn failed_command(name: &str, ended: &RunnerExit) -> String {
     let last = ended.output.lines().rev().find(|line| !line.trim().is_empty());
-    let said = last.map(|line| format!("; it said last: {}", verdicts::shown(line.trim())));
+    let said = last.map(|line| format!("; it said last: {}", outcomes::shown(line.trim())));
     format!("{name}: {}{}", ended.text, said.unwrap_or_default())
 }
 

@@ -5,7 +5,7 @@
 //! as JSON are read, so that a batch that was ended early leaves its verdicts and the test that ran.
 
 use super::cargo::panic_message;
-use super::verdicts::{blame_runner, settle};
+use super::outcomes::{blame_runner, settle};
 use super::{
     ListError, ListedTest, Listing, RunnerExit, Start, Supplement, environment, failed_command, last_lines,
     nextest_config,

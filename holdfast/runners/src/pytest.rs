@@ -10,7 +10,7 @@
 pub mod controller;
 
 use super::result::MAX_RESULT_BYTES;
-use super::verdicts::{blame_runner, settle};
+use super::outcomes::{blame_runner, settle};
 use super::{
     BatchContext, ListedTest, RunnerExit, Start, Supplement, environment, failed_command, last_lines, program,
 };

@@ -6,7 +6,7 @@ use super::format::{LOCAL, grouped, percent_of, query};
 use super::runs::{before, paused, row, run_href};
 use super::tasks::{task_href, task_rows};
 use super::time_left::progress;
-use super::verdicts::{Context, failures, test_rows};
+use super::test_results::{Context, failures, test_rows};
 use api::run::{
     RunPage, RunRecord, RunState, RunTestPage, RunWorker, RunWorkers, RunningBatch, RunningBatches,
 };
@@ -399,7 +399,7 @@ fn batch_row(seen: &PageModel, batch: &RunningBatch) -> BatchRow {
     BatchRow {
         id: shorten(&batch.task_id, 256),
         href: task_href(&batch.task_id),
-        what: super::format::without_middle(what, super::verdicts::SHOWN_NAME_CHARS),
+        what: super::format::without_middle(what, super::test_results::SHOWN_NAME_CHARS),
         tests: match batch.tests {
             0 => "one command".to_owned(),
             1 => "1 test".to_owned(),

@@ -5,7 +5,7 @@ use super::format::{LOCAL, query};
 use super::node_href;
 use super::runs::row;
 use super::tasks::task_href;
-use super::verdicts::{Context, test_rows};
+use super::test_results::{Context, test_rows};
 use super::{PLAIN_STREAM, PageModel};
 use api::run::{RunPage, RunRecord, RunTestPage};
 use api::task::{MAX_TASK_ID_BYTES, TaskRecord};

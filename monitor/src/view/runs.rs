@@ -7,7 +7,7 @@ use crate::pages::cluster_lookup::{ClusterLookup, LookupFailure};
 use crate::pages::run::{self, Answer, ListQuery, Question, Tab};
 use crate::pages::runs::{self, RunQuery};
 use crate::pages::search::{self, SearchResults};
-use crate::pages::verdicts::{self, TestBackground, TestQuery};
+use crate::pages::test_results::{self, TestBackground, TestQuery};
 use crate::shared::Shared;
 use api::run::{RunPage, RunRecord, RunTest, RunTestPage, TestHistoryPage};
 use api::task::TaskRecord;
@@ -178,11 +178,11 @@ async fn test_page(
     let (past, history, failed, task) = tokio::join!(
         past(&shared, &seen, &run, &wanted),
         shared.asker.ask_any::<TestHistoryPage>(&seen, &history_path, LIST_BYTES),
-        maybe::<RunTestPage>(&shared, &seen, is_bad.then(|| verdicts::path_of_failures(run.run))),
+        maybe::<RunTestPage>(&shared, &seen, is_bad.then(|| test_results::path_of_failures(run.run))),
         maybe::<TaskRecord>(&shared, &seen, search::path_of_task(&test.task_id)),
     );
     let around = TestBackground { past, history, failed, task };
-    page(StatusCode::OK, &verdicts::test_page(&seen, &run, test, &around))
+    page(StatusCode::OK, &test_results::test_page(&seen, &run, test, &around))
 }
 
 /// The page of a run's tests that has this one, if any has.

@@ -6,7 +6,7 @@ mod containment;
 mod decisions;
 mod fake;
 mod gates;
-mod ladders;
+mod repair_steps;
 mod process;
 mod program;
 mod rules;

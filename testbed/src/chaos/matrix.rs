@@ -2,7 +2,7 @@
 //! daemon from outside. What a client gets is the truth, and what was done is read from the nodes, not from the audit.
 //!
 //! `variants` says what must come of each fault. A `trial` starts a `site` and injects the fault, while the `recorder`
-//! fills a `timeline`. `verdict` judges that, and `figures` reports.
+//! fills a `timeline`. `checks` judges that, and `figures` reports.
 
 mod figures;
 mod recorder;
@@ -10,7 +10,7 @@ mod site;
 mod timeline;
 mod trial;
 mod variants;
-mod verdict;
+mod checks;
 
 use super::faults::Injection;
 use crate::Error;

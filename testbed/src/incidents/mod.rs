@@ -3,9 +3,9 @@
 //!
 //! `chaos incidents` makes each on real processes ([`scene`]) and writes down what people were sent ([`pager`]) and what
 //! Prometheus had scraped ([`recording`]). The tests play these series again, with every duration of the rules and routes
-//! divided by the same number ([`hurry`]), so that ten minutes take some seconds ([`replay`]).
+//! divided by the same number ([`time_scale`]), so that ten minutes take some seconds ([`replay`]).
 
-pub mod hurry;
+pub mod time_scale;
 pub mod pager;
 pub mod recording;
 pub mod replay;

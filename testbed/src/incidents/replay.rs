@@ -4,7 +4,7 @@
 //! values stand for [`LEAD_S`]: rules that look back must find what they would find in a cluster that has run for long.
 //! Counters grow before and after it as they did at its ends: one that stands still would say that a program does.
 
-use super::hurry::hurried;
+use super::time_scale::hurried;
 use super::pager::{Page, Pager};
 use super::recording::{Recording, STEP_S};
 use crate::layout::Layout;

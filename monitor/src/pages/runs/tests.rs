@@ -3,7 +3,7 @@ use crate::pages::cluster_lookup::{ClusterLookup, LookupFailure};
 use crate::pages::run::{self, Answer, ListQuery, Question, Tab};
 use crate::pages::search::{self, SearchResults};
 use crate::pages::tests::{HOSTILE, answered, assert_harmless, seen};
-use crate::pages::verdicts::{self, TestBackground, TestQuery};
+use crate::pages::test_results::{self, TestBackground, TestQuery};
 use api::run::{NotCollected, RunTest, RunTestPage, RunningBatches, TestCounts, TestHistoryPage};
 use askama::Template;
 use jiff::Timestamp;
@@ -190,7 +190,7 @@ fn tests_with_hostile_names_are_text_and_are_found_again() {
         {"test": HOSTILE, "runs": 20, "failed": 3, "flaky": 1, "seconds": 1.2, "last_run": 418}]});
     let history: ClusterLookup<TestHistoryPage> = answered(serde_json::from_value(history).unwrap());
     let around = TestBackground { past: tests.clone(), history, failed: Some(page), task: None };
-    let html = verdicts::test_page(&seen, &run, &tests[0], &around).render().unwrap();
+    let html = test_results::test_page(&seen, &run, &tests[0], &around).render().unwrap();
     assert_harmless(&html);
     assert!(html.contains("Failure 1 of 3") && html.contains("Next failure") && !html.contains("Previous"));
     assert!(html.contains("Of the last 20 runs that have it, it failed in 3 and was flaky in 1"), "{html}");
@@ -248,7 +248,7 @@ fn a_test_is_repeated_by_a_command_that_says_exactly_what_ran() {
         let task = serde_json::from_str(&task.to_string()).unwrap();
         let history = answered(TestHistoryPage { tests: vec![], total: 0 });
         let around = TestBackground { past: vec![], history, failed: None, task: Some(task) };
-        let page = verdicts::test_page(&seen, &run, &test, &around);
+        let page = test_results::test_page(&seen, &run, &test, &around);
         page.commands.first().map(|command| command.text.clone())
     };
     let text = command("api/tests/a.py", "tests/a.py::test[it's <b>]", "pytest").unwrap();

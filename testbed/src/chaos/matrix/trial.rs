@@ -5,7 +5,7 @@ use super::recorder::{Recorder, SAMPLE_EVERY, WRITE_DEADLINE, now_s};
 use super::site::Site;
 use super::timeline::{Incident, Lives, Sample};
 use super::variants::{Ending, Fault, Variant};
-use super::verdict::{self, TimedAuditRecord};
+use super::checks::{self, TimedAuditRecord};
 use crate::chaos::faults::{INVALID_KEY, Injection};
 use crate::{Error, judge, wait};
 use jiff::Timestamp;
@@ -366,19 +366,19 @@ impl Trial<'_> {
     fn judge(&mut self) {
         let (variant, audit, timeline) = (self.variant, self.audit(), self.recorder.timeline());
         let (outcome, has_daemon) = (&mut *self.outcome, self.site.daemon.is_some());
-        (outcome.wrong_headlines, outcome.headline_s) = verdict::headline(variant, &timeline, self.zero_s);
-        outcome.false_findings = verdict::false_findings(variant, &timeline.samples, &audit, self.zero_s);
-        outcome.problems.extend(verdict::naming(variant, &timeline.samples, has_daemon.then_some(&audit)));
+        (outcome.wrong_headlines, outcome.headline_s) = checks::headline(variant, &timeline, self.zero_s);
+        outcome.false_findings = checks::false_findings(variant, &timeline.samples, &audit, self.zero_s);
+        outcome.problems.extend(checks::naming(variant, &timeline.samples, has_daemon.then_some(&audit)));
         outcome
             .problems
-            .extend(verdict::needless_call(variant, &timeline.samples, self.zero_s).filter(|_| has_daemon));
+            .extend(checks::needless_call(variant, &timeline.samples, self.zero_s).filter(|_| has_daemon));
         let mut lives = timeline.lives.clone();
         // These faults end only when the operator's command restarts their victim.
         let by_command = |fault: &&Fault| fault.way.splits() || fault.way == Injection::KillWithInvalidConfig;
         if let Some((fault, before)) = variant.faults.iter().find(by_command).zip(self.unattended.as_ref()) {
             lives[fault.node] = before[fault.node].clone();
         }
-        outcome.wrong_actions = verdict::wrong_actions(variant, &lives);
+        outcome.wrong_actions = checks::wrong_actions(variant, &lives);
         outcome.acknowledged = timeline.told.acknowledged.len();
         outcome.failed_writes = timeline.writes.len() - outcome.acknowledged;
     }
