@@ -61,7 +61,7 @@ pub struct WorkerConfig {
     /// Takes a span of each task whose submission is traced.
     pub tracer: otlp::Tracer,
     /// Takes the worker's figures.
-    pub meter: otlp::metrics::Meter,
+    pub meter: instruments::Meter,
 }
 
 /// The task types this worker can run.

@@ -1,6 +1,5 @@
 //! The worker's side of the protocol: register, lease, heartbeat, drain.
 
-use program::percent_encode;
 use super::lease_set::Admission;
 use super::registration::{CALL_LIMIT, Registration};
 use super::state::WorkerState;
