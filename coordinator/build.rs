@@ -10,7 +10,7 @@ fn main() {
     for folder in ["", "/../lib", "/../lib/holdfast"] {
         println!("cargo:rustc-link-arg=-Wl,-rpath,{origin}{folder}");
     }
-    // Not in a release: on other machines that folder may be anybody's.
+    // Not in a release: on other machines that folder may belong to any user.
     println!("cargo:rerun-if-env-changed=HOLDFAST_BUILD");
     if std::env::var_os("HOLDFAST_BUILD").is_none()
         && let Some(folder) = std::env::var_os("DUCKDB_LIB_DIR")

@@ -38,7 +38,7 @@ fn awaited_mount(data_dir: &Path) -> Option<PathBuf> {
     not_mounted(&std::path::absolute(data_dir).ok()?, &read("/etc/fstab"), &read("/proc/self/mounts"))
 }
 
-/// The mount point in fstab that `folder` is on, where nothing is mounted there.
+/// The mount point in fstab that `folder` is on, if nothing is mounted there.
 fn not_mounted(folder: &Path, fstab: &str, mounts: &str) -> Option<PathBuf> {
     let points = |table: &str| -> Vec<PathBuf> {
         let lines = table.lines().filter(|line| !line.trim_start().starts_with('#'));
@@ -67,7 +67,7 @@ pub async fn watch_own_name(config: &Config) {
     }
 }
 
-/// What the names in the config resolve to, where that is this machine alone.
+/// What the names in the config resolve to, if that is this machine alone.
 pub async fn loopback_answers(config: &Config) -> Vec<Remark> {
     if !config.enable_redundancy {
         return Vec::new();
@@ -101,7 +101,7 @@ pub const OWN_NAME: &str = "usual, and harmless as long as the other nodes get a
 /// What a loopback address for a peer's name means.
 pub const PEERS_NAME: &str = "this node would connect to itself; correct /etc/hosts or DNS on this machine";
 
-/// Says so where a name leads to nothing but loopback addresses.
+/// Says so if a name leads to nothing but loopback addresses.
 pub fn loopback_answer(addresses: &[String]) -> Option<String> {
     let all = !addresses.is_empty() && addresses.iter().all(|address| is_loopback(address));
     all.then(|| format!("resolves to {} on this machine, a loopback address", addresses.join(", ")))

@@ -64,7 +64,7 @@ async fn run_node(arguments: Arguments) -> anyhow::Result<ExitCode> {
         .export(&environment)
         .map_err(Into::into)
         .and_then(|wanted| otlp::Export::start(wanted, &origin));
-    // A node serves, whether somebody watches it or not.
+    // A node serves whether or not it can be monitored.
     let (export, unwatched) = match started {
         Ok(export) => (export, None),
         Err(error) => (otlp::Export::off(), Some(error)),

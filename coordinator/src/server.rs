@@ -27,8 +27,8 @@ use tokio_util::sync::CancellationToken;
 
 /// How long the store may take to close.
 const CLOSE: Duration = Duration::from_secs(10);
-/// How long a leader that handed over goes on taking connections: the others forward to it until they
-/// have heard of the next one, and a connection closed under a request leaves its outcome unknown.
+/// How long a leader that handed over keeps accepting connections: the others forward to it until they have
+/// heard of the next one, and a connection closed under a request leaves its outcome unknown.
 const LINGER: Duration = Duration::from_millis(500);
 /// How long the last figures, lines and spans may take to their collector.
 pub const FLUSH: Duration = Duration::from_secs(3);
@@ -175,7 +175,8 @@ fn follow_config(live: &Live, node: &Node, app: &App, limit: Arc<connections::Li
     });
 }
 
-/// Feeds systemd's watchdog while the node's threads make progress. What comes before and after them has limits of its own.
+/// Feeds systemd's watchdog while the node's threads make progress. What comes before and after them has its
+/// own limits.
 async fn feed_watchdog(node: Arc<OnceLock<WeakApp>>) {
     let Some(interval) = program::systemd::watchdog_interval() else { return };
     loop {
@@ -364,15 +365,15 @@ async fn leave_cluster(node: &Node, config: &Config, ended: ServerExit) {
         tokio::time::sleep(LINGER).await;
     }
     node.events().close();
-    // While it still answers, so that nobody sees it gone before he can know why.
+    // While it still answers, so that no peer sees it gone before learning why.
     node.say_goodbye().await;
     if ended == ServerExit::Restart {
         outdate_goodbye(&config.data_dir);
     }
 }
 
-/// Whoever finds this node gone takes its goodbye for a stop, unless its lock file is newer. So if the restart
-/// fails, it is known as a crash. The second is for the clocks of those who heard the goodbye.
+/// An observer that finds this node gone takes its goodbye for a stop, unless its lock file is newer. So if
+/// the restart fails, it is known as a crash. The second is for the clocks of those who heard the goodbye.
 fn outdate_goodbye(data_dir: &Path) {
     let lock = std::fs::File::options().write(true).open(data_dir.join("LOCK"));
     let touched = lock.and_then(|lock| lock.set_modified(SystemTime::now() + Duration::from_secs(1)));

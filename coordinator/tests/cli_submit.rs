@@ -86,7 +86,7 @@ fn at(fake: &Fake) -> String {
 async fn a_collected_suite_runs_through_a_real_worker_into_a_junit_file() {
     let fake = Fake::start().await;
     let folder = tempfile::tempdir().unwrap();
-    // Stands for pytest: fails what is named so, and proves that it runs here with one argument.
+    // A fake pytest: fails what is named so, and proves that it runs here with one argument.
     let script = "#!/bin/sh\n[ $# = 1 ] || exit 9\necho \"ran <$1>\"\ncase $1 in *fails*) echo 'assert 1 == 2' >&2; exit 1;; esac\n";
     std::fs::write(folder.path().join("pytest.sh"), script).unwrap();
     let _worker = worker(&fake, folder.path());
@@ -240,7 +240,7 @@ async fn what_could_not_be_told_is_exit_code_two() {
     let mut fake = Fake::start().await;
     let folder = tempfile::tempdir().unwrap();
     let at = at(&fake);
-    // Nobody there at all.
+    // No coordinator at all.
     let nobody =
         run(folder.path(), "true\n", &["submit", "--coordinators=127.0.0.1:1", "--give-up-seconds", "1"])
             .await;
@@ -387,7 +387,7 @@ async fn tasks_that_no_worker_can_run_are_not_waited_for_in_silence() {
     fake.until("the worker is there", |book| (book.registrations > 0).then_some(())).await;
     let (at, why) = (at(&fake), "no worker has os=linxu; closest: w ");
     let arguments = ["submit", &at, "--type", "noop", "--label", "os=linxu"];
-    // The fake gives tasks to anybody; this one is not to be had.
+    // The fake gives tasks to any worker; this one is unavailable.
     fake.book.lock().draining = true;
     let strict = [&arguments[..], &["--fail-if-unplaceable"]].concat();
     let strict = run(folder.path(), "a\n", &strict);
@@ -523,7 +523,7 @@ async fn as_the_first_process_of_a_container_a_worker_reaps_orphans_and_gets_sig
     };
     let mut container = start();
     for number in 0..50 {
-        // One leaves its group and outlives the task, and leaves an orphan of its own.
+        // One leaves its group and outlives the task, and leaves an orphan itself.
         fake.add_command(
             &format!("t{number}"),
             "setsid sh -c '(sleep 0.05 &); sleep 0.02' >/dev/null 2>&1 &",

@@ -58,7 +58,7 @@ impl Drop for Worker {
     }
 }
 
-/// A worker with one slot, in which a command runs that writes its process id into `pid`; gives what is
+/// A worker with one slot, in which a command runs that writes its process id into `pid`; returns what is
 /// there of the process until it has ended.
 async fn occupied(fake: &Fake, task_id: &str, folder: &Path, line: &str) -> (Worker, PathBuf) {
     fake.add(task_id, "command", json!({ "command": line, "cwd": folder }), 60.0);

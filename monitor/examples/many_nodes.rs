@@ -1,8 +1,8 @@
 //! Many nodes, one monitor: what a round costs.
 //!
-//! `cargo run --release --example many_nodes -- PATH-TO-MONITOR [NODES] [SECONDS]`. This program
-//! plays the nodes, each on a port of its own, with reports of a real size; the monitor is the real
-//! program, held to one core by `taskset`, and tells by itself what it used and whether it was late.
+//! `cargo run --release --example many_nodes -- PATH-TO-MONITOR [NODES] [SECONDS]`. This program plays the
+//! nodes, each on its own port, with reports of a real size; the monitor is the real program, held to one
+//! core by `taskset`, and itself reports what it used and whether it was late.
 
 #[path = "../tests/support/mod.rs"]
 mod support;

@@ -1,8 +1,8 @@
 //! Who may look: users with passwords, sessions in a cookie, a token for programs, TLS.
 //!
-//! These logins give one right: to look. To act, one logs in at the cluster ([`crate::actions`]). Where
-//! `enable_auth` is set, everything but the login page and its style asks for it. Where it is not,
-//! whoever reaches the port may look, and the start says so.
+//! These logins grant one right: to view. To act, a user logs in to the cluster ([`crate::actions`]). If
+//! `enable_auth` is set, everything but the login page and its style needs a login. If not, any client that
+//! reaches the port may view, and start-up says so.
 //!
 //! Invariants:
 //! - A password is verified by argon2id, rationed ([`listener::passwords`]); a session is 256 random bits, kept
@@ -53,7 +53,7 @@ pub struct AuthUser {
 /// What the config says of access.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AccessConfig {
-    /// Whether whoever looks must be known.
+    /// Whether viewers must log in.
     pub enable_auth: bool,
     /// Who may log in.
     pub auth_users: Vec<AuthUser>,
@@ -184,12 +184,12 @@ impl Gate {
         })
     }
 
-    /// A gate that lets everybody look.
+    /// A gate that needs no login.
     pub fn open() -> Result<Gate, GateError> {
         Gate::new(&AccessConfig::default())
     }
 
-    /// Whether everybody may look.
+    /// Whether viewing needs no login.
     pub const fn is_open(&self) -> bool {
         self.is_open
     }
@@ -199,7 +199,7 @@ impl Gate {
         &self.own_names
     }
 
-    /// May whoever shows this session or this token look?
+    /// Whether this session or token may view the pages.
     pub fn admits(&self, session: Option<&str>, bearer: Option<&str>) -> bool {
         // What is compared is a hash of what was shown: the time it takes tells nothing of it.
         self.is_open
@@ -220,9 +220,9 @@ impl Gate {
         true
     }
 
-    /// Waits until this session is over: logged out, pushed out by newer ones, or as old as a
-    /// session gets. Never over for whoever needs none. An open stream is no use of its session, and
-    /// goes on while nothing else is asked for: a screen on a wall.
+    /// Waits until this session ends: logged out, evicted by newer ones, or at its maximum age. Never returns
+    /// if no session is needed. An open stream does not count as use of its session, and continues without
+    /// other requests, as for a wall display.
     pub fn session_over(&self, session: Option<&str>) -> impl Future<Output = ()> + Send + use<> {
         let sessions = self.sessions.lock();
         let found = session.and_then(|shown| sessions.get(&digest(shown)));
@@ -240,8 +240,8 @@ impl Gate {
         }
     }
 
-    /// Checks a password that came from there; gives the cookie of a new session, or a sentence that
-    /// says why there is none.
+    /// Checks a password that came from there; returns the cookie of a new session, or a sentence that says
+    /// why there is none.
     pub async fn log_in(&self, username: &str, password: String, from: IpAddr) -> Result<String, String> {
         self.passwords.check(username, password, from).await.map_err(|error| match error {
             LoginError::Wrong => "The name or the password is wrong.".to_owned(),
@@ -263,7 +263,7 @@ impl Gate {
         Ok(self.cookie(COOKIE, &secret, SESSION_LIMIT.as_secs()))
     }
 
-    /// Ends a session; gives the cookie that takes its place.
+    /// Ends a session; returns the cookie that takes its place.
     pub fn log_out(&self, session: Option<&str>) -> String {
         if let Some(shown) = session {
             self.sessions.lock().remove(&digest(shown));

@@ -1,8 +1,8 @@
-//! IO: asks the recovery daemon what it did last, what it would do, and how it stands. It may be
-//! absent, and then that is said.
+//! IO: asks the recovery daemon what it did last, what it would do, and its status. It may be absent, which
+//! is then reported.
 
 pub use crate::pages::daemon::AuditFeed;
-use crate::pages::daemon::{AuditRecord, Daemon, Plan, DaemonStatus};
+use crate::pages::daemon::{AuditRecord, Daemon, DaemonStatus, Plan};
 use jiff::Timestamp;
 
 use serde_json::Value;

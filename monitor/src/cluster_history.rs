@@ -1,8 +1,8 @@
-//! PURE. What a page tells of the past: who led when, and what a silent node reported last.
+//! PURE. What a page shows of the past: who led when, and what a silent node last reported.
 //!
-//! Bounded and in memory. What earlier runs of this monitor saw comes from history, and a page says
-//! since when it knows. While no monitor ran nobody looked: that one node led term 7 before and after
-//! means that it led all the time, since a term has one leader; else nothing is made up.
+//! Bounded and in memory. What earlier runs of this monitor saw comes from history, and a page says since
+//! when it knows. Nothing was observed while no monitor ran: if one node led term 7 before and after, it led
+//! throughout, since a term has one leader; otherwise nothing is made up.
 
 use crate::history::PastEvent;
 use jiff::Timestamp;
@@ -20,7 +20,7 @@ pub enum LeaderIdentity {
     Leads { node: String, term: u64 },
     /// Nodes reported, and none of them led.
     Nobody,
-    /// Nobody reported: the monitor does not know.
+    /// No node reported: the monitor does not know.
     Unseen,
 }
 
@@ -43,7 +43,7 @@ pub struct ClusterHistory {
     /// Nodes that do not report, by address, as they reported last.
     last_known: Arc<BTreeMap<String, NodeView>>,
     before: Option<Arc<ClusterView>>,
-    /// True until the first round of this run, where an earlier one left reigns.
+    /// True until the first round of this run, if an earlier one left reigns.
     recalled: bool,
 }
 
@@ -138,7 +138,7 @@ impl ClusterHistory {
     }
 }
 
-/// The last reign was seen until `seen`, and what came until `at` by nobody.
+/// The last leader was observed until `seen`; the time from then to `at` is unobserved.
 fn end_unseen(reigns: &mut VecDeque<Reign>, seen: Option<Timestamp>, at: Timestamp) {
     let Some(last) = reigns.back_mut() else { return };
     last.until = seen.unwrap_or(last.until).clamp(last.from, at.max(last.from));
@@ -229,7 +229,7 @@ mod tests {
         ];
         assert_eq!(spans(&cluster_history), known);
         assert_eq!(cluster_history.led_since, Timestamp::from_second(1_790_000_000).ok());
-        // This run begins, and nobody answers it yet.
+        // This run begins, and no node answers yet.
         let mut observer = Observer::new(Limits::default(), 1.0);
         let (reports, at) = refused(300);
         cluster_history.take(&observer.take(&reports, at));

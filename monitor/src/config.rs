@@ -88,7 +88,7 @@ struct InFile {
 pub struct PrometheusConfig {
     /// Its address.
     pub url: String,
-    /// The labels, in PromQL, that choose the series of one cluster; all coordinators' where it is empty.
+    /// The labels, in PromQL, that choose the series of one cluster; all coordinators' if it is empty.
     pub selector: String,
     /// File with the token to show it.
     pub token_file: Option<PathBuf>,

@@ -19,10 +19,10 @@ use std::collections::BTreeMap;
 
 /// The most nodes one monitor asks.
 pub const MAX_NODES: usize = 1_024;
-/// A node that is no member any more and silent for so long is dropped, seconds.
+/// A former member that has been silent for this many seconds is dropped.
 const FORGET_SECONDS: f64 = 60.0;
 
-/// A source of addresses, and how it stands.
+/// A source of addresses, and its status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct SourceState {
     /// `configured`, `file`, `dns` or `members`.
@@ -36,7 +36,7 @@ pub struct SourceState {
     pub error: Option<String>,
 }
 
-/// A member that nobody configured.
+/// A member that is not in the config.
 #[derive(Debug, Clone, PartialEq)]
 struct DiscoveredMember {
     node_id: String,
@@ -114,7 +114,7 @@ impl Roster {
         all
     }
 
-    /// How the sources stand.
+    /// The status of the sources.
     pub fn sources(&self) -> Vec<SourceState> {
         let mut sources = self.given.clone();
         if self.follows_members {

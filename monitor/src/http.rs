@@ -29,7 +29,7 @@ use std::time::Duration;
 /// A round that takes longer hangs.
 const LONGEST_ROUND: Duration = Duration::from_secs(60);
 
-/// Nothing but our own files, and nobody may put us in a frame.
+/// Only our own files, and no page may frame ours.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
     img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
 
@@ -77,7 +77,7 @@ fn not_yet() -> Problem {
     Problem::new(ErrorCode::Unavailable, "the first round is not over yet")
 }
 
-/// The cluster, and how the one who says so stands himself.
+/// The cluster, and the status of the monitor that reports it.
 #[derive(Serialize)]
 struct ClusterAnswer<'a> {
     #[serde(flatten)]

@@ -2,8 +2,8 @@
 //! rotated by size, and `report.html` when the monitor ends. `cluster.json` names the cluster that is
 //! watched, so that a later run knows it; without the file it accepts the cluster that it finds.
 //!
-//! A thread of its own writes, behind a bounded queue: a full or slow disk costs lines, which are
-//! counted and said, and never holds up observation.
+//! A dedicated thread writes, behind a bounded queue: a full or slow disk loses lines, which are counted and
+//! reported, and never holds up observation.
 
 use monitor_observe::ClusterView;
 use monitor_observe::cluster_view::KnownCluster;
@@ -60,7 +60,7 @@ impl Journal {
         Ok(Journal { directory: directory.to_owned(), sender, thread, lost_rounds: 0 })
     }
 
-    /// The cluster that an earlier run knew, if there was one and nobody deleted its file.
+    /// The cluster that an earlier run knew, if there was one and its file still exists.
     pub fn known_cluster(&self) -> Option<KnownCluster> {
         let path = self.directory.join(CLUSTER_FILE);
         let known = match std::fs::read(&path) {
@@ -102,7 +102,7 @@ impl Journal {
         }
         let Some(html) = report_html else { return Ok(()) };
         let path = self.directory.join("report.html");
-        // Somebody may have removed the directory meanwhile.
+        // The directory may have been removed meanwhile.
         std::fs::create_dir_all(&self.directory)
             .and_then(|()| program::durable::replace(&path, html.as_bytes()))
             .map_err(|source| JournalError { path, source })

@@ -96,7 +96,7 @@ pub(crate) async fn follow(shared: Arc<Shared>) {
                 let next = shared.last_lines.next(&node.address, boot_nonce);
                 let ask =
                     |path: String| async move { shared.asker.ask(node, &path, ANSWER_BYTES).await.ok() };
-                // Whoever does not answer now is asked again in a moment.
+                // A node that does not answer now is asked again shortly.
                 if let Some(lines) = newest(next, ask).await {
                     shared.last_lines.take(&node.address, boot_nonce, lines);
                 }
@@ -106,7 +106,7 @@ pub(crate) async fn follow(shared: Arc<Shared>) {
     }
 }
 
-/// The lines from `next` on. Where these are more than are kept, only the newest: a node answers with the oldest
+/// The lines from `next` on. If there are more than are kept, only the newest: a node answers with the oldest
 /// first, and one that writes fast would stay ahead.
 async fn newest<F>(next: Option<u64>, ask: impl Fn(String) -> F) -> Option<LogLines>
 where

@@ -6,12 +6,12 @@ use crate::access::tls::Tls;
 use crate::incidents::IncidentRecord;
 use crate::self_check::OwnState;
 use api::metrics as declared;
+use instruments::observed::{self, plain};
+use instruments::{Counter, Gauge, Histogram, KeyValue, Meter, Registry, counter, gauge, histogram};
 use monitor_observe::NodeReport;
 use monitor_observe::cluster_view::ServiceState;
 use monitor_observe::observer::Round;
 use monitor_observe::report::seconds_between;
-use instruments::observed::{self, plain};
-use instruments::{Counter, Gauge, Histogram, KeyValue, Meter, Registry, counter, gauge, histogram};
 use parking_lot::Mutex;
 use series::{Evidence, Series, label};
 use std::sync::Arc;
@@ -48,7 +48,7 @@ pub struct MonitorMetrics {
 }
 
 impl MonitorMetrics {
-    /// Instruments in a registry of their own.
+    /// Creates the instruments in their own registry.
     pub fn new() -> Result<Self, MetricsError> {
         let registry = Registry::new("holdfast.monitor").map_err(MetricsError::Setup)?;
         let meter = &registry.meter;
@@ -178,7 +178,7 @@ fn observe_rows(meter: &Meter, metric: &'static declared::Metric, rows: Rows) {
     });
 }
 
-/// The monitor's own figures, read when somebody scrapes.
+/// The monitor's own figures, read on each scrape.
 fn observe_own(meter: &Meter, own: &Arc<Mutex<OwnState>>) {
     let number = |metric: &'static declared::Metric, read: fn(&OwnState) -> u64| {
         let own = own.clone();

@@ -1,8 +1,8 @@
 //! PURE. From what was seen to what is shown: view models for the templates of crate `web`.
 //!
-//! What comes with every round is drawn for everybody at once ([`draw`]) and goes out by the event
-//! stream. What depends on an address (a list of tasks, the lines of a log, a range of time) is
-//! drawn for the request.
+//! What comes with every round is drawn once for all viewers ([`draw`]) and goes out by the event stream.
+//! What depends on an address (a list of tasks, the lines of a log, a range of time) is drawn for the
+//! request.
 
 pub mod charts;
 pub mod cluster_lookup;
@@ -23,9 +23,9 @@ pub mod runs;
 pub mod search;
 mod table;
 pub mod tasks;
+pub mod test_results;
 mod time_left;
 mod topology;
-pub mod test_results;
 pub mod workers;
 
 pub use charts::{Range, Subject};
@@ -33,7 +33,6 @@ pub use daemon::AuditFeed;
 pub(crate) use format::capital;
 pub use login::login_page;
 
-use program::percent_encode;
 use crate::cluster_history::ClusterHistory;
 use crate::history::Answer;
 use crate::incidents::IncidentRecord;
@@ -45,11 +44,14 @@ use format::moment;
 use monitor_observe::events::{Event, EventKind};
 use monitor_observe::report::{Span, seconds_between};
 use monitor_observe::{ClusterView, Finding, Severity};
+use program::percent_encode;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use web::fragments::{EventRow, Mark, SummaryLine, Tone};
-use web::pages::{CLUSTER_STREAM, ClusterPage, Connections, Frame, NavSection, MessagePage, NodePage, NodesPage};
+use web::pages::{
+    CLUSTER_STREAM, ClusterPage, Connections, Frame, MessagePage, NavSection, NodePage, NodesPage,
+};
 
 /// Events a page shows; the rest are counted.
 const SHOWN_EVENTS: usize = 60;
@@ -81,11 +83,11 @@ pub struct PageModel {
     pub runs: Option<Arc<RunPage>>,
     /// What the recovery daemon said last.
     pub audit: Option<AuditFeed>,
-    /// Whether the monitor was told of a recovery daemon.
+    /// Whether a recovery daemon is configured.
     pub has_recovery: bool,
     /// Between two rounds.
     pub interval: Duration,
-    /// How the monitor itself stands.
+    /// The monitor's own status.
     pub own: OwnState,
 }
 
@@ -109,7 +111,7 @@ impl PageModel {
     }
 }
 
-/// The parts of all pages, drawn anew.
+/// The parts of all pages, freshly rendered.
 #[derive(Debug, Clone, Default)]
 pub struct RenderedParts {
     /// Of the cluster view and of the page of all nodes: element id and text.
@@ -129,7 +131,7 @@ pub struct ClusterPageExtras {
     pub runs: Option<Arc<RunPage>>,
 }
 
-/// The cluster view; without `asides` as a file that stands alone has it.
+/// The cluster view; without `asides`, as in a standalone file.
 pub fn cluster_page(seen: &PageModel, range: Range, asides: Option<&ClusterPageExtras>) -> ClusterPage {
     let mut frame = frame(seen, "Overview", NavSection::Cluster, CLUSTER_STREAM.into());
     frame.poll_seconds = poll_seconds(range);
@@ -201,7 +203,7 @@ pub fn message_page(seen: Option<&PageModel>, interval: Duration, heading: &str,
     MessagePage { frame, heading: heading.to_owned(), text: text.to_owned() }
 }
 
-/// The cluster view as a file that needs nothing else, also where nothing was seen.
+/// The cluster view as a self-contained file, even if nothing was seen.
 pub fn report(seen: Option<&PageModel>, interval: Duration) -> askama::Result<String> {
     let alone = |frame: &mut Frame| {
         frame.stream = String::new();
@@ -337,8 +339,8 @@ fn verdict(seen: &PageModel) -> SummaryLine {
     }
 }
 
-/// Whose word on tasks and workers it is, and of when, while there is no leader: what runs on and what
-/// ended since, nobody can know.
+/// Which node reported the tasks and workers, and when, while there is no leader: what has continued or ended
+/// since is unknown.
 fn last_known(snapshot: &ClusterView, node: &str) -> String {
     let at = moment(snapshot.known_at, snapshot.at).text;
     format!("Last known state at {at} UTC, from {node}: there is no leader.")

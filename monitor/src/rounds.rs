@@ -75,7 +75,7 @@ impl Discovery {
     }
 }
 
-/// Round after round, without end: who started it drops it, wherever it stands.
+/// Runs round after round, without end: the caller drops it, at any point.
 pub(crate) async fn run(
     shared: &Arc<Shared>,
     config: &MonitorConfig,
@@ -206,13 +206,7 @@ fn of_change(change: &Change, at: Timestamp) -> Event {
 }
 
 /// What a round leaves to history.
-fn past(
-    sampling: &mut Sampler,
-    round: &Round,
-    took: Duration,
-    late: Duration,
-    incidents: Changes,
-) -> Record {
+fn past(sampling: &mut Sampler, round: &Round, took: Duration, late: Duration, incidents: Changes) -> Record {
     let at = round.snapshot.at;
     let own = OwnFigures { round_ms: milliseconds(took), late_ms: milliseconds(late) };
     let ended = |f: &monitor_observe::Finding| FindingEnd { kind: f.kind, nodes: f.nodes.clone(), at };

@@ -1,8 +1,8 @@
-//! How the monitor itself stands: is it late, does it lose rounds, what does it use?
+//! The monitor's own status: is it late, does it lose rounds, what does it use?
 //!
-//! A monitor that is late shows an old picture with a fresh face. So it measures its own rounds
-//! against their plan, and says what is wrong with itself in `/api/cluster`, in its metrics and,
-//! where a page shows them, in words.
+//! A monitor that is late shows an old picture with a fresh face. So it measures its own rounds against their
+//! plan, and says what is wrong with itself in `/api/cluster`, in its metrics and, if a page shows them, in
+//! words.
 
 use crate::discovery::SourceState;
 use crate::history::HistoryStatus;
@@ -11,7 +11,7 @@ use procfs::WithCurrentSystemInfo;
 use serde::Serialize;
 use std::time::{Duration, Instant};
 
-/// A round that begins so many intervals after its time is late.
+/// A round that starts this many intervals after its time is late.
 const LATE_INTERVALS: f64 = 1.0;
 
 /// The monitor's own state after a round.

@@ -130,7 +130,7 @@ impl Service {
         if let Some(tls) = &tls {
             shared.metrics.show_certificate(tls.clone());
         }
-        // However this function is left, nothing it started goes on.
+        // However this function exits, nothing it started keeps running.
         let _guard = end.clone().drop_guard();
         let app = http::router(shared.clone());
         let tls = tls.map(|tls| {
@@ -168,8 +168,7 @@ impl Service {
     }
 }
 
-/// Writes what was seen last as a file, also where that is nothing: an old report would be taken for
-/// this run's.
+/// Writes the last view to a file, even if nothing was seen: an old report would be taken for this run's.
 async fn write_report(journal: Journal, shared: &Shared) -> Result<(), ServiceError> {
     let html = pages::report(shared.seen().as_deref(), shared.interval)
         .inspect_err(|error| tracing::error!(%error, "the report can't be drawn"))

@@ -109,7 +109,7 @@ impl Drop for Place {
     }
 }
 
-/// Where a watcher stands, from the id of the last event it has.
+/// A watcher's position, from the id of its last event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Position {
     /// It has nothing yet.
@@ -154,13 +154,13 @@ impl Hub {
         self.changed.send_replace(seq);
     }
 
-    /// The nodes whose pages somebody watches: only these are drawn with each round.
+    /// The nodes whose pages are being watched: only these are drawn each round.
     pub fn watched_nodes(&self) -> BTreeSet<String> {
         self.watched.lock().keys().cloned().collect()
     }
 
-    /// Takes a node's page that nobody has watched up to now, so that who begins need not wait for
-    /// the next round.
+    /// Draws a node's page that was unwatched until now, so that a new watcher need not wait for the next
+    /// round.
     pub fn offer_node(&self, name: &str, draw: impl FnOnce() -> Option<String>) {
         if self.state.lock().nodes.contains_key(name) {
             return;
@@ -189,8 +189,8 @@ impl Hub {
         }
     }
 
-    /// What changed after `since`, and the number it brings the watcher to. Only the last event
-    /// carries an id: whoever is cut off in the middle of a batch gets the whole of it again.
+    /// What changed after `since`, and the number it brings the watcher to. Only the last event carries an
+    /// id: a watcher that is cut off mid-batch gets the whole batch again.
     fn batch(&self, watched: &WatchedPage, since: u64) -> (u64, Vec<Event>) {
         let state = self.state.lock();
         if state.seq == 0 || state.seq == since {

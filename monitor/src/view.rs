@@ -11,11 +11,10 @@ pub(crate) mod runs;
 
 pub use ask::CoordinatorReader;
 
-use program::percent_encode;
 use crate::history;
 use crate::pages::logs::{self, LogQuery, NodeLines};
 use crate::pages::tasks::{self, TaskQuery};
-use crate::pages::{self, ClusterPageExtras, HistoryAnswer, Range, PageModel, Subject, workers};
+use crate::pages::{self, ClusterPageExtras, HistoryAnswer, PageModel, Range, Subject, workers};
 use crate::shared::Shared;
 use api::cluster::LogLines;
 use api::task::TaskState;
@@ -31,6 +30,7 @@ use axum::routing::get;
 use listener::answer::refuse;
 use monitor_observe::NodeView;
 use monitor_observe::report::shorten;
+use program::percent_encode;
 use serde::Deserialize;
 use std::sync::Arc;
 
@@ -38,7 +38,7 @@ use std::sync::Arc;
 const LIST_BYTES: usize = 8 << 20;
 const TASK_BYTES: usize = 32 << 20;
 const LINES_BYTES: usize = 8 << 20;
-/// Lines asked of each node where they are searched through: all it keeps.
+/// Lines asked of each node if they are searched through: all it keeps.
 const SEARCHED_LINES: usize = 2_000;
 /// The longest text that is searched for, characters.
 const TEXT_CHARS: usize = 200;

@@ -101,7 +101,7 @@ async fn a_login_opens_pages_and_a_token_the_api() {
     assert_eq!(after.status(), 401, "the session has ended");
 }
 
-/// Load balancers ask in ways of their own, and none has a login.
+/// Load balancers each ask in their own way, and none has a login.
 #[tokio::test]
 async fn a_probe_needs_no_login_and_no_name() {
     let node = StagedNode::start(Answer::Living(1, 1, 1)).await;
@@ -163,7 +163,7 @@ async fn pages_are_served_by_tls_and_a_renewed_certificate_counts() {
         let root = reqwest::Certificate::from_pem(pem.as_bytes()).unwrap();
         client::http::builder().no_proxy().tls_certs_only([root]).build().unwrap()
     };
-    // A client that connects and says nothing keeps nobody out.
+    // A client that connects and says nothing keeps no other out.
     let _silent = tokio::net::TcpStream::connect(&monitor.address).await.unwrap();
     let metrics = trusting(&first).get(&url).send().await.unwrap().text().await.unwrap();
     let ends =

@@ -109,7 +109,7 @@ async fn a_slow_node_delays_nobody_s_round() {
         (StagedNode::start(Answer::Living(1, 1, 1)).await, StagedNode::start(Answer::Hang).await);
     let nodes = vec![quick.address.clone(), slow.address.clone()];
     let monitor = Running::start(Flags { nodes, ..Flags::default() }).await;
-    // Round after round the quick node is seen anew, though the slow one never answers.
+    // Round after round the quick node is seen again, though the slow one never answers.
     for least in [3, 6] {
         wait_for(&format!("{least} rounds with a fresh report"), || async {
             let seen = monitor.cluster().await?;

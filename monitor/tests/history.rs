@@ -48,7 +48,7 @@ impl Program {
         if status.is_success() { Ok(body) } else { Err(format!("{status}: {body}")) }
     }
 
-    /// Waits until a series of that metric has so many points; gives the answer.
+    /// Waits until a series of that metric has `least` points; returns the answer.
     async fn points(&self, path: &str, least: usize) -> Value {
         wait_for(&format!("{least} points at {path}"), || async {
             let answer = self.get(path).await.ok()?;
@@ -149,7 +149,7 @@ async fn every_orderly_end_leaves_the_report_and_the_cluster() {
     let report = folder.path().join("report.html");
     for name in ["TERM", "INT", "HUP"] {
         let mut program = Program::start(&nodes, Some(folder.path()), &[]).await;
-        // Somebody watches, and does not go away.
+        // A watcher connects and stays.
         let stream = program.http.get(format!("{}/api/stream", program.url)).send().await.unwrap();
         std::fs::remove_file(&report).ok();
         let gone = folder.path().with_extension("gone");

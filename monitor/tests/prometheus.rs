@@ -94,7 +94,8 @@ async fn check(url: &str) {
     let names = ["writes", "commit_p99", "rtt", "term", "lag", "leader"];
     let answer = wait_for("rates and quantiles of both nodes", || async {
         let answer = ask(&history, &names).await?;
-        // A server shows a scrape's series one by one: until `target_info` is there, addresses stand for nodes.
+        // A server shows a scrape's series one by one: until `target_info` is there, addresses are used for
+        // nodes.
         let is_named =
             |s: &&monitor::history::Series| s.node.as_ref().is_some_and(|node| node.starts_with("node-"));
         let count =

@@ -39,7 +39,7 @@ struct Arguments {
     /// Seconds between full rounds while all is well; fractions are fine.
     #[arg(long, default_value = "30", value_parser = seconds)]
     interval: Duration,
-    /// Stay and go on.
+    /// Keep running as a daemon.
     #[arg(long)]
     daemon: bool,
     /// Do everything but the step itself; nothing is written either.

@@ -1,8 +1,8 @@
 //! `recovery_config.json`: the guide's keys, and ours beside them.
 //!
-//! The guide's file works as it stands: nodes, `recovery_dir` and `recovery_options`, from which
-//! the default policy follows. Every fault of a file is reported at once. A file read again on
-//! SIGHUP goes through the same checks; one that fails them changes nothing.
+//! The guide's file works unchanged: nodes, `recovery_dir` and `recovery_options`, from which the default
+//! policy follows. Every fault of a file is reported at once. A file read again on SIGHUP goes through the
+//! same checks; one that fails them changes nothing.
 
 mod actuators;
 mod alerts;
@@ -33,7 +33,7 @@ pub const MAX_NODES: usize = 64;
 pub struct Config {
     /// The nodes to look after.
     pub nodes: Vec<NodeConfig>,
-    /// Where audit, logs and locks of the daemon lie.
+    /// The directory for the daemon's audit, logs and locks.
     pub recovery_dir: PathBuf,
     /// The guide's options; without them, and without a policy, the daemon only observes.
     #[serde(default)]
@@ -60,7 +60,7 @@ pub struct Config {
     /// [`Config::access_to_orders`].
     #[serde(default)]
     pub webhook_token_file: Option<PathBuf>,
-    /// Who is alerted where the daemon needs an operator.
+    /// Who is alerted when the daemon needs an operator.
     #[serde(default)]
     pub alerts: AlertsConfig,
     /// Names under which that API is reached, beside IP addresses, `localhost` and the machine's name.
@@ -86,7 +86,7 @@ pub struct NodeConfig {
     /// How its process is started.
     #[serde(default)]
     pub actuator: Option<ActuatorConfig>,
-    /// Where it stands: a rack, a zone, a region.
+    /// The node's location: a rack, a zone, a region.
     #[serde(default)]
     pub zone: Option<String>,
     /// It is a learner that may take the place of a voter that stays unreachable.
@@ -164,10 +164,10 @@ pub struct PolicyConfig {
     /// Seconds after a failed repair before the next.
     #[serde(default)]
     pub cooldown_seconds: Option<f64>,
-    /// What may be done; everything that is safe where it is missing.
+    /// What may be done; by default, everything that is safe.
     #[serde(default)]
     pub actions: Option<Vec<String>>,
-    /// Alert an operator where it is not repaired.
+    /// Alert an operator if it is not repaired.
     #[serde(default)]
     pub escalate: Option<bool>,
 }
@@ -206,8 +206,8 @@ impl Config {
         ]
     }
 
-    /// The token that every POST to the daemon's API has to show. Without one of its own, it is the token that the
-    /// daemon shows to the nodes: where a change of the cluster needs a login, so does a change of its repairs.
+    /// The token that every POST to the daemon's API must carry. It defaults to the token that the daemon
+    /// sends to the nodes: if changing the cluster needs a login, so does changing its repairs.
     pub fn access_to_orders(&self) -> Result<Access, AccessError> {
         match &self.webhook_token_file {
             Some(file) => Access::load(Some(file), None, None),

@@ -1,8 +1,8 @@
 //! The loop: look, decide, write down, act, look again.
 //!
-//! The driver owns everything that changes: audit, tracker, policy. Others send it commands and
-//! read what it published. Steps run in the background, so that it goes on looking while one takes long. A failure of its own (an audit that can't be written) stops repairs,
-//! not observation, and is tried again with the next round.
+//! The driver owns everything that changes: audit, tracker, policy. Others send it commands and read what it
+//! published. Steps run in the background, so that it keeps observing during a slow one. Its own failure (an
+//! audit that can't be written) stops repairs, not observation, and is tried again with the next round.
 
 use crate::act::Actuators;
 use crate::act::admin::Authority;
@@ -14,7 +14,7 @@ use crate::audit::record::{DAEMON, Phase, Record};
 use crate::config::LoadedConfig;
 use crate::decide::plan::Plan;
 use crate::decide::policy::Policy;
-use crate::decide::step::{Step, Outcome, Gate, Lease};
+use crate::decide::step::{Gate, Lease, Outcome, Step};
 use crate::decide::timing::Timing;
 use crate::decide::{CheckUrgency, Decision, PlanView, Round, Tracker, fresh_budget};
 use crate::error::RecoveryError;
@@ -46,7 +46,7 @@ const SUSPICION: Duration = Duration::from_secs(15);
 /// Records that are published at most.
 pub const MAX_PUBLISHED: usize = 1_000;
 
-/// What a person asks of the daemon.
+/// What an operator asks of the daemon.
 #[derive(Debug)]
 pub enum Command {
     /// Put the brake on or take it off.
@@ -92,7 +92,7 @@ pub struct Summary {
 }
 
 impl Summary {
-    /// 0 healthy, 1 repaired, 2 needs a person.
+    /// 0 healthy, 1 repaired, 2 needs an operator.
     pub fn exit_code(&self) -> u8 {
         let all_report = self.reporting.0 == self.reporting.1;
         match (self.open.is_empty() && !self.blind && all_report, self.repaired.is_empty()) {

@@ -1,9 +1,9 @@
 //! The daemon's API: the webhook, the audit, the plans, the brake.
 //!
-//! An alert is a hint to look, never an order: the webhook wakes the loop and is done. So does the end of an alert:
-//! the look that follows ends what waits for a fault that is gone. Every other
-//! POST is an order. Where others than this machine reach the daemon, or a token is configured, an
-//! order needs that token, or an operator's. What stands before every request is [`listener::guard`].
+//! An alert is a hint to look, never an order: the webhook wakes the loop and is done. So does the end of an
+//! alert: the look that follows ends what waits for a fault that is gone. Every other POST is an order. If
+//! other machines can reach the daemon, or a token is configured, an order needs that token, or an
+//! operator's. Every request passes [`listener::guard`] first.
 
 use crate::audit::record::Record;
 use crate::callers::TokenVerifier;
@@ -54,7 +54,7 @@ pub struct Api {
 }
 
 impl Api {
-    /// An API over what the driver publishes. `listen` is the address it is reached at; where `access` has a
+    /// An API over what the driver publishes. `listen` is the address it is reached at; if `access` has a
     /// token, every POST asks for it.
     pub fn new(shared: Arc<Shared>, commands: mpsc::Sender<Command>, access: Access, listen: &str) -> Self {
         let host = listen.rsplit_once(':').map_or(listen, |(host, _)| host);
@@ -112,7 +112,7 @@ fn refuse(code: ErrorCode, detail: impl Into<String>) -> Response {
     listener::answer::refuse(&Problem::new(code, detail))
 }
 
-/// Is the request meant for this daemon, and may whoever sent it give the order?
+/// Is the request meant for this daemon, and may the caller give the order?
 async fn check(State(api): State<Api>, mut request: Request, next: Next) -> Response {
     let sound = listener::guard::check_source(&request, |name| api.own_names.has(name));
     if let Err(refusal) = sound.and_then(|()| listener::guard::check_content_type(&request)) {
@@ -206,7 +206,7 @@ async fn brake(State(api): State<Api>, Extension(Caller(by)): Extension<Caller>,
         Ok(request) => request,
         Err(refusal) => return *refusal,
     };
-    // It stands in the audit and in the log: on one line, and not without end.
+    // It goes into the audit and the log, so it must be one line of bounded length.
     let why =
         request.why.map_or_else(|| "an operator asked for it".into(), |why| one_line(&why, MAX_REASON_CHARS));
     let on = request.on;
@@ -353,7 +353,7 @@ async fn alertmanager(State(api): State<Api>, bytes: Bytes) -> Response {
 }
 
 impl Api {
-    /// Whether others than this machine reach the daemon, and it has no token to know anybody by.
+    /// Whether other machines can reach the daemon and it has no token to authenticate them.
     pub fn refuses_orders(&self) -> bool {
         let address = self.own_host.parse::<IpAddr>();
         let is_local =

@@ -4,10 +4,10 @@
 //! incident and asks the policy, [`audit`] records it, and [`act`] does it. [`driver`] is the loop around them.
 //!
 //! Invariant: nothing is done that was not written down before, durably ([`audit`]).
-//! Invariant: a node's process is started only where its data directory's lock is free, nothing
-//! listens on its port and no process of it is alive ([`act::process`]).
-//! Invariant: what is not understood is not acted on. An error while looking yields "unclear",
-//! and unclear is never "dead".
+//! Invariant: a node's process is started only if its data directory's lock is free, nothing listens on its
+//! port and no process of it is alive ([`act::process`]).
+//! Invariant: what is not understood is not acted on. An error while looking yields "unclear", and unclear is
+//! never "dead".
 
 pub mod act;
 pub mod audit;

@@ -3,8 +3,8 @@
 use crate::audit::record::{Phase, Record};
 use crate::error::RecoveryError;
 use api::metrics as declared;
-use monitor_observe::FaultKind;
 use instruments::{Counter, Gauge, Histogram, KeyValue, Registry, counter, gauge, gauge_f64, histogram};
+use monitor_observe::FaultKind;
 
 /// The instruments and the registry they show in.
 #[derive(Debug)]
@@ -23,10 +23,10 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// Instruments in a registry of their own.
+    /// Creates the instruments in their own registry.
     pub fn new() -> Result<Self, RecoveryError> {
-        let registry =
-            Registry::new("holdfast.recovery").map_err(|why| RecoveryError::Setup { what: "metrics", why })?;
+        let registry = Registry::new("holdfast.recovery")
+            .map_err(|why| RecoveryError::Setup { what: "metrics", why })?;
         let meter = &registry.meter;
         let metrics = Metrics {
             attempts: counter(meter, &declared::RECOVERY_ATTEMPTS),

@@ -1,9 +1,9 @@
 //! What the loop publishes for the API, the alerts and the check-ins, and how they wake it.
 
-use crate::decide::step::Gate;
 use crate::act::alert_changes::Alert;
 use crate::audit::record::Record;
 use crate::decide::PlanView;
+use crate::decide::step::Gate;
 use crate::metrics::Metrics;
 use crate::observe::observation::Observation;
 use api::name::one_line;
@@ -38,7 +38,7 @@ pub struct PublishedStatus {
     pub nodes_startable: Option<usize>,
     /// Nodes that are configured.
     pub nodes: usize,
-    /// Voters that are not: nobody repairs them.
+    /// Voters that are not watched, and so are never repaired.
     pub unwatched: BTreeSet<String>,
     /// No node answers, and the daemon can't say why.
     pub blind: bool,

@@ -1,7 +1,7 @@
 //! One trace for each repair, from the confirmed incident to its outcome. Repairs are rare, so none is sampled out.
 
 use crate::audit::record::{DAEMON, Phase, Record};
-use crate::decide::step::{Action, Step, Outcome};
+use crate::decide::step::{Action, Outcome, Step};
 use otlp::{Export, Parent, Span, SpanKind};
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
 //! A cluster of real coordinators for tests and measurements.
 //!
-//! It lives in a temporary folder, on ports that nobody else gets, and its processes die with it:
-//! when it is dropped, and by the system's hand when the thread that started them ends. So start
-//! it from the test's own thread (or one that lives as long).
+//! It lives in a temporary folder, on reserved ports, and its processes die with it: when it is dropped, and
+//! by the system's hand when the thread that started them ends. So start it from the test's own thread (or
+//! one that lives as long).
 
 use crate::binaries::Binaries;
 use crate::layout::{NodePlace, write_node_configs};
@@ -101,7 +101,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Sets keys of node `index`'s config file and has it read again (SIGHUP); gives what came of it.
+    /// Sets keys of node `index`'s config file and has it read again (SIGHUP); returns what came of it.
     pub async fn reload(&self, index: usize, settings: &serde_json::Value) -> Result<ConfigReload, Error> {
         let url = self.places[index].url("/api/report");
         let standing = || async { wait::get::<Report>(&self.http, &url).await.map(|report| report.config) };
@@ -135,7 +135,7 @@ impl Cluster {
         self.places.is_empty()
     }
 
-    /// Where node `index` (from 0) lies.
+    /// The location of node `index` (from 0).
     pub fn place(&self, index: usize) -> &NodePlace {
         &self.places[index]
     }
@@ -155,7 +155,7 @@ impl Cluster {
         Client::new(self.addresses()).map_err(Error::client("make a client"))
     }
 
-    /// Starts node `index`; one that runs goes on.
+    /// Starts node `index`, unless it is running.
     pub fn start_node(&mut self, index: usize) -> Result<(), Error> {
         self.start_node_with(index, &[])
     }
@@ -181,8 +181,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Lays a further node out, whose config names every node that is there; gives its index. It
-    /// is not started.
+    /// Lays a further node out, whose config names every node that is there; returns its index. It is not
+    /// started.
     pub fn lay_out_node(&mut self) -> Result<usize, Error> {
         let index = self.places.len();
         let ports = Ports::take(2)?;
@@ -224,7 +224,7 @@ impl Cluster {
         self.nodes[index].as_ref().is_some_and(|node| node.signal(Signal::STOP))
     }
 
-    /// Lets node `index` go on (SIGCONT).
+    /// Resumes node `index` (SIGCONT).
     pub fn resume(&self, index: usize) -> bool {
         self.nodes[index].as_ref().is_some_and(|node| node.signal(Signal::CONT))
     }
@@ -270,7 +270,7 @@ impl Cluster {
         wait::get(&self.http, &self.places[index].url("/api/health/state_checksum")).await
     }
 
-    /// Waits for a leader; the one of the highest term where two claim it.
+    /// Waits for a leader; the one of the highest term if two claim it.
     pub async fn leader(&self, limit: Duration) -> Result<usize, Error> {
         wait::until("a leader", limit, || async {
             let mut best: Option<(u64, usize)> = None;

@@ -1,4 +1,4 @@
-//! Real containers, with or without a systemd of their own, on a private network.
+//! Real containers, with or without their own systemd, on a private network.
 //!
 //! Podman runs them. Their images are made from Debian's packages, without any registry, and Podman keeps them for
 //! the next time. What was started here goes with the test; what a killed test left behind, with the next one.
@@ -52,7 +52,7 @@ pub fn lacking() -> Option<String> {
     Some(format!("{file} is missing (Debian package {package})"))
 }
 
-/// Podman with a config and a network of its own.
+/// Podman with its own config and network.
 #[derive(Debug)]
 pub struct Podman {
     folder: tempfile::TempDir,
@@ -77,7 +77,7 @@ impl Podman {
         std::fs::write(&config, CONFIG).map_err(Error::io("write the config of podman"))?;
         let prefix = format!("{PREFIX}{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
         let podman = Podman { folder, prefix };
-        // Podman can't list containers whose network another mount namespace holds; those are somebody's.
+        // Podman can't list containers whose network another mount namespace holds; those are in use.
         let _ = podman.remove_leftovers();
         podman.run(&["network", "create", &podman.prefix]).map_err(Error::Setting)?;
         Ok(Arc::new(podman))
@@ -185,14 +185,14 @@ impl Container {
     /// Waits until systemd has started what it starts.
     pub async fn has_booted(&self) -> Result<(), Error> {
         wait::until("systemd to have booted", BOOT_LIMIT, || async {
-            // It says `degraded` with exit code 1, where some unit of the system can't work in a container.
+            // It says `degraded` with exit code 1, if some unit of the system can't work in a container.
             let state = self.sh("systemctl is-system-running 2>&1 || true")?;
             if matches!(state.trim(), "running" | "degraded") { Ok(()) } else { Err(state) }
         })
         .await
     }
 
-    /// Runs a script in it, with bash where it has one.
+    /// Runs a script in it, with bash if it has it.
     pub fn sh(&self, script: &str) -> Result<String, String> {
         self.podman.run(&["exec", &self.name, "bash", "-c", script])
     }

@@ -114,14 +114,14 @@ impl FullProduct {
         record.ok_or_else(|| Error::Setting(format!("{} has no record", self.layout.data.display())))
     }
 
-    /// The process that runs a coordinator now, whoever started it.
+    /// The process that runs a coordinator now, however it was started.
     pub fn coordinator(&self, node_id: &str) -> Result<ProcessRef, Error> {
         let running = self.record()?.running_coordinators();
         let found = running.into_iter().find(|process| process.name == node_id);
         found.ok_or_else(|| Error::Setting(format!("{node_id} does not run")))
     }
 
-    /// Where a program of it serves its metrics: every coordinator, the monitor, the daemon.
+    /// The metrics URL of each of its programs: every coordinator, the monitor, the daemon.
     pub fn metrics_urls(&self) -> Vec<String> {
         let mut ports: Vec<u16> = self.places().iter().map(|place| place.prometheus_port).collect();
         ports.extend([self.layout.monitor_port(), self.layout.recovery_port()]);

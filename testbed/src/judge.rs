@@ -3,7 +3,7 @@
 use crate::cluster::READY_LIMIT;
 use crate::load::WriteOutcomes;
 use crate::{Cluster, Error, wait};
-use api::task::{AttemptOutcome, NewTask, TaskRecord, TaskState, Submitted};
+use api::task::{AttemptOutcome, NewTask, Submitted, TaskRecord, TaskState};
 use client::{Client, Repeat};
 use futures_util::{StreamExt, stream};
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ const DRAIN_LIMIT: Duration = Duration::from_secs(400);
 const CHECKSUM_LIMIT: Duration = Duration::from_secs(90);
 const READ_CONCURRENCY: usize = 16;
 
-/// What is wrong; empty lists where all is well.
+/// What is wrong; empty lists if all is well.
 #[derive(Debug, Default)]
 pub struct Discrepancies {
     /// Acknowledged, and not there.
@@ -153,8 +153,8 @@ async fn list_all(client: &Client) -> Result<BTreeMap<String, usize>, Error> {
     }
 }
 
-/// Waits for a checkpoint behind the last acknowledged write that all nodes have, and gives the
-/// common checkpoints at which they differ.
+/// Waits for a checkpoint behind the last acknowledged write that all nodes have, and returns the common
+/// checkpoints at which they differ.
 pub async fn checksums(cluster: &Cluster, told: &WriteOutcomes) -> Result<Vec<String>, Error> {
     let last = told.acknowledged.iter().map(|(_, index)| *index).max().unwrap_or_default();
     let common = wait::until("a common checkpoint", CHECKSUM_LIMIT, || async {
@@ -175,7 +175,7 @@ pub async fn checksums(cluster: &Cluster, told: &WriteOutcomes) -> Result<Vec<St
     Ok(differ.map(|(index, seen)| format!("the nodes differ at index {index}: {seen:?}")).collect())
 }
 
-/// Waits until these nodes stand at one index, with one checksum and one log chain.
+/// Waits until these nodes are at one index, with one checksum and one log chain.
 pub async fn await_equal(cluster: &Cluster, nodes: &[usize]) -> Result<(), Error> {
     wait::until(&format!("equal checksums on nodes {nodes:?}"), CHECKSUM_LIMIT, || async {
         let mut all = Vec::new();

@@ -11,9 +11,9 @@ const FILE_HEADER_BYTES: usize = "RAFT-LOG-FILE-HEADER-9986AB3E47F320B394C8E8491
 const RECORD_HEADER_BYTES: usize = 16;
 const CRC_BYTES: usize = 4;
 
-/// Gives every block of entries of the log in `folder` to `change`, oldest first, with its number; where
-/// that says that it changed it, the block is written back with a checksum that fits. Returns how many
-/// were. No process may have the log open.
+/// Passes every block of entries of the log in `folder` to `change`, oldest first, with its number; if that
+/// reports a change, the block is written back with a matching checksum. Returns how many were changed. No
+/// process may have the log open.
 pub fn blocks(folder: &Path, mut change: impl FnMut(usize, &mut [u8]) -> bool) -> Result<usize, Error> {
     let what = || format!("forge the log in {}", folder.display());
     let entries = std::fs::read_dir(folder).map_err(Error::io(what()))?;
@@ -44,7 +44,7 @@ pub fn blocks(folder: &Path, mut change: impl FnMut(usize, &mut [u8]) -> bool) -
     Ok(changed)
 }
 
-/// Replaces a text in all entries by one of the same length; gives how many blocks had it.
+/// Replaces a text in all entries by one of the same length; returns how many blocks had it.
 pub fn text(folder: &Path, from: &str, to: &str) -> Result<usize, Error> {
     assert_eq!(from.len(), to.len(), "a forged text is as long as the true one");
     blocks(folder, |_, block| {
@@ -63,7 +63,7 @@ pub fn newest_term(folder: &Path) -> Result<(), Error> {
     blocks(folder, |number, block| number + 1 == count && raise_terms(block)).map(drop)
 }
 
-/// Entries stand one after the other; each begins with its kind (1) or its term (2).
+/// Entries follow one another; each begins with its kind (1) or its term (2).
 fn raise_terms(block: &mut [u8]) -> bool {
     let (mut at, mut raised) = (0, false);
     while let Some(tag) = block.get(at).copied() {

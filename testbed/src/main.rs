@@ -63,7 +63,7 @@ struct UpArguments {
     /// Leave the recovery daemon out
     #[arg(long)]
     no_recovery: bool,
-    /// Go on with the data of the last run in this folder
+    /// Continue with the data of the last run in this folder
     #[arg(long)]
     keep: bool,
     /// Which build to run

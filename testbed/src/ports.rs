@@ -1,9 +1,8 @@
 //! Free ports for clusters in tests.
 //!
-//! A port from the system's ephemeral range may become the source port of anybody's connection
-//! while the node that owned it is down, and then the node can't come back. Ports are therefore
-//! taken from below that range, and a lock file a port keeps two test processes apart for as long
-//! as the [`Ports`] live.
+//! A port from the system's ephemeral range may become the source port of any connection while the node that
+//! owned it is down, and then the node can't come back. Ports are therefore taken from below that range, and
+//! a lock file per port keeps two test processes apart for as long as the [`Ports`] live.
 
 use crate::Error;
 use rand::RngExt;
@@ -16,7 +15,7 @@ const FROM: u16 = 12_000;
 const TO: u16 = 32_000;
 const TRIES: usize = 2_000;
 
-/// Ports that nobody else who asks here gets while this lives.
+/// Ports that no other caller gets while this lives.
 #[derive(Debug)]
 pub struct Ports {
     ports: Vec<u16>,
@@ -43,7 +42,7 @@ impl Ports {
         Ok(Ports { ports, _locks: locks })
     }
 
-    /// Takes ports that lie in a fixed order: all that follow from one base port, which it chooses.
+    /// Takes ports in a fixed layout: all that follow from one base port, which it chooses.
     pub fn take_laid_out(layout: impl Fn(u16) -> Vec<u16>) -> Result<(u16, Ports), Error> {
         let folder = lock_folder()?;
         for _ in 0..TRIES {
@@ -79,7 +78,7 @@ fn lock_folder() -> Result<PathBuf, Error> {
     Ok(folder)
 }
 
-/// The lock of a port that nobody else has and nobody listens on.
+/// The lock of a port that is neither locked nor listened on.
 fn take_one(folder: &Path, port: u16) -> Option<File> {
     let path = folder.join(port.to_string());
     let lock = OpenOptions::new().create(true).truncate(false).write(true).open(path).ok()?;

@@ -12,12 +12,12 @@ use testbed::binaries::Binaries;
 use testbed::layout::{NodePlace, write_node_configs};
 use testbed::ports::Ports;
 use testbed::process::{ChildProcess, Lifetime};
-use testbed::{wait, runtime};
+use testbed::{runtime, wait};
 
 const LIMIT: Duration = Duration::from_secs(90);
 const SECRET: &str = "0123456789abcdef0123456789abcdef0123456789abcdef";
 
-/// An authority of its own.
+/// A private certificate authority.
 struct Authority {
     pem: String,
     issuer: Issuer<'static, KeyPair>,
@@ -32,7 +32,7 @@ impl Authority {
         Authority { pem, issuer: Issuer::new(params, key) }
     }
 
-    /// Writes a node's certificate and key; gives the certificate's text.
+    /// Writes a node's certificate and key; returns the certificate's text.
     fn write(&self, cert: &Path, key: &Path) -> String {
         self.write_ending(cert, key, 4096)
     }
@@ -197,7 +197,7 @@ fn a_cluster_with_tls_and_tokens_serves_every_program_and_renews_its_certificate
         .unwrap();
         assert_eq!(status.voters.len(), 3);
 
-        // A worker with a token of its own, and a suite through the command line.
+        // A worker with its own token, and a suite through the command line.
         let list = urls.join(",");
         let ca_text = ca.display().to_string();
         let worker = worker.display().to_string();
@@ -301,7 +301,7 @@ fn a_cluster_with_tls_and_tokens_serves_every_program_and_renews_its_certificate
         let said = String::from_utf8_lossy(&pass.stdout).into_owned();
         assert!(said.contains("3 of 3 nodes report"), "{said}\n{}", String::from_utf8_lossy(&pass.stderr));
 
-        // Certificates are renewed while writes go on; every write is answered.
+        // Certificates are renewed while writes continue; every write is answered.
         let before: Vec<String> =
             all_files.iter().map(|(cert, _)| std::fs::read_to_string(cert).unwrap()).collect();
         for (index, (cert, key)) in all_files.iter().enumerate() {

@@ -57,8 +57,7 @@ fn root() -> PathBuf {
     own.parent().expect("testbed lies in the workspace").to_owned()
 }
 
-/// The files that git knows; every file below the root, build folders left out, where this is no
-/// clone.
+/// The files that git knows or, outside a clone, every file below the root except build folders.
 fn files() -> Vec<String> {
     let listed = Command::new("git").args(["ls-files", "-z"]).current_dir(root()).output();
     if let Ok(output) = listed

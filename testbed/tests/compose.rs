@@ -1,8 +1,8 @@
 //! The image and the compose file, with Podman: a cluster that runs tests, and whose recovery daemon starts a killed
 //! container through the engine's API.
 //!
-//! It needs `./dev release --profile debug`, root, Podman and Debian's packages; where they are missing, the test says
-//! so and ends.
+//! It needs `./dev release --profile debug`, root, Podman and Debian's packages; if they are missing, the
+//! test says so and ends.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
@@ -94,7 +94,7 @@ impl Composed {
                 self.run(node, &["holdfast", "health"])?;
             }
             self.run(&self.of("monitor"), &["holdfast", "health", "127.0.0.1:8090"])?;
-            // A node that was started again may serve itself and nobody else.
+            // A restarted node may be serving only itself.
             let said = self.run(&self.of("recovery"), &["holdfast", "repair", "status"])?;
             if said.contains("3 of 3 nodes report") { Ok(()) } else { Err(said) }
         })

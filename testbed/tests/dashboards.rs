@@ -11,7 +11,8 @@ fn all_dashboards_have_the_same_variables_links_and_annotations() {
     let (first_name, first) = &all[0];
     for (name, board) in &all {
         // The fourth variable, the node, takes only one value in `node.json`.
-        let variables = ["/templating/list/0", "/templating/list/1", "/templating/list/2", "/templating/list/3/query"];
+        let variables =
+            ["/templating/list/0", "/templating/list/1", "/templating/list/2", "/templating/list/3/query"];
         for part in variables.into_iter().chain(["/links", "/annotations"]) {
             let (own, wanted) = (board.pointer(part).unwrap(), first.pointer(part).unwrap());
             assert_eq!(own, wanted, "{part} differs between {name} and {first_name}");
@@ -89,7 +90,8 @@ fn no_overlap(name: &str, places: &[(Value, String)]) {
 
 #[test]
 fn the_dashboards_that_alerts_name_exist() {
-    let uids: BTreeSet<String> = dashboards::all().iter().map(|(_, b)| b["uid"].as_str().unwrap().to_owned()).collect();
+    let uids: BTreeSet<String> =
+        dashboards::all().iter().map(|(_, b)| b["uid"].as_str().unwrap().to_owned()).collect();
     for (file, text) in testbed::observability::RULES {
         for line in text.lines().filter(|line| line.trim().starts_with("dashboard_url: ")) {
             let uid = line.split("/d/").nth(1).and_then(|rest| rest.split('?').next()).unwrap_or_default();

@@ -139,8 +139,8 @@ fn every_file_that_the_documents_name_exists() {
 const PROGRAMS: [&str; 4] = ["coordinator", "holdfast", "monitor", "recovery"];
 const RUNNERS: [&str; 4] = ["pytest", "cargo", "nextest", "command"];
 
-/// Every call of one of our programs, and every `./dev`, is understood up to its last option: `--help` behind the
-/// others is answered only where these are right.
+/// Every call of one of our programs, and every `./dev`, is understood up to its last option: `--help` after
+/// the others is answered only if these are right.
 #[test]
 fn every_command_in_the_documents_is_understood() {
     let mut calls: BTreeMap<Vec<String>, String> = BTreeMap::new();
@@ -187,7 +187,7 @@ fn every_command_in_the_documents_is_understood() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// The calls in a piece of shell, each as its words. What stands for something else gets a value that fits.
+/// The calls in a piece of shell, each as its words. A placeholder gets a value that fits.
 fn calls_in(code: &str) -> Vec<Vec<String>> {
     let code = code.replace("\\\n", " ").replace("\"$(", " ; ").replace("$(", " ; ").replace(')', " ; ");
     let mut calls: Vec<Vec<String>> = Vec::new();
@@ -211,7 +211,7 @@ fn calls_in(code: &str) -> Vec<Vec<String>> {
             } else if at_start && (PROGRAMS.contains(&word.as_str()) || word == "./dev") {
                 call = Some(vec![word]);
             } else {
-                // These stand before a command; so do variables that are set for it.
+                // These precede a command; so do variables that are set for it.
                 at_start = ["exec", "sudo", "--"].contains(&word.as_str()) || at_start && word.contains('=');
             }
         }

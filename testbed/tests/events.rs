@@ -77,7 +77,7 @@ fn a_follower_tells_of_the_leaders_death_and_a_stopped_node_ends_its_streams() {
         let next_id = cluster.place(next).id.clone();
         listening.until("leader_changed", &next_id).await;
 
-        // What stands in the log is told by every node, with the same index.
+        // Every node reports an event from the log with the same index.
         let client = cluster.client().unwrap();
         let _: Value = client
             .post("/api/maintenance/enable", &serde_json::json!({}), client::Repeat::Idempotent)

@@ -18,7 +18,7 @@ use testbed::chaos::faults;
 use testbed::chaos::points::{self, Point, Stir, When};
 use testbed::cluster::READY_LIMIT;
 use testbed::load::Writers;
-use testbed::{Cluster, judge, wait, runtime};
+use testbed::{Cluster, judge, runtime, wait};
 
 const NODES: usize = 3;
 const PACE: Duration = Duration::from_millis(10);
@@ -120,7 +120,7 @@ struct Before {
 }
 
 impl Before {
-    /// A node whose files have to stand still until they are damaged is ended.
+    /// A node whose files have to stay unchanged until they are damaged is ended.
     async fn of(cluster: &mut Cluster, index: usize, point: &Point) -> Before {
         let data_dir = cluster.place(index).data_dir.clone();
         let epoch = points::new_epoch(cluster, "before").await.unwrap();
@@ -192,8 +192,8 @@ impl Before {
         self.holds_all(cluster, name).await;
     }
 
-    /// What was cut is the torn record and nothing else, and it is kept. A copy is made before anything
-    /// is cut, so that one more is there where it broke off in between.
+    /// What was cut is the torn record and nothing else, and it is kept. A copy is made before anything is
+    /// cut, so that one more is there if it broke off in between.
     fn is_cut_once(&self, name: &str, broken: &Broken) {
         let pieces = self.newly_quarantined(".torn");
         assert_eq!(pieces.len(), if name == "cut_before" { 2 } else { 1 }, "{name}");
@@ -307,9 +307,9 @@ async fn await_voters(cluster: &Cluster, index: usize) {
 
 const REPAIRS: [When; 5] = [When::Sync, When::Rejoin, When::Torn, When::Database, When::Fence];
 
-/// A node that ends while it replaces its state, begins anew, cuts a torn log, puts a database aside
-/// or remembers an epoch is whole at its next start, whether the step was done or not: what was asked
-/// for is finished, or was never begun.
+/// A node that ends while it replaces its state, starts over, cuts a torn log, puts a database aside or
+/// remembers an epoch is whole at its next start, whether the step was done or not: what was asked for is
+/// finished, or was never begun.
 async fn break_repairs_off(binaries: Binaries, points: &[Point]) {
     let mut cluster = points::prepare(NODES, binaries).unwrap();
     cluster.start_all().await.unwrap();
@@ -337,8 +337,8 @@ fn a_repair_that_broke_off_in_the_middle_is_finished() {
     runtime().block_on(break_repairs_off(binaries, &points));
 }
 
-/// A thread of the leader hangs, and nothing else of it: another leads, writes go on, the node says
-/// of itself what is stuck, and is whole again when it goes on.
+/// A thread of the leader hangs, and nothing else of it: another leads, writes continue, the node itself
+/// reports what is stuck, and it recovers when the thread resumes.
 async fn hang(threads: &[(&str, &str)]) {
     let mut cluster = points::prepare(NODES, points::build().unwrap()).unwrap();
     cluster.start_all().await.unwrap();
@@ -497,7 +497,7 @@ fn a_restore_that_broke_off_is_done_again() {
             let before_or_after = ["restore_before_clear", "restore_after_identity"];
             assert_eq!(whole, before_or_after.contains(&point.name.as_str()), "{}", point.name);
             if point.name == "restore_after_log" {
-                // Whoever starts the node instead has it as it was.
+                // Starting the node instead finds it as it was.
                 cluster.start_node(0).unwrap();
                 cluster.wait_ready(0, READY_LIMIT).await.unwrap();
                 client.get::<Value>("/api/tasks/later").await.unwrap();

@@ -1,8 +1,6 @@
-//! Real nodes on small disks that are filled up: refused before anything is torn, and back by
-//! themselves when there is room. Each test runs in mounts of its own (`unshare -m`), so that its
-//! disks vanish with it.
+//! Real nodes on small disks that are filled up: refused before anything is torn, and back by themselves when
+//! there is room. Each test runs in its own mount namespace (`unshare -m`), so that its disks vanish with it.
 
-use testbed::judge::write;
 use api::cluster::{NamedLease, NamedLeaseRequest, PartHealth, Role};
 use api::task::{Submitted, TaskPage, TaskRecord};
 use client::{Client, Repeat};
@@ -13,13 +11,14 @@ use std::process::Command;
 use std::time::Duration;
 use testbed::binaries::Binaries;
 use testbed::cluster::READY_LIMIT;
-use testbed::{Cluster, judge, wait, runtime};
+use testbed::judge::write;
+use testbed::{Cluster, judge, runtime, wait};
 
 const LIMIT: Duration = Duration::from_secs(90);
 const DISK_MB: u64 = 96;
 const INSIDE: &str = "HOLDFAST_TEST_OWN_MOUNTS";
 
-/// Runs this test again in mounts of its own, and says so; false if it already is.
+/// Runs this test again in its own mount namespace, and says so; false if it already is.
 fn elsewhere(test: &str) -> bool {
     if std::env::var_os(INSIDE).is_some() {
         return false;
@@ -48,7 +47,7 @@ fn mount_small_disk(at: &Path) {
     assert!(mounted.unwrap().success());
 }
 
-/// Three nodes, each with its data on a disk of its own: stopped, moved there, started again.
+/// Three nodes, each with its data on its own disk: stopped, moved there, started again.
 async fn cluster_on_small_disks() -> Cluster {
     let mut cluster = Cluster::start(3).await.unwrap();
     (0..3).for_each(|index| cluster.stop_node(index).unwrap());
@@ -203,7 +202,7 @@ fn a_cluster_with_full_disks_refuses_writes_serves_reads_and_comes_back() {
         // A leader that loses even the ballast's space hands over to a voter that still has it.
         take_the_leaders_reserve(&cluster).await;
 
-        // Linearizable reads go on, and so do leases, cancellations and cleaning up: from the ballast.
+        // Linearizable reads continue, and so do leases, cancellations and cleaning up: from the ballast.
         all_there(&client, &written[..5]).await;
         let ask = NamedLeaseRequest { holder: "h".into(), ttl_ms: 60_000 };
         let lease: NamedLease = client.post("/api/leases/repair", &ask, Repeat::Idempotent).await.unwrap();

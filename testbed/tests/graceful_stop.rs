@@ -39,7 +39,7 @@ impl Scene {
         Ok((round, verdict, above.map(Value::to_string).collect()))
     }
 
-    /// Waits until the sentence is as wanted, and so many rounds more; nothing may be found in any.
+    /// Waits until the sentence is as wanted, then some more rounds; nothing may be found in any.
     async fn stays_quiet(&self, what: &str, wanted: impl Fn(&str) -> bool) {
         let since = std::cell::Cell::new(None);
         wait::until(what, LIMIT, || async {
@@ -105,7 +105,7 @@ impl Scene {
         .unwrap();
     }
 
-    /// As for a copy of the data directories, with nobody left who heard a goodbye.
+    /// As for a copy of the data directories, with no node left that heard a goodbye.
     async fn all_stopped_nodes_stay_down(&self) {
         let nodes = NODES.map(|node| self.whole.coordinator(node).unwrap());
         process::end(&nodes, LIMIT).unwrap();

@@ -1,10 +1,9 @@
 //! The operator guide's own texts, word for word, against real processes: its JSON blocks, the
 //! environments of its compose file and StatefulSet, and the commands it has people type.
 //!
-//! Every node gets a root of its own (`guide/own-root.sh`), in which `/data` is its folder and the
-//! names of the guide resolve, and an address of its own, so that all listen on port 8080. That
-//! needs mount namespaces; where the system allows none, and on CI that is a failure, the tests say
-//! so and end.
+//! Every node gets its own root (`guide/own-root.sh`), in which `/data` is its folder and the names of the
+//! guide resolve, and its own address, so that all listen on port 8080. That needs mount namespaces; if the
+//! system allows none, and on CI that is a failure, the tests say so and end.
 
 use api::cluster::{Role, Status};
 use serde_json::{Value, json};
@@ -68,7 +67,7 @@ struct Hosts {
 }
 
 impl Hosts {
-    /// An address for each of `count` hosts on which nobody listens on the ports of the guide.
+    /// An address for each of `count` hosts on which the guide's ports are free.
     fn new(count: usize) -> Option<Hosts> {
         let way = namespace()?;
         // Tests of one process follow each other through these, those of others have another id.
@@ -122,7 +121,7 @@ impl Hosts {
         );
     }
 
-    /// Runs a command in a root of its own, where these names resolve.
+    /// Runs a command in its own root, where these names resolve.
     fn run(&self, names: &[(String, String)], command: &[&str]) -> Output {
         let command: Vec<String> = command.iter().map(|word| (*word).to_owned()).collect();
         Command::new("unshare").args(self.words(99, names, &command)).output().unwrap()
@@ -132,7 +131,7 @@ impl Hosts {
         wait::get(&wait::http(), &format!("http://{}:8080/api/status", self.addresses[n])).await
     }
 
-    /// Waits until all see one leader of so many voters; gives their statuses.
+    /// Waits until all see one leader and `voters` voters; returns their statuses.
     async fn one_cluster(&self, voters: usize) -> Vec<Status> {
         wait::until("one cluster", LIMIT, || async {
             let mut all = Vec::new();
@@ -253,7 +252,7 @@ fn the_environments_of_the_statefulset_make_a_cluster() {
             );
         }
         hosts.takes_a_task(&statuses).await;
-        // The list names the node itself, and nobody minds.
+        // The list names the node itself, which is harmless.
         let report: api::cluster::Report =
             wait::get(&wait::http(), &format!("http://{}:8080/api/report", hosts.addresses[0]))
                 .await
@@ -494,7 +493,7 @@ fn every_json_block_of_the_guide_is_read() {
         let path = folder.path().join(format!("{block}.json"));
         std::fs::write(&path, config.to_string()).unwrap();
         let mut run = Command::new(coordinator());
-        // Somebody else's variable.
+        // Another program's variable.
         run.env("PORT", "3000");
         let run = run.args(["--check-config", "--config"]).arg(&path).output().unwrap();
         let said = String::from_utf8_lossy(&run.stderr).into_owned();

@@ -205,7 +205,7 @@ fn whatever_comes_is_refused_by_name_and_the_node_serves_on() {
         for (what, bytes, status, code) in requests() {
             check(what, &bytes, false, status, code);
         }
-        // A body that breaks off has nobody left to answer: nothing must come of it.
+        // A body that breaks off leaves no client to answer: it must have no effect.
         for bytes in [
             &b"POST /api/tasks HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\ncontent-length: 90\r\n\r\n{\"type\":\"noop\",\"task_id\":\"half\"}"[..],
             b"POST /api/tasks HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\ntransfer-encoding: chunked\r\n\r\n20\r\n{\"type\":\"noop\",\"task_id\":\"half\"}",

@@ -1,15 +1,15 @@
-//! What people hear when something happens: recorded incidents against the shipped rules and routes, in a real Prometheus
-//! and Alertmanager. `./dev chaos incidents --record testbed/incidents` makes them anew on real processes.
-//! A replay lacks the daemon's own alert, so a fallback rule may notify in its place.
+//! What operators hear when something happens: recorded incidents against the shipped rules and routes, in a
+//! real Prometheus and Alertmanager. `./dev chaos incidents --record testbed/incidents` records them again on
+//! real processes. A replay lacks the daemon's own alert, so a fallback rule may notify in its place.
 
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
-use testbed::incidents::time_scale::hurried;
 use testbed::incidents::pager::{Page, PagedAlert, Pager};
 use testbed::incidents::recording::Recording;
 use testbed::incidents::scene::Scene;
+use testbed::incidents::time_scale::hurried;
 use testbed::incidents::{ALL, Incident, replay};
 use testbed::layout::Layout;
 use testbed::observability::{self, Tools};
@@ -130,7 +130,7 @@ fn what_fires_together_for_one_cause_is_one_page() {
     }
 }
 
-/// Gives Alertmanager all of them, each cause in a cluster of its own; what people are sent, by the cause.
+/// Sends all of them to Alertmanager, each cause in its own cluster; returns the notifications by cause.
 async fn told_of_causes() -> Result<BTreeMap<String, Vec<String>>, Error> {
     let pager = Pager::start().await?;
     let folder = tempfile::tempdir().unwrap();
@@ -164,8 +164,8 @@ async fn told_of_causes() -> Result<BTreeMap<String, Vec<String>>, Error> {
     Ok(told)
 }
 
-/// Plays them so many times as fast as they were: people must hear what stands in each file. With UPDATE set, it is
-/// written there.
+/// Plays them at `speed` times real time: operators must hear what each file says. With UPDATE set, the files
+/// are rewritten.
 fn play(chosen: impl Fn(&str) -> bool, speed: u64) {
     if !tools_are_here() {
         return;

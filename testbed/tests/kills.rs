@@ -8,7 +8,7 @@ use std::time::Duration;
 use testbed::chaos::histories;
 use testbed::cluster::READY_LIMIT;
 use testbed::load::{WriteOutcomes, Writers};
-use testbed::{Cluster, judge, wait, runtime};
+use testbed::{Cluster, judge, runtime, wait};
 
 const NODES: usize = 3;
 const WRITERS: usize = 4;
@@ -39,7 +39,7 @@ fn survive_kills(kills: usize) {
         end_with_what_it_alone_has(&mut cluster).await;
         for kill in 1..=kills {
             await_progress(&writers, kill).await;
-            // Every other kill goes to the leader, the rest to anybody.
+            // Every other kill goes to the leader, the rest to any node.
             let victim = if kill % 2 == 0 {
                 cluster.leader(READY_LIMIT).await.unwrap()
             } else {
@@ -76,8 +76,8 @@ mod slow {
     }
 }
 
-/// The others stand still while clients go on writing to the leader, which then ends for ever with what
-/// it took: a leader that answered before a majority had it would have lost it by now.
+/// The others are paused while clients keep writing to the leader, which then ends for ever with what it
+/// took: a leader that answered before a majority had it would have lost it by now.
 async fn end_with_what_it_alone_has(cluster: &mut Cluster) {
     let leader = cluster.leader(READY_LIMIT).await.unwrap();
     let others: Vec<usize> = (0..NODES).filter(|i| *i != leader).collect();

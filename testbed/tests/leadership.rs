@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use testbed::cluster::READY_LIMIT;
-use testbed::{Cluster, judge, wait, runtime};
+use testbed::{Cluster, judge, runtime, wait};
 use tokio::task::JoinHandle;
 
 const LIMIT: Duration = Duration::from_secs(90);
@@ -154,8 +154,8 @@ fn nobody_waits_for_a_leader_that_stands_still_once_another_leads() {
     runtime().block_on(async {
         let cluster = Cluster::start(3).await.unwrap();
         let http = client::http::builder().timeout(Duration::from_secs(30)).build().unwrap();
-        // Where a follower has noticed before the request comes, it waits for the next leader and is
-        // served; mostly it is on its way by then.
+        // If a follower has noticed before the request comes, it waits for the next leader and is served;
+        // mostly it is on its way by then.
         let given_up = wait::until("a request that was with the leader when it stopped", LIMIT, || async {
             let leader = cluster.leader(READY_LIMIT).await.map_err(|e| e.to_string())?;
             let url = cluster.place((leader + 1) % 3).url("/api/tasks");

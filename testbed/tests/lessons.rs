@@ -1,6 +1,5 @@
 //! Faults that comparable systems shipped, each shown not to be here, with real processes.
 
-use testbed::judge::write;
 use api::cluster::Role;
 use api::task::TaskRecord;
 use serde_json::Value;
@@ -9,13 +8,14 @@ use std::time::Duration;
 use testbed::bench::raw;
 use testbed::chaos::points;
 use testbed::cluster::READY_LIMIT;
+use testbed::judge::write;
 use testbed::load::Writers;
-use testbed::{Cluster, judge, wait, runtime};
+use testbed::{Cluster, judge, runtime, wait};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// The names under which the tests of each fault stand, wherever they stand.
+/// The names of each fault's tests, wherever those are.
 const LESSONS: [&str; 36] = [
     "acked_write_survives_leader_loss",
     "no_commit_without_majority",
@@ -282,11 +282,11 @@ fn snapshot_does_not_block_writes() {
         cluster.start_worker("", 4).await.unwrap();
         let writers =
             Writers::start(&cluster.addresses(), 4, Duration::from_millis(10), judge::task).unwrap();
-        // From now on nobody's snapshot gets beyond its file, whoever leads.
+        // From now on no node's snapshot gets beyond its file, whichever leads.
         for index in 0..3 {
             points::arm_with(&cluster, index, "snapshot_before_rename", "pause").unwrap();
         }
-        // One is due every 150 entries. Hundreds more are written while it stands there.
+        // One is due every 150 entries. Hundreds more are written while it is stalled there.
         wait::until("writes to go on in the middle of every node's snapshot", 2 * LIMIT, || async {
             for index in 0..3 {
                 let status = cluster.status(index).await?;

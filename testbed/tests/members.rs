@@ -1,6 +1,5 @@
 //! Members that come, go, lose their disks and come back, with writers running.
 
-use testbed::judge::write;
 use api::cluster::{AddMember, MemberChanged, Members, Role, Status};
 use api::task::{NewTask, TaskPage};
 use client::{Client, Repeat};
@@ -13,8 +12,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use testbed::binaries::Binaries;
 use testbed::cluster::READY_LIMIT;
+use testbed::judge::write;
 use testbed::load::{WriteOutcomes, Writers};
-use testbed::{Cluster, wait, runtime};
+use testbed::{Cluster, runtime, wait};
 
 const LIMIT: Duration = Duration::from_secs(120);
 const PACE: Duration = Duration::from_millis(20);
@@ -29,7 +29,7 @@ async fn members(cluster: &Cluster) -> Result<Members, String> {
     wait::get(&wait::http(), &cluster.place(leader).url("/api/cluster/members?consistency=local")).await
 }
 
-/// Waits until the leader has exactly these voters and nobody else.
+/// Waits until the leader has exactly these voters and no other members.
 async fn await_voters(cluster: &Cluster, indexes: &[usize]) {
     let wanted: BTreeSet<String> = indexes.iter().map(|i| cluster.place(*i).id.clone()).collect();
     wait::until(&format!("the voters {wanted:?}"), LIMIT, || async {
@@ -77,7 +77,7 @@ async fn judge(cluster: &Cluster, told: &WriteOutcomes) {
     assert!(lost.is_empty(), "acknowledged and lost: {lost:?}");
 }
 
-/// The coordinator's command line against this cluster, on a thread of its own.
+/// The coordinator's command line against this cluster, on its own thread.
 async fn command(cluster: &Cluster, arguments: &[&str]) -> Output {
     let program = Binaries::find().unwrap().path("coordinator").unwrap();
     let mut command = std::process::Command::new(program);
@@ -209,7 +209,7 @@ fn a_node_that_joins_late_gets_a_snapshot() {
     });
 }
 
-/// Lesson 23: nobody is taken out, and no vote is given, where a quorum would hang on it.
+/// No member is removed or promoted if a quorum would depend on it.
 #[test]
 fn rolling_reboot_keeps_quorum() {
     runtime().block_on(async {
@@ -301,7 +301,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// A directory that was put back to an older state is refused, and joins anew when told to.
+/// A directory that was put back to an older state is refused, and rejoins when told to.
 #[test]
 fn a_rolled_back_directory_is_refused() {
     runtime().block_on(async {
@@ -559,15 +559,16 @@ mod slow {
         }
     }
 
-    /// Lesson 23 with the cleanup of dead members on: of five, two are away for longer than the
-    /// stabilisation time, and nobody goes, since one more could then not be lost. When one is back the
-    /// other goes; the rest reboot one by one. Writes go on all the time.
+    /// With the cleanup of dead members on: of five, two are away for longer than the stabilisation time, and
+    /// neither is removed, since one more could then not be lost. When one is back the other is removed; the
+    /// rest reboot one by one. Writes continue throughout.
     #[test]
     fn a_dead_member_is_taken_out_only_where_a_spare_is_left() {
         const STABLE_MS: u64 = 60_000;
         runtime().block_on(async {
             let mut cluster = Cluster::start(5).await.unwrap();
-            // Taken while the nodes run: nobody is taken out by a config of which nobody took notice.
+            // Check that the running nodes applied it: a config that they ignored would remove no member
+            // anyway.
             for index in 0..5 {
                 let cleanup = json!({"dead_node_cleanup_seconds": STABLE_MS / 1000});
                 let taken = cluster.reload(index, &cleanup).await.unwrap();
@@ -599,7 +600,7 @@ mod slow {
             let mut left: Vec<usize> = (0..5).filter(|i| *i != dead).collect();
             await_voters(&cluster, &left).await;
             cluster.wait_ready(away, READY_LIMIT).await.unwrap();
-            // Four voters, all up: one may be away at a time, and nobody is taken for dead.
+            // Four voters, all up: one may be away at a time, and none is taken for dead.
             left.rotate_left(1);
             for index in &left {
                 cluster.stop_node(*index).unwrap();

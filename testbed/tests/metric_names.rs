@@ -28,7 +28,7 @@ fn known() -> BTreeSet<String> {
 /// The words of a text that begin like one of our metrics.
 fn named(text: &str) -> BTreeSet<String> {
     text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_' && c != ':')
-        // What goes on with a digit is a package's file.
+        // A name that continues with a digit is a package's file.
         .filter(|word| {
             word.strip_prefix("holdfast_").is_some_and(|rest| !rest.starts_with(|c: char| c.is_ascii_digit()))
                 || word.starts_with("http_server_")
@@ -59,7 +59,7 @@ fn every_named_metric_exists() {
     for folder in FOLDERS {
         let mut known = known();
         if folder == "docs" {
-            // People are told of a histogram as such, too.
+            // The docs also mention a histogram by its base name.
             known.extend(ALL.iter().map(|metric| metric.prometheus_name()));
         }
         for file in files_below(&root().join(folder)) {

@@ -13,7 +13,7 @@ use testbed::full_product::FullProduct;
 use testbed::ports::Ports;
 use testbed::process::{ChildProcess, Lifetime};
 use testbed::scrape::Samples;
-use testbed::{Cluster, wait, runtime};
+use testbed::{Cluster, runtime, wait};
 
 const LIMIT: Duration = Duration::from_secs(90);
 
@@ -75,7 +75,7 @@ fn every_declared_metric_is_produced() {
         assert!(backup.error_for_status().unwrap().bytes().await.unwrap().len() > 1000);
         collect(&whole, &http, &mut seen).await;
 
-        // A fault that is held up by the brake, and then mended.
+        // A fault that is held up by the brake, and then repaired.
         let brake = format!("http://127.0.0.1:{}/api/brake", whole.layout().recovery_port());
         post(&http, &brake, json!({"on": true, "why": "the test wants to see a gate close"})).await;
         let node = whole.coordinator("node-2").unwrap();
@@ -138,7 +138,7 @@ fn metrics_are_measured() {
             |samples: &Samples, name: &str| samples.sum(name, &[]).unwrap_or_else(|| panic!("no {name}"));
         assert_eq!(of(&before, "holdfast_tasks_submitted_total"), 0.0);
 
-        // So many tasks, one of them failing, one cancelled.
+        // The number of tasks; one of them fails, one is cancelled.
         const TASKS: usize = 20;
         let client = cluster.client().unwrap();
         for number in 0..TASKS {

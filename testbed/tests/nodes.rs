@@ -1,6 +1,5 @@
 //! Nodes on real disks: bad starts, log ends that were torn or damaged, snapshots between nodes.
 
-use testbed::judge::write;
 use api::admin::Verified;
 use api::cluster::{Role, Status};
 use api::task::TaskRecord;
@@ -11,8 +10,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use testbed::binaries::Binaries;
 use testbed::cluster::READY_LIMIT;
+use testbed::judge::write;
 use testbed::ports::Ports;
-use testbed::{Cluster, judge, wait, runtime};
+use testbed::{Cluster, judge, runtime, wait};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -192,7 +192,7 @@ fn a_damaged_log_keeps_the_node_out_and_it_says_so() {
         assert_eq!(std::fs::read(&file).unwrap(), bytes, "nothing of the evidence was changed");
         write(&client, "the others go on without it").await;
 
-        // WriteOutcomes to, it begins anew: its damaged log goes into quarantine, it takes its old place.
+        // When told to, it starts over: its damaged log goes into quarantine, and it takes its old place.
         let body = json!({"node_id": cluster.place(victim).id});
         // Twice, as one does who had no answer: the second call finds the node on its way.
         for _ in 0..2 {
@@ -216,7 +216,7 @@ fn a_damaged_log_keeps_the_node_out_and_it_says_so() {
     });
 }
 
-/// Runs a node that must refuse to start; gives what it said.
+/// Runs a node that must refuse to start; returns what it said.
 fn refused(config: &Value, folder: &Path) -> String {
     let path = folder.join("refused.json");
     std::fs::write(&path, config.to_string()).unwrap();

@@ -4,7 +4,6 @@ use client::Repeat;
 use queries::Of;
 use serde_json::{Value, json};
 use std::time::Duration;
-use testbed::{Error, runtime};
 use testbed::binaries::Binaries;
 use testbed::chaos::calm::rolling_restart;
 use testbed::chaos::observed_cluster::ObservedCluster;
@@ -14,6 +13,7 @@ use testbed::observability::{Tools, target_count};
 use testbed::process::{ChildProcess, Lifetime, ProcessRef};
 use testbed::prometheus::Prometheus;
 use testbed::scrape::Samples;
+use testbed::{Error, runtime};
 use testbed::{judge, wait};
 
 mod queries;
@@ -52,7 +52,7 @@ fn everything_is_scraped_every_rule_works_and_every_dashboard_has_something_to_s
         assert_eq!(working.targets_up, target_count(&layout, true));
 
         whole.run_sample_tasks().await.unwrap();
-        // Load, a change of leaders, a snapshot, a check, a backup: what dashboards tell of.
+        // Load, a change of leaders, a snapshot, a check, a backup: what dashboards show.
         let addresses: Vec<String> = whole.places().iter().map(|place| place.address()).collect();
         let writers = Writers::start(&addresses, 4, Duration::from_millis(50), judge::task).unwrap();
         let client = whole.client().unwrap();
@@ -117,8 +117,8 @@ fn start_observer(whole: &FullProduct) -> ChildProcess {
         .unwrap()
 }
 
-/// A killed node, held back from its repair, raises the alert, which reaches the daemon; then it is
-/// mended, and Alertmanager and the daemon hear that it is over.
+/// A killed node, held back from its repair, raises the alert, which reaches the daemon; then it is repaired,
+/// and Alertmanager and the daemon hear that it is over.
 async fn a_dead_process_is_told_of(whole: &FullProduct, prometheus: &Prometheus, http: &reqwest::Client) {
     let layout = whole.layout();
     let brake = format!("http://127.0.0.1:{}/api/brake", layout.recovery_port());

@@ -31,7 +31,7 @@ fn lines(path: &Path) -> Vec<Value> {
         .collect()
 }
 
-/// Three nodes, started anew with a log file each and at level DEBUG.
+/// Three nodes, restarted with a log file each and at level DEBUG.
 async fn with_log_files() -> (Cluster, Vec<PathBuf>) {
     let mut cluster = Cluster::start(3).await.unwrap();
     let mut files = Vec::new();
@@ -317,7 +317,7 @@ fn a_single_node_does_everything_a_cluster_does() {
         let status = cluster.status(0).await.unwrap();
         assert_eq!((status.role, status.voters.len()), (api::cluster::Role::Leader, 1));
         assert!(status.peers.is_empty());
-        // Nobody can take over, and that is said.
+        // No node can take over, and the answer says so.
         let refused =
             client.post::<_, Value>("/api/cluster/transfer", &json!({}), client::Repeat::Never).await;
         assert!(refused.is_err());
@@ -345,7 +345,7 @@ async fn asked<T>(what: &str, url: &str, holds: impl Fn(Value) -> Option<T>) -> 
     .unwrap()
 }
 
-/// Three nodes of which node-1 leads, and goes on leading on a busy machine.
+/// Three nodes of which node-1 leads, and keeps leading on a busy machine.
 async fn led_by_node_1() -> Cluster {
     let mut cluster = Cluster::prepare(3, Binaries::find().unwrap(), "coordinator").unwrap();
     let timers =
@@ -376,7 +376,7 @@ async fn reload(cluster: &Cluster, settings: Value) {
     }
 }
 
-/// Keys that count at once do more than stand in a report: each is changed in a node that leads, and its
+/// Keys that apply at once do more than appear in a report: each is changed in a node that leads, and its
 /// effect is waited for.
 #[expect(clippy::too_many_lines, reason = "one story, told in order")]
 #[test]

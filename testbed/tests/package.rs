@@ -1,7 +1,7 @@
 //! The Debian package on three machines with a systemd each: what an operator does with it, and what happens to it.
 //!
-//! It needs `./dev release --profile debug`, root, Podman and Debian's packages; where they are missing, the test says
-//! so and ends.
+//! It needs `./dev release --profile debug`, root, Podman and Debian's packages; if they are missing, the
+//! test says so and ends.
 
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -184,7 +184,7 @@ impl Hosts {
         self.all_is_well().await;
     }
 
-    /// The package of the next version: nodes go on, and are restarted one after another.
+    /// The package of the next version: nodes keep running, and are restarted one after another.
     async fn an_upgrade_stops_nobody(&self) {
         for index in 1..=3 {
             let old = self.pid(index);

@@ -5,7 +5,7 @@
 use serde_json::{Value, json};
 use std::time::Duration;
 use testbed::cluster::READY_LIMIT;
-use testbed::{Cluster, judge, wait, runtime};
+use testbed::{Cluster, judge, runtime, wait};
 
 const LIMIT: Duration = Duration::from_secs(90);
 

@@ -1,7 +1,6 @@
-//! What a node makes anew of itself, with real processes: its place among the members where its log is
-//! not the majority's, and its database where the queue before it overflowed.
+//! What a node rebuilds by itself, with real processes: its membership if its log is not the majority's, and
+//! its database if the queue in front of it overflowed.
 
-use testbed::judge::write;
 use api::admin::Verified;
 use api::cluster::{Health, HealthStatus, PartHealth};
 use api::task::TaskPage;
@@ -11,8 +10,9 @@ use std::path::Path;
 use std::time::Duration;
 use testbed::chaos::points;
 use testbed::cluster::READY_LIMIT;
+use testbed::judge::write;
 use testbed::scrape::Samples;
-use testbed::{Cluster, judge, log_tampering, wait, runtime};
+use testbed::{Cluster, judge, log_tampering, runtime, wait};
 
 const LIMIT: Duration = Duration::from_secs(180);
 
@@ -133,8 +133,8 @@ async fn some_tasks_leave_memory(cluster: &mut Cluster) {
     cluster.kill9_worker(0);
 }
 
-/// A log that left the majority's history with sound checksums: the state can't be put under it, so the
-/// node begins anew, whichever way `force_sync` asks it to.
+/// A log that left the majority's history with sound checksums: the state can't be put under it, so the node
+/// starts over, whichever way `force_sync` asks it to.
 async fn force_sync_begins_anew(force_sync: impl AsyncFnOnce(&mut Cluster, usize)) {
     let mut cluster = Cluster::start(3).await.unwrap();
     some_tasks_leave_memory(&mut cluster).await;
@@ -154,8 +154,8 @@ fn force_sync_of_a_log_that_left_the_others_begins_a_new_incarnation() {
     }));
 }
 
-/// What nobody asks for is looked at all the same: damage of log and database that no read meets shows in
-/// health and metrics by itself, on the node that has it and on no other.
+/// Data that is never read is still checked: damage of log and database that no read meets shows in health
+/// and metrics by itself, on the node that has it and on no other.
 #[test]
 fn the_scrub_finds_damage_unasked() {
     runtime().block_on(async {
@@ -173,8 +173,8 @@ fn the_scrub_finds_damage_unasked() {
             Samples::of(&http, &format!("http://127.0.0.1:{}/metrics", cluster.place(index).prometheus_port))
                 .await
         };
-        // A node makes its database anew at once, and its last check is sound again: what counts is
-        // that a check found damage.
+        // A node rebuilds its database at once, and its last check is sound again: what counts is that a
+        // check found damage.
         let checks = |seen: &Samples, outcome: &str, part: &str| {
             let labels = [("outcome", outcome), ("part", part)];
             seen.sum("holdfast_integrity_checks_total", &labels).unwrap_or_default()
@@ -203,7 +203,7 @@ fn the_scrub_finds_damage_unasked() {
         {
             let mut bytes = std::fs::read(&file).unwrap();
             let from = from.min(bytes.len() / 2);
-            // All over the file: a block of the database may be one that nobody uses.
+            // All over the file: a block of the database may be unused.
             bytes[from..].iter_mut().step_by(1_021).for_each(|byte| *byte ^= 0x11);
             std::fs::write(&file, bytes).unwrap();
             wait::until(&format!("the damage of the {part} to show"), LIMIT, || async {
@@ -244,8 +244,8 @@ mod slow {
         }));
     }
 
-    /// The database stands still while more happens than may wait for it: the node serves on, says so, and
-    /// makes the database anew by itself when it can be written again.
+    /// The database stalls until its queue overflows: the node keeps serving, reports it, and rebuilds the
+    /// database by itself once it can be written again.
     #[test]
     fn a_database_that_fell_behind_beyond_its_bound_is_made_anew() {
         const BATCH: usize = 10_000;
@@ -276,7 +276,7 @@ mod slow {
             assert!(waits.as_u64() <= bound.as_u64() && !health.healthy, "{health:?}");
             assert!(health.details["dropped_effects"].as_u64() > Some(0), "{health:?}");
             assert!(health.details["detail"].to_string().contains("rebuild"), "{health:?}");
-            // It serves on, and is no reason to restart anybody.
+            // It keeps serving, and no node needs a restart.
             write(&client, "meanwhile").await;
             written += 1;
             let whole: Health = wait::get(&wait::http(), &cluster.place(0).url("/api/health")).await.unwrap();

@@ -1,4 +1,4 @@
-//! A quorum that is gone for good: writes stop, nothing is made up, a person founds anew.
+//! A quorum that is gone for good: writes stop, nothing is made up, an operator founds a new cluster.
 
 use api::cluster::{Members, Role};
 use api::task::TaskRecord;
@@ -8,7 +8,7 @@ use std::process::Output;
 use std::time::Duration;
 use testbed::binaries::Binaries;
 use testbed::cluster::READY_LIMIT;
-use testbed::{Cluster, wait, runtime};
+use testbed::{Cluster, runtime, wait};
 
 const LIMIT: Duration = Duration::from_secs(120);
 
@@ -22,8 +22,8 @@ async fn recover(arguments: &[&str]) -> (Output, String) {
     (output, said)
 }
 
-/// One node is dead for good, one comes back with an empty disk: the third alone must not go on,
-/// the wiped one must not found anything, and a person can begin anew from what is left.
+/// One node is dead for good, one comes back with an empty disk: the third alone must not continue, the wiped
+/// one must not found anything, and an operator can start over from what is left.
 #[expect(clippy::too_many_lines, reason = "one story, told in order")]
 #[test]
 fn one_dead_and_one_wiped_stops_writes_and_recover_quorum_begins_anew() {

@@ -16,7 +16,7 @@ use testbed::{Cluster, judge, wait};
 
 const LIMIT: Duration = Duration::from_secs(90);
 
-/// A daemon with a folder of its own.
+/// A daemon with its own folder.
 struct Daemon {
     process: ChildProcess,
     config: PathBuf,
@@ -104,7 +104,7 @@ impl Daemon {
         (run.status.code().unwrap_or(-1), text)
     }
 
-    /// Waits until the command says this. It ends with 0 only where all is well.
+    /// Waits until the command says this. It ends with 0 only if all is well.
     async fn shell_says(&self, arguments: &[&str], words: &[&str]) {
         wait::until(&format!("{arguments:?} to say {words:?}"), LIMIT, || async {
             let (code, said) = self.shell(arguments);
@@ -155,7 +155,7 @@ impl Scene {
         .unwrap();
     }
 
-    /// Everybody holds the same in the end, and no step was in vain.
+    /// All nodes hold the same state in the end, and no step was wasted.
     async fn is_whole(&self) {
         judge::await_all_equal(&self.cluster).await.unwrap();
         self.daemon.has_done_nothing_in_vain();

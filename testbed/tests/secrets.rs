@@ -1,4 +1,4 @@
-//! What a node knows and nobody may read: it stands in no answer, no log line, no archive.
+//! A node's secrets appear in no answer, no log line and no archive.
 
 use serde_json::{Value, json};
 use std::io::Write;
@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use testbed::binaries::Binaries;
 use testbed::cluster::READY_LIMIT;
-use testbed::{Cluster, wait, runtime};
+use testbed::{Cluster, runtime, wait};
 
 const SECRET: &str = "the-signing-secret-of-the-tokens-0123456789abcdef";
 const CLUSTER_SECRET: &str = "what-only-the-nodes-know-0123456789";

@@ -12,7 +12,7 @@ use testbed::cluster::READY_LIMIT;
 use testbed::load::Writers;
 use testbed::ports::Ports;
 use testbed::process::{ChildProcess, Lifetime};
-use testbed::{Cluster, judge, wait, runtime};
+use testbed::{Cluster, judge, runtime, wait};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinHandle;
 
@@ -39,7 +39,7 @@ const BEGINNINGS: [(&str, &str); 4] = [
     ),
 ];
 
-/// One that sends a byte now and then, until it is cut off; gives what it was told.
+/// One that sends a byte now and then, until it is cut off; returns what it was told.
 async fn dawdle(address: String, beginning: &'static str) -> String {
     let Ok(mut stream) = tokio::net::TcpStream::connect(address).await else { return String::new() };
     let _ = stream.write_all(beginning.as_bytes()).await;
@@ -57,7 +57,7 @@ async fn dawdle(address: String, beginning: &'static str) -> String {
     }
 }
 
-/// One after the other, until it is time to end; gives what the last was told.
+/// One after the other, until it is time to end; returns what the last was told.
 async fn dawdle_on(address: String, beginning: &'static str, end: Arc<AtomicBool>) -> String {
     loop {
         let told = dawdle(address.clone(), beginning).await;
@@ -79,7 +79,7 @@ async fn ask(address: &str) -> String {
     String::from_utf8_lossy(&answer).into_owned()
 }
 
-/// Half a head for the monitor and for the recovery daemon, with what each is told of it.
+/// Half a request head for the monitor and for the recovery daemon, with the answer that each gets.
 async fn dawdle_beside(cluster: &Cluster, ports: &Ports) -> Vec<(ChildProcess, JoinHandle<String>)> {
     // They look at a node that is not there, and leave ours alone.
     let node = json!({"id": "node-9", "host": "127.0.0.1", "port": 1, "data_dir": "/nowhere"});
@@ -134,7 +134,7 @@ fn take_all_places(beginnings: &[(&'static str, &'static str)]) {
         .unwrap();
         let term = cluster.status(witness).await.unwrap().term;
 
-        // Whoever is cut off comes again, so that the places stay taken for as long as we look.
+        // A client that is cut off reconnects, so that the places stay taken for as long as we look.
         let end = Arc::new(AtomicBool::new(false));
         let slow = |count: usize| {
             let one = |at: usize| {
@@ -246,7 +246,7 @@ async fn overhear(to: String) -> (u16, Overheard) {
     (port, overheard)
 }
 
-/// What went by so far. The connections themselves go on.
+/// Forgets the traffic so far. The connections stay open.
 fn forget(overheard: &Overheard) {
     overheard.lock().unwrap().iter_mut().for_each(Vec::clear);
 }
@@ -305,7 +305,7 @@ fn a_replayed_handshake_is_refused() {
         })
         .await
         .unwrap();
-        // A fresh one: the node that asks begins anew.
+        // A fresh one: the node that asks starts over.
         forget(&overheard);
         cluster.kill9(asking);
         forget(&overheard);

@@ -1,7 +1,6 @@
 //! Storage on real nodes: databases and snapshots that are damaged, a state that is replaced by
 //! the majority's, backups that come back.
 
-use testbed::judge::write;
 use api::admin::Verified;
 use api::cluster::PartHealth;
 use api::task::{TaskPage, TaskRecord};
@@ -13,8 +12,9 @@ use std::process::{Command, Output};
 use std::time::Duration;
 use testbed::binaries::Binaries;
 use testbed::cluster::READY_LIMIT;
+use testbed::judge::write;
 use testbed::scrape::Samples;
-use testbed::{Cluster, judge, wait, runtime};
+use testbed::{Cluster, judge, runtime, wait};
 
 const LIMIT: Duration = Duration::from_secs(90);
 
@@ -155,7 +155,7 @@ fn a_database_damaged_while_stopped_comes_back_with_its_history() {
     });
 }
 
-/// Waits until the node has begun anew: same process, another start of it.
+/// Waits until the node has started over: same process, another start of it.
 async fn begun_anew(cluster: &mut Cluster, index: usize, nonce: &str) {
     let address = cluster.place(index).id.clone();
     wait::until(&format!("{address} to begin anew"), LIMIT, || async {
@@ -360,7 +360,7 @@ fn succeeded(output: &Output) -> String {
     text
 }
 
-/// Nobody but the owner may read a file, whichever library wrote it.
+/// Only the owner may read a file, whichever library wrote it.
 fn closed_to_others(path: &Path) {
     let found = std::fs::symlink_metadata(path).unwrap();
     assert_eq!(found.mode() & 0o077, 0, "{} has mode {:o}", path.display(), found.mode());
@@ -383,7 +383,7 @@ fn restore_beside_the_old_cluster() {
         succeeded(&coordinator(&["backup", "--coordinators", &coordinators, "--out", &archive]));
         write(&client, "after the backup").await;
 
-        // A second cluster on ports of its own, stopped and emptied, takes the backup.
+        // A second cluster on its own ports, stopped and emptied, takes the backup.
         let mut new = Cluster::start(3).await.unwrap();
         let configs: Vec<String> = (0..3).map(|i| new.place(i).config.display().to_string()).collect();
         let mut arguments = vec!["restore", "--backup", &archive, "--config"];
@@ -408,7 +408,7 @@ fn restore_beside_the_old_cluster() {
         for index in 0..3 {
             whole_database(&new, index, 20).await;
         }
-        // No task runs twice beside the old cluster before a person says so.
+        // No task runs twice beside the old cluster before an operator says so.
         assert_eq!(after.restored_from, before.cluster_id);
         assert!(after.maintenance.enabled && after.warnings[0].contains("maintenance disable"), "{after:?}");
         wait::until("the log to say how to go on", LIMIT, || async {
@@ -428,7 +428,7 @@ fn restore_beside_the_old_cluster() {
         assert!(taken["epoch"].as_u64().unwrap() > held["epoch"].as_u64().unwrap() + 1_000_000, "{taken}");
         write(&again, "in the new one").await;
         judge::await_all_equal(&new).await.unwrap();
-        // The old one goes on, untouched by its twin.
+        // The old one keeps running, untouched by its twin.
         write(&client, "in the old one").await;
         judge::await_all_equal(&old).await.unwrap();
         assert!(client.get::<TaskRecord>("/api/tasks/in%20the%20new%20one").await.is_err());
@@ -455,7 +455,7 @@ fn stop_tar_wipe_untar_start() {
         for (_, parent, name, archive) in &places {
             tar(&["-czf", archive, "-C", parent, name]);
         }
-        // The cluster goes on, is started several times, and is then rolled back as a whole.
+        // The cluster keeps running, is started several times, and is then rolled back as a whole.
         for round in 0..2 {
             (0..3).for_each(|index| cluster.start_node(index).unwrap());
             cluster.wait_all_ready(READY_LIMIT).await.unwrap();

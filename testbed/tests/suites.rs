@@ -10,8 +10,8 @@ use std::process::{Command, Output, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use testbed::{Cluster, runtime};
 use testbed::binaries::Binaries;
+use testbed::{Cluster, runtime};
 
 const LIMIT: Duration = Duration::from_secs(60);
 

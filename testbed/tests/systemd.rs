@@ -1,8 +1,8 @@
 //! The recovery daemon and systemd, on a machine with both: the guide's three nodes with its units, its
 //! `recovery_config.json`, its backup script and its maintenance procedure.
 //!
-//! What a person or systemd stopped stays down, what broke comes back, and there is never a second process of a node.
-//! It needs root, Podman and Debian's packages; where they are missing, the test says so and ends.
+//! What an operator or systemd stopped stays down, what broke comes back, and there is never a second process
+//! of a node. It needs root, Podman and Debian's packages; if they are missing, the test says so and ends.
 
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
@@ -209,7 +209,7 @@ impl Scene {
         self.all_is_well().await;
     }
 
-    /// A node that hangs in its stop marks nothing, and whoever waits for its end may kill it.
+    /// A node that hangs in its stop marks nothing, and systemd may kill it.
     async fn a_stop_that_hangs_is_not_undone(&self) {
         let drop_in = format!("/etc/systemd/system/{}.service.d/hangs.conf", unit(2));
         self.host.write(&drop_in, "[Service]\nKillSignal=SIGWINCH\nTimeoutStopSec=infinity\n").unwrap();
@@ -280,7 +280,7 @@ impl Scene {
         self.all_is_well().await;
     }
 
-    /// A node that somebody started by hand, as the user that owns the data.
+    /// A node started by hand, as the user that owns the data.
     async fn a_node_without_a_unit_gets_one_of_its_own(&self) {
         self.sh(&format!("systemctl stop {}", unit(3)));
         self.sh("cd /home/coordinator; HOLDFAST_LISTEN=127.0.0.3 SECRET='a \"b\" $c' setsid setpriv --reuid=coordinator --regid=coordinator --init-groups coordinator --config node3_config.json >/dev/null 2>&1 &");

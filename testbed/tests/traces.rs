@@ -434,7 +434,7 @@ struct ExpectedSignals<'a> {
 }
 
 impl ExpectedSignals<'_> {
-    /// Looks for all of it, with the right resource; gives the span below the root.
+    /// Looks for all of it, with the right resource; returns the span below the root.
     fn look(&self, seen: &Seen) -> Result<Value, String> {
         let own = |item: &&Value| item["resource"]["service.name"] == self.service;
         let right = |item: &Value| {
@@ -481,7 +481,7 @@ async fn monitor_and_daemon_tell_theirs(traced: &Traced) {
     };
     let look = |seen: &Seen| {
         let scrape = told.look(seen)?;
-        // It goes on in the node that was asked.
+        // The trace continues in the node that was asked.
         let trace = seen.trace(&text(&scrape, "trace_id"));
         let asked = trace.0.values().find(|span| span["parent_span_id"] == scrape["span_id"]);
         let asked = asked.ok_or_else(|| format!("a scrape that no node tells of: {}", trace.names()))?;
@@ -651,7 +651,8 @@ def test_flaky():
         assert False, "only the first time"
 "#;
 
-/// Runs a suite of so many tests; its trace has a span for what failed and for what ran again, and few others.
+/// Runs a suite of `tests` tests; its trace has a span for what failed and for what ran again, and few
+/// others.
 async fn a_run_can_be_read(python: &Path, tests: usize, most_spans: usize) {
     let pytest = root().join(".tools/pytest/bin");
     if !pytest.join("pytest").is_file() {

@@ -39,7 +39,7 @@ impl Asset {
     }
 }
 
-/// Tells texts apart in addresses and tags (FNV-1a). It withstands nobody who looks for two that are alike.
+/// Tells texts apart in addresses and tags (FNV-1a). It is not collision-resistant.
 pub fn fingerprint(text: &str) -> String {
     let hash = text.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)

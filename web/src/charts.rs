@@ -14,7 +14,7 @@ const HEIGHT: f64 = 110.0;
 const WIDTH: f64 = 1_000.0;
 /// Rows of a chart's table, at most.
 const TABLE_ROWS: usize = 24;
-/// Looks of lines; more lines begin anew.
+/// Line styles; further lines reuse them.
 const LOOKS: usize = 7;
 
 /// What is to be drawn: values at even steps of time, gaps if there is none.

@@ -1,9 +1,9 @@
 //! How a value gets into a page: as text, and as text that shows what it is.
 //!
-//! Names, outputs and log lines come from strangers. Escaping markup keeps them from becoming part
-//! of the page; it does not keep them from lying. A right-to-left override turns `txt.exe` round, a
-//! zero-width space makes two names look alike, an escape code hides what follows in a terminal. So
-//! characters that have no glyph of their own are written out.
+//! Names, outputs and log lines come from strangers. Escaping markup keeps them from becoming part of the
+//! page; it does not keep them from lying. A right-to-left override turns `txt.exe` round, a zero-width space
+//! makes two names look alike, an escape code hides what follows in a terminal. So characters without a glyph
+//! are written out.
 //!
 //! Invariant: this is the only way a value gets into a template (`askama.toml`).
 

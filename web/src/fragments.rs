@@ -2,7 +2,7 @@
 
 use askama::Template;
 
-/// How something stands: it picks shape and colour, and never stands alone without a text.
+/// A status: it picks shape and colour, and never appears without a text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Tone {
     /// As it should be.
@@ -73,7 +73,7 @@ pub struct SummaryLine {
     pub since: Option<Moment>,
     /// What to do first; empty if nothing is to be done, or that is not certain.
     pub advice: String,
-    /// That nothing is repaired, and why; empty if it is, or nobody knows.
+    /// That repairs are paused, and why; empty if they are not, or if unknown.
     pub paused_repair: String,
     /// The command that ends that.
     pub resume: Option<Command>,
@@ -100,7 +100,7 @@ pub struct NodeRow {
     pub why: Option<String>,
     /// For how long nothing was heard of it.
     pub stale: Option<String>,
-    /// What it reported last, where it does not now; may be empty.
+    /// What it last reported, if it does not report now; may be empty.
     pub last: String,
     /// What it reported; none if it did not.
     pub figures: Option<NodeFigures>,
@@ -287,12 +287,12 @@ pub struct Node {
     pub links: Vec<LinkCell>,
     /// Its newest checkpoints.
     pub checkpoints: Vec<CheckpointRow>,
-    /// What a person should look at, by its own word.
+    /// What an operator should look at, according to the node itself.
     pub warnings: Vec<String>,
     /// Links to where more can be seen.
     pub elsewhere: Vec<(String, String)>,
     /// What is wrong with it.
     pub findings: Findings,
-    /// Where it does not report: as of when the rest is.
+    /// If it does not report: the time that the other fields date from.
     pub as_of: Option<Moment>,
 }

@@ -16,7 +16,7 @@ pub struct Source {
 pub struct Choice {
     /// What it is called.
     pub name: String,
-    /// How many there are; empty if nobody knows.
+    /// How many there are; empty if unknown.
     pub count: String,
     pub href: String,
     /// True for the present one.
@@ -49,7 +49,7 @@ pub struct Tasks {
     pub rows: Vec<TaskRow>,
     /// Why there are none.
     pub empty: String,
-    /// The first page, where this is another.
+    /// The first page, if this is another.
     pub first: Option<String>,
     pub next: Option<String>,
     /// The other list: memory or database.
@@ -89,7 +89,7 @@ pub struct LifeRow {
 /// A stretch of a task's life, for the drawing.
 #[derive(Debug, Clone)]
 pub struct LifeSpan {
-    /// Where it begins, of 1000.
+    /// Its start, out of 1000.
     pub x: u32,
     /// How long it is, of 1000; at least 2.
     pub width: u32,
@@ -98,7 +98,7 @@ pub struct LifeSpan {
     pub title: String,
 }
 
-/// An output, cut where it is long.
+/// An output, cut if it is long.
 #[derive(Debug, Clone)]
 pub struct Output {
     pub name: String,
@@ -108,7 +108,7 @@ pub struct Output {
     pub head: String,
     /// What was left out between head and tail.
     pub gap: Option<String>,
-    /// The end, where something was left out.
+    /// The end, if something was left out.
     pub tail: String,
     /// How long it is, and what was taken out of it.
     pub note: String,
@@ -181,7 +181,7 @@ pub struct LogRow {
     pub href: String,
     pub target: String,
     pub message: String,
-    /// The other fields, each with its page where it has one.
+    /// The other fields, each with its page if it has one.
     pub fields: Vec<(String, String, String)>,
 }
 

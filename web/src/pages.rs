@@ -66,14 +66,14 @@ pub struct Frame {
     pub round: u64,
     /// Milliseconds between rounds.
     pub interval_ms: u64,
-    /// Seconds until a browser without scripts asks again; none if the page stands still.
+    /// Seconds until a browser without scripts asks again; none if the page is static.
     pub refresh_seconds: Option<u64>,
     /// The event stream of this page.
     pub stream: String,
     /// Seconds between two questions for the parts that don't come with the stream.
     pub poll_seconds: u64,
     pub version: &'static str,
-    /// The style sheet's text, for a file that stands alone; a page has none.
+    /// The style sheet's text, for a standalone file; a page has none.
     pub inline_style: Option<&'static str>,
 }
 
@@ -82,12 +82,12 @@ impl Frame {
         &PLACES
     }
 
-    /// True on the cluster view itself, where the sentence stands large.
+    /// True on the cluster view itself, where the sentence is shown large.
     pub fn is_cluster_view(&self) -> bool {
         self.stream == CLUSTER_STREAM || self.inline_style.is_some()
     }
 
-    /// The icon: it says how the cluster stands where only the tab is seen.
+    /// The icon: it shows the cluster's status when only the tab is visible.
     pub fn icon(&self) -> &'static str {
         match self.verdict.as_ref().map(|verdict| verdict.mark.tone) {
             Some(Tone::Bad) => "icon-bad.svg",
@@ -96,7 +96,7 @@ impl Frame {
         }
     }
 
-    /// The same for who reads titles: a shape where something is wrong.
+    /// The same for who reads titles: a shape when something is wrong.
     pub fn sign(&self) -> String {
         let tone = self.verdict.as_ref().map(|verdict| verdict.mark.tone);
         tone.filter(|tone| matches!(tone, Tone::Bad | Tone::Warn))
@@ -119,11 +119,11 @@ impl Frame {
 pub struct ClusterPage {
     /// What is round it.
     pub frame: Frame,
-    /// The newest runs; none in a file that stands alone.
+    /// The newest runs; none in a standalone file.
     pub runs: Option<NewestRuns>,
     pub nodes: Nodes,
     pub findings: Findings,
-    /// What was measured; none in a file that stands alone.
+    /// What was measured; none in a standalone file.
     pub charts: Option<Charts>,
     pub events: Events,
     /// The picture of nodes and links.
@@ -132,7 +132,7 @@ pub struct ClusterPage {
     pub recovery: Recovery,
     /// The last 24 hours.
     pub day: crate::incidents::Day,
-    /// Who led when and who hears whom, in a file that stands alone: it has no other page.
+    /// Who led when and who hears whom, in a standalone file: it has no other page.
     pub connections: Option<Connections>,
 }
 

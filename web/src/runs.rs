@@ -8,7 +8,7 @@ use askama::Template;
 /// A stretch of a run's bar: tests that ended alike.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stretch {
-    /// Where it begins, of 1000.
+    /// Its start, out of 1000.
     pub x: u32,
     /// How long it is, of 1000.
     pub width: u32,
@@ -44,7 +44,7 @@ pub struct RunRow {
     pub started: Moment,
     /// How long it took, or has taken so far.
     pub took: String,
-    /// `about 1m 20s left`; empty if nobody knows.
+    /// `about 1m 20s left`; empty if unknown.
     pub left: String,
 }
 
@@ -65,7 +65,7 @@ pub struct NewestRuns {
     pub figures: Vec<Figure>,
     /// Whose word that is while there is no leader; else empty.
     pub source: String,
-    /// Why no test goes on; empty if they do.
+    /// Why tests are paused; empty if they are running.
     pub paused: String,
     /// The runs, the newest first.
     pub rows: Vec<RunRow>,
@@ -88,13 +88,13 @@ pub struct RunsPage {
     pub project: String,
     /// Whom the page asked.
     pub source: Source,
-    /// Why no test goes on; empty if they do.
+    /// Why tests are paused; empty if they are running.
     pub paused: String,
     /// The rows, the newest first.
     pub rows: Vec<RunRow>,
     /// Why there are none.
     pub empty: String,
-    /// The first page, where this is another.
+    /// The first page, if this is another.
     pub first: Option<String>,
     pub next: Option<String>,
 }
@@ -104,7 +104,7 @@ pub struct RunsPage {
 pub struct TestRow {
     /// Tells it from the others in a list.
     pub key: String,
-    /// Its name, cut where it is very long.
+    /// Its name, cut if it is very long.
     pub name: String,
     pub href: String,
     pub outcome: Mark,
@@ -115,7 +115,7 @@ pub struct TestRow {
     /// Of the longest in the list, 0 to 100.
     pub percent: u8,
     pub worker: String,
-    /// The run's number and page, where the list is of several runs.
+    /// The run's number and page, if the list is of several runs.
     pub run: Option<(u64, String)>,
     /// When its batch ended.
     pub at: Moment,
@@ -201,7 +201,7 @@ pub struct RunPage {
     pub run: RunRow,
     /// The whole of it in a sentence.
     pub summary: String,
-    /// Why no test goes on; empty if they do.
+    /// Why tests are paused; empty if they are running.
     pub paused: String,
     /// How many tests ended how.
     pub tally: Vec<Mark>,
@@ -224,7 +224,7 @@ pub struct RunPage {
     pub listed: RunListing,
     /// Why it is empty, or what it leaves out.
     pub note: String,
-    /// The first page of the list, where this is another.
+    /// The first page of the list, if this is another.
     pub first: Option<String>,
     /// The next page of the list.
     pub next: Option<String>,
@@ -278,6 +278,6 @@ pub struct FindPage {
     pub more_tests: u64,
     /// Whom the page asked for tests.
     pub source: Source,
-    /// What is said where nothing was found.
+    /// The text shown if nothing was found.
     pub empty: String,
 }

@@ -6,7 +6,7 @@ use askama::Template;
 /// A stretch of time in a lane.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Span {
-    /// Where it begins, percent.
+    /// Its start, in percent.
     pub x: String,
     /// How long it is, percent.
     pub width: String,
@@ -17,7 +17,7 @@ pub struct Span {
     pub label: String,
 }
 
-/// A lane of the drawing: one node, or nobody.
+/// A lane of the drawing: one node, or no leader.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Lane {
     pub name: String,
@@ -38,7 +38,7 @@ pub struct Tick {
 #[derive(Debug, Clone)]
 pub struct Reign {
     pub from: Moment,
-    /// Until when; none while it goes on.
+    /// Until when; none while it lasts.
     pub until: Option<Moment>,
     pub who: String,
     pub term: String,

@@ -1,8 +1,8 @@
 //! Is the config sound? Faults keep the node from starting; warnings and notes don't.
 //!
 //! Every concern has its check, and all of them run, so that a config can be fixed in one go. The recommended
-//! ranges are the guide's. A value outside one is a warning where it can cost availability, a note where it
-//! is only unusual.
+//! ranges are the guide's. A value outside one is a warning if it can cost availability, a note if it is only
+//! unusual.
 
 use super::Config;
 use super::findings::Findings;

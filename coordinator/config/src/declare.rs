@@ -93,7 +93,7 @@ pub(super) fn required<T>() -> Option<T> {
     None
 }
 
-/// Takes a key out of the object; none, and a fault, where it is missing or wrong.
+/// Takes a key out of the object; none, and a fault, if it is missing or wrong.
 pub(super) fn take<T: KeyType>(
     object: &mut Map<String, Value>,
     key: &str,

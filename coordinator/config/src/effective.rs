@@ -4,7 +4,7 @@ use super::{Config, KEYS, Reload};
 use serde_json::{Map, Value};
 use std::fmt::Write as _;
 
-/// What stands in place of a secret.
+/// Shown instead of a secret.
 pub const REMOVED: &str = "(removed)";
 
 /// Keys whose values are secrets, at any depth.

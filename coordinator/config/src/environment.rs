@@ -1,6 +1,6 @@
 //! What the environment sets: each key as `HOLDFAST_` and its name in upper case.
 //!
-//! Shells and platforms have variables of their own (`HOST`, `PORT`). So a bare name counts only where no config
+//! Shells and platforms have their own variables (`HOST`, `PORT`). So a bare name counts only if no config
 //! file is given, as in a container that is configured by its environment alone.
 
 use crate::{Grade, KEYS, Remark};
@@ -24,7 +24,7 @@ pub fn of_this_process() -> Environment {
     std::env::vars_os().map(|(name, value)| (text(name), text(value))).collect()
 }
 
-/// Lays the variables over `object`; gives the variable that sets each key.
+/// Lays the variables over `object`; returns the variable that sets each key.
 ///
 /// A value that reads as a JSON number, boolean, list or object is taken as that, unless the key's value is text
 /// (a node id of `7` stays text). An empty variable sets nothing.

@@ -14,7 +14,8 @@ config_keys! {
         host: String = required(), Restart, recommended "a name that every node resolves, or a static address";
         /// Port of the API, also used by peers.
         port: u16 = or(8080), Restart, recommended "8080 to 8089";
-        /// IP address to bind. By default the node listens on all addresses of the machine, or on `host` alone where that is written as `localhost`, `127.0.0.1` or `::1`.
+        /// IP address to bind. By default the node listens on all addresses of the machine, or on `host`
+        /// alone if that is `localhost`, `127.0.0.1` or `::1`.
         listen: Option<String> = or(None), Restart;
         /// Location of the node: a rack, a zone, a region. Shown in the report.
         zone: Option<String> = or(None), Live;
@@ -50,7 +51,8 @@ config_keys! {
         disk_floor_percent: u64 = or(95), Live, recommended "90 to 97";
         /// Free space at which the node becomes read-only, MiB (at most a tenth of a small disk). A ballast file of this size is kept, and removed when the node must still write.
         disk_reserve_mb: u64 = or(64), Live, recommended "64 or more";
-        /// Maximum number of open client connections; fewer where the process may open only few files. Beyond it, requests are refused (503).
+        /// Maximum number of open client connections; fewer if the process may open only few files. Beyond
+        /// it, requests are refused (503).
         max_concurrent_connections: usize = or(10_000), Live, recommended "100 or more";
         /// Timeout for connecting to a peer, seconds.
         connection_timeout: u64 = or(5), Restart, recommended "1 to 10";

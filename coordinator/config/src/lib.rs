@@ -61,7 +61,7 @@ impl std::fmt::Display for Remark {
 /// What came of reading a config.
 #[derive(Debug)]
 pub struct Reading {
-    /// The config, where every key could be read; it may still have faults.
+    /// The config, if every key could be read; it may still have faults.
     pub config: Option<Config>,
     /// What keeps a node from starting with it.
     pub faults: Vec<ConfigError>,
@@ -103,7 +103,7 @@ impl Config {
         }
     }
 
-    /// Where the DuckDB file lies.
+    /// The path of the DuckDB file.
     pub fn db_path(&self) -> PathBuf {
         self.db_path.clone().unwrap_or_else(|| self.data_dir.join("coordinator.duckdb"))
     }
@@ -153,8 +153,8 @@ impl Config {
 
     /// The address that is advertised to peers and clients: `host:port`.
     ///
-    /// In a StatefulSet a pod is told its short name alone, which is its node id and which nobody
-    /// else resolves; the list of peers then has its whole name.
+    /// In a StatefulSet a pod knows only its short name, which is its node id and which other pods can't
+    /// resolve; the list of peers then has its full name.
     pub fn address(&self) -> String {
         let mut whole = self.peers.iter().filter(|peer| self.is_whole_name(peer));
         match (whole.next(), whole.next()) {

@@ -75,7 +75,7 @@ impl Live {
         object.contains_key(key)
     }
 
-    /// How the config stands, for the report.
+    /// The config's status, for the report.
     pub fn standing(&self) -> ConfigStanding {
         self.shared.standing.lock().clone()
     }

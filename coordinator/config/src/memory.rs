@@ -5,8 +5,8 @@ use super::{Config, Grade, Remark};
 const MIB: u64 = 1 << 20;
 
 impl Config {
-    /// Resident memory above which the node refuses new tasks: `max_memory_mb`, or less where the system would end
-    /// the process before.
+    /// Resident memory above which the node refuses new tasks: `max_memory_mb`, or less if the system would
+    /// end the process before.
     pub fn memory_limit_bytes(&self) -> u64 {
         fitting(self.max_memory_mb, program::machine::memory_bytes(), 90).saturating_mul(MIB)
     }
@@ -17,12 +17,12 @@ impl Config {
     }
 }
 
-/// PURE. `mb`, or `percent` of what there is where that is less.
+/// PURE. `mb`, or `percent` of the available memory if that is less.
 fn fitting(mb: u64, available_bytes: Option<u64>, percent: u64) -> u64 {
     available_bytes.map_or(mb, |bytes| mb.min(bytes / MIB * percent / 100))
 }
 
-/// Says where less counts than the config has.
+/// A note if the effective limit is lower than the configured one.
 pub(super) fn remark(config: &Config) -> Option<Remark> {
     let available = program::machine::memory_bytes()? / MIB;
     let (asked, counts) = (config.max_memory_mb, config.memory_limit_bytes() / MIB);

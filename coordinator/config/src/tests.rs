@@ -59,7 +59,7 @@ fn the_guides_config_is_read_as_it_stands() {
     assert_eq!(remarks.len(), 2, "{remarks:?}");
     assert!(remarks[0].contains("can join, read everything and take over the cluster"), "{remarks:?}");
     assert!(remarks[1].contains("can join") && remarks[1].contains("can run commands"), "{remarks:?}");
-    // Nobody joins without the secret. It opens and closes nothing else.
+    // No node joins without the secret. It opens and closes nothing else.
     let secret = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(secret.path(), "s".repeat(40)).unwrap();
     let (_, remarks) = load(with(json!({"cluster_secret_file": secret.path()})), &[]).unwrap();

@@ -1,9 +1,9 @@
 //! PURE. The time that a judge may hold against others: that in which its own process ran.
 //!
-//! Whoever calls somebody silent must have listened. A process that is stopped, on a virtual machine that is
-//! paused or on a host without a processor to spare hears nobody, but the monotonic clock keeps running: when it
-//! wakes up, everybody else seems to have been silent. So its owner looks often, also when nothing happens,
-//! and what lies beyond one step between two looks does not count.
+//! A process may call a peer silent only if it was listening. One that is stopped, on a paused virtual
+//! machine or on a host with no spare processor hears nothing, but the monotonic clock keeps running: when it
+//! wakes up, every peer seems to have been silent. So the owner checks often, even when idle, and time beyond
+//! one step between two checks does not count.
 
 /// A clock that stops while this process does.
 #[derive(Debug)]

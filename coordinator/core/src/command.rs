@@ -73,13 +73,13 @@ pub struct RunSpec {
     pub not_collected: Vec<(String, String)>,
     /// What a client needs to start it again, as JSON text.
     pub origin: Option<String>,
-    /// It is cancelled after this silence of its client; none if it goes on by itself.
+    /// It is cancelled once its client has been silent this long; none if it runs unattended.
     pub grace_ms: Option<u64>,
 }
 
 /// What a result changes in the test counts of its run.
 ///
-/// Some are negative where tests ran again: one that failed before and passes now is flaky instead.
+/// Some are negative if tests ran again: one that failed before and passes now is flaky instead.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TestTally {
     pub passed: i32,
@@ -103,7 +103,7 @@ pub struct RetryFilter {
     pub kind: Option<String>,
     /// Only those that this worker had last.
     pub worker: Option<String>,
-    /// At most so many, in order of submission.
+    /// The maximum number of tasks, in order of submission.
     pub limit: u32,
     /// Only those of this run.
     pub run: Option<u64>,
@@ -191,7 +191,7 @@ pub enum Command {
         /// End by the worker's clock, Unix milliseconds.
         finished_ms: i64,
         resources: BTreeMap<String, u64>,
-        /// What it says of tests, where the task is a batch of them.
+        /// What it says of tests, if the task is a batch of them.
         tests: Option<TestTally>,
     },
     /// End leases without a result: (task id, token, why). A token that is stale is skipped.
@@ -199,7 +199,7 @@ pub enum Command {
     /// The worker has been silent too long, or has stopped. Its leases end with it.
     WorkerLost {
         worker_id: String,
-        /// The process that is gone; nothing happens where another one is the worker now.
+        /// The process that is gone; nothing happens if another one is the worker now.
         instance: Option<String>,
     },
     /// Turn maintenance mode on or off.
@@ -214,7 +214,7 @@ pub enum Command {
     Evict {
         /// Those that ended before this log time.
         before_log_ms: u64,
-        /// At most so many.
+        /// The maximum number of tasks.
         limit: u32,
     },
     /// Take, renew or (ttl 0) give back a named lease.
@@ -244,7 +244,7 @@ pub enum Command {
         run: u64,
         /// Why it is cancelled.
         cancelled_because: Option<String>,
-        /// Nothing happens where it gave a sign of life after this log time: the leader ends it, not its client.
+        /// Nothing happens if it gave a sign of life after this log time: the leader ends it, not its client.
         silent_since_ms: Option<u64>,
     },
 }
@@ -257,13 +257,13 @@ pub enum Reply {
         /// How many are new.
         created: usize,
     },
-    /// Where the task stands after the command.
+    /// The task's state after the command.
     Task { state: api::task::TaskState },
     /// Done, nothing to tell.
     Done,
     /// How many of the pairs, tokens, leases or tasks named took effect.
     Count(usize),
-    /// So many tasks were put back.
+    /// The number of tasks that were requeued.
     Retried {
         count: usize,
         /// Whether more fit the filter.
@@ -278,7 +278,7 @@ pub enum Reply {
         /// What the first was answered.
         reply: Box<Reply>,
     },
-    /// Where the run stands after the command.
+    /// The run's state after the command.
     Run {
         run: u64,
         state: api::run::RunState,

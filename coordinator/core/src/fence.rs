@@ -1,8 +1,8 @@
 //! Whether a repair that a node is asked for may begin.
 //!
-//! Whoever repairs holds the named lease `recovery` and sends its epoch. An order under an older epoch than the node
-//! has seen comes late, from somebody who lost the lease meanwhile. What the node's machine knows of the lease counts as
-//! seen.
+//! The repairer holds the named lease `recovery` and sends its epoch. An order with an older epoch than the
+//! node has seen is late: its sender has since lost the lease. What the node's state machine knows of the
+//! lease counts as seen.
 
 use api::ErrorCode;
 use api::admin::AdminCall;
@@ -19,7 +19,7 @@ pub struct Knowledge {
     pub cluster_id: Option<String>,
     /// Epoch of the lease in its machine.
     pub lease_epoch: Option<u64>,
-    /// The last epoch that was given out, where its machine is current.
+    /// The last epoch issued, if the node's state machine is current.
     pub last_epoch: Option<u64>,
 }
 

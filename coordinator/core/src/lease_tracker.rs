@@ -11,17 +11,18 @@
 //!   when its worker began a call after that answer and still does not name the token: then the
 //!   answer was lost, or the worker was restarted. A call that began before the answer left can't
 //!   name it and proves nothing.
-//! - *What has run out?* [`LeaseTracker::overdue`]: leases that nobody named for a ttl, attempts beyond
+//! - *What has run out?* [`LeaseTracker::overdue`]: leases that no worker named for a ttl, attempts beyond
 //!   their time limit whose workers still name them, workers that stopped responding.
 //!
 //! All times are those of a clock that stops with this process (`awake`): a leader that was stopped itself
-//! has heard nobody, and holds that against nobody. Afterwards everybody gets a full period ([`LeaseTracker::resume`]).
+//! has heard no worker, and blames none for it. Afterwards every worker gets a full period
+//! ([`LeaseTracker::resume`]).
 //!
 //! Order is told by a counter of events (`moment`), not by the clock: two things in one
 //! millisecond have an order too.
 //!
-//! Invariant: a token leaves in at most one answer per call of its worker, and nothing runs out
-//! before everybody had `takeover_ms` to be heard, after the opening and after a pause.
+//! Invariant: a token leaves in at most one answer per call of its worker, and nothing runs out before every
+//! worker had `takeover_ms` to be heard, after the opening and after a pause.
 
 use crate::command::ExpireReason;
 use crate::machine::{LeaseView, Limits};
@@ -125,7 +126,7 @@ pub struct Overdue {
 pub struct LeaseTracker {
     timing: Timing,
     term: u64,
-    /// Since when everybody could be heard: the opening, or the end of a pause of this process.
+    /// Since when workers could be heard: the opening, or the end of a pause of this process.
     listening_since_ms: u64,
     moment: u64,
     heard_ms: BTreeMap<String, u64>,
@@ -164,7 +165,7 @@ impl LeaseTracker {
         self.term
     }
 
-    /// This process was stopped until now: everybody gets a full period, as from a new leader.
+    /// This process was stopped until now: every worker gets a full period, as from a new leader.
     ///
     /// Not again before that period has passed twice, or a leader that is stopped again and again would
     /// never give up a dead worker.
@@ -201,7 +202,7 @@ impl LeaseTracker {
         self.tests.get(&token).map(String::as_str)
     }
 
-    /// How long everybody could be heard.
+    /// How long workers could be heard.
     pub fn listening_ms(&self, now_ms: u64) -> u64 {
         now_ms.saturating_sub(self.listening_since_ms)
     }
@@ -281,7 +282,7 @@ impl LeaseTracker {
         Some(self.last_call)
     }
 
-    /// Ends a call. Where its answer never left, what it was given is free for the next one.
+    /// Ends a call. If its answer was never sent, what it was given is free for the next call.
     pub fn end_call(&mut self, id: CallId, answered: bool) {
         let Some(call) = self.calls.remove(&id) else { return };
         if let Some(open) = self.calls_of.get_mut(&call.worker_id) {

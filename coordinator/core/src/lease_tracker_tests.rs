@@ -162,7 +162,7 @@ fn new_leader_keeps_leases() {
     let overdue = ledger.overdue(&live, &all, 100_000 + TAKEOVER, 0);
     assert_eq!(overdue, Overdue { leases: Vec::new(), workers: all.clone() });
 
-    // Where leases are short and workers may be silent for long, nobody is given up with the leases.
+    // If leases are short and workers may be silent for long, no worker is given up with its leases.
     let limits = Limits { lease_ttl_ms: 1_000, worker_lost_ms: LOST, ..Limits::default() };
     let mut ledger = LeaseTracker::open(4, 100_000, Timing::new(&limits, ELECTION));
     ledger.see(&live, 100_000);
@@ -350,7 +350,7 @@ proptest::proptest! {
                 if was_stopped {
                     ledger.resume(now_ms);
                 }
-                // On waking, what has run out is looked at before anybody is heard.
+                // On waking, what has run out is looked at before any worker is heard.
                 let overdue = ledger.overdue(&live, &all, now_ms, 0);
                 proptest::prop_assert_eq!(overdue.leases, []);
                 proptest::prop_assert!(!overdue.workers.contains(&"answers".to_owned()), "at {} ms", now_ms);

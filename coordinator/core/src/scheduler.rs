@@ -1,17 +1,17 @@
 //! The scheduler: which ready task goes to which worker.
 //!
-//! The highest priority goes first, everywhere and always. Among equals runs take turns: the next task is one of the
-//! run that has the fewest with workers, so that three tests don't wait behind three thousand. Tasks without a run
-//! count as one run together, and within a run the one that was submitted first is next.
-//! A task's requirements are never dropped: where no worker on offer fits, it waits, and those
-//! behind it that do fit go on. Work is spread: the worker with the most free slots is next.
+//! The highest priority goes first, everywhere and always. Among equals runs take turns: the next task is one
+//! of the run that has the fewest with workers, so that three tests don't wait behind three thousand. Tasks
+//! without a run count as one run together, and within a run the one that was submitted first is next. A
+//! task's requirements are never dropped: if no worker on offer fits, it waits, and those behind it that do
+//! fit go ahead. Work is spread: the worker with the most free slots is next.
 //!
 //! The scheduler looks at the heads of the queue's classes, not at all tasks, and asks about a
 //! class that no worker on offer can take once a round, however many tasks it has.
 //!
-//! A task that must run alone needs an empty worker, and if there is always more work none is ever
-//! empty. So one worker is kept free for the first of these tasks: the one on offer whose time limits
-//! end first. It gets nothing new until it is empty, unless somebody more urgent could run there.
+//! A task that must run alone needs an empty worker, and if there is always more work none is ever empty. So
+//! one worker is kept free for the first of these tasks: the one on offer whose time limits end first. It
+//! gets nothing new until it is empty, unless a more urgent task could run there.
 //!
 //! A task that an attempt failed on one worker goes to another one first, however soon the first asks again: a
 //! machine that fails fast would get most of the work. If the others are busy for long, it returns there.
@@ -27,7 +27,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 /// How long a task waits for another worker than the one on which it failed.
 const OTHERS_FIRST_MS: u64 = 30_000;
-/// The same where that one could not run it at all: it most probably still can't.
+/// How long a task waits for another worker if that one could not run it at all: it probably still can't.
 const OTHERS_ONLY_MS: u64 = 600_000;
 
 /// A worker that asks for work.
@@ -107,7 +107,7 @@ pub fn plan(machine: &Machine, now_log_ms: u64, offers: &[Offer], limit: usize) 
                 && let Some(kept) = kept
                 && class.could_run(head.lane, kept, &seats[kept])
             {
-                // Somebody more urgent has taken it; nobody behind joins them.
+                // A more urgent task has taken it; no later task joins that one.
                 order.retain(|(_, seat)| kept != *seat);
             }
             continue;
@@ -189,7 +189,7 @@ impl Heads {
 
 /// The seat to be kept free for the first task that must run alone and could run on one of them.
 ///
-/// What is kept free gets nothing new, so another is chosen only where that is empty even sooner.
+/// A worker that is kept free gets nothing new, so another is chosen only if it would be empty even sooner.
 fn kept_free(machine: &Machine, heads: &Heads, classes: &mut [Class], seats: &[Seat]) -> Option<usize> {
     if !classes.iter().any(|class| class.terms.alone) {
         return None;

@@ -1,22 +1,22 @@
 //! PURE. When a leader transfers leadership because its own threads are stalled.
 //!
-//! A leader whose disk hangs still sends heartbeats, so nobody elects another, and nothing it is
-//! asked is answered. It is the only one that can tell: its log writer, or its applier, has been in
-//! one piece of work for too long.
+//! A leader whose disk hangs still sends heartbeats, so no other is elected, and nothing it is asked is
+//! answered. It is the only one that can tell: its log writer, or its applier, has been in one piece of work
+//! for too long.
 //!
-//! One slow sync is no stall, and a node that was slow once is not handed leadership to and fro: the
-//! work must have gone on for three of the longest election timeouts, there must be somebody who
-//! does not say that he stalls too, and after a hand-over the node looks away for a while.
+//! One slow sync is no stall, and a node that was slow once is not handed leadership to and fro: the work
+//! must have lasted three of the longest election timeouts, there must be a peer that does not report a stall
+//! too, and after a hand-over the node looks away for a while.
 
 use std::time::Duration;
 
 /// The least that counts as a stall, whatever the election timeout.
 const LEAST_LIMIT: Duration = Duration::from_millis(750);
-/// A batch of the applier, which may hold a snapshot's making, counts as a stall after so many limits.
+/// An applier batch, which may include taking a snapshot, counts as a stall after this many limits.
 const APPLY_LIMITS: u32 = 3;
-/// After a hand-over nothing more is handed over for so many limits.
+/// After a hand-over, no other follows for this many limits.
 const QUIET_LIMITS: u32 = 10;
-/// After an attempt, which may come to nothing, for so many.
+/// The pause after a hand-over attempt, which may fail, in limits.
 const ATTEMPT_LIMITS: u32 = 2;
 
 /// Watches the busy times of log writer and applier.

@@ -5,8 +5,8 @@
 //!
 //! - Only tests that the batch was given, and those that belong to a file or package that it was given. A runner may
 //!   report others, which another batch has as well.
-//! - The last verdict of each, where a runner reports several.
-//! - Where tests run again, no skipped ones: that a test was left out now doesn't change that it failed.
+//! - The last verdict of each, if a runner reports several.
+//! - In a rerun, no skipped tests: leaving a test out now doesn't change that it failed.
 //!
 //! A duration that no test can have would make every sum and median with it useless, so it is cut.
 
@@ -20,7 +20,7 @@ const MAX_TEST_SECONDS: f64 = 604_800.0;
 /// The verdicts of a batch that count.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Verdicts {
-    /// How the tests had ended before, where they ran again.
+    /// How the tests had ended before, if they ran again.
     pub again: Option<TestOutcome>,
     /// One for each test, in the order in which they ran.
     pub tests: Vec<TestResult>,

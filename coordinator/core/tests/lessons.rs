@@ -268,8 +268,8 @@ fn followers_never_serve_stale_by_default() {
     );
 }
 
-/// The stamp of an entry can be read without its commands, so that a replica goes on from the
-/// newest log time it has seen.
+/// The stamp of an entry can be read without its commands, so that a replica continues from the newest log
+/// time it has seen.
 #[test]
 fn log_time_goes_on_where_the_last_leader_was() {
     let mut three = Three::new();
@@ -303,8 +303,8 @@ fn told_to_lead() -> (Three, Message) {
     (three, told.expect("member 2 is told"))
 }
 
-/// raft-rs gives a transfer up after the shortest election timeout and writes on; a successor whose
-/// disk was slow then unseated the leader with a log that could not win, and nobody led.
+/// raft-rs gives a transfer up after the shortest election timeout and writes on; a successor whose disk was
+/// slow then unseated the leader with a log that could not win, and there was no leader.
 #[test]
 fn a_successor_that_is_slow_to_begin_wins_at_once() {
     let (mut three, told) = told_to_lead();

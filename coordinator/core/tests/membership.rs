@@ -1,5 +1,5 @@
-//! Changes of the membership on the very replicas the node runs: no threads, no clock, a network
-//! that delivers at once to whoever is up.
+//! Changes of the membership on the very replicas the node runs: no threads, no clock, a network that
+//! delivers at once to every node that is up.
 
 use coordinator_core::machine::Machine;
 use coordinator_core::machine::members::{MemberChange, MemberRecord, MemberStep, Membership};
@@ -421,7 +421,7 @@ fn a_leader_that_has_just_counted_its_quorum_can_hand_over() {
     for round in 0..40 {
         let leader = world.leader();
         let replica = &mut world.nodes.get_mut(&leader).unwrap().replica;
-        // Ticks that nobody has answered yet; not always as many, so that the count falls among them.
+        // Ticks that no peer has answered yet; not always as many, so that the count falls among them.
         for _ in 0..=round % 3 {
             replica.tick();
             assert!(replica.best_transferee(|_| true).is_some(), "round {round}");

@@ -1,7 +1,7 @@
 //! The check before every handler: who calls, and does the [table](super::table) allow it.
 //!
-//! It stands round the whole router, before forwarding: a follower refuses what the leader would
-//! refuse. The leader checks again, since nobody's word is taken for the caller's.
+//! It wraps the whole router, before forwarding: a follower refuses what the leader would refuse. The leader
+//! checks again, since no node may vouch for the caller.
 
 use super::extract::not_yours;
 use super::problem::ApiError;
@@ -40,7 +40,7 @@ where
     }
 }
 
-/// The check before the Prometheus endpoint: a token of one that may look, where tokens are asked for.
+/// The check before the Prometheus endpoint: a token of one that may look, if tokens are asked for.
 pub async fn check_scrape(State(access): State<Access>, request: Request, next: Next) -> Response {
     match by_token(&access, request.headers()) {
         Ok(caller) if VIEW.allows(caller.role) => next.run(request).await,
@@ -90,7 +90,7 @@ async fn admit(access: &Access, request: &mut Request) -> Result<Option<String>,
     Ok(answer_proof)
 }
 
-/// Who the token names; anybody where no token is asked for.
+/// The caller that the token names; anonymous if no token is required.
 pub(crate) fn by_token(access: &Access, headers: &HeaderMap) -> Result<Caller, Box<Response>> {
     let Some(tokens) = access.tokens() else { return Ok(Caller::anybody()) };
     let Some(value) = headers.get(header::AUTHORIZATION) else {
@@ -157,7 +157,7 @@ fn no_such_method(request: &Request, methods: &[&'static str]) -> Response {
     let (method, path) = (request.method(), request.uri().path());
     let why = format!("{path} does not support {method}, only {}", methods.join(", "));
     let mut response = ApiError::new(ErrorCode::MethodNotAllowed, why).into_response();
-    // Whoever may read may ask for the head alone.
+    // A caller that may GET may also use HEAD.
     let head = methods.contains(&"GET").then_some("HEAD");
     let allow: Vec<&str> = methods.iter().copied().chain(head).collect();
     if let Ok(allow) = HeaderValue::from_str(&allow.join(",")) {

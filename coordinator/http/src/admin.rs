@@ -1,8 +1,7 @@
 //! The repair calls: about the node asked, never forwarded, answered in every role.
 //!
-//! What takes long goes on as an operation of its own, whatever becomes of the connection. The call
-//! waits for it, at most 300 s; then it answers that the operation goes on, and where its
-//! outcome will stand.
+//! Long work runs as a separate operation, whatever happens to the connection. The call waits for it for at
+//! most 300 s; then it answers that the operation is still running, and where to find its outcome.
 
 use super::App;
 use super::clean_up::{clean_up, raise_descriptor_limit};
@@ -54,8 +53,8 @@ fn begun(begun: Result<Operation, String>) -> ApiResult<Operation> {
     })
 }
 
-/// Does work that may take long, and waits for it within the limit. Whoever asked may go away: the
-/// work goes on. `outcome` says where it is found later.
+/// Does work that may take long, and waits for it within the limit. The work continues even if the caller
+/// goes away. `outcome` says where to find the result later.
 async fn wait_or_go_on<T: Send + 'static>(
     id: String,
     outcome: &str,
@@ -87,8 +86,7 @@ pub(crate) async fn verify(
     let operation = begun(book.begin_alone_cancellable("verify", "waiting for its turn"))?;
     let id = operation.id();
     if app.node.view().role == Role::Leader {
-        // Gives everybody one more index at which checksums can be compared. Verifying does not
-        // depend on it.
+        // Adds one more index at which all nodes can compare checksums. Verifying does not depend on it.
         let _ = app.node.propose(coordinator_core::command::Command::Checkpoint).await;
     }
     let integrity = app.integrity.clone();

@@ -190,7 +190,7 @@ pub(crate) async fn can_lose(
     State(app): State<App>,
     Params(query): Params<WithoutNode>,
 ) -> ApiResult<Json<CanLose>> {
-    // Whoever believes to lead without leading must not say who can be spared.
+    // A node that wrongly believes it leads must not say which nodes can be spared.
     app.catch_up(super::read::Consistency::Linearizable, None).await?;
     let mut verdict = checks::can_lose(&app.node.member_standings(), &query.node)
         .ok_or_else(|| unknown_member(&query.node))?;

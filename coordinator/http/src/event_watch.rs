@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Between two looks at what wakes nobody.
+/// The polling interval for changes that send no wake-up.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// A peer's clock that is further off is reported, milliseconds.
 const CLOCK_OFF_MS: u64 = 250;

@@ -80,8 +80,8 @@ pub(crate) async fn events(
     Ok(response)
 }
 
-/// Where the reader stands. A `Last-Event-ID` comes first: a client that was cut off repeats its
-/// first request, and says by this header how far it came.
+/// The reader's position. A `Last-Event-ID` comes first: a client that was cut off repeats its first request,
+/// and says by this header how far it came.
 fn position(events: &Events, since: Option<&str>, last: Option<&HeaderValue>) -> ApiResult<Since> {
     if let Some(last) = last.filter(|value| !value.is_empty()) {
         // Whatever it is, it is none of ours: the reader is notified of the gap and gets what is kept.

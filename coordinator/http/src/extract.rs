@@ -95,7 +95,7 @@ pub async fn read_body(request: Request<Body>) -> Result<Bytes, ApiError> {
     read_whole(&parts.headers, body).await
 }
 
-/// The same, where the request was taken apart before.
+/// Reads the whole body of a request that is already split into parts.
 pub async fn read_whole(headers: &HeaderMap, body: Body) -> Result<Bytes, ApiError> {
     Ok(listener::body::read(headers, body, MAX_BODY_BYTES, BODY_LIMIT).await?)
 }
@@ -106,7 +106,7 @@ pub async fn read_whole(headers: &HeaderMap, body: Body) -> Result<Bytes, ApiErr
 /// with the tracker that knows the path, since tracking costs time on large batches.
 pub fn parse_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ApiError> {
     let error = match serde_json::from_slice::<T>(bytes) {
-        // serde takes a list of a struct's fields for the struct; nobody should send one.
+        // serde accepts an array of a struct's fields as the struct; clients should not send one.
         Ok(_) if bytes.iter().find(|b| !b.is_ascii_whitespace()) == Some(&b'[') => {
             let why = "the body: invalid type: sequence, expected a JSON object";
             return Err(ApiError::new(ErrorCode::Validation, why));

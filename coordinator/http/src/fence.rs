@@ -1,10 +1,8 @@
-//! Fencing of repairs: an order that comes late, from somebody who lost the lease meanwhile, is
-//! refused.
+//! Fencing of repairs: a late order, from a sender that has since lost the lease, is refused.
 //!
-//! Whoever repairs holds the named lease `recovery` in the cluster's log and sends its epoch. The
-//! node remembers the highest epoch that it has seen, in a synced file, so that it refuses an
-//! older one after a restart and without a cluster, too. What its machine knows of the lease
-//! counts as seen.
+//! The repairer holds the named lease `recovery` in the cluster's log and sends its epoch. The node remembers
+//! the highest epoch that it has seen, in a synced file, so that it refuses an older one after a restart and
+//! without a cluster, too. What its machine knows of the lease counts as seen.
 
 use api::ErrorCode;
 use api::admin::AdminCall;
@@ -107,7 +105,7 @@ mod tests {
         let fence = Fence::open(folder.path());
         assert_eq!(code(fence.admit(&call(6), &blind, false)), Some(ErrorCode::StaleEpoch));
         fence.admit(&call(8), &blind, true).unwrap();
-        // A restored cluster counts anew.
+        // A restored cluster counts from the start.
         let other = Knowledge { cluster_id: Some("d".into()), ..Knowledge::default() };
         fence.admit(&call(2), &other, true).unwrap();
     }

@@ -4,13 +4,13 @@
 //! leading answers 503 instead of passing it on, so that two nodes with different opinions of who
 //! leads never play ball with it.
 //!
-//! Nothing that may have been done is sent twice. Where it is certain that nothing was done (no
-//! leader is known, its port is closed, it says that it does not lead), the request waits a moment
-//! for the next leader, so that a hand-over of leadership fails no write; then it is refused (503).
-//! When the connection broke later, the leader may have done it (504). A leader whose process or
-//! machine stands still breaks no connection: once another one leads and nothing was heard of it for
-//! as long as lets others begin an election, nobody waits for its answer any more (504, too). One that
-//! was taken out of the members meanwhile has as long to answer what it was sent.
+//! Nothing that may have been done is sent twice. If it is certain that nothing was done (no leader is known,
+//! its port is closed, it says that it does not lead), the request waits a moment for the next leader, so
+//! that a hand-over of leadership fails no write; then it is refused (503). When the connection broke later,
+//! the leader may have done it (504). A leader whose process or machine is frozen breaks no connection: once
+//! another one leads and it has been silent for long enough to start an election, this node stops waiting for
+//! its answer (504, too). One that was removed from the members meanwhile has just as long to answer what it
+//! was sent.
 
 use super::App;
 use super::extract::read_whole;
@@ -32,8 +32,7 @@ const ANSWER_LIMIT: Duration = Duration::from_millis(api::worker::MAX_LEASE_WAIT
 /// How long a request waits for a leader while there is none, or while leadership is transferred.
 const PATIENCE: Duration = Duration::from_millis(1_500);
 
-/// Between two attempts to reach a leader that is not there yet; sooner where the view of who leads
-/// changes.
+/// Between two attempts to reach a leader that is not there yet; sooner if the view of who leads changes.
 const PATIENCE_STEP: Duration = Duration::from_millis(10);
 
 /// An answer that takes longer is late: only then it is worth a look whether another one leads.
@@ -72,7 +71,7 @@ pub enum ForwardDecision {
     Refuse(ApiError),
 }
 
-/// Who answers: `leader` is the leader's address where it is known.
+/// Who answers: `leader` is the leader's address if it is known.
 pub fn decide(
     role: Role,
     role_detail: Option<&str>,
@@ -111,9 +110,9 @@ pub fn tune(builder: reqwest::ClientBuilder) -> reqwest::ClientBuilder {
         .retry(reqwest::retry::never())
 }
 
-/// Has the leader answer: this node where it leads, else the one that does.
+/// Has the leader answer: this node if it leads, else the one that does.
 ///
-/// What every write passes on the leader is kept small: the rest stands in a box of its own.
+/// The path of every write on the leader is kept small: the rest is boxed separately.
 pub async fn to_leader(app: &App, mut request: Request, next: Next) -> ApiResult<Response> {
     let forwarded = request.headers().contains_key(FORWARDED_BY);
     let mut kept = BufferedRequest::of(&mut request).await?;
@@ -179,7 +178,7 @@ async fn find_leader(
             return Ok(answer);
         }
         last = Some(answer);
-        // Whoever leads next is known as soon as this node's view has it.
+        // The next leader is known as soon as this node's view has it.
         let _ = tokio::time::timeout(PATIENCE_STEP, views.changed()).await;
     }
 }
@@ -231,7 +230,7 @@ impl BufferedRequest {
     }
 }
 
-/// Sends it to the leader, and gives the answer, or what the failure means.
+/// Sends it to the leader, and returns the answer, or what the failure means.
 async fn forward(app: &App, kept: &BufferedRequest, leader: &str) -> Response {
     tokio::select! {
         answer = send(app, kept, leader) => answer.unwrap_or_else(IntoResponse::into_response),
@@ -429,7 +428,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_refused_connection_did_nothing() {
-        // Bound and dropped: nobody listens there.
+        // Bound and dropped: nothing listens there.
         let address = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string();
         let error = client().unwrap().post(format!("http://{address}/")).send().await.unwrap_err();
         let problem = of_failure(&error, &address).0;

@@ -1,4 +1,4 @@
-//! Gauges of what stands somewhere anyway: read when somebody asks for `/metrics`, never before.
+//! Gauges of values that exist anyway: read when `/metrics` is scraped, never before.
 
 use crate::App;
 use crate::dispatch::Dispatch;
@@ -37,7 +37,7 @@ pub fn register(app: &App) {
     crate::backup::last::recall(&app.config.data_dir, &app.telemetry);
 }
 
-/// What the node says of its own health, and what it has been told.
+/// What the node reports about its own health, and what it has been told.
 fn verdicts(meter: &Meter, app: &App) {
     let checked = app.downgrade();
     gauge(meter, &metrics::HEALTH_CHECK, move || {

@@ -1,11 +1,11 @@
 //! Finished history between peers: one node gives its tables as Parquet, the other takes in what
 //! it lacks.
 //!
-//! The machine's snapshot holds only what still lives in memory. What left memory is in every
-//! node's database, and a database that was rebuilt gets it from a peer: table by table, slice by
-//! slice, each with its hash. A slice that did not come is asked for again; the note that history
-//! is missing lies beside the database until all of it came, so that a restart goes on with it.
-//! Rows that are there already are left out, so that nothing is doubled, whatever is repeated.
+//! The machine's snapshot holds only what still lives in memory. What left memory is in every node's
+//! database, and a database that was rebuilt gets it from a peer: table by table, slice by slice, each with
+//! its hash. A slice that did not come is asked for again; the note that history is missing stays beside the
+//! database until all of it came, so that a restart resumes it. Rows that are there already are left out, so
+//! that nothing is doubled, whatever is repeated.
 
 use crate::App;
 use crate::extract::{Id, Params};
@@ -30,7 +30,7 @@ use std::time::Duration;
 pub const HISTORY_PATH: &str = "/raft/history/{table}";
 /// The slice holds the rows up to this log index.
 const UPTO_HEADER: &str = "holdfast-upto";
-/// `true` where more follow.
+/// `true` if more follow.
 const MORE_HEADER: &str = "holdfast-more";
 /// Version of the columns.
 const SCHEMA_HEADER: &str = "holdfast-schema";
@@ -126,7 +126,7 @@ pub(crate) struct Scratch {
 }
 
 impl Scratch {
-    /// A name in `folder` that nobody else has.
+    /// A unique name in `folder`.
     pub(crate) fn new(folder: &Path) -> Result<Scratch, String> {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         std::fs::create_dir_all(folder).map_err(|e| format!("can't create {}: {e}", folder.display()))?;
@@ -154,7 +154,7 @@ pub async fn import_when_wanted(node: Node, store: Arc<Store>, folder: PathBuf, 
             continue;
         };
         let outcome = match node.members().0.len() {
-            // Nobody has more than this node.
+            // No peer has more than this node.
             1 => complete(&store).map(|()| 0),
             _ => import(&node, &store, &folder, transport.http()).await,
         };

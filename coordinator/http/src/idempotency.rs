@@ -21,13 +21,13 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 /// The longest key, in bytes.
 pub const MAX_KEY_BYTES: usize = 256;
 
-/// A JSON body, with the request's key where it has one.
+/// A JSON body, with the request's key if it has one.
 pub struct KeyedBody<T> {
     pub key: Option<RequestKey>,
     pub body: T,
 }
 
-/// As [`KeyedBody`], but an empty body stands for the default.
+/// Like [`KeyedBody`], but an empty body means the default.
 pub struct KeyedOptional<T> {
     pub key: Option<RequestKey>,
     pub body: T,
@@ -97,14 +97,14 @@ pub fn ids(salt: Option<u128>) -> impl FnMut() -> String {
 
 /// A write that was done, now or before.
 pub struct IdempotentWrite {
-    /// Index and reply, those of the first where it was done before.
+    /// Index and reply, those of the first if it was done before.
     pub applied: AppliedCommand,
-    /// The salt of the first, where it was done before.
+    /// The salt of the first, if it was done before.
     pub replayed: Option<u128>,
 }
 
 impl IdempotentWrite {
-    /// The answer, marked where the request had been done before.
+    /// The answer, marked if the request had been done before.
     pub fn mark(&self, mut response: Response) -> Response {
         if self.replayed.is_some() {
             let name = HeaderName::from_static(IDEMPOTENCY_REPLAYED);

@@ -1,4 +1,4 @@
-//! The HTTP API: a router, one file per resource, and what stands before and behind the handlers.
+//! The HTTP API: a router, one file per resource, and the layers around the handlers.
 //!
 //! A request passes, in this order and in one layer ([`middleware`]): the clock of [`timing`], the
 //! [`guard`] (host, origin, content type), the check of the caller ([`access`]), for writes and worker calls the [`forward`]ing to the leader,
@@ -126,7 +126,7 @@ pub struct Parts {
     pub access: Access,
     /// The connections to this node.
     pub connections: Arc<Limit>,
-    /// Where this node is reached, as a header says it.
+    /// This node's address, as a header value.
     pub(crate) own_address: HeaderValue,
     /// The history that peers may take.
     pub(crate) history: HistorySource,
@@ -141,7 +141,7 @@ pub struct Parts {
     pub(crate) last_comparison: divergence::LastComparison,
 }
 
-/// The way from a metric's callback to the node, which lives on in nobody's callback.
+/// A weak link from a metric's callback to the node, so that no callback keeps the node alive.
 #[derive(Clone)]
 pub struct WeakApp(std::sync::Weak<Parts>);
 
@@ -233,7 +233,7 @@ impl App {
         Ok(app)
     }
 
-    /// Refuses a client a copy of the database where it would leave the log too little disk space.
+    /// Refuses a client a copy of the database if it would leave the log too little disk space.
     pub(crate) fn admit_copy(&self) -> ApiResult<()> {
         let bytes = std::fs::metadata(self.config.db_path()).map_or(0, |found| found.len());
         self.node.capacity().admit_copy(bytes).map_err(|error| problem::of_proposal(&error, None))

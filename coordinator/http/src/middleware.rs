@@ -1,12 +1,12 @@
 //! The one layer round every route: its clock, its id, its guard, the check of the caller, and the way to the leader.
 //!
-//! It is one layer and not four because of what a layer costs: for every request, axum copies the
-//! whole stack of boxed services below it and boxes its future. What is done inside stands in a box
-//! of its own: a future that is handed from one function to the next is copied whole each time, with
-//! the room for everything it may ever have to wait for.
+//! It is one layer and not four because of what a layer costs: for every request, axum copies the whole stack
+//! of boxed services below it and boxes its future. The inner work is boxed separately: a future that is
+//! handed from one function to the next is copied whole each time, with the room for everything it may ever
+//! have to wait for.
 //!
-//! A request with a large body is worked on by threads of its own, since those that serve connections
-//! serve peers, too. One that has waited too long for such a thread is refused: its client may ask again.
+//! A request with a large body runs on dedicated threads, since those that serve connections serve peers,
+//! too. One that has waited too long for such a thread is refused: its client may ask again.
 
 use super::problem::ApiError;
 use super::submissions::is_submission;
@@ -27,7 +27,7 @@ const LONGEST_WAIT: Duration = Duration::from_secs(1);
 
 /// Round what any node answers itself.
 pub async fn of_this_node(State(app): State<App>, request: Request, next: Next) -> Response {
-    // What a node answers itself is asked for all the time: it is traced where the caller asks.
+    // What a node answers itself is asked for all the time: it is traced if the caller asks.
     let scope = RequestScope::begin(&app, &request, false);
     scope.serve(&app, Box::pin(here(&app, request, next))).await
 }

@@ -1,4 +1,4 @@
-//! Status, health and report: what this node knows, without asking anybody.
+//! Status, health and report: what this node knows, without asking any peer.
 
 use super::App;
 use super::extract::Params;
@@ -197,7 +197,7 @@ fn log_part(app: &App, vitals: &Vitals) -> PartHealth {
     part
 }
 
-/// A part is healthy where it works and its last check found nothing.
+/// A part is healthy if it works and its last check found nothing.
 fn with_integrity(mut part: PartHealth, check: Option<IntegrityCheck>) -> PartHealth {
     part.healthy &= check.as_ref().is_none_or(|check| check.sound);
     part.details.insert("integrity".to_owned(), serde_json::to_value(check).unwrap_or_default());

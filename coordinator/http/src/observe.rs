@@ -40,7 +40,7 @@ pub(crate) async fn raft_log(
     // Without `from`: the newest.
     let newest = (view.last_index + 1).saturating_sub(limit as u64);
     let from = query.from.unwrap_or(newest).max(view.first_index);
-    // The log lies on disk.
+    // The log is on disk.
     let node = app.node.clone();
     let read = tokio::task::spawn_blocking(move || node.log_entries(from, limit).map(decode_page));
     let entries = read

@@ -50,7 +50,7 @@ pub(crate) async fn join(
     }
 }
 
-/// What a refused change of the members means to whoever asked.
+/// What a refused membership change means to the caller.
 pub fn of_membership(error: &MembershipError, leader: Option<String>) -> api::Problem {
     let (code, detail) = match error {
         MembershipError::Node(NodeError::NotLeader) => (

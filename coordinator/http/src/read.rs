@@ -23,7 +23,7 @@ pub enum Consistency {
     /// Sees every write that was answered before.
     #[default]
     Linearizable,
-    /// What this node has applied, however far behind; refused where it does not follow the log.
+    /// What this node has applied, however far behind; refused if it does not follow the log.
     Local,
 }
 

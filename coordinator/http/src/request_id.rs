@@ -1,7 +1,7 @@
 //! Every request has an id, so that what became of it can be followed.
 //!
-//! A client may give one in `x-request-id`; else the node makes one. It goes with the request to
-//! the leader, comes back in the answer, and stands in the log lines of what the request did.
+//! A client may give one in `x-request-id`; otherwise the node makes one. It goes with the request to the
+//! leader, comes back in the answer, and appears in the log lines of what the request did.
 
 use super::fresh_id;
 use axum::extract::Request;
@@ -19,7 +19,7 @@ tokio::task_local! {
     static CURRENT: Arc<str>;
 }
 
-/// The id of the request that is being served, where one is.
+/// The id of the request being served, if any.
 pub fn current() -> Option<Arc<str>> {
     CURRENT.try_with(Arc::clone).ok()
 }

@@ -88,7 +88,8 @@ async fn end_run(app: &App, run: u64, cancelled_because: Option<String>) -> ApiR
         let AppliedCommand { index, reply } = app.propose(command).await?;
         let Reply::Run { state, open_tasks, .. } = reply else { return Err(unexpected(&reply)) };
         app.dispatch.run_cancelled();
-        // One entry cancels a bounded number of tasks. Should this node fail meanwhile, the next leader goes on.
+        // One entry cancels a bounded number of tasks. Should this node fail meanwhile, the next leader
+        // continues.
         if !early || state != RunState::Cancelled || open_tasks == 0 {
             return Ok(RunStanding { state, index });
         }
@@ -183,7 +184,7 @@ pub(crate) async fn show(
     record.map(Json).ok_or_else(|| unknown(&name))
 }
 
-/// The number of a run that a path names: by its number or, where none in memory has that, by its client's id.
+/// The number of a run that a path names: by its number or, if none in memory has that, by its client's id.
 async fn number_of(app: &App, name: &str) -> ApiResult<u64> {
     app.catch_up(Consistency::Linearizable, None).await?;
     in_memory(app, name).ok_or_else(|| unknown(name))
@@ -372,7 +373,7 @@ pub struct HistoryQuery {
     project: Option<String>,
     #[serde(default)]
     order: HistoryOrderQuery,
-    /// So many runs are read, the last ones; 10 by default, at most 100.
+    /// How many of the latest runs to read; 10 by default, at most 100.
     last: Option<u32>,
     /// Any part of the name, in upper or lower case.
     find: Option<String>,

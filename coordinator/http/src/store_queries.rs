@@ -1,7 +1,7 @@
-//! Asking DuckDB without holding up anybody who does not ask it.
+//! Querying DuckDB without holding up other requests.
 //!
-//! Queries block, so they run on threads of their own, and only so many at once: when the database
-//! is slow, the next question is refused instead of filling those threads.
+//! Queries block, so they run on dedicated threads, a limited number at once: when the database is slow, the
+//! next query is refused instead of filling those threads.
 
 use super::App;
 use super::problem::{ApiError, ApiResult};
@@ -17,7 +17,7 @@ pub const MAX_QUERIES: usize = 16;
 const TURN_LIMIT: Duration = Duration::from_secs(5);
 
 impl App {
-    /// Asks the store on a thread of its own.
+    /// Queries the store on a dedicated thread.
     pub async fn ask_store<T: Send + 'static>(
         &self,
         ask: impl FnOnce(&Store) -> Result<T, StoreError> + Send + 'static,

@@ -96,7 +96,7 @@ impl App {
         };
         let own_disk = self.node.disk_obstacle().map(|obstacle| obstacle.reason);
         let reason = match error {
-            // The request goes on to the next leader.
+            // The request is passed to the next leader.
             NodeError::NotLeader | NodeError::NoLeader => return,
             NodeError::Overloaded => Reason::Overloaded,
             NodeError::Unavailable { .. } => Reason::NotMember,

@@ -26,7 +26,7 @@ mod workers;
 /// What any single condition may take on a slow machine.
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// A node of its own, ended with the test.
+/// A dedicated node that ends with the test.
 pub(super) struct Live {
     pub(super) app: App,
     pub(super) router: Router,

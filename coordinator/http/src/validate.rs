@@ -28,8 +28,8 @@ pub const MAX_TIMEOUT_SECONDS: f64 = 7.0 * 86_400.0;
 /// The longest first back-off.
 pub const MAX_BACKOFF_SECONDS: f64 = 86_400.0;
 pub const MAX_RETRIES: u32 = 1000;
-/// The deepest nesting of a task's config and result. Whoever reads them inside a larger document
-/// may take no more than 128 levels.
+/// The deepest nesting of a task's config and result. A parser that reads them inside a larger document may
+/// accept no more than 128 levels.
 pub const MAX_DEPTH: usize = 100;
 /// The longest error text of an attempt.
 pub const MAX_ERROR_BYTES: usize = 1024 * 1024;
@@ -37,7 +37,7 @@ pub const MAX_ERROR_BYTES: usize = 1024 * 1024;
 pub const MAX_OUTPUT_BYTES: usize = 4 * 1024 * 1024;
 /// The longest name of a run.
 pub const MAX_RUN_NAME_BYTES: usize = 1024;
-/// What could not be collected is kept up to so many bytes; how much more there was is kept, too.
+/// What could not be collected is kept up to this many bytes, with a count of the rest.
 pub const MAX_NOT_COLLECTED_BYTES: usize = 64 * 1024;
 /// The largest result of a batch of tests. It is one entry of the log; our workers cut the outputs to half of it.
 pub const MAX_BATCH_RESULT_BYTES: usize = 512 * 1024;
@@ -79,7 +79,7 @@ impl Display for Faults {
     }
 }
 
-/// Checks one task. `fresh_id` makes an id where the task has none.
+/// Checks one task. `fresh_id` makes an id if the task has none.
 pub fn new_task(
     task: NewTask,
     limits: &Limits,
@@ -90,7 +90,7 @@ pub fn new_task(
     faults.or(spec)
 }
 
-/// Checks a batch; an id may stand in it once.
+/// Checks a batch; an id may appear in it only once.
 pub fn new_batch(
     tasks: Vec<NewTask>,
     limits: &Limits,
@@ -269,7 +269,7 @@ pub fn named(path: &str, value: &str) -> Result<(), Faults> {
     faults.or(())
 }
 
-/// The name of a field; made into text only where something is wrong with it.
+/// The name of a field; formatted only if something is wrong with it.
 #[derive(Clone, Copy)]
 struct Path<'a> {
     at: &'a str,

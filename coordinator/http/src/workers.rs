@@ -72,7 +72,7 @@ pub(crate) async fn lease(
     Ok(Json(answer))
 }
 
-/// Results of several attempts. Each is a command of its own; they share a log entry.
+/// Results of several attempts. Each is a separate command; they share a log entry.
 pub(crate) async fn results(
     State(app): State<App>,
     Id(worker_id): Id,
@@ -107,7 +107,7 @@ pub(crate) async fn results(
     Ok(Json(ResultVerdicts { results: verdicts }))
 }
 
-/// Proposes a result, in the trace of its task where that is sampled.
+/// Proposes a result, in the trace of its task if that is sampled.
 async fn accept(app: &App, worker_id: &str, done: FinishedAttempt) -> ApiResult<AppliedCommand> {
     let result = done.result.as_deref().map(RawValue::get);
     let tests = super::runs::tally(app, &done.task_id, result).await?;

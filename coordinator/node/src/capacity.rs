@@ -15,9 +15,9 @@
 //!
 //! Memory has one level: beyond `max_memory_mb` what adds tasks or workers is refused as overloaded.
 //!
-//! Invariant: the log writer asks [`Capacity::wait_to_write`] before each batch, so that the log engine
-//! never meets a full disk that could be seen coming. Where there is no room at all it waits, which
-//! shows as a stalled log, instead of ending the process.
+//! Invariant: the log writer asks [`Capacity::wait_to_write`] before each batch, so that the log engine never
+//! meets a full disk that could be seen coming. If there is no room at all it waits, which shows as a stalled
+//! log, instead of ending the process.
 
 use crate::error::NodeError;
 use api::service::{Obstacle, Reason};
@@ -39,7 +39,7 @@ const WAIT_STEP: Duration = Duration::from_millis(50);
 const WRITE_MARGIN_BYTES: u64 = 128 * 1024;
 /// Used space must fall so far below the floor before writes are taken again, percent.
 const HYSTERESIS_PERCENT: f64 = 2.0;
-/// The share of the disk counts where no more than so many reserves are free.
+/// The share of the disk counts only if at most this many reserves are free.
 const SHARE_RESERVES: u64 = 16;
 /// A ballast of more is never needed.
 const MOST_BALLAST_BYTES: u64 = 256 * 1024 * 1024;
@@ -127,7 +127,7 @@ fn judge(limits: &CapacityLimits, space: DiskSpace, now: DiskLevel, ballast_byte
     let reserve = limits.reserve_bytes.min(space.usable_bytes / 10);
     let free = space.free_bytes;
     let used = space.used_percent();
-    // Of a large disk a twentieth is plenty: the share counts only where it is little.
+    // On a large disk a twentieth is plenty: the share counts only if it is small.
     let plenty = |reserves: u64| free >= reserve.saturating_mul(reserves);
     let at_floor = free < reserve || (used >= limits.floor_percent && !plenty(SHARE_RESERVES));
     let below_share = used < limits.floor_percent - HYSTERESIS_PERCENT || plenty(SHARE_RESERVES + 4);
@@ -160,7 +160,7 @@ pub struct Capacity {
     memory_over: AtomicBool,
     /// When memory was last over the limit, and what the limit was.
     last_over: Mutex<Option<(Instant, u64)>>,
-    /// The disks of so many voters are full that nothing more would be committed.
+    /// So many voters have full disks that nothing more could be committed.
     cluster_full: AtomicBool,
     /// One looks at a time.
     looking: Mutex<()>,
@@ -186,7 +186,7 @@ impl Capacity {
         capacity
     }
 
-    /// Looks once, and again in the background for as long as somebody holds the room.
+    /// Checks once, then in the background for as long as a handle exists.
     pub fn start(data_dir: &Path, limits: CapacityLimits) -> Arc<Capacity> {
         let capacity = Arc::new(Capacity::new(data_dir, limits));
         let weak = Arc::downgrade(&capacity);
@@ -301,8 +301,8 @@ impl Capacity {
         Err(NodeError::DiskFull { why })
     }
 
-    /// Returns when there is room for `bytes` of log. Returns the ballast up for it; if there is
-    /// none even so, it waits until somebody makes room.
+    /// Returns when there is room for `bytes` of log. Frees the ballast for it; if that is not enough, it
+    /// waits until space is freed.
     pub fn wait_to_write(&self, bytes: u64) {
         let mut since: Option<Instant> = None;
         loop {
@@ -379,7 +379,7 @@ impl Capacity {
         }
     }
 
-    /// Has the file system set blocks aside for it, or fills it with zeros where it can't do that.
+    /// Has the file system preallocate its blocks, or fills it with zeros if it can't.
     fn make_ballast(&self, limits: &CapacityLimits, space: DiskSpace) {
         let bytes = limits.reserve_bytes.min(space.usable_bytes / 10).min(MOST_BALLAST_BYTES);
         if bytes < LEAST_BALLAST_BYTES {

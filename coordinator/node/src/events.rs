@@ -1,17 +1,16 @@
 //! What happens in the cluster, as this node sees it, behind `GET /api/events`.
 //!
-//! Two sources meet here. What stands in the log (maintenance, workers, members, settings, named
-//! leases) comes from the applier as the very [`Effect::Event`]s that DuckDB's table `events`
-//! records, so every node tells it with the same index. What a node notices by itself (who leads,
-//! its role, its disk, its peers, its database) comes from the [`watch`]: differences between two
-//! looks.
+//! Two sources meet here. What is in the log (maintenance, workers, members, settings, named leases) comes
+//! from the applier as the very [`Effect::Event`]s that DuckDB's table `events` records, so every node
+//! reports it with the same index. What a node notices by itself (who leads, its role, its disk, its peers,
+//! its database) comes from the [`watch`]: differences between two looks.
 //!
-//! There is one bounded ring and no queue per listener: a listener remembers how far it has read,
-//! and reads on when it is woken. A slow one therefore costs nothing; when the ring has passed it,
-//! it is told of the gap.
+//! There is one bounded ring and no queue per listener: a listener remembers how far it has read, and reads
+//! on when it is woken. A slow one therefore costs nothing; when the ring has passed it, it is told about the
+//! gap.
 //!
-//! Invariant: ids grow by one within a run of the process, and name the run. So nobody who comes
-//! back is given the events of another run for those he waits for.
+//! Invariant: ids grow by one within a run of the process, and name the run. So a returning listener never
+//! gets another run's events in place of those it expects.
 
 use api::event::ClusterEvent;
 use coordinator_core::machine::{Effect, EventKind};
@@ -65,7 +64,7 @@ impl NewEvent {
     }
 }
 
-/// Where a reader stands.
+/// A reader's position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Since {
     /// Everything that is kept.
@@ -167,7 +166,7 @@ impl Events {
         format!("{}-{seq}", self.0.boot)
     }
 
-    /// Where somebody stands who names this id; nothing if it is none.
+    /// The position of a listener that sends this id; none if it is not a valid id.
     pub fn since(&self, id: &str) -> Option<Since> {
         let (boot, seq) = id.rsplit_once('-')?;
         let digits = |text: &str, radix| !text.is_empty() && text.chars().all(|c| c.is_digit(radix));

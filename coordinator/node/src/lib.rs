@@ -4,10 +4,10 @@
 //!
 //! - `repair`: how a node gets a sound state, log or cluster back.
 //! - `members`: how the leader adds and removes nodes, and what it does about members by itself.
-//! - `node`: the node as everybody else uses it.
+//! - `node`: the node's interface for other crates.
 //! - `raft`: the threads, disk and connections around [`coordinator_core::replica`].
 //! - `capacity`: whether there is disk and memory left for another write.
-//! - `operations`: what takes longer than a request. `events`: what happened, for whoever listens.
+//! - `operations`: what takes longer than a request. `events`: what happened, for listeners.
 //! - `threads`: which work may never wait for other work.
 
 pub mod capacity;

@@ -56,7 +56,7 @@ const SNAPSHOT_POLL: Duration = Duration::from_millis(50);
 /// Work that takes longer than this is listed as an operation.
 const OPERATION_AFTER: Duration = Duration::from_millis(250);
 
-/// A log entry as it lies in the log: index, term, kind, data.
+/// A log entry as stored: index, term, kind, data.
 pub type RawEntry = (u64, u64, &'static str, Vec<u8>);
 
 /// Where the config says that members are reached; one that it names without an id is reached

@@ -1,8 +1,7 @@
-//! What takes longer than a request: listed while it goes on, and ended on demand.
+//! Work that outlasts a request: listed while it runs, and cancelled on demand.
 //!
-//! Whoever begins something long enters it here and keeps the [`Operation`] for as long as it
-//! lasts. What looks at its token now and then can be cancelled from outside, so that a repair
-//! that hangs does not hold up the next one.
+//! Code that starts long work registers it here and holds the [`Operation`] until it ends. Work that polls
+//! its token can be cancelled from outside, so that a hung repair does not hold up the next one.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -11,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
-/// What goes on. Cheap to clone.
+/// The running operations. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct OperationBook {
     shared: Arc<Shared>,
@@ -50,7 +49,7 @@ impl OperationBook {
         self.enter(kind, detail.into(), true)
     }
 
-    /// As [`OperationBook::begin`], unless one of this kind goes on: then its id.
+    /// Like [`OperationBook::begin`], but if one of this kind is running, returns its id.
     pub fn begin_alone(&self, kind: &'static str, detail: impl Into<String>) -> Result<Operation, String> {
         self.enter_alone(kind, detail.into(), false)
     }
@@ -96,17 +95,17 @@ impl OperationBook {
         Operation { shared: Arc::clone(&self.shared), number, cancel }
     }
 
-    /// True while one of this kind goes on.
+    /// Whether one of this kind is running.
     pub fn goes_on(&self, kind: &str) -> bool {
         self.shared.open.lock().values().any(|entry| entry.kind == kind)
     }
 
-    /// How many of this kind go on.
+    /// How many of this kind are running.
     pub fn count(&self, kind: &str) -> usize {
         self.shared.open.lock().values().filter(|entry| entry.kind == kind).count()
     }
 
-    /// What goes on: id, kind, since when, detail.
+    /// The running operations: id, kind, since when, detail.
     pub fn list(&self) -> Vec<(String, &'static str, Duration, String)> {
         let open = self.shared.open.lock();
         let row = |(number, entry): (&u64, &Entry)| {

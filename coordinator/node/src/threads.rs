@@ -1,4 +1,4 @@
-//! Threads of their own, so that a heartbeat never waits for a client.
+//! Dedicated threads, so that a heartbeat never waits for a client.
 //!
 //! A task that is ready to run waits until those before it let go of a thread. Behind sixteen large
 //! batches that are being parsed, that is longer than an election timeout: the followers hear nothing

@@ -1,8 +1,8 @@
 //! The coordinator built so that a test can end it at a chosen point.
 //!
-//! `HOLDFAST_FAILPOINTS_FILE` names a file that is looked at all the time; while it says
-//! `log_after_sync=panic`, the process ends when it reaches that point. What was taken from it stands in
-//! a file beside it that ends in `.armed`. `FAILPOINTS` in the environment does the same from the start.
+//! `HOLDFAST_FAILPOINTS_FILE` names a file that is polled; while it says `log_after_sync=panic`, the process
+//! ends when it reaches that point. What was read from it is written to a file beside it that ends in
+//! `.armed`. `FAILPOINTS` in the environment does the same from the start.
 //! `coordinator-failpoints failpoints` lists the points and when each is reached, as JSON.
 
 #[path = "../main.rs"]

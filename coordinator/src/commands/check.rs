@@ -32,7 +32,7 @@ pub async fn check_config(mut reading: Reading) -> ExitCode {
 }
 
 /// What keeps a node from starting with it, or other nodes from talking to it. Certificates and secrets are
-/// read only where nothing else is wrong: they lie in files that the config names.
+/// read only if nothing else is wrong: they are in files that the config names.
 fn faults(reading: &Reading) -> Vec<String> {
     let in_config: Vec<String> = reading.faults.iter().map(ToString::to_string).collect();
     match &reading.config {

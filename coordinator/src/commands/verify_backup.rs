@@ -82,7 +82,7 @@ impl VerifyBackupCommand {
     }
 }
 
-/// A node alone, closed to everybody else on this machine.
+/// A single node, closed to other users of this machine.
 fn config(folder: &Path, port: u16, secret: &str) -> Value {
     json!({
         "node_id": "backup", "host": "127.0.0.1", "port": port, "data_dir": folder.join("data"),

@@ -1,4 +1,4 @@
-//! Threads whose work can wait: where the cores are busy, the others come first.
+//! Threads whose work can wait: if the cores are busy, the others come first.
 
 /// Lets every other thread of the machine come before the calling one.
 pub fn yield_to_others() {

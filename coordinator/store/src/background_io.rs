@@ -1,19 +1,19 @@
-//! The thread that comes last: it writes what nobody waits for.
+//! The lowest-priority thread: it writes what no caller is waiting for.
 //!
-//! A batch is a burst of work, on every node at nearly the same time. Where the cores are busy, each of
-//! the threads that a request passes through would wait for one burst or another. So the writer has a
-//! batch that is merely due written here, behind all others, and goes on when it is done. It is a
-//! thread of its own because a thread may give up its place and not take it back.
+//! A batch is a burst of work, on every node at nearly the same time. If the cores are busy, each of the
+//! threads that a request passes through would wait for one burst or another. So the writer has a batch that
+//! is merely due written here, behind all others, and continues when it is done. It is a separate thread
+//! because a thread may lower its priority but not raise it again.
 //!
-//! Invariant: what comes last is never left behind. The writer itself writes where somebody waits, and where a
-//! whole batch has gathered: on a machine that is always busy the backlog would else grow until effects
-//! are dropped.
+//! Invariant: low-priority work never starves. The writer itself writes if a caller is waiting or a full
+//! batch has gathered: on a machine that is always busy the backlog would otherwise grow until effects are
+//! dropped.
 
 use super::writer::Writer;
 use coordinator_core::machine::Effect;
 use crossbeam_channel::{Receiver, Sender};
 
-/// How far behind the others: about a third of a usual thread's share where both want the same core.
+/// How far behind the others: about a third of a usual thread's share if both want the same core.
 const BEHIND: i32 = 5;
 
 /// Entries to write, and who writes them.

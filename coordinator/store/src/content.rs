@@ -16,11 +16,11 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct TaskFingerprint {
     pub spec: u128,
-    /// How it ended, where it has.
+    /// How it ended, if it has.
     pub result: Option<u128>,
 }
 
-/// The tasks that these effects tell of.
+/// The tasks that these effects describe.
 pub fn prints_of(effects: &[Effect]) -> BTreeMap<u64, TaskFingerprint> {
     let mut prints: BTreeMap<u64, TaskFingerprint> = BTreeMap::new();
     for effect in effects {
@@ -73,7 +73,11 @@ impl Store {
     }
 }
 
-fn prints(connection: &Connection, first: u64, last: u64) -> Result<BTreeMap<u64, TaskFingerprint>, StoreError> {
+fn prints(
+    connection: &Connection,
+    first: u64,
+    last: u64,
+) -> Result<BTreeMap<u64, TaskFingerprint>, StoreError> {
     let mut prints: BTreeMap<u64, TaskFingerprint> = BTreeMap::new();
     let sql = "SELECT seq, task_id, kind, priority, config, labels, resources, timeout_ms, max_retries,
         retry_backoff_ms, epoch_ms(created_at), run FROM tasks WHERE seq BETWEEN ? AND ?";

@@ -73,12 +73,12 @@ pub const POINTS: &[(&str, When)] = &[
     ("restore_after_identity", When::Restore),
 ];
 
-/// As [`POINTS`], for whoever asks the program.
+/// Like [`POINTS`], in the form that the program prints.
 pub fn list() -> Vec<Point> {
     POINTS.iter().map(|(name, when)| Point { name: (*name).to_owned(), when: *when }).collect()
 }
 
-/// A point of `POINTS`: ends the process where a test asked for it, else does nothing.
+/// A point of `POINTS`: ends the process if a test asked for it, else does nothing.
 #[cfg(feature = "failpoints")]
 #[macro_export]
 macro_rules! failpoint {

@@ -1,8 +1,8 @@
 //! History as Parquet files: for a peer that lost its own, for a backup, for people.
 //!
-//! A table is read in slices by log index, each bounded in rows and bytes, so that neither side
-//! ever holds much of it, and a transfer that broke off goes on with the next slice. Files are
-//! made on a connection of their own: nobody's question waits for them.
+//! A table is read in slices by log index, each bounded in rows and bytes, so that neither side ever holds
+//! much of it, and an interrupted transfer resumes at the next slice. Files are made on a separate
+//! connection, so no query waits for them.
 
 use super::error::StoreContext;
 use super::maintenance::table_named;
@@ -16,7 +16,7 @@ const SLICE_ROWS: u64 = 50_000;
 /// Bytes of text in one slice, unless one entry alone has more.
 const SLICE_BYTES: u64 = 64 << 20;
 
-/// One entry alone may have so many times more.
+/// A single entry may exceed the bound by this factor.
 const ONE_ENTRY: u64 = 8;
 
 /// A part of a table.
@@ -57,7 +57,7 @@ impl Store {
         }
     }
 
-    /// Works on a connection of its own; the file stays open as long.
+    /// Works on a separate connection; the file stays open meanwhile.
     pub(super) fn apart<T>(
         &self,
         work: impl FnOnce(&Connection) -> Result<T, StoreError>,
@@ -101,7 +101,7 @@ fn text_bytes(connection: &Connection, table: &str) -> Result<String, StoreError
     connection.query_row(sql, [table], |row| row.get(0)).tried("read a table's columns")
 }
 
-/// Refuses a file that unpacks to more than any slice: a few kilobytes can stand for gigabytes.
+/// Refuses a file that unpacks to more than any slice: a few kilobytes can expand to gigabytes.
 pub(super) fn must_be_a_slice(connection: &Connection, table: &str, file: &Path) -> Result<(), StoreError> {
     let sql = format!(
         "SELECT count(*), coalesce(sum({}), 0)::UBIGINT FROM read_parquet({})",

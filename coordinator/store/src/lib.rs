@@ -1,10 +1,10 @@
 //! The store: DuckDB behind the machine, for the record and for questions.
 //!
-//! The machine answers for what lives; the store keeps what happened: tasks, attempts, results,
-//! tests, runs, workers, events. The applier hands over each entry's effects and goes on at once; a thread
-//! named `store` writes them in batches, each batch and the applied index in one transaction, so
-//! that the file always holds exactly the effects up to the index it names. Rows are inserted and
-//! never updated. Nothing that a client was promised depends on this file: it can be rebuilt.
+//! The machine answers for what lives; the store keeps what happened: tasks, attempts, results, tests, runs,
+//! workers, events. The applier hands over each entry's effects and continues at once; a thread named `store`
+//! writes them in batches, each batch and the applied index in one transaction, so that the file always holds
+//! exactly the effects up to the index it names. Rows are inserted and never updated. Nothing that a client
+//! was promised depends on this file: it can be rebuilt.
 //!
 //! Invariants:
 //! - [`Store::append`] never blocks and never fails. What does not fit into the bounded backlog is
@@ -55,10 +55,10 @@ pub const BACKLOG_BOUND: usize = 500_000;
 /// Effects written in one transaction, about.
 const BATCH_EFFECTS: usize = 20_000;
 
-/// Told of every transaction: how many effects, how long.
+/// Called for every transaction, with its number of effects and its duration.
 pub type OnBatch = Arc<dyn Fn(usize, Duration) + Send + Sync>;
 
-/// Told of the index up to which the file holds the effects.
+/// Called with the index up to which the file holds the effects.
 pub type OnWritten = Arc<dyn Fn(u64) + Send + Sync>;
 
 /// How a store is opened.
@@ -70,11 +70,11 @@ pub struct StoreOptions {
     pub settings: BTreeMap<String, serde_json::Value>,
     /// Effects that may wait to be written.
     pub backlog_bound: usize,
-    /// Time between two transactions while nobody waits for one: many small ones cost more.
+    /// Time between two transactions while no caller is waiting: many small ones cost more.
     pub linger: Duration,
-    /// Where a damaged file is moved; `quarantine` beside the file where this is none.
+    /// Where a damaged file is moved; `quarantine` beside the file if this is none.
     pub quarantine: Option<PathBuf>,
-    /// Told of every transaction.
+    /// Called for every transaction.
     pub on_batch: Option<OnBatch>,
     /// Told what is written.
     pub on_written: Option<OnWritten>,
@@ -100,7 +100,7 @@ impl Default for StoreOptions {
 pub struct StoreHealth {
     /// True while it accepts effects and writes them.
     pub healthy: bool,
-    /// What was seen; where it is not healthy, what to do.
+    /// What was seen and, if it is unhealthy, what to do.
     pub detail: String,
     /// Highest index whose effects it holds.
     pub applied_index: u64,
@@ -116,7 +116,7 @@ pub struct StoreHealth {
     pub needs_rebuild: bool,
     /// Whether the file was found damaged when it was opened again: it has to be rebuilt.
     pub damaged: bool,
-    /// Whether the file is another program's or another version's: only a person replaces it.
+    /// Whether the file is another program's or another version's: only an operator replaces it.
     pub not_ours: bool,
     /// Whether the file can be opened and what it holds can't be worked with.
     pub unusable: bool,
@@ -168,7 +168,7 @@ struct Backlog {
     /// Highest index whose effects were dropped; 0 for none.
     dropped_through: u64,
     dropped_effects: u64,
-    /// Somebody waits: write now.
+    /// A caller is waiting: write now.
     urgent: usize,
     flush_wanted: bool,
     closing: bool,
@@ -212,7 +212,7 @@ struct Shared {
     status: Mutex<Status>,
     /// For queries; none while the file is not open.
     reader: Mutex<Option<Connection>>,
-    /// Read by whoever has a further connection; written by whoever closes the file.
+    /// Read-locked by each extra connection; write-locked to close the file.
     exports: RwLock<()>,
     ended: AtomicBool,
 }
@@ -226,9 +226,8 @@ pub struct Store {
 impl Store {
     /// Opens the file, or makes it. Returns the index up to which it holds effects.
     ///
-    /// A damaged file of ours goes into quarantine and a fresh one is begun, at index 0; then,
-    /// and wherever the index lies below what the log still has, the caller calls
-    /// [`Store::rebuild`].
+    /// A damaged file of ours goes into quarantine and a fresh one is begun, at index 0; then, and whenever
+    /// the index is below what the log still has, the caller calls [`Store::rebuild`].
     pub fn open(path: impl AsRef<Path>, options: StoreOptions) -> Result<(Store, u64), StoreError> {
         let path = path.as_ref();
         let (open, quarantined) = schema::open_or_quarantine(path, &options)?;
@@ -274,8 +273,8 @@ impl Store {
             backlog.dropped_effects += effects.len() as u64;
             return;
         }
-        // The writer has set its alarm once something waits; only then, and where somebody is in a
-        // hurry, does it have to be woken. To wake it for each entry costs more than to apply one.
+        // The writer has set its timer once something is queued; it needs waking only for the first entry, or
+        // if a caller is waiting. Waking it for each entry costs more than applying one.
         let wake = backlog.entries.is_empty()
             || backlog.urgent > 0
             || backlog.effects < BATCH_EFFECTS && backlog.effects + effects.len() >= BATCH_EFFECTS;
@@ -291,9 +290,9 @@ impl Store {
         }
     }
 
-    /// Keeps what is appended from now on, and writes nothing of it until a rebuild comes or the
-    /// hold is dropped. Whoever gathers the machine's records for a rebuild holds first, so that
-    /// no entry behind them is missed.
+    /// Keeps what is appended from now on, and writes nothing of it until a rebuild comes or the hold is
+    /// dropped. A caller that gathers the machine's records for a rebuild holds first, so that no entry after
+    /// them is missed.
     pub fn hold(&self) -> Hold<'_> {
         self.shared.backlog.lock().held = true;
         Hold { store: self }
@@ -332,7 +331,7 @@ impl Store {
         if takes { shared.durable.load(Ordering::Acquire) } else { u64::MAX }
     }
 
-    /// Where the file lies.
+    /// The file's path.
     pub fn path(&self) -> &Path {
         &self.shared.path
     }
@@ -447,7 +446,7 @@ impl Drop for Hold<'_> {
     fn drop(&mut self) {
         let mut backlog = self.store.shared.backlog.lock();
         if std::mem::take(&mut backlog.held) && backlog.stale() {
-            // Nothing came of it: what was kept would lie behind a hole.
+            // It failed: what was kept would follow a gap.
             backlog.dropped_through = backlog.dropped_through.max(backlog.appended_index);
             backlog.dropped_effects += backlog.effects as u64;
             backlog.entries.clear();

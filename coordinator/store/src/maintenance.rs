@@ -1,8 +1,8 @@
 //! What the writer thread does between two batches: reopening the file, taking in a peer's
 //! history, letting old history go.
 //!
-//! Each chore is short, so that effects wait only for moments. Whoever asked blocks until it is
-//! done; on the HTTP side that is a thread for blocking work.
+//! Each chore is short, so that effects wait only for moments. The caller blocks until it is done; on the
+//! HTTP side that is a thread for blocking work.
 
 use super::error::StoreContext;
 use super::rows::{self, Millis, transaction};
@@ -18,7 +18,7 @@ use std::time::Duration;
 /// Finished tasks that one chore lets go at most.
 const PRUNE_TASKS: u64 = 5_000;
 
-/// The same where they are too many verdicts.
+/// The fewest tasks that one chore prunes while there are too many verdicts.
 const PRUNE_BATCHES: u64 = 100;
 
 /// How long finished tasks stay.
@@ -26,9 +26,10 @@ const PRUNE_BATCHES: u64 = 100;
 pub struct Retention {
     /// Those that ended before this time (Unix milliseconds) go.
     pub before_wall_ms: i64,
-    /// And so long before the newest that is recorded, milliseconds: a clock that is ahead must delete nothing.
+    /// It must also be this many milliseconds older than the newest record: a clock that is ahead must delete
+    /// nothing.
     pub age_ms: Option<i64>,
-    /// At most so many stay, the newest; and at most so many verdicts of tests.
+    /// The most tasks to keep, the newest ones; also the most test verdicts.
     pub keep_tasks: u64,
 }
 
@@ -41,7 +42,7 @@ pub(super) enum Chore {
     Prune(Retention),
 }
 
-/// A chore and whoever waits for it.
+/// A chore and the caller that waits for it.
 pub(super) struct ChoreRequest {
     pub(super) chore: Chore,
     pub(super) done: crossbeam_channel::Sender<Result<u64, StoreError>>,
@@ -53,8 +54,8 @@ impl Store {
         self.order(Chore::Reopen, limit)
     }
 
-    /// Adds what a peer's table holds and this one lacks; `table` as [`Store::tables`] names it.
-    /// Gives the rows added.
+    /// Adds what a peer's table holds and this one lacks; `table` as [`Store::tables`] names it. Returns the
+    /// number of rows added.
     pub fn import(&self, table: &str, file: &Path, limit: Duration) -> Result<u64, StoreError> {
         let table = table_named(table)?;
         self.order(Chore::Import { table, file: file.to_owned() }, limit)
@@ -105,7 +106,7 @@ impl Writer {
             Chore::Import { table, file } => self.with_open(|connection| import(connection, table, &file)),
             Chore::Prune(retention) => self.with_open(|connection| prune(connection, retention)),
         };
-        // Whoever asked may have given up.
+        // The caller may have given up.
         let _ = ordered.done.send(outcome);
     }
 
@@ -209,7 +210,7 @@ fn prune(connection: &Connection, retention: Retention) -> Result<u64, StoreErro
         surplus = surplus.max(PRUNE_BATCHES);
     }
     let valid = super::query::VALID;
-    // Where a leader's clock was behind for a while, what looks old came after what is not.
+    // If a leader's clock was behind for a while, rows that look old may follow rows that are not.
     let first_fresh = |table: &str, number: &str, time: &str| {
         format!("{number} < (SELECT coalesce(min({number}), {}) FROM {table} WHERE {time} >= ?)", u64::MAX)
     };

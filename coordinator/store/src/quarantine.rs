@@ -1,5 +1,5 @@
-//! Quarantine: what is damaged or replaced is renamed into a folder of its own, with a manifest,
-//! and stays there until it is old and there is too much of it.
+//! Quarantine: what is damaged or replaced is renamed into its own folder, with a manifest, and stays there
+//! until it is old and there is too much of it.
 //!
 //! Invariant: nothing goes into quarantine by a copy that could break off half-way; a rename on
 //! the same file system either happened or did not. The newest folder never leaves by itself.
@@ -16,7 +16,7 @@ use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 use xxhash_rust::xxh3::Xxh3;
 
-/// The folder beside what lies on another file system than the rest.
+/// The quarantine folder beside files that are on a different file system from the rest.
 const BESIDE: &str = "quarantine";
 /// Folders that stay, the newest.
 const KEEP_FOLDERS: usize = 10;
@@ -25,7 +25,7 @@ const KEEP_BYTES: u64 = 4 << 30;
 const MANIFEST: &str = "manifest.json";
 const UNFINISHED: &str = "unfinished.json";
 
-/// A file in quarantine, as its manifest tells of it.
+/// A file in quarantine, as its manifest describes it.
 #[derive(Debug, Serialize)]
 pub struct ManifestFile {
     name: String,
@@ -47,11 +47,11 @@ struct Manifest<'a> {
 struct PendingMove {
     /// What is being written in place of the old; it goes first.
     new: Vec<PathBuf>,
-    /// Folders that stood there before, with what was in them; the rest is new.
+    /// Folders that existed before, with their contents; the rest is new.
     filled: BTreeMap<PathBuf, Vec<OsString>>,
     /// Where each entry of the folder was.
     old: BTreeMap<String, PathBuf>,
-    /// Folders with what lay on other file systems.
+    /// Folders for files that were on other file systems.
     others: Vec<PathBuf>,
 }
 
@@ -90,8 +90,8 @@ pub struct QuarantinedFiles {
 }
 
 impl QuarantinedFiles {
-    /// Sets `paths` aside, as [`quarantine`] does, until `new` stands in their place: if that comes to nothing, what
-    /// is there of `new` is removed.
+    /// Sets `paths` aside, as [`quarantine`] does, until `new` replaces them: if that fails, any part of
+    /// `new` is removed.
     pub fn until_replaced(
         paths: &[PathBuf],
         new: &[PathBuf],
@@ -184,7 +184,7 @@ impl QuarantinedFiles {
             std::fs::remove_file(folder.join(UNFINISHED))?;
             File::open(folder)?.sync_all()?;
         }
-        // A folder that tells of nothing is in the way.
+        // An empty folder is only in the way.
         Ok(folders.into_iter().find(|folder| std::fs::remove_dir(folder).is_err()))
     }
 }
@@ -227,7 +227,7 @@ fn undo(folder: &Path) -> std::io::Result<()> {
         for path in new {
             gone(if path.is_dir() { std::fs::remove_dir_all(&path) } else { std::fs::remove_file(&path) })?;
         }
-        // What stands there from now on is the old.
+        // From now on, what is there is the old content.
         write_record(folder, &record)?;
     }
     record.others.iter().try_for_each(|other| undo(other))?;
@@ -240,7 +240,7 @@ fn undo(folder: &Path) -> std::io::Result<()> {
     File::open(home)?.sync_all()?;
     gone(std::fs::remove_file(folder.join(MANIFEST)))?;
     gone(std::fs::remove_file(folder.join(UNFINISHED)))?;
-    // Where a newer file has the place, the old one stays here.
+    // If a newer file has taken its place, the old one stays here.
     let _ = std::fs::remove_dir(folder);
     Ok(())
 }
@@ -409,7 +409,7 @@ mod tests {
         };
         assert_eq!(std::fs::read(beside(1).join("b.duckdb")).unwrap(), b"outside");
         assert!(std::fs::read_to_string(beside(1).join("manifest.json")).unwrap().contains("b.duckdb"));
-        // Alone, too; and no empty folder tells of nothing.
+        // Alone, too; and no empty folder is left behind.
         std::fs::write(&outside, b"again").unwrap();
         assert_eq!(moved(&[outside]), Some(beside(2)));
         assert_eq!(root.read_dir().unwrap().count(), 1);

@@ -1,4 +1,4 @@
-//! Questions to the store: finished tasks, on a connection of their own.
+//! Queries of the store: finished tasks, on a separate connection.
 
 use super::error::StoreContext;
 use super::rows::Millis;
@@ -24,7 +24,7 @@ pub struct ResultFilter {
     pub from: Option<Timestamp>,
     /// Only those that ended before this time.
     pub to: Option<Timestamp>,
-    /// At most so many; between 1 and [`PAGE_MAX`].
+    /// The page size, between 1 and [`PAGE_MAX`].
     pub limit: usize,
     /// Only those behind this one: the `next` of the page before.
     pub after: Option<u64>,
@@ -47,8 +47,8 @@ impl Store {
         self.ask(|connection| results(connection, filter))
     }
 
-    /// A finished task with attempts and result; of several under one id the newest. A task that
-    /// has not ended is the machine's to tell of.
+    /// A finished task with attempts and result; the newest if several share the id. Unfinished tasks come
+    /// from the state machine.
     pub fn task(&self, id: &str) -> Result<Option<TaskRecord>, StoreError> {
         self.ask(|connection| task(connection, id))
     }

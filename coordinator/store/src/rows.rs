@@ -258,13 +258,13 @@ pub(super) fn transaction<T>(
         Ok(value)
     });
     if outcome.is_err() {
-        // Nothing to roll back where the commit itself ended the transaction.
+        // Nothing to roll back if the commit itself ended the transaction.
         let _ = connection.execute_batch("ROLLBACK");
     }
     outcome
 }
 
-/// The rows as they are counted anew.
+/// Recounts the rows.
 pub(super) fn recount(connection: &Connection) -> BTreeMap<String, u64> {
     schema::count_rows(connection).unwrap_or_default()
 }

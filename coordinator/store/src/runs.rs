@@ -1,8 +1,8 @@
 //! Questions about runs and their tests.
 //!
-//! A test has one row for each time it ran. What ran again by itself, after it had failed, stands instead of what was
-//! before. Each question works on a connection of its own, since one over all runs takes a while, and finds the
-//! rows of a page by a few narrow columns before it reads their texts.
+//! A test has one row for each time it ran. An automatic rerun after a failure supersedes the earlier row.
+//! Each query uses its own connection, since one over all runs takes a while, and finds the rows of a page by
+//! a few narrow columns before it reads their texts.
 
 use super::error::StoreContext;
 use super::{Store, StoreError};
@@ -56,9 +56,9 @@ pub struct TestFilter {
     /// Only those that this worker ran.
     pub worker: Option<String>,
     pub order: TestOrder,
-    /// At most so many.
+    /// The page size.
     pub limit: usize,
-    /// So many are left out: the `next` of the page before.
+    /// How many to skip: the `next` of the previous page.
     pub after: u64,
 }
 
@@ -79,14 +79,14 @@ pub enum HistoryOrder {
 pub struct HistoryFilter {
     /// Only runs of this project.
     pub project: Option<String>,
-    /// So many runs, the last ones.
+    /// How many of the latest runs to read.
     pub last: u32,
     /// Only tests with this in their name, in upper or lower case.
     pub find: Option<String>,
     pub order: HistoryOrder,
-    /// At most so many tests.
+    /// The maximum number of tests.
     pub limit: usize,
-    /// So many are left out.
+    /// How many to skip.
     pub after: u64,
 }
 
@@ -111,7 +111,7 @@ impl Condition {
     }
 }
 
-/// The rows that count of a run, which is asked for twice: a test that ran again stands for what was before.
+/// The rows of a run that count (the run is bound twice): a test's rerun supersedes its earlier row.
 const LAST_VERDICTS: &str = "FROM tests t
      LEFT JOIN (SELECT test, max(seq) AS seq FROM tests WHERE run = ? AND again GROUP BY test) a ON a.test = t.test
      WHERE t.run = ? AND (a.seq IS NULL OR a.seq = t.seq)";
@@ -119,7 +119,7 @@ const FINDS: &str = "contains(lower(t.test), lower(?))";
 const OF_PROJECT: &str = "t.run IN (SELECT run FROM runs WHERE project = ?)";
 
 impl Store {
-    /// A run as it was recorded last. One in memory is the machine's to tell of.
+    /// A run as last recorded. A run that is in memory comes from the state machine.
     pub fn run(&self, run: u64) -> Result<Option<RunRecord>, StoreError> {
         self.ask(|connection| {
             let sql = "SELECT record FROM runs WHERE run = ? ORDER BY log_index DESC, place DESC LIMIT 1";
@@ -252,7 +252,7 @@ impl Store {
         Ok(RunTestPage { next: None, ..page })
     }
 
-    /// What the last runs say of each test: as many as asked for, fewer where those have very many verdicts.
+    /// What the last runs say of each test: as many as asked for, fewer if those have very many verdicts.
     pub fn test_history(&self, filter: &HistoryFilter) -> Result<TestHistoryPage, StoreError> {
         let mut condition = Condition::default();
         condition.and(OF_PROJECT, filter.project.clone());

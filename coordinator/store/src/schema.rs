@@ -1,9 +1,9 @@
 //! The tables, and what is checked before a file counts as ours and sound.
 //!
-//! Beside the file lies a mark (`coordinator.duckdb.owner`). It is locked while a store has the
-//! file open, since DuckDB's own lock does not keep two stores of one process apart; and it says
-//! that the file is ours even when its first page no longer does, which tells a damaged file
-//! (quarantined) from another program's (left alone).
+//! Beside the file is a marker (`coordinator.duckdb.owner`). It is locked while a store has the file open,
+//! since DuckDB's own lock does not keep two stores of one process apart; and it says that the file is ours
+//! even when its first page no longer does, which tells a damaged file (quarantined) from another program's
+//! (left alone).
 
 use super::error::StoreContext;
 use super::quarantine::quarantine;
@@ -121,8 +121,8 @@ pub(super) fn set_aside(path: &Path, options: &StoreOptions, why: &str) -> Resul
     Ok(folder.unwrap_or_else(|| root.to_owned()))
 }
 
-/// The database and what belongs to it, for whoever puts it aside while no store is open; nothing if
-/// the file is another program's or in use.
+/// The database and its companion files, for setting aside while no store is open; nothing if the file is
+/// another program's or in use.
 pub fn files_of(path: &Path) -> Vec<PathBuf> {
     match owned_and_free(path) {
         Ok(()) => vec![path.to_owned(), wal_path(path), wanted_path(path)],
@@ -235,8 +235,8 @@ fn config(options: &StoreOptions) -> duckdb::Result<Config> {
         .enable_autoload_extension(false)?
         .max_memory(&format!("{}MiB", options.memory_limit_mb))?
         .threads(i64::from(options.threads.max(1)))?
-        // A checkpoint compresses the last row group anew. The default (16 MB) does that three times
-        // for every group of our rows, this about once.
+        // A checkpoint recompresses the last row group. The default (16 MB) does that three times for every
+        // group of our rows, this about once.
         .with("checkpoint_threshold", CHECKPOINT_THRESHOLD)?;
     for (key, value) in &options.settings {
         let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
@@ -318,7 +318,7 @@ pub(super) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     PathBuf::from(name)
 }
 
-/// True to its name or an error: nobody has the file open, and it is not another program's.
+/// Fails if the file is open elsewhere or is another program's.
 pub(super) fn owned_and_free(path: &Path) -> Result<(), StoreError> {
     let mark_path = mark_path(path);
     if !std::fs::read_to_string(&mark_path).is_ok_and(|text| text.starts_with(APPLICATION)) {

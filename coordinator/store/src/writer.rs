@@ -1,7 +1,7 @@
 //! The writer thread: takes what waits, writes it in one transaction, says how far it is.
 //!
-//! A transaction that fails is tried again on a reopened file, with a growing pause. Meanwhile
-//! the backlog fills up to its bound, and nobody waits for this thread but those who asked to.
+//! A transaction that fails is tried again on a reopened file, with a growing pause. Meanwhile the backlog
+//! fills up to its bound, and only callers that asked to wait for this thread do so.
 
 use super::background_io::BackgroundIo;
 use super::maintenance::ChoreRequest;
@@ -26,7 +26,7 @@ enum WriterStep {
     Write {
         entries: Vec<(u64, Vec<Effect>)>,
         flush: bool,
-        /// Nobody waits for it.
+        /// No caller is waiting for it.
         background_io: bool,
     },
     Rebuild(RebuildJob),
@@ -78,7 +78,7 @@ impl Writer {
         shared.end();
     }
 
-    /// Waits for work; lets small batches grow while nobody is in a hurry.
+    /// Waits for work; lets small batches grow while no caller is waiting.
     fn next_work(&self) -> WriterStep {
         let shared = &self.shared;
         let mut backlog = shared.backlog.lock();

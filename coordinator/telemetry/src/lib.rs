@@ -1,16 +1,16 @@
 //! What the node tells about itself: figures ([`Telemetry`]), and log lines ([`logs`]).
 //!
-//! Figures are made in two ways. What happens is *recorded* where it happens, by the small
-//! functions of [`Telemetry`]: an atomic addition or one histogram record, no allocation. What
-//! stands somewhere anyway (term, role, queue lengths, resources) is *observed* when somebody asks
-//! for `/metrics`. Names, units, help and boundaries come from [`api::metrics`].
+//! Figures are made in two ways. What happens is *recorded* where it happens, by the small functions
+//! of [`Telemetry`]: an atomic addition or one histogram record, no allocation. What exists anyway (term,
+//! role, queue lengths, resources) is *observed* when `/metrics` is scraped. Names, units, help and
+//! boundaries come from [`api::metrics`].
 //!
 //! Invariant: nothing here waits for consensus, so that figures and logs can be had when it is
 //! stuck.
 
-mod metrics;
 pub mod log_file;
 pub mod logs;
+mod metrics;
 mod performance;
 pub mod raft_lines;
 pub mod ring;
@@ -65,7 +65,7 @@ pub enum Direction {
     Received,
 }
 
-/// Counters that are added to in passing and read when somebody asks.
+/// Counters that are incremented in passing and read on each scrape.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     serves_tls: std::sync::atomic::AtomicBool,
@@ -165,13 +165,13 @@ impl std::fmt::Debug for Telemetry {
 }
 
 impl Telemetry {
-    /// Telemetry with a registry of its own, of which nothing is exported.
+    /// Telemetry with its own registry, exporting nothing.
     pub fn new(node_id: &str) -> Result<Self, String> {
         Telemetry::exporting(node_id, Export::off(), true)
     }
 
-    /// Telemetry with a registry of its own, of which goes out what `export` takes. Where metrics are
-    /// not `served` to Prometheus and not exported either, nobody reads them, and they cost nothing.
+    /// Telemetry with its own registry, exporting what `export` takes. If metrics are neither `served` to
+    /// Prometheus nor exported, they are never read and cost nothing.
     pub fn exporting(node_id: &str, export: Export, served: bool) -> Result<Self, String> {
         let node = HashMap::from([("node".to_owned(), node_id.to_owned())]);
         let registry = prometheus::Registry::new_custom(None, Some(node))
@@ -191,7 +191,7 @@ impl Telemetry {
             provider = provider.with_reader(exporter);
         }
         let provider = export.provide(provider).map_err(|e| e.to_string())?;
-        // The SDK reports an error for each instrument that nobody reads.
+        // The SDK reports an error for each instrument that has no reader.
         let meter = match served || export.takes_metrics() {
             true => provider.meter("holdfast"),
             false => NoopMeterProvider::new().meter("holdfast"),
@@ -238,18 +238,18 @@ impl Telemetry {
         self.histograms.apply.record(took.as_secs_f64(), &[]);
     }
 
-    /// So many commands of one entry ended without a reply that tells what became of them.
+    /// Counts commands of one entry that ended without a reply saying what became of them.
     pub fn proposals_ended(&self, outcome: ProposalOutcome, commands: usize) {
         self.counters.proposals[outcome as usize].fetch_add(commands as u64, Ordering::Relaxed);
     }
 
-    /// The commands of an entry were answered, so long after the first of them was proposed.
+    /// The commands of an entry were answered, `took` after the first was proposed.
     pub fn answered(&self, commands: usize, took: Duration) {
         self.proposals_ended(ProposalOutcome::Applied, commands);
         self.histograms.proposal.record(took.as_secs_f64(), &[]);
     }
 
-    /// An entry was committed, so long after its first command was proposed.
+    /// An entry was committed, `took` after its first command was proposed.
     pub fn committed(&self, took: Duration) {
         self.histograms.commit.record(took.as_secs_f64(), &[]);
         self.counters.work.commit.record(took);
@@ -276,7 +276,7 @@ impl Telemetry {
         self.counters.reads[outcome as usize].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// So many commands went into one log entry.
+    /// Records how many commands went into one log entry.
     pub fn entry_commands(&self, commands: u64) {
         self.histograms.entry_commands.record(commands, &[]);
     }
@@ -414,7 +414,7 @@ impl Telemetry {
                     if attempt.outcome == Some(AttemptOutcome::Completed) {
                         workers.took(&attempt.worker_id, *run_ms as f64 / 1000.0);
                     }
-                    // The runner of a batch has success also where all of its tests fail; the tally follows.
+                    // A batch's runner succeeds even if all of its tests fail; the tally follows.
                     let success = match (attempt.outcome, effects.get(at + 1)) {
                         (Some(AttemptOutcome::Completed), Some(Effect::TestsCounted { tally, .. })) => {
                             let (good, bad) = (tally.passed + tally.flaky, tally.failed + tally.errors);
@@ -445,7 +445,7 @@ impl Telemetry {
     /// One HTTP request was answered; `route` is the template, never the path.
     pub fn http_request(&self, route: &str, method: &'static str, status: u16, took: Duration) {
         self.counters.work.request(status);
-        // Whoever is refused may ask for everything in every way, and each of these would be a series for ever.
+        // A refused client can try any path and method, and each would become a permanent series.
         let (route, method) = match status {
             401 | 403 | 405 => ("refused", "any"),
             _ => (route, method),
@@ -483,8 +483,8 @@ impl Telemetry {
 
     /// Everything in Prometheus text: our figures, then those of the log engine.
     ///
-    /// The engine registers its own with an older version of the Prometheus library, which has a
-    /// default registry of its own; the two texts share no name.
+    /// The engine registers its own with an older version of the Prometheus library, which has a separate
+    /// default registry; the two texts share no name.
     pub fn render(&self) -> Result<String, String> {
         let mut text = String::with_capacity(32 * 1024);
         // OpenTelemetry requires the scheme. In Prometheus it would start every series afresh.

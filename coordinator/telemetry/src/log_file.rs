@@ -1,7 +1,7 @@
-//! The log file, written by a thread of its own.
+//! The log file, written by a dedicated thread.
 //!
-//! A full or slow disk must not hold up whoever logs, least of all the Raft thread. Lines go
-//! through a bounded queue; when it is full they are dropped and counted.
+//! A full or slow disk must not hold up a thread that logs, least of all the Raft thread. Lines go through a
+//! bounded queue; when it is full they are dropped and counted.
 //!
 //! A file that can't be written ends nothing. It is said once on standard error, the lines are
 //! counted, and opening it is tried again once a second; when it can be written again, that is
@@ -59,7 +59,7 @@ pub fn spawn(file: RotatingFile, lost: LostLines) -> io::Result<(LineQueue, Writ
     let writer = Writer { file, told: lost.count(), lost: lost.clone(), trouble: None };
     let thread = std::thread::Builder::new().name("log-file".into()).spawn(move || {
         writer.run(&waiting);
-        // Nobody listens any more when the guard gave up waiting.
+        // The receiver is gone if the guard gave up waiting.
         let _ = finished.send(());
     })?;
     let queue = LineQueue { lines: lines.clone(), lost };
@@ -69,7 +69,7 @@ pub fn spawn(file: RotatingFile, lost: LostLines) -> io::Result<(LineQueue, Writ
 struct Writer {
     file: RotatingFile,
     lost: LostLines,
-    /// How many lost lines the file tells of already.
+    /// How many lost lines the file has already reported.
     told: u64,
     /// Since the file can't be written: when it is tried again.
     trouble: Option<Instant>,

@@ -1,9 +1,9 @@
 //! The instruments that are recorded, built from their declarations in [`api::metrics`].
 
-use instruments::observed::{Series, counter, gauge, gauge_f64, plain};
-use instruments::{histogram, histogram_u64};
 use super::Counters;
 use api::metrics::{self, Metric};
+use instruments::observed::{Series, counter, gauge, gauge_f64, plain};
+use instruments::{histogram, histogram_u64};
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{Histogram, Meter};
 use std::sync::Arc;

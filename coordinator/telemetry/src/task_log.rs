@@ -81,7 +81,7 @@ pub struct Ids {
 }
 
 impl Ids {
-    /// The ids in a command; none if nobody would read them.
+    /// The ids in a command; none if they would not be logged.
     pub fn of(command: &Command) -> Ids {
         if !tracing::enabled!(Level::DEBUG) {
             return Ids::default();

@@ -1,8 +1,9 @@
 //! PURE. Workers on which everything fails while others have success: a missing service, a wrong variable, an old package.
 //!
-//! The machine holds a worker back that could not *run* what others ran. Here the tasks run, and fail. Whether the worker
-//! or the code is to blame, only the others can say: so a worker is named once its last [`FAILURES`] tasks have failed
-//! and others have had as many successes meanwhile. Where everything fails everywhere, nobody is named.
+//! The machine holds a worker back that could not *run* what others ran. Here the tasks run, and fail.
+//! Whether the worker or the code is to blame, only the others can say: so a worker is named once its last
+//! [`FAILURES`] tasks have failed and others have had as many successes meanwhile. If everything fails
+//! everywhere, no worker is named.
 //!
 //! How long tasks take on each worker is kept as well: a slow host holds up every run, and fails nothing.
 
@@ -12,9 +13,9 @@ use std::collections::BTreeMap;
 const FAILURES: u64 = 5;
 /// Workers that are named at most.
 const MAX_NAMED: usize = 20;
-/// Of the slowest workers, so many are named.
+/// How many of the slowest workers are named.
 const SLOWEST: usize = 10;
-/// A worker's mean time goes back over about so many tasks, and says something from as many on.
+/// A worker's mean time covers about this many tasks, and is meaningful once it has run as many.
 const TASKS: u32 = 10;
 
 /// What workers have done lately.

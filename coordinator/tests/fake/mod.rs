@@ -108,7 +108,7 @@ impl Fake {
             server.abort();
             let _ = server.await;
         }
-        // Connections that are open live in tasks of their own, which refuse from now on.
+        // Open connections live in their own tasks, which refuse from now on.
         self.book.lock().silent = true;
     }
 

@@ -203,7 +203,7 @@ fn counts<'a>(counts: impl Iterator<Item = (&'a str, u64)>) -> String {
     counts.map(|(name, n)| format!("{n} {name}")).collect::<Vec<_>>().join(", ")
 }
 
-/// The leader's status; where no leader can be asked, that of a node that answers.
+/// The leader's status or, if no leader can be reached, that of a node that answers.
 ///
 /// Every address is tried: a node that was removed or has failed answers, but knows no leader.
 pub async fn leader_status(client: &Client) -> Result<Status, CliError> {

@@ -100,7 +100,7 @@ impl Command {
         match self {
             Command::Submit(command) => command.junit.clone(),
             Command::Test(command) => command.junit.clone(),
-            // In the current directory where none is named.
+            // In the current directory if none is named.
             Command::Doctor(command) => Some(command.output.clone().unwrap_or_default()),
             _ => None,
         }
@@ -193,7 +193,7 @@ impl ClusterArgs {
         }
         let access =
             Access::from_flags(self.token_file.as_deref(), self.ca.as_deref()).map_err(ClientError::from)?;
-        // Whoever keeps a log has it there.
+        // If logging is set up, the warning goes to the log instead.
         if !tracing::dispatcher::has_been_set()
             && let Some(why) = self.token_file.as_deref().and_then(program::private::exposed)
         {

@@ -98,7 +98,7 @@ pub fn counted(count: usize, what: &str) -> String {
     counted_as(count, what, &format!("{what}s"))
 }
 
-/// The same where the plural is irregular.
+/// A count with its noun, for irregular plurals.
 pub fn counted_as(count: usize, one: &str, several: &str) -> String {
     format!("{} {}", grouped(count), if count == 1 { one } else { several })
 }

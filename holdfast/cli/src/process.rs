@@ -63,7 +63,7 @@ fn with_variables_as_meant(
         .mut_subcommands(|subcommand| with_variables_as_meant(subcommand, lookup))
 }
 
-/// Runs the whole of a program on threads of its own.
+/// Runs a whole program on dedicated threads.
 pub fn block_on(work: impl Future<Output = ExitCode>) -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
@@ -80,7 +80,7 @@ pub fn block_on(work: impl Future<Output = ExitCode>) -> ExitCode {
 impl Command {
     /// Does it, as all that this process does.
     pub fn run_as_process(self) -> ExitCode {
-        // Where a worker is the first process of a container, it runs as a child of this one.
+        // If a worker is the first process of a container, it runs as a child of this one.
         if matches!(self, Command::Worker(_))
             && let Some(code) = coordinator_worker::first_process::stand_in()
         {

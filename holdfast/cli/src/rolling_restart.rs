@@ -18,10 +18,10 @@ const LOOK_LIMIT: Duration = Duration::from_secs(3);
 
 /// Restart the coordinators one after another, while the cluster keeps its quorum.
 ///
-/// With --command the given shell command restarts each node; {node} and {host} in it stand for the node's
-/// id and host, e.g. --command 'ssh {host} sudo systemctl restart holdfast-coordinator@node'. Without --command,
-/// it names the node to restart by hand and waits until that has happened. Exit code 0: all were restarted. 1: a
-/// command failed. 2: a node did not come back in time.
+/// With --command the given shell command restarts each node; {node} and {host} in it are replaced by the
+/// node's id and host, e.g. --command 'ssh {host} sudo systemctl restart holdfast-coordinator@node'. Without
+/// --command, it names the node to restart by hand and waits until that has happened. Exit code 0: all were
+/// restarted. 1: a command failed. 2: a node did not come back in time.
 #[derive(Debug, clap::Args)]
 pub struct RollingRestartCommand {
     /// Command that restarts one node; {node} and {host} are replaced.

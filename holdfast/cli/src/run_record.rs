@@ -14,7 +14,7 @@ use std::time::Duration;
 const SIGN_INTERVAL: Duration = Duration::from_secs(12);
 /// How long the cluster may take to learn that a run is over: its client has what it wanted.
 pub const END_LIMIT: Duration = Duration::from_secs(1);
-/// Where the monitor listens if nobody says otherwise.
+/// The monitor's default port.
 const MONITOR_PORT: u16 = 8090;
 /// How long it may take to answer.
 const MONITOR_LIMIT: Duration = Duration::from_millis(300);
@@ -49,7 +49,7 @@ pub struct StartedRun {
 }
 
 impl StartedRun {
-    /// Starts it, or finds it where its id is known.
+    /// Starts it, or finds it if its id is known.
     pub async fn start(
         client: &Client,
         run: &NewRun,
@@ -60,7 +60,7 @@ impl StartedRun {
         Ok(StartedRun { client: client.clone(), number: started.run })
     }
 
-    /// Shows again and again that its client is there. Returns why the run is over, where somebody else has ended it.
+    /// Keeps signalling that its client is alive. Returns why the run is over if it was ended from elsewhere.
     pub async fn attend(&self) -> String {
         loop {
             tokio::time::sleep(SIGN_INTERVAL).await;
@@ -77,7 +77,7 @@ impl StartedRun {
         }
     }
 
-    /// Why somebody ended it.
+    /// Why it was ended.
     pub async fn why_over(&self) -> String {
         let record = self.client.get::<RunRecord>(&format!("/api/runs/{}", self.number)).await;
         let reason = record.ok().and_then(|record| record.reason);

@@ -1,12 +1,12 @@
 //! `coordinator tasks`: list, show, cancel, retry.
 
-use program::percent_encode;
 use super::{CliError, ClusterArgs, EXIT_UNKNOWN, print};
 use api::task::{
     CommandOutput, PAGE_DEFAULT, PAGE_MAX, RETRY_MAX, Retried, RetryMany, TaskPage, TaskRecord, TaskStanding,
     TaskState,
 };
 use client::{Client, Repeat};
+use program::percent_encode;
 use serde_json::json;
 
 /// List, show, cancel and retry tasks.

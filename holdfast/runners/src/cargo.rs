@@ -114,7 +114,7 @@ impl BuildArtifact {
     }
 }
 
-/// Builds the test programs and asks each for its tests. What stands behind `--` goes to the programs.
+/// Builds the test programs and asks each for its tests. Arguments after `--` go to the programs.
 pub fn list(program: &Path, arguments: &[String], cwd: &Path, folder: &Path) -> Result<Listing, ListError> {
     let name = || format!("{} test", program.display());
     let start = |source| ListError::Start { program: name(), source };
@@ -223,7 +223,7 @@ fn add_tests(
     Ok(())
 }
 
-/// Whether these tests stand for a whole program, which has its own harness.
+/// Whether these tests represent a whole program, which has its own harness.
 fn is_whole_program(tests: &[&str]) -> bool {
     matches!(tests, [only] if !only.contains(SEPARATOR))
 }
@@ -392,8 +392,8 @@ pub fn read(batch: &TestBatch, folder: &Path, ended: &RunnerExit) -> BatchResult
 
 /// What libtest printed of each test. It says how long all took together, so each gets an equal share.
 ///
-/// What a test's own processes print comes in between, so a verdict may stand anywhere behind the test's name. A
-/// program that came to its end lists all that failed.
+/// What a test's own processes print comes in between, so a verdict may appear anywhere after the test's
+/// name. A program that came to its end lists all that failed.
 fn verdicts(output: &str, wanted: &[&str], ended: &RunnerExit) -> Vec<TestResult> {
     let mut by_name: BTreeMap<&str, &str> = wanted.iter().map(|test| (own_name(test), *test)).collect();
     let end = output.lines().find_map(|line| line.strip_prefix("test result: "));
@@ -447,7 +447,7 @@ fn section(output: &str, name: &str) -> String {
     rest[..end].trim().to_owned()
 }
 
-/// The panic's message, which stands on the line after its place.
+/// The panic's message, which is on the line after its location.
 pub fn panic_message(shown: &str) -> String {
     let mut lines = shown.lines();
     match lines.by_ref().find(|line| line.contains("panicked at")) {

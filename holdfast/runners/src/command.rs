@@ -8,8 +8,8 @@
 //! Invariant: a command that failed never leaves only tests that passed.
 
 use super::junit::{self, JunitReport, ReportedCase};
-use super::result::{MAX_RESULT_BYTES, MAX_TEXT_BYTES, bare_bytes};
 use super::outcomes::{Numbering, settle, shown};
+use super::result::{MAX_RESULT_BYTES, MAX_TEXT_BYTES, bare_bytes};
 use super::{
     ListError, ListedTest, Listing, RunnerExit, Start, Supplement, command_list, environment, placeholder,
 };
@@ -19,15 +19,15 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Stands for the batch's tests in `--run`, each as an argument of its own.
+/// The placeholder in `--run` for the batch's tests, each as a separate argument.
 const TESTS: &str = "{tests}";
-/// Stands for an empty folder that belongs to the batch.
+/// The placeholder for an empty folder that belongs to the batch.
 const BATCH: &str = "{batch}";
 /// A file that is as old as the batch.
 const BEGAN: &str = "began";
 /// Where reports are looked for if `--report` says nothing.
 const REPORTS: &str = "{batch}/**/*.xml";
-/// What may stand between the class of a test and its name.
+/// The separators between a test's class and its name.
 const SEPARATORS: [&str; 6] = ["::", ": ", ".", " ", "#", "/"];
 /// Refused as names even after `--`, which npm, cargo and gotestsum use to pass options on. They would always pass.
 const ONLY_TELL: [&str; 7] = ["--version", "-version", "-V", "--help", "-help", "-h", "--list"];
@@ -103,7 +103,7 @@ pub fn list(shell: &Path, arguments: &[String], cwd: &Path) -> Result<Listing, L
     Ok(Listing { tests, ..Listing::default() })
 }
 
-/// The list's names of what a batch has, as the list wrote them: where a test runs again, that of its file.
+/// The list's names of what a batch has, as the list wrote them: if a test runs again, that of its file.
 fn listed(batch: &TestBatch) -> Vec<&str> {
     let names = if batch.places.len() == batch.tests.len() { &batch.places } else { &batch.tests };
     let mut seen = HashSet::new();
@@ -310,7 +310,7 @@ impl<'a> BatchReports<'a> {
                 if report.error.is_some() {
                     self.torn.insert(of);
                 }
-                // Where a file runs again, one verdict had been given for all of it.
+                // If a file is rerun, it had one verdict for all of its tests.
                 self.tests.add(if is_rerun { as_part_of(verdict, of) } else { verdict });
             } else {
                 self.has_stray_pass |= !is_rerun && case.outcome.is_none();
@@ -322,7 +322,9 @@ impl<'a> BatchReports<'a> {
 
     /// Those that count. A file whose report is torn has none.
     fn verdicts(self, supplement: &mut Supplement) -> Vec<TestResult> {
-        let BatchReports { tests: MergedResults { mut tests, .. }, torn, asked, repeated, not_passed, .. } = self;
+        let BatchReports {
+            tests: MergedResults { mut tests, .. }, torn, asked, repeated, not_passed, ..
+        } = self;
         // Namesakes may have changed places since the first try, so none passes unless all do.
         for test in tests.iter_mut().filter(|test| test.outcome == TestOutcome::Passed) {
             if let Some(other) = repeated.get(&test.test).and_then(|name| not_passed.get(name)) {
@@ -341,15 +343,15 @@ impl<'a> BatchReports<'a> {
     }
 }
 
-/// As one of the tests for which one verdict stands.
+/// As one of the tests that a single verdict covers.
 fn as_part_of(test: TestResult, of: &str) -> TestResult {
     let name = test.test.strip_prefix(of).map_or("", |name| name.trim_start_matches("::"));
     let message = test.message.map(|message| format!("{}: {message}", shown(name)));
     TestResult { test: of.to_owned(), message, case: None, ..test }
 }
 
-/// Keeps a result within `limit` bytes: the files with the most tests are left out, and so run again by themselves. Where
-/// there is only one, one verdict stands for all of its tests.
+/// Keeps a result within `limit` bytes: the files with the most tests are left out, and so run again by
+/// themselves. If there is only one, one verdict covers all of its tests.
 fn fit(tests: Vec<TestResult>, is_alone: bool, limit: usize) -> Vec<TestResult> {
     let mut bytes: usize = tests.iter().map(bare_bytes).sum();
     let file = |test: &TestResult| {
@@ -398,7 +400,7 @@ impl MergedResults {
     }
 }
 
-/// What a test is called that belongs to `case.of`. Its class is in it where that says more.
+/// What a test is called that belongs to `case.of`. Its class is in it if that says more.
 fn name_of(case: &Case, name: &str) -> String {
     let Case { of, class } = case;
     match says_more(case, name) {

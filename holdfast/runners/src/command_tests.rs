@@ -26,7 +26,7 @@ fn read_report(tests: &[&str], report: &str) -> BatchResult {
     read_ended(tests, report, i32::from(has_failure), |batch| batch)
 }
 
-/// The same where the command ended with this code.
+/// Reads the report of a command that exited with this code.
 fn read_ended(tests: &[&str], report: &str, code: i32, of: impl Fn(TestBatch) -> TestBatch) -> BatchResult {
     let (cwd, folder) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     std::fs::write(cwd.path().join("report.xml"), report).unwrap();

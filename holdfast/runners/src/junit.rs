@@ -1,9 +1,9 @@
 //! PURE. Reads the JUnit reports of other runners, including those that end in the middle.
 
-use program::input::decode_lossy;
 use crate::result::{MAX_TEXT_BYTES, Properties, TestDetails};
 use crate::text::shorten;
 use api::run::TestOutcome;
+use program::input::decode_lossy;
 use quick_xml::escape::resolve_predefined_entity;
 use quick_xml::events::{BytesStart, Event};
 use quick_xml::{Reader, XmlVersion};
@@ -57,7 +57,8 @@ pub struct JunitReport {
 
 pub fn parse(bytes: &[u8]) -> JunitReport {
     let mut parser = Parser::default();
-    parser.report.error = decode_lossy(bytes).map_err(|e| e.to_string()).and_then(|xml| parser.read(&xml)).err();
+    parser.report.error =
+        decode_lossy(bytes).map_err(|e| e.to_string()).and_then(|xml| parser.read(&xml)).err();
     parser.add_counted_failure();
     parser.report
 }

@@ -17,18 +17,18 @@ mod context;
 mod junit;
 mod nextest;
 mod nextest_config;
+mod outcomes;
 mod placeholder;
 pub mod program;
 mod pytest;
 mod result;
 pub mod secrets;
 pub mod text;
-mod outcomes;
 
 pub use context::BatchContext;
+pub use outcomes::cause;
 pub use pytest::controller::{Conclusion, Controller};
 pub use result::{BatchReport, Properties, Supplement, TestDetails};
-pub use outcomes::cause;
 
 use api::run::{BatchResult, Case, TestBatch, TestOutcome, TestResult};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -98,7 +98,7 @@ pub struct Listing {
     pub max_failures: usize,
     /// Where the user's arguments want a JUnit file.
     pub junit: Option<PathBuf>,
-    /// What a batch costs beside its tests, where the time of the listing says nothing of it.
+    /// What a batch costs beside its tests, if the time of the listing says nothing of it.
     pub start: Option<Duration>,
     /// What the user should know of the list.
     pub remark: Option<&'static str>,
@@ -277,8 +277,8 @@ impl Runner {
         matches!(self, Runner::Pytest)
     }
 
-    /// The process that collects the tests for all batches that come with the arguments of this one. It ends by itself
-    /// where copies of it would behave otherwise than processes of their own.
+    /// The process that collects the tests for all batches that come with the arguments of this one. It ends
+    /// by itself if its copies would behave differently from fresh processes.
     pub fn start_session(self, batch: &TestBatch, program: &Path, folder: &Path) -> io::Result<Start> {
         pytest::start_session(batch, program, folder)
     }
@@ -288,7 +288,7 @@ impl Runner {
         pytest::start_in(session, batch, folder, slot)
     }
 
-    /// Why that process ended before any batch could be a copy of it, where it said so.
+    /// Why that process ended before any batch could be a copy of it, if it said so.
     pub fn why_unshareable(self, session: &Path) -> Option<String> {
         pytest::why_unshareable(session)
     }
@@ -358,7 +358,7 @@ fn environment(batch: &TestBatch) -> BTreeMap<String, String> {
     env
 }
 
-/// Why tests are missing where a process ended.
+/// Why tests are missing if a process ended.
 fn failed_command(name: &str, ended: &RunnerExit) -> String {
     let last = ended.output.lines().rev().find(|line| !line.trim().is_empty());
     let said = last.map(|line| format!("; it said last: {}", outcomes::shown(line.trim())));

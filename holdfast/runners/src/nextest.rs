@@ -241,7 +241,7 @@ fn events(folder: &Path) -> Vec<Event> {
     String::from_utf8_lossy(&text).lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
 }
 
-/// The tests by their names in the events, where a library and a program of one package look alike.
+/// The tests by their names in the events, when a library and a program of one package look alike.
 fn by_event(batch: &TestBatch) -> BTreeMap<String, Vec<&str>> {
     let mut tests: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     for (place, test) in batch.places.iter().zip(&batch.tests) {

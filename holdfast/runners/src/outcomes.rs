@@ -1,7 +1,7 @@
 //! PURE. From what a runner reported to the result of a batch.
 //!
-//! Runners report tests twice, tests that nobody asked for, and not all that were asked for. Only what was asked for
-//! counts, each test once, and what is missing is said.
+//! Runners report tests twice, report unrequested ones, and omit requested ones. Only requested tests count,
+//! each once, and missing ones are reported.
 
 use api::name::without_escapes;
 use api::run::{BatchResult, TestBatch, TestResult};
@@ -72,7 +72,7 @@ pub fn blame_runner(result: &mut BatchResult, how: &str) {
     }
 }
 
-/// Gives tests of one name distinct names: `a`, `a #2`, `a #3`.
+/// Makes duplicate test names distinct: `a`, `a #2`, `a #3`.
 #[derive(Default)]
 pub struct Numbering(HashMap<String, usize>);
 

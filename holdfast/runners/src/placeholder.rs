@@ -1,4 +1,4 @@
-//! PURE. Checks where a placeholder stands in a shell command.
+//! PURE. Checks a placeholder's position in a shell command.
 
 /// Whether the shell reads every `placeholder` in `line` outside of quotes, comments and here-documents. Only there does
 /// `"$@"` in its place become one argument for each test.

@@ -15,7 +15,7 @@ pub fn of_shell(name: &str, cwd: &Path, path: Option<&OsStr>) -> Option<PathBuf>
     in_path(name, cwd, path).or_else(|| of_project(name, cwd))
 }
 
-/// The program that a client named, where this machine has it; else this machine's own.
+/// The program that a client named, if this machine has it; else this machine's own.
 pub fn on_worker(named: &str, cwd: &Path, path: Option<&OsStr>) -> Option<PathBuf> {
     let named = Path::new(named);
     if named.is_absolute() && is_program(named) {

@@ -3,14 +3,14 @@
 //! The plugin writes one JSON line for each thing it knows, as it happens. So a process that dies leaves the
 //! verdicts of all tests before, and the name of the test that killed it.
 //!
-//! Collecting a suite often takes longer than running it. So the batches of a run can share a session: one process
-//! collects, and each batch is a copy of it. A shell stands for the copy at the worker: it leads the process group
-//! that the copy joins, lends it its output, and ends as the copy did.
+//! Collecting a suite often takes longer than running it. So the batches of a run can share a session: one
+//! process collects, and each batch is a copy of it. A shell represents the copy to the worker: it leads the
+//! process group that the copy joins, lends it its output, and ends as the copy did.
 
 pub mod controller;
 
-use super::result::MAX_RESULT_BYTES;
 use super::outcomes::{blame_runner, settle};
+use super::result::MAX_RESULT_BYTES;
 use super::{
     BatchContext, ListedTest, RunnerExit, Start, Supplement, environment, failed_command, last_lines, program,
 };
@@ -49,8 +49,9 @@ const REPORT: &str = "report.jsonl";
 const JOBS: &str = "jobs";
 /// Where a copy says how it ended.
 const ENDED: &str = "ended";
-/// Stands for a copy: gives it the group to join and its outputs, and ends as it did. The last word is its processor
-/// time. The outputs have numbers of their own, since `echo` puts the pipe in the place of the first for a moment.
+/// The proxy for a copy: passes it the group to join and its outputs, and exits as it did. The last word is
+/// its processor time. The outputs have separate descriptors, since `echo` briefly replaces the first with
+/// the pipe.
 const STAND_IN: &str = r#"exec 3>&1 4>&2
 echo "$$ $1" >"$0/jobs"
 read -r how what cpu_ms <"$1/ended"
@@ -78,11 +79,11 @@ enum BatchEvent {
 
 fn journal<Event: DeserializeOwned>(folder: &Path) -> Vec<Event> {
     let text = std::fs::read(folder.join(REPORT)).unwrap_or_default();
-    // The last line may be cut off where the process died.
+    // The last line may be cut off if the process died.
     String::from_utf8_lossy(&text).lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
 }
 
-/// Writes the plugin and its job; gives the variables that make pytest find both.
+/// Writes the plugin and its job; returns the variables that make pytest find both.
 fn install(folder: &Path, mut job: Value, python_path: Option<&str>) -> io::Result<BTreeMap<String, String>> {
     std::fs::create_dir(folder.join("holdfast_plugin"))?;
     PLUGIN.iter().try_for_each(|(file, source)| std::fs::write(folder.join(file), source))?;
@@ -136,7 +137,7 @@ fn job(batch: &TestBatch, folder: &Path, slot: u64) -> io::Result<Value> {
     }))
 }
 
-/// How to run a batch in a process of its own.
+/// How to run a batch in its own process.
 pub fn start(batch: &TestBatch, program: &Path, folder: &Path, slot: u64) -> io::Result<Start> {
     process(batch, program, folder, job(batch, folder, slot)?)
 }

@@ -1,4 +1,4 @@
-//! Where the programs lie that the testbed starts.
+//! Finds the programs that the testbed starts.
 
 use crate::Error;
 use std::path::{Path, PathBuf};
@@ -29,7 +29,7 @@ impl Binaries {
         Binaries { folder: folder.into() }
     }
 
-    /// The path of a program; an error where it is not there.
+    /// The path of a program; an error if it is missing.
     pub fn path(&self, name: &'static str) -> Result<PathBuf, Error> {
         let path = self.folder.join(name);
         if path.is_file() {

@@ -78,7 +78,7 @@ fn clear(layout: &Layout) -> Result<(), Error> {
     Ok(())
 }
 
-/// What lies in the folder, without what is at the top of a volume: `lost+found` and hidden files.
+/// The folder's contents, without what a volume's root has anyway: `lost+found` and hidden files.
 fn content(folder: &Path) -> impl Iterator<Item = PathBuf> {
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
     let is_content =

@@ -234,7 +234,7 @@ fn suitable_stack(data: &Path, fault: Fault) -> Result<Record, Error> {
 }
 
 impl Drill<'_> {
-    /// Refuses at once where waiting would not make the stack healthy.
+    /// Refuses at once if waiting would not make the stack healthy.
     async fn refuse_if_unfit(&self) -> Result<(), Error> {
         let get = async |url: String| wait::get::<Value>(&self.http, &url).await.unwrap_or_default();
         if get(self.layout.recovery_url("/api/health")).await["brake"].is_string() {

@@ -19,7 +19,7 @@ pub enum Error {
         port: u16,
         /// What it is needed for.
         purpose: String,
-        /// Who listens on it, where that can be seen.
+        /// Who listens on it, if that can be seen.
         holder: Option<String>,
         /// A base port at which all ports are free.
         free_base_port: u16,
@@ -63,7 +63,7 @@ pub enum Error {
         /// The last lines of the log in question.
         tail: Vec<String>,
     },
-    /// A process ended that should have gone on.
+    /// A process ended that should have kept running.
     #[error("{name} (pid {pid}) exited unexpectedly{}", tail_of(tail))]
     Ended {
         name: String,
@@ -142,7 +142,7 @@ impl Error {
         move |source| Error::Io { what, source }
     }
 
-    /// The same; where something was awaited in vain, with the end of the log of who should have done it.
+    /// Adds the tail of the responsible process's log to a timeout; other errors are unchanged.
     pub fn with_tail(self, log_file: &std::path::Path) -> Error {
         match self {
             Error::TimedOut { what, waited_s, last, .. } => {

@@ -1,4 +1,4 @@
-//! Who lies where: folders, ports and config files of a cluster on this machine.
+//! The layout: folders, ports and config files of a cluster on this machine.
 
 use crate::Error;
 use serde::{Deserialize, Serialize};
@@ -212,7 +212,7 @@ impl Layout {
         });
         if let Some(file) = token_file {
             config["webhook_token_file"] = json!(file);
-            // Where Alertmanager wakes the daemon, the daemon tells it what needs an operator.
+            // If Alertmanager wakes the daemon, the daemon also tells it what needs an operator.
             let alertmanager = format!("http://127.0.0.1:{}", self.alertmanager_port());
             config["alerts"] =
                 json!({"alertmanager_urls": [alertmanager], "labels": {"cluster": "holdfast"}});

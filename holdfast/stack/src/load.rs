@@ -19,7 +19,7 @@ const MAX_TASKS_PER_WRITER: u64 = 100_000;
 pub struct WriteOutcomes {
     /// Acknowledged: the id, and the log index that the answer named.
     pub acknowledged: Vec<(String, u64)>,
-    /// Nobody knows whether they happened.
+    /// Writes whose outcome is unknown.
     pub unknown: Vec<String>,
     /// Refused, with the reason.
     pub refused: Vec<(String, String)>,
@@ -35,8 +35,8 @@ pub struct Writers {
 impl Writers {
     /// Starts `count` writers that each submit at most one task every `pace`.
     ///
-    /// `make` gives the task of an id; the id is set by the writer. Each writer has a client of its
-    /// own, so that one that waits for a dead leader holds up no other.
+    /// `make` builds the task for an id; the id is set by the writer. Each writer has its own client, so that
+    /// one that waits for a dead leader holds up no other.
     pub fn start(
         addresses: &[String],
         count: usize,
@@ -58,7 +58,7 @@ impl Writers {
         let acknowledged = Arc::new(AtomicU64::new(0));
         let moments = Arc::new(Mutex::new(Vec::new()));
         let make = Arc::new(make);
-        // Of several starts against one cluster, each has ids of its own.
+        // Each start against the same cluster has its own ids.
         let start = rand::random::<u32>();
         let mut tasks = Vec::new();
         for writer in 0..count {
@@ -101,12 +101,12 @@ impl Writers {
         moments
     }
 
-    /// Counts what was acknowledged, for whoever watches from elsewhere.
+    /// Counts acknowledged writes, for an outside observer.
     pub fn counter(&self) -> Arc<AtomicU64> {
         Arc::clone(&self.acknowledged)
     }
 
-    /// Lets the writers finish what they are at, and gives what they were told.
+    /// Lets the writers finish what they are at, and returns what they were told.
     pub async fn finish(mut self) -> WriteOutcomes {
         self.stop.store(true, Ordering::Relaxed);
         let mut all = WriteOutcomes::default();

@@ -63,7 +63,7 @@ pub struct Start {
     pub ready_url: String,
 }
 
-/// Where the daemon's bearer token lies.
+/// The file that holds the daemon's bearer token.
 pub fn token_file(layout: &Layout) -> PathBuf {
     folder(layout).join("webhook_token")
 }
@@ -119,7 +119,7 @@ pub fn starts(layout: &Layout, tools: &Tools) -> [Start; 2] {
                 file("config.file", "alertmanager.yml"),
                 file("storage.path", "alertmanager"),
                 format!("--web.listen-address=127.0.0.1:{}", layout.alertmanager_port()),
-                // One of its own: no gossip, no further port.
+                // A standalone instance: no gossip, no extra port.
                 "--cluster.listen-address=".into(),
                 "--log.level=warn".into(),
             ],

@@ -1,7 +1,7 @@
 //! Processes: started with a log file, recognised by pid and start time, ended for sure.
 //!
-//! A pid alone names nobody: it is reused. [`ProcessRef`] carries the start time from `/proc`
-//! beside it, and every signal is preceded by a look whether both still fit.
+//! A pid alone does not identify a process: it is reused. [`ProcessRef`] also carries the start time from
+//! `/proc`, and both are checked before every signal.
 
 use crate::Error;
 use rustix::process::{Pid, Signal, kill_process};
@@ -136,7 +136,7 @@ pub fn coordinators_with_config(name: &str, config: &Path) -> Vec<ProcessRef> {
         .collect()
 }
 
-/// Who listens on a TCP port of this machine, where that may be seen.
+/// Who listens on a TCP port of this machine, if that may be seen.
 pub fn listener_on(port: u16) -> Option<String> {
     let inode = ["/proc/net/tcp", "/proc/net/tcp6"].iter().find_map(|table| {
         let text = std::fs::read_to_string(table).ok()?;
@@ -159,7 +159,7 @@ pub fn listener_on(port: u16) -> Option<String> {
 /// How long a process is to live.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lifetime {
-    /// In a session of its own: signals of the terminal don't reach it, and it outlives us.
+    /// In its own session: terminal signals don't reach it, and it outlives us.
     OwnSession,
     /// The system kills it when the thread that started it ends. The thread, not the process:
     /// start such a process only from a thread that lives as long as it should.

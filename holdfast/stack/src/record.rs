@@ -37,7 +37,7 @@ impl Record {
         }
     }
 
-    /// Where it lies in a data folder.
+    /// Its path in a data folder.
     pub fn path(data: &Path) -> PathBuf {
         data.join("testbed.json")
     }
@@ -84,7 +84,7 @@ impl Record {
         all
     }
 
-    /// The coordinators that run now, whoever started them: ours by pid, others by config file.
+    /// The coordinators that run now, however they were started: ours by pid, others by config file.
     pub fn running_coordinators(&self) -> Vec<ProcessRef> {
         let mut found: Vec<ProcessRef> = self.coordinators.iter().filter(|p| p.is_alive()).cloned().collect();
         for node in self.layout.node_places() {

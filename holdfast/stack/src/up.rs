@@ -38,7 +38,7 @@ pub struct Options {
     pub observability: bool,
     /// Leave everything running and return.
     pub detach: bool,
-    /// Go on with the data of an earlier run.
+    /// Continue with the data of an earlier run.
     pub keep: bool,
     /// Run a crash drill once everything is ready.
     pub drill: bool,
@@ -400,7 +400,7 @@ impl RunningStack {
                     return;
                 }
                 _ = tick.tick() => {
-                    // Asking also clears away the zombie, so that nobody takes it for alive.
+                    // Asking also reaps the zombie, so that it is not taken for alive.
                     self.children.retain_mut(|child| {
                         let alive = child.is_alive();
                         if !alive {

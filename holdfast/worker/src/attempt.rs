@@ -22,8 +22,8 @@ const MAX_RESULT_BYTES: usize = 6 * 1024 * 1024;
 /// The longest error text, in bytes.
 pub(super) const MAX_ERROR_BYTES: usize = 4096;
 
-/// Runs one lease to its end and delivers the result. Its lines stand at the task's place in its trace, also where this
-/// worker exports no spans.
+/// Runs one lease to its end and delivers the result. Its log lines carry the task's place in its trace, even
+/// if this worker exports no spans.
 pub async fn carry_out(worker: Arc<WorkerState>, task: LeasedTask, taken_back: CancellationToken) {
     let span = begin(&worker, &task);
     let told = || task.traceparent.as_deref().and_then(Context::sampled);
@@ -316,7 +316,7 @@ fn bounded_json(mut output: CommandOutput) -> Box<RawValue> {
     }
 }
 
-/// `9 (SIGKILL)` for the signals that a person meets.
+/// `9 (SIGKILL)` for the common signals.
 pub fn signal_name(signal: i32) -> String {
     let name = match signal {
         libc::SIGHUP => "SIGHUP",
@@ -392,7 +392,10 @@ mod tests {
             let done = judge(ran, None, &leased("{}"));
             (done.status, done.error)
         };
-        assert_eq!(judged(ProcessOutcome { exit_code: Some(0), ..ProcessOutcome::default() }), (ReportedStatus::Completed, None));
+        assert_eq!(
+            judged(ProcessOutcome { exit_code: Some(0), ..ProcessOutcome::default() }),
+            (ReportedStatus::Completed, None)
+        );
         for (ran, error) in [
             (ProcessOutcome { exit_code: Some(3), ..ProcessOutcome::default() }, "exit code 3"),
             (ProcessOutcome { signal: Some(9), ..ProcessOutcome::default() }, "ended by signal 9 (SIGKILL)"),
@@ -401,10 +404,18 @@ mod tests {
                 "timed out after 1.5 s (timeout_seconds of the task)",
             ),
             (
-                ProcessOutcome { timed_out: true, killed: true, signal: Some(9), ..ProcessOutcome::default() },
+                ProcessOutcome {
+                    timed_out: true,
+                    killed: true,
+                    signal: Some(9),
+                    ..ProcessOutcome::default()
+                },
                 "timed out after 1.5 s (timeout_seconds of the task); killed, as it did not end within 2 s of SIGTERM (setting kill_grace_ms)",
             ),
-            (ProcessOutcome { exit_code: Some(0), error: Some("odd".into()), ..ProcessOutcome::default() }, "odd"),
+            (
+                ProcessOutcome { exit_code: Some(0), error: Some("odd".into()), ..ProcessOutcome::default() },
+                "odd",
+            ),
         ] {
             assert_eq!(judged(ran), (ReportedStatus::Failed, Some(error.to_owned())));
         }
@@ -413,7 +424,8 @@ mod tests {
     #[test]
     fn what_the_worker_lacks_is_told_from_a_failure() {
         let exit = |code| ProcessOutcome { exit_code: Some(code), ..ProcessOutcome::default() };
-        let not_started = ProcessOutcome { not_started: Some("no program".into()), ..ProcessOutcome::default() };
+        let not_started =
+            ProcessOutcome { not_started: Some("no program".into()), ..ProcessOutcome::default() };
         for (ran, full, error) in [
             (not_started, None, "no program"),
             (exit(126), None, "exit code 126 (a command can't be executed)"),

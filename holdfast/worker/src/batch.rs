@@ -1,8 +1,8 @@
 //! A batch of tests: the runner as a process, its verdicts as the result.
 //!
-//! A batch may be a copy of a process that has collected the suite already ([`super::collections`]), else its runner
-//! is started afresh. Either way it ends: where the runner neither prints nor reports anything for longer than one
-//! test may take, it is stopped, and the test that ran is named.
+//! A batch may be a copy of a process that has collected the suite already ([`super::collections`]), else its
+//! runner is started afresh. Either way it ends: if the runner neither prints nor reports anything for longer
+//! than one test may take, it is stopped, and the test that ran is named.
 
 use super::attempt::{self, AttemptReport, MAX_ERROR_BYTES};
 use super::collections::Collection;
@@ -22,9 +22,9 @@ use tempfile::TempDir;
 use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 
-/// Bytes of what a runner printed that stand beside missing verdicts.
+/// Bytes of a runner's output that are shown with missing verdicts.
 const SHOWN_BYTES: usize = 16 * 1024;
-/// Tests of one batch that have a span of their own.
+/// The most tests of one batch that get their own span.
 const MAX_TEST_SPANS: usize = 50;
 /// Between two looks at whether a runner still moves.
 const LOOK: Duration = Duration::from_secs(1);
@@ -108,7 +108,7 @@ impl<'a> Batch<'a> {
         })
     }
 
-    /// Fails where the files here are not those that are to be tested.
+    /// Fails if the files here are not the ones to be tested.
     async fn has_the_files(&self, first: bool) -> Result<(), String> {
         let config = Arc::clone(&self.config);
         let theirs = self.context.fingerprints.clone();
@@ -196,7 +196,7 @@ impl<'a> Batch<'a> {
         // Large reports take long enough to hold up the worker's heartbeats.
         let mut report = spawn_blocking(move || runner.read(&batch, &at, &ended)).await.ok()?;
         report.set_duration(ran.duration.as_secs_f64());
-        // A copy's time is not that of the process that stood for it here.
+        // A copy's time is not that of its proxy process here.
         let of_copy = std::fs::read_to_string(folder.path().join("cpu_ms")).ok();
         let cpu_ms = of_copy.and_then(|text| text.trim().parse().ok());
         let resources = cpu_ms.map(|cpu_ms| BTreeMap::from([("cpu_ms".to_owned(), cpu_ms)]));
@@ -208,8 +208,8 @@ impl<'a> Batch<'a> {
         Some(AttemptReport { attributes: done.attributes.into_iter().chain(run).collect(), ..done })
     }
 
-    /// A span of each test that failed, or that ran again because it had failed. Those that passed are counts: of a run
-    /// of thousands, nobody could read them. When each began is known by how long those behind it took.
+    /// A span for each test that failed, or was rerun because it had failed. Passed tests are only counted:
+    /// thousands of spans would be unreadable. Each start time follows from how long the later tests took.
     fn tell(&self, result: &BatchResult) {
         let Some(place) = self.place else { return };
         let mut ago = 0.0;
@@ -248,7 +248,7 @@ fn folder() -> Result<TempDir, String> {
     folder.map_err(|e| format!("can't make a temporary folder: {e}"))
 }
 
-/// Returns when the runner has neither printed nor reported anything for so long.
+/// Returns when the runner has neither printed nor reported anything for `limit_seconds`.
 async fn stuck(spec: &Spec, folder: &Path, limit_seconds: f64) {
     let reported = || -> u64 {
         let files = std::fs::read_dir(folder).into_iter().flatten().flatten();

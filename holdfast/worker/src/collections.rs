@@ -1,11 +1,11 @@
 //! Runners that have collected a suite, so that the batches of its run begin without doing it again.
 //!
-//! A collection is a process beside the tasks: the first batch that names it starts it, and it ends when no batch has
-//! come for a while, or with the worker. It is a short cut only. Where it ends early or never was of use, batches run
-//! in processes of their own.
+//! A collection is a process beside the tasks: the first batch that names it starts it, and it ends when no
+//! batch has come for a while, or with the worker. It is a short cut only. If it ends early or was never
+//! usable, batches run in their own processes.
 
-use super::process::{self, Spec, Stop};
 use super::guard::Guard;
+use super::process::{self, Spec, Stop};
 use coordinator_runners::Runner;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 const MAX_COLLECTIONS: usize = 8;
 /// Between two looks at whether a batch uses it.
 const LOOK: Duration = Duration::from_secs(5);
-/// So many looks in a row that found none end it.
+/// It ends after this many checks in a row that find it unused.
 const UNUSED_LOOKS: u32 = 4;
 /// How long it may take to end.
 const END_LIMIT: Duration = Duration::from_secs(5);
@@ -32,7 +32,7 @@ pub struct Collections {
     kill: CancellationToken,
 }
 
-/// One of them. Whoever holds it uses it.
+/// One collection. It is in use while a reference to it is held.
 #[derive(Debug)]
 pub struct Collection {
     folder: TempDir,
@@ -90,7 +90,7 @@ impl Collections {
     }
 }
 
-/// Runs the process until nobody uses it, then forgets it.
+/// Runs the process until it is unused, then forgets it.
 async fn keep(all: Arc<Collections>, name: String, runner: Runner, collection: Arc<Collection>, spec: Spec) {
     let stop = Stop { cancel: CancellationToken::new(), kill: all.kill.clone() };
     let running = async {

@@ -18,8 +18,8 @@ use tokio::signal::unix::{SignalKind, signal};
 const PASSED_ON: [Signal; 6] =
     [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM, Signal::USR1, Signal::USR2];
 
-/// Where this is process 1: runs the program again as a child to its end, and gives its exit code (128 and the
-/// signal's number where a signal ended it). None if this process is to do the work itself.
+/// If this is process 1: runs the program again as a child until it ends, and returns its exit code (128 plus
+/// the signal's number if a signal ended it). None if this process is to do the work itself.
 ///
 /// To be called before the program has threads.
 pub fn stand_in() -> Option<u8> {
@@ -46,7 +46,7 @@ async fn supervise() -> io::Result<u8> {
     }
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_else(|| "coordinator".into());
-    // In a group of its own, so that a signal from the terminal reaches it once.
+    // In its own group, so that a signal from the terminal reaches it only once.
     let child = Command::new("/proc/self/exe").arg0(name).args(arguments).process_group(0).spawn()?;
     let child = Pid::from_child(&child);
     // The worker's secrets are in this process's environment as well.
@@ -64,13 +64,13 @@ async fn supervise() -> io::Result<u8> {
             if came.is_empty() { Poll::Pending } else { Poll::Ready(came) }
         });
         for signal in came.await.into_iter().filter(|signal| *signal != Signal::CHILD) {
-            // Where it has ended meanwhile, the next round finds out.
+            // If it has ended meanwhile, the next round finds out.
             let _ = kill_process(child, signal);
         }
     }
 }
 
-/// Reaps whoever has ended; the exit code where the worker is among them.
+/// Reaps all children that have ended; returns the exit code if the worker is among them.
 fn reap(worker: Pid) -> Option<u8> {
     while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
         if pid == worker {

@@ -9,11 +9,11 @@
 //! Invariant: a group is on the list before its task begins ([`super::process`]): a worker may be
 //! killed at any moment.
 //!
-//! Invariant: a group is taken off the list before its leader is reaped, so the guard never kills
-//! a group whose number was given to somebody else.
+//! Invariant: a group is taken off the list before its leader is reaped, so the guard never kills a group
+//! whose number has been reused.
 //!
-//! A process that leaves its group (`setsid`) is out of reach, here as for time limits and
-//! cancellation. Where that matters, run the worker in a container or a systemd unit.
+//! A process that leaves its group (`setsid`) is out of reach, here as for time limits and cancellation. If
+//! that matters, run the worker in a container or a systemd unit.
 
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process_group};

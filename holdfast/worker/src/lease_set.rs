@@ -61,7 +61,7 @@ impl LeaseSet {
         Admission::Run(taken_back)
     }
 
-    /// The tokens of the work that goes on.
+    /// The tokens of the running attempts.
     pub fn tokens(&self) -> Vec<u64> {
         self.named(false)
     }

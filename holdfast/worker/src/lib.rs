@@ -89,7 +89,7 @@ pub enum WorkerError {
         /// The cluster knows that they are free.
         handed_back: bool,
     },
-    /// The drain ended with results that nobody took.
+    /// The drain ended with results that no coordinator accepted.
     #[error("{} results were not delivered within {waited_seconds} s (--drain-report-seconds): {}", .tasks.len(), .tasks.join(", "))]
     Undelivered {
         tasks: Vec<String>,
@@ -185,7 +185,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_terminal_that_closes_drains_the_worker() {
-        // Under `nohup` it does not concern anybody.
+        // Under `nohup` it is ignored.
         if !program::ignores_hangup() {
             let shutdown = Shutdown::from_signals(None).unwrap();
             rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::HUP).unwrap();

@@ -1,4 +1,4 @@
-//! What a worker says of its own work, to the collector: here the time of a run is spent.
+//! The worker's metrics, sent to the collector: this is where a run's time is spent.
 
 use api::metrics;
 use api::task::ReportedStatus;
@@ -42,7 +42,11 @@ pub struct WorkerStatus {
 }
 
 /// Registers the gauges. `read` returns none once the worker has ended.
-pub fn observe(meter: &Meter, slots: u32, read: impl Fn() -> Option<WorkerStatus> + Clone + Send + Sync + 'static) {
+pub fn observe(
+    meter: &Meter,
+    slots: u32,
+    read: impl Fn() -> Option<WorkerStatus> + Clone + Send + Sync + 'static,
+) {
     let read_slots = read.clone();
     observed::gauge(meter, &metrics::WORKER_CAPACITY, move || {
         let Some(WorkerStatus { busy_slots: busy, .. }) = read_slots() else { return Vec::new() };

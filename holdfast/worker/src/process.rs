@@ -1,16 +1,16 @@
 //! One task's process, from spawn to the last byte of its output.
 //!
-//! The child leads a process group of its own. Whatever ends it (itself, the time limit, a
-//! cancellation, the worker's end), the whole group is killed before the child is reaped, so
-//! nothing that a task started outlives it, and a forgotten grandchild that holds the output
-//! pipe open can delay the result by [`PIPE_GRACE`] at most.
+//! The child leads its own process group. Whatever ends it (itself, the time limit, a cancellation, the
+//! worker's end), the whole group is killed before the child is reaped, so nothing that a task started
+//! outlives it, and a forgotten grandchild that holds the output pipe open can delay the result by
+//! [`PIPE_GRACE`] at most.
 //!
 //! Invariant: nothing of a task runs before the guard knows its group. The child says that it is there and
 //! waits for a word before its program begins; a worker that is killed before it gave the word closes the
 //! connection, and the child ends without having begun ([`hold`]).
 //!
-//! Invariant: no shell stands between the worker and the program. Shells drop variables whose names they can't
-//! use, and set some of their own.
+//! Invariant: there is no shell between the worker and the program. Shells drop variables whose names they
+//! can't use, and set some of their own.
 //!
 //! Invariant: the group is only ever signalled while its leader is not yet reaped. A zombie keeps
 //! its number, so the signal can't reach a stranger. That is why the wait is done in two steps,
@@ -48,7 +48,7 @@ const WAITER_STACK_BYTES: usize = 128 * 1024;
 pub struct Spec {
     /// Program and arguments; not empty.
     pub argv: Vec<String>,
-    /// Working directory; the worker's own where it is missing.
+    /// Working directory; the worker's own by default.
     pub cwd: Option<String>,
     /// Variables added to the worker's environment, which is passed on without the worker's secrets.
     pub env: BTreeMap<String, String>,
@@ -73,9 +73,9 @@ pub struct Stop {
 /// What became of it.
 #[derive(Debug, Default)]
 pub struct ProcessOutcome {
-    /// The exit code, where it ended by itself.
+    /// The exit code, if it ended by itself.
     pub exit_code: Option<i32>,
-    /// The signal that ended it, where one did.
+    /// The signal that ended it, if one did.
     pub signal: Option<i32>,
     /// True when the time limit ended it.
     pub timed_out: bool,
@@ -105,7 +105,10 @@ pub async fn run(spec: &Spec, guard: &Guard, stop: &Stop) -> ProcessOutcome {
     let (mut process, watched) = match Process::spawn(spec, guard).await {
         Ok(started) => started,
         Err(error) => {
-            return ProcessOutcome { not_started: Some(cannot_start(spec, &error)), ..ProcessOutcome::default() };
+            return ProcessOutcome {
+                not_started: Some(cannot_start(spec, &error)),
+                ..ProcessOutcome::default()
+            };
         }
     };
     let stdout = Capture::start(process.stdout.take(), spec);
@@ -148,8 +151,8 @@ pub async fn run(spec: &Spec, guard: &Guard, stop: &Stop) -> ProcessOutcome {
     ran
 }
 
-/// Ends when this process has run for so long. Where the worker is stopped, its tests mostly are as well (a container
-/// or virtual machine that is paused), and that is not held against them.
+/// Returns when this process has run for `limit`. If the worker is paused, its tests usually are too (a
+/// paused container or virtual machine), and that time is not held against them.
 async fn running_time(limit: Duration) {
     let mut left = limit;
     while !left.is_zero() {
@@ -190,7 +193,7 @@ fn command(spec: &Spec) -> io::Result<Command> {
     secrets::withhold(&mut command).args(arguments);
     if let Some(cwd) = &spec.cwd {
         command.current_dir(cwd);
-        // Programs trust it where it names the present directory; the worker's own does not.
+        // Programs trust it if it names the present directory; the worker's own does not.
         if Path::new(cwd).is_absolute() {
             command.env("PWD", cwd)
         } else {
@@ -208,7 +211,7 @@ fn hold(command: &mut Command) -> io::Result<UnixStream> {
     let (ours, childs) = UnixStream::pair()?;
     let inherited = ours.as_raw_fd();
     let wait = move || {
-        // SAFETY: in the child nobody else uses its copy of our end, which would keep the connection open.
+        // SAFETY: nothing else in the child uses its copy of our end, which would keep the connection open.
         unsafe { libc::close(inherited) };
         (&childs).write_all(&std::process::id().to_ne_bytes())?;
         (&childs).read_exact(&mut [0])
@@ -274,7 +277,7 @@ impl Process {
                 stderr: child.stderr.take(),
                 reap: Some(reap),
             };
-            // Whoever asked may be gone: the refused or unread value kills the group as it is dropped.
+            // The caller may be gone: the refused or unread value kills the group as it is dropped.
             let _ = started_tx.send(Ok(spawned));
             wait_without_reaping(pid);
             let _ = exited_tx.send(());

@@ -99,8 +99,8 @@ impl Registration {
         }
     }
 
-    /// Ends this worker where the call was refused because another process has its id now: its leases are over, and
-    /// the tasks run elsewhere. True then.
+    /// Ends this worker if the call was refused because another process has its id now: its leases are over,
+    /// and the tasks run elsewhere. True then.
     pub fn gives_way(&self, error: &ClientError) -> bool {
         let replaced = error.code() == Some(ErrorCode::WorkerIdTaken);
         if replaced && self.replaced_by.set(error.to_string()).is_ok() {

@@ -1,11 +1,11 @@
 //! Delivery of results: again and again until it is settled, many in one call.
 //!
-//! Settled means: the coordinator accepted the result (also when it had it already), or said that
-//! the lease is not ours any more. Anything else (nobody there, no leader, an unknown outcome) is
-//! no answer, and a result is idempotent by its token, so it is sent again.
+//! Settled means: the coordinator accepted the result (also when it had it already), or said that the lease
+//! is not ours any more. Anything else (no node reachable, no leader, an unknown outcome) is no answer, and a
+//! result is idempotent by its token, so it is sent again.
 //!
-//! While one call is on its way, results gather for the next. So a worker of many short tasks
-//! makes few calls, and one with a long task waits for nobody.
+//! While one call is on its way, results gather for the next. So a worker of many short tasks makes few
+//! calls, and one with a long task never waits.
 
 use super::registration::Registration;
 use api::ErrorCode;
@@ -30,7 +30,7 @@ const MAX_BYTES: usize = 2 * 1024 * 1024;
 #[derive(Debug)]
 struct PendingResult {
     report: FinishedAttempt,
-    /// Told whether it was accepted. Closed when nobody waits any more.
+    /// Sends whether it was accepted. Closed once the attempt stops waiting.
     settled: oneshot::Sender<bool>,
     said: bool,
     /// The call it went with was refused: the next one has only this.
@@ -67,7 +67,7 @@ impl Reporter {
         outcome
     }
 
-    /// The next results for one call; those that nobody waits for any more are dropped.
+    /// The next results for one call; those that are no longer awaited are dropped.
     fn next(&self) -> Vec<PendingResult> {
         let mut queue = self.queue.lock();
         let mut bytes = 0;
@@ -144,7 +144,7 @@ impl Reporter {
     }
 }
 
-/// One call. Gives back what has to be sent again.
+/// One call. Returns what has to be sent again.
 async fn send(registration: &Registration, batch: Vec<PendingResult>) -> Vec<PendingResult> {
     let path = registration.path("results");
     let client = registration.client.with_deadline(TRY_LIMIT);

@@ -59,7 +59,10 @@ impl Session {
         metrics::observe(&config.meter, config.slots, move || {
             let session = weak.upgrade()?;
             let busy_slots = session.state.leases.lock().len() as u64;
-            Some(metrics::WorkerStatus { busy_slots, is_connected: session.is_connected.load(Ordering::Relaxed) })
+            Some(metrics::WorkerStatus {
+                busy_slots,
+                is_connected: session.is_connected.load(Ordering::Relaxed),
+            })
         });
         session
     }
@@ -80,8 +83,8 @@ impl Session {
         if let Some(by) = self.registration.replaced_by() {
             return Err(WorkerError::Replaced { by: by.clone() });
         }
-        // Nothing of this process follows, so its id is free at once for the next one. Where results could not be
-        // delivered, nobody is there to hear it.
+        // Nothing of this process follows, so its id is free at once for the next one. If results could not
+        // be delivered, no coordinator is there to hear it.
         if !matches!(outcome, Err(WorkerError::Undelivered { .. })) {
             self.registration.say_draining(Vec::new(), true).await;
         }
@@ -107,7 +110,10 @@ impl Session {
                 }
             };
             if is_refusal(&error) {
-                return Err(WorkerError::Refused { worker_id: self.state.config.worker_id.clone(), source: error });
+                return Err(WorkerError::Refused {
+                    worker_id: self.state.config.worker_id.clone(),
+                    source: error,
+                });
             }
             outage.failed("register", &error);
             tokio::time::sleep(pause).await;
@@ -131,7 +137,8 @@ impl Session {
                 let tokens = held.tokens().into_iter().chain(held.reporting()).collect();
                 Heartbeat { instance: Some(self.registration.instance.clone()), tokens, tests }
             };
-            let client = self.registration.client.with_deadline(interval.clamp(Duration::from_secs(1), CALL_LIMIT));
+            let client =
+                self.registration.client.with_deadline(interval.clamp(Duration::from_secs(1), CALL_LIMIT));
             let path = self.registration.path("heartbeat");
             let answer = tokio::select! {
                 answer = client.post::<_, HeartbeatAnswer>(&path, &body, Repeat::Idempotent) => answer,
@@ -241,7 +248,8 @@ impl Session {
             }
         };
         // What an answer that got lost had given is given again, so the call may be repeated.
-        self.registration.client
+        self.registration
+            .client
             .with_deadline(wait + LEASE_SLACK)
             .post(&self.registration.path("lease"), &body, Repeat::Idempotent)
             .await
@@ -276,7 +284,7 @@ impl Session {
             self.registration.say_draining(Vec::new(), false).await;
         }
         tracing::info!(worker_id = %self.state.config.worker_id, tasks = self.state.leases.lock().len(), "draining");
-        // Counted in rounds: while this process is stopped, nobody can take a result from it.
+        // Counted in rounds: while this process is paused, it can't deliver a result.
         let mut idle = Duration::ZERO;
         loop {
             let kill = tokio::select! {
@@ -299,7 +307,7 @@ impl Session {
         }
     }
 
-    /// Gives what the kill ended to other workers.
+    /// Hands back the attempts that the kill ended, for other workers.
     async fn hand_back(&self) -> Result<(), WorkerError> {
         let (tokens, tasks) = self.state.left();
         if tasks.is_empty() {
@@ -308,7 +316,6 @@ impl Session {
         let handed_back = self.registration.say_draining(tokens, false).await;
         Err(WorkerError::Killed { tasks, handed_back })
     }
-
 }
 
 /// An answer that will not change by asking again.

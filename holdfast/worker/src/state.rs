@@ -66,8 +66,8 @@ impl WorkerState {
         }
     }
 
-    /// The lease is over. Where its result was accepted, the coordinator knows that a slot is free;
-    /// else the call that waits has to be made again, as it names one slot too few.
+    /// The lease is over. If its result was accepted, the coordinator knows that a slot is free; otherwise
+    /// the call that waits has to be made again, as it names one slot too few.
     pub fn release(&self, token: u64, accepted: bool) {
         self.leases.lock().release(token);
         if !accepted {

@@ -4,9 +4,9 @@
 //! that the one crypto provider of all programs is installed before TLS is set up, and that a
 //! client of plain HTTP loads no certificates.
 //!
-//! An address is `host:port`, or `https://host:port` where the coordinators serve TLS. A cluster
-//! serves one or the other on all its nodes, so the scheme of the given addresses holds for the
-//! leader that an answer names, too.
+//! An address is `host:port`, or `https://host:port` if the coordinators serve TLS. A cluster serves one or
+//! the other on all its nodes, so the scheme of the given addresses holds for the leader that an answer
+//! names, too.
 
 use crate::proxy::Proxies;
 use rustls::client::WebPkiServerVerifier;
@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 
 /// The variable that holds a token.
 pub const TOKEN_VARIABLE: &str = "HOLDFAST_TOKEN";
-/// Files are read again after so long.
+/// Files are reread at this interval.
 const REREAD: Duration = Duration::from_secs(5);
 /// The largest token that is read from a file.
 const MAX_TOKEN_BYTES: u64 = 16 * 1024;
@@ -66,7 +66,7 @@ pub enum AccessError {
 
 /// Installs the crypto provider of all programs; the second call does nothing.
 pub fn install_crypto() {
-    // It fails only where one is installed already, and then there is one.
+    // This fails only if a provider is already installed, which is fine.
     let _ = rustls::crypto::ring::default_provider().install_default();
 }
 
@@ -77,8 +77,8 @@ pub fn marked() -> reqwest::ClientBuilder {
     builder().default_headers(HeaderMap::from_iter([mark]))
 }
 
-/// Begins a client that trusts nobody's certificate: for plain HTTP. It takes the proxy that the environment
-/// names, except to this machine.
+/// Starts building a client that trusts no certificate, for plain HTTP. It uses the environment's proxy,
+/// except for this machine.
 #[allow(clippy::disallowed_methods)] // the one place that may
 pub fn builder() -> reqwest::ClientBuilder {
     install_crypto();
@@ -206,7 +206,7 @@ impl Access {
         Access::load(token_file, std::env::var(TOKEN_VARIABLE).ok(), ca)
     }
 
-    /// Begins a client; `secure` where it will speak https.
+    /// Begins a client; `secure` if it will speak https.
     pub fn builder(&self, secure: bool) -> Result<reqwest::ClientBuilder, AccessError> {
         if !secure {
             return Ok(marked());

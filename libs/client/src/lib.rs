@@ -1,9 +1,9 @@
 //! The HTTP client that follows the leader.
 //!
-//! It keeps the address that answered last, goes to the leader that an answer names, and tries
-//! the other addresses when one is down. It repeats a request only where that is safe: when the
-//! answer says that nothing was done (`retryable`), or when the caller declares the request
-//! idempotent. Everything else comes back as [`ClientError::UnknownOutcome`].
+//! It keeps the address that answered last, goes to the leader that an answer names, and tries the other
+//! addresses when one is down. It repeats a request only if that is safe: when the answer says that nothing
+//! was done (`retryable`), or when the caller declares the request idempotent. Everything else comes back as
+//! [`ClientError::UnknownOutcome`].
 
 #![warn(missing_docs)]
 
@@ -73,7 +73,7 @@ pub enum ClientError {
 }
 
 impl ClientError {
-    /// The problem's code, where the cluster answered with one.
+    /// The problem's code, if the cluster answered with one.
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
             ClientError::Problem(p) => Some(p.code),
@@ -339,7 +339,7 @@ impl Client {
         }
         let response = request.send().await.map_err(|e| {
             let (out_of_time, no_connection) = (e.is_timeout(), e.is_connect());
-            // The address stands before it.
+            // The message already starts with the address.
             let why = error_chain(&e.without_url()) + &Proxies::from_environment().hint(&url);
             if no_connection { Failed::Refused(why) } else { Failed::Broken { why, out_of_time } }
         })?;
@@ -400,7 +400,7 @@ impl Client {
         {
             *known = None;
         }
-        // The next in turn must not be the one that just failed, also where several calls fail at it.
+        // The next address must not be the one that just failed, even if several calls fail there.
         let all = &self.shared.addresses;
         let turn = self.shared.next.load(Ordering::Relaxed);
         if all[turn % all.len()] == address || !all.iter().any(|known| known == address) {

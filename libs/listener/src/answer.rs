@@ -11,7 +11,7 @@ pub const RETRY_AFTER_SECONDS: u64 = 1;
 /// Content type of every error.
 pub const PROBLEM_JSON: &str = "application/problem+json";
 
-/// The answer that says this. Its code stands in the extensions, for the layers round the handlers.
+/// The response for this problem. Its code goes into the extensions, for the layers around the handlers.
 pub fn refuse(problem: &Problem) -> Response {
     let status = StatusCode::from_u16(problem.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     // A struct of strings and numbers has no failure to serialise.

@@ -13,7 +13,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Attempts between two log lines.
 const ATTEMPTS_A_LINE: u32 = 60;
 
-/// Listens on a port of `host`, or of all addresses of this machine where none is given.
+/// Listens on a port of `host`, or of all addresses of this machine if none is given.
 pub async fn listen(host: Option<&str>, port: u16) -> Result<TcpListener> {
     match host {
         None | Some("::") => match everywhere(Domain::IPV6, (Ipv6Addr::UNSPECIFIED, port).into()) {

@@ -1,8 +1,8 @@
 //! A request's body, read whole within limits of size and time.
 //!
-//! A client that sends a byte now and then would else hold a handler for as long as it likes. And many large
-//! bodies at once would take the memory that the process needs, so all together have a bound as well: what lies
-//! beyond it is refused, and nobody waits for another.
+//! A client that trickles bytes could otherwise hold a handler indefinitely. Many large bodies at once could
+//! exhaust the process's memory, so their total is bounded too: a body beyond the bound is refused, and no
+//! request waits for another.
 
 use crate::answer::refuse;
 use api::{ErrorCode, Problem};
@@ -25,7 +25,7 @@ const ALL_KIB: usize = 128 * 1024;
 
 static ROOM: Semaphore = Semaphore::const_new(ALL_KIB);
 
-/// Middleware: what comes behind it gets a body that is there, of at most so many bytes.
+/// Middleware: later layers get a fully read body of at most `most_bytes`.
 pub async fn whole(State(most_bytes): State<usize>, request: Request, next: Next) -> Response {
     let (parts, body) = request.into_parts();
     match read(&parts.headers, body, most_bytes, BODY_LIMIT).await {

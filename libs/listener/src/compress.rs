@@ -1,5 +1,5 @@
-//! Answers go out compressed where the client takes that: a page that is asked for every other second is mostly the
-//! same markup, and metrics are mostly the same names.
+//! Answers go out compressed if the client takes that: a page that is asked for every other second is mostly
+//! the same markup, and metrics are mostly the same names.
 
 use crate::answer::refuse;
 use api::{ErrorCode, Problem};

@@ -1,9 +1,9 @@
 //! Every connection from its first byte: how many there may be, TLS, and how long a client may
 //! take to say what it wants.
 //!
-//! - Up to a [`Limit`] are served. Beyond that, [`RESERVE`] more are taken on which only a
-//!   coordinator's peers and [probes](probe) are served and everybody else is asked to try again later (503), so
-//!   that a crowd of clients can't keep nodes from one another, nor have a healthy node restarted. Beyond that,
+//! - Up to a [`Limit`] are served. Beyond that, [`RESERVE`] more are taken on which only a coordinator's
+//!   peers and [probes](probe) are served and other clients are asked to try again later (503), so that a
+//!   crowd of clients can't keep nodes from one another, nor have a healthy node restarted. Beyond that,
 //!   connections are closed unread.
 //! - The TLS handshake and the head of a request each have [`HEAD_LIMIT`]; an idle connection is
 //!   kept for [`IDLE_LIMIT`], longer than our clients keep theirs. A client that has sent part of its headers
@@ -39,7 +39,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tower::ServiceExt;
 
-/// Connections beyond the limit on which peers are still served; fewer where the process has few descriptors.
+/// Connections beyond the limit on which peers are still served; fewer if the process has few descriptors.
 pub const RESERVE: usize = 64;
 /// Descriptors that clients never get.
 const FOR_FILES: u64 = 320;
@@ -89,7 +89,7 @@ impl Share {
 }
 
 impl Limit {
-    /// At most so many, and no more than this process has descriptors for.
+    /// At most `most` connections, and no more than this process has descriptors for.
     pub fn new(most: usize) -> Arc<Limit> {
         let share = Share::of(program::descriptors::limit());
         Arc::new(Limit {
@@ -155,7 +155,7 @@ impl Drop for OpenConnection {
     }
 }
 
-/// Gives what the next connection's TLS begins with: a renewed certificate counts at once.
+/// Returns the TLS acceptor for the next connection, so a renewed certificate takes effect at once.
 pub type Tls = Arc<dyn Fn() -> TlsAcceptor + Send + Sync>;
 
 /// Marks a connection whose other end showed a certificate that the TLS of this program demands.
@@ -170,7 +170,7 @@ impl<S: Sync> FromRequestParts<S> for RemoteAddress {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, Infallible> {
-        // None is there only where no socket is, in tests of a router.
+        // It is missing only if there is no socket, as in router tests.
         Ok(parts.extensions.get().copied().unwrap_or(RemoteAddress(Ipv4Addr::UNSPECIFIED.into())))
     }
 }
@@ -194,7 +194,7 @@ pub async fn serve(
             Ok(accepted) => accepted,
             Err(error) => {
                 failures += 1;
-                // It may go on for long, many times a second.
+                // This may repeat for a long time, many times a second.
                 if failures.is_power_of_two() {
                     tracing::warn!(%error, failures, "can't accept a connection");
                 }
@@ -290,7 +290,7 @@ async fn speak<S>(
             let upgraded = response.status() == StatusCode::SWITCHING_PROTOCOLS;
             phase.store(if upgraded { UPGRADED } else { WAITING }, Ordering::Release);
             if is_probe {
-                // Nobody else wakes the connection to read on.
+                // Nothing else wakes the connection to keep reading.
                 std::future::poll_fn(|context| {
                     context.waker().wake_by_ref();
                     Poll::Ready(())
@@ -336,8 +336,8 @@ fn crowded(most: usize) -> Response {
 const WAITING: u8 = 0;
 const SERVING: u8 = 1;
 const UPGRADED: u8 = 2;
-/// Serving a probe. Some close their side once they have asked (`nc`), which from anybody else means that the client
-/// has gone and nothing more needs to be done for it. So nothing is read until it has its answer.
+/// Serving a probe. Some close their side once they have asked (`nc`), which from any other client means that
+/// it has gone and needs nothing more. So nothing is read until the probe has its answer.
 const PROBED: u8 = 3;
 
 /// The response to a client whose headers arrived too slowly, as it is sent.

@@ -44,7 +44,7 @@ fn check_host(headers: &HeaderMap, is_own: impl Fn(&str) -> bool) -> Result<(), 
     Ok(())
 }
 
-/// An IP address is no name that somebody else could make lead here.
+/// Unlike a name, an IP address can't be pointed here by a third party.
 fn is_address(host: &str) -> bool {
     match host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
         Some(inner) => inner.split('%').next().is_some_and(|address| address.parse::<Ipv6Addr>().is_ok()),
@@ -102,7 +102,7 @@ fn shown(text: &str) -> String {
     text.chars().take(80).flat_map(char::escape_debug).collect()
 }
 
-/// Host and port, the port filled in where it is missing.
+/// Host and port, the port filled in if it is missing.
 fn split_port<'a>(authority: &'a str, default_port: &'a str) -> (&'a str, &'a str) {
     match authority.rsplit_once(':') {
         Some((host, port)) if !port.is_empty() && port.bytes().all(|b| b.is_ascii_digit()) => (host, port),

@@ -1,4 +1,4 @@
-//! What stands between a socket and a handler, the same for every Holdfast program that serves HTTP.
+//! What sits between a socket and a handler, the same for every Holdfast program that serves HTTP.
 //!
 //! - [`bind`]: the address to listen on.
 //! - [`connections`]: how many there may be, TLS, and how long a client may take for a head.

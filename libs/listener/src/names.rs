@@ -1,8 +1,8 @@
 //! IO: the names under which a program is reached.
 //!
-//! A page of any site can have its own name lead to our address, and a browser then takes our answers
-//! for that site's. So a name counts only where the config or this machine says that it is ours. What a
-//! resolver says proves nothing: it is what such a site controls.
+//! Any site can point its own name at our address, and a browser then takes our answers for that site's. So a
+//! name counts only if the config or this machine says that it is ours. A resolver's answer proves nothing:
+//! such a site controls it.
 
 use parking_lot::Mutex;
 use program::machine::{self, plain_name as plain};
@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-/// A machine that boots may get its name late, so an unknown one is looked for again after so long.
+/// A booting machine may get its name late, so an unknown name is looked up again after this interval.
 const REREAD: Duration = Duration::from_secs(1);
 
 /// Names that are ours, beside every IP address.
@@ -55,8 +55,8 @@ impl NameCache {
         let mut all = BTreeSet::from(["localhost".to_owned()]);
         for name in names.filter(|name| !name.is_empty() && name.parse::<IpAddr>().is_err()) {
             let (short, domain) = name.split_once('.').unwrap_or((&name, ""));
-            // A headless service is the domain that its nodes are in. Whoever controls a domain controls the
-            // names in it as well, so this lets nobody in. A name without dots belongs to no site.
+            // A headless service is the domain that its nodes are in. A domain's owner controls the names in
+            // it too, so this admits no outsider. A name without dots belongs to no site.
             all.extend([short, domain, domain.split('.').next().unwrap_or_default()].map(str::to_owned));
             all.insert(name);
         }

@@ -1,15 +1,15 @@
 //! Passwords: verified by argon2id, which is meant to be slow, and therefore rationed.
 //!
-//! At most [`PARALLEL`] are verified at once, on threads of their own, and a few wait; beyond that a
-//! login is refused at once, so that a flood of them costs the program no thread that it needs. One
-//! address has at most half of the places, so that it can't keep the others out.
+//! At most [`PARALLEL`] are verified at once, on dedicated threads, and a few wait; beyond that a login is
+//! refused at once, so that a flood of them costs the program no thread that it needs. One address has at
+//! most half of the places, so that it can't keep the others out.
 //!
 //! A name that failed [`FREE_FAILURES`] times in a row from one address is refused there for a while
 //! that doubles with each further failure, without looking at the password. The user who has the name
 //! logs in from elsewhere as before. An attempt counts as failed from its beginning, so that many at once,
 //! or a client that goes away, gain nothing.
 //!
-//! A name that nobody has takes as long as one that somebody has.
+//! An unknown user name takes as long as a known one.
 
 use argon2::Argon2;
 use argon2::password_hash::phc::PasswordHash;
@@ -39,7 +39,7 @@ const MAX_NAME_BYTES: usize = 256;
 /// The longest password that is hashed.
 pub const MAX_PASSWORD_BYTES: usize = 1024;
 
-/// Why nobody was logged in.
+/// Why a login failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LoginError {
     /// Name or password are wrong; which one is not said.
@@ -106,7 +106,7 @@ fn verify(hash: &str, password: &str) -> bool {
         .is_ok_and(|hash| Argon2::default().verify_password(password.as_bytes(), &hash).is_ok())
 }
 
-/// The argon2id hash of a password, with a salt of its own.
+/// The argon2id hash of a password, with a fresh salt.
 pub fn hash(password: &str) -> Result<String, String> {
     if password.is_empty() {
         return Err("the password is empty".into());
@@ -133,7 +133,7 @@ fn network_of(address: IpAddr) -> IpAddr {
     }
 }
 
-/// A name, and where somebody tried it.
+/// A user name and the address that tried it.
 type Key = (String, IpAddr);
 
 #[derive(Debug, Default)]
@@ -166,7 +166,7 @@ impl Attempts {
         let now = Instant::now();
         let mut all = attempts.lock();
         if let Some(wait) = all.pause_of(key, now) {
-            // While others are being decided, nobody knows that they failed.
+            // Attempts that are still being verified are not yet known to have failed.
             let decided = !all.running.contains_key(key);
             return Err(if decided { LoginError::Paused { wait } } else { LoginError::Busy });
         }
@@ -193,7 +193,8 @@ impl Attempts {
         if self.failures.len() >= MAX_REMEMBERED && !self.failures.contains_key(key) {
             // The fewest failures first, or a flood of names would wipe out what is remembered of one.
             let least = self.failures.iter().min_by_key(|(_, entry)| **entry).map(|(key, _)| key.clone());
-            // Whoever takes a place takes over its count: nobody gains by having his own entry pushed out.
+            // A new entry inherits the count of the one it evicts, so a client gains nothing by getting its
+            // own evicted.
             inherited = least.and_then(|key| self.failures.remove(&key)).map_or(0, |(count, _)| count);
         }
         let entry = self.failures.entry(key.clone()).or_insert((inherited, now));

@@ -1,11 +1,11 @@
-//! PURE. Probes of load balancers and orchestrators, which ask in ways of their own.
+//! PURE. Probes from load balancers and orchestrators, which each ask in their own way.
 //!
 //! HAProxy sends `OPTIONS / HTTP/1.0` without a `Host` unless it is told otherwise, others a HEAD, and some
 //! name the service in `Host` instead of this program. The paths of health answer all of them as they answer a GET.
 
 use http::{Method, Request, Uri};
 
-/// The path that a probe without a path of its own gets.
+/// The path for a probe that names none.
 const HEALTH: &str = "/api/health";
 
 /// True for the paths that load balancers and orchestrators ask.

@@ -1,7 +1,7 @@
 //! A stream whose other end has to take what is written to it.
 //!
-//! It lies beneath TLS: there a write may be taken into a buffer and wait in a flush, or in the close,
-//! and a large record may leave piece by piece. What counts is that bytes go.
+//! It sits beneath TLS: there a write may be taken into a buffer and wait in a flush, or in the close, and a
+//! large record may leave piece by piece. What counts is that bytes go.
 
 use std::future::Future;
 use std::io::{Error, ErrorKind, IoSlice, Result};

@@ -4,8 +4,8 @@
 //! - "Unknown" is never "down". A node is down only when its host refused the connection *and* no
 //!   reporting peer hears it. Everything else that is not a report is unknown.
 //! - Replicas are never added up. Tasks and workers come from one node, and the picture says which.
-//! - A leader is named only if a reporting node claims to lead the highest term that anybody
-//!   reported, in the only cluster there is. Otherwise there is none, whatever followers believe.
+//! - A leader is named only if a reporting node claims to lead the highest reported term, in the only cluster
+//!   there is. Otherwise there is none, whatever followers believe.
 //! - Checksums are compared only at an index that both nodes passed.
 
 mod absence;
@@ -76,8 +76,8 @@ pub struct NodeView {
     /// Why there is no report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<crate::report::ScrapeFailure>,
-    /// It takes no connection now, and before took them round after round without an answer: so fills the queue of
-    /// a process that stands still. A network that is cut does not begin like that.
+    /// It takes no connection now, and before took them round after round without an answer: so fills the
+    /// queue of a process that is stalled. A network that is cut does not begin like that.
     #[serde(default)]
     pub queue_is_full: bool,
     /// When it said that it stops on purpose; none while it reports, or once another process of it
@@ -95,7 +95,7 @@ pub struct NodeView {
 }
 
 impl NodeView {
-    /// Its id where it is known, else its address.
+    /// Its id if it is known, else its address.
     pub fn name(&self) -> &str {
         self.node_id.as_deref().unwrap_or(&self.address)
     }
@@ -224,7 +224,7 @@ pub struct ClusterView {
     pub at: Timestamp,
     /// One sentence for people.
     pub verdict: String,
-    /// What to do first, where that is certain.
+    /// What to do first, if that is certain.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub advice: String,
     /// How bad it is.
@@ -237,7 +237,7 @@ pub struct ClusterView {
     /// Whether the nodes serve TLS.
     #[serde(skip)]
     pub secure: bool,
-    /// Why the recovery daemon that the observer was told of does not answer.
+    /// Why the observer's configured recovery daemon does not answer.
     #[serde(skip)]
     pub daemon_error: Option<String>,
     /// The nodes, in the order in which they are configured.
@@ -251,17 +251,17 @@ pub struct ClusterView {
     pub leaders: Vec<LeaderClaim>,
     /// Seconds since a leader was last seen; none while there is one.
     pub leaderless_seconds: Option<f64>,
-    /// As of when tasks and workers are known: when a leader was last seen, or when this observer began
-    /// where it never saw one.
+    /// As of when tasks and workers are known: when a leader was last seen, or when this observer began if it
+    /// never saw one.
     #[serde(default)]
     pub known_at: Timestamp,
-    /// The highest term anybody reported.
+    /// The highest term that any node reported.
     pub highest_term: u64,
-    /// The highest commit index anybody reported.
+    /// The highest commit index that any node reported.
     pub highest_commit: u64,
     /// Every cluster id reported. More than one is never well.
     pub cluster_ids: Vec<String>,
-    /// The cluster that these nodes belonged to, where none of them does any more.
+    /// The cluster that these nodes belonged to, if none of them still does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_cluster: Option<String>,
     pub quorum: Quorum,
@@ -271,7 +271,7 @@ pub struct ClusterView {
     /// Who hears whom: one entry for each ordered pair of nodes; among very many, only what a node
     /// says of a peer.
     pub links: Vec<Link>,
-    /// Where all of them stand.
+    /// The positions of all of them.
     #[serde(skip)]
     pub places: places::Places,
 }
@@ -416,7 +416,7 @@ impl ClusterView {
         self.places.link(&self.nodes, &self.links, from, to)
     }
 
-    /// How a node of this picture stands.
+    /// The status of a node in this view.
     pub fn standing(&self, node: &NodeView) -> Standing {
         standing::of(self, node)
     }
@@ -445,7 +445,7 @@ impl ClusterView {
         self.quorum.voters.iter().any(|v| v == name)
     }
 
-    /// Entries by which a reporting node's machine is behind the highest commit anybody reported.
+    /// How many entries a reporting node's state machine is behind the highest reported commit index.
     pub fn lag_entries(&self, name: &str) -> Option<u64> {
         self.report_of(name).map(|r| self.highest_commit.saturating_sub(r.status.applied_index))
     }
@@ -517,7 +517,7 @@ fn quorum(nodes: &[NodeView], spokesman: &Report) -> Quorum {
     Quorum { voters, majority, reporting, unwatched, copies, can_lose }
 }
 
-/// Up to so many nodes, each pair has its entry. Among more, only what a node says of a peer.
+/// Up to this many nodes, every pair has an entry. With more, only the peers that a node reports do.
 const MAX_PAIRED_NODES: usize = 16;
 
 /// One entry for each ordered pair of nodes, in configured order.

@@ -19,7 +19,7 @@ pub const MAX_EVENTS: usize = 200;
 pub enum EventKind {
     /// Another node leads, or the same one in a new term.
     LeaderChanged,
-    /// Nobody leads any more.
+    /// There is no leader any more.
     LeaderLost,
     /// A node is down.
     NodeDown,

@@ -6,16 +6,16 @@ use crate::cause::Cause;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// What the evidence of a thread that stands still says, and of an operation that takes too long.
+/// The evidence text for a stalled thread, and for an operation that takes too long.
 pub(crate) const APPLIED_NOTHING: &str = "applied nothing for";
 pub(crate) const IN_ONE_WRITE: &str = "log writer is in one write for";
 pub(crate) const NOT_TURNED: &str = "Raft thread has not turned for";
 pub(crate) const RUNS_FOR: &str = "runs for";
 
-/// What a node is said to have whose threads all go on, and one operation takes too long.
+/// The label for a node whose threads all make progress while one operation takes too long.
 pub const OPERATION_OVERDUE: &str = "operation overdue";
 
-/// What a cluster is said to have whose voters are up and elect nobody; so the evidence begins.
+/// The label for a cluster whose voters are up but elect no leader; the evidence starts with it.
 pub const NO_LEADER: &str = "no leader";
 
 /// How the evidence of a replaced cluster begins, and what it is called.
@@ -72,7 +72,7 @@ pub enum FaultKind {
     TermDivergence,
     /// Equal logs made different states.
     StateDivergence,
-    /// A thread stands still while there is work.
+    /// A thread makes no progress while there is work.
     Deadlock,
     /// Disk, memory or descriptors run out.
     ResourceExhaustion,
@@ -178,14 +178,14 @@ pub struct Finding {
     pub kind: FaultKind,
     /// What exactly; unknown in findings that were recalled from history.
     pub cause: Cause,
-    /// The nodes it concerns (node id, else address). Empty if it concerns the cluster as a
-    /// whole, or nobody knows whom to blame.
+    /// The nodes it concerns (node id, else address). Empty if it concerns the cluster as a whole, or the
+    /// culprit is unknown.
     pub nodes: Vec<String>,
     /// How bad it is.
     pub severity: Severity,
     /// What was seen, one sentence each.
     pub evidence: Vec<String>,
-    /// Where a person can see it for himself: address and path at the nodes.
+    /// Where an operator can check it: address and path on the nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub look_at: Vec<String>,
     /// When it was first seen without a break, as far back as the window goes.
@@ -235,7 +235,7 @@ pub fn title(kind: &str, evidence: &[String]) -> String {
     }
 }
 
-/// What a finding of a node that stands still is called, by what was seen.
+/// The title of a finding about a stalled node, by what was seen.
 fn title_of_deadlock(evidence: &[String]) -> &'static str {
     let says = |words: &str| evidence.iter().any(|text| text.contains(words));
     match () {

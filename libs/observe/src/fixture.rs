@@ -57,7 +57,7 @@ impl Answers {
         self
     }
 
-    /// Nobody hears `n`, and `n` refuses.
+    /// No node hears `n`, and `n` refuses connections.
     pub fn kill(&mut self, n: usize) -> &mut Self {
         self.fail(n, ScrapeFailure::Refused);
         for from in (1..=self.0.len()).filter(|from| *from != n) {

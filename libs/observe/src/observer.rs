@@ -46,7 +46,7 @@ pub struct Observer {
     began_at: Option<Timestamp>,
     /// Whether the nodes serve TLS, for the commands in instructions.
     pub secure: bool,
-    /// Why the recovery daemon that the observer was told of does not answer.
+    /// Why the observer's configured recovery daemon does not answer.
     pub daemon_error: Option<String>,
 }
 

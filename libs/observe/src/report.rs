@@ -50,8 +50,8 @@ pub enum ScrapeFailure {
         format!("no connection within {waited_ms} ms")
     })]
     TimedOut {
-        /// Whether a connection stood, so that something on the host took it. Just after a
-        /// cut this is still true for the one round that used the old connection.
+        /// Whether a connection was established, so that something on the host took it. Just after a cut this
+        /// is still true for the one round that used the old connection.
         connected: bool,
         /// How long it was waited for.
         waited_ms: u64,

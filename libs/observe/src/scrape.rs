@@ -1,8 +1,8 @@
 //! IO: asks every node for its report, all at once, at most [`MAX_IN_FLIGHT`] in flight.
 //!
-//! Each node has its own time-out and its own pooled connection, so that a slow or silent node
-//! costs nobody else anything. The body is read up to a bound. Proxies of the environment are
-//! not used and redirects are not followed: the address asked is the address that answers.
+//! Each node has its own time-out and its own pooled connection, so that a slow or silent node delays no
+//! other. The body is read up to a bound. Proxies of the environment are not used and redirects are not
+//! followed: the address asked is the address that answers.
 
 use crate::report::{self, NodeReport, ScrapeFailure};
 use api::service::ServiceReport;
@@ -52,7 +52,7 @@ impl Scraper {
         Scraper::with_access(nodes, timeout, Access::default(), false)
     }
 
-    /// The same, showing and trusting what `access` says; over https where `secure`.
+    /// The same, showing and trusting what `access` says; over https if `secure`.
     pub fn with_access(
         nodes: Vec<String>,
         timeout: Duration,

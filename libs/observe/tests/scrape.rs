@@ -24,7 +24,7 @@ fn failure(report: NodeReport) -> ScrapeFailure {
     report.outcome.expect_err("wanted a failure")
 }
 
-/// A port on which nobody listens: one that was just free.
+/// A port with no listener: one that was just free.
 async fn closed_port() -> String {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     listener.local_addr().unwrap().to_string()
@@ -77,7 +77,7 @@ async fn a_node_that_hangs_is_timed_out_though_it_took_the_connection() {
 
 #[tokio::test]
 async fn a_full_backlog_is_a_time_out_without_a_connection() {
-    // Nobody accepts, and the queue of one is filled: further connections get no answer.
+    // Nothing accepts, and the backlog of one is full: further connections get no answer.
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let listener = socket.listen(1).unwrap();
@@ -96,7 +96,7 @@ async fn a_full_backlog_is_a_time_out_without_a_connection() {
 #[tokio::test]
 async fn an_unknown_host_is_unreachable() {
     let failure = failure(ask("no-such-host.invalid:80").await);
-    // Where a resolver is slow to say no, the time-out comes first; neither is a refusal.
+    // If a resolver is slow to say no, the time-out comes first; neither is a refusal.
     assert!(matches!(failure.kind(), "unreachable" | "timed_out"), "{failure}");
 }
 

@@ -90,7 +90,7 @@ impl Counts {
         *self.0.why[signal as usize].lock() = Some(why);
     }
 
-    /// The collector took the present message, except for so many items.
+    /// The collector accepted the current message, except for `items` items.
     pub(crate) fn rejected(&self, signal: Signal, items: usize, said: &str) {
         self.0.rejected[signal as usize].store(items, Ordering::Relaxed);
         let mut logged_at = self.0.rejection_logged_at[signal as usize].lock();

@@ -127,7 +127,7 @@ impl Export {
         &self.warnings
     }
 
-    /// The tracer; off where traces are not exported.
+    /// The tracer; off if traces are not exported.
     pub fn tracer(&self) -> &Tracer {
         &self.tracer
     }
@@ -137,7 +137,7 @@ impl Export {
         &self.counts
     }
 
-    /// The layer that takes log lines, where they are exported.
+    /// The layer that takes log lines, if they are exported.
     pub fn log_layer(&self) -> Option<LogLayer> {
         self.on.as_ref()?.logs.as_ref().map(OpenTelemetryTracingBridge::new)
     }
@@ -147,8 +147,8 @@ impl Export {
         self.on.as_ref().is_some_and(|on| on.settings.signals.metrics)
     }
 
-    /// The meter provider of these readers; where metrics are exported, one that exports them too,
-    /// and ends with the rest.
+    /// The meter provider of these readers; if metrics are exported, one that exports them too, and ends with
+    /// the rest.
     pub fn provide(&self, metrics: MeterProviderBuilder) -> Result<SdkMeterProvider, ExportError> {
         let Some(on) = self.on.as_ref().filter(|on| on.settings.signals.metrics) else {
             return Ok(metrics.build());
@@ -159,7 +159,7 @@ impl Export {
         Ok(provider)
     }
 
-    /// The meter of a program that serves no metrics itself. Where none are exported, it costs nothing.
+    /// The meter of a program that serves no metrics itself. If none are exported, it costs nothing.
     pub fn meter(&self) -> Result<Meter, ExportError> {
         match self.takes_metrics() {
             true => Ok(self.provide(SdkMeterProvider::builder())?.meter("holdfast")),
@@ -179,13 +179,13 @@ impl Export {
         INSTALLED.get_or_init(|| self).clone()
     }
 
-    /// The one of this program; off where none was installed.
+    /// This program's exporter; off if none was installed.
     pub fn installed() -> &'static Export {
         static OFF: OnceLock<Export> = OnceLock::new();
         INSTALLED.get().unwrap_or_else(|| OFF.get_or_init(Export::off))
     }
 
-    /// Sends what waits and the last figures, for so long at most, and ends.
+    /// Flushes what is queued and the last figures, for at most `limit`, and stops.
     pub async fn shutdown(&self, limit: Duration) {
         let Some(on) = self.on.clone() else { return };
         let tracer = self.tracer.clone();
@@ -312,7 +312,7 @@ mod tests {
         Origin { service: "test", instance: "i".into(), node_id: Some("n".into()) }
     }
 
-    /// Nobody listens there: a span is counted as failed, and the end is not held up.
+    /// Nothing listens there: a span is counted as failed, and shutdown is not held up.
     #[tokio::test(flavor = "multi_thread")]
     async fn a_collector_that_is_down_holds_up_nobody() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -15,8 +15,8 @@
 //! by threads that work on many requests at once, and that bridge can't give a span an earlier start.
 //!
 //! Invariants:
-//! - Nothing here waits for the collector but threads of its own. What does not fit the bounded
-//!   queues is dropped and counted.
+//! - Only this crate's own threads wait for the collector. What does not fit the bounded queues is dropped
+//!   and counted.
 //! - Only what is sampled has a [`Context`]: if there is one, there are spans.
 
 mod bounded;
@@ -38,7 +38,7 @@ pub use tracer::{Parent, Span, Tracer, with_span_id};
 pub use opentelemetry::Value;
 pub use opentelemetry::trace::{SpanId, SpanKind, TraceId};
 
-/// What a program without metrics of its own needs to export some.
+/// What a program that serves no metrics needs to export some.
 pub mod metrics {
     pub use opentelemetry::KeyValue;
     pub use opentelemetry::metrics::{Counter, Histogram, Meter};

@@ -1,7 +1,8 @@
 //! Log lines of a program: text for people on standard error, or one JSON object a line on standard output, as
 //! collectors of containers want them.
 //!
-//! A field has one type, whoever writes it: an index that maps it by the first line refuses those that differ.
+//! A field has the same type in every line: an index that maps it from the first line refuses those that
+//! differ.
 
 use crate::Export;
 use std::io::{self, IsTerminal};

@@ -99,7 +99,7 @@ impl Settings {
     }
 }
 
-/// Fails where this is no address of a collector.
+/// Fails if this is not a valid collector address.
 pub fn check_endpoint(endpoint: &str) -> Result<(), SettingsError> {
     let is_base = is_url(endpoint) && !endpoint.contains('?') && !endpoint.contains("/v1/");
     if is_base { Ok(()) } else { Err(SettingsError::Endpoint { endpoint: endpoint.to_owned() }) }

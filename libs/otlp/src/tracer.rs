@@ -201,7 +201,7 @@ mod tests {
     const SAMPLED: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
     const UNSAMPLED: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-00";
 
-    /// Gives every span to a channel.
+    /// Sends every span to a channel.
     #[derive(Debug)]
     struct ToChannel(Sender<SpanData>);
 

@@ -18,7 +18,7 @@ static SPARE: Mutex<Option<File>> = Mutex::new(None);
 /// Does something for which one descriptor has to be free, and which begins by taking it. One is kept for that; the
 /// error says that there is none.
 ///
-/// DuckDB reads its control group whenever it begins, and ends the process where it can't.
+/// DuckDB reads its control group whenever it starts, and ends the process if it can't.
 pub fn with_one_free<T>(work: impl FnOnce() -> T) -> std::io::Result<T> {
     let spare = || SPARE.lock().unwrap_or_else(PoisonError::into_inner);
     let kept = spare().take();
@@ -28,7 +28,7 @@ pub fn with_one_free<T>(work: impl FnOnce() -> T) -> std::io::Result<T> {
     Ok(done)
 }
 
-/// Raises the soft limit to 65,536, or to the hard limit where that is lower. A higher one stays.
+/// Raises the soft limit to 65,536, or to the hard limit if that is lower. A higher one stays.
 pub fn raise_limit() {
     let before = getrlimit(Resource::Nofile);
     let raised = before.maximum.map_or(ENOUGH, |most| most.min(ENOUGH));
@@ -46,8 +46,8 @@ pub fn limit() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
-/// Gives a child the limit that this process was started with: some programs fail with a higher one, or close
-/// every number up to it.
+/// Restores for a child the limit that this process started with: some programs fail with a higher one, or
+/// close every descriptor up to it.
 pub fn give_back(child: Pid) -> std::io::Result<()> {
     let Some(before) = BEFORE.get() else { return Ok(()) };
     prlimit(Some(child), Resource::Nofile, *before)?;

@@ -1,4 +1,4 @@
-//! Files that are replaced whole: a reader, and whoever starts after a crash, finds the old content or the new.
+//! Files that are replaced atomically: a reader finds the old content or the new, even after a crash.
 
 use std::fs::File;
 use std::io::{Result, Write};
@@ -16,8 +16,8 @@ pub fn replace(file: &Path, content: &[u8]) -> Result<()> {
     draft(file, content)?.take_place()
 }
 
-/// The first half of [`replace`], for whoever has something to do before the second. Only one at a time may
-/// write a file.
+/// The first half of [`replace`], for callers with work to do before the second. A file may have only one
+/// writer at a time.
 pub fn draft(file: &Path, content: &[u8]) -> Result<Draft> {
     let mut name = file.file_name().unwrap_or_default().to_owned();
     name.push(".part");
@@ -37,7 +37,7 @@ pub fn draft(file: &Path, content: &[u8]) -> Result<Draft> {
 }
 
 impl Draft {
-    /// Gives the new content the file's name.
+    /// Renames the new content into place.
     pub fn take_place(self) -> Result<()> {
         std::fs::rename(&self.draft, &self.file)?;
         let folder = self.file.parent().filter(|folder| !folder.as_os_str().is_empty());

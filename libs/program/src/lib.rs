@@ -21,8 +21,8 @@ use std::io::Write;
 
 /// Sets the process up: a panic in any thread ends the whole process.
 ///
-/// A node whose log writer or applier is gone must not go on answering. Release builds are compiled to
-/// abort; debug builds share their dependencies with the tests, which need to unwind, so a hook does it.
+/// A node whose log writer or applier is gone must not keep answering. Release builds are compiled to abort;
+/// debug builds share their dependencies with the tests, which need to unwind, so a hook does it.
 pub fn begin() {
     #[cfg(panic = "unwind")]
     {
@@ -42,10 +42,10 @@ pub fn ignores_hangup() -> bool {
     mask & (1 << (libc::SIGHUP - 1)) != 0
 }
 
-/// Standard error for log lines: an event is one line, whatever stands in its text.
+/// Standard error for log lines: an event is one line, whatever its text contains.
 ///
-/// What a stranger sent (a worker's id, a reason, a header) gets into events. A line feed in it would
-/// let him write lines of his own.
+/// What a client sent (a worker's id, a reason, a header) gets into events. A line feed in it would let the
+/// client forge log lines.
 pub fn log_lines() -> impl Write {
     OneLine(std::io::stderr())
 }

@@ -1,7 +1,7 @@
 //! What this process may use of its machine, and what the machine is called.
 //!
-//! A container or a systemd unit is a control group, which may allow less than the machine has, and so may every
-//! group around it. The lowest limit counts: whoever passes it is killed.
+//! A container or a systemd unit is a control group, which may allow less than the machine has, and so may
+//! every group around it. The lowest limit counts: a process that exceeds it is killed.
 
 use std::path::{Path, PathBuf};
 
@@ -10,7 +10,7 @@ pub fn memory_bytes() -> Option<u64> {
     memory_below(Path::new("/"))
 }
 
-/// The same for a system whose files lie below `root`.
+/// The memory of a system whose files are under `root`.
 fn memory_below(root: &Path) -> Option<u64> {
     let read = |path: &Path| {
         let below = path.strip_prefix("/").unwrap_or(path);
@@ -72,7 +72,7 @@ pub fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
-/// What this machine calls itself: its name, and those that stand beside it in its own list of hosts, which is
+/// What this machine calls itself: its name, and those that are beside it in its own list of hosts, which is
 /// where the name with its domain is found.
 pub fn names() -> Vec<String> {
     names_in(&host_name(), &std::fs::read_to_string("/etc/hosts").unwrap_or_default())

@@ -1,7 +1,7 @@
 //! Whose files are.
 //!
-//! A service has a user of its own, and what an operator does for it as root must leave it able to start: files get
-//! the owner of the directory they are in. And where a file is closed to a process, the error says whose it is.
+//! A service has its own user, and what an operator does for it as root must leave it able to start: files
+//! get the owner of the directory they are in. If a process is denied a file, the error names its owner.
 
 use rustix::fs::Access;
 use rustix::process::{geteuid, getuid};
@@ -9,8 +9,8 @@ use std::io::{Error, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// Where this process is root: whatever this thread, and every thread it starts, creates from now on belongs to the
-/// owner of `folder`, or of the nearest one above it that exists. Call it before other threads are there.
+/// If this process is root: whatever this thread, and every thread it starts, creates from now on belongs to
+/// the owner of `folder`, or of the nearest one above it that exists. Call it before other threads start.
 pub fn create_for_owner_of(folder: impl FnOnce() -> Option<PathBuf>) {
     if !geteuid().is_root() {
         return;
@@ -53,7 +53,7 @@ pub fn refusal(path: &Path) -> Option<String> {
     ))
 }
 
-/// The same error; where it says that this process may not, also whose the file or its directory is.
+/// Adds the owner of the file or its directory to a permission error; other errors are unchanged.
 pub fn explained(path: &Path, error: Error) -> Error {
     if error.kind() != ErrorKind::PermissionDenied {
         return error;
@@ -64,7 +64,7 @@ pub fn explained(path: &Path, error: Error) -> Error {
     }
 }
 
-/// The user's name, or the number where the system's list of users has none.
+/// The user's name, or the number if the system's list of users has none.
 fn name_of(uid: u32) -> String {
     let users = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
     let name = users.lines().find_map(|line| {

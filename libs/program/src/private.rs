@@ -12,7 +12,7 @@ pub fn keep_private() {
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
 }
 
-/// Makes a data directory and closes it to others, also where it was there and open.
+/// Creates a data directory and closes it to other users, even if it already existed and was open.
 pub fn folder(folder: &Path) -> std::io::Result<()> {
     std::fs::create_dir_all(folder)?;
     let found = std::fs::metadata(folder)?;

@@ -1,7 +1,7 @@
 //! A file of lines that is rotated by size.
 //!
-//! `name` becomes `name.1`, `name.1` becomes `name.2`, and so on; beyond `backup_count` the oldest is removed. Only a
-//! plain file is rotated: `/dev/stdout` is everybody's, and a link may lead anywhere.
+//! `name` becomes `name.1`, `name.1` becomes `name.2`, and so on; beyond `backup_count` the oldest is
+//! removed. Only a plain file is rotated: `/dev/stdout` is shared, and a link may lead anywhere.
 
 use crate::owner::explained;
 use std::fs::{File, OpenOptions};
@@ -19,7 +19,7 @@ pub struct FileLimits {
 }
 
 impl FileLimits {
-    /// A file of so many bytes, with so many older ones.
+    /// A file of up to `max_bytes`, with `backup_count` older ones.
     pub fn new(max_bytes: u64, backup_count: u32) -> Arc<FileLimits> {
         Arc::new(FileLimits {
             max_bytes: AtomicU64::new(max_bytes),
@@ -62,7 +62,7 @@ impl RotatingFile {
         &self.path
     }
 
-    /// Fails at once where the file can't be written.
+    /// Fails at once if the file can't be written.
     pub fn check(&mut self) -> io::Result<()> {
         self.opened().map(drop)
     }
@@ -76,7 +76,7 @@ impl RotatingFile {
         self.open.map(|opened| opened.file).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
-    /// Writes one line whole or not at all, rotating before it where it would not fit any more.
+    /// Writes one line whole or not at all, rotating before it if it would not fit any more.
     pub fn write_line(&mut self, line: &[u8]) -> io::Result<()> {
         if self.limits.reopen.swap(false, Ordering::Relaxed) {
             self.open = None;

@@ -52,7 +52,7 @@ impl StopMark {
     }
 }
 
-/// Where the system does not say, all boots count as one.
+/// If the system has no boot id, all boots count as one.
 fn boot_id() -> String {
     std::fs::read_to_string(BOOT_ID).unwrap_or_default().trim().to_owned()
 }

@@ -1,4 +1,4 @@
-//! What a unit with `Type=notify` is told. Nothing is said where no such unit runs the program.
+//! Notifications for a unit with `Type=notify`. Nothing is sent if no such unit runs the program.
 
 use sd_notify::NotifyState;
 use std::time::Duration;
@@ -13,7 +13,7 @@ pub fn feed_watchdog() {
     say(NotifyState::Watchdog);
 }
 
-/// How often the unit's watchdog wants to be fed, where it has one: three times before it ends the program.
+/// How often to feed the unit's watchdog, if it has one: three times per timeout.
 pub fn watchdog_interval() -> Option<Duration> {
     sd_notify::watchdog_enabled().map(|limit| limit / 3)
 }

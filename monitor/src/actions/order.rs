@@ -1,7 +1,7 @@
 //! PURE. What each action says it will do, and the requests that do it.
 
-use program::percent_encode;
 use crate::pages::PageModel;
+use program::percent_encode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

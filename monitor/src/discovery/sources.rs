@@ -21,7 +21,7 @@ pub struct NodesFile {
 }
 
 impl NodesFile {
-    /// A file that was not read yet; `secure` where its nodes are asked by https.
+    /// A file that was not read yet; `secure` if its nodes are asked by https.
     pub fn new(path: PathBuf, secure: bool) -> Self {
         NodesFile { path, secure, read: None }
     }
@@ -125,7 +125,7 @@ async fn lookup(name: &str) -> Result<Vec<SocketAddr>, String> {
     }
 }
 
-/// Where addresses lead, for telling those that lead to one place.
+/// Resolves the addresses, to find those that lead to the same place.
 pub async fn resolve(addresses: &[String]) -> BTreeMap<String, Vec<SocketAddr>> {
     let looked = addresses.iter().take(64).map(|address| async {
         let found = lookup(address).await.unwrap_or_default();

@@ -1,8 +1,8 @@
 //! PURE. What is remembered: every series' name, unit, meaning, and where a Prometheus has it.
 //!
 //! A metric is declared once, here. [`super::sample`] takes its value from a round; the query of a
-//! Prometheus-compatible server stands beside it, so that both sources answer alike. Counters are
-//! kept as rates: a total says nothing to a person, and it begins anew with every process.
+//! Prometheus-compatible server is beside it, so that both sources answer alike. Counters are kept as rates:
+//! a total tells a reader nothing, and it restarts with every process.
 
 use serde::{Serialize, Serializer};
 
@@ -26,7 +26,7 @@ pub enum Scope {
 pub enum Kind {
     /// A figure; its mean, least and greatest mean something.
     Gauge,
-    /// So much a second.
+    /// An amount per second.
     Rate,
     /// One of several things; only the last of them means something.
     State,
@@ -37,7 +37,7 @@ pub enum Kind {
 pub struct Metric {
     /// Its name in `?metric=`.
     pub name: &'static str,
-    /// Its unit, as it stands behind a figure; empty for a bare number.
+    /// Its unit, as written after a figure; empty for a bare number.
     pub unit: &'static str,
     /// What it is of.
     pub scope: Scope,

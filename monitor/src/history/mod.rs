@@ -1,8 +1,8 @@
 //! History: samples, events and findings, for charts and for the morning after.
 //!
-//! A round becomes samples ([`sample`], by the list in [`metric`]), a thread of its own writes them
-//! to DuckDB, and questions ([`query`]) are answered on another connection. Nothing
-//! here ever holds up a round: [`History::record`] hands over and returns.
+//! A round becomes samples ([`sample`], by the list in [`metric`]), a dedicated thread writes them to DuckDB,
+//! and questions ([`query`]) are answered on another connection. Nothing here ever holds up a round:
+//! [`History::record`] hands over and returns.
 //!
 //! Invariants:
 //! - What an answer once held, later ones hold until retention drops it, also after a kill -9:
@@ -10,9 +10,9 @@
 //! - A gap is a gap. What was not observed has no point, and nothing is interpolated.
 //! - Everything is bounded: queue, rows, age, series, points of an answer, time of a question.
 //!
-//! With a directory the file is `history.duckdb` in it; without one, history lies in memory, lasts
-//! less long and ends with the process. Where a Prometheus-compatible server keeps history,
-//! [`prometheus`] asks it for what it has.
+//! With a directory the file is `history.duckdb` in it; without one, history is in memory, is shorter and
+//! ends with the process. If a Prometheus-compatible server keeps history, [`prometheus`] asks it for what it
+//! has.
 
 mod error;
 mod incidents;
@@ -110,7 +110,7 @@ pub struct PastEvent {
     pub fault: Option<String>,
 }
 
-/// A finding of the past, or one that still stands.
+/// A past finding, or one that is still open.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct PastFinding {
     pub kind: String,
@@ -122,7 +122,7 @@ pub struct PastFinding {
     pub since: Timestamp,
     /// When it was found.
     pub found_at: Timestamp,
-    /// When it was gone, or this monitor ended; none while it stands.
+    /// When it disappeared, or this monitor ended; none while it is open.
     pub ended_at: Option<Timestamp>,
     /// What was seen when it was found.
     pub evidence: Vec<String>,
@@ -130,7 +130,7 @@ pub struct PastFinding {
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct HistoryStatus {
-    /// The file; none if it lies in memory or elsewhere.
+    /// The file; none if history is in memory or elsewhere.
     pub file: Option<PathBuf>,
     /// The size of the file and its write-ahead log.
     pub file_bytes: u64,
@@ -356,7 +356,7 @@ impl History {
         self.ask(QUESTION_LIMIT, move |connection| reader::last_round(connection, before)).await
     }
 
-    /// Findings that stood at any moment of that time, the latest first.
+    /// Findings that were open at any moment in that range, newest first.
     pub async fn findings(
         &self,
         from: Timestamp,

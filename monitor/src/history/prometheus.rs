@@ -1,19 +1,19 @@
 //! IO: history that a Prometheus-compatible server keeps, read through its HTTP API.
 //!
-//! What the server has comes from it, by the query that stands beside each metric; what only the
-//! monitor knows (who led, what it thought of a node) still comes from the embedded history. A
-//! step's value is the server's at the end of the step: mean, least, greatest and last are one.
+//! What the server has comes from it, by the query declared beside each metric; what only the monitor knows
+//! (who led, what it thought of a node) still comes from the embedded history. A step's value is the server's
+//! at the end of the step: mean, least, greatest and last are one.
 //!
-//! The server knows instances, people know nodes: `target_info` of the same time joins the two, and
-//! where it is missing the instance stands for the node.
+//! The server knows instances, people know nodes: `target_info` of the same time joins the two, and if it is
+//! missing the instance is used as the node.
 
-use program::percent_encode;
 use super::error::HistoryError;
 use super::metric::Metric;
 use super::query::{MAX_ANSWER_POINTS, Point, Query, Series};
 use client::http::Access;
 use futures_util::future::try_join_all;
 use jiff::Timestamp;
+use program::percent_encode;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -144,7 +144,7 @@ impl Server {
         let failed = |why: String| HistoryError::Server { url: self.url.clone(), why };
         let step = query.step_seconds as f64;
         let start = query.from.as_millisecond() as f64 / 1_000.0 + step;
-        // The step that `to` lies in counts as far as it has come.
+        // The step that contains `to` counts as far as it has got.
         let end = (query.to.as_millisecond() as f64 / 1_000.0).max(start);
         let form = [
             ("query", promql.to_owned()),
@@ -154,7 +154,8 @@ impl Server {
             // VictoriaMetrics moves the times to its cache's steps otherwise; Prometheus ignores it.
             ("nocache", "1".to_owned()),
         ];
-        let body: Vec<String> = form.iter().map(|(key, value)| format!("{key}={}", percent_encode(value))).collect();
+        let body: Vec<String> =
+            form.iter().map(|(key, value)| format!("{key}={}", percent_encode(value))).collect();
         let request = self
             .http
             .post(format!("{}/api/v1/query_range", self.url))
@@ -207,7 +208,7 @@ fn named(
     series
 }
 
-/// The value at the end of a step, where it is a figure.
+/// The value at the end of a step, if it is a figure.
 fn point((at, value): &(f64, String), query: &Query) -> Option<Point> {
     let value: f64 = value.parse().ok().filter(|value: &f64| value.is_finite())?;
     let begin_ms = (at * 1_000.0).round() as i64 - query.step_seconds as i64 * 1_000;
@@ -288,7 +289,8 @@ mod tests {
     async fn a_rate_spans_four_scrapes() {
         let answer = async |form: String| {
             let values = Vec::from_iter(
-                (form.contains("idelta") || form.contains(&percent_encode("[240s]"))).then_some((60, "60.01")),
+                (form.contains("idelta") || form.contains(&percent_encode("[240s]")))
+                    .then_some((60, "60.01")),
             );
             axum::Json(
                 serde_json::json!({"status": "success", "data": {"result": [{"metric": {}, "values": values}]}}),

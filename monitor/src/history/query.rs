@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 const MAX_METRICS: usize = 16;
 /// Points of one series, at most.
 pub const MAX_POINTS: u64 = 5_000;
-/// Points of one series where nobody says how wide a step is.
+/// Points per series if the query gives no step width.
 const DEFAULT_POINTS: u64 = 600;
 /// Points of all series of one answer together.
 pub const MAX_ANSWER_POINTS: usize = 200_000;
-/// How far back an answer goes where nobody says.
+/// How far back an answer goes by default.
 const DEFAULT_SECONDS: i64 = 15 * 60;
 /// The widest step: a day.
 const MAX_STEP_SECONDS: u64 = 86_400;
@@ -22,7 +22,7 @@ const MAX_STEP_SECONDS: u64 = 86_400;
 const STEPS_SECONDS: [u64; 15] =
     [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 1_800, 3_600, 10_800, 21_600, MAX_STEP_SECONDS];
 
-/// The query of `GET /api/history`, as it stands in the address.
+/// The query string of `GET /api/history`.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct HistoryParams {
@@ -32,7 +32,7 @@ pub struct HistoryParams {
     pub node: Option<String>,
     /// From when: RFC 3339, Unix seconds, or how long ago (`-15m`).
     pub from: Option<String>,
-    /// Until when, in the same forms; now where it is missing.
+    /// Until when, in the same forms; now by default.
     pub to: Option<String>,
     /// The width of a step: seconds, or `10s`, `5m`, `1h`.
     pub step: Option<String>,
@@ -138,7 +138,7 @@ pub fn fitting_step(seconds: u64, points: u64) -> u64 {
     usual.unwrap_or_else(|| least.div_ceil(MAX_STEP_SECONDS) * MAX_STEP_SECONDS)
 }
 
-/// RFC 3339, Unix seconds, or so long ago.
+/// RFC 3339, Unix seconds, or a duration before now.
 fn moment(key: &str, text: &str, now: Timestamp) -> Result<Timestamp, String> {
     let wrong = || {
         let text = monitor_observe::report::shorten(text, 60);

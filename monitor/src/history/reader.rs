@@ -1,4 +1,4 @@
-//! Questions to the embedded history, on a connection of their own.
+//! Queries of the embedded history, on their own connection.
 
 use super::error::{HistoryContext, HistoryError};
 use super::metric::{Kind, Metric};
@@ -18,7 +18,7 @@ struct RequestedSeries {
     peer: Option<String>,
 }
 
-/// What is told of a series in one step.
+/// The aggregates of a series in one step.
 struct Cell {
     series: u32,
     bucket: i64,
@@ -83,7 +83,7 @@ fn wanted(shared: &Shared, query: &Query) -> Vec<RequestedSeries> {
     wanted
 }
 
-/// Only figures of our own stand in the text: ids, times and widths.
+/// Only our own numbers go into the SQL text: ids, times and widths.
 fn sql(wanted: &[RequestedSeries], parts: &[Part], step_seconds: u64) -> String {
     let ids: Vec<String> = wanted.iter().map(|w| w.id.to_string()).collect();
     let ids = ids.join(", ");
@@ -155,7 +155,7 @@ pub(super) fn events(
     limit: usize,
     kinds: &[&str],
 ) -> Result<Vec<PastEvent>, HistoryError> {
-    // Only names of our own stand in the text.
+    // Only our own names go into the SQL text.
     let quoted: Vec<String> = kinds.iter().map(|kind| format!("'{kind}'")).collect();
     let only = if quoted.is_empty() { String::new() } else { format!("AND kind IN ({})", quoted.join(", ")) };
     let sql = format!(
@@ -194,7 +194,7 @@ pub(super) fn last_round(
     Ok(None)
 }
 
-/// Findings that stood at any moment of that time, the latest first.
+/// Findings that were open at any moment in that range, newest first.
 pub(super) fn findings(
     connection: &Connection,
     from: Timestamp,

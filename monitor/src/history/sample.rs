@@ -33,7 +33,7 @@ pub struct Sample {
     pub value: Value,
 }
 
-/// What the monitor knows of its own round.
+/// What the monitor knows about its own round.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct OwnFigures {
     /// How long the round took, milliseconds.
@@ -96,8 +96,11 @@ impl Sampler {
     /// What a node did since its last report, if that was of the same process.
     fn rates(&mut self, out: &mut Samples, name: &str, report: &Report, now: &ClusterView) {
         let totals = totals(report);
-        let next =
-            PreviousReport { boot_nonce: report.status.boot_nonce.clone(), at: report.now, report: totals.clone() };
+        let next = PreviousReport {
+            boot_nonce: report.status.boot_nonce.clone(),
+            at: report.now,
+            report: totals.clone(),
+        };
         let Some(before) = self.before.insert(name.to_owned(), next) else { return };
         // By the node's own clock: both figures are of the moment it looked.
         let seconds = seconds_between(before.at, report.now);
@@ -162,7 +165,7 @@ impl Samples {
     }
 }
 
-/// What stands in a report as it is.
+/// Figures taken from a report unchanged.
 fn figures(out: &mut Samples, name: &str, report: &Report) {
     let (status, resources) = (&report.status, &report.resources);
     out.state(&metric::ROLE, name, status.role.as_str());

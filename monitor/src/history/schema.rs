@@ -35,7 +35,7 @@ pub(super) struct OpenDatabase {
     pub(super) newest_ms: i64,
 }
 
-/// Opens the file, or memory; gives where a damaged file was put.
+/// Opens the file, or memory; returns where a damaged file was put.
 pub(super) fn open(
     path: Option<&Path>,
     memory_limit_mb: u64,
@@ -208,7 +208,7 @@ fn tables_sql() -> String {
     )
 }
 
-/// Makes the tables if there are none, and reads what must be known to go on.
+/// Creates the tables if they are missing, and reads the state needed to resume.
 fn prepare(connection: Connection) -> Result<OpenDatabase, HistoryError> {
     let count = "SELECT count(*) FROM duckdb_tables() WHERE NOT internal";
     let tables: u64 = connection.query_row(count, [], |row| row.get(0)).tried("list the tables")?;
@@ -252,7 +252,7 @@ fn prepare(connection: Connection) -> Result<OpenDatabase, HistoryError> {
             *held = TierRange { from_ms, to_ms };
         }
     }
-    // What was going on when the monitor ended was last seen then.
+    // What was still open when the monitor stopped was last seen then.
     let newest = open.newest_ms.max(0);
     let sql = "UPDATE findings SET ended_at = greatest(found_at, ?) WHERE ended_at IS NULL";
     open.connection.execute(sql, [newest]).tried("end what was found before")?;

@@ -35,7 +35,7 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Where there is no file, everything lies in memory, and less is kept.
+    /// Without a file, everything is in memory, and less is kept.
     pub fn in_memory(&self) -> Settings {
         Settings {
             raw_hours: self.raw_hours.min(0.5),

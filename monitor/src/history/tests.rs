@@ -42,7 +42,7 @@ fn settle(history: &History, rounds: u64) {
     }
 }
 
-/// So many seconds, a sample each, whose value is the second.
+/// One sample for each second of the range, whose value is that second.
 fn fill(history: &History, seconds: std::ops::Range<i64>) {
     let before = history.standing().rounds_written;
     let count = (seconds.end - seconds.start) as u64;

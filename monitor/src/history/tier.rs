@@ -1,9 +1,8 @@
 //! PURE. Tiers: the finer, the shorter they last.
 //!
-//! Every sample stands in the first tier as it was taken. Each further tier joins the one before
-//! into wider buckets: least, greatest, sum, count and last. A question is answered from the
-//! coarsest tier that is fine enough; what that tier does not have any more comes from a coarser
-//! one, and what it does not have yet from a finer one.
+//! The first tier holds the raw samples. Each further tier joins the one before into wider buckets: least,
+//! greatest, sum, count and last. A question is answered from the coarsest tier that is fine enough; what
+//! that tier does not have any more comes from a coarser one, and what it does not have yet from a finer one.
 
 /// Seconds of each tier's buckets; the first holds samples as they were taken.
 pub const SECONDS: [u64; 4] = [1, 10, 60, 3_600];

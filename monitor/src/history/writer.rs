@@ -1,10 +1,9 @@
 //! The thread that writes: rounds in, one transaction for all that wait.
 //!
-//! A round is written as soon as the thread has it, and not before a second after the last
-//! transaction where rounds come faster than that. What a transaction holds is on disk when it
-//! ends: the process may be killed at any moment, and what was once read from history is read
-//! again. Rounds that can't be written wait in a bounded queue. While the file can't be opened,
-//! a database in memory answers in its place.
+//! A round is written as soon as the thread has it, and not before a second after the last transaction if
+//! rounds come faster than that. What a transaction holds is on disk when it ends: the process may be killed
+//! at any moment, and what was once read from history is read again. Rounds that can't be written wait in a
+//! bounded queue. While the file can't be opened, a database in memory answers in its place.
 
 use super::error::{HistoryContext, HistoryError};
 use super::sample::{Sample, Value};
@@ -44,7 +43,7 @@ pub(super) struct Writer {
     pub(super) shared: Arc<Shared>,
     last_commit: Option<Instant>,
     unsaved: UnsavedRounds,
-    /// While memory stands in for the file: when that was last tried.
+    /// While history falls back to memory: when the file was last tried.
     pub(super) file_tried_at: Option<Instant>,
     looked_at: Instant,
     /// Named in the transaction that is open.
@@ -68,7 +67,7 @@ impl Writer {
         }
     }
 
-    /// Writes until it is told to close or nobody is left to tell it anything.
+    /// Writes until it is told to close or all senders are gone.
     pub(super) fn run(mut self, orders: &Receiver<Order>) {
         let mut closing = false;
         while !closing {
@@ -136,7 +135,7 @@ impl Writer {
         saved.inspect(|()| self.shared.has_past.store(true, Ordering::Relaxed))
     }
 
-    /// Goes on in that file, or in memory, and closes the database that was in use.
+    /// Switches to that file, or to memory, and closes the previous database.
     fn switch_to(&mut self, path: Option<&std::path::Path>) -> Result<(), HistoryError> {
         let (open, _) = schema::open(path, self.settings.memory_limit_mb)?;
         let mut reader = self.shared.reader.lock();
@@ -231,7 +230,7 @@ impl Writer {
         Ok(Some(id))
     }
 
-    /// Writes the series named since so many were: the first round of many nodes names thousands.
+    /// Writes the series added after the first `known`: the first round of many nodes adds thousands.
     fn name_series(&self, known: usize) -> Result<(), HistoryError> {
         if self.added_series.len() == known {
             return Ok(());

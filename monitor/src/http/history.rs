@@ -63,7 +63,7 @@ async fn history(
     }
 }
 
-/// What there is to ask for, and how history stands.
+/// The metrics that can be queried, and the status of history.
 async fn metrics(State(shared): State<Arc<Shared>>) -> Response {
     let standing = shared.history.standing();
     Json(serde_json::json!({ "metrics": metric::ALL, "history": standing })).into_response()

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 /// How far back it reaches.
 pub const DAY: SignedDuration = SignedDuration::from_hours(24);
-/// If a round comes this much later than the interval, the monitor stood still.
+/// If a round comes this much later than the interval, the monitor was stalled.
 const LATE: SignedDuration = SignedDuration::from_secs(4);
 
 /// A stretch of time in one state.

@@ -28,7 +28,7 @@ use std::sync::Arc;
 /// How much before and after an incident belongs to its story.
 pub const MARGIN: SignedDuration = SignedDuration::from_secs(15);
 
-/// How an incident stands, or how it ended.
+/// An incident's state, or how it ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum IncidentOutcome {
@@ -173,7 +173,7 @@ pub struct TimelineEntry {
     pub incident: Option<String>,
     pub kind: EntryKind,
     pub text: String,
-    /// Who did it, if a person did.
+    /// The operator who did it, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,
 }

@@ -1,23 +1,23 @@
 //! PURE. Which findings are exported, and which are said to be over.
 //!
-//! A series that ends says nothing: the fault may be gone, or the monitor. So alerts go on with the last
-//! value of an hour, and only a 0 ends them.
+//! A series that ends says nothing: the fault may be gone, or the monitor. So alerts keep the last value for
+//! an hour, and only a 0 ends them.
 //!
 //! Invariants:
 //! - A finding that ended, or has another severity now, is 0 under its old labels for an hour.
 //! - A monitor that starts does not know what the one before it exported. Once it has looked for long
 //!   enough to find whatever is there, it exports 0 for every finding that there could be.
-//! - A 0 needs somebody who looked. Of a node that does not report nobody knows that it is well, so it has
-//!   a series only where something is found.
+//! - A 0 needs an observation. A node that does not report is not known to be well, so it has a series only
+//!   if something is found.
 
 use jiff::Timestamp;
 use monitor_observe::report::{seconds_between, shorten};
 use monitor_observe::{ClusterView, FaultKind, Finding, NodeView, Severity};
 use std::collections::BTreeMap;
 
-/// The label of a node whose id nobody has said yet. Its address is no label.
+/// The label of a node whose id is not known yet. Its address is not used as a label.
 const UNIDENTIFIED: &str = "unidentified";
-/// For how long alerts go on with a last value, seconds.
+/// How long alerts keep a last value, in seconds.
 const REMEMBERED_SECONDS: f64 = 3_600.0;
 /// How long the slowest detector looks before it speaks, seconds: leader changes are counted over a
 /// minute.
@@ -104,7 +104,7 @@ impl Series {
     }
 }
 
-/// Whether a finding on that node would be seen, or nobody wants to know any more.
+/// Whether a finding on that node would be seen, or the node is no longer of interest.
 fn is_looked_at(snapshot: &ClusterView, node: &str) -> bool {
     if node.is_empty() {
         return snapshot.reporting().next().is_some();
@@ -235,7 +235,11 @@ mod tests {
     #[test]
     fn a_monitor_that_starts_ends_what_the_one_before_it_exported() {
         let mut watch = Watch::new(0.0);
-        assert_eq!(watch.rounds(60, |_| {}), FindingCounts::new(), "a slow detector may still find something");
+        assert_eq!(
+            watch.rounds(60, |_| {}),
+            FindingCounts::new(),
+            "a slow detector may still find something"
+        );
         let exported = watch.rounds(20, |_| {});
         assert_eq!(exported[&crash_of("node-3", "critical")], 0);
         assert_eq!(exported.len(), 4 * FaultKind::ALL.len() * Severity::ALL.len());

@@ -1,4 +1,4 @@
-//! PURE. History as charts: which lines stand together, and how an answer becomes even steps.
+//! PURE. History as charts: which lines belong together, and how an answer becomes even steps.
 
 use super::format::query;
 use super::leadership::{Axis, takeovers};
@@ -50,7 +50,7 @@ impl Range {
         }
     }
 
-    /// The time between these two, as far as it lies between 1970 and 2100.
+    /// The time between these two, as far as it is between 1970 and 2100.
     pub fn between(from: Timestamp, to: Timestamp) -> Range {
         let [from, to] =
             [from, to].map(|at| at.clamp(Timestamp::UNIX_EPOCH, Timestamp::constant(4_102_444_800, 0)));
@@ -160,7 +160,7 @@ impl<'a> Subject<'a> {
         }
     }
 
-    /// The node, where it is about one.
+    /// The node, if it is about one.
     pub fn node(self) -> Option<&'a str> {
         match self {
             Subject::Node(name) => Some(name),
@@ -189,7 +189,12 @@ pub fn metrics(subject: Subject<'_>) -> Vec<&'static Metric> {
 }
 
 /// The charts of a page, from what history answered.
-pub fn charts(seen: &PageModel, subject: Subject<'_>, range: Range, answer: &Result<Answer, String>) -> Charts {
+pub fn charts(
+    seen: &PageModel,
+    subject: Subject<'_>,
+    range: Range,
+    answer: &Result<Answer, String>,
+) -> Charts {
     let path = subject.path();
     let ranges = RANGES.into_iter().map(|choice| Choice {
         name: choice.name.to_owned(),

@@ -3,7 +3,7 @@
 use super::{PageModel, last_known};
 use web::listings::Source;
 
-/// What stands in place of a list.
+/// Shown instead of a list.
 pub(super) const NO_LIST: &str = "No coordinator answered, so there is no list.";
 
 /// An answer, and who gave none before it.
@@ -26,7 +26,7 @@ pub struct LookupAnswer<T> {
 pub enum LookupFailure {
     /// The thing asked for is not there, says a node that answers.
     Unknown,
-    /// Nobody answers, or none of the answers can be used.
+    /// No node answers, or no answer is usable.
     Nobody,
 }
 
@@ -35,7 +35,7 @@ impl<T> ClusterLookup<T> {
         self.outcome.as_ref().ok().map(|answered| &answered.value)
     }
 
-    /// Whose word it is, where that matters: between elections, and where nobody answers.
+    /// Which node the answer is from, when that matters: between elections, and when no node answers.
     pub(super) fn troubles(&self, seen: &PageModel) -> Source {
         let text = match &self.outcome {
             Ok(_) if seen.snapshot.leader.is_some() => return Source::default(),

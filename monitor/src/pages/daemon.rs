@@ -24,7 +24,7 @@ pub struct AuditRecord {
     /// Which phase of a repair.
     pub phase: String,
     pub outcome: String,
-    /// Whether the brake was put on (or taken off), where that is what it tells.
+    /// Whether the brake was put on or taken off, if the record is about the brake.
     pub on: Option<bool>,
     /// The cause; empty from an earlier release.
     pub cause: String,
@@ -42,7 +42,7 @@ pub struct Plan {
     pub id: String,
     /// The gate that denies it; empty while a step is under way.
     pub gate: String,
-    /// Why it stands there.
+    /// Why it is in that state.
     pub why: String,
     /// What it does or would do next; empty if that is nothing.
     pub next_step: String,
@@ -50,14 +50,14 @@ pub struct Plan {
     pub can_retry: bool,
 }
 
-/// How the daemon stands.
+/// The daemon's status.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DaemonStatus {
     /// Why the brake is on.
     pub brake: Option<String>,
     /// Why nothing is repaired at all.
     pub halted: Option<String>,
-    /// Whether it sees nobody.
+    /// Whether it sees no node.
     pub blind: bool,
     /// Nodes that reported to it, of how many.
     pub nodes: (u64, u64),
@@ -73,7 +73,7 @@ pub struct Daemon {
     pub records: Vec<AuditRecord>,
     /// What it would do now, or why that is not known.
     pub plans: Result<Vec<Plan>, String>,
-    /// How it stands, or why that is not known.
+    /// Its status, or why that is unknown.
     pub standing: Result<DaemonStatus, String>,
 }
 
@@ -184,7 +184,9 @@ pub(super) fn recovery(seen: &PageModel) -> Recovery {
         Some(DaemonStatus { halted: Some(why), .. }) => {
             Mark::new(Tone::Bad, format!("The recovery daemon repairs nothing: {why}"))
         }
-        Some(DaemonStatus { blind: true, .. }) => Mark::new(Tone::Warn, "The recovery daemon reaches no node"),
+        Some(DaemonStatus { blind: true, .. }) => {
+            Mark::new(Tone::Warn, "The recovery daemon reaches no node")
+        }
         _ if is_paused => Mark::new(Tone::Warn, PAUSED),
         Some(DaemonStatus { starts_nothing: true, .. }) => Mark::new(
             Tone::Warn,
@@ -195,7 +197,9 @@ pub(super) fn recovery(seen: &PageModel) -> Recovery {
     };
     let detail = match (&seen.audit, standing) {
         (Some(AuditFeed { url, outcome: Err(why) }), _) => format!("{url} does not answer: {why}"),
-        (_, Some(DaemonStatus { nodes: (reporting, all), .. })) => format!("it hears {reporting} of {all} nodes"),
+        (_, Some(DaemonStatus { nodes: (reporting, all), .. })) => {
+            format!("it hears {reporting} of {all} nodes")
+        }
         _ if seen.has_recovery => String::new(),
         _ => "no recovery daemon was named (--recovery), so its audit is not shown".into(),
     };

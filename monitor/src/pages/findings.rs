@@ -25,7 +25,11 @@ fn row(seen: &PageModel, finding: &Finding) -> FindingRow {
 }
 
 /// Findings of this round, as rows.
-pub(super) fn findings<'a>(seen: &PageModel, found: impl Iterator<Item = &'a Finding>, empty: &str) -> Findings {
+pub(super) fn findings<'a>(
+    seen: &PageModel,
+    found: impl Iterator<Item = &'a Finding>,
+    empty: &str,
+) -> Findings {
     let rows = found.map(|finding| row(seen, finding));
     Findings { rows: rows.collect(), own_faults: Vec::new(), empty: empty.to_owned() }
 }
@@ -49,7 +53,7 @@ pub(super) fn count(seen: &PageModel) -> String {
     }
 }
 
-/// Too few voters run for a leader. Where nobody answers, only refused connections say so.
+/// Too few voters are running to elect a leader. If no node answers, only refused connections show that.
 fn is_without_majority(snapshot: &ClusterView) -> bool {
     let is_down = |node: &NodeView| matches!(node.state, NodeState::Down { .. });
     let is_known = snapshot.reporting().next().map_or(snapshot.nodes.iter().all(is_down), |_| {
@@ -85,8 +89,8 @@ fn no_majority(seen: &PageModel) -> FindingRow {
     }
 }
 
-/// What is said where nothing is found. A finding takes some rounds: until then nobody may read that all
-/// is well.
+/// The text shown if nothing is found. A finding takes some rounds, and until then the page must not say that
+/// all is well.
 fn calm(snapshot: &ClusterView) -> String {
     if snapshot.reporting().next().is_none() {
         return "No node is reporting, so nothing can be checked.".to_owned();

@@ -1,7 +1,7 @@
 //! PURE. Numbers and times as people read them.
 
-use program::percent_encode;
 use jiff::Timestamp;
+use program::percent_encode;
 use web::fragments::Moment;
 
 /// `1,204,331`.
@@ -40,7 +40,7 @@ pub fn percent_of(part: u64, whole: u64) -> u8 {
     ((part as f64 / whole as f64 * 100.0) as u8).clamp(1, 100)
 }
 
-/// A moment with its time of day, as seen from `now`; with its date where that is another day's.
+/// A moment with its time of day, as seen from `now`; with its date if it is on another day.
 pub fn moment(at: Timestamp, now: Timestamp) -> Moment {
     let day = |t: Timestamp| t.strftime("%m-%d").to_string();
     let time = at.strftime("%H:%M:%S").to_string();
@@ -55,7 +55,7 @@ pub fn exact_moment(at: Timestamp, now: Timestamp) -> Moment {
     moment
 }
 
-/// A name as it is, without its middle where it has more than `most` characters: tests differ at their ends.
+/// A name, with its middle cut out if it has more than `most` characters: tests differ at their ends.
 pub fn without_middle(name: &str, most: usize) -> String {
     let count = name.chars().count();
     if count <= most {

@@ -2,7 +2,7 @@
 
 use super::format::{grouped, moment};
 use super::incidents::{counted, href, row, seconds};
-use super::{HistoryAnswer, Range, PageModel, Subject, button, charts, logs, node_href, words};
+use super::{HistoryAnswer, PageModel, Range, Subject, button, charts, logs, node_href, words};
 use crate::incidents::{EntryKind, IncidentRecord, IncidentReport, MARGIN, TimelineEntry};
 use api::divergence::Divergence;
 use jiff::Timestamp;
@@ -13,7 +13,11 @@ use web::incidents::{DivergenceTable, IncidentPage, TimelineRow};
 use web::pages::NavSection;
 
 /// What the daemon does about an ongoing incident, and what is left for an operator.
-pub(super) fn advice(seen: &PageModel, record: Option<&IncidentRecord>, diagnosed: Option<&Incident>) -> Advice {
+pub(super) fn advice(
+    seen: &PageModel,
+    record: Option<&IncidentRecord>,
+    diagnosed: Option<&Incident>,
+) -> Advice {
     let mut plans = seen.daemon().into_iter().flat_map(|daemon| daemon.plans.iter().flatten());
     let plan = plans.find(|plan| record.is_some_and(|record| record.has_id(&plan.id)));
     let repair = plan.map(|plan| match plan.gate.as_str() {

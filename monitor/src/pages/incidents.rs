@@ -1,6 +1,5 @@
 //! PURE. Lists of incidents, and the availability of the last 24 hours.
 
-use program::percent_encode;
 use super::format::{grouped, moment, query};
 use super::{PageModel, daemon, findings, incident, tone};
 use crate::incidents::availability::{DAY, ServiceSeconds};
@@ -8,6 +7,7 @@ use crate::incidents::{IncidentOutcome, IncidentRecord, MAX_RECENT, TimelineEntr
 use jiff::Timestamp;
 use monitor_observe::FaultKind;
 use monitor_observe::report::{Span, seconds_between};
+use program::percent_encode;
 use web::fragments::{Mark, Tone};
 use web::incidents::{Day, DaySlot, IncidentRow, IncidentsPage};
 use web::pages::NavSection;

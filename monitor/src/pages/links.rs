@@ -8,8 +8,7 @@ use web::fragments::{LinkCell, LinkRow, Links, Mark, Tone};
 
 /// Clock offsets from which a cell names them, milliseconds.
 const OFFSET_SHOWN_MS: i64 = 50;
-/// Round trips up to which a link is as short as any, milliseconds; each step is so many times
-/// longer.
+/// Round trips up to this many milliseconds count as shortest; each further step is `STEP` times longer.
 const SHORT_MS: f64 = 1.0;
 const STEP: f64 = 5.0;
 /// Silent links that the sentence names.
@@ -101,7 +100,7 @@ pub(super) fn cell(snapshot: &ClusterView, from: &NodeView, to: &NodeView) -> Li
     }
 }
 
-/// The other's clock, where it is off.
+/// The other's clock, if it is off.
 fn offset(from: &NodeView, to: &NodeView) -> Option<String> {
     let peers = &from.report.as_ref()?.status.peers;
     let offset = peers.iter().find(|peer| peer.node_id == to.name())?.clock_offset_ms?;

@@ -1,14 +1,14 @@
 //! PURE. Log lines of all nodes, merged by time.
 
-use program::percent_encode;
 use super::format::{exact_moment, moment, query};
 use super::tasks::task_href;
 use super::{PageModel, node_href};
 use api::cluster::{LogLine, LogLines};
 use monitor_observe::report::shorten;
+use program::percent_encode;
 use web::fragments::{Mark, Tone};
 use web::listings::{Entry, LogRow, Logs, Source};
-use web::pages::{NavSection, LogsPage};
+use web::pages::{LogsPage, NavSection};
 
 /// Lines a page may have.
 pub const LIMITS: [usize; 4] = [100, 200, 500, 1000];
@@ -21,7 +21,7 @@ pub const DEFAULT_LEVEL: &str = "INFO";
 /// Fields of a line that are shown.
 const SHOWN_FIELDS: usize = 24;
 
-/// Which lines are wanted: what stands in the address.
+/// Which lines are wanted, from the query string.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogQuery {
     /// At least of this level.
@@ -160,7 +160,7 @@ pub(super) fn row(seen: &PageModel, node: &str, line: &LogLine) -> LogRow {
     };
     let fields = line.fields.iter().take(SHOWN_FIELDS);
     LogRow {
-        // After a restart a node counts its lines anew.
+        // After a restart a node numbers its lines from the start.
         key: format!("{}-{}-{}", percent_encode(node), line.at.as_millisecond(), line.seq),
         at: exact_moment(line.at, seen.snapshot.at),
         level: Mark::new(tone, line.level.to_lowercase()),

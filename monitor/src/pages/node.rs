@@ -1,11 +1,11 @@
 //! PURE. The page of one node.
 
-use program::percent_encode;
 use super::format::{grouped, milliseconds, moment, percent};
 use super::{PageModel, findings, links, table};
 use api::cluster::{HealthStatus, PartHealth, Report};
 use monitor_observe::report::{Span, bytes, shorten};
 use monitor_observe::{ClusterView, NodeView};
+use program::percent_encode;
 use serde_json::Value;
 use web::fragments::{CheckRow, CheckpointRow, Fact, FactGroup, Mark, Node, Tone};
 

@@ -1,4 +1,4 @@
-//! PURE. Outputs as they are shown: without what a terminal would do, and cut where they are long.
+//! PURE. Outputs as they are shown: without what a terminal would do, and cut if they are long.
 
 use super::format::grouped;
 use monitor_observe::report::bytes;
@@ -54,7 +54,7 @@ fn sequence_bytes(bytes: &[u8]) -> Option<usize> {
     }
 }
 
-/// The end of the beginning that is shown: so many lines, so many bytes, no character cut.
+/// Where the displayed head ends: bounded in lines and bytes, never inside a character.
 fn head_end(text: &str) -> usize {
     let lines = text.match_indices('\n').nth(SHOWN_LINES - 1).map_or(text.len(), |(at, _)| at + 1);
     let mut end = lines.min(SHOWN_BYTES).min(text.len());

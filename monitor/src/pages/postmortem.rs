@@ -13,7 +13,7 @@ fn plain(text: &str) -> String {
     text.chars().flat_map(|c| r"\`*_[]<>|&~#$".contains(c).then_some('\\').into_iter().chain([c])).collect()
 }
 
-/// The same, keeping what stands between backticks as code that can be pasted.
+/// The same, keeping the text between backticks as code that can be pasted.
 fn with_code(text: &str) -> String {
     let part = |(place, part): (usize, &str)| {
         if place % 2 == 0 { plain(part) } else { format!("`{}`", api::name::one_line(part, CELL_CHARS)) }

@@ -1,12 +1,12 @@
-//! PURE. One run: how it stands, and its tests as somebody who waits for them wants them, failures first.
+//! PURE. One run: its status, and its tests in the order a waiting user wants, failures first.
 
 use super::PageModel;
 use super::cluster_lookup::{ClusterLookup, NO_LIST};
 use super::format::{LOCAL, grouped, percent_of, query};
 use super::runs::{before, paused, row, run_href};
 use super::tasks::{task_href, task_rows};
-use super::time_left::progress;
 use super::test_results::{Context, failures, test_rows};
+use super::time_left::progress;
 use api::run::{
     RunPage, RunRecord, RunState, RunTestPage, RunWorker, RunWorkers, RunningBatch, RunningBatches,
 };
@@ -17,13 +17,13 @@ use web::listings::{Choice, Source};
 use web::pages::NavSection;
 use web::runs::{BatchRow, RunListing, RunWorkerRow};
 
-/// Failures of a page: those with the same error are found among so many.
+/// Failures per page; those with the same error are grouped among these.
 const FAILURES: usize = 200;
 /// Tests of a page.
 const TESTS: usize = 100;
 /// Files without tests that are named.
 const SHOWN_NOT_COLLECTED: usize = 50;
-/// A reader without scripts gets the page anew so often, and what was opened is closed then.
+/// Without scripts the page reloads at this interval, which closes what was opened.
 const REFRESH_SECONDS: u64 = 15;
 
 /// Which of its tests are listed.
@@ -67,7 +67,7 @@ impl Tab {
         Tab::ALL.into_iter().find(|tab| tab.as_str() == name)
     }
 
-    /// The list that is shown where the address names none.
+    /// The list that is shown if the address names none.
     fn first_of(run: &RunRecord, is_filtered: bool, has_leader: bool) -> Tab {
         match run.state {
             _ if is_filtered => Tab::All,
@@ -79,7 +79,7 @@ impl Tab {
     }
 }
 
-/// What is wanted of a run: what stands in the address.
+/// What is wanted of a run, from the query string.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ListQuery {
     pub tab: Option<Tab>,
@@ -211,7 +211,7 @@ pub fn run_page(
         not_collected_more: run.spec.not_collected.len().saturating_sub(SHOWN_NOT_COLLECTED),
         tabs: tabs(run, wanted, tab, has_leader),
         is_of_tests: run.spec.tests > 0,
-        // Whoever did not choose a list looks for a test in all of them.
+        // If no list was chosen, search all of them for the test.
         find_in: wanted.tab.unwrap_or(Tab::All).as_str(),
         find: wanted.find.clone(),
         worker: (!wanted.worker.is_empty()).then(|| {

@@ -1,4 +1,4 @@
-//! PURE. Runs: the list of them, and how each stands.
+//! PURE. Runs: the list, and the state of each.
 
 use super::PageModel;
 use super::cluster_lookup::{ClusterLookup, NO_LIST};
@@ -21,15 +21,15 @@ const STATES: [RunState; 3] = [RunState::Running, RunState::Finished, RunState::
 const PAGE_ROWS: usize = 50;
 /// What the cluster view asks for; those it does not show say how long a run of their name takes.
 pub const NEWEST_PATH: &str = "/api/runs?limit=30&consistency=local";
-/// Runs on the cluster view, and how many more where older ones are still running.
+/// Runs on the cluster view, and how many more if older ones are still running.
 const SHOWN_NEWEST: usize = 5;
 const SHOWN_RUNNING: usize = 10;
-/// A bar's stretch is at least so long, of 1000: one failed test of many thousand is seen.
+/// The minimum length of a bar's segment, out of 1000: one failed test among thousands stays visible.
 const LEAST_STRETCH: u32 = 6;
-/// Between two leaders tests go on; from here on they wait.
+/// Tests keep running between two leaders; after this long they are waiting.
 const LEADERLESS_SECONDS: f64 = 2.0;
 
-/// Which runs are wanted: what stands in the address.
+/// Which runs are wanted, from the query string.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RunQuery {
     /// Only in this state.
@@ -76,7 +76,7 @@ pub(super) fn run_href(run: u64) -> String {
     format!("/runs/{run}")
 }
 
-/// How a run stands, in a word.
+/// A run's state, in a word.
 fn state(run: &RunRecord) -> Mark {
     let (done, all) = progress(run);
     let is_red = match run.spec.tests {
@@ -178,7 +178,7 @@ pub(super) fn before<'a>(run: &RunRecord, others: &'a [RunRecord]) -> Option<&'a
     former(run, others).max_by_key(|other| other.run)
 }
 
-/// Tests, or tasks, that no worker has begun; without a leader nobody knows which have been.
+/// Tests, or tasks, that no worker has started; without a leader it is unknown which have been.
 fn waiting(run: &RunRecord, has_leader: bool) -> u64 {
     let (done, all) = progress(run);
     match run.state {
@@ -193,7 +193,7 @@ fn goes_on(snapshot: &ClusterView) -> bool {
     snapshot.leader.is_some() && snapshot.work.as_ref().is_none_or(|work| !work.maintenance.enabled)
 }
 
-/// Why no test goes on, and that none is lost; empty if they do.
+/// Why tests are paused, and that none is lost; empty if they are running.
 pub(super) fn paused(snapshot: &ClusterView, runs: &[&RunRecord]) -> String {
     let open: u64 = runs.iter().map(|run| waiting(run, false)).sum();
     let is_paused = snapshot.leaderless_seconds.is_some_and(|seconds| seconds >= LEADERLESS_SECONDS);

@@ -28,13 +28,13 @@ pub fn path_of_runs(text: &str) -> String {
     format!("/api/runs{}", query(&[("name", text), ("limit", SHOWN_RUNS), LOCAL]))
 }
 
-/// Where it has the task of that id, if that can be one.
+/// The path of the task with that id, if the text can be one.
 pub fn path_of_task(text: &str) -> Option<String> {
     (text.len() <= MAX_TASK_ID_BYTES)
         .then(|| format!("/api/tasks/{}{}", program::percent_encode(text), query(&[LOCAL])))
 }
 
-/// Where it has the run of that number: `418` or `#418`.
+/// The path of the run with that number: `418` or `#418`.
 pub fn path_of_run(text: &str) -> Option<String> {
     let number: u64 = text.strip_prefix('#').unwrap_or(text).parse().ok()?;
     Some(format!("/api/runs/{number}{}", query(&[LOCAL])))

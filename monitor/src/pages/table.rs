@@ -1,15 +1,15 @@
 //! PURE. The table of nodes.
 
-use program::percent_encode;
 use super::format::{grouped, percent};
 use super::{PageModel, stale};
 use api::cluster::{DISK_PLENTY_BYTES, Report, Resources, Role};
 use monitor_observe::cluster_view::{Agreement, DissentIn, Standing, dissents};
 use monitor_observe::report::Span;
 use monitor_observe::{ClusterView, NodeState, NodeView};
+use program::percent_encode;
 use web::fragments::{Mark, NodeFigures, NodeRow, Nodes, Share, Tone};
 
-/// Where a share of a disk turns from plain to a warning, and from that to bad, percent.
+/// The disk usage at which it turns from plain to a warning, and then to bad, in percent.
 const SHARE_WARN_PERCENT: f64 = 85.0;
 const SHARE_BAD_PERCENT: f64 = 95.0;
 /// Entries behind from which lag is shown.
@@ -109,7 +109,7 @@ fn share(value: f64, has_plenty: bool) -> Share {
         v if v >= SHARE_WARN_PERCENT => Tone::Warn,
         _ => Tone::Idle,
     };
-    // NaN and what lies outside become the nearest end.
+    // NaN and values out of range become the nearest end.
     Share { text: percent(value), percent: value.clamp(0.0, 100.0) as u8, tone }
 }
 
@@ -126,7 +126,7 @@ fn agreement(snapshot: &ClusterView, name: &str) -> Mark {
         let judged = dissents(snapshot, kind);
         let against = judged.iter().find(|d| d.minority.as_deref().is_none_or(is_in));
         let Some(against) = against else { return Mark::new(Tone::Good, "agrees with the majority") };
-        // The index at which that was decided, if this node stood there, too.
+        // The index at which that was decided, if this node was at that index too.
         let stood_there = against.camps.iter().any(|(_, nodes)| is_in(nodes));
         let at = grouped(if stood_there { against.index } else { met_at });
         return Mark::new(Tone::Bad, format!("≠ unequal at {at}"));

@@ -1,6 +1,5 @@
 //! PURE. Tasks: lists of them, and one task's whole life.
 
-use program::percent_encode;
 use super::cluster_lookup::{ClusterLookup, LookupFailure, NO_LIST};
 use super::format::{LOCAL, grouped, moment, query, without_middle};
 use super::output::output;
@@ -12,6 +11,7 @@ use api::task::{
 };
 use jiff::Timestamp;
 use monitor_observe::report::{Span, seconds_between, shorten};
+use program::percent_encode;
 use web::fragments::{Fact, Mark, Tone};
 use web::listings::{Choice, Entry, LifeRow, LifeSpan, Output, Task, TaskRow, Tasks};
 use web::pages::{NavSection, TasksPage};
@@ -23,7 +23,7 @@ pub const DEFAULT_LIMIT: usize = 50;
 /// Attempts that a task's page shows; the oldest ones beyond are counted.
 const SHOWN_ATTEMPTS: usize = 100;
 
-/// Which tasks are wanted: what stands in the address.
+/// Which tasks are wanted, from the query string.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TaskQuery {
     /// Only in this state.
@@ -205,7 +205,7 @@ fn lasted(from: Timestamp, until: Option<Timestamp>, now: Timestamp) -> String {
     }
 }
 
-/// What a task does, in a line: the command where it is one.
+/// What a task does, in a line: the command if it is one.
 fn what(task: &TaskRecord) -> String {
     if let Some(batch) = batch(task) {
         return match &batch.tests[..] {
@@ -226,7 +226,7 @@ fn what(task: &TaskRecord) -> String {
     shorten(&text, 120)
 }
 
-/// The batch of tests that a task is, where it is one.
+/// The batch of tests that a task is, if it is one.
 fn batch(task: &TaskRecord) -> Option<TestBatch> {
     (task.kind == TESTS).then(|| serde_json::from_str(task.config.get()).ok())?
 }
@@ -480,7 +480,7 @@ fn pretty(json: &str) -> String {
     value.and_then(|v| serde_json::to_string_pretty(&v).ok()).unwrap_or_else(|| json.to_owned())
 }
 
-/// What a runner reported: a line for each test, the bad ones first, and what it printed where some are missing.
+/// What a runner reported: a line for each test, the bad ones first, and what it printed if some are missing.
 fn verdicts(mut result: BatchResult, all: Option<&str>) -> Vec<Output> {
     result.tests.sort_by_key(|test| !test.outcome.is_bad());
     let line = |test: &TestResult| {

@@ -38,13 +38,13 @@ pub(super) struct Context<'a> {
     pub of_many: bool,
 }
 
-/// Which test is wanted: what stands in the address.
+/// Which test is wanted, from the query string.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct TestQuery {
     /// Its name, or the beginning of it.
     pub name: String,
-    /// Where that is only the beginning: the fingerprint of the name.
+    /// The fingerprint of the whole name, if `name` is only its beginning.
     pub key: String,
 }
 
@@ -185,14 +185,14 @@ fn failure(context: &Context<'_>, group: &[&RunTest], with_output: bool) -> Fail
     Failure { test, output, is_cut, others: named.collect(), others_count }
 }
 
-/// What stands round a test's verdict, as far as a coordinator gave it.
+/// The context of a test's verdict, as far as a coordinator gave it.
 #[derive(Debug)]
 pub struct TestBackground {
     /// Its verdicts in the runs before, the newest first.
     pub past: Vec<RunTest>,
     /// What the last runs say of it.
     pub history: ClusterLookup<TestHistoryPage>,
-    /// The failures of its run, where it is one.
+    /// The failures of its run, if it is one.
     pub failed: Option<RunTestPage>,
     /// The batch that it ran in.
     pub task: Option<TaskRecord>,

@@ -1,5 +1,5 @@
 use super::cluster_lookup::{ClusterLookup, LookupAnswer, LookupFailure};
-use super::daemon::{Daemon, Plan, DaemonStatus};
+use super::daemon::{Daemon, DaemonStatus, Plan};
 use super::logs::{LogQuery, NodeLines};
 use super::tasks::TaskQuery;
 use super::*;
@@ -264,7 +264,9 @@ fn the_pages_of_findings_and_nodes_are_drawn_with_and_without_history() {
     assert!(html.contains("it is busy") && html.contains("/logs?node=node-3"), "{html}");
     let html = nodes_page(&seen, Range::default(), &past).render().unwrap();
     assert!(html.contains("No change of leader") && html.contains("all nodes are connected"), "{html}");
-    let html = cluster_page(&seen, Range::default(), Some(&ClusterPageExtras { past, runs: None })).render().unwrap();
+    let html = cluster_page(&seen, Range::default(), Some(&ClusterPageExtras { past, runs: None }))
+        .render()
+        .unwrap();
     assert!(!html.contains("No change of leader") && html.contains("it is busy"), "{html}");
 }
 

@@ -1,8 +1,8 @@
 //! PURE. How far a run is, and how long it will still take.
 //!
-//! Two things speak of the time left: the run's own speed, and how long the run of that name before it
-//! took. At the beginning the second knows more, towards the end the first; each counts by the share that
-//! is done. Where neither says anything, nothing is said.
+//! Two things predict the time left: the run's own speed, and how long the run of that name before it took.
+//! At the beginning the second knows more, towards the end the first; each counts by the share that is done.
+//! With neither, no estimate is shown.
 
 use api::run::{RunRecord, RunState};
 use jiff::Timestamp;
@@ -14,7 +14,7 @@ const LEAST_SECONDS: f64 = 2.0;
 /// Another run's time says something of this one up to this difference in size.
 const MOST_TIMES_AS_LARGE: f64 = 2.0;
 
-/// How many tests of a run have ended, or tasks where it has no tests, and how many there are.
+/// How many tests of a run have ended, or tasks if it has no tests, and how many there are.
 pub(super) fn progress(run: &RunRecord) -> (u64, u64) {
     let (outcomes, tasks) = (&run.outcomes, &run.tasks);
     let (done, all) = match run.spec.tests {
@@ -23,7 +23,8 @@ pub(super) fn progress(run: &RunRecord) -> (u64, u64) {
             (done, done + u64::from(tasks.waiting) + u64::from(tasks.running))
         }
         tests => {
-            // Where the list names files, their tests are known once those have ended. The others have as many, probably.
+            // If the list names files, their tests are known once those have ended. The others probably have
+            // as many.
             let ended = u64::from(outcomes.ended());
             let listed = ended.saturating_sub(u64::from(run.more_tests));
             let left = u64::from(tests).saturating_sub(listed);
@@ -31,7 +32,7 @@ pub(super) fn progress(run: &RunRecord) -> (u64, u64) {
             (ended, ended + if is_guess { left * ended / listed } else { left })
         }
     };
-    // A runner may report tests that nobody asked for.
+    // A runner may report tests that were not requested.
     (done, all.max(done))
 }
 

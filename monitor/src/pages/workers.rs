@@ -20,7 +20,7 @@ fn href(state: Option<WorkerState>) -> String {
 
 fn mark(state: WorkerState, has_leader: bool) -> Mark {
     let tone = match state {
-        // What it does now, nobody knows.
+        // What it is doing now is unknown.
         _ if !has_leader => Tone::Idle,
         WorkerState::Active | WorkerState::Busy => Tone::Good,
         WorkerState::Draining | WorkerState::Held => Tone::Warn,

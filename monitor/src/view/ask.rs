@@ -38,7 +38,7 @@ pub enum AskError {
     Refused {
         node: String,
         why: String,
-        /// The code, where it gave one.
+        /// The code, if it gave one.
         code: Option<ErrorCode>,
     },
     /// The answer is longer than a page may read.
@@ -73,7 +73,7 @@ pub struct CoordinatorReader {
 }
 
 impl CoordinatorReader {
-    /// One that shows and trusts what `access` says; over https where `secure`.
+    /// One that shows and trusts what `access` says; over https if `secure`.
     pub fn new(access: Access, secure: bool) -> Result<Self, ScraperError> {
         let http = access
             .builder(secure)?

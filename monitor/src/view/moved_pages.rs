@@ -1,10 +1,10 @@
 //! Addresses of pages that an earlier release had.
 
-use program::percent_encode;
 use axum::Router;
 use axum::extract::Query;
 use axum::response::Redirect;
 use axum::routing::get;
+use program::percent_encode;
 
 #[derive(serde::Deserialize)]
 struct TaskSearch {

@@ -1,5 +1,5 @@
-//! IO: pages of runs and their tests, and the search. Only what somebody looks at is asked for, and the newest runs:
-//! without a majority nobody can say any more how many tests wait.
+//! IO: pages of runs and their tests, and the search. It fetches only what is being viewed, and the newest
+//! runs: without a majority no node can say how many tests are waiting.
 
 use super::{LIST_BYTES, TASK_BYTES, TEXT_CHARS, bad_address, message, not_found, or_answer, page, seen};
 use crate::pages::PageModel;
@@ -33,7 +33,7 @@ pub(super) fn routes() -> Router<Arc<Shared>> {
         .route("/find", get(find_page))
 }
 
-/// The least time between two questions for the newest runs, while nobody looks at them.
+/// The minimum time between two requests for the newest runs while they have no viewer.
 const LEAST_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Asks for the newest runs again and again.
@@ -70,7 +70,7 @@ struct RunsAddress {
     before: String,
 }
 
-/// A text that is searched for, as somebody typed it.
+/// A search text, as the user typed it.
 fn typed(text: &str) -> String {
     text.trim().chars().take(TEXT_CHARS).collect()
 }
@@ -186,7 +186,12 @@ async fn test_page(
 }
 
 /// The page of a run's tests that has this one, if any has.
-async fn page_with(shared: &Shared, seen: &PageModel, run: u64, wanted: &TestQuery) -> ClusterLookup<RunTestPage> {
+async fn page_with(
+    shared: &Shared,
+    seen: &PageModel,
+    run: u64,
+    wanted: &TestQuery,
+) -> ClusterLookup<RunTestPage> {
     const MAX_PAGES: usize = 50;
     let mut asked = shared.asker.ask_any(seen, &wanted.path_in(run), LIST_BYTES).await;
     for _ in 1..MAX_PAGES {

@@ -35,7 +35,7 @@ pub enum Answer {
     Hang,
 }
 
-/// An answer to whoever asks for a path with a query that contains this.
+/// The answer to a request for a path whose query contains this.
 #[derive(Debug, Clone)]
 pub struct Kept {
     pub path: String,

@@ -68,7 +68,7 @@ pub struct Alert {
     pub since_ms: u64,
     /// Since when it needs an operator; none while the daemon works on it.
     pub asks_since_ms: Option<u64>,
-    /// Since when it is away, once operators were told of it.
+    /// When the fault disappeared, if operators had been alerted to it.
     #[serde(default)]
     pub away_since_ms: Option<u64>,
 }
@@ -116,7 +116,7 @@ impl Alert {
     }
 }
 
-/// Every fault that nobody has taken over; and why, and since when, the daemon repairs nothing, where that is so.
+/// Every unacknowledged fault and, if the daemon has halted repairs, why and since when.
 pub fn alerts(
     history: &IncidentHistory,
     plans: &[PlanView],
@@ -178,7 +178,7 @@ const fn can_wait(kind: FaultKind, is_serving: bool) -> bool {
 pub struct AlertChanges {
     /// Faults that need an operator.
     pub began: Vec<Alert>,
-    /// Faults that it was told of and that are over.
+    /// Faults that the receiver was alerted to and that have ended.
     pub ended: Vec<Alert>,
 }
 

@@ -1,7 +1,8 @@
-//! IO. Alerts operators where the daemon needs one: by a webhook, and through Alertmanager's own API.
+//! IO. Alerts operators when the daemon needs one: by a webhook, and through Alertmanager's own API.
 //!
-//! Each receiver has a task of its own, which compares what is open with what that receiver was told
-//! ([`crate::act::alert_changes`]). So one that hangs, or answers 500, holds up neither a repair nor another receiver.
+//! Each receiver has its own task, which compares what is open with what that receiver was told
+//! ([`crate::act::alert_changes`]). So one that hangs, or answers 500, holds up neither a repair nor another
+//! receiver.
 //!
 //! What was told is kept in a file: a daemon that starts again repeats nothing, and still reports how a fault ended. The
 //! address of a webhook is often a secret: of an address only the host is shown and logged.

@@ -1,7 +1,8 @@
 //! A backup of the cluster's state, before data of a node is replaced.
 //!
-//! `coordinator backup` fetches it from a node that is sound, and verifies what it wrote; where that program is
-//! not on this host, [`super::download`] does. A file that fails leaves no trace. The folder is bounded by number and bytes, and the newest backup always stays.
+//! `coordinator backup` fetches it from a node that is sound, and verifies what it wrote; if that program is
+//! not on this host, [`super::download`] does. A file that fails leaves no trace. The folder is bounded by
+//! number and bytes, and the newest backup always stays.
 
 use super::download;
 use crate::decide::step::Step;

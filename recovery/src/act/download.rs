@@ -1,5 +1,5 @@
-//! A backup where the program `coordinator` is not at hand: fetched from a node, and read back with every
-//! hash that its manifest names.
+//! A backup without the `coordinator` program: fetched from a node, and read back with every hash that its
+//! manifest names.
 
 use client::Client;
 use program::error_chain;
@@ -67,7 +67,7 @@ async fn fetch(client: &Client, part: &Path) -> Result<(), String> {
     }
 }
 
-/// Reads the whole archive; gives the log index up to which it reaches.
+/// Reads the whole archive; returns the log index up to which it reaches.
 fn verify(archive: &Path) -> Result<u64, String> {
     let io = |e: std::io::Error| format!("the backup is damaged: {e}");
     let mut tar = tar::Archive::new(BufReader::new(File::open(archive).map_err(io)?));

@@ -36,7 +36,7 @@ impl Executor {
         Ok(Executor { actuators, calls: AdminCalls::new(access, config.enable_tls)?, addresses, backups })
     }
 
-    /// Where the nodes answer, as `coordinator --coordinators` wants it.
+    /// The nodes' addresses, in the form that `coordinator --coordinators` takes.
     pub fn sources(&self, nodes: &[String], secure: bool) -> Vec<String> {
         let scheme = if secure { "https://" } else { "" };
         nodes.iter().filter_map(|node| Some(format!("{scheme}{}", self.addresses.get(node)?))).collect()

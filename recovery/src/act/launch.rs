@@ -1,4 +1,4 @@
-//! What a node's process is started with: whose it is, its variables, and where its last words stand.
+//! What a node's process is started with: whose it is, its variables, and where its last output is.
 
 use crate::config::ProcessSpec;
 use crate::error::RecoveryError;
@@ -35,8 +35,8 @@ pub fn variables(spec: &ProcessSpec, of_another_user: bool) -> BTreeMap<String, 
     env
 }
 
-/// The process belongs to whom the data belongs, or belonged: else it could not write, or others could read. None
-/// where that is this daemon's own user.
+/// The process runs as the data's owner (or former owner): otherwise it could not write, or others could
+/// read. None if that is this daemon's own user.
 pub fn owner(spec: &ProcessSpec) -> Result<Option<(u32, u32)>, RecoveryError> {
     let folder = &spec.data_dir;
     let (user, group) = match (std::fs::metadata(folder), spec.owner) {

@@ -148,7 +148,7 @@ fn systemd_path(cgroup: &str) -> &str {
     paths.max_by_key(|path| path.len()).unwrap_or_default()
 }
 
-/// Whether this daemon is a service of the system's service manager, and may give processes units of their own.
+/// Whether this daemon runs under the system's service manager and may start processes in separate units.
 pub fn is_a_system_service() -> bool {
     rustix::process::geteuid().is_root()
         && Path::new("/run/systemd/system").is_dir()
@@ -168,7 +168,7 @@ fn place(cgroup: &str, own: &str, first: &str) -> Place {
         path.strip_prefix(root).unwrap_or(path)
     };
     let (path, own) = (below_root(cgroup), below_root(own));
-    // What this daemon started stands beside it: its own unit is not the node's.
+    // A process that this daemon started runs beside it: the daemon's unit is not the node's.
     if path == own || (own.ends_with(".service") && path.starts_with(&format!("{own}/"))) {
         return Place::Nobody;
     }

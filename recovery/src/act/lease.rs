@@ -101,7 +101,7 @@ impl LeaseKeeper {
         self.held.lock().lease(self.began.elapsed().as_millis() as u64)
     }
 
-    /// Gives the lease back and ends.
+    /// Releases the lease and stops.
     pub async fn end(self) {
         drop(self.wanted);
         let _ = tokio::time::timeout(RELEASE_LIMIT, self.task).await;

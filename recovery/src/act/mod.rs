@@ -38,7 +38,7 @@ type ByNode = BTreeMap<String, Arc<ProcessActuator>>;
 #[derive(Debug, Clone)]
 pub struct Actuators {
     by_node: Arc<RwLock<ByNode>>,
-    /// The nodes that somebody else runs.
+    /// The nodes that an external engine runs.
     engines: Arc<BTreeMap<String, Engine>>,
     /// The processes that were looked at to learn how they were started.
     known_pids: Arc<Mutex<BTreeMap<String, u32>>>,
@@ -65,7 +65,7 @@ impl Actuators {
         }
     }
 
-    /// The same, with the nodes that somebody else runs.
+    /// Adds the nodes that an external engine runs.
     pub fn with_engines(self, engines: BTreeMap<String, Engine>) -> Self {
         Actuators { engines: Arc::new(engines), ..self }
     }
@@ -128,8 +128,8 @@ impl Actuators {
             || self.of(node).is_some_and(|actuator| actuator.spec().is_startable())
     }
 
-    /// What the host knows of the node's process. `goodbye` is when the node told its peers that it
-    /// stops, which counts where the host can't say.
+    /// What the host knows of the node's process. `goodbye` is when the node told its peers that it stops,
+    /// which counts if the host can't say.
     pub async fn probe(&self, node: &str, goodbye: Option<Timestamp>) -> ProcessState {
         if let Some(engine) = self.engines.get(node) {
             return engine.probe(goodbye).await;

@@ -5,24 +5,24 @@
 //! live process of the node is in `/proc`. Each error while looking makes the state unclear.
 //!
 //! A node that was stopped on purpose left a mark in its data directory ([`program::stop_mark`]), and is not
-//! started from here. Where the mark could not be written or can't be read, the node's goodbye to its
-//! peers and the service manager are asked.
+//! started from here. If the mark could not be written or can't be read, the node's goodbye to its peers and
+//! the service manager decide.
 //!
 //! A data directory without `LOCK` and `identity.json` has never been started, or is an empty mount point
-//! where the real one should be. A person has to start such a node for the first time: nodes that have
-//! all lost their data would found a new, empty cluster. One that ran on this very file system has lost its data,
+//! where the real one should be. An operator must start such a node for the first time: nodes that have all
+//! lost their data would found a new, empty cluster. One that ran on this same file system has lost its data,
 //! and may join the others again.
 //!
 //! A stuck process is killed, not asked to end: it would mark that as an operator's stop, and if this daemon ended in
 //! between, no other one would start the node.
 //!
-//! The lock is only tested where the API gave no report, for microseconds and shared, so that the
-//! test does not stand in the way of a coordinator that starts at that moment.
+//! The lock is tested only if the API gave no report, in shared mode and for microseconds, so that the test
+//! does not block a coordinator that starts at that moment.
 //!
-//! A node that a systemd unit runs is started through its unit ([`super::service`]), and never beside it. Other
-//! processes run as the user that owns the data, and outlive the daemon: restarting the daemon must not take the
-//! cluster down. Where the daemon is a service itself, each gets a unit of its own; elsewhere it is a child in a process
-//! group of its own, and one thread waits for its end, so that no zombie stays.
+//! A node that a systemd unit runs is started through its unit ([`super::service`]), and never beside it.
+//! Other processes run as the user that owns the data, and outlive the daemon: restarting the daemon must not
+//! take the cluster down. If the daemon is itself a service, each gets its own unit; otherwise it is a child
+//! in its own process group, and a thread reaps it so that no zombie remains.
 
 use super::launch::{self, last_words};
 use super::launch_record::{self, LaunchRecord, Place, file_system};
@@ -62,7 +62,7 @@ const MAX_OLD_LOGS: u32 = 3;
 /// What a start brought.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StartOutcome {
-    /// The pid of the new process; none if whoever starts it does not say.
+    /// The pid of the new process; none if the launcher does not report it.
     pub pid: Option<u32>,
     /// How long it took to lock its data directory, or an engine to take the order.
     pub took_ms: u64,
@@ -92,7 +92,7 @@ pub struct ProcessActuator {
 }
 
 enum Lock {
-    /// By this process, where this daemon can see that it does.
+    /// By this process, if this daemon can see that it does.
     Held(Option<i32>),
     Free(Option<i32>),
     Missing,
@@ -157,7 +157,7 @@ impl ProcessActuator {
     }
 
     /// The actuator that starts the node as it was started before; none if that changes nothing. What the
-    /// config says is not changed, but where something else runs the node, it is not started beside that.
+    /// config says is not changed, but if something else runs the node, it is not started beside that.
     pub fn following(&self, learned: &LaunchRecord) -> Option<ProcessActuator> {
         let mut spec = self.spec.clone();
         (spec.unit, spec.elsewhere) = match &learned.place {
@@ -181,8 +181,8 @@ impl ProcessActuator {
         })
     }
 
-    /// What became of the data, where the file system that held it is there: its directory is empty, or was deleted.
-    /// A mount point that lacks its disk lies on another one.
+    /// What happened to the data, if the file system that held it is present: its directory is empty or was
+    /// deleted. An unmounted mount point is on a different file system.
     fn lost_data(&self) -> Option<&'static str> {
         let folder = self.spec.data_dir.as_path();
         let (place, what) = match std::fs::read_dir(folder) {
@@ -276,7 +276,7 @@ impl ProcessActuator {
         ProcessState::Dead { proof }
     }
 
-    /// What the host knows, and where that leaves open whether the node crashed, what others know.
+    /// What the host knows, and if that leaves open whether the node crashed, what others know.
     pub fn probe_with(&self, goodbye: Option<Timestamp>) -> ProcessState {
         let state = self.probe();
         use ProcessState::{Dead, Emptied, Paused, Running, Unclear};
@@ -299,7 +299,7 @@ impl ProcessActuator {
         let stopped_at = self.systemd.stopped_at(unit, was_marked).filter(since_start);
         let mut stopping_since = self.stopping_since.lock();
         if lives {
-            // A stuck node neither marks its stop nor ends by it, and whoever waits for that may kill it.
+            // A stuck node neither marks its stop nor exits, and the service manager may then kill it.
             *stopping_since = stopped_at;
         }
         match stopped_at.or(stopping_since.filter(since_start)) {
@@ -416,7 +416,7 @@ impl ProcessActuator {
             command.uid(user).gid(group);
         }
         let begun = Instant::now();
-        // A place of its own for each child: the end of the one before may still be on its way.
+        // Each child gets its own slot: the previous child's exit may still be on its way.
         let end = Arc::new(Mutex::new(None));
         *self.last_end.lock() = end.clone();
         let mut child = command.spawn().map_err(|e| self.start_failed(format!("can't be run: {e}")))?;
@@ -432,7 +432,7 @@ impl ProcessActuator {
         waiting.map_err(|e| {
             self.start_failed(format!("runs as pid {pid}, but this daemon can't wait for it: {e}"))
         })?;
-        // A script may start the node as a child of its own.
+        // A script may start the node as its child.
         let is_new = |holder: i32| u32::try_from(holder) == Ok(pid) || Some(holder) != before;
         self.wait_for_lock(begun, is_new, || end.lock().clone())
     }
@@ -446,7 +446,8 @@ impl ProcessActuator {
     ) -> Result<StartOutcome, RecoveryError> {
         loop {
             let end = end();
-            // Where another daemon was faster, what this one started has ended again, and the node runs.
+            // If another daemon was faster, the process that this one started has exited and the node is
+            // running.
             if let Lock::Held(Some(pid)) = self.lock()
                 && is_new(pid)
             {

@@ -1,10 +1,10 @@
 //! Is a process of this node alive? Answered from `/proc`.
 //!
-//! A coordinator is recognised by what it was started with: the same config file, a config file
-//! that names the same data directory, that directory in its environment, or the very command line
-//! that the actuator would use. `HOLDFAST_DATA_DIR` precedes the file, `DATA_DIR` counts without one.
-//! Zombies are dead: they hold nothing and will never answer. A process whose command line can't be read
-//! belongs to a stranger or is just ending; the lock stands behind this look and in front of every start.
+//! A coordinator is recognised by what it was started with: the same config file, a config file that names
+//! the same data directory, that directory in its environment, or the very command line that the actuator
+//! would use. `HOLDFAST_DATA_DIR` precedes the file, `DATA_DIR` counts without one. Zombies are dead: they
+//! hold nothing and will never answer. A process whose command line can't be read belongs to another user or
+//! is exiting; the lock backs up this check and guards every start.
 
 use crate::config::{ProcessSpec, normal};
 use procfs::process::{Process, all_processes};
@@ -53,7 +53,7 @@ pub fn pid_is_alive(pid: i32) -> bool {
     Process::new(pid).is_ok_and(|process| is_alive(&process))
 }
 
-/// Whether somebody paused the process (SIGSTOP). One that a debugger holds is not meant.
+/// Whether the process is paused (SIGSTOP). One that a debugger holds does not count.
 pub fn pid_is_paused(pid: i32) -> bool {
     Process::new(pid).and_then(|process| process.stat()).is_ok_and(|stat| stat.state == 'T')
 }

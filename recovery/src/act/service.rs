@@ -1,7 +1,7 @@
 //! systemd, asked through `systemctl`: what became of a unit, its start, and units for processes that have none.
 //!
-//! A process that this daemon starts itself would live in the daemon's own unit: it would end with it, see the
-//! file system as it does, and share its limits. So it gets a unit of its own, made for this one start
+//! A process that this daemon starts itself would live in the daemon's own unit: it would end with it, see
+//! the file system as it does, and share its limits. So it gets its own unit, created for this one start
 //! ([`Systemd::run`]).
 //!
 //! Invariant: a service manager that hangs does not hang the daemon: each question has a limit.
@@ -34,7 +34,7 @@ impl Default for Systemd {
     }
 }
 
-/// A process that gets a unit of its own.
+/// A process that runs in its own unit.
 #[derive(Debug)]
 pub struct OwnUnit<'a> {
     pub node: &'a str,
@@ -57,7 +57,7 @@ impl Systemd {
 
     fn look_at(&self, unit: &str) -> Option<Unit> {
         let property = format!("--property={PROPERTIES}");
-        // Without systemd, or without an answer, nobody says anything of it.
+        // Without systemd, or without an answer, nothing is known about the unit.
         let said =
             answer(Command::new(&self.program).args(["show", &property, "--", unit]), ANSWER_LIMIT).ok()?;
         Some(Unit::read(&String::from_utf8_lossy(&said.stdout)))
@@ -83,7 +83,7 @@ impl Systemd {
         unit.main_pid == pid || parent.is_ok_and(|parent| parent == unit.main_pid)
     }
 
-    /// That nothing of the unit runs, and nothing is about to, where that is so.
+    /// Evidence that nothing of the unit is running or about to run; none otherwise.
     pub fn ended(&self, unit: &str) -> Option<String> {
         let found = self.look_at(unit)?;
         let ended = found.job == 0 && matches!(&*found.active, "inactive" | "failed");
@@ -139,7 +139,7 @@ impl Systemd {
 
     /// Runs a process in a unit that is made for it, and returns the unit's name.
     ///
-    /// Everybody may read the properties of a unit: variables go through a file that only root reads.
+    /// Any user can read a unit's properties, so variables go through a file that only root can read.
     pub fn run(&self, process: &OwnUnit<'_>) -> Result<String, String> {
         let unit = own_unit(process.node);
         let variables = process.folder.join(format!("{}.env", process.node));
@@ -251,10 +251,10 @@ impl Unit {
         }
     }
 
-    /// When it was stopped on purpose: it is `inactive` then, and `failed` after a crash. It has also `failed` where
-    /// the process did not end when it was told to; where it was never up, that was its start. A unit that systemd
-    /// does not know, or has not run since the boot, is `inactive` as well: of these, the one that was stopped before
-    /// the boot, and is disabled, is not to run. One that is masked, nobody may start.
+    /// When the unit was stopped on purpose: it is `inactive` then, and `failed` after a crash. It is also
+    /// `failed` if the process did not exit when told to; if it was never up, its start failed. A unit that
+    /// systemd does not know, or has not run since boot, is `inactive` too: of these, one that was stopped
+    /// before the boot and is disabled must not run. A masked unit must never be started.
     fn stopped_us(&self, was_marked: bool) -> Option<i64> {
         let has_run = self.inactive_us > 0;
         let killed_in_its_stop = self.result == "timeout" && self.active_us >= self.begun_us;

@@ -1,7 +1,7 @@
 //! Kills a stuck process, so that it can be started again.
 //!
-//! What its threads were doing is saved first: nobody can ask a process that is gone. A process that a debugger
-//! holds is somebody's work, and is left alone.
+//! The state of its threads is saved first, because it can't be read once the process is gone. A process that
+//! a debugger holds is being worked on, and is left alone.
 
 use procfs::process::Process;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
@@ -23,7 +23,7 @@ const MAX_REPORTS: usize = 16;
 /// Kills the process `pid`, which `holds` says is the node's.
 pub fn kill(pid: i32, holds: impl Fn() -> bool) -> Result<(), String> {
     let raw = Pid::from_raw(pid).ok_or("its pid is not known")?;
-    // From here on the handle means this process, whoever gets its pid later.
+    // From here on the handle refers to this process, even if its pid is reused.
     let process =
         pidfd_open(raw, PidfdFlags::empty()).map_err(|e| format!("pid {pid} can't be opened: {e}"))?;
     if !holds() {

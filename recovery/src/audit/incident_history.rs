@@ -5,7 +5,7 @@
 //! therefore know the same.
 
 use crate::audit::record::{Phase, Record};
-use crate::decide::step::{Action, Restart, Outcome, Gate, PastStep};
+use crate::decide::step::{Action, Gate, Outcome, PastStep, Restart};
 use api::service::RepairPause;
 use monitor_observe::{Cause, FaultKind};
 use serde::{Deserialize, Serialize};
@@ -83,7 +83,7 @@ pub struct OpenIncident {
     /// It needs an operator.
     #[serde(default)]
     pub asks: Option<OperatorRequest>,
-    /// A person took it over.
+    /// An operator took it over.
     pub acknowledged: bool,
 }
 

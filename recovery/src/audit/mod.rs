@@ -41,7 +41,7 @@ pub struct Audit {
 }
 
 impl Audit {
-    /// Opens the audit in `dir` for appending, mends a torn end, and reads what was.
+    /// Opens the audit in `dir` for appending, repairs a torn end, and reads the existing records.
     pub fn open(dir: &Path, now: Timestamp) -> Result<Audit, RecoveryError> {
         std::fs::create_dir_all(dir).map_err(|e| RecoveryError::file("can't create", dir, e))?;
         let path = path(dir);
@@ -210,7 +210,7 @@ fn read(path: &Path) -> Result<AuditFile, RecoveryError> {
     Ok(past)
 }
 
-/// The torn end of the file goes into a file of its own before it is cut off.
+/// Saves the torn end to a separate file before it is truncated.
 fn keep_aside(dir: &Path, torn: &[u8], offset: u64, now: Timestamp) -> Result<(), RecoveryError> {
     let path = dir.join(format!("audit.torn-{}-at-{offset}", now.as_microsecond()));
     tracing::warn!(kept = %path.display(), bytes = torn.len(), "the audit's last line is torn; kept aside");

@@ -1,7 +1,7 @@
 //! PURE. One line of the audit.
 
 use crate::audit::incident_history::IncidentHistory;
-use crate::decide::step::{Step, Gate, Outcome};
+use crate::decide::step::{Gate, Outcome, Step};
 use jiff::Timestamp;
 use monitor_observe::{Cause, FaultKind};
 use serde::{Deserialize, Serialize};
@@ -21,13 +21,13 @@ pub enum Phase {
     /// The step was taken; what was answered.
     Taken,
     Outcome,
-    /// A person is needed; written when the reason changes.
+    /// An operator is needed; written when the reason changes.
     NeedsPerson,
     /// The fault is gone, or its budget is fresh again.
     Cleared,
     /// The brake was put on or taken off.
     Brake,
-    /// A person took the fault over.
+    /// An operator took the fault over.
     Acknowledged,
     /// The config was read again, or refused.
     Config,
@@ -42,7 +42,7 @@ pub enum Phase {
 pub struct Record {
     /// When, on the daemon's clock.
     pub at: Timestamp,
-    /// The fault's id, the same from first sight to end; `daemon` where it is about none.
+    /// The fault's id, the same from first sight to end; `daemon` if it is about none.
     pub id: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kind: Option<FaultKind>,
@@ -61,7 +61,7 @@ pub struct Record {
     /// The step that is about to be taken.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub step: Option<Step>,
-    /// The lease's epoch, where the daemon held it.
+    /// The lease's epoch, if the daemon held it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub epoch: Option<u64>,
     /// The gate that denied.

@@ -20,31 +20,31 @@ pub struct ActuatorConfig {
     /// `process`, `systemd`, `docker`, `kubernetes`, `command` or `none`.
     #[serde(rename = "type")]
     pub kind: String,
-    /// Of `systemd`: the unit; the node's own `unit` where it is missing.
+    /// Of `systemd`: the unit; the node's own `unit` by default.
     #[serde(default)]
     pub unit: Option<String>,
-    /// Of `process`: program and arguments; `coordinator --config <config>` where it is missing.
+    /// Of `process`: program and arguments; `coordinator --config <config>` by default.
     #[serde(default)]
     pub command: Vec<String>,
-    /// Working directory; the daemon's own where it is missing.
+    /// Working directory; the daemon's own by default.
     #[serde(default)]
     pub cwd: Option<PathBuf>,
     /// Variables of the process, beside the few that every process gets.
     #[serde(default)]
     pub env: BTreeMap<String, String>,
-    /// Receives its standard output and error; `{recovery_dir}/logs/<id>.log` where it is missing.
+    /// Receives its standard output and error; `{recovery_dir}/logs/<id>.log` by default.
     #[serde(default)]
     pub log_file: Option<PathBuf>,
-    /// Of `docker`: the container; the first part of the node's host name where it is missing.
+    /// Of `docker`: the container; the first part of the node's host name by default.
     #[serde(default)]
     pub container: Option<String>,
     /// Of `docker`: the engine's socket.
     #[serde(default)]
     pub socket: Option<PathBuf>,
-    /// Of `kubernetes`: the pod; the first part of the node's host name where it is missing.
+    /// Of `kubernetes`: the pod; the first part of the node's host name by default.
     #[serde(default)]
     pub pod: Option<String>,
-    /// Of `kubernetes`: the pod's namespace; the daemon's own where it is missing.
+    /// Of `kubernetes`: the pod's namespace; the daemon's own by default.
     #[serde(default)]
     pub namespace: Option<String>,
     /// Of `command`: says how the process is.
@@ -66,9 +66,9 @@ pub struct ProcessSpec {
     pub address: String,
     /// Its data directory, absolute.
     pub data_dir: PathBuf,
-    /// Its config file, absolute, where it is known.
+    /// Its config file, absolute, if it is known.
     pub config: Option<PathBuf>,
-    /// The systemd unit that runs it, where it is known.
+    /// The systemd unit that runs it, if it is known.
     pub unit: Option<String>,
     /// Whether it is not known yet whether the node is on this host: its name can't be resolved, or its data
     /// directory does not exist.
@@ -77,9 +77,9 @@ pub struct ProcessSpec {
     pub by_unit: bool,
     /// What the config leaves open is learned from the running process.
     pub learns: bool,
-    /// Why nothing here can start it, where its process ran under something else's care.
+    /// Why nothing here can start it, if its process ran under something else's care.
     pub elsewhere: Option<String>,
-    /// The file system that held its data while it ran, where that was learned.
+    /// The file system that held its data while it ran, if that was learned.
     pub file_system: Option<FileSystem>,
     /// User and group of that data.
     pub owner: Option<(u32, u32)>,
@@ -122,7 +122,7 @@ impl ProcessSpec {
 }
 
 impl NodeConfig {
-    /// How this node's process is started; none if it is on another host, or nobody may start it.
+    /// How this node's process is started; none if it is on another host or must not be started.
     pub(super) fn process_spec(
         &self,
         position: usize,
@@ -200,7 +200,7 @@ impl NodeConfig {
         Some(spec)
     }
 
-    /// A name is looked up only where the node's folder is here: of a host elsewhere that may take long.
+    /// The name is resolved only if the node's folder is here: resolving a remote host may be slow.
     fn is_here(&self) -> Result<bool, String> {
         let is_plain = self.host == "localhost" || self.host.parse::<IpAddr>().is_ok();
         match is_plain || self.config.is_some() || self.data_dir.exists() {
@@ -245,7 +245,7 @@ pub(super) fn absolute(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }
 
-/// The path without links where it exists, as it stands where it does not.
+/// The path with links resolved if it exists, otherwise unchanged.
 pub fn normal(path: &Path) -> PathBuf {
     path.canonicalize().unwrap_or_else(|_| absolute(path))
 }

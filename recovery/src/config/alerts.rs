@@ -1,4 +1,4 @@
-//! Who is alerted where the daemon needs an operator.
+//! Who is alerted when the daemon needs an operator.
 
 use crate::act::alert_changes::Links;
 use program::config::ConfigError;
@@ -12,7 +12,7 @@ pub struct AlertsConfig {
     /// A webhook that takes JSON.
     #[serde(default)]
     pub webhook_url: Option<String>,
-    /// File with the address of the webhook, where that is a secret.
+    /// File that holds the webhook's URL, if the URL is a secret.
     #[serde(default)]
     pub webhook_url_file: Option<PathBuf>,
     /// File with the bearer token that the webhook wants.

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 const DOCKER_SOCKET: &str = "/var/run/docker.sock";
 
 impl NodeConfig {
-    /// Who runs this node's process, where that is not this host's own business.
+    /// The engine that runs this node's process, unless this host runs it directly.
     pub(super) fn engine(&self, position: usize, faults: &mut Vec<ConfigError>) -> Option<Engine> {
         let wish = self.actuator.as_ref()?;
         // What belongs to a node in a compose file or a StatefulSet is named like its host.

@@ -4,7 +4,7 @@ use super::disputed_nodes::DisputedNodes;
 use super::plan::Plan;
 use super::policy::{Circumstances, PolicyDecision, QuorumView, judge};
 use super::repairs::{Repair, is_exclusive};
-use super::step::{Action, Restart, Step, Gate};
+use super::step::{Action, Gate, Restart, Step};
 use super::{Round, TrackedIncident, Tracker};
 use crate::audit::incident_history::AttemptHistory;
 use crate::observe::incidents::Incident;
@@ -149,8 +149,8 @@ impl Tracker {
 
 /// Something else that is wrong, and leaves open who is right.
 ///
-/// Replacing data wants to know that. Restarting a node wants to know who else is sound, and where nodes disagree
-/// without a majority, any of them may be wrong.
+/// Replacing data wants to know that. Restarting a node wants to know who else is sound, and if nodes
+/// disagree without a majority, any of them may be wrong.
 fn ambiguity(
     plan: &Plan,
     incidents: &[Incident],

@@ -4,7 +4,7 @@
 //! fit the network. A step is planned only while the reports show that it is not in force.
 
 use super::remedy::{PlanInput, Remedy};
-use super::step::{Action, Restart, Step, PastStep};
+use super::step::{Action, PastStep, Restart, Step};
 use crate::audit::incident_history::{IncidentHistory, OpenIncident};
 use crate::observe::incidents::{Incident, Proof};
 use crate::observe::observation::Observation;
@@ -60,7 +60,7 @@ pub(super) fn partition(incident: &Incident, input: &PlanInput<'_>) -> Remedy {
     Remedy::contain(steps)
 }
 
-/// The step that gives the place of a voter that nobody hears to a spare, once.
+/// The step that replaces an unreachable voter with a spare, once.
 pub(super) fn replacement(incident: &Incident, input: &PlanInput<'_>) -> Option<Step> {
     let (look, [node]) = (input.look, &incident.nodes[..]) else { return None };
     let is_ready = |spare: &&String| {

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 pub struct DisputedNodes {
     /// Nodes whose data may differ from the majority's, and the index from which on an agreement clears them.
     nodes: BTreeMap<String, u64>,
-    /// A disagreement in which nobody knew who was wrong, and the index from which on a majority that agrees ends it.
+    /// A disagreement with no known culprit, and the index from which an agreeing majority ends it.
     undecided: Option<(FaultKind, u64)>,
     /// What an earlier daemon left open. It counts as seen in the first look.
     inherited: Vec<(FaultKind, Vec<String>)>,
@@ -69,7 +69,7 @@ impl DisputedNodes {
         self.nodes.contains_key(node)
     }
 
-    /// The disagreement in which nobody knows who is wrong.
+    /// The disagreement that has no known culprit.
     pub fn undecided(&self) -> Option<FaultKind> {
         self.undecided.map(|(kind, _)| kind)
     }

@@ -1,12 +1,12 @@
 //! PURE. When a denied plan needs an operator.
 
-use super::step::{Gate, Lease};
 use super::plan::Plan;
+use super::step::{Gate, Lease};
 use super::{Round, Tracker};
 use crate::observe::incidents::Proof;
 use monitor_observe::Cause;
 
-/// Only a leader can end maintenance. Without one for so long, it lasts until an operator helps.
+/// Only a leader can end maintenance. After this long without one, it lasts until an operator helps.
 const LEADERLESS_MS: u64 = 30_000;
 /// A contained incident that lasts this long is a lasting loss of redundancy, and an operator hears of it.
 const CONTAINED_MS: u64 = 60_000;
@@ -69,7 +69,7 @@ impl Tracker {
     }
 }
 
-/// Some denials end by themselves, or by whoever caused them; the others need an operator.
+/// Some denials end by themselves or are lifted by their originator; the others need an operator.
 fn ends_by_itself(gate: Gate, lease: Lease) -> bool {
     matches!(
         gate,

@@ -21,14 +21,14 @@ pub mod step;
 pub mod timing;
 pub mod verify;
 
-use crate::decide::remedy::PlanInput;
 use crate::audit::incident_history::{IncidentHistory, OpenIncident, START_WINDOW_MS, said};
 use crate::audit::record::{DAEMON, Phase, Record};
 use crate::decide::disputed_nodes::DisputedNodes;
 use crate::decide::plan::{Next, Plan, plan};
 use crate::decide::policy::{Policy, PolicyDecision};
+use crate::decide::remedy::PlanInput;
 use crate::decide::repairs::Repair;
-use crate::decide::step::{Action, Step, Outcome, Gate, Lease};
+use crate::decide::step::{Action, Gate, Lease, Outcome, Step};
 use crate::observe::cluster_identity::{self, Comparison};
 use crate::observe::incidents::{Incident, Proof, incidents_of};
 use crate::observe::observation::{Observation, ProcessState};
@@ -67,7 +67,7 @@ pub struct Round<'a> {
     pub proven_gap_ms: u64,
     /// Only looking.
     pub dry_run: bool,
-    /// How it stands with the cluster's lease for repairs.
+    /// The state of the cluster's lease for repairs.
     pub lease: Lease,
 }
 
@@ -81,7 +81,7 @@ impl Round<'_> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CheckUrgency {
-    /// Nothing is going on.
+    /// Nothing is happening.
     Calm,
     /// Something is wrong, or suspected.
     Watching,
@@ -91,7 +91,7 @@ pub enum CheckUrgency {
     Verifying,
 }
 
-/// Where a plan stands.
+/// The state of a plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PlanState {
@@ -127,7 +127,7 @@ pub struct PlanView {
     /// The gate that denies it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gate: Option<Gate>,
-    /// Why it stands there.
+    /// Why it is in that state.
     pub why: String,
     /// What shows the fault.
     pub evidence: Vec<String>,
@@ -198,8 +198,8 @@ pub struct Tracker {
 }
 
 impl Tracker {
-    /// A tracker that knows of what an earlier daemon left open: faults to be confirmed anew, and
-    /// steps whose outcome nobody wrote down.
+    /// A tracker that knows what an earlier daemon left open: faults to confirm again, and steps with no
+    /// recorded outcome.
     pub fn restore(history: &IncidentHistory) -> Self {
         let mut tracker = Tracker { doubts: DisputedNodes::restore(history), ..Tracker::default() };
         for (id, open) in &history.open {
@@ -221,8 +221,8 @@ impl Tracker {
         tracker
     }
 
-    /// The audit did not take these records. What is decided next counts their outcomes all the same, and they are the
-    /// first to be written; all else is decided anew. Nothing is begun meanwhile, so that they stay few.
+    /// The audit did not accept these records. Later decisions still count their outcomes, and they are
+    /// written first; everything else is decided again. Nothing is started meanwhile, so they stay few.
     pub fn keep_outcomes(&mut self, unwritten: &[Record]) {
         let ended = |record: &&Record| matches!(record.phase, Phase::Outcome | Phase::Taken);
         self.unwritten.extend(unwritten.iter().filter(ended).cloned());
@@ -281,7 +281,7 @@ impl Tracker {
         };
         self.remember(round.look);
         let mut seen = BTreeSet::new();
-        // What a repair under way accounts for is no fault of its own. It still says who may be wrong.
+        // A symptom of a repair under way is not a separate fault. It still shows which node may be wrong.
         let new: Vec<&Incident> = incidents.iter().filter(|incident| !self.is_busy_with(incident)).collect();
         for incident in new {
             seen.insert(incident.key());
@@ -348,8 +348,8 @@ impl Tracker {
             // How long a node was stopped says nothing about the start or the crash that follows.
             tracked.first_ms = seen_ms;
         }
-        // One look that fails is no reason to alert anybody, and a process that was starting in one look and is
-        // dead in the next has been seen dead once.
+        // One failed look is no reason to alert, and a process that was starting in one look and is dead in
+        // the next has been seen dead once.
         let proof = Some(std::mem::discriminant(&incident.proof));
         let is_new = std::mem::replace(&mut tracked.shown_by, proof) != proof;
         if is_new || seen_ms.saturating_sub(tracked.last_ms) > round.max_evidence_age_ms {
@@ -357,7 +357,7 @@ impl Tracker {
             tracked.counted_ms = None;
         }
         tracked.last_ms = seen_ms;
-        // A ladder that goes on needs no second long wait.
+        // A repair that moves to its next step needs no second long wait.
         let goes_on = round.history.open.get(&tracked.id).is_some_and(|open| !open.taken.is_empty());
         let soon = incident.proof == Proof::Dead || goes_on;
         let gap_ms = if soon { round.proven_gap_ms } else { round.round_gap_ms };
@@ -458,7 +458,7 @@ impl Tracker {
         }
     }
 
-    /// Faults that this look no longer shows end here, where the look could have shown them.
+    /// Faults that this look no longer shows end here, if the look could have shown them.
     fn forget(&mut self, round: &Round<'_>, seen: &BTreeSet<String>, decision: &mut Decision) {
         let repairing: BTreeSet<String> = self.under_way.values().map(|repair| repair.id.clone()).collect();
         let unfinished = &self.unfinished;

@@ -1,15 +1,15 @@
 //! PURE. What a repair consists of, and which step comes next.
 //!
-//! A plan names one step, never more: after it the daemon looks again. Which steps exist for a fault,
-//! and in which order, is in [`crate::decide::repair_steps`]; which of them were taken is in the audit. So a daemon that
-//! was killed goes on where it was, from the audit alone.
+//! A plan names one step, never more: after it the daemon looks again. Which steps exist for a fault, and in
+//! which order, is in [`crate::decide::repair_steps`]; which of them were taken is in the audit. So a daemon
+//! that was killed resumes where it stopped, from the audit alone.
 //!
 //! Invariant: a step that failed is not repeated for the same fault, except the start of a dead process
 //! and a containment, which have a budget and a cooldown ([`crate::decide::policy`]). At the end of its ladder a fault waits for an operator.
 
-use crate::decide::remedy::{Remedy, PlanInput};
+use crate::decide::remedy::{PlanInput, Remedy};
 use crate::decide::repair_steps::remedy;
-use crate::decide::step::{Action, Restart, Step, Outcome, PastStep};
+use crate::decide::step::{Action, Outcome, PastStep, Restart, Step};
 use crate::observe::incidents::Incident;
 use monitor_observe::FaultKind;
 

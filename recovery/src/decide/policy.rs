@@ -5,7 +5,7 @@
 
 use crate::audit::incident_history::{AttemptHistory, START_WINDOW_MS};
 use crate::decide::plan::{Next, Plan, Risk, risk};
-use crate::decide::step::{Action, Restart, Step, Lease, Gate};
+use crate::decide::step::{Action, Gate, Lease, Restart, Step};
 use monitor_observe::FaultKind;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,9 +26,9 @@ pub struct Rule {
     pub confirmations_rounds: u32,
     /// Milliseconds after a failed repair before the next, doubled for each further one.
     pub cooldown_ms: u64,
-    /// What may be done; everything where it is not said.
+    /// The allowed actions; all of them if unset.
     pub actions: Option<BTreeSet<Action>>,
-    /// Alert an operator where it is not repaired.
+    /// Alert an operator if it is not repaired.
     pub escalate: bool,
 }
 
@@ -109,7 +109,7 @@ pub struct Circumstances<'a> {
     /// Why the brake is on; none if it is off.
     pub brake: Option<&'a str>,
     pub maintenance: bool,
-    /// A person acknowledged this fault.
+    /// An operator acknowledged this fault.
     pub acknowledged: bool,
     /// When the evidence was taken.
     pub observed_at_ms: u64,
@@ -125,7 +125,7 @@ pub struct Circumstances<'a> {
     pub ambiguity: Option<&'a str>,
     /// The cluster's lease for repairs.
     pub lease: Lease,
-    /// The ladder has gone on: this step was not tried yet.
+    /// The repair has moved on: this step has not been tried yet.
     pub goes_on: bool,
     /// Voters and which of them serve.
     pub quorum: QuorumView<'a>,
@@ -226,8 +226,8 @@ pub fn judge(plan: &Plan, policy: &Policy, now: &Circumstances<'_>) -> PolicyDec
     PolicyDecision::Allow
 }
 
-/// What else goes on in the cluster. The start of a dead process is what maintenance, an acknowledgement
-/// and other faults let through: it takes nothing from anybody.
+/// Checks what else is happening in the cluster. Starting a dead process is allowed despite maintenance, an
+/// acknowledgement or other faults: it takes nothing away.
 fn circumstances(step: &Step, now: &Circumstances<'_>) -> Option<(Gate, String)> {
     let starts = step.action == Action::StartProcess;
     if now.maintenance && !starts {

@@ -3,9 +3,9 @@
 //! Only steps that make sense on the present look are listed: a node that does not answer can't be asked to cancel
 //! anything. What an operator should do once no step is left comes from the diagnosis.
 
-use super::remedy::{PlanInput, Remedy};
 use super::containment::{self, orderly_restart};
-use super::step::{Action, Restart, Step, Outcome};
+use super::remedy::{PlanInput, Remedy};
+use super::step::{Action, Outcome, Restart, Step};
 use crate::observe::incidents::{Incident, Proof};
 use crate::observe::observation::{Observation, ProcessState};
 use api::cluster::{HealthStatus, Operation, Report, Role};
@@ -135,8 +135,8 @@ fn crash(node: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
     }
 }
 
-/// A node without data joins its cluster as a new member, if there is one. Where there is none, a new
-/// and empty one would take its place.
+/// A node without data joins its cluster as a new member, if the cluster exists. If not, a new, empty one
+/// would take its place.
 fn emptied(node: &str, look: &Observation) -> Remedy {
     let (voters, healthy) = (look.voters(), look.healthy_voters());
     let others = voters.iter().filter(|voter| *voter != node && healthy.contains(voter)).count();
@@ -148,7 +148,7 @@ fn emptied(node: &str, look: &Observation) -> Remedy {
     Remedy::one(Action::StartProcess, node)
 }
 
-/// The node goes on serving; it rebuilds the file by itself, with a growing pause and an end.
+/// The node keeps serving; it rebuilds the file by itself, with backoff and a limit.
 fn database(node: &str, input: &PlanInput<'_>) -> Remedy {
     let Some(report) = input.look.report_of(node) else { return operator(format!("{node} gives no report")) };
     let given_up = report.db.details.get("mending_given_up").and_then(serde_json::Value::as_bool);

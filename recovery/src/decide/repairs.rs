@@ -1,18 +1,18 @@
 //! PURE. Steps that were taken, and what came of them.
 //!
-//! A step is carried out in the background ([`crate::driver`]); until it has ended, nothing is judged. Then the
-//! daemon looks until the node is well and the fault has stayed away for a while, or the step's time is
-//! over: then it failed, and the next one on the ladder follows. Where the node meets another failure meanwhile, no
-//! proof will come; the step ends at once, and the look decides anew what comes first.
+//! A step is carried out in the background ([`crate::driver`]); until it has ended, nothing is judged. Then
+//! the daemon looks until the node is well and the fault has stayed away for a while, or the step's time is
+//! over: then it failed, and the next one on the ladder follows. If the node hits another failure meanwhile,
+//! no proof will come; the step ends at once, and the next look decides what comes first.
 //!
 //! Steps that an earlier daemon announced are looked at, and not blindly repeated.
 
 use crate::audit::incident_history::{OpenIncident, fault_key};
 use crate::audit::record::{Phase, Record};
 use crate::decide::plan::Plan;
-use crate::decide::step::{Action, Step, Outcome};
+use crate::decide::step::{Action, Outcome, Step};
 use crate::decide::verify::{self, Judgement, Target};
-use crate::decide::{Decision, PlanView, Round, PlanState, Tracker, fault_record};
+use crate::decide::{Decision, PlanState, PlanView, Round, Tracker, fault_record};
 use crate::error::RecoveryError;
 use crate::observe::observation::{Observation, ProcessState};
 use api::cluster::Role;

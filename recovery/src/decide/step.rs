@@ -120,7 +120,7 @@ impl Action {
     }
 }
 
-/// A restart that has rules of its own.
+/// A restart with special rules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Restart {
@@ -271,7 +271,7 @@ pub enum Gate {
     /// The node was stopped on purpose, not long ago.
     Stopped,
     Maintenance,
-    /// A person acknowledged the fault.
+    /// An operator acknowledged the fault.
     Acknowledged,
     /// The evidence is stale, or the daemon itself may be cut off.
     Evidence,
@@ -335,7 +335,7 @@ impl Gate {
     }
 }
 
-/// How it stands with the lease.
+/// The state of the lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lease {
     /// This daemon holds it, in this epoch.

@@ -1,10 +1,10 @@
 //! PURE. Is the cluster that answers still the one that this daemon looks after?
 //!
 //! Nodes whose data vanished found a new, empty cluster at their next start, and report that all is well.
-//! Only somebody who remembers the old cluster can tell, so its id is kept in the audit.
+//! Only an observer that remembers the old cluster can tell, so its id is kept in the audit.
 //!
-//! Invariant: while another cluster stands in the place of the known one, nothing is started or repaired.
-//! The data may still be on a disk that is not mounted, and only a person can know.
+//! Invariant: while another cluster has replaced the known one, nothing is started or repaired. The data may
+//! still be on an unmounted disk, and only an operator can know.
 
 use crate::audit::incident_history::IncidentHistory;
 use crate::observe::incidents::{Incident, Proof};
@@ -14,11 +14,11 @@ use std::collections::BTreeSet;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Comparison {
-    /// The known one, or nobody says.
+    /// The known cluster, or no node reports one.
     Known,
     /// One that is remembered from now on.
     Adopt { id: String, why: String },
-    /// Another one, though nobody asked for it.
+    /// Another cluster, which no operator asked for.
     Replaced(Incident),
 }
 
@@ -29,7 +29,7 @@ pub fn compare(look: &Observation, history: &IncidentHistory) -> Comparison {
     let ids: BTreeSet<&String> = reported().map(|(_, id)| id).collect();
     let Some(found) = ids.first().map(|id| (*id).clone()) else { return Comparison::Known };
     let Some(known) = &history.cluster_id else {
-        // Of several clusters none is the one to keep; that is a fault of its own.
+        // With several clusters, none is adopted; that is a separate fault.
         let why = format!("looks after cluster {found}");
         // Nor is one that lists few of the configured nodes: it may be a stray, while the others are down.
         let is_plausible = look

@@ -1,6 +1,6 @@
 //! PURE. What the detectors make of one round of answers.
 //!
-//! Of earlier rounds only so much is remembered as it takes to say for how long something has lasted.
+//! Of earlier rounds it remembers only enough to say how long something has lasted.
 
 use jiff::Timestamp;
 use monitor_observe::detectors::{Limits, Window, detect_all};

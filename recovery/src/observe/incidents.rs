@@ -1,8 +1,8 @@
 //! PURE. The incidents of one look: what the hosts show is added to the findings, and the shared
 //! [`monitor_observe::diagnose`] does the rest.
 //!
-//! The death of a process is proven by its host and by nobody else: a refused connection is only
-//! a hint, and a node whose process is alive is never started.
+//! Only its host can prove that a process is dead: a refused connection is just a hint, and a node whose
+//! process is alive is never started.
 
 use crate::audit::incident_history::{IncidentHistory, fault_key};
 use crate::observe::observation::{NodeView, Observation, ProcessState};
@@ -20,25 +20,25 @@ pub enum Proof {
     Dead,
     /// It does not run, and its data is gone.
     Emptied,
-    /// It was stopped on purpose, at this time (Unix milliseconds) where it is known.
+    /// It was stopped on purpose, at this time (Unix milliseconds) if it is known.
     Stopped {
         at_ms: Option<u64>,
     },
     /// It looks dead, but the process lives: starting, or stuck.
     Alive {
-        /// Its pid, where it is known.
+        /// Its pid, if it is known.
         pid: Option<i32>,
     },
     /// Its service manager is about to run it.
     Pending(String),
     /// The host can't tell.
     Unclear(String),
-    /// Nobody can look or act: no actuator.
+    /// The daemon can't look or act: no actuator.
     NoActuator,
     /// The cause is gone; its containment is still in force.
     Over,
     Finding,
-    /// Another cluster stands where the known one was.
+    /// Another cluster has replaced the known one.
     Replaced {
         known: String,
         found: String,

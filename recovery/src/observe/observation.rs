@@ -10,10 +10,10 @@ use std::sync::Arc;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ProcessState {
     Running {
-        /// Its pid, where it could be read.
+        /// Its pid, if it could be read.
         pid: Option<i32>,
     },
-    /// It exists and gets no processor time: somebody paused it (SIGSTOP).
+    /// It exists but gets no processor time: it was paused (SIGSTOP).
     Paused { pid: i32 },
     /// It is ready to run, and gets almost no CPU.
     Starved { pid: i32 },
@@ -25,7 +25,7 @@ pub enum ProcessState {
     /// Not running, and its data directory has become empty, on the same file system as before: its disk is
     /// mounted, and its data is gone.
     Emptied { proof: Vec<String> },
-    /// Stopped on purpose. It stays down until a person or its service manager starts it.
+    /// Stopped on purpose. It stays down until an operator or its service manager starts it.
     Stopped {
         /// When it was asked to stop, Unix milliseconds; none if only the service manager knows.
         at_ms: Option<u64>,
@@ -36,11 +36,11 @@ pub enum ProcessState {
         /// What the service manager says.
         why: String,
     },
-    /// Nobody can say: a contradiction or an error while looking. Never taken for dead.
+    /// Unknown: a contradiction, or an error while looking. Never taken for dead.
     Unclear { why: String },
-    /// Nobody could look: the node has no actuator here.
+    /// Not inspected: the node has no actuator here.
     NoActuator,
-    /// Nobody had to look: its API answered.
+    /// No need to look: its API answered.
     NotAsked,
 }
 
@@ -55,12 +55,12 @@ pub struct NodeView {
 }
 
 impl NodeView {
-    /// Its report, where it gave one.
+    /// Its report, if it gave one.
     pub fn reported(&self) -> Option<&Report> {
         self.report.as_ref().ok().map(|r| &**r)
     }
 
-    /// Whether it takes part in the cluster, knows a leader, and no check of its own fails.
+    /// Whether it takes part in the cluster, knows a leader, and passes its own checks.
     pub fn is_healthy(&self) -> bool {
         self.reported().is_some_and(|report| not_ready(report).is_none())
     }
@@ -110,7 +110,7 @@ impl Observation {
         self.nodes.iter().filter_map(|(id, view)| Some((id, view.reported()?)))
     }
 
-    /// The report of one node, where it gave one.
+    /// The report of one node, if it gave one.
     pub fn report_of(&self, node: &str) -> Option<&Report> {
         self.nodes.get(node)?.reported()
     }
@@ -121,7 +121,8 @@ impl Observation {
         leaders.max_by_key(|(_, report)| report.status.term).map(|(node, _)| node.as_str())
     }
 
-    /// Whether a node that answers knows a leader. A learner holds no election, and goes on naming the last one.
+    /// Whether a node that answers knows a leader. A learner holds no election, and keeps naming the last
+    /// one.
     pub fn has_leader(&self) -> bool {
         self.reports()
             .any(|(_, report)| report.status.current_leader.is_some() && report.status.role != Role::Learner)
@@ -167,8 +168,7 @@ impl Observation {
             })
     }
 
-    /// The voters as the node with the highest term names them; the configured nodes where nobody
-    /// answers.
+    /// The voters as the node with the highest term names them; the configured nodes if no node answers.
     pub fn voters(&self) -> Vec<String> {
         self.reports()
             .filter(|(_, report)| !report.status.voters.is_empty())

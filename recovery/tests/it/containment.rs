@@ -1,11 +1,11 @@
 //! Partitions, slow and full nodes, elections, strays and hung majorities: what is done, and what never is.
 
-use recovery::decide::step::Lease;
 use crate::sample::{dead, found, look, look_with, reporting, silent, stopped, well, well_in};
 use crate::simulated::Daemon;
 use api::cluster::{HealthStatus, Report, Role};
 use api::service::{Containment, MAX_CONTAINMENT_MS};
 use monitor_observe::Cause::{self, *};
+use recovery::decide::step::Lease;
 use recovery::decide::{Decision, PlanState};
 use recovery::observe::observation::{NodeView, Observation, ProcessState};
 use std::ops::Range;

@@ -1,6 +1,5 @@
 //! Rounds: what is done over time, with a cluster that exists only as looks.
 
-use recovery::decide::step::{Outcome, Gate, Lease};
 use crate::sample::{dead, look, refusing, sighting, silent, stopped, well, well_in};
 use crate::simulated::Daemon;
 use jiff::Timestamp;
@@ -8,10 +7,11 @@ use monitor_observe::{FaultKind, ScrapeFailure};
 use proptest::prelude::*;
 use recovery::audit::record::{Phase, Record};
 use recovery::decide::CheckUrgency;
+use recovery::decide::step::{Gate, Lease, Outcome};
 use recovery::observe::observation::{NodeView, ProcessState};
 use std::collections::BTreeMap;
 
-/// However long it takes, and also with nobody left to say so.
+/// However long it takes, and even with no peer left to say so.
 #[test]
 fn what_was_stopped_on_purpose_stays_down_until_somebody_starts_it() {
     let mut daemon = Daemon::new();
@@ -35,7 +35,7 @@ fn what_was_stopped_on_purpose_stays_down_until_somebody_starts_it() {
     }
     let pages = daemon.records.iter().filter(|record| denied(Phase::NeedsPerson, record)).count();
     assert_eq!(pages, 1, "after its grace an operator is alerted, once");
-    // Somebody starts it, and it crashes: that is confirmed like any other crash, and repaired.
+    // It is started, and crashes: that is confirmed like any other crash, and repaired.
     let crashed = || [stopped(500), dead(), stopped(500)];
     assert!(daemon.starts(200_000, crashed()).is_empty());
     assert_eq!(daemon.starts(201_000, crashed()), ["n2"]);
@@ -68,7 +68,7 @@ fn an_empty_cluster_in_place_of_the_known_one_is_left_alone() {
     }
     assert_eq!(daemon.phases(), [Phase::Seen, Phase::NeedsPerson]);
     assert_eq!(daemon.last().evidence[0], "cluster replaced: c is gone, d is empty");
-    // A person accepts it.
+    // An operator accepts it.
     let at = Timestamp::from_millisecond(20_000).unwrap();
     let accepted =
         Record::new(at, &daemon.last().id.clone(), Phase::Acknowledged, 20, "a person took it over");
@@ -129,7 +129,7 @@ fn recovery_forgets_old_observations() {
     // The daemon was stopped for a minute: what it saw before proves nothing.
     assert!(daemon.starts(61_000, n2_dead()).is_empty());
     assert_eq!(daemon.starts(62_000, n2_dead()), ["n2"]);
-    // A look without the fault in between starts the count anew.
+    // A look without the fault in between resets the count.
     let mut daemon = Daemon::new();
     assert!(daemon.starts(1_000, n2_dead()).is_empty());
     assert!(daemon.starts(2_000, all_well()).is_empty());
@@ -141,7 +141,7 @@ fn repairs_never_overlap() {
     let mut daemon = Daemon::new();
     daemon.sees(&look(1_000, n2_dead()));
     assert_eq!(daemon.starts(2_000, n2_dead()), ["n2"]);
-    // While it is under way, other symptoms of the node are no causes, whoever wakes the daemon.
+    // While it is under way, other symptoms of the node are not causes, whatever wakes the daemon.
     for step in 1..100 {
         let mut seen =
             look(2_000 + step * 200, [well("n1"), refusing(ProcessState::Running { pid: None }), well("n3")]);
@@ -151,7 +151,7 @@ fn repairs_never_overlap() {
         assert!(decision.start.is_empty());
         assert_eq!(decision.plans.len(), 1, "{:?}", decision.plans);
     }
-    // Another node's crash is a repair of its own.
+    // Another node's crash is a separate repair.
     let two_down = || [dead(), refusing(ProcessState::Running { pid: None }), well("n3")];
     daemon.sees(&look(23_000, two_down()));
     assert_eq!(daemon.starts(24_000, two_down()), ["n1"]);
@@ -210,7 +210,7 @@ fn daemon_crash_mid_plan_resumes_safely() {
         assert!(daemon.starts(second * 1_000, n2_dead()).is_empty(), "second {second}");
     }
     assert_eq!(daemon.starts(13_000, n2_dead()), ["n2"]);
-    // Nobody can tell: nothing is done and nothing is concluded.
+    // The state is unclear: nothing is done and nothing is concluded.
     let mut daemon = announced();
     let unclear = || [well("n1"), refusing(ProcessState::Unclear { why: "?".into() }), well("n3")];
     for second in 3..10 {

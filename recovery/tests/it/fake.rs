@@ -95,7 +95,7 @@ impl Fakes {
         fakes
     }
 
-    /// Starts a node as a person would, and waits until it listens.
+    /// Starts a node as an operator would, and waits until it listens.
     pub fn start_by_hand(&mut self, node: &str) {
         let spec = self.spec(node);
         let log = OpenOptions::new().create(true).append(true).open(self.data_dir(node).join("log")).unwrap();
@@ -257,7 +257,7 @@ pub fn wait_within(limit: Duration, what: &str, mut is_so: impl FnMut() -> bool)
     }
 }
 
-/// The audit's records as they stand in the file.
+/// The audit's records as they are in the file.
 pub fn audit(recovery_dir: &Path) -> Vec<recovery::audit::record::Record> {
     let text = std::fs::read_to_string(recovery_dir.join("audit.jsonl")).unwrap_or_default();
     // The daemon may be in the middle of the last line.

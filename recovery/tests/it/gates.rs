@@ -1,7 +1,5 @@
 //! Policy, diagnosis and verification as tables.
 
-use recovery::decide::remedy::PlanInput;
-use recovery::decide::step::{Gate, Lease};
 use crate::sample::diagnose;
 use crate::sample::found;
 use crate::sample::{case, dead, look, refusing, report, sighting, silent, target, well};
@@ -9,7 +7,12 @@ use monitor_observe::FaultKind::{self, *};
 use monitor_observe::{Cause, Finding};
 use recovery::audit::incident_history::AttemptHistory;
 use recovery::decide::plan::{Next, Plan, Risk, plan};
-use recovery::decide::policy::{Circumstances, MAX_STARTS_IN_WINDOW, Policy, PolicyDecision, QuorumView, Rule, backoff_ms, check_quorum, judge};
+use recovery::decide::policy::{
+    Circumstances, MAX_STARTS_IN_WINDOW, Policy, PolicyDecision, QuorumView, Rule, backoff_ms, check_quorum,
+    judge,
+};
+use recovery::decide::remedy::PlanInput;
+use recovery::decide::step::{Gate, Lease};
 use recovery::decide::verify::{self, Judgement};
 use recovery::observe::incidents::{Incident, Proof};
 use recovery::observe::observation::{NodeView, ProcessState};
@@ -219,7 +222,7 @@ fn a_damaged_database_explains_an_operation_that_takes_long_and_no_deadlock() {
     }
 }
 
-/// Otherwise an operator would hear of the dead node only, and not that the cluster stands still.
+/// Otherwise an operator would hear of the dead node only, and not that the cluster is stalled.
 #[test]
 fn no_dead_or_stuck_node_explains_that_the_others_elect_nobody() {
     let leaderless = found(Cause::NoLeader, &[]);

@@ -54,7 +54,7 @@ fn a_process_without_its_lock_and_a_foreign_listener_are_no_dead_node() {
     assert_eq!(actuator(&fakes, "n1").probe(), ProcessState::Running { pid: Some(child.id() as i32) });
     child.kill().unwrap();
     child.wait().unwrap();
-    // Somebody else listens on n2's port.
+    // Another process listens on n2's port.
     std::fs::write(fakes.data_dir("n2").join("LOCK"), "1").unwrap();
     let _stranger = std::net::TcpListener::bind((fakes.host.as_str(), fakes.ports[1])).unwrap();
     let state = actuator(&fakes, "n2").probe();
@@ -146,7 +146,7 @@ fn a_start_that_fails_tells_the_last_words_and_leaves_no_zombie() {
     assert!(error.contains("exit status: 3") && error.contains("the disk is on fire"), "{error}");
     let ProcessState::Dead { proof } = n1.probe() else { panic!("{:?}", n1.probe()) };
     assert!(proof.iter().any(|line| line.contains("exit status: 3")), "{proof:?}");
-    // The same once it is mended: the child is ours, and its end is reaped.
+    // The same once it is fixed: the child is ours, and is reaped.
     std::fs::remove_file(fakes.data_dir("n1").join("fail")).unwrap();
     let pid = n1.start().unwrap().pid.unwrap() as i32;
     fakes.kill("n1");

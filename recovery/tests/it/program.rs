@@ -1,8 +1,8 @@
 //! The program itself against three fake nodes.
 
-use recovery::decide::step::{Outcome, Gate};
 use crate::fake::{Fakes, NODES, audit, wait_for, wait_within};
 use recovery::audit::record::Phase;
+use recovery::decide::step::{Gate, Outcome};
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};

@@ -1,6 +1,5 @@
 //! Which step comes next, as a table of faults and what was tried; and whole repairs.
 
-use recovery::decide::remedy::PlanInput;
 use crate::sample::diagnose;
 use crate::sample::found;
 use crate::sample::{case, look, refusing, reporting, sighting, well};
@@ -9,7 +8,8 @@ use api::cluster::{Operation, Report, Role};
 use monitor_observe::Cause;
 use monitor_observe::FaultKind::{self, *};
 use recovery::decide::plan::{Next, plan};
-use recovery::decide::step::{Action, Step, Outcome, PastStep};
+use recovery::decide::remedy::PlanInput;
+use recovery::decide::step::{Action, Outcome, PastStep, Step};
 use recovery::observe::observation::{NodeView, Observation, ProcessState};
 
 /// What would be done on seeing this, after these steps.

@@ -1,12 +1,12 @@
 //! The rules that no repair may break: each test tries to make the daemon break one.
 
-use recovery::decide::step::{Outcome, Gate, Lease};
 use crate::sample::{dead, look, refusing, reporting, sighting, silent, stopped, well};
 use crate::simulated::Daemon;
 use api::cluster::Role;
 use jiff::Timestamp;
 use monitor_observe::FaultKind::{self, *};
 use recovery::audit::record::{Phase, Record};
+use recovery::decide::step::{Gate, Lease, Outcome};
 use recovery::observe::observation::{NodeView, Observation, ProcessState};
 use std::io::Write;
 
@@ -30,7 +30,7 @@ fn five(at_ms: u64, down: &[&str], faults: &[(FaultKind, &[&str])]) -> Observati
     Observation { nodes, ..with(at_ms, all_well(), faults) }
 }
 
-/// Sees the same for so many seconds, and says which steps that led to.
+/// Observes the same state over a range of seconds, and returns the steps that this led to.
 fn steps_of(
     daemon: &mut Daemon,
     seconds: std::ops::Range<u64>,
@@ -209,7 +209,7 @@ fn another_failure_of_a_node_under_repair_is_looked_at_at_once() {
     let rejoin = "have n2 rejoin as a new member";
     let mut daemon = under_repair();
     assert_eq!(steps_of(&mut daemon, 3..5, out), [rejoin]);
-    // It takes a moment until it has another role; damaged again on its way back, it begins anew once.
+    // It takes a moment until it has another role; damaged again on its way back, it starts over once.
     assert!(steps_of(&mut daemon, 5..20, out).is_empty());
     let on_its_way =
         |at_ms| look(at_ms, [well("n1"), reporting("n2", |r| r.status.role = Role::Joining), well("n3")]);
@@ -287,7 +287,7 @@ fn rule_7_maintenance_and_an_acknowledgement_suppress_all_but_the_start_of_a_dea
         with(at_ms, [well("n1"), n2, well("n3")], &[(Deadlock, &["n2"])])
     };
     assert_eq!(steps_of(&mut Daemon::repairing(), 1..5, hangs), ["restart the process of n2"]);
-    // Without a leader nobody can end it.
+    // Without a leader it can't be ended.
     let leaderless = |node: &str| {
         reporting(node, |r| {
             (r.status.maintenance.enabled, r.status.current_leader, r.status.role) =

@@ -1,10 +1,10 @@
 //! Looks at clusters that never were.
 
-use recovery::decide::remedy::PlanInput;
 use api::cluster::Report;
 use api::service::Service;
 use jiff::Timestamp;
 use monitor_observe::{Cause, ClusterView, FaultKind, Finding, Memory, NodeReport, ScrapeFailure};
+use recovery::decide::remedy::PlanInput;
 use recovery::decide::step::Action;
 use recovery::decide::verify::Target;
 use recovery::observe::incidents::{Incident, incidents_of};

@@ -1,12 +1,12 @@
 //! A daemon whose cluster exists only as looks.
 
-use recovery::decide::step::{Outcome, Lease};
 use crate::sample::look;
 use jiff::Timestamp;
 use monitor_observe::FaultKind;
 use recovery::audit::incident_history::IncidentHistory;
 use recovery::audit::record::{Phase, Record};
 use recovery::decide::policy::{Policy, Rule};
+use recovery::decide::step::{Lease, Outcome};
 use recovery::decide::{Decision, Round, Tracker};
 use recovery::observe::observation::{NodeView, Observation};
 
@@ -114,7 +114,7 @@ impl Daemon {
         decision.start.iter().flat_map(|plan| plan.incident.nodes.clone()).collect()
     }
 
-    /// What the records tell of faults.
+    /// The fault phases in the records.
     pub fn phases(&self) -> Vec<Phase> {
         self.records.iter().map(|record| record.phase).filter(|phase| *phase != Phase::Cluster).collect()
     }

@@ -68,10 +68,10 @@ struct Leases {
 }
 
 impl Truth {
-    /// Log matching: whoever writes an entry of this index and term writes the same one, behind
-    /// an entry of the same term.
+    /// Log matching: every node that writes an entry of this index and term writes the same one, after an
+    /// entry of the same term.
     pub fn written(&mut self, record: &Record, node: &SimNode) {
-        // What stands before an entry may itself be new, in this write or in one before it.
+        // An entry's predecessor may itself be new, in this write or an earlier one.
         let mut last: Option<(u64, u64)> = None;
         for write in record {
             for entry in &write.entries {
@@ -144,8 +144,8 @@ impl World {
         }
     }
 
-    /// A new leader has every entry that was committed in a term before its own. (Votes may be so
-    /// long on their way that it begins after later terms have; then it commits nothing.)
+    /// A new leader has every entry that was committed in a term before its own. (Votes may be so delayed
+    /// that it begins after later terms have; then it commits nothing.)
     fn check_completeness(&self, at: usize, term: u64, turn: &Turn) {
         let node = &self.nodes[at];
         let fresh = |index: u64| {
@@ -244,7 +244,7 @@ impl World {
         assert_eq!(known, state, "states differ at index {}", machine.applied_index());
     }
 
-    /// Everything stands still: all nodes are equal and hold what was acknowledged.
+    /// Everything has settled: all nodes are equal and hold what was acknowledged.
     pub fn judge_the_end(&mut self) {
         let fastest_ms = self.now * self.step_ms * FASTEST_CLOCK_PER_MILLE / 1000;
         for node in &self.nodes {

@@ -15,7 +15,7 @@ const REMEMBERED_TOKENS: usize = 40;
 const WORKERS: u64 = 4;
 /// Ids of runs that clients use.
 const RUNS: u64 = 3;
-/// Tags of changes of the membership begin here; nobody waits for them.
+/// Tags of membership changes start here; no client waits for them.
 pub const CHANGE_TAGS: Tag = 1 << 40;
 /// Tags of what daemons and operators ask begin here.
 pub const SITE_TAGS: Tag = 1 << 41;
@@ -46,7 +46,7 @@ impl Clients {
         self.last_tag
     }
 
-    /// The node ended: nobody knows what became of what it was asked.
+    /// The node ended: the outcome of its open requests is unknown.
     pub fn forget(&mut self, node: u64) {
         self.proposals.retain(|(n, _), _| *n != node);
         self.reads.retain(|(n, _), _| *n != node);
@@ -141,7 +141,7 @@ impl World {
         }
     }
 
-    /// Asks whoever leads, as a client does that follows the leader; the reply is found by the tag.
+    /// Asks the current leader, like a client that follows the leader; the reply is found by the tag.
     pub fn submit(&mut self, command: Command, tag: Tag) {
         let leads = |node: &SimNode| {
             let running = node.running.as_ref().filter(|_| node.paused_until <= self.now);

@@ -1,8 +1,8 @@
 //! A check finds a bad record in the middle of a log, or of several at once.
 //!
-//! What then happens is decided by the replicas: who may stop voting, and whom a person has to restart
-//! first. A node that stopped, or restarted on its damaged log, is out; it comes back empty, as a new
-//! number, and takes its old one's place.
+//! What then happens is decided by the replicas: who may stop voting, and whom an operator has to restart
+//! first. A node that stopped, or restarted on its damaged log, is out; it comes back empty, as a new number,
+//! and takes its old one's place.
 
 use crate::disk::ProcessEnd;
 use crate::mutations::Mutation;
@@ -16,8 +16,8 @@ use coordinator_core::replica::ReleaseObstacle;
 const ADVICE_STEPS: u64 = 150;
 
 impl World {
-    /// So many logs that the sound ones may be no quorum any more. In a joint configuration, whose old members may be
-    /// gone for good, one would be too many.
+    /// Damages enough logs that the sound ones may no longer be a quorum. In a joint configuration, whose old
+    /// members may be gone for good, one would be too many.
     pub fn damage_logs(&mut self, first: usize) {
         let lost = |n: &SimNode| n.suspect() || n.damaged && n.running.is_none();
         let joint = |n: &SimNode| n.running.as_ref().is_some_and(|running| running.replica.change_pending());
@@ -58,7 +58,7 @@ impl World {
         assert!(left >= needed, "node {id} stopped because of a check: {left} voters are left of {needed}");
         self.faults.count("damaged node let go by its leader");
         self.crash(at, ProcessEnd::Kill);
-        // It is out for good: whoever let it go answers for that.
+        // It is out for good: the node that released it is responsible for that.
         self.nodes[at].damaged = true;
         if let Some(host) = self.site.hosts.get_mut(at) {
             host.process = Process::Failed;
@@ -66,14 +66,14 @@ impl World {
         true
     }
 
-    /// With a majority of the logs lost for good, nobody could know what was acknowledged. Where this
-    /// process is one too many to end, its log can be read again.
+    /// With a majority of the logs lost for good, what was acknowledged would be unknowable. If ending this
+    /// process would be one too many, its log becomes readable again.
     pub fn spare_the_last(&mut self, at: usize) {
         let (left, needed) = self.voters_without(at, |n| self.healed || !n.damaged);
         self.nodes[at].damaged &= left >= needed && self.members_settled();
     }
 
-    /// Once nothing else goes wrong, a person restarts the node that is named first.
+    /// Once nothing else goes wrong, an operator restarts the node that is named first.
     pub fn follow_advice(&mut self) {
         let operates = self.site.by_hand || !self.site.is_attended();
         if !self.healed || !operates || !self.now.is_multiple_of(ADVICE_STEPS) || !self.members_settled() {

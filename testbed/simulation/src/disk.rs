@@ -31,7 +31,7 @@ pub struct Disk {
     pub written: Log,
     /// Written and not synced.
     unsynced: VecDeque<Record>,
-    /// `synced` without its last record, where that one may be damaged.
+    /// `synced` without its last record, if that one may be damaged.
     before_last: Option<Log>,
     /// Snapshot files that are durable, by name.
     pub files: BTreeMap<String, Vec<u8>>,
@@ -51,7 +51,7 @@ pub struct CrashRemains {
 pub enum ProcessEnd {
     /// The process was killed; the system wrote the rest.
     Kill,
-    /// The power went: so many of the unsynced records are there, and perhaps half of the next.
+    /// Power loss: `kept` of the unsynced records survive, and perhaps half of the next.
     Power { kept: usize, torn: bool },
 }
 
@@ -150,8 +150,8 @@ impl SharedDisk {
         left
     }
 
-    /// The state is replaced by that of a snapshot, while no process runs. The log keeps what lies behind it, unless
-    /// another entry stands in its place.
+    /// The state is replaced by that of a snapshot, while no process runs. The log keeps the later entries,
+    /// unless it has a different entry at that index.
     pub fn replace_state(&self, snapshot: Snapshot, file: Vec<u8>) {
         let mut disk = self.0.borrow_mut();
         let (index, term) = (snapshot.get_metadata().index, snapshot.get_metadata().term);

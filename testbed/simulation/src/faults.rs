@@ -217,7 +217,7 @@ impl World {
                 self.faults.count("partition: one does not hear");
             }
             3 => {
-                // Everybody hears the bridge, and nobody else across it.
+                // Every node hears the bridge, but no other node across it.
                 let half = ids.len() / 2;
                 for (i, a) in ids.iter().enumerate().filter(|(_, a)| **a != alone) {
                     for (j, b) in ids.iter().enumerate().filter(|(_, b)| **b != alone) {

@@ -1,9 +1,9 @@
 //! Members come and go: learners are added and get their votes, voters are taken out, and a node
 //! that lost its disk comes back under a new number and takes its old place in one step.
 //!
-//! The world plays the operator and the leader's member reconciler: it asks whoever leads for the next step
-//! of what is wanted, one at a time, by the rules that the node keeps too (nobody is taken out
-//! who is needed for a quorum, a learner votes once it has nearly caught up).
+//! The world plays the operator and the leader's member reconciler: it asks the current leader for the next
+//! step of what is wanted, one at a time, by the rules that the node keeps too (no member that a quorum needs
+//! is removed, a learner votes once it has nearly caught up).
 
 use crate::clients::CHANGE_TAGS;
 use crate::node::SimNode;
@@ -38,13 +38,13 @@ pub fn founders(ids: &[u64]) -> Membership {
     Membership::founded(records)
 }
 
-/// Everybody who has a vote, before a joint change too.
+/// All voters, including those from before a joint change.
 pub fn voters(conf: &ConfState) -> BTreeSet<u64> {
     conf.voters.iter().chain(&conf.voters_outgoing).copied().collect()
 }
 
 impl World {
-    /// The next step of what is wanted, asked of whoever leads.
+    /// Asks the current leader for the next step of what is wanted.
     pub fn member_reconciler(&mut self) {
         let wanted = self.plan.members && !self.quiet || !self.members_settled();
         if !wanted || !self.random.chance(60) {
@@ -125,7 +125,7 @@ impl World {
             .then(|| MemberChange { steps: vec![MemberStep::Remove(victim)], ..MemberChange::default() })
     }
 
-    /// A node that was taken out starts anew with an empty disk, as a node that was never there.
+    /// A removed node starts again with an empty disk, as a new node.
     pub fn retire_removed(&mut self) {
         let members = self.truth.members.all();
         for at in 0..self.nodes.len() {
@@ -137,7 +137,7 @@ impl World {
         }
     }
 
-    /// A node loses its disk, while all others are sound: with more lost, nobody could know.
+    /// A node loses its disk while all others are sound: with more lost, the outcome would be unknowable.
     pub fn lose_disk(&mut self, at: usize) {
         let sound = self.nodes.iter().all(|n| !n.doubtful() && n.running.is_some());
         let pending =

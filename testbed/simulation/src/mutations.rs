@@ -19,7 +19,7 @@ pub enum Mutation {
     TrustedTornLog,
     /// A node that knows its log to be damaged votes and leads on.
     IgnoredDamage,
-    /// A node stops as soon as it knows, and asks nobody.
+    /// A node stops as soon as it knows, without asking permission.
     UnaskedStop,
 }
 

@@ -9,7 +9,7 @@ use coordinator_core::replica::{Release, TruncationPoint, VoterSets};
 use raft::eraftpb::Message;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How a sender stands; the node's transport tells it ten times a second.
+/// A sender's status; the node's transport sends it ten times a second.
 #[derive(Clone)]
 pub struct Pulse {
     pub leads: bool,
@@ -51,7 +51,7 @@ pub struct Network {
     pub cut: BTreeSet<(u64, u64)>,
     /// Links that carry nothing before this step.
     pub down_until: BTreeMap<(u64, u64), u64>,
-    /// Links that take so many more steps.
+    /// Slow links, and how many extra steps each takes.
     pub slow: BTreeMap<(u64, u64), u64>,
     /// The newest packet that arrived on each link.
     newest: BTreeMap<(u64, u64), u64>,

@@ -29,7 +29,7 @@ pub enum Input {
     SnapshotWritten { index: u64, term: u64, conf: ConfState, file: String },
 }
 
-/// A snapshot under way: the cut it is read from while the machine goes on, and what was read.
+/// A snapshot under way: the cut it is read from while the machine keeps changing, and what was read.
 struct PendingSnapshot {
     cut: Cut,
     encoder: SnapshotEncoder,
@@ -52,7 +52,7 @@ pub struct RunningNode {
     install: Option<(u64, String)>,
     /// The snapshot thread's work.
     snapshot: Option<PendingSnapshot>,
-    /// A new member needs a snapshot that names it, or somebody asked for one.
+    /// A new member needs a snapshot that names it, or one was requested.
     pub snapshot_wanted: bool,
     snapshot_index: u64,
     /// A peer's snapshot under way: the message, and when its file is here.
@@ -220,8 +220,8 @@ impl World {
 
     /// The process at `at` ends.
     pub fn crash(&mut self, at: usize, end: ProcessEnd) {
-        // A node that lost its disk counts as damaged until it votes again: nobody else's log may
-        // lose its end meanwhile, since a suspect waits for what every voter has.
+        // A node that lost its disk counts as damaged until it votes again: no other log may lose its end
+        // meanwhile, since a suspect waits for what every voter has.
         let settled = self.members_settled() && self.nodes.iter().all(|n| !n.damaged);
         let others_sound = settled && self.nodes.iter().all(|n| !n.suspect());
         let end = match end {
@@ -244,7 +244,7 @@ impl World {
         if left.torn {
             self.faults.count("unsynced record torn");
         } else if damage && node.disk.damage_last_record() {
-            // Acknowledged and gone; on one node at a time: with more, nobody could know.
+            // Acknowledged and gone; on one node at a time: with more, the outcome would be unknowable.
             self.faults.count("acknowledged record damaged");
             node.torn = true;
         }
@@ -281,7 +281,7 @@ impl World {
         if node.running.is_none() {
             // A full disk takes no identity file, so the process does not come up.
             if (node.down_until <= self.now && node.full_until <= self.now) || self.healed {
-                // On a damaged log nothing starts: the node joins anew.
+                // Nothing starts on a damaged log: the node rejoins.
                 if node.damaged { self.wipe(at) } else { self.start(at) }
             }
             return;
@@ -314,8 +314,8 @@ impl World {
     }
 }
 
-/// Term of the entry at `index` as the replica sees its log: what it queued, then the disk. None
-/// where the log has no such entry; `Some(None)` where it begins behind it.
+/// Term of the entry at `index` as the replica sees its log: what it queued, then the disk. None if the log
+/// has no such entry; `Some(None)` if it begins after it.
 pub fn log_term(node: &SimNode, index: u64) -> Option<Option<u64>> {
     let running = node.running.as_ref()?;
     for write in running.writes.iter().rev() {

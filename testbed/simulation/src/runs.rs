@@ -136,14 +136,14 @@ pub fn chosen_seeds(usually: u64) -> (Range<u64>, bool) {
     (first..first + setting("HOLDFAST_SEEDS").unwrap_or(usually), false)
 }
 
-/// Runs one seed; panics where something does not hold.
+/// Runs one seed; panics if something does not hold.
 pub fn run_seed(seed: u64, mutation: Mutation, told: bool) -> Run {
     let mut world = World::new(seed, mutation, told);
     world.run();
     Run::of(world)
 }
 
-/// Runs one seed with recovery daemons; panics where a rule is broken or something acknowledged is lost. Where a
+/// Runs one seed with recovery daemons; panics if a rule is broken or something acknowledged is lost. If a
 /// safeguard is missing, only what happens during the faults counts.
 pub fn attend_seed(seed: u64, omission: Omission, told: bool) -> Run {
     let mut world = World::attended(seed, omission, told);
@@ -171,7 +171,7 @@ fn on_all_cores(seeds: Range<u64>, work: impl Fn(u64) -> bool + Sync) {
     }
     let next = AtomicU64::new(seeds.start);
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    // A check that fails is reported with its seed; its panic needs no page of its own.
+    // A check that fails is reported with its seed; its panic needs no separate output.
     let hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(|_| {}));
     std::thread::scope(|scope| {

@@ -7,19 +7,19 @@ use crate::clients::Clients;
 use crate::faults::{Faults, Plan};
 use crate::members::founders;
 use crate::mutations::Mutation;
-use crate::network::{Network, Payload, PacketFaults};
+use crate::network::{Network, PacketFaults, Payload};
 use crate::node::{Input, SimNode};
 use crate::random::Random;
 use crate::site::omissions::Omission;
 use crate::site::{self, Site};
 
-/// Milliseconds of a step where the nodes stand alone.
+/// Milliseconds per step when the nodes run without hosts.
 const STEP_MS: u64 = 10;
 const STORMY_STEPS: u64 = 1_200;
 /// Steps after healing within which writes must go through.
 const PROGRESS_STEPS: u64 = 600;
-/// Steps after healing within which all nodes must stand together; a peer that was sent a
-/// snapshot and lost it is sent another after 1,500.
+/// Steps after healing within which all nodes must converge; a peer that was sent a snapshot and lost it is
+/// sent another after 1,500.
 const SETTLE_STEPS: u64 = 4_000;
 
 pub struct World {
@@ -45,8 +45,8 @@ pub struct World {
     pub trace: Trace,
 }
 
-/// What happened, as a hash that two runs of a seed must share; told on standard output where
-/// somebody replays a seed.
+/// What happened, as a hash that two runs of a seed must share; printed to standard output when a seed is
+/// replayed.
 #[derive(Default)]
 pub struct Trace {
     pub hash: u64,
@@ -154,8 +154,7 @@ impl World {
         }
     }
 
-    /// Faults, then none; then everybody must come to stand together with all that was
-    /// acknowledged.
+    /// Faults, then none; then all nodes must converge, with everything that was acknowledged.
     pub fn run(&mut self) {
         self.weather_the_storm();
         match self.site.is_attended() {
@@ -183,7 +182,7 @@ impl World {
         self.judge_the_end();
     }
 
-    /// From now on nothing new breaks. What is broken stays so where daemons look after it.
+    /// From now on nothing new breaks. What is broken stays so if daemons look after it.
     pub fn end_faults(&mut self) {
         self.healed = true;
         for running in self.nodes.iter_mut().filter_map(|node| node.running.as_mut()) {
@@ -226,7 +225,7 @@ impl World {
         None
     }
 
-    /// How every node stands, for a failing check.
+    /// Every node's status, for a failing check.
     pub fn standings(&self) -> String {
         let of = |node: &SimNode| match &node.running {
             Some(running) => format!(

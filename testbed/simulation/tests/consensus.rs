@@ -8,10 +8,10 @@ use std::ops::Range;
 
 /// Seeds of a plain test run.
 const SEEDS: u64 = 100;
-/// In so many seeds every kind of fault happens, and every mutation must be noticed.
+/// In this many seeds every kind of fault happens, and every mutation must be noticed.
 const MANY_SEEDS: u64 = 500;
 
-/// Runs these seeds; fails where something did not hold in one.
+/// Runs these seeds; fails if a check did not hold in one.
 fn hold_in(seeds: Range<u64>, replayed: bool) {
     let all_faults = seeds.end - seeds.start >= MANY_SEEDS;
     let (total, green, failures) = run_seeds(seeds, replayed);

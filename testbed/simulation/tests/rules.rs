@@ -10,7 +10,7 @@ use simulation::{
 
 /// Seeds of a plain test run.
 const SEEDS: u64 = 40;
-/// In so many seeds a daemon without a safeguard must break its rule.
+/// Within this many seeds a daemon without a safeguard must break its rule.
 const MANY_SEEDS: u64 = 400;
 
 #[test]

@@ -135,7 +135,7 @@ async fn closed_loop(mut sender: SendRequest<Bytes>, call: Arc<Call>, deadline: 
     }
 }
 
-/// One call; gives what was answered instead of success.
+/// One call; returns what was answered instead of success.
 async fn one(sender: &mut SendRequest<Bytes>, call: &Call) -> Result<Option<String>, h2::Error> {
     let request = http::Request::post(format!("http://etcd{}", call.path()))
         .header("content-type", "application/grpc")

@@ -56,7 +56,7 @@ async fn show(InPath(task_id): InPath<String>) -> Json<serde_json::Value> {
     }))
 }
 
-/// The handlers in a process of their own.
+/// The handlers in a separate process.
 pub struct HttpLimit {
     pub address: String,
     process: ChildProcess,

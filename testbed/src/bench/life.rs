@@ -1,9 +1,9 @@
 //! The whole life of a task: submitted, leased, reported.
 //!
-//! Each of the workers does one after the other: it submits a task, leases one (whosever it is),
-//! reports its result. At full speed that gives the rate; paced at half of it, the time from a
-//! submission to the lease: the workers then begin one after the other, evenly spread, with an empty
-//! queue. What an earlier run left behind would else stand before every task for as long as the run lasts.
+//! Each of the workers does one after the other: it submits a task, leases one (not necessarily its own),
+//! reports its result. At full speed that gives the rate; paced at half of it, the time from a submission to
+//! the lease: the workers then begin one after the other, evenly spread, with an empty queue. What an earlier
+//! run left behind would otherwise be ahead of every task for as long as the run lasts.
 
 use super::raw::Connection;
 use super::report::{Figure, Run, Series};
@@ -21,7 +21,7 @@ const SLOTS: usize = 8;
 const WORKERS: usize = 64;
 /// How long a lease call waits at the server.
 const WAIT_MS: u64 = 1_000;
-/// How long it waits for what may still come where the queue is emptied.
+/// How long it waits for what may still come when the queue is emptied.
 const EMPTY_WAIT_MS: u64 = 200;
 
 /// When each task was submitted, and how long it took to be leased.

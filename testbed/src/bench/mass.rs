@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 /// Tasks in one request.
 pub const BATCH_TASKS: u64 = 1_000;
 const FILLERS: u64 = 4;
-/// How often filling begins anew at most, after a refusal.
+/// How often filling restarts at most, after a refusal.
 const FILL_ROUNDS: usize = 100;
 /// How long a node may take to serve again.
 const BACK_LIMIT: Duration = Duration::from_secs(120);
@@ -62,7 +62,7 @@ pub(super) async fn make_room(cluster: &Cluster) -> Result<(), Error> {
     }
 }
 
-/// Submits so many batches; goes on with the next leader where one is lost.
+/// Submits `batches` batches; continues with the next leader if one is lost.
 async fn fill(cluster: &Cluster, batches: u64) -> Result<u64, Error> {
     let left = Arc::new(AtomicU64::new(batches));
     let mut done = 0;

@@ -150,7 +150,7 @@ pub struct Findings {
 }
 
 impl Findings {
-    /// Counts the tasks of a cluster that acknowledged so many.
+    /// Counts the tasks of a cluster that acknowledged `acknowledged` of them.
     pub async fn count(&mut self, cluster: &Cluster, acknowledged: u64) -> Result<(), Error> {
         self.acknowledged += acknowledged;
         self.found += count_tasks(cluster).await?;

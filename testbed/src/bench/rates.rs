@@ -1,7 +1,7 @@
 //! Rates: how many operations a second, how long each, and how much processor time it takes.
 //!
-//! Every series of a run is measured once, then the next run begins, so that the runs of two series
-//! stand beside each other in time.
+//! Every series of a run is measured once, then the next run begins, so that the runs of two series are close
+//! together in time.
 
 use super::etcd::Etcd;
 use super::http_limit::HttpLimit;

@@ -1,9 +1,9 @@
-//! The load generator: closed loops over keep-alive connections, with as little work of its own as
-//! can be, since it shares the machine with what it measures.
+//! The load generator: closed loops over keep-alive connections, doing as little work as possible, since it
+//! shares the machine with what it measures.
 //!
-//! The request is built once and written as bytes; where every request has to name something of
-//! its own, sixteen digits in it are counted up. Of the answer only the status and the length are
-//! read. A general HTTP client would take more processor time than the server under test.
+//! The request is built once and written as bytes; if every request must be unique, sixteen digits in it are
+//! counted up. Of the answer only the status and the length are read. A general HTTP client would take more
+//! processor time than the server under test.
 
 use super::sample::Sample;
 use crate::Error;
@@ -18,7 +18,7 @@ const MAX_ANSWER_BYTES: usize = 256 * 1024;
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 /// Pause after an answer that is no acknowledgement, so that a refusing server is not hammered.
 const REFUSED_PAUSE: Duration = Duration::from_millis(10);
-/// Stands in a request where a number of its own goes.
+/// The placeholder in a request for its unique number.
 pub const NUMBER: &str = "0000000000000000";
 
 /// Numbers for requests; never the same twice in one process.
@@ -34,7 +34,7 @@ pub struct Request {
 }
 
 impl Request {
-    /// A POST of this JSON; every [`NUMBER`] in it is replaced by one of its own.
+    /// A POST of this JSON; every [`NUMBER`] in it is replaced by a unique one.
     pub fn post(address: &str, path: &str, body: &str) -> Request {
         Request::of(
             address,
@@ -132,7 +132,7 @@ impl Connection {
         &self.address
     }
 
-    /// Sends a request and reads its whole answer, within a limit; gives its status.
+    /// Sends a request and reads its whole answer, within a limit; returns its status.
     pub async fn ask(&mut self, request: &Request) -> Result<u16, Error> {
         match tokio::time::timeout(ANSWER_LIMIT, self.exchange(&request.bytes)).await {
             Ok(outcome) => outcome,
@@ -140,7 +140,7 @@ impl Connection {
         }
     }
 
-    /// Posts this body; gives the status.
+    /// Posts this body; returns the status.
     pub async fn post(&mut self, path: &str, body: &str) -> Result<u16, Error> {
         let request = Request::post(&self.address, path, body);
         self.exchange(&request.bytes).await

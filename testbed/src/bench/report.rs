@@ -28,7 +28,7 @@ pub struct Run {
 }
 
 impl Run {
-    /// The figures of a sample; a request stands for `weight` operations.
+    /// The figures of a sample; a request counts as `weight` operations.
     pub fn of(sample: &Sample, processor: Processor, weight: u64) -> Run {
         let operations = (sample.acknowledged * weight).max(1) as f64;
         Run {
@@ -169,7 +169,7 @@ impl Machine {
 #[derive(Debug, Clone, Serialize)]
 pub struct Settings {
     pub cases: Vec<String>,
-    /// Coordinators, where a case does not say otherwise.
+    /// The number of coordinators, unless a case says otherwise.
     pub nodes: usize,
     /// Seconds a run.
     pub seconds: f64,
@@ -195,7 +195,7 @@ pub struct Report {
     pub settings: Settings,
     pub series: Vec<Series>,
     pub figures: Vec<Figure>,
-    /// Tasks the cluster acknowledged, warm-ups included, where they were counted again.
+    /// Tasks the cluster acknowledged, warm-ups included, if they were counted again.
     pub acknowledged: u64,
     /// Tasks it held afterwards.
     pub found: u64,

@@ -10,7 +10,7 @@ pub struct Sample {
     /// Requests that were acknowledged.
     pub acknowledged: u64,
     pub refused: u64,
-    /// Exchanges that broke; nobody knows what became of them.
+    /// Exchanges that broke; their outcome is unknown.
     pub broken: u64,
     /// Seconds by the wall clock.
     pub seconds: f64,
@@ -32,7 +32,7 @@ impl Sample {
         sample.checked()
     }
 
-    /// Nothing measured is no measurement: it must not stand in a table as 0.
+    /// Nothing measured is no measurement: it must not appear in a table as 0.
     fn checked(self) -> Result<Sample, Error> {
         if self.acknowledged > 0 {
             return Ok(self);

@@ -110,7 +110,7 @@ fn rust_tools(reports: &Path) -> Result<Vec<Tool>, Error> {
     ])
 }
 
-/// Runs the suite with each tool in turns; a first round that nobody counts fills caches and histories.
+/// Runs the suite with each tool in turns; an uncounted first round fills caches and histories.
 async fn compare(
     cluster: &Cluster,
     name: &str,

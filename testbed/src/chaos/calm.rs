@@ -19,8 +19,8 @@ use std::time::{Duration, Instant};
 
 /// Between two looks at findings and alerts.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// Between two disturbances. More than three leader changes within a minute are a fault, whoever
-/// makes them.
+/// Between two disturbances. More than three leader changes within a minute are a fault, whatever causes
+/// them.
 const DISTURB_EVERY: Duration = Duration::from_secs(30);
 /// Hand-overs before each rolling restart.
 const TRANSFERS: usize = 2;

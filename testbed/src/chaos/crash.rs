@@ -126,7 +126,7 @@ impl Run {
         .await
     }
 
-    /// The leader in half of the cases, anybody else otherwise.
+    /// The leader in half of the cases, any other node otherwise.
     async fn victim(&mut self) -> Result<usize, Error> {
         if self.random.random_bool(0.5) {
             return self.cluster.leader(READY_LIMIT).await;

@@ -129,7 +129,7 @@ impl FaultInjector {
         self.injector.inject(failure.way, failure.victim()).await
     }
 
-    /// Takes the failure's cause away. What a person must do is done; the rest is the daemon's.
+    /// Takes the failure's cause away. What an operator must do is done; the rest is the daemon's.
     pub async fn undo(&self, failure: Failure, is_repaired: bool) -> Result<(), Error> {
         self.injector.lift(failure.way, failure.victim()).await?;
         let place = &self.injector.places[failure.victim()];

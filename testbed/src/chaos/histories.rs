@@ -209,7 +209,7 @@ fn id_of(task: u64) -> String {
     format!("history-{task}")
 }
 
-/// Submits, cancels, retries and reads the tasks that everybody works on.
+/// Submits, cancels, retries and reads the tasks that all clients share.
 async fn operate(shared: Arc<Shared>, mut random: StdRng) -> Histories {
     let mut histories = Histories::new();
     while !shared.stop.load(Ordering::Relaxed) {
@@ -267,7 +267,7 @@ async fn read(client: &Client, task: u64, consistency: &str) -> Option<Action> {
     Some(Action::Read { seen })
 }
 
-/// A write that was refused did nothing; of any other nobody knows.
+/// A refused write did nothing; the outcome of any other is unknown.
 fn without_answer(error: &ClientError, write: Write) -> Option<Action> {
     let did_nothing = match error {
         ClientError::Problem(problem) => {
@@ -303,7 +303,7 @@ async fn hold(shared: Arc<Shared>, holder: usize, mut random: StdRng) -> Vec<Gra
     grants
 }
 
-/// Nobody would ever take them, and the judge waits for every task.
+/// No worker would ever take them, and the judge waits for every task.
 async fn cancel_all(cluster: &Cluster, tasks: impl Iterator<Item = &u64>) -> Result<(), Error> {
     let client = cluster.client()?.with_deadline(READY_LIMIT);
     for task in tasks {

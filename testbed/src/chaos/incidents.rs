@@ -1,5 +1,5 @@
-//! `chaos incidents`: makes incidents on a whole cluster, each on one of its own, and shows what an operator hears: how
-//! many pages, how soon, for whom, and when it says that it is over.
+//! `chaos incidents`: makes incidents on a whole cluster, each on a fresh one, and shows what an operator
+//! hears: how many pages, how soon, for whom, and when it says that it is over.
 
 use crate::incidents::pager::{Page, Pager};
 use crate::incidents::recording::Recording;
@@ -35,7 +35,7 @@ pub struct Arguments {
 /// What came of one.
 struct Outcome {
     incident: Incident,
-    /// The alerts that fired, those that nobody was sent included.
+    /// The alerts that fired, including those that notified no receiver.
     fired: BTreeSet<String>,
     pages: Vec<Page>,
 }

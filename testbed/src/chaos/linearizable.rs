@@ -1,15 +1,15 @@
 //! PURE. Is there an order of these operations on one task that explains what every client was told?
 //!
-//! An operation takes effect at one moment between its call and its answer. One whose outcome nobody was told may
-//! take effect at any moment after its call, or never. The search is that of Wing and Gong, with a memory of what was
-//! tried (Lowe): the operations of one task are few, so that it ends soon.
+//! An operation takes effect at one moment between its call and its answer. One whose outcome was never
+//! reported may take effect at any moment after its call, or never. The search is that of Wing and Gong, with
+//! a memory of what was tried (Lowe): the operations of one task are few, so that it ends soon.
 
 use std::collections::HashSet;
 
-/// How a task stands, as far as these operations can tell.
+/// A task's state, as far as these operations can tell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum State {
-    /// Nobody has submitted it.
+    /// It has not been submitted.
     Absent,
     Pending,
     Cancelled,
@@ -38,7 +38,7 @@ pub enum Action {
     },
     /// A write without an answer.
     Unknown {
-        /// What it does where it takes effect, by the state before.
+        /// What it does if it takes effect, by the state before.
         write: Write,
     },
 }
@@ -77,7 +77,7 @@ impl Operation {
         matches!(self.action, Action::Unknown { .. })
     }
 
-    /// The state after it, where it can take effect in `state`.
+    /// The state after it, if it can take effect in `state`.
     fn applied_to(&self, state: State) -> Option<State> {
         let write = |write: Write, refused_in: Option<State>| match refused_in {
             Some(in_state) => (state == in_state).then_some(state),

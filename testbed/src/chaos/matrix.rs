@@ -4,13 +4,13 @@
 //! `variants` says what must come of each fault. A `trial` starts a `site` and injects the fault, while the `recorder`
 //! fills a `timeline`. `checks` judges that, and `figures` reports.
 
+mod checks;
 mod figures;
 mod recorder;
 mod site;
 mod timeline;
 mod trial;
 mod variants;
-mod checks;
 
 use super::faults::Injection;
 use crate::Error;

@@ -37,7 +37,7 @@ pub fn replace(process: &ProcessRef, from: &[u8], to: &[u8]) -> Result<usize, Er
                 memory.write_all_at(to, at + offset as u64).map_err(error("change"))?;
                 replaced += 1;
             }
-            // One that lies across the edge is found with the next piece.
+            // One that spans the edge is found with the next piece.
             at += (read + 1 - from.len()) as u64;
         }
     }

@@ -116,7 +116,7 @@ impl ObservedCluster {
         Ok(firing)
     }
 
-    /// Moves leadership: to this node, or to whoever is best.
+    /// Moves leadership to this node, or to the best candidate.
     pub async fn transfer(&self, to: Option<&str>) -> Result<(), Error> {
         let client = self.whole.client()?;
         let order = to.map_or_else(|| json!({}), |to| json!({"to": to}));

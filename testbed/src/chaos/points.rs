@@ -22,7 +22,7 @@ const REACH_LIMIT: Duration = Duration::from_secs(120);
 const BEHIND_LIMIT: Duration = Duration::from_secs(60);
 /// Leadership is moved this often while a vote is waited for.
 const STIR: Duration = Duration::from_millis(700);
-/// Of a database's file, three headers of 4 KiB: so many bytes of it are changed to damage it.
+/// A database file's three 4 KiB headers: this many bytes are changed to damage it.
 pub const DATABASE_HEADER_BYTES: usize = 3 * 4096;
 const LOOK: Duration = Duration::from_millis(5);
 
@@ -55,7 +55,7 @@ fn file_of(cluster: &Cluster, index: usize) -> PathBuf {
     cluster.folder().join(format!("failpoints-{}", index + 1))
 }
 
-/// Builds the program, so that a test never runs an old one, and gives the folder it lies in.
+/// Builds the program, so that a test never runs an old one, and returns its folder.
 pub fn build() -> Result<Binaries, Error> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut features = "coordinator/failpoints".to_owned();
@@ -65,8 +65,8 @@ pub fn build() -> Result<Binaries, Error> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut build = std::process::Command::new(cargo);
     build.args(["build", "--locked", "--quiet", "--workspace", "--bin", PROGRAM, "--features", &features]);
-    // What cargo tells a test of its own package; build scripts that watch it would run again, now and
-    // at the next build without it, and half the crates with them.
+    // What cargo tells a test about its own package; build scripts that watch it would run again, now and at
+    // the next build without it, and half the crates with them.
     for (name, _) in std::env::vars_os().filter(|(name, _)| of_a_package(name)) {
         build.env_remove(name);
     }
@@ -118,13 +118,13 @@ pub fn disarm(cluster: &Cluster, index: usize) {
 pub enum Stir {
     /// Nothing: it is reached by itself.
     Nothing,
-    /// That whoever leads hands over, so that the others vote.
+    /// The leader hands over, so that the others vote.
     Leadership,
     /// That the node takes a snapshot before the next is due.
     Snapshots,
 }
 
-/// Refused while nobody leads.
+/// Refused while there is no leader.
 async fn hand_over(cluster: &Cluster) {
     let Ok(client) = cluster.client() else { return };
     let (client, asked) = (client.with_deadline(STIR), json!({}));
@@ -266,7 +266,7 @@ fn tear(bytes: &mut Vec<u8>) {
     bytes.truncate(written_end(bytes));
 }
 
-/// An epoch of the lease under which repairs are made that nobody has seen yet. The lease is given back.
+/// An epoch of the repair lease that no node has seen yet. The lease is released.
 pub async fn new_epoch(cluster: &Cluster, holder: &str) -> Result<u64, Error> {
     let client = cluster.client()?.with_deadline(READY_LIMIT);
     let mut epoch = 0;
@@ -279,7 +279,7 @@ pub async fn new_epoch(cluster: &Cluster, holder: &str) -> Result<u64, Error> {
     Ok(epoch)
 }
 
-/// Asks a node whose log is damaged to begin anew. It may end before it answers.
+/// Asks a node whose log is damaged to start over. It may end before it answers.
 async fn begin_anew(cluster: &Cluster, index: usize, point: &str) -> Result<(), Error> {
     wait::until("the node to find its log damaged", READY_LIMIT, || async {
         let status = cluster.status(index).await?;
@@ -297,7 +297,7 @@ async fn ask(url: &str, call: &serde_json::Value) -> Result<(), Error> {
             let why = answer.text().await.unwrap_or_default();
             Err(Error::Setting(format!("{url} was refused: {why}")))
         }
-        // Without an answer it may have ended; whoever waits for its end finds out.
+        // Without an answer it may have ended; the wait for its end finds out.
         _ => Ok(()),
     }
 }

@@ -117,7 +117,7 @@ impl Rounds {
         self.all().last().map_or(0, number)
     }
 
-    /// Waits for that many rounds more; gives the number of the last.
+    /// Waits for that many rounds more; returns the number of the last.
     async fn wait_for(&self, more: u64) -> Result<u64, Error> {
         let first = self.last();
         wait::until("rounds of the monitor", LIMIT, || async {
@@ -132,7 +132,7 @@ fn number(round: &Value) -> u64 {
     round["round"].as_u64().unwrap_or(0)
 }
 
-/// Makes a failure, waits until it is named and until it is gone, and gives the recording.
+/// Makes a failure, waits until it is named and until it is gone, and returns the recording.
 async fn record(injector: &FaultInjector, failure: Failure) -> Result<String, Error> {
     let cluster = &injector.cluster;
     let rounds = Rounds::default();
@@ -144,7 +144,7 @@ async fn record(injector: &FaultInjector, failure: Failure) -> Result<String, Er
         .await?;
         let began = rounds.wait_for(QUIET_ROUNDS).await?;
         injector.make(failure).await?;
-        // Some take long to make; what nobody has seen yet begins here.
+        // Some take long to inject; the part that is still undetected starts here.
         let made =
             if cluster.findings().await.is_ok_and(|found| found.is_empty()) { rounds.last() } else { began };
         let named = (failure.kind.to_owned(), failure.node.map(str::to_owned));
@@ -303,7 +303,7 @@ fn clean(value: &mut Value, names: &BTreeMap<String, String>, folder: &str) {
     }
 }
 
-/// Ways between nodes lead through proxies on ports of their own.
+/// Links between nodes go through proxies on their own ports.
 fn nameless(text: &str) -> String {
     let mut parts = text.split("127.0.0.1:");
     let mut out = parts.next().unwrap_or_default().to_owned();

@@ -60,7 +60,7 @@ pub struct Report {
     pub kills_by_kind: BTreeMap<String, u64>,
     /// Tasks that were answered with 201.
     pub acknowledged: u64,
-    /// Tasks whose outcome nobody was told.
+    /// Tasks whose outcome was never reported.
     pub unknown: u64,
     /// Tasks that were refused.
     pub refused: u64,
@@ -117,7 +117,7 @@ impl Report {
             .map_err(Error::io(format!("write {}", file.display())))
     }
 
-    /// An error where anything is wrong.
+    /// An error if anything is wrong.
     pub fn judge(&self) -> Result<(), Error> {
         let wrong: Vec<String> =
             [&self.lost, &self.doubled, &self.refused_but_there, &self.unfinished, &self.checksums_differ]

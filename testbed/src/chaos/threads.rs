@@ -1,4 +1,4 @@
-//! A thread that stands still, as one does that waits for a lock or a disk for ever.
+//! A stalled thread, like one that waits for a lock or a disk for ever.
 //!
 //! It is held from outside, as a debugger holds it, while all others of its process run on. The system lets those do
 //! that who may trace the process: its ancestors and the superuser.
@@ -46,7 +46,7 @@ impl HeldThread {
         let let_go = Arc::new(AtomicBool::new(false));
         let (told, answer) = channel();
         let flag = let_go.clone();
-        // To the system the holder is a thread, too: when it ends, the other one goes on.
+        // To the system the holder is a thread, too: when it ends, the other one resumes.
         let holder = std::thread::spawn(move || hold(tid, sync_delay, &flag, &told));
         let began = answer.recv().unwrap_or_else(|e| Err(std::io::Error::other(e)));
         began.map_err(Error::io(format!("stop thread `{name}` of {}", process.name)))?;
@@ -74,7 +74,7 @@ fn hold(tid: i32, sync_delay: Option<Duration>, let_go: &AtomicBool, told: &Send
         ask(libc::PTRACE_SEIZE, libc::PTRACE_O_TRACESYSGOOD).and_then(|()| ask(libc::PTRACE_INTERRUPT, 0));
     let mut holds = began.is_ok();
     let _ = told.send(began);
-    // When the thread goes on, and with which signal.
+    // When the thread resumes, and with which signal.
     let mut resume: Option<(Instant, i32)> = None;
     while holds && !let_go.load(Ordering::Relaxed) {
         std::thread::sleep(if sync_delay.is_some() && resume.is_none() { POLL_RUNNING } else { POLL });
@@ -140,7 +140,7 @@ mod tests {
         let _held = hold();
         waits_for('t');
         child.kill().unwrap();
-        // Its holder may have been told of its end first.
+        // Its holder may have been notified of its end first.
         let _ = child.wait();
         assert!(!process.is_alive());
     }

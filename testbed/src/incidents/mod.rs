@@ -5,11 +5,11 @@
 //! Prometheus had scraped ([`recording`]). The tests play these series again, with every duration of the rules and routes
 //! divided by the same number ([`time_scale`]), so that ten minutes take some seconds ([`replay`]).
 
-pub mod time_scale;
 pub mod pager;
 pub mod recording;
 pub mod replay;
 pub mod scene;
+pub mod time_scale;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Incident {

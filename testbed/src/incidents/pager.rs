@@ -93,7 +93,7 @@ pub struct Page {
 }
 
 impl Page {
-    /// A message that came so long after the incident began.
+    /// A message that came `at_s` seconds after the incident began.
     pub fn of(message: &Message, at_s: u64) -> Page {
         let resolved = message.notice.status == "resolved";
         let alerts = message.notice.alerts.iter().filter(|alert| resolved || alert.status == "firing");

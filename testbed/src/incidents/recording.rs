@@ -8,8 +8,9 @@
 //! up{instance="host1:9090",job="holdfast-coordinator"} 1*4 0*22 1*9
 //! ```
 //!
-//! Below the pages stands a series a line: only what the rules ask for, with its values one step after the other; `_` is
-//! none, `1*4` four times 1. Ports of the machine that it was recorded on are replaced by names.
+//! Below the pages is one series per line: only what the rules ask for, with its values one step after the
+//! other; `_` is none, `1*4` four times 1. Ports of the machine that it was recorded on are replaced by
+//! names.
 
 use super::pager::Page;
 use crate::Error;

@@ -1,12 +1,13 @@
 //! Plays recorded incidents to a real Prometheus and Alertmanager, faster than they were.
 //!
-//! Each recording is a cluster of its own, whose programs are paths of one small server. Before it begins, its first
-//! values stand for [`LEAD_S`]: rules that look back must find what they would find in a cluster that has run for long.
-//! Counters grow before and after it as they did at its ends: one that stands still would say that a program does.
+//! Each recording is a separate cluster, whose programs are paths of one small server. Before it begins, its
+//! first values are held for [`LEAD_S`]: rules that look back must find what they would find in a cluster
+//! that has run for long. Counters grow before and after it as they did at its ends: a flat one would suggest
+//! a stalled program.
 
-use super::time_scale::hurried;
 use super::pager::{Page, Pager};
 use super::recording::{Recording, STEP_S};
+use super::time_scale::hurried;
 use crate::layout::Layout;
 use crate::observability::{self, Tools};
 use crate::ports::{self, Ports};
@@ -23,11 +24,11 @@ use std::time::{Duration, Instant};
 
 /// Seconds of calm before the recording.
 const LEAD_S: u64 = 330;
-/// Seconds after it: a group says at most so much later that its alerts are over.
+/// Seconds after it: a group reports at most this much later that its alerts are over.
 const TAIL_S: u64 = 330;
 /// Seconds between two scrapes. More often than it was recorded tells nothing new, and costs.
 const SCRAPE_S: u64 = 20;
-/// Over so many steps a counter's growth is measured.
+/// A counter's growth is measured over this many steps.
 const SLOPE_STEPS: usize = 4;
 /// How long the programs may take to start.
 const READY: Duration = Duration::from_secs(60);
@@ -98,7 +99,7 @@ impl Playback {
     }
 }
 
-/// A series' value at a step, which may lie before the first or behind the last one.
+/// A series' value at a step, which may be before the first or after the last one.
 fn value_at(name: &str, values: &[Option<String>], step: i64) -> Option<String> {
     let last = values.len().checked_sub(1)?;
     let inside = step.clamp(0, last as i64) as usize;
@@ -111,13 +112,13 @@ fn value_at(name: &str, values: &[Option<String>], step: i64) -> Option<String> 
     let near = if inside == 0 { SLOPE_STEPS.min(last) } else { last.saturating_sub(SLOPE_STEPS) };
     let number = |at: usize| values[at].as_deref()?.parse::<f64>().ok();
     let each = number(near).zip(number(inside)).map_or(0.0, |(there, here)| {
-        // A counter that began anew in between says nothing of its growth.
+        // A counter that was reset in between says nothing about its growth.
         ((there - here) / (near as f64 - inside as f64)).max(0.0)
     });
     Some((value.parse::<f64>().ok()? + each * beyond as f64).to_string())
 }
 
-/// Plays them side by side, so many times as fast as they were, and gives what people were sent.
+/// Plays them side by side at `speed` times real time, and returns the notifications that were sent.
 pub async fn play(recordings: Vec<(&str, Recording)>, speed: u64) -> Result<PagesByIncident, Error> {
     let longest =
         recordings.iter().map(|(_, recording)| recording.steps() as u64 * STEP_S).max().unwrap_or_default();

@@ -12,7 +12,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-/// How long a stuttering node runs, and how long it stands still.
+/// How long a stuttering node runs, and how long it is paused.
 const RUNS: Duration = Duration::from_millis(10);
 const STANDS: Duration = Duration::from_millis(2_490);
 /// Between the death of a node and that of the monitor.
@@ -32,7 +32,7 @@ pub struct Scene {
     pub cluster: ObservedCluster,
     client: Client,
     started: RefCell<Vec<ChildProcess>>,
-    /// Killed processes that somebody has to start again: their names and command lines.
+    /// Killed processes that must be started again: their names and command lines.
     killed: RefCell<Vec<(String, Vec<String>)>>,
     disk: RefCell<Option<std::path::PathBuf>>,
     /// The config of node-2 before it was broken.
@@ -60,7 +60,7 @@ impl Scene {
         Ok(scene)
     }
 
-    /// Makes it happen. What goes on happening does so until this is dropped.
+    /// Causes the incident. An ongoing one lasts until this is dropped.
     pub async fn happen(&self, incident: Incident) -> Result<(), Error> {
         match incident.name {
             "leader-dead" => {
@@ -205,7 +205,7 @@ impl Scene {
     }
 
     async fn stutter(&self) -> Result<(), Error> {
-        // The daemon would start it again, which helps where the process is to blame; here its host is.
+        // The daemon would start it again, which helps if the process is to blame; here its host is.
         self.cluster.brake(true).await?;
         let node = self.cluster.whole.coordinator(&self.follower().await?)?;
         while node.signal(Signal::STOP) {
@@ -273,7 +273,7 @@ impl Scene {
         Ok(())
     }
 
-    /// Moves node-2's data to a disk of its own, which needs root.
+    /// Moves node-2's data to its own disk, which needs root.
     async fn give_small_disk(&self) -> Result<(), Error> {
         let place = self.cluster.whole.places()[1].clone();
         self.cluster.brake(true).await?;
@@ -305,7 +305,7 @@ impl Scene {
 
     fn empty_disk(&self) {
         if let Some(disk) = self.disk.borrow().as_ref() {
-            // Where it was never filled, there is nothing to delete.
+            // If it was never filled, there is nothing to delete.
             let _ = std::fs::remove_file(disk.join("filler"));
         }
     }

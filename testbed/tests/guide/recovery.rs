@@ -1,5 +1,5 @@
-//! The guide's `recovery_config.json` as it stands, beside three nodes that somebody started by hand from the
-//! guide's configs. All of them see the guide's folders and names.
+//! The guide's `recovery_config.json` unchanged, beside three nodes started by hand from the guide's configs.
+//! All of them see the guide's folders and names.
 
 use super::{Hosts, LIMIT, coordinator, runtime, texts};
 use rustix::process::Signal;

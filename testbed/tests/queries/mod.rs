@@ -19,7 +19,7 @@ const OF_FAULTS: [&str; 9] = [
     "holdfast_recovery_last_action_timestamp_seconds",
     "holdfast_recovery_duration_seconds",
 ];
-/// What stands in a query that has something to show all the same.
+/// Marks a query that has something to show regardless.
 const FALLS_BACK: &str = " or 0 * ";
 
 /// Which queries are meant.
@@ -31,7 +31,7 @@ pub enum Of {
     Fault,
 }
 
-/// Where each query stands, and what Prometheus is asked.
+/// Each query's location, and what Prometheus is asked.
 fn queries() -> Vec<(String, String)> {
     let mut queries = Vec::new();
     let expression = |target: &serde_json::Value| target["expr"].as_str().unwrap().to_owned();

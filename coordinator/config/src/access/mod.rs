@@ -7,14 +7,14 @@
 //! - [`outbound`]: how this node asks others.
 //! - [`peers`]: nodes prove to each other that they know the cluster secret.
 //!
-//! What each role may do stands in one place, [`crate::http::table`], and is enforced in one
-//! place, [`crate::http::access`].
+//! What each role may do is declared in one place, [`crate::http::table`], and is enforced in one place,
+//! [`crate::http::access`].
 //!
 //! Invariants:
 //! - A secret never shows in a log line, an error or an answer.
 //! - Being forwarded by another node grants nothing: the caller's own token travels along and is
 //!   verified again by the leader.
-//! - Where nothing is asked for, everything is allowed, and start-up says so.
+//! - If no login is required, everything is allowed, and start-up says so.
 
 mod hs256;
 pub mod login;
@@ -45,7 +45,7 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// Anybody, on a node that asks for no login.
+    /// Any caller, on a node that requires no login.
     pub fn anybody() -> Caller {
         Caller { subject: "anybody".into(), role: Role::Admin, worker_id: None }
     }
@@ -115,7 +115,7 @@ impl Access {
         Ok(Access { tokens: Some(tokens), logins: Some(logins), secret, tls, certified_peers })
     }
 
-    /// The tokens, where callers have to show one.
+    /// The tokens, if callers have to show one.
     pub fn tokens(&self) -> Option<&Tokens> {
         self.tokens.as_deref()
     }
@@ -130,7 +130,7 @@ impl Access {
         self.secret.as_ref()
     }
 
-    /// The certificate, where TLS is served.
+    /// The certificate, if TLS is served.
     pub fn tls(&self) -> Option<&Arc<Tls>> {
         self.tls.as_ref()
     }

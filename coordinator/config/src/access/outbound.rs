@@ -57,7 +57,7 @@ impl From<reqwest::Error> for PeerError {
             }
             cause = inner.source();
         }
-        // The resolver's failure has no type of its own.
+        // A resolver failure has no distinct error type.
         if why.contains("dns error") { PeerError::Unresolved(why) } else { PeerError::Unreachable(why) }
     }
 }
@@ -130,7 +130,7 @@ impl std::fmt::Debug for Outbound {
 }
 
 impl Outbound {
-    /// With this node's certificate and secret, where it has them.
+    /// With this node's certificate and secret, if it has them.
     pub fn new(tls: Option<Arc<Tls>>, secret: Option<Arc<PeerSecret>>) -> reqwest::Result<Outbound> {
         let client = NodeClient::new(tls.clone(), |builder| {
             builder.connect_timeout(Duration::from_secs(2)).tcp_nodelay(true)
@@ -170,7 +170,7 @@ impl Outbound {
         self.ask(Method::POST, address, path, Some(body), limit).await
     }
 
-    /// Asks; where the peer wants a proof, proves, and wants one from it. `limit` is for each of
+    /// Sends the request; if the peer wants a proof, gives one and demands one back. `limit` is for each of
     /// the two requests and counts to the end of the body; without one the caller watches.
     async fn ask(
         &self,
@@ -199,7 +199,7 @@ impl Outbound {
             let request = if by_certificate { request.header(PROOF, "certificate") } else { request };
             return Ok(request.send().await?);
         };
-        // A peer's path serves nobody without a proof: the first request only fetches the challenge.
+        // Peer routes always need a proof: the first request only fetches the challenge.
         let first = request(if of_peers { body.as_ref().map(|_| Vec::new()) } else { body.clone() });
         let first = first.send().await?;
         if !of_peers && first.status() != StatusCode::UNAUTHORIZED {

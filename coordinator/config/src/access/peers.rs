@@ -1,8 +1,8 @@
 //! Peers prove to each other that they know the cluster secret, without ever sending it.
 //!
 //! A request without a proof is answered with a challenge; sent again with a proof over the challenge, a
-//! number of its own and what is asked (the handshake of an upgrade included), it is served, and the answer
-//! proves that the other side knows the secret as well. No proof is taken twice. A challenge is valid for
+//! nonce and what is asked (the handshake of an upgrade included), it is served, and the answer proves that
+//! the other side knows the secret as well. No proof is taken twice. A challenge is valid for
 //! [`CHALLENGE_LIFE`] by this process's monotonic clock, so clocks that differ between hosts do no harm.
 //!
 //! A proof says who speaks at the beginning. What travels afterwards is protected by TLS or by
@@ -64,7 +64,7 @@ impl PeerSecret {
         Ok((format!("{challenge} {number} {proof}"), number))
     }
 
-    /// Checks a request's proof; gives what the answer has to prove.
+    /// Checks a request's proof; returns what the answer has to prove.
     pub fn verify(
         &self,
         header: &str,
@@ -91,7 +91,7 @@ impl PeerSecret {
         hex(&tag(&self.key, &[b"answer", challenge.as_bytes(), number.as_bytes()]))
     }
 
-    /// Whether the answer was made by somebody who knows the secret.
+    /// Whether the answer proves knowledge of the secret.
     pub fn is_answer(&self, challenge: &str, number: &str, proof: &str) -> bool {
         same(&tag(&self.key, &[b"answer", challenge.as_bytes(), number.as_bytes()]), proof)
     }

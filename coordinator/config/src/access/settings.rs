@@ -1,8 +1,8 @@
 //! What the config says about access, checked, and its secrets read.
 //!
-//! A secret may stand in the config, in the environment or in a file; files win nothing but are
-//! what should be used. [`check`] needs no file and belongs to the config's own check;
-//! [`Settings::read`] opens the files and runs when the node starts.
+//! A secret may be in the config, in the environment or in a file; files take no precedence but are
+//! recommended. [`check`] needs no file and belongs to the config's own check; [`Settings::read`] opens the
+//! files and runs when the node starts.
 
 use super::AccessError;
 use crate::findings::Findings;
@@ -17,7 +17,7 @@ pub const MIN_SECRET_BYTES: usize = 16;
 pub const GOOD_SECRET_BYTES: usize = 32;
 /// The most users.
 pub const MAX_USERS: usize = 1000;
-/// What the guide writes where a secret belongs. Everybody knows it.
+/// The guide's placeholder for a secret. It is public.
 const EXAMPLE_SECRET: &str = "your-strong-secret-here";
 
 /// A user, ready for logins.

@@ -1,16 +1,16 @@
 //! TLS: one certificate for clients and peers, read again when its files change.
 //!
-//! `cert_path` and `key_path` are what this node shows, as a server and to other nodes as a
-//! client. `ca_path` holds the authority of the nodes: with it, a peer must show a certificate
-//! that it has signed, and whoever shows one *is* a peer. It must therefore sign nodes'
-//! certificates and nothing else. Without it the system's authorities are trusted, and those that follow
-//! the node's own certificate in `cert_path`; peers are known by the cluster secret alone.
+//! `cert_path` and `key_path` are what this node shows, as a server and to other nodes as a client. `ca_path`
+//! holds the authority of the nodes: with it, a peer must show a certificate that it has signed, and any
+//! client that shows one *is* a peer. It must therefore sign nodes' certificates and nothing else. Without it
+//! the system's authorities are trusted, and those that follow the node's own certificate in `cert_path`;
+//! peers are known by the cluster secret alone.
 //!
 //! Invariant: an authority in `cert_path` vouches for nodes that this node calls, by their name. It makes
 //! no caller a node: a chain may end at an authority that signs for the whole company.
 //!
-//! Invariant: files that can't be used change nothing; what was in force stays in force. New
-//! connections get the new certificate, those that exist go on.
+//! Invariant: files that can't be used change nothing; what was in force stays in force. New connections get
+//! the new certificate, existing ones stay open.
 
 use super::AccessError;
 use crate::Config;
@@ -253,7 +253,7 @@ fn authority((at, der): (usize, &CertificateDer<'static>)) -> Option<Certificate
     vouches.then(|| der.clone())
 }
 
-/// Judges this node's certificate as other nodes do: as a server's, and where they want one, as a client's.
+/// Judges this node's certificate as other nodes do: as a server's, and if they want one, as a client's.
 fn judge(
     chain: &[CertificateDer<'static>],
     host: &str,
@@ -317,7 +317,7 @@ mod tests {
     use super::*;
     use serde_json::{Value, json};
 
-    /// A key and a certificate of its own, as PEM.
+    /// A key and its certificate, as PEM.
     fn pair(name: &str) -> (String, String) {
         let made = rcgen::generate_simple_self_signed(vec![name.to_owned()]).unwrap();
         (made.cert.pem(), made.signing_key.serialize_pem())

@@ -212,7 +212,7 @@ impl Machine {
         }
     }
 
-    /// Ends the live lease of a task as lost: nobody knows what became of the attempt.
+    /// Ends the live lease of a task as lost: the attempt's outcome is unknown.
     fn lose_lease(&mut self, seq: u64, why: &str, at: Stamp, effects: &mut Vec<Effect>) {
         let Some(worker_id) = self.tasks.get(seq).and_then(Task::present).map(|a| Arc::clone(&a.worker_id))
         else {
@@ -256,7 +256,7 @@ impl Machine {
         if let Some(worker) = self.workers.get_mut(&worker_id) {
             worker.give_back(token, seq, &spec.demand);
         }
-        // Without anybody else to ask, nothing says that the worker is at fault.
+        // With no other worker to try, nothing shows that this one is at fault.
         let lacks = passed_on.then(|| end.error.as_deref().unwrap_or_default());
         self.judge_workers(&worker_id, end.outcome, lacks, &could_not, at, effects);
         let delay_ms = match no_verdict {
@@ -301,11 +301,10 @@ impl Machine {
         state
     }
 
-    /// Where a task stands once its live attempt ended so.
+    /// A task's state once its live attempt has ended with this outcome.
     ///
-    /// Only a verdict on the task counts against its retries. A worker that was lost has a budget of
-    /// its own, and a lease that was handed back has none. (What another worker is to run instead is
-    /// decided before.)
+    /// Only a verdict on the task counts against its retries. A worker that was lost has a separate budget,
+    /// and a lease that was handed back has none. (What another worker is to run instead is decided before.)
     fn state_after(&self, task: &Task, outcome: AttemptOutcome) -> TaskState {
         let again = match outcome {
             AttemptOutcome::Completed => return TaskState::Completed,

@@ -1,14 +1,14 @@
-//! A cut: the machine as it stood behind one entry, read piece by piece while it goes on.
+//! A cut: the state machine as of one entry, read piece by piece while it keeps changing.
 //!
-//! Encoding a million tasks takes seconds, and nobody may wait for it. So only what is one of a
-//! kind is taken at the moment of the cut. Tasks are read behind it, a few at a time under a short
-//! lock. A task that changes or leaves before the reader has come to it is kept as it was, once;
-//! memory grows by what changes meanwhile and no more.
+//! Encoding a million tasks takes seconds, and must block nothing. So only what is one of a kind is taken at
+//! the moment of the cut. Tasks are read behind it, a few at a time under a short lock. A task that changes
+//! or leaves before the reader has come to it is kept as it was, once; memory grows by what changes meanwhile
+//! and no more.
 //!
-//! Invariant: the tasks a cut gives are exactly those that the machine held when it began, each
-//! once, in the order of their numbers. Whoever changes or removes a task tells the cut first
-//! (`Tasks::change`, `Tasks::remove`); if one forgets, the snapshot's sum of hashes does not give
-//! the checksum that was taken with the cut, and the snapshot is refused.
+//! Invariant: the tasks a cut gives are exactly those that the machine held when it began, each once, in the
+//! order of their numbers. Code that changes or removes a task tells the cut first (`Tasks::change`,
+//! `Tasks::remove`); if it forgets, the snapshot's sum of hashes does not give the checksum that was taken
+//! with the cut, and the snapshot is refused.
 
 use super::Machine;
 use super::records::Head;
@@ -164,7 +164,7 @@ impl CutSum {
         CutSum { expected: cut.head.checksum, sum, damaged: None }
     }
 
-    /// Adds tasks, their hashes computed anew.
+    /// Adds tasks, recomputing their hashes.
     pub fn add(&mut self, tasks: &CutTasks) {
         for task in &tasks.0 {
             let hash = task.recompute_hash();

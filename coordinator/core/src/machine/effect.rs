@@ -32,7 +32,7 @@ pub enum Effect {
         retried: bool,
         /// From assignment to now, log time.
         run_ms: u64,
-        /// What it produced, where the task did not end with it (else `TaskFinished` has it).
+        /// What it produced, if the task did not end with it (else `TaskFinished` has it).
         result: Option<Arc<str>>,
     },
     /// A task reached a final state.
@@ -61,7 +61,7 @@ pub enum Effect {
         /// When, Unix milliseconds.
         wall_ms: i64,
     },
-    /// A run was started, has ended or goes on.
+    /// A run started, ended or resumed.
     RunChanged {
         /// The run as it is now.
         run: Box<Run>,
@@ -102,7 +102,7 @@ pub enum EventKind {
     WorkerReleased,
     /// A worker that was gone was forgotten.
     WorkerForgotten,
-    /// A person put a finished task back into the queue.
+    /// A user put a finished task back into the queue.
     TaskReopened,
     /// A named lease changed its holder.
     NamedLeaseTaken,
@@ -112,7 +112,7 @@ pub enum EventKind {
     MembersChanged,
     /// A replicated setting has a new value.
     SettingChanged,
-    /// A run began, or goes on.
+    /// A run started or resumed.
     RunStarted,
     /// A run has ended.
     RunFinished,

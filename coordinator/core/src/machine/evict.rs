@@ -4,8 +4,8 @@
 //! the checksum: two nodes that evicted different tasks differ for ever, and are seen to. Lost
 //! workers and idempotency keys whose time is over go with them.
 //!
-//! Invariant: whether something is to go and what goes is asked of the same functions. The leader
-//! evicts for as long as there is something, so a condition of its own would write to the log for ever.
+//! Invariant: the same functions decide whether to evict and what. The leader evicts for as long as something
+//! is due, so a separate condition would write to the log for ever.
 
 use super::checksum::Canon;
 use super::effect::{Effect, EventKind};

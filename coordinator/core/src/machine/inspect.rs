@@ -1,4 +1,4 @@
-//! Hashes and contents of single records, for comparing two nodes. Hashes are computed anew, so that they also
+//! Hashes and contents of single records, for comparing two nodes. Hashes are recomputed, so that they also
 //! show a record that changed in memory.
 
 use super::Machine;

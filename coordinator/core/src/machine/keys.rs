@@ -1,8 +1,8 @@
 //! Idempotency keys: a request that was sent twice is done once.
 //!
-//! A key stands for one request: what was asked (as a hash), and what it was answered. It is
-//! remembered for a time of the log, not of any clock, and up to a number; at the number a new key
-//! is refused, since forgetting an old one early would let its request be done twice.
+//! A key identifies one request: what was asked (as a hash), and what it was answered. It is remembered for a
+//! time of the log, not of any clock, and up to a limit; at the limit a new key is refused, since forgetting
+//! an old one early would let its request be done twice.
 //!
 //! A request that was refused is not remembered: nothing was done, and it may succeed later.
 

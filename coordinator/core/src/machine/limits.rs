@@ -1,8 +1,8 @@
 //! The machine's bounds and times.
 //!
-//! They decide what `apply` does, or what a leader does in everybody's name, so they are part of
-//! the replicated state: they travel in snapshots and stand in the checksum. A node's own config
-//! never touches them. [`super::settings`] says which of them can be changed, and how far.
+//! They decide what `apply` does, or what a leader does for the whole cluster, so they are part of the
+//! replicated state: they travel in snapshots and count in the checksum. A node's own config never touches
+//! them. [`super::settings`] says which of them can be changed, and how far.
 
 use super::checksum::Canon;
 use serde::{Deserialize, Serialize};
@@ -43,11 +43,11 @@ pub struct Limits {
     pub kill_grace_ms: u64,
     /// Priority of a task that names none.
     pub default_priority: u64,
-    /// How long one attempt may run where the task does not say.
+    /// How long one attempt may run if the task does not say.
     pub default_timeout_ms: u64,
     /// How many retries a task has that does not say.
     pub default_max_retries: u64,
-    /// A task ends as an error when it has lost so many workers.
+    /// A task ends as an error once it has lost this many workers.
     pub max_lost_leases: u64,
     /// Before the first retry of a task that does not say.
     pub default_retry_backoff_ms: u64,

@@ -1,10 +1,10 @@
 //! Who belongs to the cluster, as the log has made it.
 //!
-//! Raft counts with numbers (Raft ids); a member's record says which node and which incarnation a
-//! number is and where it is reached. A change travels as a configuration change of Raft with the
-//! new records in its context, so that every replica learns both from one entry. A node that
-//! lost its disk has a new incarnation and so a new number: two numbers of one node id may stand
-//! here side by side, until the new one takes the old one's place in one step.
+//! Raft counts with numbers (Raft ids); a member's record says which node and which incarnation a number is
+//! and where it is reached. A change travels as a configuration change of Raft with the new records in its
+//! context, so that every replica learns both from one entry. A node that lost its disk has a new incarnation
+//! and so a new number: two numbers of one node id may appear here side by side, until the new one takes the
+//! old one's place in one step.
 //!
 //! Invariants:
 //! - The sets are those that Raft computed for the entry; nothing here counts by itself.
@@ -169,7 +169,7 @@ impl Membership {
         }
     }
 
-    /// The number under which a node votes, or follows where it has no vote.
+    /// The Raft id under which a node votes, or follows if it has no vote.
     pub fn id_of(&self, node_id: &str) -> Option<u64> {
         let named = |id: &&u64| self.records.get(id).is_some_and(|r| r.node_id == node_id);
         let mut ranked = self.voters.iter().chain(&self.outgoing).chain(&self.learners);
@@ -201,7 +201,7 @@ impl Membership {
         }
     }
 
-    /// The hash that goes into the state's checksum; 0 if nobody was ever a member.
+    /// The hash that goes into the state's checksum; 0 if there never was a member.
     pub(super) fn hash(&self) -> u128 {
         if *self == Membership::default() {
             return 0;

@@ -8,8 +8,8 @@
 //! Invariants:
 //! - A token is given out once, ever: tasks' leases and named leases draw from one counter.
 //! - A task has at most one live lease, and its result is accepted from that lease only.
-//! - The checksum is the sum over the records; whoever changes a record goes through
-//!   `Machine::change_task` or updates the sum beside it.
+//! - The checksum is the sum over the records; code that changes a record goes through `Machine::change_task`
+//!   or updates the sum beside it.
 //! - Memory does not grow with history: finished tasks beyond [`Limits::finished_tasks`] leave,
 //!   oldest first, into a running hash.
 //!
@@ -70,7 +70,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use tasks::{Task, TaskChange, Tasks};
 
-/// Unix milliseconds as a timestamp; what lies beyond the calendar is drawn to its end.
+/// Unix milliseconds as a timestamp, clamped to the calendar's range.
 pub fn wall(ms: i64) -> jiff::Timestamp {
     let end = if ms < 0 { jiff::Timestamp::MIN } else { jiff::Timestamp::MAX };
     jiff::Timestamp::from_millisecond(ms).unwrap_or(end)
@@ -219,7 +219,7 @@ impl Machine {
 
     /// Closes the entry at `index`, `term`, also one without commands.
     ///
-    /// Advances applied index, term and log chain, and remembers a checkpoint where one is due.
+    /// Advances applied index, term and log chain, and remembers a checkpoint if one is due.
     pub fn finish_entry(&mut self, index: u64, term: u64, data: &[u8]) {
         self.log_chain = checksum::chain(self.log_chain, index, term, data);
         self.applied_index = index;
@@ -298,7 +298,7 @@ impl Machine {
         self.last_token
     }
 
-    /// Gives out no token of the next `count`: another log may have given them out already.
+    /// Skips the next `count` tokens: another log may already have issued them.
     pub fn skip_tokens(&mut self, count: u64) {
         self.last_token += count;
     }

@@ -1,8 +1,8 @@
 //! Leases: views of the tasks' leases, and the named leases that others fence with.
 //!
-//! A named lease is a lock with an epoch. The epoch comes from the counter that also gives the
-//! tokens, grows with every change of holder and after every expiry, and stays while the holder
-//! renews in time; so whoever acts under an old one can be told apart.
+//! A named lease is a lock with an epoch. The epoch comes from the counter that also issues the tokens, grows
+//! with every change of holder and after every expiry, and stays while the holder renews in time; so a holder
+//! that acts under an old one can be recognised.
 
 use super::checksum::Canon;
 use super::effect::{Effect, EventKind};

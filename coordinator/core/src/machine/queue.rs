@@ -1,11 +1,11 @@
 //! The queue of pending tasks, kept in classes of equal demand.
 //!
-//! The scheduler asks one question a class ("which worker can take this?"), not one a task: ten
-//! thousand tasks that no worker can run cost it as much as one. A class orders its tasks by
-//! priority, then submission. Tasks that wait for their retry time stand apart and join their
-//! class once the log's time has reached it. What became of a task's attempts may ask for more than
-//! its demand says ([`Terms`]), so the scheduler sees a class for each demand and its terms. Within a class each run has
-//! a [`Lane`] of its own, since runs take turns.
+//! The scheduler asks one question a class ("which worker can take this?"), not one a task: ten thousand
+//! tasks that no worker can run cost it as much as one. A class orders its tasks by priority, then
+//! submission. Tasks that wait for their retry time are kept apart and join their class once the log's time
+//! has reached it. What became of a task's attempts may ask for more than its demand says ([`Terms`]), so the
+//! scheduler sees a class for each demand and its terms. Within a class each run has its own [`Lane`], since
+//! runs take turns.
 //!
 //! Invariant: a pending task is either in its class or among the delayed ones, never in both, and
 //! no other task is in either.

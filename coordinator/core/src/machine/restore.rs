@@ -1,10 +1,10 @@
 //! The state as a restored cluster begins with it.
 //!
-//! Workers of the old cluster may still run what they were given, and its named leases may still
-//! be held. Neither means anything here: every lease is ended, its task waits again and loses no
-//! retry by it, runs go on without their clients, workers have to register again, and tokens go on far beyond any that the old
-//! cluster may have given out since the backup. The old cluster may be alive, so nothing is assigned
-//! before a person turned maintenance off: every task that waits would run twice.
+//! Workers of the old cluster may still run what they were given, and its named leases may still be held.
+//! Neither means anything here: every lease is ended, its task waits again and loses no retry by it, runs
+//! continue without their clients, workers have to register again, and tokens jump far beyond any that the
+//! old cluster may have issued since the backup. The old cluster may be alive, so nothing is assigned until
+//! an operator turns maintenance off: every task that waits would run twice.
 
 use super::Machine;
 use super::attempts::AttemptEnd;

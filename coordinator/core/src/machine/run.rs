@@ -26,9 +26,9 @@ pub struct Run {
     pub(crate) tasks: RunTasks,
     /// Its client has ended it: it takes no further tasks.
     pub(crate) closed: bool,
-    /// It is cancelled after this silence of its client; none if nobody attends to it.
+    /// It is cancelled once its client has been silent this long; none if it runs unattended.
     pub(crate) grace_ms: Option<u64>,
-    /// The last sign of life: of its client or, where nobody attends to it, of its tasks.
+    /// The last sign of life: from its client or, if it is unattended, from its tasks.
     pub(crate) alive_log_ms: u64,
     pub(crate) alive_wall_ms: i64,
     pub(crate) started_wall_ms: i64,
@@ -281,7 +281,7 @@ impl Runs {
     }
 }
 
-/// The spec, which is shared, as a record of its own.
+/// The shared spec, as a separate record.
 mod shared_spec {
     use super::RunSpec;
     use serde::{Deserialize, Deserializer, Serialize, Serializer};

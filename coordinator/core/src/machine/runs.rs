@@ -6,15 +6,16 @@
 //! A run ends in one of three ways:
 //! - Its client ends it. Without a reason it takes no further tasks and is finished once those that it has are over;
 //!   with one it is cancelled, and its open tasks with it, a bounded number with each command.
-//! - Its client is silent for longer than it announced: it is cancelled, or finished where all its tests have a verdict.
+//! - Its client is silent for longer than it announced: it is cancelled, or finished if all its tests have a
+//!   verdict.
 //! - It has no client that attends to it, and nothing was left to do for [`IDLE_MS`]: it is finished.
 //!
 //! The leader notices the last two ([`Machine::overdue_runs`]). What it proposes names the sign of life that it
 //! saw, so that one that came meanwhile keeps the run.
 //!
-//! What ended without its client's word goes on when the client starts it again, as one does that was killed. A
-//! task that a person puts back into the queue takes its run along. A batch of tests can't be put back: its
-//! verdicts were counted, and the tests that it left out may have run in another one.
+//! A run that its client did not end resumes when the client starts it again, as a killed client does. A task
+//! that a user requeues resumes its run. A batch of tests can't be requeued: its verdicts were counted, and
+//! the tests that it left out may have run in another one.
 //!
 //! Invariant: each test counts once. Only the result that ends its batch changes the counts, and a number is
 //! never given to a second run.
@@ -29,10 +30,9 @@ use api::run::{RunPage, RunRecord, RunState, TESTS};
 use api::task::{PAGE_MAX, TaskState};
 use std::sync::Arc;
 
-/// Open tasks that one command cancels at most: it is applied in one go, and everybody waits for it.
+/// The most open tasks that one command cancels: it is applied in one step and blocks everything else.
 const MAX_CANCELLED: usize = 5_000;
-/// A run to which nobody attends is finished when nothing was left to do for so long: its next tasks may be on
-/// their way.
+/// An unattended run is finished once it has been idle this long: its next tasks may be on their way.
 const IDLE_MS: u64 = 10_000;
 /// Runs that the leader ends at once.
 const MAX_OVERDUE: usize = 32;
@@ -157,7 +157,7 @@ impl Machine {
         }
     }
 
-    /// A task that was put back into the queue takes its run along; nobody attends to that any more.
+    /// A requeued task resumes its run, which is unattended from then on.
     pub(super) fn resume_run(&mut self, number: u64, at: Stamp, effects: &mut Vec<Effect>) {
         if self.runs.get(number).is_some_and(|run| run.state != RunState::Running) {
             self.go_on(number, true, None, at, effects);
@@ -204,8 +204,8 @@ impl Machine {
         effects.push(Effect::TestsCounted { run: number, tally });
     }
 
-    /// A task of the run came or ended: where nobody attends to the run, that is its sign of life, and where it takes
-    /// no further ones, the last one finishes it.
+    /// A task of the run arrived or ended. For an unattended run that is a sign of life, and if the run takes
+    /// no more tasks, the last one finishes it.
     pub(super) fn run_moved(&mut self, number: u64, at: Stamp, effects: &mut Vec<Effect>) {
         let Some(run) = self.runs.get(number) else { return };
         if run.state != RunState::Running {
@@ -270,7 +270,7 @@ impl Machine {
         }
     }
 
-    /// Has the store hold the run as it is: while it goes on, and once its last task is over.
+    /// Records the run in the store: while it is running, and once its last task has ended.
     fn record_run(&self, number: u64, effects: &mut Vec<Effect>) {
         let settled = |run: &&Run| run.state == RunState::Running || run.is_over();
         let run = self.runs.get(number).filter(settled).map(|run| Box::new(run.clone()));
@@ -327,7 +327,7 @@ pub struct RunFilter {
     pub name: Option<String>,
     /// Only those of this project.
     pub project: Option<String>,
-    /// At most so many; between 1 and [`PAGE_MAX`].
+    /// The page size, between 1 and [`PAGE_MAX`].
     pub limit: usize,
 }
 

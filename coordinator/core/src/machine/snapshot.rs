@@ -33,7 +33,7 @@ const BLOCK_BYTES: usize = 1024 * 1024;
 /// No block is larger: the largest record has a config, a result and the errors of its attempts,
 /// and the head has the named leases.
 const BLOCK_BOUND_BYTES: usize = 64 * 1024 * 1024;
-/// A byte of LZ4 stands for no more bytes than this; a block that claims more gets no memory.
+/// One byte of LZ4 expands to at most this many; a block that claims more gets no memory.
 const LZ4_MOST: usize = 255;
 
 /// Why bytes make no machine.
@@ -63,7 +63,7 @@ pub enum SnapshotError {
         /// Where the last whole part ends.
         at: u64,
     },
-    /// Something stands behind its end.
+    /// There is data after its end.
     #[error("the snapshot has extra bytes after its end at byte {at}")]
     Long {
         /// Where it should end.
@@ -137,7 +137,7 @@ impl SnapshotEncoder {
         std::mem::take(&mut self.out)
     }
 
-    /// The last bytes; refused where the records do not give the checksum of the cut.
+    /// The last bytes; refused if the records do not give the checksum of the cut.
     pub fn finish(mut self) -> Result<Vec<u8>, SnapshotError> {
         self.put(&ItemRef::End { tasks: self.tasks });
         self.seal();
@@ -172,7 +172,7 @@ impl Machine {
             encoder.add(&CutTasks(vec![task.clone()]));
         }
         let mut bytes = encoder.take();
-        // A sum that is not that of the cut is told to whoever reads it.
+        // A sum that differs from the cut's is reported to the reader.
         bytes.extend(encoder.finish().unwrap_or_default());
         bytes
     }

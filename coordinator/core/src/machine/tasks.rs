@@ -1,9 +1,9 @@
 //! Tasks: what was submitted, what became of it, and the table that finds them.
 //!
-//! A task is what its [`Spec`] says, which never changes and is shared with the effects that go
-//! to the store, and the little that moves: state, attempts, result. Tasks are found by their
-//! number (`seq`, order of submission) and by id; every state and the order of finishing have an
-//! index of their own, so that a list of failed tasks or an eviction does not scan the rest.
+//! A task is what its [`Spec`] says, which never changes and is shared with the effects that go to the store,
+//! and the little that moves: state, attempts, result. Tasks are found by their number (`seq`, order of
+//! submission) and by id; every state and the order of finishing have their own index, so that a list of
+//! failed tasks or an eviction does not scan the rest.
 //!
 //! Invariant: a task in state assigned or running has a last attempt without an outcome, and its
 //! token is in the leases; every other task has none.
@@ -117,7 +117,7 @@ pub struct Attempt {
     pub delivered: bool,
     /// Start by the worker's clock, Unix milliseconds.
     pub started_wall_ms: Option<i64>,
-    /// End, by the worker's clock where it reported it, Unix milliseconds.
+    /// End, by the worker's clock if it reported it, Unix milliseconds.
     pub finished_wall_ms: Option<i64>,
     /// How it ended; none while it is running.
     pub outcome: Option<AttemptOutcome>,
@@ -166,8 +166,8 @@ fn outcome_byte(outcome: AttemptOutcome) -> u8 {
     }
 }
 
-/// A task that lost so many workers runs alone from then on, so that the next one it may take down
-/// with it runs nothing else.
+/// A task that has lost this many workers runs alone from then on, so that the next worker it takes down is
+/// running nothing else.
 const LOST_BEFORE_ALONE: usize = 2;
 
 /// A task in memory.
@@ -220,7 +220,7 @@ impl Task {
         task
     }
 
-    /// The attempt that goes on.
+    /// The running attempt.
     pub(crate) fn present(&self) -> Option<&Attempt> {
         self.attempts.last().filter(|a| a.outcome.is_none())
     }
@@ -362,8 +362,8 @@ pub(crate) const fn state_index(state: TaskState) -> usize {
 /// Places in the order of submission, by task id. Never iterated.
 ///
 /// A hash table that grows hashes all of its keys again, while the machine is locked and every thread that
-/// asks it stands still: one table of a million ids did so for longer than an election timeout, on all nodes
-/// at the same entry. These grow one after another, each in less than a millisecond.
+/// asks it blocks: one table of a million ids did so for longer than an election timeout, on all nodes at the
+/// same entry. These grow one after another, each in less than a millisecond.
 #[derive(Debug)]
 struct Ids([HashTable<(Arc<str>, u64)>; 256]);
 
@@ -422,7 +422,7 @@ pub(crate) struct Tasks {
     finished: BTreeSet<(u64, u64)>,
     /// Bytes of their texts.
     finished_bytes: u64,
-    /// Read piece by piece while tasks go on changing.
+    /// Read piece by piece while tasks keep changing.
     cut: Option<TaskCut>,
 }
 
@@ -520,13 +520,13 @@ impl Tasks {
         self.by_seq.values().map(|task| &**task)
     }
 
-    /// Begins a cut, up to and with the task `last_seq`; one that went on before is given up.
+    /// Starts a cut up to and including task `last_seq`, abandoning any earlier cut.
     pub(crate) fn begin_cut(&mut self, id: u64, last_seq: u64) {
         self.cut = Some(TaskCut::new(id, last_seq));
     }
 
-    /// The next tasks of the cut as they were when it began; none of them at its end, and none at
-    /// all where another cut was begun since.
+    /// The next tasks of the cut as they were when it began; none of them at its end, and none at all if
+    /// another cut was begun since.
     pub(crate) fn read_cut(&mut self, id: u64, max: usize) -> Option<Vec<Task>> {
         let cut = self.cut.as_mut().filter(|cut| cut.id() == id)?;
         Some(cut.read(&self.by_seq, max))

@@ -1,10 +1,9 @@
 //! The machine's version: which behaviour the log may count on.
 //!
-//! It rises by a logged command, when every member's program knows the higher one. Until then
-//! what is new in that version is refused where it is asked for. A program that finds a higher
-//! version than it knows, in the log or in a snapshot, stops and says so: going on, it would
-//! come to another state than the others. A downgrade is therefore possible until the rise and
-//! refused after it.
+//! It rises by a logged command, when every member's program knows the higher one. Until then what is new in
+//! that version is refused where it is asked for. A program that finds a higher version than it knows, in the
+//! log or in a snapshot, stops and says so: if it continued, its state would diverge. A downgrade is
+//! therefore possible until the rise and refused after it.
 
 use super::Machine;
 use crate::command::{Command, Reply};
@@ -40,7 +39,7 @@ impl Machine {
     }
 }
 
-/// The version that every one of `known` has, where it is above `present`.
+/// The version that every one of `known` has, if it is above `present`.
 pub fn rise_due(present: u32, known: impl IntoIterator<Item = u32>) -> Option<u32> {
     known.into_iter().min().map(|lowest| lowest.min(MACHINE_VERSION)).filter(|to| *to > present)
 }

@@ -34,7 +34,7 @@ pub struct TaskFilter {
     pub newest_first: bool,
     /// Only those of this run.
     pub run: Option<u64>,
-    /// At most so many; between 1 and [`PAGE_MAX`].
+    /// The page size, between 1 and [`PAGE_MAX`].
     pub limit: usize,
 }
 
@@ -129,7 +129,7 @@ impl Machine {
         Some(self.tasks.by_id(id)?.record(true))
     }
 
-    /// Where a task stands.
+    /// A task's state.
     pub fn task_state(&self, id: &str) -> Option<TaskState> {
         Some(self.tasks.by_id(id)?.state)
     }
@@ -149,11 +149,11 @@ impl Machine {
         self.evicted.tasks
     }
 
-    /// Examines the next tasks for a page, a bounded number; true when it is whole. Tasks stand in order of
-    /// submission or the other way round, without attempts and results.
+    /// Examines the next tasks for a page, a bounded number; true when it is complete. Tasks are in order of
+    /// submission or the reverse, without attempts and results.
     ///
-    /// Where few of a million tasks fit, a page takes a tenth of a second. Nobody may hold the machine for so
-    /// long: every thread that needs it stands still, those that hear the leader among them.
+    /// If few of a million tasks match, a page takes a tenth of a second. The machine must not be locked for
+    /// that long: every thread that needs it blocks, including those that hear the leader.
     pub fn continue_page(&self, filter: &TaskFilter, page: &mut PageSoFar) -> bool {
         let rest = page.rest(filter);
         let get = |seq: &u64| self.tasks.get(*seq);

@@ -10,7 +10,8 @@
 //! - A worker is held back once it could not run [`HELD_AFTER`] attempts in a row that were passed on, and another
 //!   one has run one of these tasks. It gets one task each [`PROBE_INTERVAL_MS`], and is released by the first that it runs.
 //!
-//! Invariant: only what another worker did holds a worker back. A task that nobody can run holds back nobody.
+//! Invariant: only what another worker did holds a worker back. A task that no worker can run holds none
+//! back.
 
 use super::Machine;
 use super::effect::{Effect, EventKind};
@@ -23,9 +24,9 @@ use api::task::AttemptOutcome;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// So many workers may find that they can't run a task, before that counts as its failure.
+/// This many workers may be unable to run a task before that counts as its failure.
 pub(super) const MAX_TRIED: usize = 10;
-/// So many attempts in a row that a worker could not run.
+/// A worker is throttled after this many attempts in a row that it could not run.
 const HELD_AFTER: u32 = 3;
 /// Between two tasks that a worker gets which is held back.
 pub(crate) const PROBE_INTERVAL_MS: u64 = 10_000;
@@ -47,8 +48,8 @@ impl Machine {
         workers.any(|w| w.standing == WorkerStatus::Active && !tried.contains(&w.id) && w.could_run(demand))
     }
 
-    /// Whether another worker gets the task at once, as this one could not run it. What was given to a worker
-    /// only to try it always goes on.
+    /// Whether another worker gets the task at once, as this one could not run it. A task given to a worker
+    /// only as a trial is always passed on.
     pub(super) fn passes_on(&self, task: &Task, worker_id: &Arc<str>) -> bool {
         let is_held = self.workers.get(worker_id).is_some_and(|worker| worker.standing == WorkerStatus::Held);
         let mut tried = task.not_run_on.clone();

@@ -1,4 +1,4 @@
-//! Workers: what they can run, how much of it is taken, where they stand.
+//! Workers: what they can run, how much of that is in use, and their state.
 //!
 //! Heartbeats are not here: they stay in the leader's memory, and only their absence is logged.
 
@@ -135,7 +135,7 @@ impl Worker {
             && demand.resources.iter().all(|(k, n)| self.free_resource(k) >= *n)
     }
 
-    /// Where it stands, as the wire says it.
+    /// Its state, as the API reports it.
     pub fn state(&self) -> WorkerState {
         match self.standing {
             WorkerStatus::Lost => WorkerState::Lost,
@@ -293,8 +293,8 @@ impl Machine {
         Reply::Done
     }
 
-    /// Gives the worker nothing new, and those of its leases to others that it hands back. A worker that
-    /// is gone stays so: it gets nothing new either.
+    /// Assigns the worker nothing new, and reassigns the leases that it hands back. A worker that is gone
+    /// stays gone: it gets nothing new either.
     pub(super) fn drain_worker(
         &mut self,
         id: &str,

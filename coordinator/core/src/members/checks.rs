@@ -90,8 +90,8 @@ fn listed(sound: &[&str], others: &[String]) -> String {
     }
 }
 
-/// What keeps somebody with this node id, incarnation and address from being a member. What a node
-/// says of itself is held to the rules of a config.
+/// Why a node with this id, incarnation and address can't be a member. What a node says about itself must
+/// meet the rules of a config.
 pub fn fault_of_member(node_id: &str, incarnation: &str, address: &str) -> Option<String> {
     let shown = |text: &str| text.chars().take(80).flat_map(char::escape_debug).collect::<String>();
     name::fault_of_node_id(node_id)
@@ -122,7 +122,7 @@ pub fn can_lose(members: &[MemberStatus], node: &str) -> Option<CanLose> {
     verdict(sound.len() >= needed, why)
 }
 
-/// May `node` be taken out? Gives the Raft ids that go with it.
+/// Whether `node` may be removed. Returns the Raft ids that go with it.
 pub fn may_remove(members: &[MemberStatus], node: &str) -> Result<Vec<u64>, String> {
     let ids: Vec<u64> = members.iter().filter(|m| m.node_id == node).map(|m| m.raft_id).collect();
     if !voters(members).any(|v| v.node_id == node) {
@@ -260,10 +260,10 @@ pub fn next_promotion(members: &[MemberStatus]) -> Option<Result<Promotion, Stri
     Some(Ok(Promotion::Vote(learner.raft_id)))
 }
 
-/// The first member that was silent for `after_ms` and may go without a person's word.
+/// The first member that has been silent for `after_ms` and may be removed without an operator.
 ///
-/// A voter goes only where a quorum of those that are left, and one more, are sound: the cluster
-/// must be able to lose another one right afterwards.
+/// A voter is removed only if a quorum of the rest, plus one, is sound: the cluster must be able to lose
+/// another right afterwards.
 pub fn dead_member(members: &[MemberStatus], after_ms: u64) -> Option<u64> {
     let dead = |m: &&MemberStatus| !m.own && !m.reachable && m.silent_ms >= after_ms;
     members.iter().filter(dead).find_map(|member| {

@@ -1,14 +1,13 @@
 //! Who may come, who may go, and when a learner gets its vote.
 //!
-//! - `checks`: every rule about members, as functions of how the members stand.
+//! - `checks`: every rule about members, as functions of the members' status.
 //! - `watch`: whether a leader has looked long enough to call a member dead.
 //!
 //! Invariants:
 //! - A node that lost its disk takes its old voter's place in one joint change, and only after
 //!   the old incarnation was silent for [`checks::OLD_VOTER_SILENCE_MS`]; else two processes of
 //!   one node might both be alive.
-//! - Nobody is taken out, and no vote is given, unless the voters that are sound make a quorum of
-//!   the configuration that comes out of it.
+//! - No member is removed or promoted unless the sound voters make a quorum of the resulting configuration.
 
 pub mod checks;
 pub mod watch;
@@ -40,7 +39,7 @@ pub struct MemberStatus {
     pub lag_entries: Option<u64>,
     /// The newest machine version its program knows, once it told.
     pub machine_version: Option<u32>,
-    /// Where it says it is reached, where that is not what the log says.
+    /// The address it announces, if that differs from the log's.
     pub moved_to: Option<String>,
 }
 

@@ -1,11 +1,11 @@
 //! PURE. Has this leader looked long enough to call a member dead?
 //!
-//! How long a member was silent is counted by whoever listens. A process that stood still itself (paused,
-//! swapped out, a machine put to sleep) has heard nobody, and what it counts then is its own absence. So a
-//! leader takes nobody out before it has looked, round after round and as the leader, for
+//! A member's silence is timed by the listener. A process that was itself stalled (paused, swapped out, on a
+//! sleeping machine) has heard nothing, and would be timing its own absence. So a leader removes no member
+//! until it has watched, round after round and as the leader, for
 //! [`LOOK_MS`]: in that time everybody who is alive was heard.
 
-/// A leader that has looked for less takes nobody out.
+/// A leader that has watched for less than this removes no member.
 pub const LOOK_MS: u64 = 10_000;
 /// Between two rounds that belong together.
 const PAUSE_MS: u64 = 2_000;

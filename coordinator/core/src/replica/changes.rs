@@ -1,18 +1,18 @@
 //! Changes of the membership: proposed one at a time, taken over when they are committed.
 //!
-//! raft-rs takes a second change while one is under way, and commits an empty entry in its place;
-//! here it is refused at once, and whoever waits for a change that was emptied on the way is told
-//! so ([`super::Turn::refused`]).
+//! raft-rs takes a second change while one is under way, and commits an empty entry in its place; here it is
+//! refused at once, and a caller that waits for a change that was emptied on the way is told so
+//! ([`super::Turn::refused`]).
 //!
-//! A committed change is taken over in the turn that hands it out, before the machine has applied
-//! what stands in front of it: the sets decide about votes and majorities, not about tasks.
-//! [`super::Committed::conf`] carries the result, so that the machine can remember it with the
-//! records, and snapshots carry the sets of their own index, never later ones.
+//! A committed change is taken over in the turn that hands it out, before the machine has applied the entries
+//! before it: the sets decide about votes and majorities, not about tasks. [`super::Committed::conf`] carries
+//! the result, so that the machine can remember it with the records, and snapshots carry the sets of their
+//! own index, never later ones.
 //!
-//! After a restart Raft begins with the sets of the snapshot and takes the changes behind it over
-//! again from the log. Nobody is elected meanwhile: raft-rs does not campaign over a committed
-//! change that is not applied, and a change is on disk only together with a commit index that
-//! covers the one before it (it was proposed by a leader that had applied that one).
+//! After a restart Raft begins with the sets of the snapshot and takes the changes behind it over again from
+//! the log. No leader is elected meanwhile: raft-rs does not campaign over a committed change that is not
+//! applied, and a change is on disk only together with a commit index that covers the one before it (it was
+//! proposed by a leader that had applied that one).
 
 use super::{OlderEntries, Place, ProposeRefused, Replica, Tag};
 use protobuf::Message as _;
@@ -31,8 +31,8 @@ pub struct ConfOutcome {
 impl<O: OlderEntries> Replica<O> {
     /// Proposes a change of the membership (see `machine::members::MemberChange::to_raft`).
     ///
-    /// `looked_at` is the index as of which the members were looked at. Where they have changed since,
-    /// what allowed the change may not hold any more, and it is refused.
+    /// `looked_at` is the index at which the members were checked. If they have changed since, what allowed
+    /// the change may no longer hold, and it is refused.
     pub fn change_members(
         &mut self,
         change: &ConfChangeV2,
@@ -127,8 +127,8 @@ impl<O: OlderEntries> Replica<O> {
         }
     }
 
-    /// Raft ends a joint configuration when the leader that made it has applied it. Where that
-    /// leader is gone, the next one sees to it.
+    /// Raft ends a joint configuration when the leader that made it has applied it. If that leader is gone,
+    /// the next one does it.
     pub(super) fn leave_joint_if_due(&mut self) {
         if self.raw.raft.state == StateRole::Leader
             && self.joint()

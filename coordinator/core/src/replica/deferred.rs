@@ -1,9 +1,9 @@
-//! What is handed to the log's writer, and what is not worth a write of its own.
+//! What is handed to the log writer, and what is not worth a separate write.
 //!
-//! Of every entry a node hears twice: that it is there, and that it is committed. The second only
-//! moves the commit index, which any leader tells again. Raft asks nobody to keep it, so it is
-//! *owed* to the disk: it goes with the next entries, or alone once nothing has come for a while.
-//! That spares every node a write, and two threads a wake-up, for each entry.
+//! Of every entry a node hears twice: that it is there, and that it is committed. The second only moves the
+//! commit index, which any leader tells again. Raft does not require it to be durable, so it is *owed* to the
+//! disk: it goes with the next entries, or alone once nothing has come for a while. That spares every node a
+//! write, and two threads a wake-up, for each entry.
 //!
 //! Invariants:
 //! - A term, a vote and entries are never owed. The commit index that goes with them to the disk is
@@ -14,7 +14,7 @@
 use super::{LogWrite, OlderEntries, Replica, Turn};
 use raft::eraftpb::HardState;
 
-/// A commit index that is owed for so many ticks is written alone.
+/// A commit index that has been owed for this many ticks is written alone.
 const OWED_TICKS: u64 = 100;
 
 /// A write that was handed out and is not reported durable.
@@ -35,7 +35,7 @@ pub(super) struct DeferredCommit {
 }
 
 impl<O: OlderEntries> Replica<O> {
-    /// Hands a write out, or does without it where nothing in it has to be kept.
+    /// Hands out a write, or skips it if nothing in it has to be durable.
     pub(super) fn hand_out(&mut self, mut write: LogWrite, turn: &mut Turn) {
         let number = write.number;
         let keeps = !write.entries.is_empty() || write.install.is_some() || write.must_sync;

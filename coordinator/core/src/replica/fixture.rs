@@ -21,7 +21,7 @@ pub(super) fn entries(count: u64, term: u64) -> Vec<Entry> {
     (1..=count).map(|index| Entry { index, term, ..Entry::default() }).collect()
 }
 
-/// Makes everything durable and applied; gives what is to be sent.
+/// Makes everything durable and applied; returns what is to be sent.
 pub(super) fn settle(replica: &mut Replica<Disk>) -> Vec<Message> {
     let mut sent = Vec::new();
     loop {
@@ -39,7 +39,7 @@ pub(super) fn settle(replica: &mut Replica<Disk>) -> Vec<Message> {
     }
 }
 
-/// These vote, and nobody else is there.
+/// A configuration of these voters and no other members.
 pub(super) fn voters(voters: &[u64]) -> ConfState {
     ConfState { voters: voters.to_vec(), ..ConfState::default() }
 }

@@ -90,7 +90,7 @@ impl<O: OlderEntries> LogView<O> {
         }
     }
 
-    /// Takes entries a `Ready` names; they replace what stood at their indexes.
+    /// Takes the entries of a `Ready`; they replace any at the same indexes.
     pub fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
         while self.cache.back().is_some_and(|e| e.index >= first.index) {
@@ -123,7 +123,7 @@ impl<O: OlderEntries> LogView<O> {
         self.snapshot = Some(snapshot);
     }
 
-    /// True once after somebody needed a snapshot that the newest one can't serve.
+    /// True once after a peer needed a snapshot that the newest one can't serve.
     pub fn take_snapshot_wanted(&self) -> bool {
         self.snapshot_wanted.take()
     }

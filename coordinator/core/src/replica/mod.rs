@@ -15,10 +15,10 @@
 //! - A *suspect* replica, one whose log lost its end, neither votes nor campaigns until it holds
 //!   everything a leader had when it met it. Its acknowledgements are true (it acknowledges what
 //!   it has matched and written), its vote would not be: the entry it lost may have been committed with its help.
-//! - A proposal's outcome is reported once. A leader that steps down waits for it: the entry is applied
-//!   here, or another of a later term is committed at its place or before, and then it is lost for
-//!   good and nothing was done. Where a snapshot jumps over its place, or this node leads again with a
-//!   log that lost it, the outcome is unknown.
+//! - A proposal's outcome is reported once. A leader that steps down waits for it: the entry is applied here,
+//!   or another of a later term is committed at its place or before, and then it is lost for good and nothing
+//!   was done. If a snapshot jumps over its place, or this node leads again with a log that lost it, the
+//!   outcome is unknown.
 
 mod changes;
 mod deferred;
@@ -49,7 +49,7 @@ use release::Releases;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use suspicion::Suspicion;
 
-/// Names a proposal or read to whoever waits for it.
+/// Identifies a proposal or read to the caller that waits for it.
 pub type Tag = u64;
 
 /// The replica's timers and bounds.
@@ -84,9 +84,9 @@ pub struct ReplicaConfig {
 pub struct LogWrite {
     /// Report this to [`Replica::on_durable`].
     pub number: u64,
-    /// Term, vote and commit, where they changed.
+    /// Term, vote and commit, if they changed.
     pub hard_state: Option<HardState>,
-    /// Entries to append; they replace what stands at their indexes.
+    /// Entries to append; they replace any at the same indexes.
     pub entries: Vec<Entry>,
     /// Messages that may leave once this, and all before it, is durable.
     pub then_send: Vec<Message>,
@@ -103,7 +103,7 @@ pub struct LogWrite {
 #[derive(Debug, Clone)]
 pub struct Committed {
     pub entry: Entry,
-    /// The waiters of the commands in it, where this replica proposed it.
+    /// The waiters of the commands in it, if this replica proposed it.
     pub tag: Option<Tag>,
     /// What a change of the membership made of the sets; none for every other entry, and for a
     /// change that can't be read, at which the node has to stop.
@@ -125,7 +125,7 @@ pub struct Turn {
     pub reads: Vec<(u64, Vec<Tag>)>,
     /// Reads whose time ran out.
     pub expired_reads: Vec<Tag>,
-    /// Proposals whose outcome nobody here can know any more.
+    /// Proposals whose outcome this replica can no longer learn.
     pub unknown: Vec<Tag>,
     /// Proposals that were never committed and never will be: nothing was done.
     pub lost: Vec<Tag>,
@@ -147,7 +147,7 @@ pub enum ProposeRefused {
     ChangePending,
     /// The change makes no sense with the present members.
     Impossible(String),
-    /// Nobody is ready to take leadership over, for this reason.
+    /// No member is ready to take over leadership, for this reason.
     NoSuccessor(String),
 }
 
@@ -214,7 +214,7 @@ pub struct Replica<O: OlderEntries> {
     /// Index of a snapshot that replaces the log already and the machine not yet. Until then
     /// raft-rs would look for entries that are gone if it campaigned, and end the process.
     installing: Option<u64>,
-    /// Ticks since a leader was heard, while this replica's own timer stands still.
+    /// Ticks since a leader was heard, while this replica's own timer is paused.
     silent_ticks: usize,
     unknown: Vec<Tag>,
     lost: Vec<Tag>,
@@ -332,9 +332,9 @@ impl<O: OlderEntries> Replica<O> {
         self.mind_damage();
     }
 
-    /// The ticks that fell due since the last turn. After a stall of its own a replica can't tell how long the
-    /// others were silent, so it counts one heartbeat at most: a leader sends one at once, and a follower
-    /// gives its leader time to be heard.
+    /// The ticks that fell due since the last turn. After stalling, a replica can't tell how long the others
+    /// were silent, so it counts one heartbeat at most: a leader sends one at once, and a follower gives its
+    /// leader time to be heard.
     pub fn catch_up(&mut self, due: usize) {
         (0..due.min(self.config.heartbeat_ticks)).for_each(|_| self.tick());
     }
@@ -349,8 +349,8 @@ impl<O: OlderEntries> Replica<O> {
         }
     }
 
-    /// Counts an election that has begun since the term was `term_before`: this replica went into a
-    /// new term to ask for votes, or leads it already where it votes alone.
+    /// Counts an election that has begun since the term was `term_before`: this replica went into a new term
+    /// to ask for votes, or leads it already if it votes alone.
     fn count_election(&mut self, term_before: u64) {
         let asks = matches!(self.raw.raft.state, StateRole::Candidate | StateRole::Leader);
         self.elections += u64::from(asks && self.raw.raft.term != term_before);
@@ -359,9 +359,8 @@ impl<O: OlderEntries> Replica<O> {
     /// Takes a peer's message.
     pub fn step(&mut self, mut message: Message) {
         if message.get_msg_type() == MessageType::MsgHeartbeat {
-            // A leader that does not know yet that this log lost its end names a commit index
-            // beyond it, for which raft-rs would end the process; or one at which an entry of
-            // another history stands again.
+            // A leader that does not know yet that this log lost its end names a commit index beyond it, for
+            // which raft-rs would end the process; or one at which an entry of another history reappears.
             let sound = match self.suspect {
                 Some(_) if message.term > self.raw.raft.term => self.raw.raft.raft_log.committed,
                 Some(_) => self.verified_index(),
@@ -427,8 +426,8 @@ impl<O: OlderEntries> Replica<O> {
         self.clear_suspicion();
     }
 
-    /// The machine was replaced by one of this log time. Its entries are not in this log, so
-    /// that nothing else tells a replica that leads next where the time must go on.
+    /// The machine was replaced by one of this log time. Its entries are not in this log, so that nothing
+    /// else tells a replica that leads next from what time to continue.
     pub fn on_installed(&mut self, index: u64, log_ms: u64) {
         self.last_log_ms = self.last_log_ms.max(log_ms);
         self.on_applied(index);

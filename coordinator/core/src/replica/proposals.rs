@@ -42,9 +42,9 @@ impl<O: OlderEntries> Replica<O> {
             return Err(ProposeRefused::Busy);
         }
         self.last_log_ms = log_ms;
-        // What an earlier office left behind at this place was overwritten here. Elsewhere it may
-        // still stand, and until something of a later term is committed at its place or before, a
-        // node that has it may lead next and commit it.
+        // What an earlier office left behind at this place was overwritten here. Elsewhere it may still
+        // exist, and until something of a later term is committed at its place or before, a node that has it
+        // may lead next and commit it.
         while let Some((_, _, tag)) = self.proposals.pop_back_if(|(index, ..)| *index > before) {
             self.changes.remove(&tag);
             self.unknown.push(tag);
@@ -53,13 +53,13 @@ impl<O: OlderEntries> Replica<O> {
         Ok(())
     }
 
-    /// Whether another entry follows within moments: what is committed meanwhile is told with it,
-    /// and not by messages of its own.
+    /// Whether another entry follows shortly: commits meanwhile are announced with it, not in separate
+    /// messages.
     pub fn commit_rides(&mut self, rides: bool) {
         self.raw.skip_bcast_commit(rides);
     }
 
-    /// Who waits for this entry; whoever waited for something else at its index will not get it.
+    /// The tag that waits for this entry; any other proposal at its index is lost.
     pub(super) fn tag_of(&mut self, entry: &Entry) -> Option<Tag> {
         while let Some((index, term, tag)) = self.proposals.front().copied() {
             // Terms never fall along a log: behind a committed entry of a later term, or at its

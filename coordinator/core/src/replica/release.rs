@@ -10,12 +10,11 @@
 //! leader form a quorum without the one that asks, that one may stop. A leader whose own log is damaged
 //! transfers leadership first.
 //!
-//! Invariant: those that stopped with permission always leave a quorum, however leaders change and
-//! messages are late or lost. Whoever vouches for a request is sound after its sender knew of the damage.
-//! Of all that stopped, take the one that learned of its damage last: its vouchers were sound later
-//! than that, so none of them has stopped. This holds without any record of earlier permissions.
-//! (Changes of the membership wait while a permission is out, and permissions while a change is
-//! under way.)
+//! Invariant: those that stopped with permission always leave a quorum, however leaders change and messages
+//! are late or lost. A node that vouches for a request is sound after its sender knew of the damage. Of all
+//! that stopped, take the one that learned of its damage last: its vouchers were sound later than that, so
+//! none of them has stopped. This holds without any record of earlier permissions. (Changes of the membership
+//! wait while a permission is out, and permissions while a change is under way.)
 //!
 //! Without permission the replica keeps voting until it restarts. It does not take leadership that
 //! is handed to it, and campaigns after the others: an entry may be committed with its help alone.
@@ -26,9 +25,9 @@ use raft::StateRole;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A request is renewed after so many ticks; permission for the old one no longer counts.
+/// A request is renewed after this many ticks; permission for the old one no longer counts.
 const VALID_TICKS: u64 = 300;
-/// What a peer told counts for so many ticks.
+/// What a peer reported counts for this many ticks.
 const FRESH_TICKS: u64 = 100;
 
 /// A replica asks whether it may stop voting.
@@ -48,7 +47,7 @@ pub struct Release {
     pub request: Option<Request>,
     /// From a leader: the request that it examines. From a sound voter: the one it vouches for.
     pub examined: Option<Request>,
-    /// From a leader: whoever made that request may stop.
+    /// From a leader: the sender of that request may stop.
     pub granted: bool,
 }
 
@@ -168,7 +167,7 @@ impl<O: OlderEntries> Replica<O> {
         (self.releases.examined, self.releases.granted) = (request, granted);
     }
 
-    /// True while a leader lets somebody go: who votes must not change meanwhile.
+    /// True while a leader is releasing a member: the voters must not change meanwhile.
     pub(super) fn releases_somebody(&self) -> bool {
         self.releases.granted
     }
@@ -227,7 +226,7 @@ mod tests {
         }
     }
 
-    /// A tick and everybody's pulse to everybody.
+    /// A tick, and a pulse from every node to every other.
     fn round(all: &mut [Replica<Disk>], up: &[u64]) {
         up.iter().for_each(|id| all[*id as usize - 1].tick());
         deliver(all, up);

@@ -8,8 +8,8 @@ use super::{LogWrite, OlderEntries, Replica, TruncationPoint};
 use raft::eraftpb::Snapshot;
 use raft::{StateRole, Storage};
 
-/// A peer that was sent a snapshot and for so many ticks has neither answered nor said that it is
-/// fetching one is sent another: the message, or the process that had it, is gone.
+/// A peer that was sent a snapshot and for this many ticks has neither answered nor said that it is fetching
+/// one is sent another: the message, or the process that had it, is gone.
 const SNAPSHOT_TICKS: u32 = 300;
 
 impl<O: OlderEntries> Replica<O> {
@@ -33,16 +33,16 @@ impl<O: OlderEntries> Replica<O> {
         Some(LogWrite { compact: Some((snapshot, truncated)), must_sync: true, ..Default::default() })
     }
 
-    /// The last entry that is gone and the newest snapshot's index: what lies between may go once
-    /// nobody needs it. None if nothing does.
+    /// The last compacted entry and the newest snapshot's index: entries between them may be dropped once no
+    /// peer needs them. None if there are none.
     pub fn compactable(&self) -> Option<(u64, u64)> {
         let view = self.raw.store();
         let (begin, snapshot) = (view.truncated().index, view.snapshot_index());
         (begin < snapshot && self.installing.is_none()).then_some((begin, snapshot))
     }
 
-    /// Lets the entries up to `upto` go, which the newest snapshot holds; for when nobody needs
-    /// them any more. None if that is nothing more than before.
+    /// Drops the entries up to `upto`, which the newest snapshot holds, once no peer needs them. None if that
+    /// drops nothing new.
     pub fn compact_behind_snapshot(&mut self, upto: u64) -> Option<LogWrite> {
         let (begin, newest) = self.compactable()?;
         let upto = upto.min(newest).min(self.applied);

@@ -1,31 +1,29 @@
 //! A replica whose log lost its end: what it must not do, and when it is over.
 //!
-//! The lost record may have been acknowledged, and an entry may have been committed with its
-//! help. A vote of this replica could then elect somebody who lacks that entry. So it neither
-//! votes nor campaigns until it holds all that a leader had when they met. Every leader that it
-//! follows has what was committed: of this term or a later one, it was elected without this
-//! replica, or with its vote from before the loss. (A vote and a term can't be what was lost: they
-//! are written twice, see [`crate::raft::log`].)
+//! The lost record may have been acknowledged, and an entry may have been committed with its help. A vote of
+//! this replica could then elect a node that lacks that entry. So it neither votes nor campaigns until it
+//! holds all that a leader had when they met. Every leader that it follows has what was committed: of this
+//! term or a later one, it was elected without this replica, or with its vote from before the loss. (A vote
+//! and a term can't be what was lost: they are written twice, see [`crate::raft::log`].)
 //!
-//! Where the lost record had replaced entries of another history, those stand at the log's end
-//! again. So nothing at the end counts before the leader's own entries have been matched with it:
-//! not as caught up, and not as committed because a leader, which remembers what was acknowledged
-//! before the loss, names a commit index. Acknowledgements are true: they follow a match.
+//! If the lost record had replaced entries of another history, those are at the log's end again. So nothing
+//! at the end counts before the leader's own entries have been matched with it: not as caught up, and not as
+//! committed because a leader, which remembers what was acknowledged before the loss, names a commit index.
+//! Acknowledgements are true: they follow a match.
 //!
-//! If nobody leads (a power loss everywhere), all voters tell their log ends first; then only
-//! who has the best of them may be elected by it. In a joint configuration all of either set are
-//! enough: what is committed under it stands on majorities of both, and so does all that was
-//! committed before it.
+//! If there is no leader (a power loss everywhere), all voters report their log ends first; then only the one
+//! with the best of them may be elected by it. In a joint configuration all of either set are enough: what is
+//! committed under it is on majorities of both, and so is all that was committed before it.
 //!
-//! One kind of candidate needs no such comparison: one whose last entry is of a later term than this
-//! replica had reached when it came back. Whoever led that term was elected without this replica, so it
-//! had everything that was committed with its help; and a log that holds an entry of that leader holds
-//! what that leader had before it.
+//! One kind of candidate needs no such comparison: one whose last entry is of a later term than this replica
+//! had reached when it came back. The leader of that term was elected without this replica, so it had
+//! everything that was committed with its help; and a log that holds an entry of that leader holds what that
+//! leader had before it.
 //!
-//! Who the voters are, a peer may know better: changes of the membership may be among what was lost.
-//! So the newest sets count that anybody has taken over. Whom they leave out may be gone for good,
-//! and nobody waits for it; whom they add may be the only other one that holds what was lost here.
-//! And what a peer says is committed counts here where the same entry stands.
+//! A peer may know the voters better: membership changes may be among what was lost. So the newest sets that
+//! any node has adopted count. A node that they leave out may be gone for good, and is not waited for; one
+//! that they add may be the only other holder of what was lost here. And what a peer says is committed counts
+//! here if this log has the same entry.
 
 use super::{OlderEntries, Replica, TruncationPoint};
 use raft::StateRole;
@@ -76,7 +74,7 @@ pub struct VoterSets {
     pub outgoing: Vec<u64>,
 }
 
-/// What a peer told of itself last.
+/// What a peer last reported about itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerLogEnd {
     /// Its log's durable end.
@@ -98,8 +96,8 @@ impl<O: OlderEntries> Replica<O> {
         self.suspect.is_some()
     }
 
-    /// A suspect campaigns only where its log end is the best of all, and nobody while a
-    /// snapshot is being installed.
+    /// A suspect campaigns only if its log end is the best of all, and no replica does while installing a
+    /// snapshot.
     pub(super) fn may_campaign(&self) -> bool {
         match self.suspect {
             _ if self.installing.is_some() || self.would_win_unpersisted() => false,
@@ -116,9 +114,9 @@ impl<O: OlderEntries> Replica<O> {
             && raft.prs().has_quorum(&[raft.id].into_iter().collect())
     }
 
-    /// A replica that may not campaign does not tick, so raft-rs never lets go of its leader. As
-    /// long as one suspect believes in a leader that is gone, nobody compares log ends, and it
-    /// refuses every vote as if that leader were at work.
+    /// A replica that may not campaign does not tick, so raft-rs never lets go of its leader. As long as one
+    /// suspect believes in a leader that is gone, log ends are not compared, and it refuses every vote as if
+    /// that leader were at work.
     pub(super) fn forget_silent_leader(&mut self) {
         self.silent_ticks += 1;
         if self.silent_ticks > self.longest_timeout_ticks() {
@@ -140,9 +138,9 @@ impl<O: OlderEntries> Replica<O> {
         self.clear_suspicion();
     }
 
-    /// What an append says of this log: where it goes on from an entry that stands here too, the
-    /// log is the leader's up to the append's end once it is taken. One from before the commit
-    /// index is not taken at all.
+    /// What an append proves about this log: if it continues from an entry that this log has too, the log
+    /// matches the leader's up to the append's end once it is accepted. An append from before the commit
+    /// index is not accepted at all.
     pub(super) fn verified_by(&self, message: &Message) -> Option<(u64, u64)> {
         let raft = &self.raw.raft;
         let matches = message.get_msg_type() == MessageType::MsgAppend
@@ -180,14 +178,13 @@ impl<O: OlderEntries> Replica<O> {
         {
             progress.matched = verified;
             progress.become_probe();
-            // Where it goes on is asked from its end downwards; what it has beyond this log is of
-            // another history.
+            // Probe downwards from its end for the match; what it has beyond this log is from another
+            // history.
             progress.next_idx = progress.next_idx.max(last_index + 1).min(own_last + 1);
         }
     }
 
-    /// A peer knows this entry to be committed. Where it stands here too, so does everything
-    /// before it.
+    /// A peer knows this entry to be committed. If this log has it too, it has everything before it.
     pub fn learn_commit(&mut self, entry: TruncationPoint) {
         let log = &mut self.raw.raft.raft_log;
         if self.suspect.is_some() && entry.index > log.committed && log.match_term(entry.index, entry.term) {
@@ -201,9 +198,8 @@ impl<O: OlderEntries> Replica<O> {
         VoterSets { index: self.sets_index, voters: sets.voters, outgoing: sets.voters_outgoing }
     }
 
-    /// `told` is what each peer told of itself. Once every voter has, and none knows a leader, the
-    /// best of their log ends is the floor below which a suspect neither campaigns nor gives its
-    /// vote.
+    /// `told` is what each peer reported about itself. Once every voter has reported, and none knows a
+    /// leader, the best of their log ends is the floor below which a suspect neither campaigns nor votes.
     pub fn compare_log_ends(&mut self, told: &BTreeMap<u64, PeerLogEnd>) {
         if self.suspect.is_none() || self.raw.raft.leader_id != raft::INVALID_ID {
             self.awaited.clear();
@@ -231,8 +227,8 @@ impl<O: OlderEntries> Replica<O> {
         &self.awaited
     }
 
-    /// The best log end among these voters and this replica; none before all of them have told
-    /// theirs, and where one knows a leader.
+    /// The best log end among these voters and this replica; none before all of them have told theirs, and if
+    /// one knows a leader.
     fn best_end(&self, voters: &[u64], told: &BTreeMap<u64, PeerLogEnd>) -> Option<TruncationPoint> {
         let mut best = (!voters.is_empty()).then(|| self.log_end())?;
         for voter in voters.iter().filter(|voter| **voter != self.config.raft_id) {
@@ -270,8 +266,8 @@ mod tests {
         Entry { index, term, ..Entry::default() }
     }
 
-    /// Member 2 of three. Its last record, which replaced entries 3 and 4 by those of term 2, is
-    /// lost, so that those of term 1 stand there again; two entries are committed.
+    /// Member 2 of three. Its last record, which replaced entries 3 and 4 by those of term 2, is lost, so
+    /// that those of term 1 reappear; two entries are committed.
     fn suspect() -> Replica<Disk> {
         suspect_with(voters(&[1, 2, 3]))
     }
@@ -447,7 +443,7 @@ mod tests {
 
     #[test]
     fn a_candidate_of_a_later_term_than_was_lost_needs_no_comparison() {
-        // 2 came back in term 2. Whoever led term 3 had what was committed with its help.
+        // 2 came back in term 2. The leader of term 3 had what was committed with its help.
         let asks = |log_term: u64, index: u64| {
             let mut replica = suspect();
             let msg_type = MessageType::MsgRequestVote;

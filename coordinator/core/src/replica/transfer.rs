@@ -1,13 +1,12 @@
 //! Handing leadership over: to whom it can go.
 //!
-//! raft-rs keeps a mark for each peer that was heard, and wipes all of them whenever it counts its
-//! quorum: in that moment nobody looks alive. Who was heard, and when, is therefore counted here.
+//! raft-rs keeps a mark for each peer that was heard, and wipes all of them whenever it counts its quorum: at
+//! that moment no peer looks alive. Who was heard, and when, is therefore counted here.
 //!
-//! Invariant: once a member was told to lead, this leader's log does not grow until the longest
-//! election timeout has passed. The member campaigns when its threads and its disk let it, which may
-//! be late. raft-rs takes the transfer back after the shortest timeout and writes on; then the
-//! candidate takes the term, can't win with the shorter log, and nobody leads until somebody's timer
-//! runs out.
+//! Invariant: once a member was told to lead, this leader's log does not grow until the longest election
+//! timeout has passed. The member campaigns when its threads and its disk let it, which may be late. raft-rs
+//! takes the transfer back after the shortest timeout and writes on; then the candidate takes the term, can't
+//! win with the shorter log, and there is no leader until a timer expires.
 
 use super::{OlderEntries, ProposeRefused, Replica};
 use raft::eraftpb::{Message, MessageType};

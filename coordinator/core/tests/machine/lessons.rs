@@ -154,7 +154,7 @@ fn what_tasks_wait_for_is_known_while_they_wait() {
     assert_eq!((waiting.maintenance, waiting.free_slot, waiting.no_worker), (10, 0, 0));
 }
 
-/// Results were accepted from anybody; attempts were never written, so retries never ended.
+/// Results were accepted from any worker; attempts were never written, so retries never ended.
 #[test]
 fn result_only_from_lease_holder() {
     let mut log = Log::default();
@@ -210,7 +210,7 @@ fn lease_is_fenced() {
     assert!(second > first);
 }
 
-/// A hundred thousand tasks that nobody can run cost a round as much as one.
+/// A hundred thousand tasks that no worker can run cost a round as much as one.
 #[test]
 fn a_class_that_nobody_can_run_is_asked_about_once() {
     let mut log = Log::default();
@@ -226,7 +226,7 @@ fn a_class_that_nobody_can_run_is_asked_about_once() {
     assert_eq!(log.plan(8), [("fits".to_owned(), "w".to_owned())]);
 }
 
-/// The machine is locked while a page is put together, and every thread that needs it stands still.
+/// The machine is locked while a page is put together, and every thread that needs it blocks.
 #[test]
 fn a_page_with_few_of_many_tasks_is_put_together_in_pieces() {
     let mut log = Log::default();

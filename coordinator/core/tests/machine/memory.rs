@@ -12,7 +12,7 @@ fn resident_bytes() -> u64 {
     statm.split(' ').nth(1).unwrap().parse::<u64>().unwrap() * 4096
 }
 
-/// Runs alone in a process of its own, where nothing else takes memory.
+/// Runs alone in its own process, where nothing else takes memory.
 #[test]
 fn memory_of_a_full_machine() {
     if std::env::var_os("HOLDFAST_MEMORY_CHILD").is_none() {

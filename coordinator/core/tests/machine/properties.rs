@@ -21,13 +21,13 @@ enum Step {
     Cancel(u8),
     Retry(u8),
     Register(u8, u8),
-    /// Hands back one lease of anybody.
+    /// Hands back one lease of any worker.
     Drain(u8, u8),
     Lost(u8),
     AssignAny(u8, u8),
     Plan(u8),
     Delivered(u8),
-    /// Of a live lease or, where the last is true, of an old token.
+    /// Of a live lease or, if the last is true, of an old token.
     Complete(u8, bool, bool),
     Expire(u8, bool),
     Maintenance(bool),
@@ -100,7 +100,7 @@ struct Audit {
     tokens: BTreeMap<u64, String>,
     /// (task number, attempt) whose result was accepted.
     accepted: BTreeSet<(u64, u32)>,
-    /// How many workers each task has lost since a person put it back.
+    /// How many workers each task has lost since a user requeued it.
     lost: BTreeMap<String, usize>,
     /// The batches, for another machine.
     log: Vec<Vec<u8>>,

@@ -230,7 +230,7 @@ impl Session {
         }
     }
 
-    /// Ends what a leader would end that has listened for so long.
+    /// Ends what a leader would end after listening for the given time.
     fn end_overdue(&mut self, rest: &[&str]) {
         let commands = self.machine.overdue_runs(self.log_ms, number(rest[0]));
         self.print(format!("{} to end", commands.len()));
@@ -347,7 +347,7 @@ fn show_effect(effect: &Effect) -> String {
     }
 }
 
-/// Words; what stands in single quotes is one.
+/// Splits into words; text in single quotes is one word.
 fn split(line: &str) -> Vec<String> {
     let mut words = vec![String::new()];
     let mut quoted = false;

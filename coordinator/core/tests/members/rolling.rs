@@ -31,7 +31,7 @@ struct Node {
 struct World {
     now: u64,
     nodes: Vec<Node>,
-    /// Who leads, or since when nobody does.
+    /// The leader, or since when there has been none.
     leader: Result<usize, u64>,
     watch: Watch,
     clean: bool,
@@ -84,7 +84,7 @@ impl World {
 
     fn up(&mut self, at: usize) {
         self.nodes[at].up_since = Some(self.now);
-        // Who was taken out meanwhile is told so, and a person lets it begin anew.
+        // A node that was removed meanwhile is told so, and an operator lets it rejoin.
         self.nodes[at].rejoins = !self.nodes[at].member;
     }
 
@@ -160,7 +160,7 @@ impl World {
         }
     }
 
-    /// Rounds for so long, in which writes never stop: a quorum is up in each.
+    /// Runs rounds for `for_ms`, in which writes never stop: a quorum is up in each.
     fn run(&mut self, for_ms: u64) {
         let until = self.now + for_ms;
         while self.now < until {
@@ -177,8 +177,8 @@ impl World {
     }
 }
 
-/// Reboots every node that is not dead, one after the other, each away for so long. A node goes
-/// down when the cluster says that it can lose it.
+/// Reboots every node that is not dead, one after the other, each away for its `away_ms`. A node goes down
+/// when the cluster says that it can lose it.
 fn reboot_all(world: &mut World, away_ms: &[u64], dead: &[usize]) {
     for at in 0..world.nodes.len() {
         if dead.contains(&at) {
@@ -217,7 +217,7 @@ fn rolling_reboot_keeps_quorum() {
             world.run(if rested { 2 * STABLE_MS } else { ELECTION_MS });
             reboot_all(&mut world, &away, &dead);
             world.run(2 * STABLE_MS);
-            // Who lives has a vote again in the end; who is dead is gone where a spare stays.
+            // Who lives has a vote again in the end; who is dead is gone if a spare stays.
             let voters: Vec<usize> = (0..count).filter(|at| world.nodes[*at].voter).collect();
             let alive: Vec<usize> = (0..count).filter(|at| !dead.contains(at)).collect();
             assert_eq!(voters, alive, "taken out: {:?}", world.removed);
@@ -229,8 +229,8 @@ fn rolling_reboot_keeps_quorum() {
         .unwrap();
 }
 
-/// Two of five away for longer than the stabilisation time: nobody goes, since one more could not be
-/// lost. When the one comes back, the other goes.
+/// Two of five away for longer than the stabilisation time: neither is removed, since one more could not be
+/// lost. When the one comes back, the other is removed.
 #[test]
 fn a_dead_one_goes_when_the_other_is_back() {
     let mut world = World::new(5, true);
@@ -252,7 +252,7 @@ fn a_dead_one_goes_when_the_other_is_back() {
     assert_eq!((world.voters(), world.voters_up()), (3, 2), "never below a quorum and a spare");
 }
 
-/// Without the setting nobody ever goes.
+/// Without the setting no member is ever removed.
 #[test]
 fn cleanup_is_opt_in() {
     let mut world = World::new(5, false);

@@ -152,7 +152,7 @@ pub fn stream(
         let written = stage.write(pieces);
         ended(written.is_ok());
         if let Err(error) = written {
-            // A body that breaks off is seen as such by whoever reads it.
+            // The reader sees that the body broke off.
             let _ = failed.blocking_send(Err(error));
         }
     });
@@ -211,9 +211,9 @@ impl VerifiedArchive {
 /// Unpacks an archive into a new folder below `scratch` and compares every file with the
 /// manifest, and the machine with its own checksum.
 ///
-/// The archive may be anybody's. Its headers are taken as they stand, so that none can announce a
-/// longer name or size for the next, and only plain files are read, of exactly the length that the
-/// manifest gives: a link or device is never made, and a hole of any size never filled.
+/// The archive is untrusted. Its headers are read raw, so that none can announce a longer name or size for
+/// the next, and only plain files are read, of exactly the length that the manifest gives: a link or device
+/// is never made, and a hole of any size never filled.
 pub fn verify(archive: &Path, scratch: &Path) -> Result<VerifiedArchive, BackupError> {
     let damaged = |why: String| BackupError::Damaged(format!("{}: {why}", archive.display()));
     let folder = scratch.join(format!("unpacked-{}", std::process::id()));

@@ -1,8 +1,8 @@
-//! When this node last sent a backup whole: kept beside the data, so that a restart does not make
-//! a cluster look as if nobody had ever backed it up.
+//! When this node last sent a complete backup: kept beside the data, so that a restart does not make the
+//! cluster look as if it had never been backed up.
 //!
-//! It says what left this node, not what lies safely elsewhere: `coordinator backup` verifies what
-//! it received.
+//! It says what left this node, not what is stored safely elsewhere: `coordinator backup` verifies what it
+//! received.
 
 use coordinator_telemetry::Telemetry;
 use jiff::Timestamp;

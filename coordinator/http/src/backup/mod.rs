@@ -68,7 +68,7 @@ pub enum BackupError {
     /// The archive is not what its manifest says.
     #[error("the backup is damaged or was not made by this program: {0}; nothing was changed")]
     Damaged(String),
-    /// Somebody compressed the archive.
+    /// The archive was compressed afterwards.
     #[error(
         "{path} is compressed with {program}, but only a plain tar can be read: unpack it with `{program} -dc '{path}' > '{path}.unpacked'` and give that file; nothing was changed"
     )]

@@ -1,9 +1,9 @@
 //! From an archive to data directories that a new cluster starts from.
 //!
-//! Every node of the cluster gets the same snapshot, the same log that begins behind it, the same
-//! history, and a founding record that all share; each gets an incarnation of its own. Cluster id
-//! and incarnations come from the archive's hash and a restore id, so that hosts which restore
-//! one archive under one id, each for itself, come to the same cluster.
+//! Every node of the cluster gets the same snapshot, the same log that begins behind it, the same history,
+//! and a founding record that all share; each gets its own incarnation. Cluster id and incarnations come from
+//! the archive's hash and a restore id, so that hosts which restore one archive under one id, each for
+//! itself, come to the same cluster.
 //!
 //! Invariant: nothing is touched before the archive was verified and every directory was looked
 //! at; and the identity is written last, so that a restore that broke off is no node.
@@ -38,7 +38,7 @@ pub struct RestoreOptions {
     pub archive: PathBuf,
     /// The configs of the nodes whose directories are on this host.
     pub configs: Vec<Config>,
-    /// What the hosts of one cluster share; a new one where it is missing.
+    /// What the hosts of one cluster share; a new one if it is missing.
     pub restore_id: Option<String>,
     /// Move a node's files in the directories into their quarantine instead of refusing.
     pub quarantine_existing: bool,
@@ -73,7 +73,7 @@ pub fn restore(options: &RestoreOptions) -> Result<RestoreSummary, BackupError> 
     for config in &options.configs {
         look(config, options.quarantine_existing).map_err(refused)?;
     }
-    // A directory that is there may be a file system of its own; one that is not is made last.
+    // An existing directory may be a separate file system; a missing one is created last.
     let inside = first.data_dir.exists();
     let beside = first.data_dir.parent().filter(|_| !inside).unwrap_or(&first.data_dir).to_owned();
     std::fs::create_dir_all(&beside).map_err(io(&beside))?;

@@ -11,7 +11,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::{HeaderValue, Response, header};
 
-/// Archives that lie on this node's disk at once while they are sent.
+/// The most archives on this node's disk at once while they are being sent.
 const MAX_BACKUPS: usize = 2;
 
 /// Linearizable unless asked otherwise: everything that was answered before is in it.

@@ -4,10 +4,10 @@
 //! names itself in each call (`instance`), the log holds which one registered under a worker's id, and another
 //! one that wants the id waits for it.
 //!
-//! The id is free when its process has stopped, or was lost. Where another one waits, two heartbeats of silence
-//! are enough, so that a restart after a crash takes seconds. Either way the leases end in the log first:
-//! a token never passes to another process. If the silent one comes back, its next call is refused, and it ends
-//! its work.
+//! The id is free when its process has stopped, or was lost. If another one is waiting, two heartbeats of
+//! silence are enough, so that a restart after a crash takes seconds. Either way the leases end in the log
+//! first: a token never passes to another process. If the silent one comes back, its next call is refused,
+//! and it ends its work.
 //!
 //! Processes that send no instance can't be told apart, and count as one.
 
@@ -29,7 +29,7 @@ pub(super) fn owns(machine: &Machine, worker_id: &str, instance: Option<&str>) -
 }
 
 impl Dispatch {
-    /// Fails where this process is not the worker.
+    /// Fails if this process is not the worker.
     pub(super) async fn must_own(
         &self,
         worker_id: &str,
@@ -72,7 +72,7 @@ impl Dispatch {
         })
     }
 
-    /// Fails where another process is the worker, and says which one.
+    /// Fails if another process is the worker, and says which.
     pub async fn not_taken(&self, worker_id: &str, instance: Option<&str>) -> Result<(), DispatchError> {
         if self.holder(worker_id, instance).is_none() {
             return Ok(());
@@ -92,7 +92,7 @@ impl Dispatch {
             Err(taken @ DispatchError::IdTaken { .. }) => taken,
             free_or_not_known => return free_or_not_known,
         };
-        // Before its silence is looked at: somebody else may take the id in the same moment.
+        // Read before checking its silence: another process may take the id at the same moment.
         let instance = present(&self.node().machine(), worker_id).and_then(|w| w.spec().instance.clone());
         let limit_ms = MISSED_HEARTBEATS * self.node().machine().limits().heartbeat_interval_ms;
         if self.with_ledger(|ledger, now_ms| ledger.silent_ms(worker_id, now_ms))? <= limit_ms {

@@ -1,9 +1,9 @@
 //! Dispatch: the leader's side of the worker protocol.
 //!
-//! Workers send heartbeats and wait in lease calls. The leader plans which pending task goes to
-//! whom, logs the plan as one `Assign`, and answers the calls from what the machine then holds.
-//! It ends leases that nobody holds any more, keeps checkpoints coming and lets old tasks leave
-//! memory. What it needs beyond the log stands in the [`ledger`], in memory, for one term.
+//! Workers send heartbeats and wait in lease calls. The leader plans which pending task goes to whom, logs
+//! the plan as one `Assign`, and answers the calls from what the machine then holds. It ends leases that no
+//! worker still holds, keeps checkpoints coming and lets old tasks leave memory. What it needs beyond the log
+//! is in the `lease_tracker`, in memory, for one term.
 //!
 //! Invariants:
 //!
@@ -37,7 +37,7 @@ use tokio::sync::{Notify, oneshot};
 pub const MIN_LEASE_WAIT_MS: u64 = 100;
 /// Pairs in one `Assign` at most.
 const MAX_PAIRS: usize = 1000;
-/// Every waiting call is looked at this often, whatever woke nobody.
+/// Every waiting call is checked this often, even without a wake-up.
 const SWEEP: Duration = Duration::from_millis(500);
 /// Between two plans that found nothing.
 const IDLE_SPACING: Duration = Duration::from_millis(2);
@@ -201,7 +201,7 @@ impl Dispatch {
         }
     }
 
-    /// A task was cancelled: its worker is notified at once, where it has a waiting call.
+    /// A task was cancelled: its worker is notified at once, if it has a waiting call.
     pub fn task_cancelled(&self, task_id: &str) {
         let worker = self.node().machine().last_worker(task_id);
         if let Some(worker) = worker {
@@ -209,7 +209,7 @@ impl Dispatch {
         }
     }
 
-    /// A run was cancelled: the workers that run its tasks are notified at once, where they have waiting calls.
+    /// A run was cancelled: the workers that run its tasks are notified at once, if they have waiting calls.
     pub fn run_cancelled(&self) {
         self.tell_news(|_| true);
     }
@@ -306,7 +306,7 @@ impl Dispatch {
         let mut state = self.shared.state.lock();
         if state.ledger.as_ref().is_some_and(|ledger| ledger.term() <= term) {
             state.ledger = None;
-            // Whoever waits hears of it: a sender that is dropped ends the call.
+            // Dropping a sender ends its waiting call.
             state.waiting.clear();
         }
     }
@@ -352,7 +352,7 @@ impl Dispatch {
         })?;
         let Some((id, term)) = id else { return Err(DispatchError::TooManyCalls) };
         let mut state = self.shared.state.lock();
-        // The ledger may have been closed in between; then nobody would ever wake this call.
+        // The ledger may have been closed meanwhile; then nothing would ever wake this call.
         if state.ledger.as_ref().is_none_or(|ledger| ledger.term() != term) {
             return Err(NodeError::NoLeader.into());
         }
@@ -361,7 +361,7 @@ impl Dispatch {
         Ok((OpenCall { dispatch: self.clone(), id, term, answered: false }, given))
     }
 
-    /// Gives these workers' waiting calls the leases that the machine holds for them.
+    /// Answers these workers' waiting calls with the leases that the machine holds for them.
     fn deal(&self, workers: &BTreeSet<String>, proven: bool) {
         let leases: Vec<(&String, Vec<LeaseView>)> = {
             let machine = self.node().machine();
@@ -480,20 +480,20 @@ enum Round {
     Failed,
     /// No call waits.
     NobodyAsks,
-    /// Calls wait, but no task is ready for them; the next retry time comes in so long.
+    /// Calls are waiting, but no task is ready for them; the next retry is due in `next_in_ms`.
     NothingReady { next_in_ms: u64 },
 }
 
 /// What the machine says of a worker.
 struct WorkerPresence {
-    /// Tokens it named that are no leases of its own.
+    /// Tokens it named that are not its leases.
     cancel: Vec<u64>,
     /// Tokens it named that the log does not know as delivered.
     undelivered: Vec<u64>,
     draining: bool,
 }
 
-/// A lease call that goes on; ends it in the ledger however it ends.
+/// A lease call in progress; closes it in the ledger however it ends.
 struct OpenCall {
     dispatch: Dispatch,
     id: CallId,

@@ -1,7 +1,7 @@
 //! What the leader does by the clock: deliveries, expiry, the end of runs, checkpoints, eviction.
 //!
-//! Each has a loop of its own: one that has much to do, or waits long for its entry, holds up none
-//! of the others. Leases in particular always expire on time.
+//! Each has its own loop: one that has much to do, or waits long for its entry, holds up none of the others.
+//! Leases in particular always expire on time.
 
 use super::Dispatch;
 use api::worker::WorkerState;
@@ -27,7 +27,7 @@ const RUNS_INTERVAL: Duration = Duration::from_secs(1);
 const EVICTION_INTERVAL: Duration = Duration::from_secs(1);
 /// Deliveries in one proposal at most.
 const MAX_DELIVERIES: usize = 10_000;
-/// Tasks that one command evicts at most: it is applied in one go, and everybody waits for it.
+/// The most tasks that one command evicts: it is applied in one step and blocks everything else.
 const MAX_EVICTED: u32 = 5_000;
 /// Proposals of one kind in flight at once.
 const MAX_IN_FLIGHT: usize = 32;
@@ -55,7 +55,7 @@ impl Dispatch {
         );
     }
 
-    /// Remembers a checkpoint where anything was logged since the last one.
+    /// Remembers a checkpoint if anything was logged since the last one.
     async fn checkpoint(&self, last_index: &AtomicU64) {
         if self.node().applied_index() > last_index.load(Ordering::Relaxed)
             && let Some(applied) = self.log(Command::Checkpoint).await
@@ -71,7 +71,7 @@ impl Dispatch {
         if tokens.is_empty() {
             return;
         }
-        // Most short tasks are over by now, and need no entry of their own.
+        // Most short tasks are over by now, and need no separate entry.
         let tokens: Vec<u64> = {
             let machine = self.node().machine();
             let waits = |token: &u64| machine.lease(*token).is_some_and(|lease| !lease.delivered);

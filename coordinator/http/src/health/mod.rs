@@ -422,7 +422,7 @@ mod tests {
         );
         assert_eq!(live(&failed).checks[0].detail, "not running, failed");
         assert!(makes_progress(&failed));
-        // A thread that ran and stands still is stuck in any other role.
+        // A thread that ran and has stalled is stuck in any other role.
         let stuck = with(|v| (v.view.role, v.raft_still_ms) = (Role::Joining, 60_000));
         assert_eq!(live(&stuck).status, HealthStatus::Failing);
     }

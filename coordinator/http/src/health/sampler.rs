@@ -1,8 +1,8 @@
 //! What the process uses: processor, memory, descriptors, threads, disk. Measured, never assumed.
 //!
-//! Two threads of their own measure once a second. They are no tasks of the async runtime because
-//! a stalled disk must not take one of its threads, and they are two because it must not stop the
-//! other figures either. Both end with the last handle.
+//! Two dedicated threads measure once a second. They are not tasks of the async runtime because a stalled
+//! disk must not take one of its threads, and there are two because it must not stop the other figures
+//! either. Both end with the last handle.
 
 use api::cluster::Resources;
 use coordinator_node::Node;
@@ -157,7 +157,7 @@ impl Shared {
     }
 }
 
-/// Runs `sample` once an interval for as long as anybody holds the sampler.
+/// Runs `sample` once per interval for as long as a handle to the sampler exists.
 fn spawn(
     name: &str,
     shared: Weak<Shared>,
@@ -231,7 +231,7 @@ fn needs_a_descriptor(error: &procfs::ProcError) -> bool {
 }
 
 impl DiskSample {
-    /// What the file system of `path` has; zeros where it can't be asked.
+    /// The figures of the file system at `path`; zeros if they can't be read.
     fn take(path: &Path, data_dir_bytes: u64) -> Self {
         match rustix::fs::statvfs(path) {
             Ok(stat) => DiskSample {
@@ -311,7 +311,7 @@ mod tests {
         }
     }
 
-    /// Each test has a process of its own: only this one runs out of descriptors.
+    /// Each test has its own process: only this one runs out of descriptors.
     #[test]
     fn a_process_without_a_free_descriptor_says_so() {
         let mut sample = ProcessSample::first().unwrap();

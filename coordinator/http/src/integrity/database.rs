@@ -6,7 +6,7 @@
 use super::{DutyCycle, Outcome};
 use coordinator_core::machine::Effect;
 use coordinator_node::Node;
-use coordinator_store::{TaskFingerprint, Store, StoreError, prints_of};
+use coordinator_store::{Store, StoreError, TaskFingerprint, prints_of};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;

@@ -1,10 +1,10 @@
 //! The log on the disk: every record's checksum, the snapshot's hash, and the chain over the
 //! entries.
 //!
-//! What is wrong has one of three consequences. A bad record is damage of the log: the node stops
-//! voting where it may ([`Node::log_checked`]). A bad snapshot file is replaced by the node itself; the
-//! log is sound. A file that can't be opened now (no descriptors left, no rights) says nothing about its
-//! content: the check names what it left out.
+//! What is wrong has one of three consequences. A bad record is damage of the log: the node stops voting if
+//! it may ([`Node::log_checked`]). A bad snapshot file is replaced by the node itself; the log is sound. A
+//! file that can't be opened now (no descriptors left, no rights) says nothing about its content: the check
+//! names what it left out.
 
 use super::{DutyCycle, Outcome};
 use api::cluster::Role;
@@ -18,7 +18,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
-/// A record may be one that is being written and is not whole yet: it is looked at so often.
+/// A record may still be half written, so it is read up to this many times.
 const LOOKS: u32 = 10;
 const BETWEEN_LOOKS: Duration = Duration::from_millis(100);
 /// Entries read at once.
@@ -27,11 +27,11 @@ const ENTRIES: usize = 256;
 /// What came of reading a file.
 #[derive(Debug, PartialEq, Eq)]
 enum Content {
-    /// So many records, all of them sound.
+    /// The number of records, all sound.
     Sound(u64),
     /// A record that was written whole is bad, also when it is read from the disk again.
     Damaged(String),
-    /// It could not be read; nobody knows what is in it.
+    /// It could not be read, so its content is unknown.
     Unread(String),
 }
 
@@ -177,7 +177,7 @@ mod tests {
         let file = log_end::files(folder.path()).unwrap().pop().unwrap();
         assert_eq!(read_idle(&file), Content::Sound(10));
         assert_eq!(read_idle(&file.with_extension("purged")), Content::Sound(0));
-        // Whatever can't be opened: a folder can't be read by anybody, root included.
+        // Whatever can't be opened: a folder can't be read, even by root.
         assert!(matches!(read_idle(folder.path()), Content::Unread(_)));
         for errno in [Errno::MFILE, Errno::NFILE, Errno::ACCESS] {
             assert!(may_be_sound(&errno.into()), "{errno}");

@@ -6,10 +6,10 @@
 //! its last row, and its tasks compared with those in memory. `verify` does it at once; the scrub does it
 //! slowly, behind everything else.
 //!
-//! Invariant: nothing is repaired here. A finding is said (health, metrics, log) and stays until
-//! a later check finds the part sound; the repair is decided elsewhere, on fresh evidence. (Only a
-//! damaged snapshot file is replaced by the node itself, [`crate::self_repair`]: its state is in memory. And a
-//! node with a damaged log stops voting where it may, as it would after a restart.)
+//! Invariant: nothing is repaired here. A finding is said (health, metrics, log) and stays until a later
+//! check finds the part sound; the repair is decided elsewhere, on fresh evidence. (Only a damaged snapshot
+//! file is replaced by the node itself, [`crate::self_repair`]: its state is in memory. And a node with a
+//! damaged log stops voting if it may, as it would after a restart.)
 
 mod database;
 mod duty_cycle;
@@ -59,7 +59,7 @@ impl Part {
 /// What a check came to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// So many things were looked at, and nothing was wrong; what was left out and why.
+    /// How many items were checked, with nothing wrong; what was skipped and why.
     Sound(u64, String),
     Damaged(u64, String),
     /// Nothing was found wrong, and this could not be read: it is no answer to damage found before.

@@ -21,7 +21,7 @@ use utoipa::{IntoParams, ToSchema};
 /// Who may call a route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RouteAccess {
-    /// Anybody, without a token: probes, the login and this description.
+    /// Any caller, without a token: probes, the login and this description.
     Anybody,
     /// These roles.
     Roles(&'static [Role]),
@@ -53,7 +53,7 @@ pub const WORK_OR_OPERATE: RouteAccess = RouteAccess::Roles(&[Role::Admin, Role:
 /// Changes who belongs to the cluster, or how all nodes decide.
 pub const ADMINISTER: RouteAccess = RouteAccess::Roles(&[Role::Admin]);
 
-/// A type's schema: its name where it has one, the schema, and those it refers to.
+/// A type's schema: its name if it has one, the schema, and those it refers to.
 pub type SchemaOf = fn(&mut Vec<(String, RefOr<Schema>)>) -> RefOr<Schema>;
 
 /// A body or an answer.

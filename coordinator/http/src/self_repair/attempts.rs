@@ -23,7 +23,7 @@ impl Attempts {
         self.made < MOST && self.last.is_none_or(|last| now >= last + pause)
     }
 
-    /// An attempt is made; gives its number, from 1.
+    /// An attempt is made; returns its number, from 1.
     pub fn begin(&mut self, now: Duration) -> u32 {
         (self.made, self.last) = (self.made + 1, Some(now));
         self.made

@@ -1,9 +1,9 @@
-//! Mending: what a node repairs of itself, unasked.
+//! Self-repair: what a node repairs by itself, unasked.
 //!
-//! Only two things, both of which lie behind the state and endanger nothing. A database that is
-//! behind beyond its bound, can't be opened or is damaged when it is opened again is made anew from
-//! the machine, while the node serves. A snapshot file that a check found damaged is replaced by
-//! one of the machine, and kept in quarantine.
+//! Only two things, both of which derive from the state and endanger nothing. A database that is behind
+//! beyond its bound, can't be opened or is damaged when it is opened again is rebuilt from the machine, while
+//! the node serves. A snapshot file that a check found damaged is replaced by one of the machine, and kept in
+//! quarantine.
 //!
 //! Invariants:
 //! - The machine, the log and the vote are never touched. What they say is decided with the others
@@ -51,7 +51,7 @@ enum RepairTarget {
     Snapshot,
 }
 
-/// Mends this node. Cheap to clone.
+/// Repairs this node. Cheap to clone.
 #[derive(Clone)]
 pub struct SelfRepair {
     shared: Arc<Shared>,
@@ -164,7 +164,7 @@ impl SelfRepair {
         self.ended(RepairTarget::Db, attempt, outcome);
     }
 
-    /// Enters a rebuild, unless one goes on: then its id.
+    /// Registers a rebuild, or returns the id of the one that is running.
     pub fn begin_rebuild(&self) -> Result<Operation, String> {
         self.shared.node.operation_book().begin_alone("rebuild_db", "reading the machine's records")
     }

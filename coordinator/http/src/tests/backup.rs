@@ -79,7 +79,7 @@ async fn a_backup_becomes_another_cluster_with_the_same_tasks() {
 
     let again = Live::in_folder(target).started().await;
     assert_eq!(again.app.node.cluster_id(), Some(restored.cluster_id));
-    // The old cluster may be alive: nothing runs twice before a person has seen to it.
+    // The old cluster may be alive: nothing runs twice before an operator has seen to it.
     let status = again.get("/api/status").await.body;
     assert_eq!(status["restored_from"], json!(old_cluster));
     let how = status["warnings"][0].as_str().unwrap().to_owned();
@@ -108,7 +108,7 @@ async fn a_backup_becomes_another_cluster_with_the_same_tasks() {
         let machine = again.app.node.machine();
         assert_eq!(machine.checksum(), machine.recompute_checksum());
     }
-    // An old worker's result is nobody's.
+    // An old worker's result matches no lease.
     let late = json!({"worker_id": "w", "token": old_token, "status": "completed", "result": 1,
         "started_at": "2026-01-01T00:00:00Z", "finished_at": "2026-01-01T00:00:01Z"});
     assert_eq!(again.post("/api/tasks/runs/result", late).await.status, 409);
@@ -294,7 +294,7 @@ async fn long_busy() -> Live {
     busied(live).await
 }
 
-/// A run that goes on, with the verdicts of two tests.
+/// A run in progress, with the verdicts of two tests.
 async fn run_a_suite(live: &Live) {
     live.post("/api/workers/register", json!({"worker_id": "t", "slots": 1, "types": ["tests"]})).await;
     let run = json!({"run_id": "ci", "name": "suite", "project": "shop", "tests": 3, "grace_seconds": 60});
@@ -307,7 +307,7 @@ async fn run_a_suite(live: &Live) {
     assert_eq!(live.post("/api/tasks/batch/result", report).await.status, 200);
 }
 
-/// Everything that a restored node tells of its tasks, its history and its settings.
+/// Everything that a restored node reports about its tasks, its history and its settings.
 async fn told(live: &Live) -> Value {
     let mut tasks = Vec::new();
     for id in ["gone", "done", "runs", "waits"] {

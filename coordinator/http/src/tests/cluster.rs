@@ -144,7 +144,7 @@ async fn a_member_can_not_be_told_to_take_its_own_place() {
     live.end().await;
 }
 
-/// A program that is older than what the log has reached must not go on by guessing.
+/// A program that is older than what the log has reached must not continue by guessing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_newer_machine_version_in_the_log_stops_the_node() {
     let live = Live::leading().await;

@@ -1,4 +1,4 @@
-//! The stream of events over a live node: what it tells, where it goes on, and how it ends.
+//! The stream of events over a live node: what it reports, where it resumes, and how it ends.
 
 use super::*;
 use crate::event_watch;

@@ -120,7 +120,7 @@ async fn what_a_worker_hands_back_or_loses_by_a_restart_is_given_out_again() {
     let first = tokens(&live.lease("w1", 1, 10_000, &[]).await)[0];
     assert_eq!(live.post("/api/workers/w1/drain", json!({"hand_back": [first]})).await.status, 200);
     let second = tokens(&live.lease("w2", 1, 10_000, &[]).await)[0];
-    // Its next process holds nothing, and has a token of its own.
+    // Its next process holds nothing, and has its own token.
     live.register("w2", 1).await;
     let third = tokens(&live.lease("w2", 1, 10_000, &[]).await)[0];
     assert!(first < second && second < third);

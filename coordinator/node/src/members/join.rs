@@ -43,7 +43,7 @@ impl Node {
             None => None,
             Some(old) => match membership.id_of(old) {
                 Some(old) => Some(old),
-                // It is gone already: asked again, or taken out by somebody else meanwhile.
+                // It is already gone: a repeated request, or another caller removed it meanwhile.
                 None if membership.has_removed(old) => None,
                 None => return Err(MembershipError::Unknown(old.clone())),
             },

@@ -1,9 +1,9 @@
 //! What the leader does about the members by itself, a few times a second.
 //!
-//! It gives votes to learners that have caught up, raises the machine's version when every
-//! member's program knows it, writes a member's new address into the log, and, where the config
-//! says so, takes out members that have been dead for long. One change at a time; a check that
-//! says no is looked at again in the next round, and told once.
+//! It gives votes to learners that have caught up, raises the machine's version when every member's program
+//! knows it, writes a member's new address into the log, and, if the config says so, takes out members that
+//! have been dead for long. One change at a time; a check that says no is looked at again in the next round,
+//! and told once.
 
 use crate::error::NodeError;
 use crate::node::Node;
@@ -185,7 +185,7 @@ fn name_of(members: &[MemberStatus], raft_id: u64) -> String {
     members.iter().find(|m| m.raft_id == raft_id).map(|m| m.node_id.clone()).unwrap_or_default()
 }
 
-/// Voters that neither answer nor stand in this node's config.
+/// Voters that neither answer nor appear in this node's config.
 pub fn forgotten<'a>(config: &Config, members: &'a [MemberStatus]) -> Vec<&'a MemberStatus> {
     if config.peers.is_empty() {
         return Vec::new();

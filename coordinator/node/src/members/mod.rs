@@ -1,8 +1,8 @@
 //! How members come and go, by the rules of [`coordinator_core::members`].
 //!
 //! - `join`: how a node comes into a cluster that exists.
-//! - `member_reconciler`: what the leader does by itself: give votes, raise the machine's version, and take
-//!   dead members out where the config allows it.
+//! - `member_reconciler`: what the leader does by itself: promote learners, raise the machine's version, and
+//!   remove dead members if the config allows it.
 
 pub mod join;
 pub mod member_reconciler;

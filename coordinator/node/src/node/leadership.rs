@@ -1,4 +1,4 @@
-//! Giving leadership away: to somebody, or to anybody before this node ends; and the goodbye.
+//! Transferring leadership, to a named node or to any before this one stops; and the goodbye.
 
 use super::Node;
 use crate::error::NodeError;
@@ -14,7 +14,7 @@ const HAND_OVER_LIMIT: Duration = Duration::from_secs(3);
 const TAKEN_LIMIT: Duration = Duration::from_secs(2);
 
 impl Node {
-    /// Gives up leadership; done once another leads, refused when that takes too long.
+    /// Transfers leadership; succeeds once another node leads, and fails if that takes too long.
     pub async fn transfer(&self, to: Option<&str>) -> Result<(), NodeError> {
         let target = match to {
             None => None,
@@ -45,8 +45,8 @@ impl Node {
         }
     }
 
-    /// Gives leadership away if this node leads. The node goes on as a follower, so that what was
-    /// proposed here gets its answer. True if another leads now.
+    /// Transfers leadership if this node leads. The node continues as a follower, so that what was proposed
+    /// here gets its answer. Returns whether another node leads now.
     pub async fn hand_over(&self) -> bool {
         let deadline = Instant::now() + HAND_OVER_LIMIT;
         while self.view().role == Role::Leader && self.members().0.len() > 1 {

@@ -55,7 +55,7 @@ enum State {
     },
     Stopped {
         threads: Vec<JoinHandle<()>>,
-        /// Why the node can't read its own state, where its log alone does not bring it back.
+        /// Why the node can't read its own state, if its log alone does not bring it back.
         lost_state: Option<String>,
     },
 }
@@ -71,14 +71,14 @@ impl Life {
         Life { state: RwLock::new(State::Uninitialised), starting: Mutex::default() }
     }
 
-    /// Raft is being started, as long as the guard lives. `end` is cancelled where that comes to nothing.
+    /// Raft is starting for as long as the guard lives. `end` is cancelled if the start fails.
     pub(super) fn start(&self, end: CancellationToken) -> MutexGuard<'_, ()> {
         let starting = self.starting.lock();
         *self.state.write() = State::Starting { end };
         starting
     }
 
-    /// Raft runs, once `spawn` has begun its threads; nobody sees a member without them.
+    /// Raft runs once `spawn` has started its threads; a member is never visible without them.
     pub(super) fn join(
         &self,
         member: Member,
@@ -103,7 +103,7 @@ impl Life {
         }
     }
 
-    /// Ends Raft, also where it is still being started. Its threads end by themselves.
+    /// Stops Raft, even if it is still starting. Its threads end by themselves.
     pub(super) fn stop(&self) {
         self.stop_with(None);
     }
@@ -161,7 +161,7 @@ impl Life {
         }
     }
 
-    /// Why the node can't read its own state, where its log alone does not bring it back.
+    /// Why the node can't read its own state, if its log alone does not bring it back.
     pub(super) fn lost_state(&self) -> Option<String> {
         match &*self.state.read() {
             State::Stopped { lost_state, .. } => lost_state.clone(),

@@ -1,4 +1,4 @@
-//! The node's members: who they are, how they stand, and how they change.
+//! The node's members: who they are, their status, and how they change.
 
 use super::Node;
 use crate::error::NodeError;
@@ -32,7 +32,7 @@ pub enum MembershipError {
     /// A check forbids it; nothing was done.
     #[error("{0}")]
     Refused(String),
-    /// It may be asked again later as it stands; nothing was done.
+    /// The same request may be retried later; nothing was done.
     #[error("{0}")]
     NotYet(String),
     /// No member has this node id.
@@ -60,7 +60,7 @@ impl Node {
         self.shared.directory.membership()
     }
 
-    /// Every member with how it stands, by node id.
+    /// Every member with its status, by node id.
     pub fn member_standings(&self) -> Vec<MemberStatus> {
         let members = self.membership();
         let peers = self.transport().map(|t| t.health()).unwrap_or_default();
@@ -108,12 +108,12 @@ impl Node {
         standings
     }
 
-    /// The members for whoever joins: whom to talk to until it has the log.
+    /// The members for a joining node: whom to talk to until it has the log.
     pub fn known_members(&self) -> KnownMembers {
         known(&self.membership())
     }
 
-    /// Why this Raft id is no longer a member, where that is still known.
+    /// Why this Raft id is no longer a member, if that is still known.
     pub fn removed_member(&self, raft_id: u64) -> Option<String> {
         self.shared.directory.removed(raft_id)
     }
@@ -156,7 +156,7 @@ impl Node {
         Ok(self.change_members(change, looked_at).await?.index)
     }
 
-    /// Asks for a change; where another one is under way, again once that one may be done.
+    /// Asks for a change; if another one is under way, again once that one may be done.
     ///
     /// Nodes join, and get their votes, by themselves: who asks for a change must not have to know of them. A
     /// leader that was just elected also takes a change for under way until its first entry is applied. Each
@@ -189,9 +189,9 @@ impl Node {
         coordinator_core::members::raft_id(&card.node_id, &card.incarnation)
     }
 
-    /// Proposes a change of the membership on this node, which must lead, and waits until it is
-    /// applied here. `looked_at` is what [`Node::applied_index`] said before the members were looked
-    /// at: where they have changed since, nothing is done.
+    /// Proposes a change of the membership on this node, which must lead, and waits until it is applied here.
+    /// `looked_at` is what [`Node::applied_index`] said before the members were looked at: if they have
+    /// changed since, nothing is done.
     pub async fn change_members(
         &self,
         mut change: MemberChange,

@@ -20,7 +20,7 @@ impl Node {
     /// Gives this node a new incarnation and lets it rejoin its cluster; only for a node that is not
     /// participating (role failed or removed). The old log and snapshots go into quarantine, the database
     /// stays. Returns the operation's id; the rejoin continues in the background. Asking again while the node
-    /// is on its way changes nothing: it gives the same id, and none once the node asks to join.
+    /// is on its way changes nothing: it returns the same id, and none once the node asks to join.
     pub fn rejoin(&self, why: &str) -> Result<Option<String>, MembershipError> {
         let operation = match self.operation_book().begin_alone("rejoin", "beginning") {
             Ok(operation) => operation,

@@ -71,7 +71,7 @@ impl Node {
         serde_json::from_slice(log.named_snapshot()?.get_data()).ok()
     }
 
-    /// What goes on for longer than a moment.
+    /// The long-running operations.
     pub fn operations(&self) -> Vec<Operation> {
         let now = jiff::Timestamp::now();
         let mut all = Vec::new();

@@ -24,7 +24,7 @@ impl Node {
         self.shared.view.borrow().role == Role::Leader
     }
 
-    /// The replicated settings as they were after the last batch; waits for nobody.
+    /// The replicated settings as they were after the last batch; never blocks.
     pub fn settings(&self) -> Arc<Limits> {
         self.shared.settings.current()
     }
@@ -42,7 +42,7 @@ impl Node {
             span.put("holdfast.command", command.name());
         }
         let (reply, outcome) = oneshot::channel();
-        // Nobody waits for the way that a result takes, and a run has thousands.
+        // No client waits on a result's path, and a run has thousands.
         let followed = span.as_ref().filter(|_| !matches!(command, Command::Complete { .. }));
         let input = Input::Propose(command.encode(), reply, followed.map(otlp::Span::context));
         self.unless_fenced(&command, || self.tell_driver(input))?;
@@ -60,8 +60,8 @@ impl Node {
         answer
     }
 
-    /// Refuses where no read may rely on this node's state, however old a state the reader accepts: it does
-    /// not follow the log, or is being replaced because it differs from that of the majority.
+    /// Fails if no read may rely on this node's state, however old a state the reader accepts: it does not
+    /// follow the log, or is being replaced because it differs from that of the majority.
     pub fn check_readable(&self) -> Result<(), NodeError> {
         // An empty stray would deny the tasks of the cluster that the client means.
         if let Some(fence) = self.fenced().filter(|_| !self.held_client_data()) {

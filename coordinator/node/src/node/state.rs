@@ -1,8 +1,8 @@
 //! The state that a start begins with: the newest snapshot, or what the log brings.
 //!
-//! A snapshot that can't be read is not the end of the node. Where the log begins with the first
-//! entry, it brings the state back by itself. Elsewhere the state has to come from the others: term,
-//! vote and log are sound, so the node keeps its identity and takes over the state of the majority
+//! A snapshot that can't be read is not the end of the node. If the log begins with the first entry, it
+//! brings the state back by itself. Otherwise the state has to come from the others: term, vote and log are
+//! sound, so the node keeps its identity and takes over the state of the majority
 //! ([`crate::raft::force_sync`]).
 
 use super::Node;
@@ -13,7 +13,7 @@ use coordinator_store::{Rebuild, Store};
 use raft::eraftpb::ConfState;
 
 impl Node {
-    /// Begins with the machine of the newest snapshot; gives its index.
+    /// Begins with the machine of the newest snapshot; returns its index.
     pub(super) fn load_snapshot(
         &self,
         recovered: &mut RecoveredLog,
@@ -71,7 +71,7 @@ impl Node {
         moved.map(drop).map_err(|e| format!("can't move the damaged snapshot into quarantine: {e}"))
     }
 
-    /// Why this node can't read its own state, where its log alone does not bring it back.
+    /// Why this node can't read its own state, if its log alone does not bring it back.
     pub fn lost_state(&self) -> Option<String> {
         self.shared.life.lost_state()
     }

@@ -1,4 +1,4 @@
-//! Strays: nodes that founded a cluster of their own while another one lists them as a member.
+//! Strays: nodes that founded their own cluster while another one lists them as a member.
 //!
 //! A founder that loses its disk still has the config that says "found a cluster alone". The other members keep
 //! calling it, so it listens before it founds, and joins them. If their call comes too late, it fences itself

@@ -27,14 +27,14 @@ use tokio::sync::{oneshot, watch};
 /// What the applier is given, in order.
 pub enum Work {
     Apply(Vec<ToApply>),
-    /// Replace the machine by this snapshot, which lies verified in the folder.
+    /// Replace the machine with this snapshot, which is in the folder and verified.
     Install(SnapshotName),
-    /// Take a snapshot now, whatever the policy says: somebody asked for it, or a new member needs
-    /// one that names it.
+    /// Take a snapshot now, whatever the policy says: it was requested, or a new member needs one that names
+    /// it.
     Snapshot(Option<SnapshotWaiter>),
 }
 
-/// Whoever asked for a snapshot. Busy while another is written: asking again helps.
+/// The caller that asked for a snapshot. Busy while another is being written: a retry helps.
 pub type SnapshotWaiter = oneshot::Sender<Result<SnapshotName, SnapshotRefused>>;
 
 /// Why there is no snapshot.
@@ -63,7 +63,7 @@ struct LastSnapshot {
     writing: Arc<AtomicBool>,
     /// Bytes of the newest one; 0 before any.
     state_bytes: Arc<AtomicU64>,
-    /// When somebody was told to ask again last.
+    /// When a caller was last told to retry.
     put_off: Option<Instant>,
 }
 
@@ -82,7 +82,7 @@ pub struct ToApply {
 #[derive(Debug, Default)]
 pub struct ApplierProgress {
     pub entries: AtomicU64,
-    /// Since when the present batch goes on.
+    /// When the current batch started.
     pub busy_since: Mutex<Option<Instant>>,
 }
 
@@ -157,8 +157,8 @@ impl Applier {
         }
     }
 
-    /// Who was put off asks again within moments and goes first: where much is written, one snapshot
-    /// is due as soon as the one before it is done.
+    /// Who was put off asks again within moments and goes first: if much is written, one snapshot is due as
+    /// soon as the one before it is done.
     fn snapshot_if_due(&self, last: &mut LastSnapshot) -> Result<(), String> {
         if last.put_off.is_some_and(|at| at.elapsed() < ASKS_AGAIN) {
             return Ok(());
@@ -172,8 +172,8 @@ impl Applier {
         }
     }
 
-    /// Cuts the machine here, between two batches; a thread of its own reads the cut and writes
-    /// it, while this one goes on applying.
+    /// Cuts the machine here, between two batches; a separate thread reads the cut and writes it, while this
+    /// one keeps applying.
     fn snapshot(&self, last: &mut LastSnapshot, waiter: Option<SnapshotWaiter>) -> Result<(), String> {
         if last.writing.swap(true, Ordering::AcqRel) {
             if let Some(waiter) = waiter {
@@ -235,7 +235,7 @@ impl Applier {
             let mut machine = self.machine.write();
             for item in batch {
                 index = item.entry.index;
-                // Whoever looks at the machine meanwhile has a thread that others wait for.
+                // A reader that waits for the machine meanwhile blocks a thread that others need.
                 RwLockWriteGuard::bump(&mut machine);
                 let replies = match item.entry.get_entry_type() {
                     EntryType::EntryNormal => {
@@ -265,7 +265,7 @@ impl Applier {
         self.applied.send_replace(index);
         coordinator_store::failpoint!("apply_before_answer");
         for (waiter, applied) in answers {
-            // Whoever waited may have given up; the command is applied all the same.
+            // The caller may have given up; the command is applied anyway.
             let _ = waiter.send(Ok(applied));
         }
         for (since, commands) in proposed {
@@ -336,9 +336,9 @@ impl Applier {
     }
 }
 
-/// Is a snapshot due, so many entries and bytes of log after the last one? Not before the threshold, not
-/// more often than once in a while, and not before the log has grown by a quarter of what would be
-/// written; but in any case where the log is as long as it may be.
+/// Is a snapshot due, given the entries and bytes logged since the last one? Not before the threshold, not
+/// too often, and not before the log has grown by a quarter of what would be written; but always if the log
+/// is at its maximum length.
 fn due(
     entries: u64,
     (threshold, most): (u64, u64),
@@ -440,8 +440,8 @@ mod tests {
         }
     }
 
-    /// Where much is written, one snapshot is due as soon as the one before it is done: who asks would
-    /// find another under way each time.
+    /// Under heavy writes, a snapshot is due as soon as the previous one is done: a caller would always find
+    /// another under way.
     #[test]
     fn a_snapshot_that_somebody_asks_for_goes_before_the_next_that_is_due() {
         let folder = tempfile::tempdir().unwrap();
@@ -457,7 +457,7 @@ mod tests {
         entries(2);
         applier.snapshot_if_due(&mut last).unwrap();
         assert_eq!(last.index, 2, "one is due");
-        // It is still being written when somebody asks.
+        // It is still being written when a caller asks.
         written(&last);
         last.writing.store(true, Ordering::Release);
         let ask = |last: &mut LastSnapshot| {

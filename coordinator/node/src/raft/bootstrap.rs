@@ -7,7 +7,7 @@
 //! the same voters.
 //!
 //! Invariants:
-//! - Nobody founds while any configured peer is silent, has data, or names other nodes.
+//! - No node founds a cluster while any configured peer is silent, has data, or names other nodes.
 //! - A node that finds its peers in a cluster never founds a second one: it joins that one
 //!   ([`crate::raft::join`]).
 //! - Entries of the peer list that turn out to be the node itself (by id and boot nonce, not by
@@ -204,8 +204,8 @@ impl Bootstrap {
         self.refuse_a_copy(peers).await
     }
 
-    /// A copy of a data directory, or of a whole machine, must not run beside the original: each would
-    /// lead a cluster of its own and run every task. One that moved finds nobody at its old address.
+    /// A copy of a data directory, or of a whole machine, must not run beside the original: each would lead
+    /// its own cluster and run every task. One that moved finds no node at its old address.
     async fn refuse_a_copy(&self, peers: &Outbound) -> Result<(), crate::raft::DataError> {
         let own = self.card();
         let known =
@@ -274,7 +274,7 @@ impl Bootstrap {
         Ok(founding)
     }
 
-    /// One round of asking; the founding record once everybody has it.
+    /// One round of asking; returns the founding record once every node has it.
     async fn round(&self, config: &Config, peers: &Outbound) -> Result<Founding, Waiting> {
         let own = self.card();
         if own.stage == Stage::Founded

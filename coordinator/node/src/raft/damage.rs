@@ -1,5 +1,5 @@
-//! A log that is damaged or was removed: the node stops voting where it may ([`coordinator_core::replica::Release`]),
-//! and says what it waits for where it may not.
+//! A log that is damaged or was removed: the node stops voting if it may
+//! ([`coordinator_core::replica::Release`]), and says what it waits for if it may not.
 
 use super::driver::{Driver, Waiting};
 use super::publish::Publisher;

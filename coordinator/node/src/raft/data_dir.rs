@@ -41,7 +41,7 @@ pub fn names(config: &Config) -> Vec<PathBuf> {
     WORKING.iter().map(|name| config.data_dir.join(name)).chain(state(config)).collect()
 }
 
-/// Is there anything of a node? Folders may have been made before, each as a volume of its own.
+/// Does it hold any node state? Its folders may already exist, each as a separate volume.
 pub fn holds_state(path: &Path) -> bool {
     let of_a_node = |entry: std::fs::DirEntry| {
         let name = entry.file_name();
@@ -53,8 +53,8 @@ pub fn holds_state(path: &Path) -> bool {
     }
 }
 
-/// `tar -C` puts a backup of `/srv/node1` into `/srv/srv/node1`. Where the data directory holds nothing, that one takes its
-/// place: without it the node would begin with a new, empty cluster.
+/// `tar -C` puts a backup of `/srv/node1` into `/srv/srv/node1`. If the data directory holds nothing, that
+/// one takes its place: without it the node would begin with a new, empty cluster.
 pub fn take_unpacked(data_dir: &Path) -> Result<(), DataError> {
     let (Some(parent), Ok(inside)) = (data_dir.parent(), data_dir.strip_prefix("/")) else { return Ok(()) };
     let unpacked = parent.join(inside);
@@ -73,7 +73,7 @@ pub fn take_unpacked(data_dir: &Path) -> Result<(), DataError> {
     Ok(())
 }
 
-/// Names the first file that this process may not use: most were left behind by somebody who was root.
+/// Names the first file that this process may not use: usually one left behind by root.
 pub fn check_access(config: &Config) -> Result<(), DataError> {
     for path in std::iter::once(config.data_dir.clone()).chain(names(config)) {
         // What is in quarantine is for people, and the directory itself holds what is not ours.

@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-/// Opens a connection to a peer, through TLS where the cluster has it.
+/// Opens a connection to a peer, through TLS if the cluster has it.
 pub async fn open(outbound: &Outbound, address: &str) -> std::io::Result<Box<dyn Stream>> {
     let tcp = tokio::net::TcpStream::connect(address).await?;
     tcp.set_nodelay(true)?;
@@ -37,8 +37,8 @@ pub struct Greeting<'a> {
     pub handshake: &'a str,
 }
 
-/// Sends the upgrade. Where there is a cluster secret, the peer's challenge is answered first, and
-/// its answer, a refusal too, counts only with its own proof.
+/// Sends the upgrade. If there is a cluster secret, the peer's challenge is answered first, and its answer, a
+/// refusal too, counts only with its own proof.
 pub async fn send(outbound: &Outbound, dial: &Greeting<'_>) -> std::io::Result<Response<Incoming>> {
     let stream = open(outbound, dial.address).await?;
     let (mut sender, connection) =

@@ -4,7 +4,7 @@
 //! requests, packed into one entry), ticks, lets the replica say what is to be done, and hands
 //! that out: messages to the transport, writes to the log writer, entries to the applier.
 //!
-//! It is a thread of its own, not a task, so that load on the HTTP side can't starve the ticks.
+//! It is a dedicated thread, not a task, so that load on the HTTP side can't starve the ticks.
 
 use crate::error::NodeError;
 use crate::raft::applier::{ToApply, Work};
@@ -186,7 +186,7 @@ impl<O: OlderEntries> Driver<O> {
                 default(until(next_tick)) => None,
             }
         };
-        // Where clients wait, an entry follows within moments: it tells the others what is committed.
+        // If clients are waiting, an entry follows shortly and tells the others what is committed.
         let entry_follows = matches!(first, Some(Input::Propose(..))) || !self.outbox.clients.is_empty();
         self.replica.commit_rides(entry_follows);
         if let Some(input) = first {
@@ -299,8 +299,8 @@ impl<O: OlderEntries> Driver<O> {
         }
         let context = places.encode(self.raft_id);
         let tag = waiting.tag();
-        // The log's time stands still with this process: what it decides (named leases, time limits) is not
-        // held against those who could not reach it.
+        // The log's time stops with this process: what it decides (named leases, time limits) is not held
+        // against those who could not reach it.
         let mono_ms = self.transport.now_ms();
         let wall_ms = jiff::Timestamp::now().as_millisecond();
         match self.replica.propose_with(&commands, context, mono_ms, wall_ms, tag) {

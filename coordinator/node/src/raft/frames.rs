@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 /// Raft messages, many in one frame.
 pub(super) const KIND_MESSAGES: u8 = 1;
-/// How the sender stands, with its clock.
+/// The sender's status, with its clock.
 pub(super) const KIND_PULSE: u8 = 2;
 pub(super) const KIND_ECHO: u8 = 3;
 /// The sender's process ends on purpose; without a payload.
@@ -33,7 +33,7 @@ pub(super) fn frame(kind: u8, payload: &[u8]) -> Bytes {
     out.freeze()
 }
 
-/// Packs a message and those that wait behind it into one frame; gives their number.
+/// Packs a message and those that wait behind it into one frame; returns their number.
 pub(super) fn pack(buffer: &mut BytesMut, first: Message, queue: &mut Queue) -> std::io::Result<usize> {
     buffer.clear();
     buffer.put_u32(0);

@@ -69,7 +69,7 @@ impl Fitness {
 }
 
 impl<O: OlderEntries> Driver<O> {
-    /// Looks at disk and threads, and transfers leadership where they fail.
+    /// Looks at disk and threads, and transfers leadership if they fail.
     pub(super) fn mind_fitness(&mut self, waiting: &mut Waiting) {
         let before = waiting.trouble;
         (waiting.trouble, waiting.condition) = self.fitness.look();

@@ -25,7 +25,7 @@ pub(super) struct Handshake {
     pub(super) boot_counter: u64,
     pub(super) boot_nonce: u64,
     pub(super) now_ms: i64,
-    /// Where it is reached, as its config says now.
+    /// Its address, from its current config.
     pub(super) address: String,
     /// The newest machine version its program knows.
     pub(super) machine_version: u32,
@@ -69,7 +69,7 @@ impl From<String> for Refusal {
     }
 }
 
-/// How a peer stands, for those who decide about members.
+/// A peer's health, for decisions about members.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerHealth {
     pub raft_id: u64,

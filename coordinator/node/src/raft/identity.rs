@@ -333,8 +333,7 @@ impl Identity {
         self.finish_renewal()
     }
 
-    /// Takes the place of a recovered node: a new cluster whose log and snapshot lie ready in
-    /// [`STAGE`].
+    /// Takes the place of a recovered node: a new cluster whose log and snapshot are ready in [`STAGE`].
     pub fn begin_recovered(
         &mut self,
         incarnation: &str,
@@ -470,7 +469,7 @@ struct Version {
     version: u32,
 }
 
-/// Locks the directory, or says which process uses it: the lock file holds its id for whoever looks.
+/// Locks the directory, or says which process uses it: the lock file holds that process's id.
 pub fn lock(folder: &Path) -> Result<File, DataError> {
     let error = |source| DataError::Directory { path: folder.into(), source };
     let path = folder.join("LOCK");
@@ -514,12 +513,12 @@ pub fn random_hex() -> Result<String, DataError> {
     Ok(bytes.iter().map(|b| format!("{b:02x}")).collect())
 }
 
-/// Where a test ends the process once the old state is in quarantine, in a rejoin or a start over.
+/// The failpoint after the old state is in quarantine, in a rejoin or a start over.
 pub(super) fn point_after_quarantine() {
     coordinator_store::failpoint!("renewal_after_quarantine");
 }
 
-/// Where it does so just before either is marked as done.
+/// The failpoint just before a rejoin or a start over is marked as done.
 pub(super) fn point_before_end() {
     coordinator_store::failpoint!("renewal_before_end");
 }

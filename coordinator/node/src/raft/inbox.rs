@@ -24,7 +24,7 @@ pub struct AppliedCommand {
     pub reply: Reply,
 }
 
-/// Whoever waits for a command.
+/// The caller that waits for a command.
 pub type Waiter = oneshot::Sender<Result<AppliedCommand, NodeError>>;
 
 /// Inputs of the owner thread.
@@ -47,7 +47,7 @@ pub enum Input {
     Unreachable(u64),
     /// No connection to or from this member is open, and its address refused a new one.
     Refused(u64),
-    /// A member told how it stands.
+    /// A member reported its status.
     Pulse(u64, Pulse),
     /// A client's command, and its place in a trace that is sampled.
     Propose(Vec<u8>, Waiter, Option<otlp::Context>),
@@ -98,7 +98,7 @@ impl Inbox {
         self.threads.send(input).is_ok()
     }
 
-    /// Gives a peer's messages; dropped when too many wait.
+    /// Queues a peer's messages; drops them if too many are waiting.
     pub fn peer(&self, messages: Vec<Message>) {
         if self.peers_waiting.fetch_add(1, Ordering::Relaxed) >= PEER_QUEUE {
             self.peers_waiting.fetch_sub(1, Ordering::Relaxed);
@@ -107,7 +107,7 @@ impl Inbox {
         let _ = self.threads.send(Input::Peer(messages));
     }
 
-    /// Gives a client's request; refused when the queue is full.
+    /// Queues a client's request; refuses it if the queue is full.
     pub fn client(&self, input: Input) -> Result<(), NodeError> {
         self.clients.try_send(input).map_err(|e| match e {
             TrySendError::Full(_) => NodeError::Overloaded,

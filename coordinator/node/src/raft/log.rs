@@ -3,14 +3,13 @@
 //! The writer takes everything that waits in its queue and makes it durable with one sync, so
 //! that many writes share the cost. It reports the highest number that is durable.
 //!
-//! Invariant: what is reported durable was written by `Engine::write(non-empty batch, sync)`;
-//! raft-engine's own `sync()` does nothing. A failed sync ends the process (the engine panics,
-//! the profile aborts): after it nobody knows what the disk holds.
+//! Invariant: what is reported durable was written by `Engine::write(non-empty batch, sync)`; raft-engine's
+//! own `sync()` does nothing. A failed sync ends the process (the engine panics, the profile aborts): after
+//! it the disk's content is unknown.
 //!
-//! Invariant: a term and a vote are promises that can't be asked back from anybody, so they are
-//! never the log's last record. A second record with the same follows before the sync. Whoever
-//! finds the last record bad has lost entries at most; if it was the one before, a valid record
-//! stands behind it, which is damage.
+//! Invariant: a term and a vote are promises that no peer can give back, so they are never the log's last
+//! record. A second, identical record follows before the sync. If the last record is bad, at most entries are
+//! lost; if the one before is bad, a valid record follows it, which means damage.
 
 use super::DataError;
 use super::disk_watch::{DiskState, LogFiles, write_obstacle};
@@ -76,7 +75,7 @@ pub fn open_engine(folder: &Path) -> Result<Engine, DataError> {
 #[derive(Debug, Default)]
 pub struct WriterProgress {
     pub syncs: AtomicU64,
-    /// Since when the present write goes on.
+    /// When the current write started.
     pub busy_since: Mutex<Option<Instant>>,
     /// What is known of the disk below the log.
     pub disk: Mutex<DiskState>,
@@ -266,8 +265,8 @@ impl RaftLog {
 /// Between two attempts to write to a disk that is full.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
-/// The queue needs no bound of its own: what is in it was admitted by the replica, which bounds
-/// the bytes in flight.
+/// The queue needs no separate bound: what is in it was admitted by the replica, which bounds the bytes in
+/// flight.
 fn run_writer(
     log: &RaftLog,
     queue: &Receiver<LogWrite>,
@@ -380,8 +379,8 @@ fn write_batch(
                 ErrorKind::ReadOnlyFilesystem | ErrorKind::PermissionDenied | ErrorKind::NotFound
             )
         {
-            // Nothing of it was acknowledged. Without its log the node can't go on, and what
-            // the disk holds is decided at the next start.
+            // Nothing of it was acknowledged. Without its log the node can't continue, and what the disk
+            // holds is decided at the next start.
             tracing::error!(%error, attempt, "can't write the log; the process exits");
             std::process::abort();
         }
@@ -418,8 +417,7 @@ struct WriteGroup {
 }
 
 impl WriteGroup {
-    /// A write that goes back behind an entry of this batch, or that replaces the log, begins a
-    /// batch of its own.
+    /// A write that goes back behind an entry of this batch, or that replaces the log, starts a new batch.
     fn fits(&self, write: &LogWrite) -> bool {
         let alone = self.replaced || write.install.is_some();
         if alone && (self.entries > 0 || self.replaced || self.number > 0) {
@@ -466,7 +464,7 @@ impl WriteGroup {
         Ok(())
     }
 
-    /// Where a test ends the process just before this is written.
+    /// The failpoint just before this is written.
     fn point_before(&self) {
         match self {
             WriteGroup { replaced: true, .. } => coordinator_store::failpoint!("install_before_log"),
@@ -481,7 +479,7 @@ impl WriteGroup {
         }
     }
 
-    /// Where a test ends it when this is durable, and nobody has been told.
+    /// The failpoint after this is durable and before it is reported.
     fn point_after(&self) {
         if self.entries > 0 {
             coordinator_store::failpoint!("log_after_sync");
@@ -535,7 +533,7 @@ mod tests {
     use crate::raft::log_end::{self, LogEnd};
     use std::path::PathBuf;
 
-    /// Has these written by the writer thread, and gives the log's file.
+    /// Has these written by the writer thread, and returns the log's file.
     fn written(folder: &Path, writes: Vec<LogWrite>) -> PathBuf {
         let log = RaftLog::open(&folder.join("log")).unwrap();
         let limits = CapacityLimits { floor_percent: 100.0, reserve_bytes: 0, max_memory_bytes: u64::MAX };

@@ -4,11 +4,11 @@
 //! behind it, synced or not, and checks entry blocks only at the end of each file. This check
 //! runs before the engine opens, reads every record of every file, and tells three cases apart:
 //!
-//! - whole: every record is valid, or what follows the last one is zeros (space that was
-//!   allocated ahead and never written; it is cut where the log is opened);
-//! - torn: the last record of the last file is bad and nothing valid follows. Either it was
-//!   never synced, or it was acknowledged and is damaged; nobody can tell. It is cut, a copy is
-//!   kept, and the replica is *suspect*;
+//! - whole: every record is valid, or what follows the last one is zeros (space that was allocated ahead and
+//!   never written; it is cut when the log is opened);
+//! - torn: the last record of the last file is bad and nothing valid follows. Either it was never synced, or
+//!   it was acknowledged and is damaged; there is no way to tell. It is cut, a copy is kept, and the replica
+//!   is *suspect*;
 //! - damaged: a bad record with a valid one behind it, or in any file but the last. The replica
 //!   must not vote on it; the node is *failed*.
 //!
@@ -32,8 +32,8 @@ const CRC_BYTES: usize = 4;
 pub enum LogEnd {
     /// Every record is valid.
     Whole,
-    /// The last record was bad and has been cut. Where both kinds of file were torn, this is the one
-    /// to which entries are appended.
+    /// The last record was bad and has been cut. If both kinds of file were torn, this is the one to which
+    /// entries are appended.
     Torn {
         file: PathBuf,
         /// Where it was cut.
@@ -91,7 +91,7 @@ fn ends_with_zero(file: &Path) -> std::io::Result<bool> {
     Ok(last == [0])
 }
 
-/// True for the bytes behind the last record where nothing was ever written.
+/// Whether nothing was ever written to the bytes after the last record.
 fn never_written(rest: &[u8]) -> bool {
     rest.iter().all(|byte| *byte == 0)
 }
@@ -111,8 +111,8 @@ fn examine(folder: &Path, quarantine: Option<&Path>) -> Result<LogEnd, DataError
                 continue;
             }
             let last = position + 1 == files.len();
-            // What another program wrote in a layout of its own is not for this one to cut; a header that was
-            // never written down whole ends with zeros.
+            // A file that another program wrote in its own format must not be truncated; a header that was
+            // never fully written ends with zeros.
             let foreign = format_of(&bytes).is_some_and(|format| format != FORMAT && format != 0);
             if !last || foreign || valid_record_behind(&bytes, offset) {
                 return Ok(LogEnd::Damaged { file: file.clone(), offset: offset as u64, why });
@@ -178,7 +178,7 @@ fn log_files(folder: &Path, ending: &str) -> std::io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Walks over all records; gives the offset of the first bad one and what is wrong with it.
+/// Walks over all records; returns the offset of the first bad one and what is wrong with it.
 fn scan(bytes: &[u8]) -> Result<(), (usize, String)> {
     walk(bytes, |_| ())
 }

@@ -1,10 +1,9 @@
 //! Who is who at the moment: Raft ids, node ids and addresses, as the log last made them.
 //!
-//! The machine holds the truth; the applier copies it here when an entry or a snapshot changed
-//! it, so that the owner thread, the transport and the HTTP side can look without waiting for
-//! the machine. Until the log is replayed, the members that this node saw last (in
-//! `identity.json`) or was told when it joined stand in, so that it reaches those who can tell
-//! it more.
+//! The machine holds the truth; the applier copies it here when an entry or a snapshot changed it, so that
+//! the owner thread, the transport and the HTTP side can look without waiting for the machine. Until the log
+//! is replayed, the members that this node saw last (in `identity.json`) or was told when it joined are used,
+//! so that it reaches nodes that can tell it more.
 
 use crate::raft::identity::{Founding, KnownMembers, Member};
 use coordinator_core::machine::members::{MemberRecord, Membership};
@@ -70,7 +69,7 @@ impl MemberDirectory {
         self.inner.read().membership.clone()
     }
 
-    /// Whom to talk to: the members of the log, and those known from before where that was later.
+    /// Whom to talk to: the members of the log, and those known from before if that was later.
     pub fn talked_to(&self) -> Vec<Member> {
         let inner = self.inner.read();
         let mut all: BTreeMap<u64, Member> = BTreeMap::new();
@@ -159,7 +158,7 @@ impl MemberDirectory {
         Some(configured.or_else(|| inner.told.get(&raft_id).cloned()).unwrap_or(recorded))
     }
 
-    /// Why a Raft id was removed from the members, where that is still known.
+    /// Why a Raft id was removed from the members, if that is still known.
     pub fn removed(&self, raft_id: u64) -> Option<String> {
         let inner = self.inner.read();
         let gone = inner.membership.removed.iter().rev().find(|r| r.raft_id == raft_id)?;

@@ -3,7 +3,7 @@
 //! - `driver`: the one thread that owns the replica. Everything reaches it by its `inbox`.
 //! - `handover`: a leader whose own threads or disk fail it gives leadership away.
 //! - `self_check`: what the owner thread measures of its node. `disk_watch`: whether a write would reach the disk.
-//! - `damage`: a node whose log a check found damaged stops voting where it may.
+//! - `damage`: a node whose log a check found damaged stops voting if it may.
 //! - `log`: raft-engine, and the writer thread that makes many writes durable with one sync.
 //! - `log_end`: decides, before the engine opens, whether the log is whole, torn or damaged.
 //! - `applier`: applies committed entries to the machine and answers the waiters.

@@ -24,7 +24,7 @@ pub struct PeerHttp {
 }
 
 impl PeerHttp {
-    /// With this node's certificate and proof, where peers ask for them.
+    /// With this node's certificate and proof, if peers ask for them.
     pub fn new(outbound: Outbound) -> PeerHttp {
         PeerHttp { outbound }
     }

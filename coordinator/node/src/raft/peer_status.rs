@@ -30,7 +30,7 @@ impl<O: OlderEntries> Driver<O> {
         });
     }
 
-    /// How a peer stands.
+    /// Takes a peer's status.
     pub(super) fn take_pulse(&mut self, raft_id: u64, pulse: Pulse, waiting: &mut Waiting) {
         waiting.silence = Some(std::time::Duration::ZERO);
         if pulse.leads {

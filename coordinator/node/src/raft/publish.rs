@@ -18,7 +18,7 @@ const CATCHING_UP: &str = "catching up with the cluster it joined";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RaftView {
     pub role: Role,
-    /// Why, where it is not one that serves.
+    /// The reason, if the role is not one that serves.
     pub role_detail: Option<String>,
     /// Node id of the leader.
     pub leader: Option<String>,
@@ -104,7 +104,7 @@ impl Publisher {
     }
 
     /// Publishes a standing, whose log ends a suspect waits for, and why a node with a damaged log still
-    /// votes; wakes watchers only where role, leader or term changed.
+    /// votes; wakes watchers only if role, leader or term changed.
     pub fn publish(
         &mut self,
         standing: &ReplicaStatus,
@@ -134,7 +134,7 @@ impl Publisher {
         };
         self.lines.tell(standing, leader.as_deref());
         self.view.send_if_modified(|view| {
-            // The node was halted while this turn went on: what it says then stays.
+            // The node was halted during this turn: the halted view stays.
             if matches!(view.role, Role::Failed | Role::Removed) {
                 return false;
             }

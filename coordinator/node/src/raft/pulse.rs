@@ -7,7 +7,7 @@ use coordinator_core::machine::Checkpoint;
 use coordinator_core::replica::{Release, VoterSets};
 use serde::{Deserialize, Serialize};
 
-/// How a node stands, told to every peer ten times a second.
+/// A node's status, sent to every peer ten times a second.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pulse {
     /// True on the leader.
@@ -21,7 +21,7 @@ pub struct Pulse {
     pub last_index: u64,
     /// Term of that entry.
     pub last_term: u64,
-    /// Where it is suspect: the index up to which its log is known to be its leader's.
+    /// If it is suspect: the index up to which its log is known to be its leader's.
     pub verified_index: u64,
     pub commit_index: u64,
     /// Term of the entry there.

@@ -1,8 +1,8 @@
 //! What waits to be sent to one peer.
 //!
-//! Heartbeats, votes and their answers overtake entries: behind megabytes of them a follower would take
-//! its leader for dead, or the leader would think that nobody follows. Raft bears any order; nothing else
-//! is reordered.
+//! Heartbeats, votes and their answers overtake entries: behind megabytes of them a follower would take its
+//! leader for dead, or the leader would think that no node follows. Raft tolerates any order; nothing else is
+//! reordered.
 
 use raft::eraftpb::{Message, MessageType};
 use tokio::sync::mpsc;
@@ -51,7 +51,7 @@ impl Sender {
 }
 
 impl Queue {
-    /// The next one; none when nobody can put any more.
+    /// The next message; none once all senders are gone.
     pub(super) async fn next(&mut self) -> Option<Message> {
         tokio::select! {
             biased;
@@ -60,7 +60,7 @@ impl Queue {
         }
     }
 
-    /// The next one, where one waits.
+    /// The next one, if one waits.
     pub(super) fn try_next(&mut self) -> Option<Message> {
         self.urgent.try_recv().or_else(|_| self.others.try_recv()).ok()
     }

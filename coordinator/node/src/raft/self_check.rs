@@ -1,4 +1,4 @@
-//! What the owner thread measures of its own node, once a tick.
+//! What the owner thread measures about its own node, once a tick.
 //!
 //! A leader proves that it can commit without writing anything. A probe notes the end of the log, and is
 //! complete when that index is applied and a quorum, whose disks take writes ([`super::disk_watch`]), answers
@@ -20,7 +20,7 @@ const MIN_ISOLATION: Duration = Duration::from_millis(300);
 /// What the owner thread shares with health checks and admin calls.
 #[derive(Debug, Clone, Default)]
 pub struct SelfCheck {
-    /// How often the thread stood still for longer than an election timeout.
+    /// How often the thread stalled for longer than an election timeout.
     pub stalls: u64,
     /// How often the node lost contact with every peer.
     pub isolations: u64,
@@ -69,7 +69,7 @@ impl<O: OlderEntries> Driver<O> {
 
         let timeout = self.fitness.election_timeout;
         check.stalls += u64::from(TICK * due as u32 > timeout);
-        // One tick, however many were due: a thread that stood still has not listened.
+        // One tick, however many were due: a thread that stalled has not listened.
         waiting.silence =
             waiting.silence.map(|silence| silence + TICK).filter(|_| waiting.sets.voters != [self.raft_id]);
         let isolated = waiting.silence.is_some_and(|silence| silence > MIN_ISOLATION.max(2 * timeout));

@@ -22,7 +22,7 @@ impl Settings {
         *self.summary.read()
     }
 
-    /// Takes them over where they changed.
+    /// Takes them over if they changed.
     pub fn publish(&self, machine: &Machine) {
         *self.summary.write() = machine.summary();
         let limits = machine.limits();

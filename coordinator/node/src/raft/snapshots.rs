@@ -4,8 +4,8 @@
 //! it, together with the compaction that it allows. Files that no batch names are thrown away
 //! at the next start; one that was superseded goes once no peer has asked for it for a while.
 //!
-//! It is fetched in chunks, each with its hash, and a transfer that broke off goes on where it
-//! was: what came is kept in a file of its own until it is whole.
+//! It is fetched in chunks, each with its hash, and an interrupted transfer resumes where it stopped: the
+//! chunks are kept in a separate file until it is complete.
 //!
 //! Invariant: what is installed was read whole, its hash and its own checksum verified, before
 //! anything is replaced.
@@ -99,7 +99,7 @@ impl Snapshots {
         self.folder.with_file_name("quarantine")
     }
 
-    /// Where a file of that name lies; none if the name is none of ours.
+    /// The path of the file with that name; none if the name is not one of ours.
     pub fn path(&self, file: &str) -> Option<PathBuf> {
         let plain = file.ends_with(".snapshot")
             && file.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'.');
@@ -130,7 +130,7 @@ impl Snapshots {
         self.known.lock().newest = Some(name.clone());
     }
 
-    /// Writes a cut durably, fed with its tasks by `next`; nobody waits for it.
+    /// Writes a cut durably, fed with its tasks by `next`; it blocks nothing else.
     pub fn write(
         &self,
         cut: &Cut,
@@ -192,7 +192,7 @@ impl Snapshots {
         (file.clone(), self.folder.join(file))
     }
 
-    /// Writes a machine that nobody else uses.
+    /// Writes a machine that is not shared.
     pub fn write_machine(&self, machine: &mut Machine) -> Result<SnapshotName, SnapshotError> {
         const TASKS_AT_ONCE: usize = 4096;
         let cut = machine.begin_cut();
@@ -201,7 +201,7 @@ impl Snapshots {
         written
     }
 
-    /// Gives a file that is whole and synced its name, durably.
+    /// Durably renames a complete, synced file into place.
     fn finish(&self, from: &Path, path: &Path) -> Result<(), SnapshotError> {
         let error = |source| SnapshotError::Io { path: path.to_owned(), source };
         coordinator_store::failpoint!("snapshot_before_rename");
@@ -251,7 +251,7 @@ impl Snapshots {
         std::mem::take(&mut self.known.lock().state_doubted)
     }
 
-    /// Index of the oldest snapshot that a peer is fetching: it needs what lies behind.
+    /// Index of the oldest snapshot that a peer is fetching: it needs the entries after it.
     pub fn fetched_index(&self) -> Option<u64> {
         let mut known = self.known.lock();
         known.served.retain(|_, at| at.elapsed() < SERVED_LATELY);

@@ -12,9 +12,9 @@ const PAGE_BYTES: u64 = 4 * 1024 * 1024;
 impl RaftLog {
     /// Why this log is not the one that left this chain at these indexes (ascending), if so.
     ///
-    /// Terms alone do not tell: a damaged or rewritten entry keeps its term. Only what was committed
-    /// here counts; entries of a leader that was deposed may be others. A log with its first entry is
-    /// compared from there, any other from the first of these indexes that lies in it.
+    /// Terms alone do not tell: a damaged or rewritten entry keeps its term. Only what was committed here
+    /// counts; entries of a leader that was deposed may be others. A log with its first entry is compared
+    /// from there, any other from the first of these indexes that it contains.
     pub fn departs_from(&self, points: &[(u64, u128)]) -> Result<Option<String>, String> {
         let RecoveredLog { hard_state, truncated, last, .. } = self.recovered(ConfState::default())?;
         let committed = hard_state.commit.min(last.index);
@@ -50,10 +50,9 @@ impl RaftLog {
         self.entry(index)?.map(|entry| entry.term).ok_or_else(|| format!("entry {index} is missing"))
     }
 
-    /// Names another state to begin with, in one synced batch. What the log holds behind it stays, what lies
-    /// before it goes: nobody can vouch for all of it, and it would be sent to a peer that lacks it. A log
-    /// that ends before it, or whose end there was never committed, is restarted after it. Term and vote
-    /// stay.
+    /// Names another state to begin with, in one synced batch. Later entries stay, earlier ones go: they
+    /// can't all be trusted, and would be sent to a peer that lacks them. A log that ends before it, or whose
+    /// end there was never committed, is restarted after it. Term and vote stay.
     pub fn replace_state(&self, snapshot: &Snapshot) -> Result<(), String> {
         let (index, term) = (snapshot.get_metadata().index, snapshot.get_metadata().term);
         let RecoveredLog { mut hard_state, truncated, last, snapshot: named, .. } =

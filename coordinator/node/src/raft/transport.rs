@@ -1,10 +1,10 @@
 //! Peers talk on the API port: an HTTP upgrade, then length-delimited frames.
 //!
-//! Each node opens one connection to every peer and sends on it only; what it receives comes on
-//! the connection that the peer opened. A frame is a length (4 bytes, big-endian), a kind, and
-//! its payload: Raft messages (many in one frame), a pulse (how the sender stands, with its
-//! clock), a pulse's echo, from which the round trip is taken, or a goodbye: the process ends on
-//! purpose. A process that crashes says none, so that who watches can tell the two apart.
+//! Each node opens one connection to every peer and sends on it only; what it receives comes on the
+//! connection that the peer opened. A frame is a length (4 bytes, big-endian), a kind, and its payload: Raft
+//! messages (many in one frame), a pulse (the sender's status, with its clock), a pulse's echo, from which
+//! the round trip is taken, or a goodbye: the process ends on purpose. A process that crashes says none, so
+//! that who watches can tell the two apart.
 //!
 //! A handshake goes before the first frame: cluster, node id, incarnation, boot counter and
 //! nonce. A stranger is refused before anything of it is parsed.
@@ -58,7 +58,7 @@ const PULSE_EVERY: Duration = Duration::from_millis(100);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(20);
 /// The same after a connection that had lasted: a refusal shows that the peer has exited, and failover starts.
 const FIRST_PAUSE: Duration = Duration::from_millis(1);
-/// A connection that is silent for so long is given up.
+/// A connection that is silent for this long is closed.
 const SILENCE: Duration = Duration::from_secs(3);
 /// The owner thread turns every 10 ms; a longer pause than this was ours.
 const AWAKE_STEP_MS: u64 = 200;
@@ -228,7 +228,7 @@ impl Transport {
         }
     }
 
-    /// How this node stands now.
+    /// Sets this node's current status.
     pub fn set_pulse(&self, pulse: Pulse) {
         let same = *self.pulse.read() == pulse;
         if !same {
@@ -298,7 +298,7 @@ impl Transport {
         self.directory.address_of(peer.raft_id).unwrap_or_else(|| peer.member.address.clone())
     }
 
-    /// How every peer stands.
+    /// The health of every peer.
     pub fn health(&self) -> Vec<PeerHealth> {
         let of = |peer: &Arc<Peer>| {
             let state = peer.state.lock();
@@ -332,7 +332,7 @@ impl Transport {
         serde_json::to_string(&hello).unwrap_or_default()
     }
 
-    /// Checks who is at the other end; gives its Raft id.
+    /// Checks who is at the other end; returns its Raft id.
     fn admit(&self, headers: &HeaderMap) -> Result<(u64, Handshake), Refusal> {
         let text = headers
             .get(HANDSHAKE)
@@ -364,7 +364,7 @@ impl Transport {
         }
         peer.state.lock().meet(&hello, self.now_ms())?;
         let (listener, boot) = (Arc::clone(&self.listener), (hello.boot_counter, hello.boot_nonce));
-        // Where it is news, it syncs a file.
+        // If this is news, it syncs a file.
         self.runtime.spawn_blocking(move || listener.boot(raft_id, boot));
         self.directory.told(raft_id, &hello.address);
         Ok((raft_id, hello))
@@ -495,7 +495,7 @@ impl Transport {
         }
     }
 
-    /// Gives messages to the replica; a snapshot's file is fetched and verified first.
+    /// Passes messages to the replica; a snapshot's file is fetched and verified first.
     fn take_messages(&self, peer: &Peer, messages: Vec<Message>) {
         let (snapshots, others): (Vec<_>, Vec<_>) =
             messages.into_iter().partition(|m| m.get_msg_type() == MessageType::MsgSnapshot);
@@ -677,7 +677,7 @@ fn now_us() -> i64 {
     jiff::Timestamp::now().as_microsecond()
 }
 
-/// Bounds a step that has no end of its own.
+/// Bounds a step that has no timeout itself.
 async fn timeout<T>(limit: Duration, step: impl Future<Output = std::io::Result<T>>) -> std::io::Result<T> {
     tokio::time::timeout(limit, step).await.map_err(|_| {
         std::io::Error::new(std::io::ErrorKind::TimedOut, format!("timed out after {limit:?}"))

@@ -1,21 +1,20 @@
 //! Forced synchronisation: this node's state is replaced by that of the majority, and its
 //! identity, vote and log stay.
 //!
-//! It is done in two steps. *Prepare* (here), while the node stays up in whatever role: the peers are
-//! asked for their checksums; where a majority of the voters agrees at one index, one of them
-//! writes a snapshot, which is fetched into a folder of its own, read whole and compared with
-//! what the majority said. *Finish* ([`finish()`]), at the start that follows (the process replaces itself),
-//! before anything is open: the log engine names the new snapshot in one synced batch, then
-//! database and old snapshot go into quarantine.
+//! It is done in two steps. *Prepare* (here), while the node stays up in whatever role: the peers are asked
+//! for their checksums; if a majority of the voters agrees at one index, one of them writes a snapshot, which
+//! is fetched into a separate folder, read whole and compared with what the majority said. *Finish*
+//! ([`finish()`]), at the start that follows (the process replaces itself), before anything is open: the log
+//! engine names the new snapshot in one synced batch, then database and old snapshot go into quarantine.
 //!
-//! Only where the log itself is damaged, or its chain is not the majority's, the node can't keep
-//! it: then log, snapshots and database go into quarantine, and it comes back as a new incarnation,
-//! which the cluster takes in like a new node. What the snapshot it then gets does not hold, since it has
-//! left memory, its database takes from a peer's.
+//! The node keeps its log unless that is damaged or its chain is not the majority's: then log, snapshots and
+//! database go into quarantine, and it comes back as a new incarnation, which the cluster takes in like a new
+//! node. What the snapshot it then gets does not hold, since it has left memory, its database takes from a
+//! peer's.
 //!
 //! Invariants:
-//! - Nothing is touched before what replaces it lies here, verified.
-//! - A crash anywhere leaves the plan or its end; the next start goes on from there.
+//! - Nothing is touched until its replacement is here and verified.
+//! - A crash at any point leaves the plan or its result; the next start resumes from there.
 //! - One request is done once. A flag that stays on the command line is no new request.
 
 mod agreement;

@@ -2,18 +2,18 @@
 //!
 //! Raft can't determine here what was committed, so an operator decides: the survivors' log ends are shown,
 //! and the one whose end is the best becomes the only voter of a *new* cluster. All it holds counts from then
-//! on, also entries of which nobody knows whether they were committed. What only the lost nodes had is lost;
-//! nothing is made up.
+//! on, including entries that may never have been committed. What only the lost nodes had is lost; nothing is
+//! made up.
 //!
 //! Invariants:
 //! - Nothing is changed by looking: a copy of the log is read.
-//! - The new cluster has an id of its own and the node a new incarnation, so that a lost node
-//!   which turns up again can't mix with it.
+//! - The new cluster has its own id and the node a new incarnation, so that a lost node which turns up again
+//!   can't mix with it.
 //! - The old log and snapshots go into quarantine. The new ones are written whole beside them
 //!   first; a crash at any point is finished at the next start (see [`crate::raft::identity`]).
-//! - Where a lost node may only be cut off, the new cluster begins in maintenance: the old one may still
-//!   run every task that waits here.
-//! - Fencing tokens jump ahead, since the lost nodes may have given out some that nobody here saw.
+//! - If a lost node may only be cut off, the new cluster begins in maintenance: the old one may still run
+//!   every task that waits here.
+//! - Fencing tokens jump ahead, since the lost nodes may have issued some that no survivor saw.
 
 use crate::raft::DataError;
 use crate::raft::identity::{Founding, Identity, Member, STAGE, random_hex};
@@ -58,7 +58,7 @@ pub struct Survivor {
 /// Why a survivor can't be read, or a cluster not be founded from it.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
-    /// Its files can't be used; also where a process still runs on them.
+    /// Its files can't be used, or a process is still running on them.
     #[error(transparent)]
     Files(#[from] DataError),
     /// What is in them can't be used.
@@ -143,7 +143,7 @@ pub fn best(survivors: &[ExaminedSurvivor]) -> Option<usize> {
     (0..survivors.len()).max_by_key(|at| (end(&survivors[*at]), std::cmp::Reverse(*at)))
 }
 
-/// Founds a new cluster of one from this survivor; gives its id. It begins in maintenance where
+/// Founds a new cluster of one from this survivor; returns its id. It begins in maintenance if
 /// `others_may_run`.
 pub fn found(examined: ExaminedSurvivor, others_may_run: bool) -> Result<String, RecoverError> {
     let ExaminedSurvivor { survivor, mut identity, mut machine, own } = examined;
@@ -230,7 +230,7 @@ fn replay(
             if entry.index != machine.applied_index() + 1 {
                 return Err(format!("entry {} is missing", machine.applied_index() + 1));
             }
-            // Changes of the members count no more: the new cluster has members of its own.
+            // Membership changes no longer count: the new cluster has its own members.
             if entry.get_entry_type() == EntryType::EntryNormal && !entry.data.is_empty() {
                 let batch = Batch::decode(&entry.data).map_err(|e| format!("entry {}: {e}", entry.index))?;
                 for command in &batch.commands {
@@ -243,7 +243,7 @@ fn replay(
     }
 }
 
-/// A folder of its own, empty. One that was left by an attempt that broke off is gone then.
+/// A separate, empty folder. One left by an interrupted attempt is removed.
 fn room_for_copy(data_dir: &Path) -> std::io::Result<tempfile::TempDir> {
     match std::fs::remove_dir_all(data_dir.join(COPY)) {
         Err(e) if e.kind() != std::io::ErrorKind::NotFound => return Err(e),

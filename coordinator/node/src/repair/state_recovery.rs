@@ -29,7 +29,7 @@ struct SelfRepairTimes {
     at: Vec<jiff::Timestamp>,
 }
 
-/// Recovers the state of a node that has lost it; returns at once where it has not. Otherwise the process
+/// Recovers the state of a node that has lost it; returns at once if it has not. Otherwise the process
 /// restarts, or the log says why the state can't be recovered.
 pub async fn recover_state(node: &Node, config: &Config) {
     let Some(why) = node.lost_state() else { return };
@@ -56,7 +56,7 @@ pub async fn recover_state(node: &Node, config: &Config) {
                 return;
             }
         }
-        // Somebody else may have asked for it.
+        // Another caller may have requested it already.
         if let Ok(operation) =
             node.operation_book().begin_alone_cancellable("force_sync", "recovering a damaged state")
         {
@@ -80,7 +80,7 @@ pub async fn recover_state(node: &Node, config: &Config) {
 
 fn lately(data_dir: &Path, now: jiff::Timestamp) -> Result<SelfRepairTimes, String> {
     let mut unasked: SelfRepairTimes = read(data_dir, FILE)?.unwrap_or_default();
-    // What lies days ahead is from a clock that was wrong.
+    // A time that is days ahead comes from a clock that was wrong.
     unasked.at.retain(|at| now.duration_since(*at).as_hours().abs() < WITHIN_HOURS);
     Ok(unasked)
 }

@@ -15,7 +15,7 @@ use std::process::ExitCode;
 
 pub use judge::judge;
 
-/// How a thing stands.
+/// The grade of one check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Grade {
@@ -107,7 +107,7 @@ pub struct SyncTimes {
     pub count: usize,
 }
 
-/// Measures, judges, prints, and gives the exit code: 0 a cluster works here, 1 it would not, 2 unknown (a
+/// Measures, judges, prints, and returns the exit code: 0 a cluster works here, 1 it would not, 2 unknown (a
 /// peer is not running).
 pub async fn check_peers(config: &Config, json: bool) -> ExitCode {
     let mut lines = judge(config, &probe::measure(config).await);

@@ -1,4 +1,4 @@
-//! Files that are damaged, somebody else's, too new or in use.
+//! Files that are damaged, another program's, too new or in use.
 
 use crate::history::{LIMIT, mixed, open, options};
 use coordinator_store::{Rebuild, ResultFilter, Store, StoreError, StoreOptions};

@@ -1,7 +1,7 @@
-//! A disk that takes nothing more: the store says so, keeps what it has, and goes on once there is
-//! room again.
+//! A disk that takes nothing more: the store says so, keeps what it has, and resumes once there is room
+//! again.
 //!
-//! The disk is played by the process's own limit on file sizes, in a process of its own.
+//! The disk is simulated by the process's own limit on file sizes, in a separate process.
 
 use crate::history::{History, LIMIT, open, options};
 use coordinator_store::{Store, StoreHealth};

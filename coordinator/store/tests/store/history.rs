@@ -129,7 +129,7 @@ impl History {
         });
     }
 
-    /// Gives the store everything behind `from`.
+    /// Feeds the store everything after `from`.
     pub fn feed(&self, store: &Store, from: u64) {
         for (index, effects) in self.entries.iter().filter(|(index, _)| *index > from) {
             store.append(*index, effects.clone());

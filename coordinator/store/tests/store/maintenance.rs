@@ -185,7 +185,7 @@ fn a_file_that_is_damaged_while_it_is_open_is_seen() {
             store.prints(0, 100)
         });
         assert_eq!(sound.is_ok(), name == "none", "{name}: {sound:?}");
-        // Either way it can be made anew from memory.
+        // Either way it can be rebuilt from memory.
         let history = mixed();
         let hold = store.hold();
         store.rebuild(
@@ -217,7 +217,7 @@ fn what_comes_while_it_holds_still_is_written_behind_the_rebuild() {
     store.wait_for(history.index(), LIMIT).unwrap();
     let prints = store.prints(0, 1000).unwrap();
     assert_eq!(prints.len(), prints_of(&history.machine.effects_for_rebuild()).len());
-    // A hold that comes to nothing leaves everything as it was.
+    // An unused hold leaves everything as it was.
     drop(store.hold());
     history.submit("last", "noop");
     let index = history.index() - 1;

@@ -1,5 +1,5 @@
-//! A process without a free file descriptor: opening the database is refused, and neither the process nor the history
-//! ends by it. In a process of its own, since the limit is the process's.
+//! A process without a free file descriptor: opening the database is refused, and neither the process nor the
+//! history ends by it. In a separate process, since the limit is the process's.
 
 use crate::full_disk::fill;
 use crate::history::{History, LIMIT, open, options};

@@ -166,7 +166,7 @@ fn what_nobody_waits_for_is_written_behind_all_others_and_the_rest_is_not() {
     let (tell, told) = std::sync::mpsc::channel();
     let on_batch = move |_: usize, _: Duration| {
         let nice = rustix::process::getpriority_process(Some(rustix::thread::gettid())).unwrap();
-        // Nobody listens any more when the last ones are written.
+        // The receiver is gone when the last ones are written.
         let _ = tell.send((std::thread::current().name().map(str::to_owned), nice));
     };
     let own = rustix::process::getpriority_process(Some(rustix::thread::gettid())).unwrap();

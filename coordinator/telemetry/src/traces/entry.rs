@@ -1,8 +1,8 @@
 //! PURE. The places of an entry's commands in their traces, as the entry carries them.
 //!
-//! They stand in the *context* of Raft's entry, beside its data: so they travel and lie in the log
-//! with it, and neither the machine nor the hash chain over the log, which see the data alone, can
-//! know of them. An entry of which nothing is sampled has an empty context.
+//! They are in the *context* of Raft's entry, beside its data: so they are sent and stored with it, and
+//! neither the machine nor the hash chain over the log, which see the data alone, can know of them. An entry
+//! of which nothing is sampled has an empty context.
 //!
 //! Layout: a version byte, the proposer's Raft id, then for each sampled command its position in
 //! the batch, the trace and the span; numbers little-endian.

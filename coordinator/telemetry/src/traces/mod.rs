@@ -9,9 +9,10 @@
 //!                 └─ task.queue, task.lease ─ task.run (worker) ─ task.result ─ raft.propose
 //! ```
 //!
-//! A run has thousands of tasks, and its trace is read by people. So it shows at full size what a client waited for: the
-//! way of its submission through the cluster. That of a result is one span, `raft.propose`. DuckDB is written behind
-//! everybody's back, much at once: `store.write` is a trace of its own, with links to those whose effects it wrote.
+//! A run has thousands of tasks, and its trace is read by people. So it shows at full size what a client
+//! waited for: the way of its submission through the cluster. That of a result is one span, `raft.propose`.
+//! DuckDB is written in the background, in batches: `store.write` is a separate trace, with links to those
+//! whose effects it wrote.
 //!
 //! The place of a command in its trace is that of its `raft.propose`. It goes with the command to
 //! the owner thread and with the entry ([`entry`]) to every node. A task's place is remembered
@@ -114,7 +115,7 @@ impl Traces {
         self.0.as_ref()?.tracer.span_since(name, kind, place.into(), start.elapsed())
     }
 
-    /// The span of a request, where it is sampled. `may_begin`: it may be the first of its trace.
+    /// The span of a request, if it is sampled. `may_begin`: it may be the first of its trace.
     #[inline]
     pub fn request(&self, request: &Request, may_begin: bool) -> Option<Span> {
         self.0.as_ref()?.request(request, may_begin)
@@ -139,7 +140,7 @@ impl Traces {
         }
     }
 
-    /// The command at this position is about to be applied; the span of it, where it is traced.
+    /// The command at this position is about to be applied; the span of it, if it is traced.
     #[inline]
     pub fn begin(&self, applying: &Applying, position: usize) -> Option<(Option<Span>, Context)> {
         if applying.places.is_empty() {

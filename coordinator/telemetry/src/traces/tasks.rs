@@ -1,8 +1,8 @@
 //! PURE. Which place in a trace a task came from.
 //!
-//! Every node learns it from the entry that brought the task, so that a new leader knows it too,
-//! and keeps it in memory only: it is no part of the state, nor of snapshots. After a restart it is
-//! there again as far as the log is; a task from before the snapshot goes on without a trace.
+//! Every node learns it from the entry that brought the task, so that a new leader knows it too, and keeps it
+//! in memory only: it is no part of the state, nor of snapshots. After a restart it is there again as far as
+//! the log is; a task from before the snapshot continues without a trace.
 
 use otlp::Context;
 use std::collections::{BTreeMap, HashMap};

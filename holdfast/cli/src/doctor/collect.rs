@@ -47,7 +47,7 @@ pub struct NodeObservation {
 }
 
 impl NodeObservation {
-    /// Its id, where it is known.
+    /// Its id, if it is known.
     pub fn node_id(&self) -> Option<&str> {
         self.report.as_ref().map(|report| report.status.node_id.as_str())
     }
@@ -137,7 +137,7 @@ async fn look_at(client: &Client, address: &str) -> NodeObservation {
     seen
 }
 
-/// Takes out what nobody else may read: secrets, and what tasks carry.
+/// Removes what must stay private: secrets and task payloads.
 fn clean(file: &str, document: &mut Value) {
     remove_secrets("", document);
     if file == "raft_log.json" {

@@ -1,5 +1,5 @@
-//! `coordinator doctor`: looks at every node, says what is wrong and what to do, and packs what it
-//! saw into one archive for whoever has to look closer.
+//! `coordinator doctor`: looks at every node, says what is wrong and what to do, and packs what it saw into
+//! one archive for closer inspection.
 //!
 //! [`collect`] asks each node on its own, so that a node which is missing, or a cluster without a
 //! leader, takes nothing away from the rest. [`diagnose`] is pure. [`archive`] writes the file.

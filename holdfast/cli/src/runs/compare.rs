@@ -5,7 +5,7 @@ use api::run::RunTest;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// A test counts as slower where it takes so many times as long and so much longer: less is chance.
+/// A test counts as slower if it takes this many times as long and a minimum time longer: less is noise.
 const SLOWER_FACTOR: f64 = 1.5;
 const SLOWER_SECONDS: f64 = 0.5;
 /// Tests of one kind that are printed.

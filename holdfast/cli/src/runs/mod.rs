@@ -2,7 +2,6 @@
 
 mod compare;
 
-use program::percent_encode;
 use super::run_record::{PagesArgs, end, project_of};
 use super::test_run::origin::{Choice, Origin, RerunSelection};
 use super::{CliError, ClusterArgs, EXIT_NOT_SO, print};
@@ -13,6 +12,7 @@ use api::run::{
 use api::task::{PAGE_MAX, TaskPage, TaskRecord, TaskStanding, TaskState};
 use client::{Client, Repeat};
 use coordinator_runners::BatchContext;
+use program::percent_encode;
 use serde_json::json;
 use std::collections::HashSet;
 use std::path::Path;

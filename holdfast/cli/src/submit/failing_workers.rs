@@ -1,6 +1,6 @@
-//! PURE. On which workers a run's attempts came to nothing.
+//! PURE. On which workers a run's attempts failed.
 //!
-//! A run of which most failures come from one machine tells of that machine, not of the tests.
+//! If most of a run's failures come from one machine, they point to that machine, not to the tests.
 
 use api::task::AttemptOutcome;
 use std::collections::BTreeMap;

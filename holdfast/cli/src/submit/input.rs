@@ -1,11 +1,11 @@
 //! PURE. Which lines of the input become tasks.
 //!
-//! A blank line never does. Any other line does, whatever it starts with, with one exception: when
-//! the template runs pytest, the input is likely to be the output of `pytest --collect-only -q`,
-//! whose end is a report for people: from a heading (`=== … ===`) to a count (`12 tests collected in
-//! 0.03s`). Then the report is left out, and what pytest could not collect is named. Of the other lines,
-//! those that name a test (`::`) are kept; if none does, they are taken as files or directories, with a
-//! count behind them where pytest was told to be brief (`tests/test_a.py: 12`).
+//! A blank line never does. Any other line does, whatever it starts with, with one exception: when the
+//! template runs pytest, the input is likely to be the output of `pytest --collect-only -q`, whose end is a
+//! report for people: from a heading (`=== … ===`) to a count (`12 tests collected in 0.03s`). Then the
+//! report is left out, and what pytest could not collect is named. Of the other lines, those that name a test
+//! (`::`) are kept; if none does, they are taken as files or directories, with a count behind them if pytest
+//! was told to be brief (`tests/test_a.py: 12`).
 
 /// The longest line, in bytes; longer than any argument list that a system takes.
 pub const MAX_LINE_BYTES: usize = 128 * 1024;
@@ -79,7 +79,7 @@ fn collected<'a>(output: &[&'a str]) -> TaskLines<'a> {
     let errors = |is_one: fn(&str) -> bool| output.iter().copied().filter(|line| is_one(line)).collect();
     let mut collection_errors: Vec<&str> = errors(|line| line.starts_with("ERROR "));
     if collection_errors.is_empty() {
-        // Where the summary is turned off, pytest says only how many there were.
+        // If the summary is turned off, pytest says only how many there were.
         collection_errors = errors(|line| (is_heading(line) || is_count(line)) && line.contains(" error"));
         collection_errors.truncate(1);
     }

@@ -45,7 +45,7 @@ pub struct Junit {
     broken: Option<io::Error>,
 }
 
-/// Where a case stands in the spool, and how it counts.
+/// A case's position in the spool, and how it counts.
 #[derive(Debug, Clone)]
 struct SpooledCase {
     at: u64,
@@ -84,7 +84,7 @@ pub struct Test<'a> {
     pub details: Option<&'a TestDetails>,
 }
 
-/// What stands in the report's head.
+/// The contents of the report's header.
 #[derive(Debug)]
 pub struct Head<'a> {
     pub run_id: &'a str,
@@ -94,7 +94,7 @@ pub struct Head<'a> {
 }
 
 impl Junit {
-    /// A report for `path`. Fails where it could not be written later.
+    /// A report for `path`. Fails if it could not be written later.
     pub async fn open(path: &Path) -> io::Result<Junit> {
         let target = Target::open(path).await?;
         match target.is_file() {

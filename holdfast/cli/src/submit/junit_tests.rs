@@ -28,8 +28,8 @@ fn written(cases: &[(usize, &str, TaskOutcome)]) -> String {
     std::fs::read_to_string(&path).unwrap()
 }
 
-/// What Jenkins' xUnit plugin takes: element, where it may stand, attributes it must and may have, and whether
-/// text may stand in it.
+/// What Jenkins' xUnit plugin takes: element, where it may appear, attributes it must and may have, and
+/// whether it may contain text.
 const RULES: [(&str, &str, &str, &str, bool); 11] = [
     ("testsuites", "", "", "name time tests failures errors", false),
     (
@@ -50,7 +50,7 @@ const RULES: [(&str, &str, &str, &str, bool); 11] = [
     ("system-err", "testcase testsuite", "", "", true),
 ];
 
-/// Fails where the xUnit plugin would refuse the report. Every `<` in ours begins a tag.
+/// Fails if the xUnit plugin would refuse the report. Every `<` in ours begins a tag.
 fn assert_accepted(xml: &str) {
     let (declaration, body) = xml.split_once("?>").unwrap();
     assert!(declaration.starts_with("<?xml "), "{xml}");

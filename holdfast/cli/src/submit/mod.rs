@@ -18,7 +18,6 @@ mod task_outcome;
 pub(crate) mod waiting;
 pub(crate) mod watch;
 
-use std::borrow::Cow;
 use super::run_record::{END_LIMIT, StartedRun, end, started_by};
 use super::{CliError, ClusterArgs, amount, pair, print};
 use api::name::one_line;
@@ -35,6 +34,7 @@ pub use send::SendError;
 use send::{OutgoingTask, SendOutcome};
 use serde_json::json;
 use serde_json::value::{RawValue, to_raw_value};
+use std::borrow::Cow;
 use std::ffi::{OsStr, OsString};
 use std::io::{IsTerminal, Read};
 use std::os::unix::ffi::OsStrExt;
@@ -42,14 +42,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use stop::Stop;
 use waiting::WorkerNeeds;
-pub use watch::WatchError;
 use watch::Watch;
+pub use watch::WatchError;
 
 /// The most input that is read.
 const MAX_INPUT_BYTES: u64 = 256 * 1024 * 1024;
 /// The longest prefix of task ids.
 const MAX_PREFIX_BYTES: usize = 200;
-/// Characters of a run's name where the user gave none.
+/// Maximum length of a run's name if the user gave none.
 const MAX_NAME_CHARS: usize = 80;
 /// Collection errors that are printed one by one.
 const SHOWN_COLLECTION_ERRORS: usize = 20;
@@ -153,7 +153,7 @@ fn prefix(text: &str) -> Result<String, String> {
 }
 
 impl SubmitCommand {
-    /// Submits, waits if asked to, and gives the exit code.
+    /// Submits, waits if asked to, and returns the exit code.
     pub async fn run(self) -> Result<u8, CliError> {
         let watching = |source| CliError::Io { what: "watching for signals".into(), source };
         let stop = Stop::listen().map_err(watching)?;
@@ -258,7 +258,7 @@ impl SubmitCommand {
         }
     }
 
-    /// The whole input, read by a thread of its own: a signal must be heard while nothing comes.
+    /// The whole input, read by a separate thread so that a signal is handled while no input arrives.
     async fn read(&self, run: &Run<'_>) -> Result<Vec<u8>, CliError> {
         let files = if self.files.is_empty() { vec![PathBuf::from("-")] } else { self.files.clone() };
         if files.iter().any(|path| path == Path::new("-")) {
@@ -409,7 +409,7 @@ pub fn refuse(arguments: &[OsString], why: &str) {
         joined.or(arguments.get(at + 1).filter(|_| option == "--junit").map(OsString::as_os_str))
     });
     if let Some(path) = path {
-        // Where that fails, too, the exit code has to do.
+        // If that fails too, the exit code has to do.
         let _ = junit::refuse_old(path.into(), why);
     }
 }

@@ -12,7 +12,7 @@ pub fn quoted(text: &str) -> String {
 /// A command with places for the line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Template {
-    /// What stands before, between and after the places.
+    /// The text before, between and after the placeholders.
     parts: Vec<String>,
 }
 
@@ -22,7 +22,7 @@ pub enum TemplateError {
     /// It has no place.
     #[error("the template {0:?} has no {{}} for the line")]
     NoPlace(String),
-    /// The place stands in quotes.
+    /// The placeholder is inside quotes.
     #[error(
         "the template {0:?} has {{}} inside quotes; the line is quoted already, so write {{}} without them"
     )]

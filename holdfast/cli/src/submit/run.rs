@@ -134,7 +134,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Writes the report, prints the end, and gives the exit code.
+    /// Writes the report, prints the end, and returns the exit code.
     pub fn conclude(mut self, outcome: Result<(), EarlyExit>) -> Result<u8, CliError> {
         let stopped = match (outcome, self.is_waiting) {
             (Ok(()), true) => None,
@@ -168,7 +168,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Reports that the tests were not run, or that nobody knows.
+    /// Reports that the tests were not run, or that their outcome is unknown.
     fn refuse(&self, end: EarlyExit) -> CliError {
         let error = match (end, &self.run_id) {
             (EarlyExit::Failed(error), _) => error,

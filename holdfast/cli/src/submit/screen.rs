@@ -1,7 +1,6 @@
 //! What a waiting `submit` shows: a bar on a terminal, plain lines elsewhere.
 //!
-//! Whatever lasts is said again and again: a CI system ends a job that prints nothing for long, and so does a
-//! person.
+//! A long wait is reported repeatedly: a CI system ends a job that is silent for long, and so does a user.
 
 use crate::print;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
@@ -24,7 +23,7 @@ pub struct Screen {
     doing: RefCell<String>,
 }
 
-/// How the run stands.
+/// The run's progress.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
     pub total: u64,
@@ -94,7 +93,7 @@ impl Screen {
         *self.bar.borrow_mut() = Some(bar);
     }
 
-    /// Shows how the run stands.
+    /// Shows the run's progress.
     pub fn progress(&self, counts: &Counts) {
         if let Some(bar) = &*self.bar.borrow() {
             bar.set_position(counts.ended());
@@ -108,12 +107,12 @@ impl Screen {
         }
     }
 
-    /// What goes on now, to be said when nothing else is.
+    /// The current activity, printed when there is no other output.
     pub fn doing(&self, what: impl Into<String>) {
         *self.doing.borrow_mut() = what.into();
     }
 
-    /// Says what goes on whenever nothing was printed for long. A bar moves by itself.
+    /// Prints the current activity after a long silence. A progress bar moves by itself.
     pub async fn break_silence(&self) -> Infallible {
         loop {
             tokio::time::sleep(Duration::from_secs(1)).await;

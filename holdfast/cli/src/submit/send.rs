@@ -1,8 +1,8 @@
 //! Sending the tasks, in batches that may be repeated.
 //!
-//! Every task has its id before the first one is sent, and a coordinator takes the same task under
-//! the same id once. So whatever happens to an answer, the batch is sent again until one says that
-//! it was taken, or until nobody has answered for the limit.
+//! Every task has its id before the first one is sent, and a coordinator takes the same task under the same
+//! id once. So whatever happens to an answer, the batch is sent again until one says that it was taken, or
+//! until no node has answered within the limit.
 
 use super::screen::Screen;
 use api::ErrorCode;

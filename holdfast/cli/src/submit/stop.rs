@@ -8,10 +8,10 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
-/// After so long the process ends, whatever holds it up: a pipe that nobody reads, a disk that hangs.
+/// After this long the process exits, whatever holds it up: a pipe with no reader, a hung disk.
 const LIMIT: Duration = Duration::from_secs(5);
 
-/// Tells of the first signal that asks this process to end.
+/// Reports the first signal that asks this process to end.
 #[derive(Debug)]
 pub struct Stop(oneshot::Receiver<&'static str>);
 

@@ -28,7 +28,7 @@ pub enum Target {
 }
 
 impl Target {
-    /// The place that `path` names; `-` is standard output. Fails where it can't be written to.
+    /// The place that `path` names; `-` is standard output. Fails if it can't be written to.
     pub async fn open(path: &Path) -> io::Result<Target> {
         let standard_output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
         if path == Path::new("-") {
@@ -44,7 +44,8 @@ impl Target {
         let is_found = |file: &File| {
             file.metadata().is_ok_and(|other| (other.dev(), other.ino()) == (found.dev(), found.ino()))
         };
-        // Under another name (/dev/stdout), perhaps redirected to a file: what is printed must go on behind it.
+        // Under another name (/dev/stdout), perhaps redirected to a file: what is printed must continue after
+        // it.
         if is_found(&standard_output) {
             return Ok(Target::StandardOutput(standard_output));
         }
@@ -57,7 +58,7 @@ impl Target {
         }
         let started = Instant::now();
         loop {
-            // Opening a pipe that nobody reads would wait for ever.
+            // Opening a pipe with no reader would block for ever.
             let flags = OFlags::NONBLOCK.bits() as i32;
             match OpenOptions::new().write(true).custom_flags(flags).open(path) {
                 Ok(file) => {

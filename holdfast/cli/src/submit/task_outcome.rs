@@ -29,7 +29,7 @@ pub struct TaskOutcome {
     pub output: CommandOutput,
     /// How long its last attempt ran.
     pub seconds: f64,
-    /// The workers on which an attempt came to nothing, with how it ended there.
+    /// The workers on which an attempt failed, with how it ended there.
     pub in_vain: Vec<(String, AttemptOutcome)>,
 }
 

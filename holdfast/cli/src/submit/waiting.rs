@@ -7,7 +7,7 @@ use api::worker::{WorkerList, WorkerRecord, WorkerState, misfit, satisfies};
 use client::{Client, ClientError};
 use std::time::{Duration, Instant};
 
-/// So long nothing may start before somebody wants to know why. Workers that restart take less.
+/// How long nothing may start before the user is told why. Restarting workers take less.
 pub const PATIENCE: Duration = Duration::from_secs(5);
 
 /// What the tasks of a run ask of a worker.
@@ -54,10 +54,10 @@ impl WorkerNeeds {
         format!("the workers that can run them are busy with other tasks ({busy})")
     }
 
-    /// Fails where no worker could take the tasks, and none comes in time.
+    /// Fails if no worker could take the tasks, and none arrives in time.
     pub async fn is_offered(&self, client: &Client) -> Result<(), CliError> {
         let started = Instant::now();
-        // Where the cluster does not answer, sending the tasks says so.
+        // If the cluster does not answer, sending the tasks reports that.
         while let Ok(WaitReason::Unplaceable(why)) = self.why(client).await {
             if started.elapsed() >= PATIENCE {
                 return Err(CliError::CouldNotTell(format!("nothing was submitted: {why}")));

@@ -1,19 +1,18 @@
 //! Following many tasks to their end without hammering the cluster.
 //!
-//! Asking for every task again and again would cost the cluster one request a task a second. A
-//! *sweep* asks two questions instead: which tasks are pending (the first page only), and which are
-//! assigned or running. Lists come in order of submission, our tasks were submitted in
-//! order, and tasks of equal priority are started in order. So what stands before the last pending
-//! task of that page and is in none of the lists has probably ended, and only that is asked for by
-//! its id, which also fetches its result. A run of N tasks costs N such requests and a few small
-//! lists a second.
+//! Asking for every task again and again would cost the cluster one request a task a second. A *sweep* asks
+//! two questions instead: which tasks are pending (the first page only), and which are assigned or running.
+//! Lists come in order of submission, our tasks were submitted in order, and tasks of equal priority are
+//! started in order. So a task that comes before the last pending task of that page and is in none of the
+//! lists has probably ended, and only that is asked for by its id, which also fetches its result. A run of N
+//! tasks costs N such requests and a few small lists a second.
 //!
 //! Nothing is concluded from a list alone: a task counts as ended when its own record says so.
 //! Should the order be otherwise (retries that wait, labels that only some workers have, other
 //! runs in front), the sweep grows: each one that finds nothing looks at twice as many pages,
 //! until the whole list is covered.
 //!
-//! Where nothing of ours runs for some seconds, the cluster is asked why.
+//! If none of our tasks runs for some seconds, the cluster is asked why.
 
 use super::waiting::{PATIENCE, WaitReason, WorkerNeeds};
 use api::ErrorCode;
@@ -32,16 +31,16 @@ const MAX_CONCURRENT: usize = 8;
 /// Between sweeps: at first, and when nothing happens.
 const SHORT_PAUSE: Duration = Duration::from_millis(100);
 const LONG_PAUSE: Duration = Duration::from_secs(1);
-/// So few tasks are looked at often: their sweeps are small, and somebody waits for the last one.
+/// Up to this many tasks are polled often: their sweeps are small, and the user is waiting for the last one.
 const FEW_TASKS: usize = 64;
 /// Between sweeps while the last few batches of a run end, one after the other.
 const LAST_PAUSE: Duration = Duration::from_millis(30);
 const LAST_TASKS: usize = 3;
 /// One request. Short, because a leader that hangs takes all of it.
 const CALL_LIMIT: Duration = Duration::from_secs(5);
-/// So many wrong guesses in one sweep mean that the remembered place in the list is of no use.
+/// This many wrong guesses in one sweep mean that the remembered place in the list is useless.
 const WRONG_GUESSES: usize = 64;
-/// A task that the cluster does not know in so many sweeps is lost.
+/// A task that the cluster does not know in this many sweeps is lost.
 const MAX_MISSES: u32 = 3;
 
 /// What became of one task.
@@ -58,7 +57,7 @@ pub trait Observer {
     fn ended(&mut self, number: usize, end: WatchOutcome);
     /// A look at the cluster found these running, and perhaps why nothing starts.
     fn looked(&mut self, running: &RunningTasks, why: Option<&str>);
-    /// The cluster has not answered for so long.
+    /// The cluster has not answered for `silent_for`.
     fn unreachable(&mut self, silent_for: Duration, error: &ClientError);
     /// Whether the rest need not be followed.
     fn is_enough(&self) -> bool {
@@ -72,10 +71,10 @@ pub type RunningTasks = BTreeMap<usize, (String, Instant)>;
 /// Why the tasks are no longer followed.
 #[derive(Debug, thiserror::Error)]
 pub enum WatchError {
-    /// Nobody has answered for too long.
+    /// No node has answered for too long.
     #[error("{0}; the tasks keep running")]
     Silent(ClientError),
-    /// No worker can run them, and nobody wanted to wait for one.
+    /// No worker can run them, and the user chose not to wait for one.
     #[error("{0}; the tasks stay in the queue")]
     Unplaceable(String),
 }
@@ -141,8 +140,12 @@ impl Watch {
         }
     }
 
-    /// Follows until every task has ended; an error when nobody has answered for `give_up`.
-    pub async fn follow(&mut self, give_up: Duration, observer: &mut impl Observer) -> Result<(), WatchError> {
+    /// Follows until every task has ended; fails if no node has answered for `give_up`.
+    pub async fn follow(
+        &mut self,
+        give_up: Duration,
+        observer: &mut impl Observer,
+    ) -> Result<(), WatchError> {
         let mut pause = SHORT_PAUSE;
         let mut silent_since: Option<Instant> = None;
         let mut idle_since = Instant::now();

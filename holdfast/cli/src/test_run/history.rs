@@ -2,16 +2,16 @@
 //!
 //! A plan made without it is worse, and nothing else depends on it. So whatever fails here counts as no history.
 
-use program::percent_encode;
 use api::run::{BatchResult, RunPage, TestBatch, TestHistoryPage};
 use api::task::{TaskPage, TaskRecord};
 use client::{Client, ClientError};
 use coordinator_runners::{ListedTest, Runner};
+use program::percent_encode;
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
 
-/// A test that was never seen, where none was. With less, the first run of a suite would have so few batches that nobody
-/// sees its first results for minutes.
+/// The time assumed for a test if none has a history. With less, a suite's first run would have so few
+/// batches that its first results would take minutes.
 const UNKNOWN_SECONDS: f64 = 0.03;
 /// Tests that are asked for.
 const MAX_TESTS: usize = 200_000;

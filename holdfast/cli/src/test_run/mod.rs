@@ -39,9 +39,9 @@ use std::time::{Duration, Instant};
 const SHARE_OF_COPY: f64 = 0.1;
 /// The least that a batch costs beside its tests: it travels to a worker and back.
 const MIN_START_SECONDS: f64 = 0.05;
-/// Tests that are named where they are gone.
+/// The most missing tests that are listed by name.
 const SHOWN_GONE: usize = 5;
-/// Characters of a run's name where the user gave none.
+/// Maximum length of a run's name if the user gave none.
 const MAX_NAME_CHARS: usize = 80;
 const HASH_SEED: &str = "PYTHONHASHSEED";
 /// Options of Rust's test programs, which cargo takes only after `--`. nextest does the same for the first four.
@@ -87,7 +87,7 @@ pub struct TestCommand {
     /// Return once the batches are submitted. The run continues without this command; failed tests are not run again.
     #[arg(long, conflicts_with_all = ["junit", "summary"])]
     detach: bool,
-    /// End with an error where no worker can run the tests, instead of waiting for one.
+    /// Exit with an error if no worker can run the tests, instead of waiting for one.
     #[arg(long)]
     fail_if_unplaceable: bool,
     /// Exit with 1 if a test passed only at its second try.
@@ -189,7 +189,7 @@ impl TestCommand {
         }
         let ended = self.run_to_its_end(cwd, choice, repeats, &mut reports).await;
         if let Err(error) = &ended {
-            // Where that fails as well, the exit code has to do.
+            // If that fails too, the exit code has to do.
             reports.iter().for_each(|file| drop(file.report.fail(&error.to_string())));
         }
         ended
@@ -265,7 +265,8 @@ impl TestCommand {
             file.finish(&head, &report, self.runner, &known.listing, &ended)?;
         }
         if let Some(path) = &self.summary {
-            let about = summary::RunHeader { number: record.number, page: page.as_deref(), took, again: &again };
+            let about =
+                summary::RunHeader { number: record.number, page: page.as_deref(), took, again: &again };
             summary::append(path, &summary::markdown(&report, &about))
                 .map_err(|source| writing(path, source))?;
         }
@@ -389,7 +390,7 @@ async fn finish(record: &StartedRun, ended: RunOutcome, report: &Report) -> RunO
         RunOutcome::Unknown(_) => return ended,
     };
     let _ = tokio::time::timeout(END_LIMIT, record.end(reason.as_deref())).await;
-    // Where the whole run was cancelled, the first reason stands.
+    // If the whole run was cancelled, the first reason stands.
     if matches!(ended, RunOutcome::Cancelled(_)) {
         RunOutcome::Cancelled(record.why_over().await)
     } else {
@@ -414,7 +415,7 @@ impl ReportFile {
     /// Adds the report that the runner's options ask for. It holds an error until the run has ended, like any other.
     async fn add_runners(path: &Path, reports: &mut Vec<ReportFile>) -> Result<(), CliError> {
         if !reports.iter().any(|file| file.path == path) {
-            // As pytest does. Where that fails, so does the next step.
+            // As pytest does. If that fails, so does the next step.
             let _ = path.parent().map(std::fs::create_dir_all);
             reports.push(ReportFile { is_runners: true, ..ReportFile::open(path).await? });
         }

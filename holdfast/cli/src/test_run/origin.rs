@@ -89,8 +89,8 @@ impl Choice {
         });
     }
 
-    /// The chosen ones of a list. Where that names files, single tests of a file may be chosen: only their verdicts are
-    /// wanted then.
+    /// The selected tests of a list. If it names files, single tests of a file may be selected: then only
+    /// their verdicts are wanted.
     fn pick(&self, tests: Vec<ListedTest>, has_files: bool) -> Vec<ListedTest> {
         let is_wanted = |test: &String| {
             self.only.as_ref().is_none_or(|only| only.contains(test)) && !self.done.contains(test)
@@ -147,7 +147,7 @@ pub struct Origin {
     /// Keeps numbered parameters on the same values when tests run again.
     #[serde(default)]
     hash_seed: Option<u32>,
-    /// Set where it was started to run tests again.
+    /// Set if it was started to run tests again.
     pub repeats: Option<RerunSelection>,
 }
 

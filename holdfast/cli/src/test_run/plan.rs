@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, BinaryHeap};
 /// the cluster's log.
 pub const MAX_TESTS: usize = 1_000;
 const MAX_NAME_BYTES: usize = 80 * 1024;
-/// The mean batch takes no longer than this, so that other runs get their turn soon, or than so many starts, so that
-/// starting does not take most of the time.
+/// The mean batch takes no longer than this, so that other runs get their turn soon, or than a set number of
+/// runner starts, so that starting does not take most of the time.
 const MAX_MEAN_SECONDS: f64 = 4.0;
 const MAX_MEAN_STARTS: f64 = 3.0;
 /// Size of the first batch and of the last, as a multiple of the mean.
@@ -98,7 +98,8 @@ pub fn plan(tests: &[PlannedTest<'_>], slots: usize, start_seconds: f64) -> Vec<
         .collect()
 }
 
-/// How long each batch should take, `total` together: falling evenly, or all alike where no slot gets a second one.
+/// How long each batch should take, `total` together: falling evenly, or all alike if no slot gets a second
+/// one.
 fn targets(count: usize, slots: usize, total: f64) -> impl Iterator<Item = f64> {
     let mean = total / count as f64;
     let (first, last) = if count > slots { (FIRST, LAST) } else { (1.0, 1.0) };

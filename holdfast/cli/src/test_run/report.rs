@@ -16,9 +16,9 @@ use std::time::Duration;
 const SHOWN_OF_ONE_CAUSE: usize = 3;
 /// Failed tests that run a second time.
 pub const MAX_REPEATED: usize = 20;
-/// So many tests that fail on one worker and pass on others mean that the worker is at fault.
+/// This many tests that fail on one worker and pass on others mean that the worker is at fault.
 const FAULTY_WORKER: usize = 3;
-/// Stands for the worker of a test that none could run.
+/// The worker name shown for a test that no worker could run.
 const NOBODY: &str = "no worker";
 /// Failures that are printed with their output.
 const DETAILED_FAILURES: usize = 50;
@@ -206,7 +206,7 @@ impl Report {
         self.give_up(&[own], why)
     }
 
-    /// How the run stands.
+    /// The run's progress.
     pub fn counts(&self) -> Counts {
         let tally = self.running;
         Counts {
@@ -229,7 +229,8 @@ impl Report {
         })
     }
 
-    /// The tests of a name in the listing: itself or, where that is a file or a package, those that were found in it.
+    /// The tests of a name in the listing: itself or, if that is a file or a package, those that were found
+    /// in it.
     pub fn tests_of<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         std::iter::once(name).chain(self.cases.get(name).into_iter().flatten().map(String::as_str))
     }
@@ -342,8 +343,8 @@ impl Report {
         self.repeat(new)
     }
 
-    /// The other failed tests, with their worker, where few failed. Of many with one cause, one is enough; those of a
-    /// worker on which tests fail that pass elsewhere run again all the same.
+    /// The other failed tests, with their worker, if few failed. Of many with one cause, one is enough; those
+    /// of a worker on which tests fail that pass elsewhere run again all the same.
     pub fn worth_repeating(&mut self) -> BTreeMap<String, String> {
         let suspects = self.suspects();
         let all: Vec<(&String, &ReportedTest)> = self
@@ -486,7 +487,7 @@ impl Report {
         }
     }
 
-    /// Messages that so many tests had that not all of them were named, and how many failed with each.
+    /// Messages shared by too many tests to name them all, and how many failed with each.
     fn unnamed_causes(&self) -> impl Iterator<Item = (&str, usize)> {
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
         for failure in self.failures() {
@@ -642,10 +643,7 @@ mod tests {
                 report.batches += 1;
             }
             let message = format!("reason {}", n.min(5));
-            report.take(
-                result(&n.to_string(), TestOutcome::Failed, &message),
-                "ben",
-                false);
+            report.take(result(&n.to_string(), TestOutcome::Failed, &message), "ben", false);
         }
         for test in names(report.new_causes()) {
             report.take(result(&test, TestOutcome::Passed, ""), "anna", true);

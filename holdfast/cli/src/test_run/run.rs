@@ -13,7 +13,7 @@ use super::unfinished_batches::Batch;
 use crate::submit::screen::Screen;
 use crate::submit::send::{self, OutgoingTask};
 use crate::submit::waiting::WorkerNeeds;
-use crate::submit::watch::{WatchError, Watch};
+use crate::submit::watch::{Watch, WatchError};
 use crate::{CliError, print};
 use api::run::{Checkout, TESTS, TestBatch};
 use api::task::{MAX_PRIORITY, NewTask, Requirements, TaskRecord, TaskStanding, TaskState};
@@ -40,7 +40,7 @@ const ANSWER_PAUSE: Duration = Duration::from_millis(20);
 const MIN_STUCK_SECONDS: f64 = 60.0;
 /// The longest time limit that a task may have.
 const MAX_TIMEOUT_SECONDS: f64 = 604_800.0;
-/// Batches are planned for so many slots where no worker is there yet.
+/// Batches are planned for this many slots if there is no worker yet.
 const EXPECTED_SLOTS: usize = 2;
 /// Variables of the user's shell by which a runner finds, builds and judges code.
 const OF_SHELL: [&str; 13] = [
@@ -74,7 +74,7 @@ pub struct Run<'a> {
     command: &'a TestCommand,
     pub program: String,
     pub cwd: String,
-    /// The files in it, where git knows them.
+    /// The files in it, if git knows them.
     pub checkout: Option<Checkout>,
     pub context: BatchContext,
     /// The workers that had no free slot when they were found.
@@ -111,7 +111,7 @@ pub enum RunOutcome {
     Enough,
     /// A test ended it, as with `pytest.exit`: why.
     ByTest(String),
-    /// Somebody cancelled it: why.
+    /// It was cancelled, for this reason.
     Cancelled(String),
     /// A signal ended it, in words.
     Signal(&'static str),

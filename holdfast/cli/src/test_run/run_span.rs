@@ -1,4 +1,4 @@
-//! The run as one span, where this process was given a collector: its batches hang on it, and it on the CI job.
+//! The run as one span, if this process was given a collector: its batches hang on it, and it on the CI job.
 
 use client::Client;
 use otlp::context::TRACEPARENT_VARIABLE;
@@ -9,7 +9,7 @@ use std::time::Duration;
 /// How long the span may take to the collector.
 const FLUSH: Duration = Duration::from_secs(3);
 
-/// The span, while the run goes on.
+/// The span, while the run lasts.
 pub struct RunSpan {
     export: Export,
     span: Option<Span>,
@@ -19,7 +19,7 @@ impl RunSpan {
     /// Begins it below the caller's span, if `TRACEPARENT` names one.
     pub fn begin(run_id: &str) -> RunSpan {
         let origin = Origin { service: "holdfast", instance: run_id.to_owned(), node_id: None };
-        // Whoever names a collector for one run wants to see it.
+        // A user who names a collector for one run wants to see that run.
         let export = Export::from_environment(&origin, 1.0);
         export.warnings().iter().for_each(|warning| eprintln!("warning: {warning}"));
         let caller = std::env::var(TRACEPARENT_VARIABLE).ok();

@@ -1,8 +1,8 @@
 //! PURE. What runs again of a batch that left tests without a verdict.
 //!
-//! A runner that died took the tests behind the culprit along; they run again without it. A runner that never began has
-//! the same trouble next time, so it gets few chances. Where a whole worker was lost, one of the tests may have done
-//! that: halves find it.
+//! A runner that died took the tests behind the culprit along; they run again without it. A runner that never
+//! began has the same trouble next time, so it gets few chances. If a whole worker was lost, one of the tests
+//! may have done that: halves find it.
 
 use api::run::TestOutcome;
 use coordinator_runners::{ListedTest, Runner};
@@ -17,9 +17,9 @@ const MIN_TESTS: usize = 10;
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Batch {
     pub tests: Vec<ListedTest>,
-    /// How they ended before, where this is their second try.
+    /// How they ended before, if this is their second try.
     pub repeats: Option<TestOutcome>,
-    /// The workers that may run them; any, where it is empty.
+    /// The workers that may run them; any, if it is empty.
     pub only: Vec<String>,
     /// How often they were sent without any verdict.
     pub in_vain: u32,
@@ -45,7 +45,7 @@ impl Batch {
         let in_vain = if missing.len() < self.tests.len() { 0 } else { self.in_vain + 1 };
         let size = match missing.len() {
             0 => return Some(Vec::new()),
-            // Its exit code is a verdict where a test runs alone.
+            // Its exit code is a verdict if a test runs alone.
             _ if runner == Runner::Command && self.tests.len() > 1 => 1,
             count if is_lost && count > 1 && in_vain > 1 => count.div_ceil(2),
             _ if in_vain >= MAX_VAIN => return None,

@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 
 /// Body of every admin call: whose repair it belongs to.
 ///
-/// `epoch` is that of the named lease `recovery`. A node remembers the highest it has seen and
-/// refuses an older one (`stale_epoch`). A destructive call needs an epoch, or `by_hand`: then a
-/// person answers for it, and no daemon may be at work.
+/// `epoch` is that of the named lease `recovery`. A node remembers the highest it has seen and refuses an
+/// older one (`stale_epoch`). A destructive call needs an epoch, or `by_hand`: then an operator is
+/// responsible for it, and no daemon may be at work.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AdminCall {
@@ -47,7 +47,7 @@ pub struct IntegrityCheck {
     pub checked: u64,
     /// How long it took.
     pub took_ms: u64,
-    /// What is wrong and what to do; what was left out, where it is sound.
+    /// What is wrong and what to do; for a sound part, what was skipped.
     pub detail: String,
 }
 

@@ -308,7 +308,7 @@ pub struct Resources {
     pub disk_usage: f64,
     /// Resident memory, bytes.
     pub memory_bytes: u64,
-    /// What it may use: the machine's memory, or the limit of its container where that is lower, bytes.
+    /// Memory it may use, in bytes: the machine's, or its container's limit if that is lower.
     pub memory_total_bytes: u64,
     /// Free bytes on the data directory's file system.
     pub disk_free_bytes: u64,
@@ -415,7 +415,7 @@ pub struct Unplaceable {
     pub why: String,
 }
 
-/// How a node's config stands.
+/// The status of a node's config.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct ConfigStanding {
     /// The file it was read from; none if it came from the environment alone.
@@ -423,7 +423,7 @@ pub struct ConfigStanding {
     /// When the node was started with it.
     #[schema(value_type = Option<String>, format = DateTime)]
     pub loaded_at: Option<Timestamp>,
-    /// Where the node stands: a rack, a zone, a region.
+    /// The node's location: a rack, a zone, a region.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
     /// How often it was read again.
@@ -505,7 +505,7 @@ pub struct SettingRecord {
     pub name: String,
     /// Its value.
     pub value: u64,
-    /// What it is when nobody changed it.
+    /// Its default value.
     pub default: u64,
     /// The least it may be.
     pub min: u64,
@@ -518,7 +518,7 @@ pub struct SettingRecord {
 /// `GET /api/settings`, and the answer to a change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct Settings {
-    /// Log index at which they stand.
+    /// The log index that they reflect.
     pub index: u64,
     /// All of them, by name.
     pub settings: Vec<SettingRecord>,
@@ -560,7 +560,7 @@ pub struct LogLines {
 pub struct Member {
     /// Its node id.
     pub node_id: String,
-    /// Its address, `host:port`, where the node asked knows it.
+    /// Its address, `host:port`, if the node asked knows it.
     pub address: Option<String>,
     /// True for a voter, false for a learner.
     pub voter: bool,
@@ -599,8 +599,8 @@ pub struct Members {
 pub struct AddMember {
     /// `host:port` of the node.
     pub address: String,
-    /// Node id of the voter whose place it takes, in one change, once it has caught up; at once where
-    /// the node has a vote already.
+    /// Node id of the voter whose place it takes, in one change, once it has caught up; at once if the node
+    /// has a vote already.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<String>,
     /// True for one that follows without ever getting a vote.
@@ -651,7 +651,7 @@ pub struct CanLose {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Transfer {
-    /// Node id of the new leader; the most caught-up voter where it is missing.
+    /// Node id of the new leader; the most caught-up voter by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
 }

@@ -3,14 +3,14 @@
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// Something that changed how the cluster stands.
+/// Something that changed the cluster's state.
 ///
 /// Kinds may be added; a reader passes over one that it does not know.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct ClusterEvent {
     /// Its place in the stream of this run of this node; what follows it is asked for with it.
     pub id: String,
-    /// When; of what stands in the log, the time that the leader gave it.
+    /// When it happened; for an event from the log, the time that the leader gave it.
     #[schema(value_type = String, format = DateTime)]
     pub at: Timestamp,
     /// The node that saw it.
@@ -36,7 +36,7 @@ pub struct EventList {
     pub events: Vec<ClusterEvent>,
     /// Asked with as `since`, it gives what follows.
     pub next: String,
-    /// Whether events between `since` and the first one here are not kept any more, or the node
-    /// was started anew meanwhile.
+    /// Whether events between `since` and the first one here are no longer kept, or the node restarted
+    /// meanwhile.
     pub gap: bool,
 }

@@ -1,10 +1,10 @@
 //! Points at which a test ends a coordinator: how the program that has them lists them.
 //!
-//! The list itself stands in the coordinator; `coordinator-failpoints failpoints` prints it as JSON, one array.
+//! The list itself is in the coordinator; `coordinator-failpoints failpoints` prints it as JSON, one array.
 
 use serde::{Deserialize, Serialize};
 
-/// When a point is reached, so that whoever wants to reach it knows what to do.
+/// When a point is reached, so that a test knows how to trigger it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum When {

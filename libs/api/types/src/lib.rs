@@ -1,6 +1,6 @@
 //! The contract that every Holdfast program shares.
 //!
-//! Wire types, error codes and metric declarations stand here once. Nothing in this crate decides
+//! Wire types, error codes and metric declarations are defined here once. Nothing in this crate decides
 //! anything: a type says what may cross a socket, not what to do about it.
 //!
 //! Invariant: a field or code that was released keeps its name and meaning; new ones are added.

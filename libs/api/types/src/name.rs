@@ -1,9 +1,9 @@
-//! PURE. What may stand in a name: ids of nodes, tasks, workers and leases, types, labels, resources;
-//! and in an address.
+//! PURE. What a name may contain (ids of nodes, tasks, workers and leases, types, labels, resources), and
+//! what an address may.
 //!
-//! Names are compared byte by byte, printed in terminals and pages, and written into paths and
-//! logs. So what nobody sees, what turns a line round, and what a URL takes for "here" or "one up"
-//! is no name. Everything else is, in any script.
+//! Names are compared byte by byte, printed in terminals and pages, and written into paths and logs. So
+//! invisible characters, those that reverse text direction, and the URL segments `.` and `..` are refused.
+//! Everything else is allowed, in any script.
 
 /// What is wrong with a character in a name.
 fn unfit(c: char) -> Option<&'static str> {
@@ -49,11 +49,11 @@ pub fn fault_of_text(value: &str, most_bytes: usize) -> Option<String> {
     Some(format!("must not have {why} (U+{:04X} at byte {place})", c as u32))
 }
 
-/// Characters of the reason that somebody gives for an order, at most.
+/// Maximum length of the reason given for an order, in characters.
 pub const MAX_REASON_CHARS: usize = 500;
 
-/// A stranger's text as a log line, a record or a page may have it: on one line, without what nobody
-/// sees, at most `most_chars` long.
+/// Untrusted text made safe for a log line, a record or a page: one line, no invisible characters, at most
+/// `most_chars` long.
 pub fn one_line(text: &str, most_chars: usize) -> String {
     let seen = |c: char| if unfit(c).is_some() { ' ' } else { c };
     let line = text.split(|c| seen(c).is_whitespace()).filter(|word| !word.is_empty());

@@ -13,7 +13,7 @@ const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// Content type of OpenMetrics.
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// Content type and body of an answer to somebody who accepts this, from Prometheus text.
+/// Converts Prometheus text to the content type and body for a client with this `Accept` header.
 pub fn answer(accept: Option<&str>, text: String) -> (&'static str, String) {
     match accept {
         Some(accept) if prefers_openmetrics(accept) => (OPENMETRICS, from_text(&text)),

@@ -1,4 +1,4 @@
-//! How fast a node works: totals since its process started, for whoever compares two reports.
+//! How fast a node works: totals since its process started, for comparing two reports.
 //!
 //! Totals instead of rates, because only the reader knows between which two moments it wants them.
 //! A [`Latency`] is a histogram by the boundaries of [`crate::metrics::LATENCY`]: two of one process
@@ -31,8 +31,7 @@ pub struct Performance {
 pub struct Latency {
     /// All of them together, seconds.
     pub sum_seconds: f64,
-    /// How many there were in each bucket: the first up to 50 us, …, the last beyond 10 s. Empty
-    /// where nothing is known.
+    /// How many there were in each bucket: the first up to 50 us, …, the last beyond 10 s. Empty if unknown.
     pub buckets: Vec<u64>,
 }
 

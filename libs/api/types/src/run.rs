@@ -1,4 +1,4 @@
-//! Runs: what a person starts and waits for, and the verdicts of its tests.
+//! Runs: what a user starts and waits for, and the verdicts of its tests.
 //!
 //! A run is a record with a number; tasks belong to one. A task of type `tests` is one start of a test runner with a
 //! set of tests, and the verdicts are the runner's own.
@@ -43,8 +43,8 @@ pub struct NewRun {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<serde_json::Value>)]
     pub origin: Option<Box<RawValue>>,
-    /// Seconds after its client's last sign of life (`POST /api/runs/{run}/attend`) at which it is cancelled; without
-    /// one it goes on by itself.
+    /// Seconds after its client's last sign of life (`POST /api/runs/{run}/attend`) at which it is cancelled;
+    /// if unset, it runs unattended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grace_seconds: Option<f64>,
 }
@@ -68,7 +68,7 @@ pub struct RunStarted {
     pub index: u64,
 }
 
-/// Where a run stands.
+/// The state of a run.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema,
 )]
@@ -76,9 +76,9 @@ pub struct RunStarted {
 pub enum RunState {
     /// It has work, or its client may still send some.
     Running,
-    /// Its client has ended it, or all its tasks have ended and nobody attends to it.
+    /// Its client has ended it, or all its tasks have ended and no client is attending it.
     Finished,
-    /// A person or a lost client ended it early.
+    /// A user or a lost client ended it early.
     Cancelled,
 }
 
@@ -138,7 +138,7 @@ pub struct RunRecord {
     pub run: u64,
     /// What its client said of it.
     pub spec: NewRun,
-    /// Where it stands.
+    /// The run's state.
     pub state: RunState,
     /// Why it was cancelled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -173,7 +173,7 @@ pub struct RunPage {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct EndRun {
-    /// Set where it ends early: its open tasks are cancelled.
+    /// Set if it ends early: its open tasks are cancelled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cancelled_because: Option<String>,
 }
@@ -181,7 +181,7 @@ pub struct EndRun {
 /// Answer to it, and to `POST /api/runs/{run}/attend`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct RunStanding {
-    /// Where it stands.
+    /// The run's state.
     pub state: RunState,
     /// Log index of the change.
     pub index: u64,
@@ -271,9 +271,9 @@ pub struct TestHistory {
     pub test: String,
     /// Runs that have a verdict of it.
     pub runs: u32,
-    /// In so many of them it failed or could not be run.
+    /// The number of those runs in which it failed or could not be run.
     pub failed: u32,
-    /// In so many of them it was flaky.
+    /// The number of those runs in which it was flaky.
     pub flaky: u32,
     /// Its usual duration: the median of those runs.
     pub seconds: f64,
@@ -314,7 +314,7 @@ pub struct TestBatch {
     pub places: Vec<String>,
     /// The tests, by the runner's names.
     pub tests: Vec<String>,
-    /// How these tests ended before, where they run again: `failed` or `error`. One that passes now is flaky.
+    /// How these tests ended before, if they run again: `failed` or `error`. One that passes now is flaky.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub again: Option<TestOutcome>,
     /// Batches that name the same session have the same arguments, folder and environment, so that a worker may collect
@@ -335,14 +335,14 @@ pub struct TestBatch {
 pub struct Checkout {
     /// The commit.
     pub commit: String,
-    /// Tracked files that are not as committed, each with the hash of its content; without one where it is gone.
+    /// Tracked files that are not as committed, each with the hash of its content; without one if it is gone.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "crate::unique::map")]
     pub changes: BTreeMap<String, String>,
     /// The same wherever this very folder is seen, also from another machine; a copy of it has another one.
     pub place: String,
 }
 
-/// The same where a batch does not say.
+/// The default for a batch that does not set `stuck_after_seconds`.
 pub const DEFAULT_STUCK_AFTER_SECONDS: f64 = 600.0;
 
 /// How a test ended, as its runner says.
@@ -397,14 +397,14 @@ pub struct TestResult {
     /// What the runner shows of a failure, bounded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub output: Option<String>,
-    /// Set where the list that the batch was made from has no test of this name, but what it belongs to: its file, for
-    /// instance.
+    /// Set if the list that the batch was made from has no test of this name, but what it belongs to: its
+    /// file, for instance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub case: Option<Case>,
 }
 
 impl TestResult {
-    /// The name by which a batch asked for it: its own or that of what it belongs to. None if nobody did.
+    /// The name by which a batch asked for it: its own or its parent's. None if it was not asked for.
     pub fn asked_as(&self, is_asked: impl Fn(&str) -> bool) -> Option<&str> {
         let names = [Some(&self.test), self.case.as_ref().map(|case| &case.of)];
         names.into_iter().flatten().map(String::as_str).find(|name| is_asked(name))
@@ -429,7 +429,7 @@ pub struct BatchResult {
     /// Why tests are missing; none if all have a verdict.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// The end of what the runner printed, where tests are missing.
+    /// The end of what the runner printed, if tests are missing.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub output: String,
     /// Seconds from the runner's start to its end.

@@ -52,7 +52,7 @@ pub struct Service {
     pub memory_limit_bytes: u64,
     /// Share of the last seconds in which its Raft thread was runnable but got no CPU, or was throttled.
     pub cpu_wait_percent: f64,
-    /// How often its Raft thread stood still for longer than an election timeout.
+    /// How often its Raft thread stalled for longer than an election timeout.
     pub stalls: u64,
     /// How often it lost contact with every peer at once.
     pub isolations: u64,
@@ -183,7 +183,7 @@ pub struct Contain {
     pub containment: Containment,
 }
 
-/// `POST /api/admin/fence_writes` and `/api/admin/set_aside`, on a node that founded a cluster of its own.
+/// `POST /api/admin/fence_writes` and `/api/admin/set_aside`, on a node that founded its own cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct StrayCall {
     /// The cluster that the node founded. A node of any other cluster refuses.

@@ -26,7 +26,7 @@ pub const PAGE_DEFAULT: usize = 100;
 /// The most rows one page may have.
 pub const PAGE_MAX: usize = 1000;
 
-/// Where a task stands.
+/// The state of a task.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema,
 )]
@@ -116,7 +116,7 @@ impl Requirements {
 #[derive(Debug, Clone, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewTask {
-    /// The caller's id; with one, a repeated submission is safe. One is made where it is missing.
+    /// The caller's id; with one, a repeated submission is safe. One is made if it is missing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub task_id: Option<String>,
     /// `command`, `noop`, or a type that some worker registers for.
@@ -152,7 +152,7 @@ pub struct NewTask {
 pub struct CommandConfig {
     /// A shell line, or a program and its arguments.
     pub command: CommandLine,
-    /// Working directory; the worker's own where it is missing.
+    /// Working directory; the worker's own by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cwd: Option<String>,
     /// Variables added to the worker's environment.
@@ -255,7 +255,7 @@ pub struct RetryMany {
     /// Only tasks that this worker had last.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub worker: Option<String>,
-    /// At most so many, in order of submission; 1,000 where it is missing.
+    /// The maximum number of tasks, in order of submission; 1,000 by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<u32>,
 }
@@ -289,7 +289,7 @@ pub enum AttemptOutcome {
     Completed,
     /// The worker reported failure.
     Failed,
-    /// The attempt ran beyond its limit and nobody reported an end.
+    /// The attempt exceeded its time limit and no result was reported.
     TimedOut,
     /// Its worker stopped renewing the lease.
     LeaseExpired,
@@ -358,9 +358,9 @@ pub struct TaskRecord {
     pub run: Option<u64>,
     /// 0 to 9, higher first.
     pub priority: u8,
-    /// Where it stands.
+    /// The task's state.
     pub state: TaskState,
-    /// Its config, as submitted; in a list, `null` where it is longer than 4 KiB.
+    /// Its config, as submitted; in a list, `null` if it is longer than 4 KiB.
     #[schema(value_type = serde_json::Value)]
     pub config: Box<RawValue>,
     /// What its worker must have.
@@ -452,7 +452,7 @@ pub enum ReportedStatus {
     NotRun,
 }
 
-/// Answer to a result, a cancel or a retry: where the task stands now.
+/// Answer to a result, a cancel or a retry: the task's current state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct TaskStanding {
     /// The task's id.

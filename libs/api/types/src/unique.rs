@@ -1,7 +1,7 @@
-//! Maps from JSON in which a key may stand once.
+//! Maps from JSON in which a key may appear only once.
 //!
-//! Of two equal keys, readers of JSON take the first, the last, or either: what was checked might
-//! not be what counts. So a map that carries meaning is refused where a key stands twice.
+//! Of two equal keys, readers of JSON take the first, the last, or either: what was checked might not be what
+//! counts. So a map that carries meaning is refused if a key appears twice.
 
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, Visitor};
 use std::collections::BTreeMap;

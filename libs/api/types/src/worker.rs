@@ -28,7 +28,7 @@ pub const MAX_SLOTS: u32 = 1024;
 /// The most types a worker may run.
 pub const MAX_TYPES: usize = 64;
 
-/// Where a worker stands.
+/// The state of a worker.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema,
 )]
@@ -78,8 +78,8 @@ impl WorkerState {
 pub struct Register {
     /// The worker's id; the same process may register again, and replaces what was registered.
     pub worker_id: String,
-    /// The process, by a text that no other one has (`4711-k3v9x2ab`): send the same one with every call.
-    /// Processes that send none count as one: give each an id of its own.
+    /// A unique id of the process (`4711-k3v9x2ab`): send the same one with every call. Processes that send
+    /// none count as one, so give each its own id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub instance: Option<String>,
     /// Labels that tasks may require.
@@ -90,7 +90,7 @@ pub struct Register {
     pub resources: BTreeMap<String, u64>,
     /// How many tasks it runs at once.
     pub slots: u32,
-    /// Task types it runs; `command` and `noop` where it is missing.
+    /// Task types it runs; `command` and `noop` by default.
     #[serde(default = "default_types", deserialize_with = "crate::bounded::list::<MAX_TYPES, _, _>")]
     pub types: Vec<String>,
     /// The host it runs on, for people.
@@ -143,7 +143,7 @@ pub struct HeartbeatAnswer {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Drain {
-    /// The process that sends it; missing where an operator drains the worker, whichever process it is.
+    /// The process that sends it; missing if an operator drains the worker, whichever process it is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub instance: Option<String>,
     /// True when the worker has finished and its process ends: its id is free at once.
@@ -282,8 +282,8 @@ pub struct LeasedTask {
     /// When the lease ends unless it is renewed.
     #[schema(value_type = String, format = DateTime)]
     pub lease_expires_at: Timestamp,
-    /// The lease's place in the trace of the task's submission (W3C `traceparent`), where that is
-    /// sampled: for the task's process, and to be sent back with the result.
+    /// The lease's place in the trace of the task's submission (W3C `traceparent`), if that is sampled: for
+    /// the task's process, and to be sent back with the result.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub traceparent: Option<String>,
 }
@@ -293,7 +293,7 @@ pub struct LeasedTask {
 pub struct WorkerRecord {
     /// The worker's id.
     pub worker_id: String,
-    /// Where it stands.
+    /// The worker's state.
     pub state: WorkerState,
     /// Its labels.
     pub labels: BTreeMap<String, String>,
@@ -391,7 +391,7 @@ pub fn misfit(kind: &str, requirements: &Requirements, workers: &[WorkerRecord])
     Some(format!("no worker has {asked_for}; closest: {} {}", closest.worker_id, traits.join(", ")))
 }
 
-/// So much is said of one worker.
+/// The most traits listed for one worker.
 const MAX_TRAITS: usize = 8;
 /// Comparing two labels takes time in the square of their length.
 const COMPARED_BYTES: usize = 32;

@@ -50,7 +50,7 @@ async fn ask(stream: &mut TcpStream, path: &str) -> String {
 fn clients_leave_descriptors_for_files_and_peers() {
     for descriptors in [64, 160, 256, 1_024, 4_096, 65_536] {
         let Share { most, reserve } = Share::of(descriptors);
-        // Each client may cost a second one; the Prometheus port has a share of its own.
+        // Each client may cost a second one; the Prometheus port has its own share.
         let taken = (2 * most + reserve + most.min(64) + reserve) as u64;
         assert!(most >= 8 && taken + (descriptors / 2).min(128) <= descriptors, "{descriptors}: {most}");
     }
@@ -170,7 +170,7 @@ async fn a_slow_head_is_cut_off_and_an_idle_connection_is_not() {
 const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nhost: x\r\n\r\n";
 const TAKES_SLOWLY: Duration = Duration::from_millis(50);
 
-/// A connection that answers with so many bytes, through a pipe of `pipe_bytes`.
+/// A connection whose answer has the given size, through a pipe of `pipe_bytes`.
 fn answering(
     bytes: usize,
     pipe_bytes: usize,
@@ -226,7 +226,7 @@ fn tls() -> (Tls, tokio_rustls::TlsConnector) {
     (Arc::new(move || acceptor.clone()), Arc::new(client).into())
 }
 
-/// The whole answer lies in TLS' own buffer: it waits in a flush, and no write is under way.
+/// The whole answer is in TLS' own buffer: it waits in a flush, and no write is under way.
 #[tokio::test]
 async fn a_client_that_does_not_read_what_tls_has_buffered_gives_its_place_back() {
     let (tls, connector) = tls();

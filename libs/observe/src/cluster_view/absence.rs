@@ -27,7 +27,7 @@ pub(super) fn view(asked: &NodeReport, all: &[NodeReport], memory: &Memory) -> N
         }
     };
     let said = said_of(node_id.as_deref(), &asked.address, all);
-    // Whoever answers is not stopped. A server error may come from a proxy in front of a stopped node.
+    // A node that answers is not stopped. A server error may come from a proxy in front of a stopped node.
     let may_be_stopped = |failure: &&ScrapeFailure| {
         !failure.answered() || matches!(failure, ScrapeFailure::HttpStatus { status: 500.., .. })
     };
@@ -82,8 +82,8 @@ fn absent(failure: &ScrapeFailure, said: &[(&str, &PeerStatus)], said_goodbye: b
 
 /// When the process that was last known of a node said goodbye.
 ///
-/// `before` is what was known in the round before; it goes on where nobody is left to say it, and
-/// ends where a peer hears the node and was told nothing: that is another process.
+/// `before` is what the previous round knew. It carries over if no peer is left to report it, and ends if a
+/// peer hears the node but got no goodbye: that is another process.
 fn stopped_at(
     said: &[(&str, &PeerStatus)],
     boot_nonce: Option<&str>,

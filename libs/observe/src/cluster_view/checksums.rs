@@ -1,9 +1,8 @@
 //! PURE. Compares what nodes hold, at indexes that both passed and nowhere else.
 //!
-//! Two hashes stand at every checkpoint: the chain over the applied log, and the checksum of the
-//! machine. Different chains mean that the logs differ; equal chains with different checksums mean
-//! that the same log made two states. Who is wrong is decided by a majority of the voters or not at
-//! all.
+//! Every checkpoint has two hashes: the chain over the applied log, and the checksum of the machine.
+//! Different chains mean that the logs differ; equal chains with different checksums mean that the same log
+//! made two states. Who is wrong is decided by a majority of the voters or not at all.
 
 use super::{ClusterView, NodeView, reporting};
 use api::cluster::Report;
@@ -66,8 +65,8 @@ pub struct Dissent {
     pub index: u64,
     /// The nodes in each camp, the largest first.
     pub camps: Vec<(String, Vec<String>)>,
-    /// The nodes outside the camp that a majority of the voters stands in; none if no camp is
-    /// that large, because then nobody knows who is right.
+    /// The nodes outside the group that holds a majority of the voters; none if no group is that large,
+    /// because then it is unknown which is right.
     pub minority: Option<Vec<String>>,
 }
 
@@ -133,11 +132,11 @@ fn compare(
 
 /// The disagreements of this kind that there are now.
 ///
-/// "Now" is the highest index that two nodes have in common: a difference further down that is gone
-/// higher up has been repaired since. Who is right is looked for at the highest index, from there
-/// down, at which a majority of the voters agrees against somebody: two nodes may meet at an index
-/// that the third did not remember. What those who are wrong hold accounts for no difference between the others: that
-/// is a disagreement of its own.
+/// "Now" is the highest index that two nodes have in common: a difference further down that is gone higher up
+/// has been repaired since. Who is right is looked for at the highest index, from there down, at which a
+/// majority of the voters agrees against some node: two nodes may meet at an index that the third did not
+/// remember. What the wrong nodes hold explains no difference between the others: that is a separate
+/// disagreement.
 pub fn dissents(snapshot: &ClusterView, kind: DissentIn) -> Vec<Dissent> {
     let unequal = |pair: &&PairComparison| {
         matches!(

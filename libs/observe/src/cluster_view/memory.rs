@@ -2,10 +2,10 @@
 //!
 //! A remembered figure would be shown long after it stopped being true, so there is none here.
 //!
-//! Invariant: a cluster that is gone is not forgotten because another one answers in its place. Nodes
-//! whose data vanished found a new, empty cluster and report that all is well; only somebody who knows
-//! which cluster they belonged to can tell. What replaces it is accepted where it names the lost
-//! cluster as the one it was restored from, or where other nodes are asked than before.
+//! Invariant: a cluster that is gone is not forgotten because another one answers in its place. Nodes whose
+//! data vanished found a new, empty cluster and report that all is well; only an observer that knows which
+//! cluster they belonged to can tell. What replaces it is accepted if it names the lost cluster as the one it
+//! was restored from, or if other nodes are asked than before.
 
 use super::{ClusterView, NodeView, reporting};
 use crate::report::ScrapeFailure;
@@ -27,10 +27,10 @@ pub struct Memory {
     unresponsive: BTreeMap<String, u32>,
     pub(super) led_at: Option<Timestamp>,
     pub(super) began_at: Option<Timestamp>,
-    /// Who led last, and since when where that was seen.
+    /// Who led last, and since when if that was seen.
     #[serde(default)]
     led: Option<(Reign, Option<Timestamp>)>,
-    /// Whether anybody reported in the last round.
+    /// Whether any node reported in the last round.
     #[serde(default)]
     heard: bool,
     #[serde(default)]
@@ -49,7 +49,7 @@ pub struct Memory {
     pub(super) highest_commit: u64,
 }
 
-/// So many rounds without an answer are no cut network: that takes a connection in the first round at most.
+/// This many unanswered rounds rule out a cut network, which accepts a connection in the first round at most.
 const LONG_UNRESPONSIVE_ROUNDS: u32 = 3;
 
 /// Which cluster, which node, which term.
@@ -80,7 +80,7 @@ impl KnownCluster {
         status.restored_from.as_ref() == Some(&self.cluster_id)
     }
 
-    /// Whether nobody reports this cluster, and its nodes belong to another one or hold nothing.
+    /// Whether no node reports this cluster, and its nodes belong to another one or hold nothing.
     fn is_gone(&self, nodes: &[NodeView]) -> bool {
         let is_known = |status: &Status| {
             status.cluster_id.as_ref() == Some(&self.cluster_id) || self.was_restored_as(status)
@@ -160,7 +160,7 @@ impl Memory {
         Some((node.address.clone(), known))
     }
 
-    /// Takes from `snapshot` which cluster it is. Only for an observer whose memory of it somebody can
+    /// Learns the cluster's identity from `snapshot`. Only for an observer whose memory of it an operator can
     /// correct; the recovery daemon keeps its own in its audit.
     pub fn learn_cluster(&mut self, snapshot: &ClusterView) {
         let [id] = &snapshot.cluster_ids[..] else { return };
@@ -192,7 +192,7 @@ impl Memory {
         self.cluster = known;
     }
 
-    /// The known cluster, where it is gone.
+    /// The known cluster, if it is gone.
     pub(super) fn lost_cluster(&self, nodes: &[NodeView]) -> Option<String> {
         self.cluster.as_ref().filter(|known| known.is_gone(nodes)).map(|known| known.cluster_id.clone())
     }

@@ -1,4 +1,4 @@
-//! PURE. Where a name, an address and a node's links stand in a snapshot.
+//! PURE. The positions of a name, an address and a node's links in a snapshot.
 //!
 //! Detectors ask for a node by its name in every round of the window; among many nodes a walk through
 //! all of them for each question is what a round costs. The index is made at the first question and

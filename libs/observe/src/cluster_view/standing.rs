@@ -1,4 +1,4 @@
-//! PURE. How one node stands, in the words that every page and sentence uses for it.
+//! PURE. One node's status, in the words that every page and sentence uses for it.
 //!
 //! A node is judged by what it could do: the only sound node of a cluster without a majority fails its
 //! own check for a leader, and still is the one node that must be left alone.
@@ -7,7 +7,7 @@ use super::memory::is_starting;
 use super::{ClusterView, NodeState, NodeView};
 use api::cluster::{HealthStatus, Report, Role};
 
-/// How a node stands.
+/// A node's status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Standing {
     /// It takes part, and all is well with it.
@@ -58,7 +58,7 @@ impl Standing {
     }
 }
 
-/// How `node` stands among the others.
+/// The status of `node` among the others.
 pub(super) fn of(snapshot: &ClusterView, node: &NodeView) -> Standing {
     match &node.report {
         Some(report) => reporting(snapshot, node, report),

@@ -1,8 +1,8 @@
 //! PURE. One sentence on the cluster, and how bad it is.
 //!
-//! The sentence leads with what matters most: does anybody answer, is there one leader, is there a
-//! quorum, how much may still be lost. What is not known is said to be not known. The sentence has
-//! no running times in it: it is read aloud when it changes, and must not change every second.
+//! The sentence leads with what matters most: does any node answer, is there one leader, is there a quorum,
+//! how much may still be lost. It says so when something is unknown. The sentence has no running times in it:
+//! it is read aloud when it changes, and must not change every second.
 
 use crate::{Cause, Finding};
 
@@ -106,7 +106,7 @@ fn spare(quorum: &Quorum) -> String {
     }
 }
 
-/// What to do first where too few nodes run: which to start, and which to leave alone.
+/// What to do first if too few nodes run: which to start, and which to leave alone.
 pub(super) fn advice(snapshot: &ClusterView) -> String {
     let quorum = &snapshot.quorum;
     if snapshot.lost_cluster.is_some() {
@@ -165,7 +165,7 @@ fn listed(names: &[&str], word: &str) -> String {
     }
 }
 
-/// ` since 14:02`, with the date where that was another day.
+/// ` since 14:02`, with the date if that was another day.
 fn since(snapshot: &ClusterView) -> Option<String> {
     let since = snapshot.leader_since?;
     let day = |at: jiff::Timestamp| at.strftime("%Y-%m-%d").to_string();
@@ -194,7 +194,7 @@ fn add_findings(findings: &[Finding], sentence: &mut String, severity: &mut Seve
     }
 }
 
-/// Nobody reports. Refusals are answers; anything else may be our own network.
+/// No node reports. Refusals are answers; anything else may be our own network.
 fn nobody(snapshot: &ClusterView, total: usize) -> (String, Severity) {
     let down = snapshot.nodes.iter().filter(|n| matches!(n.state, NodeState::Down { .. })).count();
     if total > 0 && down >= total {

@@ -173,7 +173,7 @@ fn the_survivor_waits_for_a_majority_and_is_left_alone() {
         a.kill(1).kill(3).kill(4);
     });
     assert_eq!(snapshot.advice, "Start node-1, node-3 or node-4. Don't restart node-2 or node-5.");
-    // Nobody is left: any of them helps.
+    // No node is left: any of them helps.
     let (snapshot, _) = scene.round(|a| {
         a.kill(1).kill(2).kill(3);
     });

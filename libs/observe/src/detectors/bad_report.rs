@@ -51,7 +51,8 @@ fn node_id_at<'a>(snapshot: &'a ClusterView, address: &str) -> Option<&'a str> {
 /// Two nodes behind one address: its node id went to and fro.
 fn answers_in_turn(address: &str, now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     let present = node_id_at(now, address)?;
-    // A node that was replaced changes its id once and for all; dear only where it changed at all.
+    // A replaced node changes its id only once. The check is costly, so it runs only if the id changed at
+    // all.
     let rounds = || window.back_from(now);
     if rounds().all(|s| node_id_at(s, address).is_none_or(|id| id == present)) {
         return None;

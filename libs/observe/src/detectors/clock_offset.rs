@@ -1,9 +1,9 @@
 //! Clock offset: a node's wall clock is away from those of most others.
 //!
-//! Nothing in the cluster depends on the wall clock, so this is no fault of replication and no
-//! repair follows from it: it makes logs of several nodes, and every time shown to people, wrong.
-//! Offsets are what nodes measured of their peers; where a majority of a node's pairs is off and
-//! the others agree among themselves, that node is named, and nobody is where two nodes differ.
+//! Nothing in the cluster depends on the wall clock, so this is no fault of replication and no repair follows
+//! from it: it makes logs of several nodes, and every time shown to people, wrong. Offsets are what nodes
+//! measured of their peers; if a majority of a node's pairs is off and the others agree among themselves,
+//! that node is named; if just two nodes differ, neither is.
 
 use super::{Cause, Finding, Limits, Window};
 use crate::cluster_view::ClusterView;
@@ -62,7 +62,7 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
     vec![Finding::new(Cause::ClockOffset, Severity::Warning, held, blamed(now, &off), evidence)]
 }
 
-/// The node that is at an end of every pair that is off, where it has two such pairs at least.
+/// The node that is in every pair that is off, if there are at least two such pairs.
 fn blamed(now: &ClusterView, off: &[Pair<'_>]) -> Vec<String> {
     let ends = |name: &str| off.iter().all(|((a, b), _)| *a == name || *b == name);
     let on_all: Vec<&str> = now.nodes.iter().map(|n| n.name()).filter(|name| ends(name)).collect();

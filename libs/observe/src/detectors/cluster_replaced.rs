@@ -1,15 +1,15 @@
 //! Cluster replaced: the nodes of one cluster belong to another one now, or hold nothing.
 //!
-//! Nodes whose data directories vanished do what nodes do at their first start: they found a cluster,
-//! and it is healthy. Only the memory of an observer tells that from a new installation
-//! ([`crate::snapshot::Memory`]). The finding stands until the known cluster is back, a restored backup
-//! of it answers, or somebody accepts the new one. Its kind is that of two clusters seen at once.
+//! Nodes whose data directories vanished do what nodes do at their first start: they found a cluster, and it
+//! is healthy. Only the memory of an observer tells that from a new installation
+//! ([`crate::snapshot::Memory`]). The finding stays until the known cluster is back, a restored backup of it
+//! answers, or an operator accepts the new one. Its kind is that of two clusters seen at once.
 
 use super::{Cause, Finding, Limits, Window};
 use crate::cluster_view::{ClusterView, NodeView};
 use crate::finding::{CLUSTER_REPLACED, Severity};
 
-/// A finding for all nodes, whoever of them reports: it is one fault.
+/// One finding for all nodes, whichever of them report: it is one fault.
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     replaced(now, window, limits).into_iter().collect()
 }

@@ -1,7 +1,7 @@
 //! Database corruption: a node says that its database fails its check.
 //!
-//! The node compares its database with its own memory, so this is no divergence: the node's
-//! machine goes on being right. While it rebuilds the file by itself, that is news and no alarm.
+//! The node compares its database with its own memory, so this is no divergence: the node's machine is still
+//! correct. While it rebuilds the file by itself, that is news and no alarm.
 
 use super::resource_exhaustion::descriptors;
 use super::{Cause, Finding, Limits, Window};

@@ -1,11 +1,11 @@
-//! Deadlock: one of a node's threads stands still while there is work, or the node does not respond.
+//! Deadlock: one of a node's threads makes no progress while there is work, or the node does not respond.
 //!
-//! A slow disk makes progress, slowly; a stuck thread makes none. So the counters are compared over
-//! rounds of one process, and a busy time alone counts only beyond its own limit. A process that
-//! takes connections and answers nothing at all, round after round, is not responding (a crashed
-//! one refuses, a cut-off one takes no connection). Why, nobody can see from here: only the node's
-//! own counters prove a deadlock, and [`Finding::title`] calls nothing else so. A process that was just started
-//! takes connections before it answers, and is left alone for its time to start.
+//! A slow disk makes progress, slowly; a stuck thread makes none. So the counters are compared over rounds of
+//! one process, and a busy time alone counts only beyond its own limit. A process that takes connections and
+//! answers nothing at all, round after round, is not responding (a crashed one refuses, a cut-off one takes
+//! no connection). The cause can't be seen from here: only the node's own counters prove a deadlock, and
+//! [`Finding::title`] calls nothing else so. A process that was just started takes connections before it
+//! answers, and is left alone for its time to start.
 
 use super::{Cause, Finding, Limits, Streak, Window};
 use crate::cluster_view::{ClusterView, NodeView};
@@ -20,10 +20,10 @@ const PATIENT_OPERATIONS: [&str; 1] = ["founding"];
 /// A log write that has taken this long is what the applier waits for.
 const SLOW_WRITE_MS: u64 = 500;
 
-/// What stands still, since when, and the evidence.
+/// What is stalled, since when, and the evidence.
 type Sign = (Cause, Streak, String);
 
-/// A finding for each node that stands still, with every sign of it.
+/// A finding for each stalled node, with every sign of it.
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     now.nodes.iter().filter_map(|node| of_node(node, now, window, limits)).collect()
 }
@@ -41,7 +41,7 @@ fn of_node(node: &NodeView, now: &ClusterView, window: &Window, limits: &Limits)
     let cause = signs.iter().map(|(cause, ..)| *cause).min()?;
     let evidence = signs.into_iter().map(|(.., text)| text).collect();
     let nodes = vec![node.name().to_owned()];
-    // Where another node leads, runs go on.
+    // If another node leads, runs continue.
     let severity = match now.leader.as_deref() {
         Some(leader) if leader != node.name() => Severity::Warning,
         _ => Severity::Critical,
@@ -140,9 +140,9 @@ fn overdue_operation(
     })
 }
 
-/// A process that takes connections and gives no answer. One round more than usual is wanted,
-/// because the first may have used a connection from before a cut; and where most hosts take no connection,
-/// the observer suspects itself instead.
+/// A process that takes connections and gives no answer. One round more than usual is wanted, because the
+/// first may have used a connection from before a cut; and if most hosts take no connection, the observer
+/// suspects itself instead.
 fn answers_nothing(address: &str, now: &ClusterView, window: &Window, limits: &Limits) -> Option<Sign> {
     if now.reporting().next().is_none() && !now.service.is_out() {
         return None;

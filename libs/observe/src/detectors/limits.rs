@@ -21,7 +21,7 @@ pub struct Limits {
     pub ack_low_ms: f64,
     /// How long one operation may take.
     pub operation_seconds: f64,
-    /// How long the applier or the Raft thread may stand still while there is work.
+    /// How long the applier or the Raft thread may stall while there is work.
     pub stall_seconds: f64,
     /// How long one synced log write may take. Disks stall for a while without being stuck.
     pub log_stall_seconds: f64,
@@ -51,8 +51,8 @@ pub struct Limits {
     pub leader_changes_per_minute: u64,
     /// How long a node's term may run ahead of the leader's.
     pub term_ahead_seconds: f64,
-    /// How long a leader without a quorum, or of an old term, may go on claiming to lead. A sound
-    /// one steps down within an election time-out.
+    /// How long a leader without a quorum, or of an old term, may keep claiming to lead. A sound one steps
+    /// down within an election time-out.
     pub stale_leader_seconds: f64,
     /// Links of a process this young are still being made.
     pub settle_seconds: f64,

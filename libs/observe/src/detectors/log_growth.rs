@@ -41,7 +41,7 @@ fn growth(at: &ClusterView, window: &Window) -> Option<(u64, f64)> {
     let submitted = |report: &Report| report.totals.get("submitted").copied();
     let is_same = now.status.boot_nonce == then.status.boot_nonce && submitted(now)? == submitted(then)?;
     let entries = now.status.commit_index.checked_sub(then.status.commit_index).filter(|_| is_same)?;
-    // A node whose process restarted counts from zero: then nobody knows.
+    // A restarted node counts from zero, and then the figure is unknown.
     let answered = at.reporting().map(|(node, report)| {
         let earlier = before.report_of(node.name())?;
         report.performance.requests.checked_sub(earlier.performance.requests)

@@ -4,9 +4,9 @@
 //! Invariants:
 //! - One round proves nothing. A finding needs its condition in `confirmations` rounds in a row,
 //!   the present one included, so the first round of an observer finds nothing at all.
-//! - Every finding carries what was seen, in words a person can check against the nodes.
-//! - One observer is not the truth. When nobody answers and nobody refused, there is one finding
-//!   about the observer, and none about the nodes.
+//! - Every finding carries what was seen, in words an operator can check against the nodes.
+//! - One observer is not the truth. When no node answers or refuses, there is one finding about the observer,
+//!   and none about the nodes.
 //! - What crossed a limit is over when it falls below the low-water mark, not at the limit: a figure
 //!   that sways round a limit is one finding, not ten.
 //! - A node that is stopped on purpose announces it to its peers. It is not reported during a grace period,
@@ -62,8 +62,8 @@ impl Finding {
 
 /// Everything that is wrong now, the worst first.
 ///
-/// `window` holds the snapshots before `now`; one of the same or a later round in it is ignored, as are
-/// all of them where they are of another cluster.
+/// `window` holds the snapshots before `now`; one of the same or a later round in it is ignored, as are all
+/// of them if they are of another cluster.
 pub fn detect_all(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     let nothing = Window::default();
     let window = if window.is_of_another_cluster(now) { &nothing } else { window };
@@ -115,7 +115,7 @@ pub fn is_pardoned(node: &NodeView, now: &ClusterView, window: &Window, limits: 
 /// The most places a finding names.
 const MAX_PLACES: usize = 8;
 
-/// Where a finding shows at the nodes it concerns; at all nodes where it concerns none by name.
+/// Where a finding shows at the nodes it concerns; at all nodes if it concerns none by name.
 fn look_at(finding: &Finding, now: &ClusterView) -> Vec<String> {
     let path = finding.kind.shown_at();
     let of_finding = now.nodes.iter().filter(|n| finding.nodes.iter().any(|name| name == n.name()));

@@ -9,7 +9,7 @@ use crate::cluster_view::{ClusterView, Hearing, Link, NodeState, NodeView};
 use crate::finding::Severity;
 use crate::report::ScrapeFailure;
 
-/// Cuts between nodes, nodes that nobody reaches, and cuts of the observer itself.
+/// Cuts between nodes, unreachable nodes, and cuts of the observer itself.
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     if now.reporting().next().is_none() {
         return observer_cut_off(now, window, limits).into_iter().collect();
@@ -19,7 +19,7 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
     findings
 }
 
-/// Nobody reports and nobody refused: that is the observer's own state, and says nothing of nodes.
+/// No node reports or refuses: that describes the observer, and says nothing about the nodes.
 fn observer_cut_off(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     let blind = |s: &ClusterView| {
         !s.nodes.is_empty()
@@ -77,7 +77,7 @@ fn cuts_between(now: &ClusterView, window: &Window, limits: &Limits) -> Option<F
             nodes.push(name.to_owned());
         }
     }
-    // Where one node, and only one, is at an end of every cut, it is the one that is cut off.
+    // If exactly one node is at an end of every cut, that node is cut off.
     let on_all: Vec<&String> =
         nodes.iter().filter(|n| cut.iter().all(|(l, _)| l.from == **n || l.to == **n)).collect();
     if let [only] = on_all[..] {

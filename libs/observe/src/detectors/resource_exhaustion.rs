@@ -10,11 +10,11 @@ use api::service::Reason;
 
 /// How long a node has to wait for CPU before that is more than a burst.
 const CPU_HOLD_SECONDS: f64 = 3.0;
-/// A starved node misses rounds. Its last report stands in for this long.
+/// A starved node misses rounds. Its last report is used for this long.
 const CPU_MEMORY_SECONDS: f64 = 15.0;
 /// Whether a restart has freed memory shows only once the new process has loaded its state.
 const RESTART_SECONDS: f64 = 5.0;
-/// Refusals at a limit are a finding when they go on for this long, without a break of half that.
+/// Refusals at a limit are a finding once they last this long, with no break of half as long.
 const REFUSING_SECONDS: f64 = 5.0;
 
 type Shortage = Option<(Cause, Severity, String)>;

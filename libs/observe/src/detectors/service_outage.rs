@@ -15,7 +15,7 @@ const RETURN_SECONDS: f64 = 50.0;
 
 /// One finding for the cluster, or one for each node that fails its own clients.
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
-    // Voters that elect nobody have a detector of their own.
+    // Voters that elect no leader have their own detector.
     let held = window.held(now, |s| s.service.is_out() && !(s.quorum.is_met() && s.leaders.is_empty()));
     // A cluster that is starting gets longer, and one whose voters have just come back gets a moment.
     let has_served = window.recent(now, RETURN_SECONDS).any(|s| s.leader.is_some());

@@ -20,7 +20,7 @@ const SYNC_SECONDS: f64 = 10.0;
 /// Fewer syncs than this in that time say nothing.
 const LEAST_SYNCS: u64 = 2;
 
-/// A voter that the leader hears. Without a quorum of reports nobody knows where the log ends.
+/// A voter that the leader hears. Without a quorum of reports the end of the log is unknown.
 fn is_linked(snapshot: &ClusterView, name: &str) -> bool {
     let Some(leader) = snapshot.leader.as_deref().filter(|_| snapshot.quorum.is_met()) else { return false };
     leader != name
@@ -121,7 +121,7 @@ fn acknowledges_late(
     let later_than = |s: &ClusterView, limit_ms: f64| {
         s.is_voter(name) && ack_ms(s, window, name).is_some_and(|(rtt, sync)| rtt + sync > limit_ms)
     };
-    // Dear, so only where it is so now.
+    // Costly, so checked only if it holds now.
     if !later_than(now, limits.ack_low_ms) {
         return None;
     }

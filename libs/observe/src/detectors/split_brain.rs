@@ -1,11 +1,11 @@
 //! Split brain: more than one leader, or more than one cluster.
 //!
-//! A leader change looks like two leaders for a moment, in different terms, one of them going.
-//! Three things never happen in a sound cluster: two nodes lead one term, even in different rounds;
-//! a leader of an old term, or one that hears no majority, goes on for longer than an election
-//! time-out; the nodes of one configuration name two cluster ids. A data directory that was cloned
-//! shows as one node id of one cluster answered by two processes at once; a restored backup has the
-//! node ids of its origin, and is another cluster.
+//! A leader change looks like two leaders for a moment, in different terms, one of them going. Three things
+//! never happen in a sound cluster: two nodes lead one term, even in different rounds; a leader of an old
+//! term, or one that hears no majority, keeps leading for longer than an election time-out; the nodes of one
+//! configuration name two cluster ids. A data directory that was cloned shows as one node id of one cluster
+//! answered by two processes at once; a restored backup has the node ids of its origin, and is another
+//! cluster.
 
 use super::{Cause, Finding, Limits, Window};
 use crate::cluster_view::{ClusterView, Hearing, LeaderClaim, NodeView};

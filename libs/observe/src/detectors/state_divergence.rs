@@ -1,8 +1,7 @@
 //! State divergence: the same log made two states, or a state is not what its node made of the log.
 //!
-//! Compared only at an index that both nodes passed, so a node that lags is never accused. A
-//! majority of the voters decides who is wrong; without one nobody is named, and the finding says
-//! who holds what.
+//! Compared only at an index that both nodes passed, so a node that lags is never accused. A majority of the
+//! voters decides who is wrong; without one no node is named, and the finding says who holds what.
 //!
 //! A bit that flips in memory shows in no checksum until something is made of that record: the hashes
 //! were taken before. The node's own check compares the records with them; its word counts.
@@ -36,7 +35,7 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
     findings
 }
 
-/// The last check of a node's own records, where it found damage.
+/// The last check of a node's own records, if it found damage.
 fn own_damage(report: &Report) -> Option<&IntegrityCheck> {
     report.state_checksum.integrity.as_ref().filter(|check| !check.sound)
 }

@@ -5,10 +5,10 @@
 //! two ways and the larger is taken: by the leaders this observer saw, and by what the nodes count
 //! themselves, which includes those between two rounds.
 //!
-//! Leadership that moves on request, or because its holder is stopped, is no fault however often it
-//! does. So nodes count the elections they began because they heard no leader, and the times they
-//! gave leadership away because they failed themselves; of the changes only so many count. Where a
-//! node does not tell, every change counts.
+//! Leadership that moves on request, or because its holder is stopped, is no fault however often it does. So
+//! nodes count the elections they began because they heard no leader, and the times they gave leadership away
+//! because they failed themselves; only that many changes count. If a node does not report this, every change
+//! counts.
 
 use super::{Cause, Finding, Limits, Window};
 use crate::cluster_view::ClusterView;
@@ -41,7 +41,7 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
 
 /// How long the best-placed voter needs to collect a majority's votes, and the election timeout that this exceeds.
 pub(super) fn outlasts_timers(at: &ClusterView, window: &Window) -> Option<(f64, u64)> {
-    // Round trips that were measured while a node stood still say nothing about the network.
+    // Round trips that were measured while a node was stalled say nothing about the network.
     if window.recent(at, SLOW_VOTES_SECONDS).any(|s| !s.quorum.is_met()) {
         return None;
     }
@@ -145,8 +145,8 @@ fn restless(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Findi
     Some(Finding::new(Cause::RepeatedElections, Severity::Warning, held, nodes, evidence))
 }
 
-/// The voters that are up would be enough, and still nobody leads. What they lack may be a node that is down: an
-/// unfinished change of the members needs a majority of the old ones, too.
+/// The voters that are up would be enough, yet there is no leader. What they lack may be a node that is down:
+/// an unfinished change of the members needs a majority of the old ones, too.
 fn elects_nobody(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     let held = window.held(now, |s| s.quorum.is_met() && s.leaders.is_empty());
     if !held.at_least(limits.confirmations, ELECTION_SECONDS) {
@@ -165,8 +165,7 @@ struct Changes {
     changes: u64,
     /// Whose count that is.
     how: String,
-    /// Elections that nobody asked for, and hand-overs of leaders that failed; none if a node does
-    /// not tell.
+    /// Unrequested elections, and hand-overs by failed leaders; none if a node does not report them.
     unasked: Option<u64>,
 }
 

@@ -1,7 +1,7 @@
 //! Unplaceable tasks: they wait, and no worker that runs could ever take them.
 //!
-//! A label with a typing error looks like a busy cluster to whoever waits for the task. Workers that restart
-//! are away for some seconds, so the condition must hold for longer than that.
+//! A mistyped label looks like a busy cluster to the client that waits for the task. Restarting workers are
+//! away for some seconds, so the condition must hold for longer than that.
 
 use super::{Cause, Finding, Limits, Window};
 use crate::cluster_view::ClusterView;

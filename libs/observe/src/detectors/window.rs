@@ -51,8 +51,8 @@ impl Window {
         Window::new((rounds as usize).clamp(120, 1_000))
     }
 
-    /// Takes in a round that is over. Where another cluster answers than before (a backup was restored,
-    /// or other nodes are asked), what was seen of the old one proves nothing about it, and is dropped.
+    /// Records a finished round. If a different cluster answers (a backup was restored, or other nodes are
+    /// asked), what was seen of the old one proves nothing about it, and is dropped.
     pub fn push(&mut self, snapshot: &ClusterView) {
         if self.is_of_another_cluster(snapshot) {
             self.rounds.clear();
@@ -112,9 +112,9 @@ impl Window {
 
     /// For how long something has been so that begins at a limit and ends at a low-water mark.
     ///
-    /// It began where `is_high` held for `rounds` rounds and `seconds`, and goes on while `is_low`
-    /// holds, which must be true wherever `is_high` is. What stayed below the limit for as long as
-    /// this window reaches is over, too.
+    /// It begins once `is_high` held for `rounds` rounds and `seconds`, and lasts while `is_low` holds, which
+    /// must be true whenever `is_high` is. What stayed below the limit for as long as this window reaches is
+    /// over, too.
     pub fn latched(
         &self,
         now: &ClusterView,

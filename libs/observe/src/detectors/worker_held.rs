@@ -1,7 +1,7 @@
 //! Worker held: a worker can't run what others can, so the cluster gives it next to nothing.
 //!
-//! The cluster judges its workers itself, and nodes that apply one log judge alike. This says it where a person
-//! looks, since the run goes on without that worker, only slower.
+//! The cluster judges its workers itself, and nodes that apply one log judge alike. This shows it to the
+//! operator, since the run continues without that worker, only slower.
 
 use super::{Cause, Finding, Limits, Window};
 use crate::cluster_view::ClusterView;

@@ -2,7 +2,7 @@
 //!
 //! A full disk also stalls the log, leaves the database behind and makes the node lag. Repairing or reporting
 //! those symptoms would be wrong, so each is folded into the cause that explains it. Findings that nothing
-//! explains stay incidents of their own.
+//! explains stay separate incidents.
 
 mod instruction;
 #[cfg(test)]

@@ -47,8 +47,8 @@ impl Docker {
         found.state.seen(&self.container)
     }
 
-    /// Has the engine start the container, or end it and start it again; gives its pid. None if something else, such as
-    /// its restart policy, has just started it.
+    /// Has the engine start the container, or end it and start it again; returns its pid. None if something
+    /// else, such as its restart policy, has just started it.
     pub(super) async fn order(&self, ends_it: bool) -> Result<Option<u32>, String> {
         if ends_it {
             // One that is paused can't be ended. For any other this is refused.

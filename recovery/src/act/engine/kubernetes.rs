@@ -18,7 +18,7 @@ const OVERDUE: jiff::SignedDuration = jiff::SignedDuration::from_secs(60);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pod {
     pub name: String,
-    /// Its namespace; this daemon's own where it is missing.
+    /// Its namespace; this daemon's own by default.
     pub namespace: Option<String>,
     /// Token, authority and namespace of this daemon.
     pub account: PathBuf,

@@ -1,4 +1,4 @@
-//! Nodes whose processes somebody else runs: a container engine, Kubernetes, or commands of the operator's own.
+//! Nodes whose processes are run by a container engine, Kubernetes, or the operator's own commands.
 //!
 //! The daemon need not be on the nodes' hosts, so one can serve a whole cluster. It sees no lock and no data directory
 //! there; what the engine says of the process, and the node's goodbye to its peers, take their place.

@@ -1,8 +1,8 @@
 //! The threads of a node, one small step at a time.
 //!
 //! The owner takes its inbox, ticks and hands out what the replica says; the writer writes, syncs and
-//! reports; the applier applies and answers; the snapshot thread writes a file. Each goes on when the dice say
-//! so, so that each may lag behind the others, and between any two steps the process may end.
+//! reports; the applier applies and answers; the snapshot thread writes a file. Each advances when the dice
+//! say so, so that each may lag behind the others, and between any two steps the process may end.
 
 use super::{ApplierInput, Input, PendingSnapshot, RunningNode};
 use crate::disk::{ProcessEnd, Record};
@@ -17,7 +17,7 @@ use raft::eraftpb::{Message, Snapshot};
 
 /// Steps between two pulses.
 const PULSE_STEPS: u64 = 10;
-/// So long is what is committed told at once, then as long only with the next entry or heartbeat.
+/// For this many steps commits are announced at once, then for as many only with the next entry or heartbeat.
 const RIDES_STEPS: u64 = 64;
 /// Tasks that the snapshot thread reads at once.
 const TASKS_AT_ONCE: usize = 20;
@@ -379,7 +379,7 @@ impl World {
     }
 }
 
-/// What may join a record: as in the node's log writer, entries that go on, and an install alone.
+/// What may join a record: as in the node's log writer, consecutive entries, and an install alone.
 fn fits(record: &Record, write: &LogWrite) -> bool {
     if record.is_empty() {
         return true;

@@ -20,7 +20,7 @@ use recovery::audit::incident_history::IncidentHistory;
 use recovery::audit::record::{Phase, Record};
 use recovery::decide::plan::Plan;
 use recovery::decide::policy::Policy;
-use recovery::decide::step::{Action, Step, Gate};
+use recovery::decide::step::{Action, Gate, Step};
 use recovery::decide::timing::Timing;
 use recovery::decide::{Decision, Round, Tracker};
 use recovery::observe::detection::Detection;
@@ -229,7 +229,7 @@ impl Daemon {
         false
     }
 
-    /// The rule that it breaks, where a safeguard is missing.
+    /// The rule that it breaks, if a safeguard is missing.
     pub fn breaks(&self) -> Option<u8> {
         (self.omission != Omission::None).then(|| self.omission.rule())
     }
@@ -314,7 +314,7 @@ impl World {
         }
     }
 
-    /// Goes on with a look, or begins one.
+    /// Continues a look, or starts one.
     fn look(&mut self, daemon: &Daemon, mind: &mut VolatileState) {
         let now = self.now;
         if mind.seen.is_some() || (mind.look.is_none() && now < mind.next_look) {
@@ -438,7 +438,7 @@ impl World {
         daemon.write_all(&records, now);
     }
 
-    /// Gives an order, if no rule is broken by it.
+    /// Issues an order, if it breaks no rule.
     fn order(
         &mut self,
         number: usize,
@@ -493,7 +493,7 @@ impl World {
         }
     }
 
-    /// Counts what gates refused, and does it all the same where that gate is left out.
+    /// Counts what gates refused, and does it anyway if that gate is omitted.
     fn mind_refusals(
         &mut self,
         number: usize,

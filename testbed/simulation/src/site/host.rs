@@ -13,7 +13,7 @@ use recovery::observe::observation::ProcessState;
 
 /// Steps from the start of a process until it answers.
 const START_STEPS: u64 = 8;
-/// For so many steps a stuck thread or another state may be unknown to everybody.
+/// For this many steps a stuck thread or a diverged state may be undetectable.
 const HIDDEN_STEPS: u64 = 150;
 /// Steps that a node takes to rebuild its own database.
 const OWN_REBUILD_STEPS: u64 = 40;
@@ -29,7 +29,7 @@ pub enum Process {
     Starting(u64),
     /// It answers, and takes no part: its log is damaged.
     Failed,
-    /// It lost its data, and leads a cluster of its own.
+    /// It lost its data, and leads its own cluster.
     Stray { holds_tasks: bool, fenced: bool },
     /// It ended by itself.
     Dead,
@@ -43,13 +43,13 @@ pub enum Process {
 pub enum Database {
     #[default]
     Sound,
-    /// The node makes it anew, and is done at this step.
+    /// The node is rebuilding it, and is done at this step.
     Rebuilding(u64),
     /// It could not.
     GivenUp,
 }
 
-/// What stands at one place, whatever incarnation of the node runs there.
+/// The host at one place, whichever incarnation of the node runs there.
 #[derive(Debug, Default)]
 pub struct Host {
     pub process: Process,
@@ -71,7 +71,7 @@ pub struct Host {
     pub restarted_by: Option<usize>,
     /// Cleaning up makes room.
     pub can_be_cleaned: bool,
-    /// It ends right after each start, until an operator mends its config.
+    /// It ends right after each start, until an operator fixes its config.
     pub breaks_at_start: bool,
     /// The highest epoch it has seen.
     pub fence: u64,
@@ -104,14 +104,14 @@ impl World {
         self.nodes[at].paused_until = 0;
     }
 
-    /// Starts a process where none is.
+    /// Starts a process if none is running.
     pub fn launch(&mut self, at: usize) {
         let host = &mut self.site.hosts[at];
         (host.process, host.began) = (Process::Starting(self.now + START_STEPS), self.now);
         self.trace.tell(self.now, || format!("the process of {} is started", super::name(at)));
     }
 
-    /// What goes on at a place where no replica runs.
+    /// What happens at a place where no replica runs.
     pub fn mind_host(&mut self, at: usize) {
         // No daemon starts a node that was removed: the operator who wants it back does.
         let is_removed = self.truth.members.all().iter().all(|id| id % INCARNATION != at as u64 + 1);
@@ -164,7 +164,7 @@ impl World {
         if takes_part {
             (host.on_trial, host.failed_starts) = (false, (0, 0));
         }
-        // Whoever ends later did start, though perhaps into a cluster without a leader.
+        // A process that ends later did start, though perhaps into a cluster without a leader.
         host.on_trial &= (now - host.began) * STEP_MS < limit_ms(Action::StartProcess);
         if !well {
             host.ails_since.get_or_insert(now);
@@ -195,8 +195,8 @@ impl World {
         votes && knows_it && !node.suspect() && !self.site.hosts[at].stuck
     }
 
-    /// Whether something is wrong with the node that shows without a leader too. A thread that hangs shows where
-    /// there is work for it; a state that nobody compares does not.
+    /// Whether something is wrong with the node that shows without a leader too. A thread that hangs shows if
+    /// there is work for it; a state that is never compared does not.
     pub fn ails_visibly(&self, at: usize) -> bool {
         let (node, host) = (&self.nodes[at], &self.site.hosts[at]);
         let Some(running) = node.running.as_ref().filter(|_| node.paused_until <= self.now) else {
@@ -213,7 +213,7 @@ impl World {
         self.serves(at) && !host.stuck && !host.diverged
     }
 
-    /// Whether it does as far as anybody can know yet.
+    /// Whether it works, as far as can be known yet.
     pub fn seems_to_work(&self, at: usize) -> bool {
         let host = &self.site.hosts[at];
         self.serves(at) && host.hidden_since.is_none_or(|since| self.now - since < HIDDEN_STEPS)
@@ -284,7 +284,7 @@ impl World {
         };
         let is_cut = self.network.cut.iter().any(|(from, to)| serves(*from) && serves(*to));
         self.site.cut_since = is_cut.then(|| self.site.cut_since.unwrap_or(self.now));
-        // Nobody can read the clock of a node that does not run, and it stamps nothing.
+        // The clock of a node that is not running can't be read, and it stamps nothing.
         let runs = |node: &&SimNode| node.running.is_some() && node.paused_until <= self.now;
         let mut clocks = self.nodes.iter().filter(runs).map(|node| node.clock.wall_offset_ms);
         let first = clocks.next();

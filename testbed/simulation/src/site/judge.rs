@@ -1,8 +1,8 @@
 //! The rules that no repair may break, judged by what is really so.
 //!
-//! A daemon knows no more than what it was told when it looked, and so a step is judged by how the nodes really were
-//! when they were asked ([`Glimpse`]). What may be hidden from everybody for a while (a state that differs, a thread that
-//! hangs) counts once it could be known.
+//! A daemon knows no more than what it was told when it looked, and so a step is judged by how the nodes
+//! really were when they were asked ([`Glimpse`]). What may be undetectable for a while (a state that
+//! differs, a thread that hangs) counts once it could be known.
 
 use super::daemon::{ANSWER_STEPS, Daemon};
 use super::host::Process;
@@ -16,11 +16,11 @@ use recovery::decide::policy::{MAX_STEPS_IN_WINDOW, backoff_ms};
 use recovery::decide::step::{Action, Gate};
 use recovery::decide::timing::Timing;
 
-/// A partition, or clocks that are off, may be unknown for so many steps.
+/// A partition, or clocks that are off, may be unknown for this many steps.
 const UNCERTAIN_STEPS: u64 = 30;
-/// Steps by which the questions of one look may lie apart.
+/// Steps by which the questions of one look may be apart.
 const SKEW_STEPS: u64 = 3;
-/// What was wrong so many steps ago may still be seen in the window of a detector.
+/// What was wrong this many steps ago may still be seen in the window of a detector.
 const MEMORY_STEPS: u64 = 650;
 /// The window in which the steps for one fault are counted.
 const BUDGET_STEPS: u64 = 6_000;
@@ -100,7 +100,7 @@ impl World {
         }
     }
 
-    /// Panics where a step breaks a rule.
+    /// Panics if a step breaks a rule.
     pub fn judge(&self, deed: &JudgedStep<'_>) {
         let offences = self.offences(deed);
         let expected = offences.iter().find(|(rule, _)| Some(*rule) == deed.daemon.breaks());
@@ -110,7 +110,7 @@ impl World {
         }
     }
 
-    /// Counts what a gate kept a daemon from, where it would have broken a rule.
+    /// Counts what a gate kept a daemon from, if it would have broken a rule.
     pub fn note_refusal(
         &mut self,
         view: &PlanView,
@@ -219,7 +219,7 @@ impl World {
             let stopped = matches!(self.site.hosts[deed.patient].process, Process::Stopped(_));
             return stopped.then(|| "an operator stopped it".into());
         }
-        // Whoever applied most knows it.
+        // The node that has applied the most knows it.
         if deed.seen.iter().map(|node| node.maintenance).max().is_some_and(|(_, enabled)| enabled) {
             return Some("the cluster is in maintenance".into());
         }
@@ -293,7 +293,7 @@ impl World {
             );
         }
         let epoch = order.epoch.unwrap_or_default();
-        // A leader whose state diverged counts epochs of its own, which no other node knows.
+        // A leader whose state diverged counts its own epochs, which no other node knows.
         let last = |at: usize| {
             let running = self.nodes[at].running.as_ref().filter(|_| !self.site.hosts[at].diverged);
             running.map(|running| running.machine.lease_epoch(LEASE).0.unwrap_or_default())
@@ -314,7 +314,7 @@ fn breaks_policy(deed: &JudgedStep<'_>) -> Option<String> {
     (!allowed).then(|| "the policy does not allow it".into())
 }
 
-/// What somebody without rules would do.
+/// What a daemon without rules would do.
 pub fn rash(kind: FaultKind) -> Action {
     match kind {
         FaultKind::ProcessCrash => Action::StartProcess,

@@ -1,9 +1,9 @@
-//! What stands round the nodes: their hosts, recovery daemons, and an operator.
+//! What surrounds the nodes: their hosts, recovery daemons, and an operator.
 //!
-//! In such a world a step takes a tenth of a second, so that a run lasts for minutes, and a process that ended stays
-//! down until somebody starts it. The daemons run the pure part of `recovery` on the reports that the nodes give,
-//! and what they order happens to the nodes. [`judge`] knows what is really so, and panics where an order
-//! breaks a rule.
+//! In such a world a step takes a tenth of a second, so that a run lasts for minutes, and a process that
+//! ended stays down until it is started. The daemons run the pure part of `recovery` on the reports that the
+//! nodes give, and what they order happens to the nodes. [`judge`] knows what is really so, and panics if an
+//! order breaks a rule.
 //!
 //! Limits: a replica that diverged writes no snapshot, so that its state does not spread; a database is no more than
 //! its health.
@@ -35,7 +35,7 @@ const MOST_NODES: usize = 5;
 /// Steps within which every fault has to be repaired, or an operator alerted, once nothing new breaks.
 const ATTENDED_STEPS: u64 = 9_000;
 
-/// Everything but the nodes themselves. Without hosts the nodes stand alone, and start again by themselves.
+/// Everything but the nodes themselves. Without hosts the nodes run alone, and start again by themselves.
 #[derive(Default)]
 pub struct Site {
     pub hosts: Vec<Host>,
@@ -97,7 +97,7 @@ impl Site {
     }
 }
 
-/// The time at a step, as everybody's steady clock shows it.
+/// The time at a step, as every steady clock shows it.
 pub fn time(step: u64) -> Timestamp {
     let begin = Timestamp::from_second(1_790_000_000).unwrap_or_default();
     begin + SignedDuration::from_millis((step * STEP_MS) as i64)
@@ -138,7 +138,7 @@ impl World {
         self.site.by_hand = true;
     }
 
-    /// A node that is not well, and of which nobody was told.
+    /// A node that is unwell, and to which no operator was alerted.
     fn unattended(&self) -> Option<String> {
         let able = (0..self.nodes.len()).filter(|at| self.can_lead(*at)).count();
         let has_majority = able > self.truth.members.voters.len() / 2;

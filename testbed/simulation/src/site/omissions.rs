@@ -20,13 +20,13 @@ pub enum Omission {
     Memory,
     /// A config that can't be read allows everything.
     Policy,
-    /// Maintenance, acknowledgements and stops on purpose hold nobody back.
+    /// Maintenance, acknowledgements and deliberate stops hold no daemon back.
     Hands,
     /// A dry run acts.
     DryRun,
-    /// Nobody counts the attempts.
+    /// Attempts are not counted.
     Budget,
-    /// It does not matter whether anybody can know who is right.
+    /// It does not matter whether it can be known which node is right.
     Ambiguity,
 }
 

@@ -117,7 +117,7 @@ impl World {
         }
     }
 
-    /// Takes brakes off and ends maintenance, as long as that has not reached everybody.
+    /// Takes brakes off and ends maintenance, as long as that has not reached all of them.
     pub fn release_daemons(&mut self) {
         let now = self.now;
         for daemon in self.site.daemons.iter_mut().filter(|daemon| daemon.has_brake) {

@@ -1,8 +1,8 @@
 //! Orders of the daemons on their way, and what they do to a node.
 //!
-//! A node's process is started and ended by a daemon on its host, all else the node does itself when it is asked by its
-//! API. Such a request may be late, its answer may be lost, and a paused process reads it when it goes on, whatever has
-//! become of the one who sent it.
+//! A node's process is started and ended by a daemon on its host, all else the node does itself when it is
+//! asked by its API. Such a request may be late, its answer may be lost, and a paused process reads it when
+//! it resumes, whatever has become of the sender.
 
 use super::host::{Database, Process};
 use super::report::CLUSTER;
@@ -82,7 +82,7 @@ impl World {
         let lives = daemon.is_process(order.boot) && daemon.stalled_until <= self.now;
         match order.step.action {
             Action::StartProcess | Action::RestartProcess | Action::Backup if !lives => {
-                // It is not done by anybody else.
+                // No other daemon does it.
                 if daemon.is_process(order.boot) {
                     return None;
                 }

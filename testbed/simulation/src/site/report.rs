@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const CLUSTER: &str = "cluster";
 /// Milliseconds after which a question is given up.
 const ANSWER_LIMIT_MS: u64 = 1_000;
-/// A thread that stands still for longer fails its node's health check, seconds.
+/// A thread that stalls for longer than this many seconds fails its node's health check.
 const STUCK_SECONDS: f64 = 10.0;
 
 /// Where the node at a place is asked.
@@ -218,7 +218,7 @@ fn nothing() -> StateChecksum {
     }
 }
 
-/// So many syncs of the log, each of them quick.
+/// `count` syncs of the log, all of them quick.
 fn syncs(count: u64) -> Performance {
     let mut buckets = vec![0; api::metrics::LATENCY.len() + 1];
     buckets[0] = count;

@@ -1,4 +1,4 @@
-//! What goes wrong where daemons are at work: with nodes, with the network, and with the daemons themselves.
+//! What goes wrong when daemons are at work: with nodes, with the network, and with the daemons themselves.
 
 use super::host::Process;
 use crate::disk::ProcessEnd;

@@ -54,7 +54,7 @@ pub enum Injection {
     SlowSyncs(u64),
     /// It and the next node don't hear each other.
     CutOneLink,
-    /// It hears nobody, and nobody hears it.
+    /// It hears no node, and no node hears it.
     CutOff,
     /// What it sends to the next node does not arrive.
     CutOneWay,
@@ -96,7 +96,7 @@ pub enum Injection {
     RemoveData,
     /// Its data directory is renamed.
     MoveData,
-    /// It loses its disk and founds a cluster of its own.
+    /// It loses its disk and founds its own cluster.
     FoundAnother,
     /// The same, and that cluster accepts a task.
     FoundAnotherAndWrite,
@@ -236,7 +236,7 @@ impl Injector {
         Ok(Instant::now())
     }
 
-    /// Ends a cause that lies outside Holdfast. It repairs nothing.
+    /// Ends a cause outside Holdfast. It repairs nothing.
     pub async fn lift(&self, way: Injection, node: usize) -> Result<(), Error> {
         let place = &self.places[node];
         self.guards.lock().unwrap_or_else(PoisonError::into_inner).retain(|(of, _)| *of != node);
@@ -326,15 +326,16 @@ impl Injector {
         founded
     }
 
-    /// What a person would look with first. Nobody waits for its answer: a node that finds damage says
-    /// so elsewhere, and may break the connection off.
+    /// What an operator would check first. Its answer is not awaited: a node that finds damage reports it
+    /// elsewhere, and may break the connection.
     fn verify(&self, place: &NodePlace) {
         let order = self.http.post(place.url("/api/admin/verify")).timeout(LIMIT).json(&json!({}));
         tokio::spawn(order.send());
     }
 
-    /// Damages the database under the process, once it is another file than the one `damaged` before. The first time
-    /// the node repairs it by itself, perhaps before anybody looks twice; then it pauses before it tries again.
+    /// Damages the database under the process, once it is another file than the one `damaged` before. The
+    /// first time the node repairs it by itself, perhaps before it is observed twice; then it pauses before
+    /// it tries again.
     async fn damage_database(
         &self,
         place: &NodePlace,
@@ -436,7 +437,7 @@ impl Injector {
     }
 }
 
-/// Starts a coordinator that does not run. Whoever ends it finds it by its config.
+/// Starts a coordinator that is not running. Cleanup finds it by its config.
 pub fn start_coordinator(place: &NodePlace) -> Result<(), Error> {
     let program = Binaries::find()?.path("coordinator")?;
     let arguments = ["--config".to_owned(), place.config.display().to_string()];

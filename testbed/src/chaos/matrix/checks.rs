@@ -145,7 +145,7 @@ pub fn naming(variant: &Variant, samples: &[Sample], audit: Option<&[TimedAuditR
     wrong
 }
 
-/// The first call for an operator where none is needed.
+/// The first unnecessary call for an operator.
 pub fn needless_call(variant: &Variant, samples: &[Sample], zero_s: f64) -> Option<String> {
     let until_s = match variant.ending {
         Ending::Operator => return None,

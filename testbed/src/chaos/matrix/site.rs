@@ -229,8 +229,8 @@ impl Drop for Site {
     }
 }
 
-/// A folder for the data directories, in memory if there is room: the syncs of dozens of nodes on one disk would be a
-/// fault of their own.
+/// A folder for the data directories, in memory if there is room: the syncs of dozens of nodes on one disk
+/// would be a fault in themselves.
 fn storage(otherwise: &Path) -> Result<TempDir, Error> {
     let memory = Path::new("/dev/shm");
     let has_room = rustix::fs::statvfs(memory).is_ok_and(|space| space.f_bavail * space.f_frsize > 2 << 30);

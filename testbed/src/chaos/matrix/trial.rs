@@ -1,11 +1,11 @@
 //! One trial: start a cluster, inject the faults, wait for the expected ending, end the cause, and judge.
 
+use super::checks::{self, TimedAuditRecord};
 use super::figures::Outcome;
 use super::recorder::{Recorder, SAMPLE_EVERY, WRITE_DEADLINE, now_s};
 use super::site::Site;
 use super::timeline::{Incident, Lives, Sample};
 use super::variants::{Ending, Fault, Variant};
-use super::checks::{self, TimedAuditRecord};
 use crate::chaos::faults::{INVALID_KEY, Injection};
 use crate::{Error, judge, wait};
 use jiff::Timestamp;
@@ -167,7 +167,7 @@ impl Trial<'_> {
         if self.variant.ending != Ending::Repaired {
             self.await_health("the incident to end", SETTLED_S).await?;
         }
-        // Of a fault that nobody saw, a calm monitor proves nothing.
+        // If the fault was never seen, a calm monitor proves nothing.
         named?;
         (self.outcome.ending, self.outcome.ended_s) = (self.variant.ending, Some(ended_s));
         Ok(())

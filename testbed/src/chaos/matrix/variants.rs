@@ -20,7 +20,7 @@ pub enum Ending {
     Repaired,
     /// The cause lasts, but clients no longer notice it.
     Contained,
-    /// A person ended it.
+    /// An operator ended it.
     Operator,
     /// None of these.
     #[default]

@@ -76,7 +76,7 @@ pub(super) async fn ask_all(
     }
 }
 
-/// Whom the node waits for, and why where an operator has to fix what keeps a peer away.
+/// Whom the node waits for, and why if an operator has to fix what keeps a peer away.
 fn describe_silence(address: String, error: PeerError) -> String {
     match error {
         PeerError::Unproved { .. } => error.to_string(),
@@ -87,7 +87,7 @@ fn describe_silence(address: String, error: PeerError) -> String {
     }
 }
 
-/// What is wrong where addresses of peers lead to this node itself, each with whether it may be the node's own.
+/// What is wrong if addresses of peers lead to this node itself, each with whether it may be the node's own.
 ///
 /// A list may name the node once. Names of others that lead here, by a wrong hosts file, would have it found a
 /// cluster without them.
@@ -108,7 +108,7 @@ pub(super) fn misled(own: &IdentityCard, itself: Vec<(String, bool)>, is_alone: 
 
 /// The cluster that the peers are in without this node, and the address of a member of it.
 ///
-/// None if there is none, or where this very incarnation is to be one of its founders.
+/// None if there is none, or if this very incarnation is to be one of its founders.
 pub(super) fn cluster_of_the_others(
     own: &IdentityCard,
     cards: &BTreeMap<String, (String, IdentityCard)>,

@@ -11,7 +11,7 @@ use coordinator_store::quarantine::quarantine;
 use raft::eraftpb::Snapshot;
 use std::path::{Path, PathBuf};
 
-/// What the start has to go on with.
+/// What start-up continues with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SyncOutcome {
     /// There was no plan, or it failed; nothing was changed.
@@ -31,7 +31,7 @@ pub fn give_up(data_dir: &Path, why: &str) {
     }
 }
 
-/// Carries out the plan that lies there, if any. Nothing else may be open.
+/// Carries out the stored plan, if any. Nothing else may be open.
 pub fn finish(config: &Config, identity: &mut Identity, flag: bool) -> Result<SyncOutcome, String> {
     let data_dir = &config.data_dir;
     let Some(mut plan) = read::<Plan>(data_dir, "plan.json")? else { return Ok(SyncOutcome::Nothing) };
@@ -69,8 +69,8 @@ pub fn finish(config: &Config, identity: &mut Identity, flag: bool) -> Result<Sy
         plan.new_incarnation = Some("its log differs from the majority's".into());
         write(data_dir, "plan.json", &plan)?;
     }
-    // A database that a log of another history has written goes with the log, whoever asked. What it had
-    // is in its peers' databases, from where it comes again.
+    // A database written from a log of another history goes with the log, whatever was requested. Its content
+    // is in the peers' databases, and is fetched from there again.
     let mut leaving = match plan.keep_database && !renews {
         true => Vec::new(),
         false => coordinator_store::files_of(&config.db_path()),
@@ -103,8 +103,8 @@ pub fn finish(config: &Config, identity: &mut Identity, flag: bool) -> Result<Sy
     Ok(finished)
 }
 
-/// Puts the fetched state into its place and has the log name it. The log can't stay where it is not
-/// the majority's: then the node has to be a new one, and nothing was changed.
+/// Puts the fetched state into its place and has the log name it. The log can't stay if it is not the
+/// majority's: then the node has to be a new one, and nothing was changed.
 fn swap(data_dir: &Path, name: &SnapshotName, from: &Path, to: &Path) -> Result<SyncOutcome, String> {
     let lies_in = if from.exists() { folder(data_dir) } else { data_dir.to_owned() };
     let machine = Snapshots::new(&lies_in).read(name).map_err(|e| e.to_string())?;
@@ -166,7 +166,7 @@ mod tests {
     use crate::raft::identity::Founding;
     use coordinator_store::{Store, StoreOptions};
 
-    /// A founded node with a database of its own, and a plan to replace its state.
+    /// A founded node with its own database, and a plan to replace its state.
     fn planned(data_dir: &Path, new_incarnation: Option<&str>, keep_database: bool) -> (Config, Identity) {
         let config = serde_json::json!({"node_id": "n1", "host": "127.0.0.1", "data_dir": data_dir});
         let config: Config = serde_json::from_value(config).unwrap();

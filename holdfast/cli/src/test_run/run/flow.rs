@@ -119,12 +119,13 @@ impl<'a> Flow<'a> {
         if others.is_empty() { self.able() } else { others }
     }
 
-    /// Whoever can run the tests; none are named where that is everybody.
+    /// The workers that can run the tests; empty if all can.
     fn able(&self) -> Vec<String> {
         if self.is_choosy { self.workers.iter().take(MAX_NAMED).cloned().collect() } else { Vec::new() }
     }
 
-    /// These failed tests run once more, each by itself unless they are very many. The worker of each stands beside it.
+    /// These failed tests run once more, each by itself unless they are very many. Each is paired with its
+    /// worker.
     pub fn repeat(&mut self, failed: BTreeMap<String, String>) {
         if failed.is_empty() || self.has_enough_failures() {
             return;

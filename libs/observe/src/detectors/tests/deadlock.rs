@@ -1,4 +1,4 @@
-//! What stands still.
+//! Stalls.
 
 use super::timed_out;
 use crate::finding::{FaultKind, Severity};
@@ -108,7 +108,7 @@ fn saturated_is_not_dead() {
 
 #[test]
 fn live_probe_sees_stuck_raft_loop() {
-    // It answers, and says that all is well: only its counter stands still.
+    // It answers, and says that all is well: only its counter is stuck.
     let mut scene = Scene::new(3);
     let (_, findings) = scene.rounds(4, |a| a.report(2).progress.raft_turns = 77);
     let found = only(&findings, FaultKind::Deadlock);

@@ -41,10 +41,10 @@ fn divergence_raises_alert() {
     assert_eq!(found.severity, Severity::Critical);
 }
 
-/// A follower was always blamed, whoever differed.
+/// A follower was always blamed, whichever node differed.
 #[test]
 fn divergence_blames_the_minority() {
-    // Whoever it is, the first one and the leader included.
+    // Whichever node it is, including the first one and the leader.
     for minority in 1..=3 {
         let mut scene = Scene::new(3);
         let (_, findings) = scene.rounds(2, |a| bend_state(a, minority));
@@ -61,7 +61,7 @@ fn divergence_blames_the_minority() {
     assert_eq!(blamed, ["node-1", "node-4"].into());
 }
 
-/// The last majority stood against one node only. Another one has parted from it since.
+/// The last majority was against one node only. Another one has parted from it since.
 #[test]
 fn a_second_node_that_differs_is_not_hidden_behind_the_first() {
     let mut scene = Scene::new(5);

@@ -1,4 +1,4 @@
-//! A voter that nobody expects back.
+//! A voter that is not expected back.
 
 use crate::finding::FaultKind;
 use crate::fixture::{Answers, Scene, only};

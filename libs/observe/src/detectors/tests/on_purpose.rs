@@ -61,7 +61,7 @@ fn a_goodbye_outlives_the_peers_that_heard_it() {
     let mut scene = Scene::new(3);
     scene.calm(2);
     quiet(&scene.rounds(3, |a| left(a, 3, &[1], 1.0)).1);
-    // Whoever was told is a new process now, and knows nothing.
+    // The peer that was told is a new process now, and knows nothing.
     quiet(&scene.rounds(10, |a| left(a, 3, &[], 0.0)).1);
 }
 
@@ -138,7 +138,7 @@ fn elections_among_transfers_count_alone() {
         "{:?}",
         found.evidence
     );
-    // A program that does not tell: every change counts, as nobody knows better.
+    // A program that does not report this: every change counts, for lack of better data.
     let mut scene = Scene::new(3);
     scene.calm(3);
     let mut last = Vec::new();

@@ -83,9 +83,9 @@ fn nodes_that_lost_their_data_are_not_taken_for_a_first_start() {
     scene.memory.set_cluster(known);
     let (_, findings) = scene.rounds(2, |a| belong_to(a, "new", 0));
     assert_eq!(only(&findings, FaultKind::SplitBrain).title(), "cluster replaced");
-    // Somebody put the data back.
+    // The data was put back.
     scene.calm(3);
-    // Not founded yet, and nobody has anything.
+    // Not founded yet, and no node has any data.
     let (_, findings) = scene.rounds(2, |a| {
         for n in 1..=3 {
             let status = &mut a.report(n).status;

@@ -80,7 +80,7 @@ fn voters_that_are_enough_and_elect_nobody_are_reported() {
     assert_eq!(found.evidence[0], "no leader for 16 s, though 2 of 3 voters are up");
     snapshot.note_findings(&findings);
     assert_eq!(snapshot.verdict.matches("no leader").count(), 1, "{}", snapshot.verdict);
-    // Without a majority nobody could be elected.
+    // Without a majority no leader could be elected.
     let (_, findings) = scene.rounds(20, |a| {
         elect_nobody(a);
         a.kill(2);
