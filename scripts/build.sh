@@ -23,7 +23,7 @@ build() {
     done
     case "$profile" in release | debug | dist) ;; *) fail "--profile is release, debug or dist, not: $profile" ;; esac
     setup
-    build_programs "$profile" -p testbed
+    build_programs "$profile" --bin=testbed
     say "programs: $(target_folder)/$profile/{coordinator,holdfast,monitor,recovery,testbed}"
 }
 
@@ -38,7 +38,7 @@ release() {
     [ ! -f .duckdb/bundled ] || fail "a release ships the prebuilt libduckdb; remove .duckdb/bundled and run ./dev setup"
     version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
     if [ "$profile" = debug ]; then
-        build_programs debug -p testbed
+        build_programs debug --bin=testbed
     else
         python_package cargo-zigbuild "$cargo_zigbuild_version" || fail "cargo-zigbuild is missing (PyPI)"
         HOLDFAST_BUILD="$version ($(git describe --always --dirty --abbrev=10))"

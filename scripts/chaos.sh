@@ -21,7 +21,7 @@ chaos() {
                 esac
                 shift
             done
-            build_programs "$profile" -p testbed
+            build_programs "$profile" --bin=testbed
             exec "$(target_folder)/$profile/testbed" chaos "${arguments[@]}"
             ;;
         *) testbed chaos "$@" ;;

@@ -5,7 +5,7 @@ testbed() { # builds, then becomes the testbed
     local profile
     profile=$(profile_among "$@")
     setup
-    build_programs "$profile" -p testbed
+    build_programs "$profile" --bin=testbed
     exec "$(target_folder)/$profile/testbed" "$@"
 }
 

@@ -230,7 +230,7 @@ pub enum CliError {
     },
     /// A run is no longer followed.
     #[error("{0}")]
-    Stopped(#[from] submit::Stopped),
+    Stopped(#[from] submit::WatchError),
     /// A file or stream failed.
     #[error("{what}: {source}")]
     Io {

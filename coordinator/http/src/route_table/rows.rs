@@ -25,6 +25,7 @@ pub(super) fn all() -> Vec<Endpoint> {
         of_runs(),
         of_tests(),
         of_workers(),
+        of_maintenance(),
         the_cluster(),
         of_admin(),
         of_containment(),
@@ -292,7 +293,7 @@ fn of_workers() -> Vec<Endpoint> {
     ]
 }
 
-fn the_cluster() -> Vec<Endpoint> {
+fn of_maintenance() -> Vec<Endpoint> {
     vec![
         get("/api/maintenance", VIEW, "Is the cluster in maintenance mode?", maintenance::show)
             .query::<Freshness>()
@@ -311,6 +312,11 @@ fn the_cluster() -> Vec<Endpoint> {
             .may_take::<Nothing>()
             .gives::<wire::Maintenance>(200, "The mode.")
             .led(),
+    ]
+}
+
+fn the_cluster() -> Vec<Endpoint> {
+    vec![
         get("/api/cluster/members", VIEW, "The members of the cluster.", cluster::members)
             .query::<Freshness>()
             .gives::<wire::Members>(200, "Voters first.")

@@ -3,7 +3,7 @@
 use super::host::{Database, Process, seconds};
 use super::{name, time};
 use crate::members::INCARNATION;
-use crate::node::Running;
+use crate::node::RunningNode;
 use crate::world::World;
 use api::cluster::*;
 use api::performance::{Latency, Performance};
@@ -76,7 +76,7 @@ impl World {
         report
     }
 
-    fn report(&self, at: usize, running: Option<&Running>) -> Report {
+    fn report(&self, at: usize, running: Option<&RunningNode>) -> Report {
         let (node, host) = (&self.nodes[at], &self.site.hosts[at]);
         let status = self.status(at, running);
         let sound = running.is_some() && !node.damaged && status.role != Role::Suspect;
@@ -126,7 +126,7 @@ impl World {
         }
     }
 
-    fn status(&self, at: usize, running: Option<&Running>) -> Status {
+    fn status(&self, at: usize, running: Option<&RunningNode>) -> Status {
         let (node, host) = (&self.nodes[at], &self.site.hosts[at]);
         let standing = running.map(|running| running.replica.standing());
         let role = standing.as_ref().map_or(Role::Failed, |standing| match (standing.place, standing.role) {
