@@ -3,11 +3,12 @@
 
 target_folder() { printf '%s' "${CARGO_TARGET_DIR:-$root/target}"; }
 
-build_programs() { # PROFILE (release, debug or dist) [MORE-PACKAGES...]
+build_programs() { # PROFILE (release, debug or dist) [--bin MORE...]
     local cargo_profile=$1
     [ "$1" != debug ] || cargo_profile=dev
+    # With --workspace the dependencies get the same features whichever programs are built, so they are compiled once.
     # shellcheck disable=SC2046 # features is one word or none
-    cargo build --locked --profile "$cargo_profile" -p coordinator -p coordinator-cli -p monitor -p recovery "${@:2}" --bins $(features)
+    cargo build --locked --profile "$cargo_profile" --workspace --bin={coordinator,holdfast,monitor,recovery} "${@:2}" $(features)
 }
 
 build() {
