@@ -62,7 +62,10 @@ impl OwnState {
             troubles.push(format!("history is not being written: {why}"));
         }
         if let Some(aside) = &self.history.put_aside {
-            troubles.push(format!("history was damaged and begun anew; the old file is {}", aside.display()));
+            troubles.push(format!(
+                "history was damaged, and a new file was started; the old file is {}",
+                aside.display()
+            ));
         }
         for source in &self.sources {
             if let Some(why) = &source.error {

@@ -119,10 +119,10 @@ pub struct RecoveryOptions {
     /// Take a verified backup of the cluster's state before data of a node is replaced.
     #[serde(default = "yes")]
     pub backup_before_recovery: bool,
-    /// Failed restarts in a row before the daemon stops and pages.
+    /// Failed repairs in a row before the daemon stops and pages.
     #[serde(default = "default_attempts")]
     pub max_restart_attempts: u32,
-    /// Seconds after a failed restart before the next; doubled for each further one.
+    /// Seconds after a failed repair before the next; doubled for each further one.
     #[serde(default = "default_cooldown")]
     pub restart_cooldown: f64,
     /// Seconds that a node may stay down after it was stopped on purpose before an operator is alerted.

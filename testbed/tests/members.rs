@@ -246,7 +246,7 @@ fn rolling_reboot_keeps_quorum() {
     });
 }
 
-/// Lesson 2: equal ports on several hosts, and a list that names the node itself under another
+/// Equal ports on several hosts, and a list that names the node itself under another
 /// name, must not make a node count its own vote twice.
 #[test]
 fn no_commit_without_majority() {

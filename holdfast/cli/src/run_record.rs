@@ -81,7 +81,7 @@ impl StartedRun {
     pub async fn why_over(&self) -> String {
         let record = self.client.get::<RunRecord>(&format!("/api/runs/{}", self.number)).await;
         let reason = record.ok().and_then(|record| record.reason);
-        reason.unwrap_or_else(|| "somebody ended it".to_owned())
+        reason.unwrap_or_else(|| "no reason was given".to_owned())
     }
 
     /// Ends it: nothing more comes. With a reason, what is open is cancelled.

@@ -514,7 +514,7 @@ impl Tracker {
                     .is_some_and(|since| round.look.at_ms.saturating_sub(*since) >= hold_ms)
             };
             if nodes.iter().all(is_well) {
-                let detail = format!("healthy for {} s: attempts count anew", hold_ms / 1000);
+                let detail = format!("healthy for {} s: the count of attempts is reset", hold_ms / 1000);
                 decision.records.push(fresh_budget(round.at, DAEMON, round.generation, kind, nodes, detail));
             }
         }

@@ -197,7 +197,7 @@ fn reboot_all(world: &mut World, away_ms: &[u64], dead: &[usize]) {
     }
 }
 
-/// Lesson 23: cleanup of dead servers shrank the quorum while nodes rebooted one after another.
+/// In other systems, cleanup of dead servers shrank the quorum while nodes rebooted one after another.
 #[test]
 fn rolling_reboot_keeps_quorum() {
     let mut runner = proptest::test_runner::TestRunner::default();

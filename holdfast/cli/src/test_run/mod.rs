@@ -1,8 +1,9 @@
 //! `holdfast test`: a project's test suite on the workers, with the runner that the user has.
 //!
 //! The runner lists the tests here, [`plan`] splits them into batches, and each batch is one task: one process of the
-//! runner on a worker. A test that got no verdict, because its runner or its worker died, runs [`unfinished_batches`]. A test that
-//! failed runs once more by itself; if it passes then, it is flaky and does not fail the run.
+//! runner on a worker. A test that got no verdict, because its runner or its worker died, runs again
+//! ([`unfinished_batches`]). If at most 20 tests failed, each is rerun alone; one that passes then is flaky and does not
+//! fail the run.
 //!
 //! Invariant: every test that was listed is in the result once, and none counts as passed without its runner's word.
 

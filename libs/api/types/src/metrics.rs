@@ -187,7 +187,7 @@ metrics! {
     MONITOR_DETECTION_DELAY = Histogram "holdfast.monitor.detection.delay" "s" ["kind"] "From the first round that showed a fault to its finding.", DURATION;
     MONITOR_ROUND_LATE = Gauge "holdfast.monitor.round.late" "s" [] "How much later than planned the monitor's last round began.";
     MONITOR_ROUNDS_DROPPED = Counter "holdfast.monitor.rounds.dropped" "{round}" [] "Rounds of the monitor that were not held because one before them took too long.";
-    MONITOR_HISTORY_SIZE = Gauge "holdfast.monitor.history.size" "By" [] "Size of the monitor's history file, 0 where history lies in memory.";
+    MONITOR_HISTORY_SIZE = Gauge "holdfast.monitor.history.size" "By" [] "Size of the monitor's history file, 0 if history is kept in memory.";
     MONITOR_HISTORY_LOST = Counter "holdfast.monitor.history.rounds.lost" "{round}" [] "Rounds that were not written to history: it was too slow or failed.";
     MONITOR_SOURCES_FAILING = Gauge "holdfast.monitor.discovery.failing" "{source}" [] "Sources of node addresses whose last read failed.";
     WORKER_TASKS = Counter "holdfast.worker.tasks" "{task}" ["type", "outcome"] "Tasks that ended on this worker, by outcome: completed, failed, not_run, stopped (it was cancelled or given back).";
