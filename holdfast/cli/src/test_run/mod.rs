@@ -204,10 +204,8 @@ impl TestCommand {
         reports: &mut Vec<ReportFile>,
     ) -> Result<u8, CliError> {
         let watching = |source| CliError::Io { what: "watching for signals".into(), source };
-        let stop = Stop::listen().map_err(watching)?.received();
-        tokio::pin!(stop);
-        let screen = Screen::new(false);
-        let (started_at, began) = (jiff::Timestamp::now(), Instant::now());
+        let mut stop = std::pin::pin!(Stop::listen().map_err(watching)?.received());
+        let (screen, started_at, began) = (Screen::new(false), jiff::Timestamp::now(), Instant::now());
         let client = self.cluster.client()?;
         let mut run = self.begin(&client, &screen, cwd)?;
         let mut known = tokio::select! {
@@ -225,7 +223,8 @@ impl TestCommand {
         let record = StartedRun::start(&client, &record, run::GIVE_UP, &screen).await?;
         run.number = record.number;
         let page = known.pages.as_ref().map(|pages| format!("{pages}{}", record.number));
-        screen.remark(format!("run {}  {}", record.number, page.as_deref().unwrap_or_default()).trim_end());
+        let title = format!("run {}  {}", record.number, page.as_deref().unwrap_or_default());
+        screen.remark(title.trim_end());
         let trace = RunSpan::begin(&run.run_id);
         run.traced = trace.client(&client);
         let batches = run.plan(&known.listing, &known.history, self.start_seconds(&known));
@@ -257,7 +256,7 @@ impl TestCommand {
         let code = report.conclude(took, &ended, out);
         trace.end(&known.project, record.number, code).await;
         let hint = if code == 0 { String::new() } else { format!("      again: {again}") };
-        out(format!("run {}  {}{hint}", record.number, page.as_deref().unwrap_or_default()).trim_end());
+        out(format!("{title}{hint}").trim_end());
         if self.cluster.json {
             print::json(&client.get::<RunRecord>(&format!("/api/runs/{}", record.number)).await?);
         }
