@@ -69,7 +69,7 @@ pub enum Case {
     Mass,
     /// The cost of reports and metrics with 1,000 and 10,000 workers, and unplaceable tasks
     Fleet,
-    /// Writes without metrics, with them, and with traces
+    /// Writes without metrics, with them, with traces, and with monitor and recovery daemon
     Signals,
     /// Processor time and memory of a cluster that has nothing to do
     Idle,

@@ -12,8 +12,10 @@ use super::{
     Arguments, Case, ETCD_GRPC, ETCD_HTTP, Findings, HOLDFAST, HTTP_LIMIT, LEADER_LIMIT, WARM_UP, batch_body,
     body, grpc, mass, pids,
 };
+use crate::process::ProcessRef;
 use crate::{Cluster, Error};
 use api::task::Submitted;
+use rustix::process::Signal;
 use std::time::Duration;
 
 /// Tasks in one request of the case `batches`.
@@ -56,6 +58,8 @@ pub(super) struct Shot {
     load: Load,
     /// The processes whose time counts.
     pids: Vec<u32>,
+    /// Processes that run in this series' turns only, so that the others don't pay for them.
+    pub(super) watchers: Vec<ProcessRef>,
 }
 
 impl Shot {
@@ -66,7 +70,21 @@ impl Shot {
         pids: &[u32],
         load: Load,
     ) -> Shot {
-        Shot { subject, case: case.into(), clients, weight: 1, load, pids: pids.to_vec() }
+        Shot {
+            subject,
+            case: case.into(),
+            clients,
+            weight: 1,
+            load,
+            pids: pids.to_vec(),
+            watchers: Vec::new(),
+        }
+    }
+
+    fn signal_watchers(&self, signal: Signal) {
+        for watcher in &self.watchers {
+            watcher.signal(signal);
+        }
     }
 
     /// Whether an acknowledgement is a task of ours.
@@ -83,12 +101,15 @@ pub(super) async fn in_turns(
 ) -> Result<u64, Error> {
     let mut runs: Vec<Vec<Run>> = shots.iter().map(|_| Vec::new()).collect();
     let mut acknowledged = 0;
+    shots.iter().for_each(|shot| shot.signal_watchers(Signal::STOP));
     for round in 1..=arguments.runs {
         for (shot, runs) in shots.iter().zip(&mut runs) {
+            shot.signal_watchers(Signal::CONT);
             let warm = shot.load.run(shot.clients, WARM_UP.min(arguments.duration())).await?;
             let before = Processor::used(&shot.pids);
             let sample = shot.load.run(shot.clients, arguments.duration()).await?;
             let run = Run::of(&sample, Processor::used(&shot.pids).since(before), shot.weight);
+            shot.signal_watchers(Signal::STOP);
             if shot.makes_tasks() {
                 acknowledged += (warm.acknowledged + sample.acknowledged) * shot.weight;
             }
