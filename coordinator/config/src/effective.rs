@@ -81,7 +81,7 @@ container, the names also work without the prefix: `NODE_ID`, `HOST`, `DATA_DIR`
 Kubernetes sets for a Service are ignored with a warning; `enableServiceLinks: false` in the pod turns them off. Quotes around a
 whole value are dropped, except in `JWT_SECRET`.
 
-**Syntax.** Save files as UTF-8; byte order marks and Windows line endings are accepted. `\"8080\"` and `8080.0` count as numbers,
+**Syntax.** Files may be UTF-8, or UTF-16 with a byte order mark, and may have Windows line endings. `\"8080\"` and `8080.0` count as numbers,
 and a duplicate key causes a warning. `~/` is the home directory, but data that already exists under a literal name such as
 `./~/holdfast` is still used, with a warning.
 

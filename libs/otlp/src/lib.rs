@@ -37,9 +37,3 @@ pub use tracer::{Parent, Span, Tracer, with_span_id};
 
 pub use opentelemetry::Value;
 pub use opentelemetry::trace::{SpanId, SpanKind, TraceId};
-
-/// What a program that serves no metrics needs to export some.
-pub mod metrics {
-    pub use opentelemetry::KeyValue;
-    pub use opentelemetry::metrics::{Counter, Histogram, Meter};
-}

@@ -11,10 +11,10 @@ pub mod backup;
 pub mod download;
 pub mod engine;
 pub mod executor;
+mod kill_hazard;
 pub mod launch;
 pub mod launch_record;
 pub mod lease;
-mod needed_voter;
 pub mod process;
 pub mod processes;
 pub mod service;
@@ -165,7 +165,7 @@ impl Actuators {
     pub async fn restart_needed_voter(&self, node: &str) -> Result<StartOutcome, RecoveryError> {
         let hazard = match (self.of(node), self.probe(node, None).await) {
             (Some(actuator), ProcessState::Paused { pid } | ProcessState::Running { pid: Some(pid) }) => {
-                needed_voter::hazard(pid, &actuator.spec().data_dir).await
+                kill_hazard::hazard(pid, &actuator.spec().data_dir).await
             }
             _ => Some("this host can't see its process and its data".to_owned()),
         };

@@ -129,11 +129,6 @@ impl Machine {
         Some(self.tasks.by_id(id)?.record(true))
     }
 
-    /// A task's state.
-    pub fn task_state(&self, id: &str) -> Option<TaskState> {
-        Some(self.tasks.by_id(id)?.state)
-    }
-
     /// Who has the task, or had it last.
     pub fn last_worker(&self, id: &str) -> Option<String> {
         Some(self.tasks.by_id(id)?.attempts.last()?.worker_id.to_string())

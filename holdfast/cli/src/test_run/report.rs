@@ -333,7 +333,7 @@ impl Report {
     }
 
     /// Tests whose message no other had before, with their worker: their second try need not wait for the end.
-    pub fn new_causes(&mut self) -> BTreeMap<String, String> {
+    pub fn take_early_reruns(&mut self) -> BTreeMap<String, String> {
         let is_new = |test: &&String| {
             self.seen.get(*test).is_some_and(ReportedTest::is_worth_a_try) && !self.repeated.contains(*test)
         };
@@ -345,7 +345,7 @@ impl Report {
 
     /// The other failed tests, with their worker, if few failed. Of many with one cause, one is enough; those
     /// of a worker on which tests fail that pass elsewhere run again all the same.
-    pub fn worth_repeating(&mut self) -> BTreeMap<String, String> {
+    pub fn take_final_reruns(&mut self) -> BTreeMap<String, String> {
         let suspects = self.suspects();
         let all: Vec<(&String, &ReportedTest)> = self
             .seen
@@ -626,10 +626,10 @@ mod tests {
                 few.take(failed, "anna", false);
             }
         }
-        assert_eq!(names(many.new_causes()), ["0", "1", "2"]);
-        assert_eq!((names(many.new_causes()), names(many.worth_repeating())), (vec![], vec![]));
-        assert_eq!(names(few.new_causes()), ["0", "1", "2"]);
-        assert_eq!(names(few.worth_repeating()), ["3", "4"]);
+        assert_eq!(names(many.take_early_reruns()), ["0", "1", "2"]);
+        assert_eq!((names(many.take_early_reruns()), names(many.take_final_reruns())), (vec![], vec![]));
+        assert_eq!(names(few.take_early_reruns()), ["0", "1", "2"]);
+        assert_eq!(names(few.take_final_reruns()), ["3", "4"]);
         many.take(result("0", TestOutcome::Passed, ""), "ben", true);
         let causes: Vec<_> = many.unnamed_causes().collect();
         assert_eq!(causes, [("reason 0", 9), ("reason 1", 10), ("reason 2", 10)], "a flaky one did not fail");
@@ -645,10 +645,10 @@ mod tests {
             let message = format!("reason {}", n.min(5));
             report.take(result(&n.to_string(), TestOutcome::Failed, &message), "ben", false);
         }
-        for test in names(report.new_causes()) {
+        for test in names(report.take_early_reruns()) {
             report.take(result(&test, TestOutcome::Passed, ""), "anna", true);
         }
-        let rest = names(report.worth_repeating());
+        let rest = names(report.take_final_reruns());
         assert_eq!(rest.len(), 54, "all others, however many");
         for test in rest {
             report.take(result(&test, TestOutcome::Passed, ""), "anna", true);

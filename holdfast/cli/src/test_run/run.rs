@@ -3,7 +3,7 @@
 //! What follows from a batch goes out while the others still run: its tests without a verdict ([`super::unfinished_batches`]), and the
 //! second try of those that failed.
 
-mod flow;
+mod batch_queue;
 
 use super::TestCommand;
 use super::history::History;
@@ -18,9 +18,9 @@ use crate::{CliError, print};
 use api::run::{Checkout, TESTS, TestBatch};
 use api::task::{MAX_PRIORITY, NewTask, Requirements, TaskRecord, TaskStanding, TaskState};
 use api::worker::{ID_LABEL, WorkerList, WorkerState, satisfies};
+use batch_queue::BatchQueue;
 use client::{Client, Repeat};
 use coordinator_runners::{BatchContext, Controller, ListedTest, Listing, Runner, checkout};
-use flow::Flow;
 use futures_util::StreamExt;
 use serde_json::json;
 use serde_json::value::to_raw_value;
@@ -349,14 +349,14 @@ impl<'a> Run<'a> {
         }
         let mut watch =
             Watch::new(self.client, [], wanted, self.command.fail_if_unplaceable).of_run(self.number);
-        let mut flow = Flow::new(self, listing, report, controller);
-        flow.next = self.batches(plan);
+        let mut queue = BatchQueue::new(self, listing, report, controller);
+        queue.next = self.batches(plan);
         loop {
-            if let Err(error) = self.send(&mut watch, &mut flow).await {
+            if let Err(error) = self.send(&mut watch, &mut queue).await {
                 return RunOutcome::Unknown(error);
             }
-            let followed = watch.follow(GIVE_UP_RUNNING, &mut flow).await;
-            self.open.retain(|number, _| flow.sent[*number].is_some());
+            let followed = watch.follow(GIVE_UP_RUNNING, &mut queue).await;
+            self.open.retain(|number, _| queue.sent[*number].is_some());
             match followed {
                 Ok(()) => {}
                 Err(WatchError::Silent(error)) => {
@@ -366,23 +366,23 @@ impl<'a> Run<'a> {
                 }
                 Err(error) => return RunOutcome::Unknown(error.to_string()),
             }
-            if let Some(why) = flow.stop_reason.take() {
+            if let Some(why) = queue.stop_reason.take() {
                 return RunOutcome::ByTest(why);
             }
-            if flow.has_enough_failures() {
+            if queue.has_enough_failures() {
                 return RunOutcome::Enough;
             }
-            if flow.is_cancelled {
+            if queue.is_cancelled {
                 return RunOutcome::Cancelled("one of its batches was cancelled".to_owned());
             }
-            if std::mem::take(&mut flow.is_stalled) {
-                let freed = self.cancel_bound(&flow).await;
-                flow.free(freed);
+            if std::mem::take(&mut queue.is_stalled) {
+                let freed = self.cancel_bound(&queue).await;
+                queue.free(freed);
             }
-            if self.open.is_empty() && flow.next.is_empty() {
-                let rest = flow.report.worth_repeating();
-                flow.repeat(rest);
-                if flow.next.is_empty() {
+            if self.open.is_empty() && queue.next.is_empty() {
+                let rest = queue.report.take_final_reruns();
+                queue.repeat(rest);
+                if queue.next.is_empty() {
                     return RunOutcome::Complete;
                 }
             }
@@ -390,32 +390,32 @@ impl<'a> Run<'a> {
     }
 
     /// Sends what is next.
-    async fn send(&mut self, watch: &mut Watch, flow: &mut Flow<'_>) -> Result<(), String> {
-        let batches = flow.take_ready();
-        let first = flow.sent.len();
+    async fn send(&mut self, watch: &mut Watch, queue: &mut BatchQueue<'_>) -> Result<(), String> {
+        let batches = queue.take_ready();
+        let first = queue.sent.len();
         let job = |(at, batch): (usize, &Batch)| {
             let seconds =
-                batch.tests.iter().chain(&batch.whole_group).map(|test| flow.report.seconds(&test.test));
+                batch.tests.iter().chain(&batch.whole_group).map(|test| queue.report.seconds(&test.test));
             let first_try = seconds.reduce(f64::max).filter(|_| batch.repeats.is_some());
             let limit = first_try.map_or(self.command.stuck_after_seconds, |seconds| {
                 (3.0 * seconds).max(MIN_STUCK_SECONDS).min(self.command.stuck_after_seconds)
             });
-            self.job(&format!("{:05}", first + at + 1), batch, flow.listing, limit)
+            self.job(&format!("{:05}", first + at + 1), batch, queue.listing, limit)
         };
         let jobs: Vec<OutgoingTask> = batches.iter().enumerate().map(job).collect();
         let ids = jobs.iter().map(|job| job.task_id.clone());
         self.open.extend(ids.clone().enumerate().map(|(at, id)| (first + at, id)));
         watch.add(ids);
-        flow.sent.extend(batches.into_iter().map(Some));
+        queue.sent.extend(batches.into_iter().map(Some));
         let sent = send::send(&self.traced, &jobs, GIVE_UP_RUNNING, self.screen).await;
         sent.map_err(|error| error.to_string())?;
         Ok(())
     }
 
     /// Cancels the batches that wait for certain workers, so that any may run them.
-    async fn cancel_bound(&self, flow: &Flow<'_>) -> BTreeSet<usize> {
+    async fn cancel_bound(&self, queue: &BatchQueue<'_>) -> BTreeSet<usize> {
         let bound: BTreeSet<usize> =
-            self.open.keys().copied().filter(|number| flow.is_bound(*number)).collect();
+            self.open.keys().copied().filter(|number| queue.is_bound(*number)).collect();
         for id in bound.iter().filter_map(|number| self.open.get(number)) {
             cancel(self.client, id).await;
         }

@@ -20,7 +20,7 @@ const MAX_VAIN_BATCHES: usize = 20;
 const MAX_DEAD_STARTS: usize = 6;
 
 /// What is known while batches run, and what follows from it.
-pub struct Flow<'a> {
+pub struct BatchQueue<'a> {
     screen: &'a Screen,
     runner: Runner,
     slots: usize,
@@ -47,14 +47,14 @@ pub struct Flow<'a> {
     pub stop_reason: Option<String>,
 }
 
-impl<'a> Flow<'a> {
+impl<'a> BatchQueue<'a> {
     pub fn new(
         run: &Run<'a>,
         listing: &'a Listing,
         report: &'a mut Report,
         controller: Option<&'a Controller>,
-    ) -> Flow<'a> {
-        Flow {
+    ) -> BatchQueue<'a> {
+        BatchQueue {
             screen: run.screen,
             runner: run.command.runner,
             slots: run.slots(),
@@ -214,7 +214,7 @@ impl<'a> Flow<'a> {
             if seen.is_empty() { self.vain_in_a_row + usize::from(!may_be_silent) } else { 0 };
         let has_deferred = supplement.has_deferred;
         self.take_verdicts(verdicts, supplement, &worker, batch.repeats.is_some());
-        let new = self.report.new_causes();
+        let new = self.report.take_early_reruns();
         self.repeat(new);
         let Some(error) = error.filter(|_| !self.has_enough_failures() && self.stop_reason.is_none()) else {
             return;
@@ -244,7 +244,7 @@ impl<'a> Flow<'a> {
     }
 }
 
-impl Observer for Flow<'_> {
+impl Observer for BatchQueue<'_> {
     fn ended(&mut self, number: usize, end: WatchOutcome) {
         let Some(batch) = self.sent.get_mut(number).and_then(Option::take) else { return };
         for group in self.groups_of(&batch) {
