@@ -207,7 +207,12 @@ async fn asset(State(shared): State<Arc<Shared>>, Path(name): Path<String>, head
 async fn unknown(State(shared): State<Arc<Shared>>, request: Request) -> Response {
     let path = monitor_observe::report::shorten(request.uri().path(), 120);
     if path.starts_with("/api/") {
-        return refuse(&Problem::new(ErrorCode::UnknownEndpoint, path));
+        return refuse(&Problem::new(
+            ErrorCode::UnknownEndpoint,
+            format!(
+                "{path}: this is the monitor; if you meant a coordinator or the recovery daemon, check the port"
+            ),
+        ));
     }
     let text = format!("There is nothing at {path}.");
     view::message(&shared, StatusCode::NOT_FOUND, "No such page", &text)

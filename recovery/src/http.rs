@@ -94,7 +94,7 @@ impl Api {
             .route("/api/health", get(health))
             .route("/api/health/live", get(|| async { Json(json!({"status": "ok"})) }))
             .route("/metrics", get(metrics))
-            .fallback(|| async { refuse(ErrorCode::UnknownEndpoint, "GET / names the endpoints") })
+            .fallback(|| async { refuse(ErrorCode::UnknownEndpoint, "this is the recovery daemon, and GET / lists its endpoints; if you meant a coordinator or the monitor, check the port") })
             .method_not_allowed_fallback(|method: Method| async move {
                 refuse(ErrorCode::MethodNotAllowed, format!("this endpoint does not take {method}"))
             })

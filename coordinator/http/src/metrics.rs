@@ -9,7 +9,10 @@ use coordinator_telemetry::Telemetry;
 pub fn router(telemetry: Telemetry) -> axum::Router {
     let render = move |headers: HeaderMap| std::future::ready(scrape(&telemetry, &headers));
     let unknown = || async {
-        ApiError::new(api::ErrorCode::UnknownEndpoint, "this port serves GET /metrics and nothing else")
+        ApiError::new(
+            api::ErrorCode::UnknownEndpoint,
+            "this port serves GET /metrics and nothing else; for the API, use the node's `port`",
+        )
     };
     axum::Router::new()
         .route("/metrics", axum::routing::get(render))

@@ -371,7 +371,7 @@ impl Client {
         match serde_json::from_slice::<Problem>(&bytes) {
             Ok(problem) => Err(Failed::Problem(problem)),
             Err(_) => Err(Failed::Malformed(format!(
-                "status {status}: {}{}",
+                "status {status}, not from a coordinator (check the port, and any proxy in front of it): {}{}",
                 String::from_utf8_lossy(&bytes).chars().take(200).collect::<String>(),
                 Proxies::from_environment().hint(&url)
             ))),

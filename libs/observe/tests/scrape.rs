@@ -139,6 +139,25 @@ async fn a_report_beyond_belief_is_refused() {
 }
 
 #[tokio::test]
+async fn an_answer_in_another_protocol_is_no_network_fault() {
+    let tls_alert = &b"\x15\x03\x03\x00\x02\x02\x32"[..];
+    for answer in [tls_alert, b"SSH-2.0-OpenSSH_9.2\r\n", b"-ERR unknown command\r\n"] {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let serve = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            if !answer.starts_with(b"SSH") {
+                assert!(tokio::io::AsyncReadExt::read(&mut stream, &mut [0; 1024]).await.unwrap() > 0);
+            }
+            stream.write_all(answer).await.unwrap();
+            stream
+        };
+        let failure = failure(tokio::join!(ask(&address), serve).0);
+        assert!(failure.answered() && failure.to_string().contains("does not speak plain HTTP"), "{failure}");
+    }
+}
+
+#[tokio::test]
 async fn a_connection_that_breaks_off_is_no_refusal() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();

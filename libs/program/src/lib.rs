@@ -79,6 +79,15 @@ impl<W: Write> Write for OneLine<W> {
     }
 }
 
+/// How hyper and rustls report an answer in another protocol.
+const NOT_HTTP: &str = "invalid HTTP version parsed";
+const NOT_TLS: &str = "InvalidContentType";
+
+/// Whether an [`error_chain`] says that the peer was reached, but answered in another protocol.
+pub fn is_other_protocol(chain: &str) -> bool {
+    chain.contains(NOT_HTTP) || chain.contains(NOT_TLS)
+}
+
 /// An error with its causes on one line: reqwest's own text leaves them out.
 pub fn error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
@@ -98,10 +107,12 @@ pub fn error_chain(error: &dyn std::error::Error) -> String {
     }
     let hint = if text.ends_with("UnknownIssuer") {
         " (its certificate is signed by an authority that is not trusted here: --ca FILE or HOLDFAST_CA names one, `ca_path` on a node)"
-    } else if text.ends_with("invalid HTTP version parsed") {
-        " (it does not speak plain HTTP; where it serves TLS, give https://host:port)"
-    } else if text.ends_with("InvalidContentType") {
-        " (it does not speak TLS; where it serves plain HTTP, give host:port without https://)"
+    } else if text.ends_with(NOT_HTTP) {
+        " (it does not speak plain HTTP; if it serves TLS, give https://host:port, otherwise check the port)"
+    } else if text.ends_with(NOT_TLS) {
+        " (it does not speak TLS; if it serves plain HTTP, give host:port without https://)"
+    } else if text.contains("certificate not valid for name") {
+        " (connect by a name that the certificate has, or issue one with this name in its subjectAltName)"
     } else {
         ""
     };

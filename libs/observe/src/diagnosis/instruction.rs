@@ -175,7 +175,7 @@ fn for_cause(cause: crate::Cause) -> &'static str {
             "Start every node that is down: an unfinished change of the members needs the old ones too. If all are up, run each coordinator with --check-peers."
         }
         BadReport => {
-            "Check for a refused token (--token-file), another program on the port, or another version."
+            "Check for a refused token (--token-file), https:// missing or not wanted in the address, another program on the port, or another version."
         }
         Certificate => {
             "Renew the certificate of NODE, or correct what the evidence names. A node loads the new files without a restart."
