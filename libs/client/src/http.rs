@@ -320,13 +320,14 @@ fn read_ca(path: &Path) -> Result<Arc<WebPkiServerVerifier>, AccessError> {
     let failed = |source| AccessError::File { what: WHAT, path: path.to_owned(), source };
     let content = |why: String| AccessError::Content { what: WHAT, path: path.to_owned(), why };
     let pem = program::input::read(path).map_err(failed)?;
+    let unreadable = || content(program::pem::explain(&pem, program::pem::PemContent::Certificate));
     let mut roots = RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(&pem) {
-        let certificate = certificate.map_err(|e| content(e.to_string()))?;
+        let certificate = certificate.map_err(|_| unreadable())?;
         roots.add(certificate).map_err(|e| content(e.to_string()))?;
     }
     if roots.is_empty() {
-        return Err(content("holds no certificate in PEM form".into()));
+        return Err(unreadable());
     }
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let built = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build();

@@ -9,6 +9,7 @@ pub mod durable;
 pub mod input;
 pub mod machine;
 pub mod owner;
+pub mod pem;
 pub mod private;
 pub mod rotating_file;
 pub mod stop_mark;

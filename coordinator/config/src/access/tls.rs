@@ -15,6 +15,7 @@
 use super::AccessError;
 use crate::Config;
 use parking_lot::RwLock;
+use program::pem::{self, PemContent};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::pem::PemObject;
@@ -173,7 +174,14 @@ impl Files {
         let key = private_key("key_path", &self.key)?;
         let fault = |key, path: &Path, why: String| AccessError::Secret { key, path: path.to_owned(), why };
         let of_pair = |e: rustls::Error| {
-            fault("cert_path", &self.cert, format!("can't be used with the key {}: {e}", self.key.display()))
+            fault(
+                "cert_path",
+                &self.cert,
+                format!(
+                    "can't be used with the key {}: {e}; give the key that it was issued for",
+                    self.key.display()
+                ),
+            )
         };
         let not_after_s = end_of(&chain[0]).map_err(|why| fault("cert_path", &self.cert, why))?;
         let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -291,24 +299,26 @@ fn read(key: &'static str, path: &Path) -> Result<Vec<u8>, AccessError> {
 
 fn certificates(key: &'static str, path: &Path) -> Result<Vec<CertificateDer<'static>>, AccessError> {
     let failed = |why: String| AccessError::Secret { key, path: path.to_owned(), why };
-    let pem = read(key, path)?;
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
+    let bytes = read(key, path)?;
+    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
     match found {
         Ok(found) if !found.is_empty() => Ok(found),
-        Ok(_) => Err(failed("holds no certificate in PEM form".into())),
-        Err(e) => Err(failed(format!("can't be read as PEM: {e}"))),
+        _ => Err(failed(pem::explain(&bytes, PemContent::Certificate))),
     }
 }
 
 fn private_key(key: &'static str, path: &Path) -> Result<PrivateKeyDer<'static>, AccessError> {
     let failed = |why: String| AccessError::Secret { key, path: path.to_owned(), why };
-    PrivateKeyDer::from_pem_slice(&read(key, path)?)
-        .map_err(|e| failed(format!("holds no private key in PEM form: {e}")))
+    let bytes = read(key, path)?;
+    PrivateKeyDer::from_pem_slice(&bytes).map_err(|_| failed(pem::explain(&bytes, PemContent::PrivateKey)))
 }
 
 fn end_of(certificate: &CertificateDer<'_>) -> Result<i64, String> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate)
         .map_err(|e| format!("the first certificate can't be read: {e}"))?;
+    if parsed.version() != x509_parser::x509::X509Version::V3 {
+        return Err("is an X.509 version 1 certificate; issue it again with a subjectAltName (`openssl x509 -req -extfile`)".into());
+    }
     Ok(parsed.validity().not_after.timestamp())
 }
 
