@@ -127,7 +127,10 @@ pub fn fault_of_host(host: &str) -> Option<&'static str> {
         && host.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_')
         && host.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_'));
     let is_host = is_name || host.parse::<std::net::Ipv6Addr>().is_ok();
-    (!is_host).then_some("the host is no name and no IP address")
+    (!is_host).then(|| match host.contains([':', '/']) {
+        true => "give the host name or IP address alone, without scheme, port, path or brackets",
+        false => "the host is neither a host name nor an IP address",
+    })
 }
 
 /// Is `host` written as an address of the machine itself, which no other machine reaches?
@@ -148,6 +151,12 @@ pub fn fault_of_address(address: &str) -> Option<&'static str> {
     if address.contains("://") {
         return Some("has a scheme that can't be used; give host:port");
     }
+    if address.contains(['"', '\'', '{', '}'])
+        || address.ends_with(']') && address.contains('.')
+        || address.starts_with('[') && !address.contains(']')
+    {
+        return Some("has brackets or quotes; write a list as host:port,host:port");
+    }
     if address.contains([';', ' ']) {
         return Some("has a semicolon or a space; separate addresses with commas");
     }
@@ -159,13 +168,23 @@ pub fn fault_of_address(address: &str) -> Option<&'static str> {
     match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
         Some(v6) if v6.contains(':') => fault_of_host(v6),
         None if !host.contains(':') => fault_of_host(host),
-        _ => Some("an IPv6 address stands in brackets, and nothing else does"),
+        _ => Some("put an IPv6 address in brackets, and nothing else"),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn list_syntax_in_an_address_and_a_port_in_a_host_are_named() {
+        for address in ["[127.0.0.1:80]", "[\"a:80\"]", "[a:80", "b.example:80]", "'a:80'"] {
+            assert!(fault_of_address(address).unwrap().contains("brackets or quotes"), "{address}");
+        }
+        for host in ["127.0.0.1:80", "http://a", "[::1]"] {
+            assert!(fault_of_host(host).unwrap().contains("alone"), "{host}");
+        }
+    }
 
     #[test]
     fn a_strangers_text_stays_on_its_line() {

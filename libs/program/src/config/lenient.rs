@@ -137,6 +137,10 @@ pub(super) fn cause(text: &str, error: &serde_json::Error) -> Option<&'static st
             "JSON has no comments; remove this one"
         }
         '\'' | '“' | '”' | '‘' | '’' | '„' => "JSON needs straight double quotes",
+        '`' => "remove the Markdown fence around the JSON",
+        _ if ["NaN", "Infinity", "True", "False", "None"].iter().any(|word| rest.starts_with(word)) => {
+            "JSON has no such word; write a number, true, false or null"
+        }
         '$' | '<' | '%' => "this looks like a placeholder that was not filled in",
         '{' if before.ends_with('{') => "this looks like a placeholder that was not filled in",
         '\u{a0}' | '\u{200b}' | '\u{feff}' | '\u{1a}' | '\0' => {
@@ -171,6 +175,9 @@ mod tests {
             ("{\u{a0}}", "non-breaking"),
             (r#"{"a": "C:\data"}"#, "backslash"),
             ("\n", "empty"),
+            ("```json\n{}\n```", "fence"),
+            (r#"{"a": NaN}"#, "no such word"),
+            (r#"{"a": True}"#, "no such word"),
         ] {
             assert!(read(text).unwrap_err().contains(cause), "{text}: {:?}", read(text));
         }
