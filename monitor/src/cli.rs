@@ -70,7 +70,7 @@ fn run(config: MonitorConfig, runtime: &tokio::runtime::Runtime) -> anyhow::Resu
         let end = CancellationToken::new();
         let mut terminate = signal(SignalKind::terminate()).context("SIGTERM")?;
         let mut interrupt = signal(SignalKind::interrupt()).context("SIGINT")?;
-        let mut hang_up = match ignores_hang_up() {
+        let mut hang_up = match program::ignores_hangup() {
             true => None,
             false => Some(signal(SignalKind::hangup()).context("SIGHUP")?),
         };
@@ -85,7 +85,7 @@ fn run(config: MonitorConfig, runtime: &tokio::runtime::Runtime) -> anyhow::Resu
             tokio::select! {
                 _ = terminate.recv() => {}
                 _ = interrupt.recv() => {}
-                _ = hung_up => {}
+                _ = hung_up => tracing::warn!("SIGHUP stops the monitor; it does not reload, so start it again"),
             }
             signalled.cancel();
         });
@@ -105,11 +105,4 @@ fn run(config: MonitorConfig, runtime: &tokio::runtime::Runtime) -> anyhow::Resu
         tracing::info!("ended");
         Ok(())
     })
-}
-
-/// Whether the monitor was started to outlive its terminal (`nohup`): listening for the signal would
-/// undo that.
-fn ignores_hang_up() -> bool {
-    let status = procfs::process::Process::myself().and_then(|own| own.status());
-    status.is_ok_and(|status| status.sigign & 1 != 0)
 }

@@ -4,7 +4,7 @@ use crate::boot;
 use coordinator_cli::{EXIT_NOT_SO, print};
 use coordinator_config::access::Access;
 use coordinator_config::effective::effective;
-use coordinator_config::{Grade, Reading};
+use coordinator_config::{Grade, Reading, Remark};
 use std::process::ExitCode;
 
 /// Prints the effective config on standard output, and warnings and errors on standard error.
@@ -12,6 +12,11 @@ pub async fn check_config(mut reading: Reading) -> ExitCode {
     if let Some(config) = &reading.config {
         print::json(&effective(config));
         reading.remarks.extend(boot::loopback_answers(config).await);
+        // Only a warning: the service may run as another user than this check.
+        if let Err(error) = coordinator_node::raft::data_dir::check_access(config) {
+            let text = format!("keeps the node from starting as this user: {error}");
+            reading.remarks.push(Remark { grade: Grade::Warning, key: "data_dir".into(), text });
+        }
     }
     reading.remarks.iter().for_each(|remark| print::say(&remark.to_string()));
     let faults = faults(&reading);

@@ -117,9 +117,12 @@ impl Shutdown {
         let mut hangup = (!program::ignores_hangup()).then(|| signal(SignalKind::hangup())).transpose()?;
         let shutdown = Shutdown::default();
         let signals = stream::poll_fn(move |context| {
-            let came = terminate.poll_recv(context).is_ready()
-                | interrupt.poll_recv(context).is_ready()
-                | hangup.as_mut().is_some_and(|hangup| hangup.poll_recv(context).is_ready());
+            let hung_up = hangup.as_mut().is_some_and(|hangup| hangup.poll_recv(context).is_ready());
+            if hung_up {
+                tracing::warn!("SIGHUP stops a worker; it does not reload, so start it again");
+            }
+            let came =
+                terminate.poll_recv(context).is_ready() | interrupt.poll_recv(context).is_ready() | hung_up;
             if !came {
                 return Poll::Pending;
             }

@@ -68,7 +68,16 @@ pub fn open_engine(folder: &Path) -> Result<Engine, DataError> {
         enable_log_recycle: false,
         ..Default::default()
     };
-    Engine::open(config).map_err(|e| DataError::Engine { path: folder.into(), why: e.to_string() })
+    Engine::open(config).map_err(|e| {
+        // The engine drops the system's error code.
+        let why = match program::descriptors::limit() {
+            limit @ ..64 => {
+                format!("{e}; this process may open only {limit} files: raise that (ulimit -n, LimitNOFILE)")
+            }
+            _ => e.to_string(),
+        };
+        DataError::Engine { path: folder.into(), why }
+    })
 }
 
 /// Counters of the writer, read by health and metrics.
