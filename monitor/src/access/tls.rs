@@ -5,6 +5,7 @@
 
 use super::GateError;
 use parking_lot::RwLock;
+use program::pem::PemContent;
 use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -85,16 +86,17 @@ fn read(cert: &Path, key: &Path) -> Result<Material, GateError> {
     let of_key = |why: String| wrong("key_path", key, why);
     let pem = program::input::read(cert).map_err(|e| of_cert(e.to_string()))?;
     let chain: Vec<CertificateDer<'static>> =
-        CertificateDer::pem_slice_iter(&pem).collect::<Result<_, _>>().map_err(|e| of_cert(e.to_string()))?;
+        CertificateDer::pem_slice_iter(&pem).collect::<Result<_, _>>().unwrap_or_default();
     let Some(first) = chain.first() else {
-        return Err(of_cert("holds no certificate in PEM form".into()));
+        return Err(of_cert(program::pem::explain(&pem, PemContent::Certificate)));
     };
     let (_, own) = x509_parser::parse_x509_certificate(first)
         .map_err(|e| of_cert(format!("its first certificate can't be read: {e}")))?;
     let not_after_s = own.validity().not_after.timestamp();
     program::private::warn_if_exposed("key_path", key);
     let pem = program::input::read(key).map_err(|e| of_key(e.to_string()))?;
-    let private = PrivateKeyDer::from_pem_slice(&pem).map_err(|e| of_key(e.to_string()))?;
+    let private = PrivateKeyDer::from_pem_slice(&pem)
+        .map_err(|_| of_key(program::pem::explain(&pem, PemContent::PrivateKey)))?;
     let mut config = ServerConfig::builder()
         .with_no_client_auth()
         .with_single_cert(chain, private)
