@@ -223,6 +223,10 @@ pub fn attempt_end(
 
 /// Whether arrays and objects of `json`, which is well formed, nest deeper.
 fn nests_deeper(json: &str, most: usize) -> bool {
+    // Counting is vectorized, and settles nearly every request.
+    if json.bytes().filter(|byte| matches!(byte, b'{' | b'[')).count() <= most {
+        return false;
+    }
     let (mut depth, mut in_string, mut escaped) = (0_usize, false, false);
     for byte in json.bytes() {
         match byte {

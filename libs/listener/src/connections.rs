@@ -208,7 +208,8 @@ pub async fn serve(
             continue;
         }
         place.from = from.ip().to_canonical();
-        tasks.spawn(connection(tcp, place, router.clone(), tls.clone(), LIMITS, stop.clone()));
+        // Each poll of a connection locks its token, so connections don't share one.
+        tasks.spawn(connection(tcp, place, router.clone(), tls.clone(), LIMITS, stop.child_token()));
     }
     drop(listener);
     tasks.close();
