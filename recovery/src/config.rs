@@ -283,7 +283,7 @@ impl Config {
         if let Some(url) = &self.monitor_url
             && !url.starts_with("http://")
         {
-            faults.push(ConfigError::invalid("monitor_url", format!("`{url}` must start with http://")));
+            faults.push(ConfigError::invalid("monitor_url", "must start with http://"));
         }
         if let Some(Err(why)) = self.monitor_url.as_deref().map(client::http::base_url) {
             faults.push(ConfigError::invalid("monitor_url", why));

@@ -284,7 +284,8 @@ pub fn base_url(address: &str) -> Result<String, String> {
     }
     let why = api::name::fault_of_address(if is_http { rest } else { address })
         .unwrap_or("the host is not a valid IP address");
-    Err(format!("{:?} is not host:port or https://host:port: {why}", api::name::one_line(address, 100)))
+    let shown = api::name::one_line(&program::input::without_credentials(address), 100);
+    Err(format!("{shown:?} is not host:port or https://host:port: {why}"))
 }
 
 /// `http` or `https`.

@@ -102,7 +102,11 @@ impl Settings {
 /// Fails if this is not a valid collector address.
 pub fn check_endpoint(endpoint: &str) -> Result<(), SettingsError> {
     let is_base = is_url(endpoint) && !endpoint.contains('?') && !endpoint.contains("/v1/");
-    if is_base { Ok(()) } else { Err(SettingsError::Endpoint { endpoint: endpoint.to_owned() }) }
+    if is_base {
+        Ok(())
+    } else {
+        Err(SettingsError::Endpoint { endpoint: program::input::without_credentials(endpoint) })
+    }
 }
 
 pub(crate) fn is_url(text: &str) -> bool {

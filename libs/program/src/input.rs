@@ -82,6 +82,16 @@ pub fn unquoted(value: &str) -> &str {
     within('"').or_else(|| within('\'')).unwrap_or(value)
 }
 
+/// A URL, valid or not, for messages and pages: without the login and the query, which may hold secrets.
+pub fn without_credentials(url: &str) -> String {
+    let (url, query) = url.split_once('?').map_or((url, ""), |(url, _)| (url, "?***"));
+    let host_at = url.find("://").map_or(0, |at| at + 3);
+    match url[host_at..].rsplit_once('@') {
+        Some((_, rest)) => format!("{}***@{rest}{query}", &url[..host_at]),
+        None => format!("{url}{query}"),
+    }
+}
+
 /// The path that was meant: unquoted, and with `~` as the home directory. If something already exists under the
 /// literal name, that is used, and the second value is a warning.
 pub fn path(literal: &str) -> (PathBuf, Option<String>) {
@@ -103,6 +113,18 @@ pub fn path(literal: &str) -> (PathBuf, Option<String>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_url_is_shown_without_its_secrets() {
+        for (url, shown) in [
+            ("http://u:p@ss@h:1/x", "http://***@h:1/x"),
+            ("u:p@h:1", "***@h:1"),
+            ("https://h/?key=k", "https://h/?***"),
+            ("http://h:1/prefix", "http://h:1/prefix"),
+        ] {
+            assert_eq!(without_credentials(url), shown);
+        }
+    }
 
     #[test]
     fn a_file_gives_its_text_or_names_its_encoding() {

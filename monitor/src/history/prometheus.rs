@@ -30,7 +30,9 @@ const LEAST_WINDOW_SECONDS: u64 = 60;
 /// A server that keeps history.
 #[derive(Debug, Clone)]
 pub struct Server {
+    /// Without credentials.
     url: String,
+    query_range: reqwest::Url,
     selector: String,
     http: reqwest::Client,
     access: Access,
@@ -59,9 +61,10 @@ impl Server {
     /// A server at `url` (a prefix behind host and port is kept); `selector` chooses among the
     /// coordinators, as labels in PromQL.
     pub fn new(url: &str, selector: &str, access: Access) -> Result<Server, HistoryError> {
-        let url = url.trim_end_matches('/').to_owned();
+        let parsed = reqwest::Url::parse(url);
+        let url = program::input::without_credentials(url.trim_end_matches('/'));
         let wrong = |why: String| HistoryError::Server { url: url.clone(), why };
-        let parsed = reqwest::Url::parse(&url).map_err(|e| wrong(e.to_string()))?;
+        let parsed = parsed.map_err(|e| wrong(e.to_string()))?;
         if !matches!(parsed.scheme(), "http" | "https") || parsed.host_str().is_none() {
             return Err(wrong("it is no http:// or https:// address".into()));
         }
@@ -73,7 +76,9 @@ impl Server {
             .timeout(TIMEOUT)
             .build()
             .map_err(|e| wrong(e.to_string()))?;
-        Ok(Server { url, selector: selector.to_owned(), http, access })
+        let mut query_range = parsed.clone();
+        query_range.set_path(&format!("{}/api/v1/query_range", parsed.path().trim_end_matches('/')));
+        Ok(Server { url, query_range, selector: selector.to_owned(), http, access })
     }
 
     pub fn url(&self) -> &str {
@@ -158,11 +163,11 @@ impl Server {
             form.iter().map(|(key, value)| format!("{key}={}", percent_encode(value))).collect();
         let request = self
             .http
-            .post(format!("{}/api/v1/query_range", self.url))
+            .post(self.query_range.clone())
             .header("content-type", "application/x-www-form-urlencoded")
             .body(body.join("&"));
         let answer = self.access.authorize(request).send().await;
-        let answer = answer.map_err(|e| failed(program::error_chain(&e)))?;
+        let answer = answer.map_err(|e| failed(program::error_chain(&e.without_url())))?;
         let status = answer.status();
         let body = client::body::read(answer, MAX_BODY_BYTES).await.map_err(|e| failed(e.to_string()))?;
         let answer: Answer = serde_json::from_slice(&body).map_err(|_| {
@@ -310,5 +315,17 @@ mod tests {
         )
         .unwrap();
         assert_eq!(server.ask(&query).await.unwrap().len(), 1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_are_sent_and_not_shown() {
+        let server = Server::new("http://u:secret@h:1/prefix/?key=secret", "", Access::default()).unwrap();
+        assert_eq!(server.query_range.as_str(), "http://u:secret@h:1/prefix/api/v1/query_range?key=secret");
+        assert_eq!(server.url(), "http://***@h:1/prefix/?***");
     }
 }
