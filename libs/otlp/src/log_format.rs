@@ -19,6 +19,14 @@ pub const FORMAT_VARIABLE: &str = "HOLDFAST_LOG_FORMAT";
 /// What is logged unless `RUST_LOG` says otherwise. The exporter is silent: each failed message would be a line.
 const LEVELS: &str = "info,opentelemetry=warn,opentelemetry_sdk=warn,opentelemetry-otlp=off";
 
+/// `RUST_LOG` is often set for another program. Unless it has a level for everything, ours still applies.
+fn directives(rust_log: &str) -> String {
+    let rust_log = program::input::unquoted(rust_log);
+    let is_level =
+        |part: &str| !part.is_empty() && part.parse::<tracing::level_filters::LevelFilter>().is_ok();
+    if rust_log.split(',').any(is_level) { rust_log.to_owned() } else { format!("{LEVELS},{rust_log}") }
+}
+
 /// How lines are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum LogFormat {
@@ -47,7 +55,7 @@ pub fn init(export: &Export, service: &str, has_output: bool) -> Result<(), Stri
         Ok(text) => text.parse().map_err(|why| format!("{FORMAT_VARIABLE}: {why}"))?,
         Err(_) => LogFormat::Text,
     };
-    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(LEVELS));
+    let filter = EnvFilter::new(directives(&std::env::var("RUST_LOG").unwrap_or_default()));
     let base = tracing_subscriber::registry().with(filter).with(export.log_layer());
     // Another subscriber, set up by the program, has precedence.
     let _ = match format {
@@ -124,6 +132,16 @@ mod tests {
         fn flush(&mut self) -> io::Result<()> {
             Ok(())
         }
+    }
+
+    #[test]
+    fn rust_log_of_another_program_silences_nothing() {
+        use tracing::level_filters::LevelFilter;
+        let filter = |rust_log| EnvFilter::new(directives(rust_log));
+        for rust_log in ["", "myapp=debug", "verbose", "a=b=c"] {
+            assert!(filter(rust_log).to_string().split(',').any(|part| part == "info"), "{rust_log}");
+        }
+        assert_eq!(filter("error").max_level_hint(), Some(LevelFilter::ERROR));
     }
 
     #[test]
