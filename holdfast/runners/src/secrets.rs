@@ -16,7 +16,11 @@ const VARIABLES: [&str; 10] = [
     "OTEL_EXPORTER_OTLP_LOGS_HEADERS",
 ];
 
+/// What systemd tells the worker's own process. A test that inherits them would report as the worker's service.
+const OF_THE_SERVICE: [&str; 6] =
+    ["NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID", "LISTEN_FDS", "LISTEN_PID", "LISTEN_FDNAMES"];
+
 /// Takes them out of what a child inherits.
 pub fn withhold(command: &mut Command) -> &mut Command {
-    VARIABLES.iter().fold(command, |command, name| command.env_remove(name))
+    VARIABLES.iter().chain(&OF_THE_SERVICE).fold(command, |command, name| command.env_remove(name))
 }

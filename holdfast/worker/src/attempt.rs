@@ -274,7 +274,9 @@ pub(super) fn failure(ran: &ProcessOutcome, full_disk: Option<String>, task: &Le
                 format!("exit code {code}, and no space is left on the file system of {folder}")
             }
             (None, 126) => "exit code 126 (a command can't be executed)".into(),
-            (None, 127) => "exit code 127 (a command was not found)".into(),
+            (None, 127) => {
+                "exit code 127 (a command, or the interpreter on a script's #! line, was not found)".into()
+            }
             (None, _) => format!("exit code {code}"),
         },
         (None, Some(signal)) => format!("ended by signal {}", signal_name(signal)),
@@ -429,7 +431,11 @@ mod tests {
         for (ran, full, error) in [
             (not_started, None, "no program"),
             (exit(126), None, "exit code 126 (a command can't be executed)"),
-            (exit(127), None, "exit code 127 (a command was not found)"),
+            (
+                exit(127),
+                None,
+                "exit code 127 (a command, or the interpreter on a script's #! line, was not found)",
+            ),
             (exit(1), Some("/tmp"), "exit code 1, and no space is left on the file system of /tmp"),
         ] {
             let done = judge(ran, full.map(str::to_owned), &leased("{}"));

@@ -167,8 +167,37 @@ async fn running_time(limit: Duration) {
 fn cannot_start(spec: &Spec, error: &io::Error) -> String {
     let closed = spec.cwd.as_deref().and_then(|cwd| closed(Path::new(cwd)));
     closed.unwrap_or_else(|| {
-        format!("{:?} can't be started: {error}", spec.argv.first().map_or("", String::as_str))
+        let program = spec.argv.first().map_or("", String::as_str);
+        let cause = match error.kind() {
+            io::ErrorKind::NotFound => {
+                missing_interpreter(&Path::new(spec.cwd.as_deref().unwrap_or(".")).join(program))
+            }
+            io::ErrorKind::ArgumentListTooLong => Some(too_long(spec)),
+            _ => None,
+        };
+        format!("{program:?} can't be started: {}", cause.unwrap_or_else(|| error.to_string()))
     })
+}
+
+/// For a script that exists, "No such file" means its interpreter.
+fn missing_interpreter(script: &Path) -> Option<String> {
+    let mut start = Vec::new();
+    io::Read::read_to_end(&mut io::Read::take(std::fs::File::open(script).ok()?, 256), &mut start).ok()?;
+    let start = String::from_utf8_lossy(&start);
+    let line = start.strip_prefix("#!")?.split('\n').next()?;
+    Some(match line.ends_with('\r') {
+        true => "the script has Windows line endings; convert it with dos2unix".to_owned(),
+        false => format!("its interpreter {:?} does not exist on this worker", line.trim()),
+    })
+}
+
+fn too_long(spec: &Spec) -> String {
+    const MAX_BYTES: usize = 128 * 1024;
+    let what = match spec.env.iter().find(|(name, value)| name.len() + value.len() + 2 > MAX_BYTES) {
+        Some((name, _)) => format!("the variable {name:?} is"),
+        None => "its arguments are".to_owned(),
+    };
+    format!("{what} too long (Linux allows 128 KiB for each, and `getconf ARG_MAX` in all); use a file")
 }
 
 /// Why nothing can run in `folder` here; none if it can.

@@ -111,6 +111,25 @@ async fn a_signal_is_told_from_an_exit_code() {
 }
 
 #[tokio::test]
+async fn a_missing_interpreter_and_an_oversized_variable_are_named() {
+    let folder = tempfile::tempdir().unwrap();
+    for (text, why) in
+        [(r"#!/bin/sh\r\n", "Windows line endings"), (r"#!/no/python\n", "interpreter \"/no/python\"")]
+    {
+        // A child writes it: a file that this process has open for writing may be busy when it is run.
+        let mut spec = shell(&format!("printf '{text}' > script; chmod +x script"));
+        spec.cwd = Some(folder.path().display().to_string());
+        ran(spec.clone()).await;
+        spec.argv = vec!["./script".into()];
+        let said = ran(spec).await.not_started.unwrap();
+        assert!(said.contains(why), "{said}");
+    }
+    let mut spec = shell("true");
+    spec.env.insert("BIG".into(), "x".repeat(200_000));
+    assert!(ran(spec).await.not_started.unwrap().contains("the variable \"BIG\" is too long"));
+}
+
+#[tokio::test]
 async fn what_can_not_be_started_says_why() {
     let mut spec = shell("");
     spec.argv = vec!["no-such-program-anywhere".into()];
