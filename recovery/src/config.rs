@@ -252,7 +252,9 @@ impl Config {
             if let Some(why) = api::name::fault_of_node_id(&node.id) {
                 faults.push(ConfigError::invalid(key("id"), why));
             }
-            if api::name::fault_of_host(&node.host).is_some() || node.host == "0.0.0.0" || node.host == "::" {
+            if let Some(why) = api::name::fault_of_host(&node.host) {
+                faults.push(ConfigError::invalid(key("host"), format!("`{}`: {why}", node.host)));
+            } else if node.host == "0.0.0.0" || node.host == "::" {
                 let why =
                     format!("`{}` is no host that can be asked; name the one that peers use", node.host);
                 faults.push(ConfigError::invalid(key("host"), why));

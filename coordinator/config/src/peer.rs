@@ -38,7 +38,10 @@ impl Peer {
             .trim()
             .rsplit_once(':')
             .ok_or_else(|| format!("`{text}` is not host:port or id=host:port"))?;
-        let port = port.parse().map_err(|_| format!("`{text}`: `{port}` is not a port"))?;
+        let port = port.parse().map_err(|_| {
+            let why = api::name::fault_of_address(address.trim()).unwrap_or_default();
+            format!("`{text}`: `{port}` is not a port ({why})")
+        })?;
         let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
         if host.is_empty() || id.as_deref() == Some("") {
             return Err(format!("`{text}` is not host:port or id=host:port"));

@@ -15,7 +15,7 @@ pub struct Arguments {
     pub config: Option<PathBuf>,
     /// Print the effective config (without secrets) with all warnings and errors, and exit.
     ///
-    /// Exit code 0: a node would start with this config. 1: it would not.
+    /// Exit code 0: the config is valid; a data directory that this user can't write is a warning. 1: it is not.
     #[arg(long)]
     pub check_config: bool,
     /// Replace this node's state with a verified snapshot from the majority.
