@@ -316,11 +316,6 @@ mod tests {
         .unwrap();
         assert_eq!(server.ask(&query).await.unwrap().len(), 1);
     }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
 
     #[test]
     fn credentials_are_sent_and_not_shown() {
