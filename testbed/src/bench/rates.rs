@@ -171,6 +171,9 @@ pub async fn measure(arguments: &Arguments, findings: &mut Findings) -> Result<(
         }
         in_turns(&shots, arguments, &mut findings.series).await?;
     }
+    if cluster.place(cluster.leader(LEADER_LIMIT).await?).address() != leader {
+        println!("warning: the leader changed, so later writes were forwarded by a follower; measure again");
+    }
     findings.count(&cluster, acknowledged).await
 }
 
