@@ -163,6 +163,7 @@ async fn a_connection_that_breaks_off_is_no_refusal() {
     let address = listener.local_addr().unwrap().to_string();
     let server = tokio::spawn(async move {
         let (mut stream, _) = listener.accept().await.unwrap();
+        assert!(tokio::io::AsyncReadExt::read(&mut stream, &mut [0; 1024]).await.unwrap() > 0);
         stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 1000\r\n\r\n{\"now\"").await.unwrap();
     });
     let failure = failure(ask(&address).await);
