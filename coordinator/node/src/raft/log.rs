@@ -13,6 +13,7 @@
 
 use super::DataError;
 use super::disk_watch::{DiskState, LogFiles, write_obstacle};
+use super::whole_reads::WholeReads;
 use crate::capacity::Capacity;
 use crate::raft::inbox::{Inbox, Input};
 use api::service::Reason;
@@ -21,7 +22,7 @@ use coordinator_telemetry::Telemetry;
 use crossbeam_channel::{Receiver, Sender};
 use parking_lot::Mutex;
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
-use raft_engine::{Command, Config, Engine, LogBatch, MessageExt, ReadableSize, RecoveryMode};
+use raft_engine::{Command, Config, LogBatch, MessageExt, ReadableSize, RecoveryMode};
 use std::cell::Cell;
 use std::io::ErrorKind;
 use std::path::Path;
@@ -39,6 +40,8 @@ pub(super) const SNAPSHOT_KEY: &[u8] = b"snapshot";
 pub(super) const TRUNCATED_KEY: &[u8] = b"truncated";
 /// Bytes written with one sync at most.
 const MAX_SYNC_BYTES: usize = 8 * 1024 * 1024;
+
+pub type Engine = raft_engine::Engine<WholeReads>;
 
 /// Tells raft-engine what an entry is.
 #[derive(Clone)]
@@ -68,7 +71,10 @@ pub fn open_engine(folder: &Path) -> Result<Engine, DataError> {
         enable_log_recycle: false,
         ..Default::default()
     };
-    Engine::open(config).map_err(|e| {
+    let files = Arc::new(WholeReads::default());
+    let opened = Engine::open_with_file_system(config, Arc::clone(&files));
+    files.enforce();
+    opened.map_err(|e| {
         // The engine drops the system's error code.
         let why = match program::descriptors::limit() {
             limit @ ..64 => {
@@ -618,6 +624,19 @@ mod tests {
                 assert_eq!(terms, [term, term]);
                 assert_eq!(log.fetch(2, 3, 0).unwrap()[0].term, term);
             }
+        }
+    }
+
+    #[test]
+    fn entries_of_a_file_that_was_truncated_while_open_are_an_error() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = written(folder.path(), vec![entry(1), entry(2)]);
+        let log = RaftLog::open(&folder.path().join("log")).unwrap();
+        for length in [80, 0] {
+            std::fs::File::options().write(true).open(&file).unwrap().set_len(length).unwrap();
+            let why = log.page(1, 10).unwrap_err();
+            assert!(why.contains("shorter than what was written"), "{why}");
+            assert!(log.take_doubt());
         }
     }
 

@@ -5,6 +5,7 @@
 //! - `self_check`: what the owner thread measures of its node. `disk_watch`: whether a write would reach the disk.
 //! - `damage`: a node whose log a check found damaged stops voting if it may.
 //! - `log`: raft-engine, and the writer thread that makes many writes durable with one sync.
+//! - `whole_reads`: makes reading a truncated log file an error.
 //! - `log_end`: decides, before the engine opens, whether the log is whole, torn or damaged.
 //! - `applier`: applies committed entries to the machine and answers the waiters.
 //! - `dial`: how a connection to a peer is opened, and what both sides prove.
@@ -48,6 +49,7 @@ pub mod snapshots;
 pub mod start_over;
 mod state_replacement;
 pub mod transport;
+pub mod whole_reads;
 
 use std::io::ErrorKind;
 
