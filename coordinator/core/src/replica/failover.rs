@@ -9,6 +9,7 @@
 
 use super::{OlderEntries, Replica};
 use raft::StateRole;
+use raft::eraftpb::Message;
 
 /// Turns that fit into the shortest election timeout. Operators size that timeout for their round trips.
 const TURNS_PER_TIMEOUT: usize = 6;
@@ -18,6 +19,7 @@ const TURNS_PER_TIMEOUT: usize = 6;
 pub(super) struct CampaignTurns {
     term: u64,
     next_tick: u64,
+    turn_ticks: u64,
     period_ticks: u64,
     last_tick: u64,
 }
@@ -42,9 +44,19 @@ impl<O: OlderEntries> Replica<O> {
         self.campaign_turns = rank.filter(|_| eager).map(|rank| CampaignTurns {
             term,
             next_tick: self.ticks + 1 + (rank * turn_ticks) as u64,
+            turn_ticks: turn_ticks as u64,
             period_ticks: (voters.len() * turn_ticks) as u64,
             last_tick: self.ticks + timeout_ticks as u64,
         });
+    }
+
+    /// A candidate that may get this replica's vote has an extra turn to sync its own. A second candidate in that
+    /// time could split the vote.
+    pub(super) fn give_way_to(&mut self, request: &Message) {
+        let may_win = self.raw.raft.raft_log.is_up_to_date(request.index, request.log_term);
+        if let Some(turns) = self.campaign_turns.as_mut().filter(|_| may_win) {
+            turns.next_tick += turns.turn_ticks;
+        }
     }
 
     /// Turns repeat, because the others may have noticed the exit later, or may have a shorter log.
@@ -82,6 +94,21 @@ mod tests {
         group.cut_off = 1;
         group.replicas[1..].iter_mut().for_each(|replica| replica.on_refused(1, true));
         assert_eq!(group.leaders_after(8), [1, 3, 3, 3]);
+    }
+
+    #[test]
+    fn no_second_candidate_appears_while_the_first_asks_for_votes() {
+        let mut group = Group::led_by_1();
+        (group.cut_off, group.delay) = (1, 2);
+        for replica in &mut group.replicas[1..] {
+            replica.contain(3, false);
+            replica.on_refused(1, true);
+        }
+        for _ in 0..20 {
+            group.leaders_after(1);
+            assert_eq!(group.replicas[2].raw.raft.state, raft::StateRole::Follower);
+        }
+        assert_eq!(group.leaders_after(1)[1..], [2; 3]);
     }
 
     #[test]

@@ -397,6 +397,9 @@ impl<O: OlderEntries> Replica<O> {
             self.silent_ticks = 0;
         }
         self.note_heard(message.from);
+        if message.get_msg_type() == MessageType::MsgRequestPreVote {
+            self.give_way_to(&message);
+        }
         let verified = self.suspect.and_then(|_| self.verified_by(&message));
         let asked_to_lead = message.get_msg_type() == MessageType::MsgTimeoutNow;
         let term_before = self.raw.raft.term;
