@@ -29,7 +29,7 @@ pub struct Canon(Vec<u8>);
 impl Canon {
     /// Begins a record; `tag` keeps the kinds of records apart.
     pub fn new(tag: u8) -> Self {
-        let mut bytes = Vec::with_capacity(256);
+        let mut bytes = Vec::with_capacity(512);
         bytes.push(tag);
         Canon(bytes)
     }

@@ -70,7 +70,9 @@ impl Machine {
                     if let Some(refusal) = self.run_refuses(task.run) {
                         return Err(refusal);
                     }
-                    seen.insert(&task.task_id, task);
+                    if tasks.len() > 1 {
+                        seen.insert(&task.task_id, task);
+                    }
                     fresh.push(task);
                 }
             }

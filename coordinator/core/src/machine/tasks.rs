@@ -359,13 +359,12 @@ pub(crate) const fn state_index(state: TaskState) -> usize {
     }
 }
 
-/// Places in the order of submission, by task id. Never iterated.
+/// The hash of each task's id, with the task's place in the order of submission. Never iterated.
 ///
-/// A hash table that grows hashes all of its keys again, while the machine is locked and every thread that
-/// asks it blocks: one table of a million ids did so for longer than an election timeout, on all nodes at the
-/// same entry. These grow one after another, each in less than a millisecond.
+/// A hash table that grows moves all of its entries, while the machine is locked and every thread that asks it
+/// blocks. These grow one after another, each in less than a millisecond, and never read the ids.
 #[derive(Debug)]
-struct Ids([HashTable<(Arc<str>, u64)>; 256]);
+struct Ids([HashTable<(u64, u64)>; 256]);
 
 impl Default for Ids {
     fn default() -> Ids {
@@ -383,20 +382,21 @@ impl Ids {
         usize::from((hash >> 32) as u8)
     }
 
-    /// Of a task whose id is not there yet.
-    fn insert(&mut self, id: Arc<str>, seq: u64) {
-        let hash = Ids::hash(&id);
-        self.0[Ids::table(hash)].insert_unique(hash, (id, seq), |(id, _)| Ids::hash(id));
+    fn insert(&mut self, id: &str, seq: u64) {
+        let hash = Ids::hash(id);
+        self.0[Ids::table(hash)].insert_unique(hash, (hash, seq), |(hash, _)| *hash);
     }
 
-    fn get(&self, id: &str) -> Option<u64> {
+    /// The tasks whose ids have the same hash.
+    fn candidates(&self, id: &str) -> impl Iterator<Item = u64> {
         let hash = Ids::hash(id);
-        self.0[Ids::table(hash)].find(hash, |(known, _)| **known == *id).map(|(_, seq)| *seq)
+        let near = self.0[Ids::table(hash)].iter_hash(hash);
+        near.filter(move |(known, _)| *known == hash).map(|(_, seq)| *seq)
     }
 
-    fn remove(&mut self, id: &str) {
+    fn remove(&mut self, id: &str, seq: u64) {
         let hash = Ids::hash(id);
-        if let Ok(found) = self.0[Ids::table(hash)].find_entry(hash, |(known, _)| **known == *id) {
+        if let Ok(found) = self.0[Ids::table(hash)].find_entry(hash, |known| *known == (hash, seq)) {
             found.remove();
         }
     }
@@ -429,7 +429,7 @@ pub(crate) struct Tasks {
 impl Tasks {
     pub(crate) fn insert(&mut self, task: Task) {
         let seq = task.spec.seq;
-        self.ids.insert(Arc::clone(&task.spec.id), seq);
+        self.ids.insert(&task.spec.id, seq);
         self.by_state[state_index(task.state)].insert(seq);
         if task.state.is_final() {
             self.finished.insert((task.ended_log_ms, seq));
@@ -439,7 +439,7 @@ impl Tasks {
     }
 
     pub(crate) fn seq_of(&self, id: &str) -> Option<u64> {
-        self.ids.get(id)
+        self.by_id(id).map(|task| task.spec.seq)
     }
 
     pub(crate) fn get(&self, seq: u64) -> Option<&Task> {
@@ -452,7 +452,7 @@ impl Tasks {
     }
 
     pub(crate) fn by_id(&self, id: &str) -> Option<&Task> {
-        self.get(self.seq_of(id)?)
+        self.ids.candidates(id).filter_map(|seq| self.get(seq)).find(|task| *task.spec.id == *id)
     }
 
     /// Changes a task and its place in the indexes.
@@ -505,7 +505,7 @@ impl Tasks {
         if let Some(cut) = &mut self.cut {
             cut.keep(seq, &task);
         }
-        self.ids.remove(&task.spec.id);
+        self.ids.remove(&task.spec.id, seq);
         self.by_state[state_index(task.state)].remove(&seq);
         self.finished.remove(&(task.ended_log_ms, seq));
         self.finished_bytes -= task.finished_bytes();
@@ -554,11 +554,13 @@ mod tests {
     #[test]
     fn no_table_of_ids_is_large() {
         let mut ids = Ids::default();
-        (0..100_000).for_each(|seq| ids.insert(format!("run-7/{seq}").into(), seq));
+        (0..100_000).for_each(|seq| ids.insert(&format!("run-7/{seq}"), seq));
         let largest = ids.0.iter().map(HashTable::len).max().unwrap();
         assert!(largest < 600, "{largest} of 100,000 ids are in one table");
-        assert_eq!((ids.get("run-7/7"), ids.get("run-7/x")), (Some(7), None));
-        ids.remove("run-7/7");
-        assert_eq!(ids.get("run-7/7"), None);
+        assert!(ids.candidates("run-7/7").eq([7]) && ids.candidates("run-7/x").next().is_none());
+        // As if two ids had the same hash.
+        ids.insert("run-7/7", 100_000);
+        ids.remove("run-7/7", 7);
+        assert!(ids.candidates("run-7/7").eq([100_000]));
     }
 }
