@@ -240,13 +240,13 @@ impl Sockets {
         let (access, limit) = (app.access.clone(), Arc::clone(&app.connections));
         let tls = access.tls().cloned().map(|tls| Arc::new(move || tls.acceptor()) as connections::Tls);
         let guarded = from_fn_with_state(app.clone(), guard::stand_before);
-        let router = coordinator_http::served(app);
-        let api = tokio::spawn(connections::serve(self.api, router, limit, tls.clone(), drained.clone()));
+        let routes = coordinator_http::served(app);
+        let api = tokio::spawn(connections::serve(self.api, routes, limit, tls.clone(), drained.clone()));
         let metrics = self.metrics.map(|listener| {
             let checked = from_fn_with_state(access.clone(), coordinator_http::access::check_scrape);
             let router = coordinator_http::metrics::router(telemetry.clone()).layer(checked).layer(guarded);
             let limit = connections::Limit::new(SCRAPE_CONNECTIONS);
-            tokio::spawn(connections::serve(listener, router, limit, tls, drained.clone()))
+            tokio::spawn(connections::serve(listener, router.into(), limit, tls, drained.clone()))
         });
         let certificates = access.tls().map(|tls| tokio::spawn(Arc::clone(tls).watch()));
         Listeners { api, metrics, certificates, drained }

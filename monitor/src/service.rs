@@ -138,7 +138,7 @@ impl Service {
             Arc::new(move || tls.acceptor()) as connections::Tls
         });
         let limit = Limit::new(MAX_CONNECTIONS);
-        let mut server = tokio::spawn(connections::serve(listener, app, limit, tls, end.clone()));
+        let mut server = tokio::spawn(connections::serve(listener, app.into(), limit, tls, end.clone()));
         if let Some(url) = config.recovery.clone() {
             tokio::spawn(follow_audit(shared.clone(), url));
         }

@@ -209,7 +209,7 @@ async fn serve(
         );
     }
     let limit = Limit::new(MAX_CONNECTIONS);
-    let server = tokio::spawn(connections::serve(listener, api.router(), limit, None, end.clone()));
+    let server = tokio::spawn(connections::serve(listener, api.router().into(), limit, None, end.clone()));
     if !driver.is_dry_run() {
         crate::act::alerts::start(loaded, &driver.shared(), clock, &end)?;
     }

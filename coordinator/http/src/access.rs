@@ -5,7 +5,7 @@
 
 use super::extract::not_yours;
 use super::problem::ApiError;
-use super::route_table::{RouteAccess, RouteMatch, VIEW, table};
+use super::route_table::{Endpoint, RouteAccess, RouteMatch, VIEW, table};
 use api::ErrorCode;
 use axum::RequestExt;
 use axum::body::Body;
@@ -76,6 +76,20 @@ async fn admit(access: &Access, request: &mut Request) -> Result<Option<String>,
         }
         RouteAccess::Roles(_) => by_token(access, request.headers())?,
     };
+    check_role(row, &caller)?;
+    if row.path.starts_with("/api/workers/{id}") {
+        Box::pin(is_own_worker(request, &caller)).await?;
+    }
+    request.extensions_mut().insert(caller);
+    Ok(answer_proof)
+}
+
+/// The whole check, for a row that is open to roles and a request without a peer's proof.
+pub(crate) fn check_token(access: &Access, row: &Endpoint, headers: &HeaderMap) -> Result<(), Box<Response>> {
+    check_role(row, &by_token(access, headers)?)
+}
+
+fn check_role(row: &Endpoint, caller: &Caller) -> Result<(), Box<Response>> {
     if !row.allowed.allows(caller.role) {
         let why = format!(
             "{} has the role {} and may not {} {}",
@@ -83,11 +97,7 @@ async fn admit(access: &Access, request: &mut Request) -> Result<Option<String>,
         );
         return Err(refuse(ErrorCode::Forbidden, why));
     }
-    if row.path.starts_with("/api/workers/{id}") {
-        Box::pin(is_own_worker(request, &caller)).await?;
-    }
-    request.extensions_mut().insert(caller);
-    Ok(answer_proof)
+    Ok(())
 }
 
 /// The caller that the token names; anonymous if no token is required.

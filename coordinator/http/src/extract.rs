@@ -95,6 +95,12 @@ pub async fn read_body(request: Request<Body>) -> Result<Bytes, ApiError> {
     read_whole(&parts.headers, body).await
 }
 
+/// Reads the whole body, and leaves the rest of the request.
+pub async fn take_body(request: &mut Request) -> Result<Bytes, ApiError> {
+    let body = std::mem::take(request.body_mut());
+    read_whole(request.headers(), body).await
+}
+
 /// Reads the whole body of a request that is already split into parts.
 pub async fn read_whole(headers: &HeaderMap, body: Body) -> Result<Bytes, ApiError> {
     Ok(listener::body::read(headers, body, MAX_BODY_BYTES, BODY_LIMIT).await?)

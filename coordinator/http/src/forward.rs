@@ -13,7 +13,7 @@
 //! was sent.
 
 use super::App;
-use super::extract::read_whole;
+use super::extract::take_body;
 use super::problem::{ApiError, ApiResult};
 use super::submissions::is_submission;
 use api::cluster::{PeerStatus, Role};
@@ -115,7 +115,9 @@ pub fn tune(builder: reqwest::ClientBuilder) -> reqwest::ClientBuilder {
 /// The path of every write on the leader is kept small: the rest is boxed separately.
 pub async fn to_leader(app: &App, mut request: Request, next: Next) -> ApiResult<Response> {
     let forwarded = request.headers().contains_key(FORWARDED_BY);
-    let mut kept = BufferedRequest::of(&mut request).await?;
+    let body = take_body(&mut request).await?;
+    *request.body_mut() = Body::from(body.clone());
+    let mut kept = BufferedRequest::of(&request, body);
     if !app.node.leads() {
         kept.keep_trace(request.headers());
         return Box::pin(find_leader(app, Some((request, next)), kept, forwarded, None)).await;
@@ -127,9 +129,27 @@ pub async fn to_leader(app: &App, mut request: Request, next: Next) -> ApiResult
     Box::pin(find_leader(app, None, kept, forwarded, Some(answer))).await
 }
 
+/// Passes on what this node answered as the leader, or asks the next leader if this node no longer led.
+pub(crate) async fn after_answer(
+    app: &App,
+    request: &mut Request,
+    body: &Bytes,
+    answer: Response,
+) -> ApiResult<Response> {
+    let answer = signed(app, answer);
+    if !wants_leader(&answer) || request.headers().contains_key(FORWARDED_BY) {
+        return Ok(answer);
+    }
+    let kept = BufferedRequest::of(request, body.clone());
+    Box::pin(find_leader(app, None, kept, false, Some(answer))).await
+}
+
 async fn serve_here(app: &App, request: Request, next: Next) -> Response {
-    let mut response = next.run(request).await;
-    response.headers_mut().insert(HeaderName::from_static(SERVED_BY), app.own_address.clone());
+    signed(app, next.run(request).await)
+}
+
+fn signed(app: &App, mut response: Response) -> Response {
+    response.headers_mut().insert(const { HeaderName::from_static(SERVED_BY) }, app.own_address.clone());
     response
 }
 
@@ -205,19 +225,14 @@ struct BufferedRequest {
 }
 
 impl BufferedRequest {
-    /// Reads the body, which stays in the request too.
-    async fn of(request: &mut Request) -> ApiResult<BufferedRequest> {
-        let body = std::mem::take(request.body_mut());
-        let body = read_whole(request.headers(), body).await?;
-        *request.body_mut() = Body::from(body.clone());
-        let headers = request.headers();
-        Ok(BufferedRequest {
+    fn of(request: &Request, body: Bytes) -> BufferedRequest {
+        BufferedRequest {
             method: request.method().clone(),
             uri: request.uri().clone(),
-            headers: REQUEST_HEADERS.each_ref().map(|name| headers.get(name).cloned()),
+            headers: REQUEST_HEADERS.each_ref().map(|name| request.headers().get(name).cloned()),
             trace: Default::default(),
             body,
-        })
+        }
     }
 
     /// Only what is sent on needs it; the leader spares itself the look.

@@ -5,11 +5,10 @@
 //! made for tasks without one are made from a salt; a repetition is told the salt of the first, and
 //! so answers with the first one's ids.
 
-use super::extract::{parse_json, read_body};
+use super::extract::{parse_json, take_body};
 use super::problem::{ApiError, ApiResult};
 use super::{App, fresh_id};
 use api::{ErrorCode, IDEMPOTENCY_KEY, IDEMPOTENCY_REPLAYED};
-use axum::body::Bytes;
 use axum::extract::{FromRequest, Request};
 use axum::http::{HeaderName, HeaderValue};
 use axum::response::Response;
@@ -33,55 +32,54 @@ pub struct KeyedOptional<T> {
     pub body: T,
 }
 
-impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for KeyedBody<T> {
-    type Rejection = ApiError;
-
-    async fn from_request(request: Request, _state: &S) -> Result<Self, ApiError> {
-        let (key, bytes) = read(request).await?;
+impl<T: DeserializeOwned> KeyedBody<T> {
+    /// Of a request whose body has been read.
+    pub(crate) fn parse(request: &Request, bytes: &[u8]) -> ApiResult<Self> {
+        let key = key_of(request, bytes)?;
         if bytes.is_empty() {
             return Err(ApiError::new(
                 ErrorCode::MalformedJson,
                 "the body is empty; a JSON object is expected (line 1, column 0)",
             ));
         }
-        Ok(KeyedBody { key, body: parse_json(&bytes)? })
+        Ok(KeyedBody { key, body: parse_json(bytes)? })
+    }
+}
+
+impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for KeyedBody<T> {
+    type Rejection = ApiError;
+
+    async fn from_request(mut request: Request, _state: &S) -> Result<Self, ApiError> {
+        let bytes = take_body(&mut request).await?;
+        KeyedBody::parse(&request, &bytes)
     }
 }
 
 impl<T: DeserializeOwned + Default, S: Send + Sync> FromRequest<S> for KeyedOptional<T> {
     type Rejection = ApiError;
 
-    async fn from_request(request: Request, _state: &S) -> Result<Self, ApiError> {
-        let (key, bytes) = read(request).await?;
+    async fn from_request(mut request: Request, _state: &S) -> Result<Self, ApiError> {
+        let bytes = take_body(&mut request).await?;
+        let key = key_of(&request, &bytes)?;
         let body = if bytes.is_empty() { T::default() } else { parse_json(&bytes)? };
         Ok(KeyedOptional { key, body })
     }
 }
 
-async fn read(request: Request) -> ApiResult<(Option<RequestKey>, Bytes)> {
-    let key = match request.headers().get(IDEMPOTENCY_KEY) {
-        None => None,
-        Some(value) => {
-            let key = value.to_str().unwrap_or("").trim().to_owned();
-            if key.is_empty() || key.len() > MAX_KEY_BYTES {
-                let why = format!(
-                    "the Idempotency-Key must have 1 to {MAX_KEY_BYTES} visible ASCII characters; a UUID will do"
-                );
-                return Err(ApiError::new(ErrorCode::Validation, why));
-            }
-            Some(key)
-        }
-    };
-    let path = request.uri().path().to_owned();
-    let bytes = read_body(request).await?;
-    let key = key.map(|key| {
-        let mut hasher = Xxh3::new();
-        hasher.update(path.as_bytes());
-        hasher.update(&[0]);
-        hasher.update(&bytes);
-        RequestKey { key, request_hash: hasher.digest128(), salt: xxh3_128(fresh_id().as_bytes()) }
-    });
-    Ok((key, bytes))
+fn key_of(request: &Request, body: &[u8]) -> ApiResult<Option<RequestKey>> {
+    let Some(value) = request.headers().get(IDEMPOTENCY_KEY) else { return Ok(None) };
+    let key = value.to_str().unwrap_or("").trim().to_owned();
+    if key.is_empty() || key.len() > MAX_KEY_BYTES {
+        let why = format!(
+            "the Idempotency-Key must have 1 to {MAX_KEY_BYTES} visible ASCII characters; a UUID will do"
+        );
+        return Err(ApiError::new(ErrorCode::Validation, why));
+    }
+    let mut hasher = Xxh3::new();
+    hasher.update(request.uri().path().as_bytes());
+    hasher.update(&[0]);
+    hasher.update(body);
+    Ok(Some(RequestKey { key, request_hash: hasher.digest128(), salt: xxh3_128(fresh_id().as_bytes()) }))
 }
 
 /// The ids for tasks that have none: any, or those of the salt.

@@ -2,7 +2,7 @@
 //!
 //! A request passes, in this order and in one layer ([`middleware`]): the clock of [`timing`], the
 //! [`guard`] (host, origin, content type), the check of the caller ([`access`]), for writes and worker calls the [`forward`]ing to the leader,
-//! then its handler. Whatever goes
+//! then its handler; `shortcut` takes a small submission through the same steps without the router. Whatever goes
 //! wrong anywhere leaves as a [`problem`] document.
 //!
 //! Invariant: status, health, report, logs and metrics are answered from what this node knows, and
@@ -46,6 +46,7 @@ pub mod runs;
 pub mod self_repair;
 mod service;
 pub mod settings;
+mod shortcut;
 pub mod store_queries;
 mod submissions;
 pub mod tasks;
@@ -78,6 +79,7 @@ use fence::Fence;
 use history::HistorySource;
 use listener::connections::Limit;
 use listener::names::Names;
+use listener::routes::Routes;
 use problem::{ApiError, ApiResult};
 use route_table::{Endpoint, RouteAccess, table};
 use std::sync::Arc;
@@ -279,7 +281,7 @@ fn routes(fits: impl Fn(&Endpoint) -> bool) -> Router<App> {
 }
 
 /// The API and the peers' paths, as one port serves them.
-pub fn served(app: App) -> Router {
+pub fn served(app: App) -> Routes {
     let for_peers = |row: &Endpoint| row.allowed == RouteAccess::Peers;
     let around = from_fn_with_state(app.clone(), middleware::of_this_node);
     let led = routes(|row| row.led).layer(from_fn_with_state(app.clone(), middleware::of_the_leader));
@@ -287,11 +289,13 @@ pub fn served(app: App) -> Router {
     let peers = routes(for_peers)
         .layer(from_fn_with_state(app.access.clone(), access::check))
         .layer(from_fn_with_state(app.clone(), guard::stand_before));
-    led.merge(own)
+    let router = led
+        .merge(own)
         .merge(peers)
         .fallback(unknown_endpoint.layer(around.clone()))
         .method_not_allowed_fallback(method_not_allowed.layer(around))
-        .with_state(app)
+        .with_state(app.clone());
+    Routes { router, shortcut: shortcut::for_submissions(app) }
 }
 
 async fn unknown_endpoint(request: Request) -> ApiError {

@@ -9,26 +9,27 @@
 //! too. One that has waited too long for such a thread is refused: its client may ask again.
 
 use super::problem::ApiError;
+use super::route_table::table;
 use super::submissions::is_submission;
 use super::{App, access, forward, guard, request_id::TaggedRequest, timing, traced};
 use api::ErrorCode;
 use api::service::Reason;
 use axum::body::HttpBody;
-use axum::extract::{Request, State};
+use axum::extract::{MatchedPath, Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use std::time::{Duration, Instant};
 use tokio_util::task::AbortOnDropHandle;
 
 /// A larger body is worked on apart: a few tasks fit into it.
-const LARGE_BYTES: u64 = 16 * 1024;
+pub(crate) const LARGE_BYTES: u64 = 16 * 1024;
 /// How long a request may wait for a thread.
 const LONGEST_WAIT: Duration = Duration::from_secs(1);
 
 /// Round what any node answers itself.
 pub async fn of_this_node(State(app): State<App>, request: Request, next: Next) -> Response {
     // What a node answers itself is asked for all the time: it is traced if the caller asks.
-    let scope = RequestScope::begin(&app, &request, false);
+    let scope = RequestScope::begin(&app, &request, route_of(&request), false);
     scope.serve(&app, Box::pin(here(&app, request, next))).await
 }
 
@@ -63,7 +64,7 @@ fn overloaded(app: &App, request: &Request) -> Response {
 }
 
 async fn lead(app: App, request: Request, next: Next) -> Response {
-    let scope = RequestScope::begin(&app, &request, true);
+    let scope = RequestScope::begin(&app, &request, route_of(&request), true);
     scope.serve(&app, Box::pin(there(&app, request, next))).await
 }
 
@@ -84,8 +85,14 @@ async fn there(app: &App, request: Request, next: Next) -> Response {
     }
 }
 
+/// The route's template. Paths that match none share one label, or a scanner would fill the registry.
+fn route_of(request: &Request) -> &'static str {
+    let matched = request.extensions().get::<MatchedPath>();
+    matched.and_then(|path| table().template(path.as_str())).unwrap_or("unmatched")
+}
+
 /// What goes with a request from its beginning to its answer.
-struct RequestScope {
+pub(crate) struct RequestScope {
     clock: timing::Clock,
     followed: Option<TaggedRequest>,
     span: Option<otlp::Span>,
@@ -93,17 +100,17 @@ struct RequestScope {
 
 impl RequestScope {
     /// `may_begin`: a trace may begin here.
-    fn begin(app: &App, request: &Request, may_begin: bool) -> RequestScope {
+    pub(crate) fn begin(app: &App, request: &Request, route: &'static str, may_begin: bool) -> RequestScope {
         let scheme = || if app.access.tls().is_some() { "https" } else { "http" };
-        let span = app.telemetry.traces().request(request, may_begin);
+        let span = app.telemetry.traces().request(request, route, may_begin);
         RequestScope {
-            clock: timing::Clock::start(request),
+            clock: timing::Clock::start(request, route),
             followed: TaggedRequest::begin(request),
             span: span.map(|span| span.with("url.scheme", scheme())),
         }
     }
 
-    async fn serve(self, app: &App, served: impl Future<Output = Response>) -> Response {
+    pub(crate) async fn serve(self, app: &App, served: impl Future<Output = Response>) -> Response {
         let response = match (self.span, self.followed) {
             (None, Some(followed)) => followed.serve(served).await,
             (None, None) => served.await,

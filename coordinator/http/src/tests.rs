@@ -29,7 +29,7 @@ const DEADLINE: Duration = Duration::from_secs(30);
 /// A dedicated node that ends with the test.
 pub(super) struct Live {
     pub(super) app: App,
-    pub(super) router: Router,
+    pub(super) routes: Routes,
     dispatch: tokio::task::JoinHandle<()>,
     _folder: tempfile::TempDir,
 }
@@ -80,7 +80,7 @@ impl Live {
             coordinator_config::live::Live::fixed(config.as_ref().clone()),
         )
         .unwrap();
-        Live { router: served(app.clone()), app, dispatch: running, _folder: folder }
+        Live { routes: served(app.clone()), app, dispatch: running, _folder: folder }
     }
 
     /// A node that leads its cluster of one.
@@ -105,10 +105,9 @@ impl Live {
     }
 
     pub(super) async fn send(&self, request: axum::http::Request<Body>) -> Answer {
-        let response = tokio::time::timeout(DEADLINE, self.router.clone().oneshot(request))
+        let response = tokio::time::timeout(DEADLINE, self.routes.answer(request, &|_| ()))
             .await
-            .expect("an answer within the deadline")
-            .unwrap();
+            .expect("an answer within the deadline");
         let (parts, body) = response.into_parts();
         let bytes = body.collect().await.unwrap().to_bytes();
         let body = serde_json::from_slice(&bytes).unwrap_or(Value::Null);

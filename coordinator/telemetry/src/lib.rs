@@ -443,7 +443,7 @@ impl Telemetry {
     }
 
     /// One HTTP request was answered; `route` is the template, never the path.
-    pub fn http_request(&self, route: &str, method: &'static str, status: u16, took: Duration) {
+    pub fn http_request(&self, route: &'static str, method: &'static str, status: u16, took: Duration) {
         self.counters.work.request(status);
         // A refused client can try any path and method, and each would become a permanent series.
         let (route, method) = match status {
@@ -453,7 +453,7 @@ impl Telemetry {
         self.histograms.http_request.record(
             took.as_secs_f64(),
             &[
-                KeyValue::new("http.route", route.to_owned()),
+                KeyValue::new("http.route", route),
                 KeyValue::new("http.request.method", method),
                 KeyValue::new(
                     "url.scheme",

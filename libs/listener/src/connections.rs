@@ -14,14 +14,15 @@
 
 use crate::answer::{PROBLEM_JSON, refuse};
 use crate::probe;
+use crate::routes::Routes;
 use crate::write_timeout::WriteTimeout;
 use api::{ErrorCode, Problem};
-use axum::Router;
 use axum::body::Body;
 use axum::extract::{FromRequestParts, Request};
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::Response;
+use futures_util::future::{BoxFuture, Either};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use std::convert::Infallible;
@@ -37,7 +38,6 @@ use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tower::ServiceExt;
 
 /// Connections beyond the limit on which peers are still served; fewer if the process has few descriptors.
 pub const RESERVE: usize = 64;
@@ -176,9 +176,21 @@ impl<S: Sync> FromRequestParts<S> for RemoteAddress {
 }
 
 /// Serves until `stop`, then lets the requests in flight end.
-pub async fn serve(
+///
+/// Boxed, so that the HTTP server is compiled once, here, and not in each program that awaits it.
+pub fn serve(
     listener: TcpListener,
-    router: Router,
+    routes: Routes,
+    limit: Arc<Limit>,
+    tls: Option<Tls>,
+    stop: CancellationToken,
+) -> BoxFuture<'static, ()> {
+    Box::pin(accept(listener, routes, limit, tls, stop))
+}
+
+async fn accept(
+    listener: TcpListener,
+    routes: Routes,
     limit: Arc<Limit>,
     tls: Option<Tls>,
     stop: CancellationToken,
@@ -209,7 +221,7 @@ pub async fn serve(
         }
         place.from = from.ip().to_canonical();
         // Each poll of a connection locks its token, so connections don't share one.
-        tasks.spawn(connection(tcp, place, router.clone(), tls.clone(), LIMITS, stop.child_token()));
+        tasks.spawn(connection(tcp, place, routes.clone(), tls.clone(), LIMITS, stop.child_token()));
     }
     drop(listener);
     tasks.close();
@@ -219,7 +231,7 @@ pub async fn serve(
 async fn connection<S>(
     stream: S,
     place: OpenConnection,
-    router: Router,
+    routes: Routes,
     tls: Option<Tls>,
     limits: Limits,
     stop: CancellationToken,
@@ -228,13 +240,13 @@ async fn connection<S>(
 {
     let stream = WriteTimeout::new(stream, limits.write);
     let Some(tls) = tls else {
-        return speak(stream, place, router, limits.head, false, stop).await;
+        return speak(stream, place, routes, limits.head, false, stop).await;
     };
     match tokio::time::timeout(limits.head, tls().accept(stream)).await {
         Ok(Ok(stream)) => {
             // The verifier took it, so an authority of its config has signed it.
             let certified = stream.get_ref().1.peer_certificates().is_some();
-            speak(stream, place, router, limits.head, certified, stop).await;
+            speak(stream, place, routes, limits.head, certified, stop).await;
         }
         Ok(Err(error)) => tracing::debug!(%error, "a TLS handshake failed"),
         Err(_) => tracing::debug!("a TLS handshake took too long"),
@@ -253,7 +265,7 @@ const LIMITS: Limits = Limits { head: HEAD_LIMIT, write: WRITE_LIMIT };
 async fn speak<S>(
     stream: S,
     place: OpenConnection,
-    router: Router,
+    routes: Routes,
     head_limit: Duration,
     certified: bool,
     stop: CancellationToken,
@@ -275,19 +287,21 @@ async fn speak<S>(
         probe::options_as_get(&mut request);
         let is_probe = probe::is_probe(request.uri().path());
         phase.store(if is_probe { PROBED } else { SERVING }, Ordering::Release);
-        let (router, phase, place) = (router.clone(), Arc::clone(&phase), Arc::clone(&place));
+        let of_peer = request.uri().path().starts_with("/raft/");
+        let answer = if place.is_beyond && !of_peer && !is_probe && place.limit.turns_away(&request) {
+            Either::Left(std::future::ready(crowded(place.limit.most())))
+        } else {
+            Either::Right(routes.answer(request, &|request| {
+                if certified {
+                    request.extensions_mut().insert(CertifiedPeer);
+                }
+                request.extensions_mut().insert(RemoteAddress(place.from));
+                request.extensions_mut().insert(ConnectionPermit(Arc::clone(&place)));
+            }))
+        };
+        let phase = Arc::clone(&phase);
         async move {
-            if certified {
-                request.extensions_mut().insert(CertifiedPeer);
-            }
-            request.extensions_mut().insert(RemoteAddress(place.from));
-            request.extensions_mut().insert(ConnectionPermit(Arc::clone(&place)));
-            let of_peer = request.uri().path().starts_with("/raft/");
-            let response = if place.is_beyond && !of_peer && !is_probe && place.limit.turns_away(&request) {
-                crowded(place.limit.most())
-            } else {
-                router.oneshot(request).await.unwrap_or_else(|never| match never {})
-            };
+            let response = answer.await;
             let upgraded = response.status() == StatusCode::SWITCHING_PROTOCOLS;
             phase.store(if upgraded { UPGRADED } else { WAITING }, Ordering::Release);
             if is_probe {
@@ -377,11 +391,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for HeadTimeoutStream<S> {
             (self.deadline, self.begun) = (None, false);
             return read;
         }
-        if read.is_ready() && buffer.filled().len() > filled {
-            self.begun = true;
+        // Most heads arrive whole, so the timer starts only when the rest of one is asked for.
+        if self.begun {
             let limit = self.head_limit;
             self.deadline.get_or_insert_with(|| Box::pin(tokio::time::sleep(limit)));
         }
+        self.begun |= buffer.filled().len() > filled;
         let over = self.deadline.as_mut().is_some_and(|deadline| deadline.as_mut().poll(context).is_ready());
         if over && read.is_pending() {
             if self.begun {

@@ -2,6 +2,7 @@
 //!
 //! - [`bind`]: the address to listen on.
 //! - [`connections`]: how many there may be, TLS, and how long a client may take for a head.
+//! - [`routes`]: what answers a request.
 //! - [`guard`]: is the request meant for this program, and may whoever sent it send it?
 //! - [`names`]: under which names this program is reached.
 //! - [`probe`]: how load balancers and orchestrators ask for health.
@@ -19,5 +20,6 @@ pub mod guard;
 pub mod names;
 pub mod passwords;
 pub mod probe;
+pub mod routes;
 pub mod time;
 mod write_timeout;

@@ -11,6 +11,9 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
+/// A response up to this size is copied into one buffer.
+const JOINED_BYTES: usize = 512;
+
 /// Breaks a connection whose other end takes nothing for `limit` while something waits for it.
 pub(crate) struct WriteTimeout<S> {
     stream: S,
@@ -67,6 +70,15 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<S> {
         context: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<Result<usize>> {
+        // The kernel takes one buffer by a shorter path than several.
+        if let [head, body] = parts
+            && head.len() + body.len() <= JOINED_BYTES
+        {
+            let (mut joined, length) = ([0; JOINED_BYTES], head.len() + body.len());
+            joined[..head.len()].copy_from_slice(head);
+            joined[head.len()..length].copy_from_slice(body);
+            return self.poll_write(context, &joined[..length]);
+        }
         let written = Pin::new(&mut self.stream).poll_write_vectored(context, parts);
         self.within(context, written)
     }

@@ -258,6 +258,11 @@ impl Table {
             None => RouteMatch::NoSuchMethod(rows().map(|row| row.method).collect()),
         }
     }
+
+    /// The table's own copy of a route's path.
+    pub fn template(&self, path: &str) -> Option<&'static str> {
+        self.by_path.get_key_value(path).map(|(path, _)| *path)
+    }
 }
 
 /// What the table says of a request.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 async fn bytes_of(live: &Live, path: &str) -> Vec<u8> {
     let request = axum::http::Request::get(path).body(Body::empty()).unwrap();
-    let response = live.router.clone().oneshot(request).await.unwrap();
+    let response = live.routes.router.clone().oneshot(request).await.unwrap();
     assert_eq!(response.status(), 200, "{path}");
     response.into_body().collect().await.unwrap().to_bytes().to_vec()
 }

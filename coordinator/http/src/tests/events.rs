@@ -20,7 +20,7 @@ impl Stream {
             request = request.header("last-event-id", id);
         }
         let request = request.body(Body::empty()).unwrap();
-        let response = live.router.clone().oneshot(request).await.unwrap();
+        let response = live.routes.router.clone().oneshot(request).await.unwrap();
         assert_eq!(response.status(), 200);
         assert_eq!(response.headers()[header::CONTENT_TYPE], "text/event-stream");
         Stream { body: response.into_body().into_data_stream(), text: String::new() }

@@ -151,3 +151,45 @@ async fn failed_tasks_are_retried_together() {
     assert_eq!(live.state("a").await, "pending");
     live.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_shortcut_answers_a_submission_as_the_router_does() {
+    let mut live = Live::leading().await;
+    let request = |(name, value): (&str, &str), body: &str| {
+        let mut request = axum::http::Request::post("/api/tasks").header(name, value);
+        if name != "content-type" {
+            request = request.header("content-type", "application/json");
+        }
+        request.body(Body::from(body.to_owned())).unwrap()
+    };
+    let (id, task) = (("x-request-id", "r1"), r#"{"type": "noop"}"#);
+    assert!(live.routes.shortcut.as_ref().unwrap()(request(id, task)).is_ok());
+    live.noop("known").await;
+    live.send(request(("idempotency-key", "used"), task)).await;
+    let cases = [
+        (id, task, 201),
+        (id, r#"{"task_id": "known", "type": "noop"}"#, 200),
+        (id, r#"{"task_id": "known", "type": "other"}"#, 409),
+        (id, "", 400),
+        (id, r#"{"type": 7}"#, 422),
+        (("idempotency-key", "used"), task, 201),
+        (("idempotency-key", " "), task, 422),
+        (("content-type", "text/plain"), task, 415),
+        (("origin", "http://elsewhere.example"), task, 403),
+        (("host", "elsewhere.example"), task, 403),
+    ];
+    let mut seen = Vec::new();
+    for _ in ["shortcut", "router"] {
+        for (header, body, status) in cases {
+            let Answer { status: got, mut headers, body } = live.send(request(header, body)).await;
+            assert_eq!(got, status, "{body}");
+            // The server adds the length if the router has not.
+            headers.remove(header::CONTENT_LENGTH);
+            assert_eq!(headers.remove("x-request-id").unwrap() == "r1", header == id);
+            seen.push((headers, body["detail"].clone(), body["task"].clone()));
+        }
+        live.routes.shortcut = None;
+    }
+    assert_eq!(seen[..cases.len()], seen[cases.len()..]);
+    live.end().await;
+}

@@ -29,7 +29,7 @@ pub mod tasks;
 
 use super::task_log;
 use api::worker::{FinishedAttempt, LeasedTask};
-use axum::extract::{MatchedPath, Request};
+use axum::extract::Request;
 use coordinator_core::machine::Effect;
 use coordinator_core::replica::LogWrite;
 use entry::{Places, replicate_id};
@@ -117,8 +117,8 @@ impl Traces {
 
     /// The span of a request, if it is sampled. `may_begin`: it may be the first of its trace.
     #[inline]
-    pub fn request(&self, request: &Request, may_begin: bool) -> Option<Span> {
-        self.0.as_ref()?.request(request, may_begin)
+    pub fn request(&self, request: &Request, route: &'static str, may_begin: bool) -> Option<Span> {
+        self.0.as_ref()?.request(request, route, may_begin)
     }
 
     /// The log writer made these durable, beginning at this moment.
@@ -207,17 +207,16 @@ impl Applying {
 }
 
 impl Live {
-    fn request(&self, request: &Request, may_begin: bool) -> Option<Span> {
+    fn request(&self, request: &Request, route: &'static str, may_begin: bool) -> Option<Span> {
         let header = |name: &str| request.headers().get(name)?.to_str().ok();
         let forwarded_by = header(api::FORWARDED_BY);
         // The node that forwarded it has thrown the dice.
         let parent = self.tracer.accept(header(context::TRACEPARENT), may_begin && forwarded_by.is_none())?;
         let method = crate::method_label(request.method());
-        let route = request.extensions().get::<MatchedPath>().map_or("unmatched", MatchedPath::as_str);
         let span = self.tracer.span(format!("{method} {route}"), SpanKind::Server, parent)?;
         let span = span
             .with("http.request.method", method)
-            .with("http.route", route.to_owned())
+            .with("http.route", route)
             .with("url.path", request.uri().path().to_owned())
             .with("network.protocol.version", version_of(request.version()));
         let span = match header("user-agent") {

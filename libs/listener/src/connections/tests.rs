@@ -1,4 +1,5 @@
 use super::*;
+use axum::Router;
 use axum::routing::get;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -25,7 +26,7 @@ impl Serving {
                     "well"
                 }),
             );
-        let task = tokio::spawn(serve(listener, router, limit.clone(), None, stop.clone()));
+        let task = tokio::spawn(serve(listener, router.into(), limit.clone(), None, stop.clone()));
         Serving { address, limit, stop, task }
     }
 
@@ -143,7 +144,7 @@ async fn a_slow_head_is_cut_off_and_an_idle_connection_is_not() {
     let router = Router::new().route("/", get(|| async { "served" }));
     let stop = CancellationToken::new();
     let place = limit.enter().unwrap();
-    let task = tokio::spawn(connection(server, place, router, None, limits, stop));
+    let task = tokio::spawn(connection(server, place, router.into(), None, limits, stop));
     let request = b"GET / HTTP/1.1\r\nhost: x\r\n\r\n";
     client.write_all(request).await.unwrap();
     let mut bytes = vec![0; 1024];
@@ -182,7 +183,7 @@ fn answering(
     let router = Router::new().route("/", get(move || async move { "s".repeat(bytes) }));
     let place = limit.enter().unwrap();
     let stop = CancellationToken::new();
-    let task = tokio::spawn(connection(server, place, router, tls, limits, stop));
+    let task = tokio::spawn(connection(server, place, router.into(), tls, limits, stop));
     (client, limit, task)
 }
 

@@ -1,0 +1,56 @@
+//! A small submission to the leader skips the router, whose layers and extensions cost more than its handler.
+//!
+//! Invariant: it passes the same checks and gets the same answer as through [`crate::middleware`]. Whatever needs
+//! more (forwarding, a large body, a peer's proof) is left to the router.
+
+use crate::extract::take_body;
+use crate::idempotency::KeyedBody;
+use crate::middleware::{LARGE_BYTES, RequestScope};
+use crate::problem::ApiResult;
+use crate::route_table::{Endpoint, RouteMatch, table};
+use crate::{App, access, forward, guard, tasks};
+use axum::body::HttpBody;
+use axum::extract::{Request, State};
+use axum::http::Method;
+use axum::response::{IntoResponse, Response};
+use coordinator_config::access::peers::PROOF;
+use listener::routes::Shortcut;
+use std::pin::pin;
+use std::sync::Arc;
+
+const PATH: &str = "/api/tasks";
+
+pub(crate) fn for_submissions(app: App) -> Option<Shortcut> {
+    let RouteMatch::Row(row) = table().find("POST", PATH) else { return None };
+    Some(Arc::new(move |mut request: Request| {
+        let fits = request.method() == Method::POST
+            && request.uri().path() == PATH
+            && request.body().size_hint().upper().is_some_and(|bytes| bytes <= LARGE_BYTES)
+            && !request.headers().contains_key(PROOF)
+            && app.node.leads();
+        if !fits {
+            return Err(request);
+        }
+        let app = app.clone();
+        Ok(Box::pin(async move {
+            let scope = RequestScope::begin(&app, &request, PATH, true);
+            let answer = pin!(async {
+                submit(&app, row, &mut request).await.unwrap_or_else(IntoResponse::into_response)
+            });
+            scope.serve(&app, answer).await
+        }))
+    }))
+}
+
+async fn submit(app: &App, row: &Endpoint, request: &mut Request) -> ApiResult<Response> {
+    guard::check(app, request)?;
+    if let Err(refusal) = access::check_token(&app.access, row, request.headers()) {
+        return Ok(*refusal);
+    }
+    let body = take_body(request).await?;
+    let answer = match KeyedBody::parse(request, &body) {
+        Ok(keyed) => tasks::submit(State(app.clone()), keyed).await.into_response(),
+        Err(refusal) => refusal.into_response(),
+    };
+    forward::after_answer(app, request, &body, answer).await
+}
