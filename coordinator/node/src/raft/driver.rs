@@ -35,7 +35,7 @@ const DRAIN: usize = 4_096;
 /// Bytes packed into one entry, unless one command alone is larger.
 const ENTRY_BYTES: usize = 1024 * 1024;
 /// How long requests gather for the next entry while one of this leader's is not yet committed.
-const GATHER: Duration = Duration::from_millis(5);
+const GATHER: Duration = Duration::from_millis(10);
 /// How long proposals wait out a hand-over of leadership.
 const HOLD: Duration = Duration::from_millis(1_000);
 
