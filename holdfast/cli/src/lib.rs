@@ -29,6 +29,7 @@ mod worker;
 use api::ErrorCode;
 use client::{Client, ClientError, http::Access};
 use std::path::PathBuf;
+use std::pin::Pin;
 use std::process::ExitCode;
 use submit::SendError;
 
@@ -107,7 +108,13 @@ impl Command {
     }
 
     /// Does it, and says what went wrong on standard error.
-    pub async fn run(self) -> ExitCode {
+    ///
+    /// Boxed, so that the commands are compiled once, here, and not again in `coordinator`.
+    pub fn run(self) -> Pin<Box<dyn Future<Output = ExitCode>>> {
+        Box::pin(self.execute())
+    }
+
+    async fn execute(self) -> ExitCode {
         let outcome = match self {
             Command::Up(command) => command.run().await,
             Command::Down(stack) => stack.down(),
