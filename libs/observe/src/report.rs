@@ -8,6 +8,7 @@ use api::cluster::Report;
 use api::service::{MAX_DAEMONS, MAX_NOTES, Service};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::fmt;
 
 /// The most members, peers or learners a report may name and still be believed.
@@ -109,7 +110,11 @@ impl ScrapeFailure {
 }
 
 /// The JSON with every string cut to about [`MAX_TEXT_BYTES`]: reports are kept, shown and stored round after round.
-pub(crate) fn with_short_texts(json: &[u8]) -> Vec<u8> {
+pub(crate) fn with_short_texts(json: &[u8]) -> Cow<'_, [u8]> {
+    // Without escaped quotes, every string is one piece between two quotes.
+    if json.split(|byte| *byte == b'"').all(|piece| piece.len() < MAX_TEXT_BYTES && !piece.ends_with(b"\\")) {
+        return Cow::Borrowed(json);
+    }
     let (mut kept, mut rest) = (Vec::with_capacity(json.len()), json);
     // Where the string that is being read begins in `kept`.
     let mut opened_at = None;
@@ -129,7 +134,7 @@ pub(crate) fn with_short_texts(json: &[u8]) -> Vec<u8> {
         }
         rest = after;
     }
-    kept
+    Cow::Owned(kept)
 }
 
 /// Reads a report, and refuses one whose lists are longer than any node's can be.
