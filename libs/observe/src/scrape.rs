@@ -178,9 +178,9 @@ impl Scraper {
         let why = program::error_chain(error);
         match program::certificate_fault(&why) {
             Some(fault) => ScrapeFailure::Certificate { fault: report::shorten(&fault, 300) },
-            // Some protocols, such as SSH, speak before they are asked.
+            // SSH speaks before it is asked, and so does a proxy that turns connections away.
             None if why.ends_with("received unexpected message from connection") => {
-                ScrapeFailure::Malformed { why: "it does not speak plain HTTP; check the port".to_owned() }
+                ScrapeFailure::Malformed { why: "it answered before it was asked: it does not speak plain HTTP, or is a proxy that refuses connections; check the port".to_owned() }
             }
             None if program::is_other_protocol(&why) => {
                 ScrapeFailure::Malformed { why: report::shorten(program::last_link(&why), 300) }
