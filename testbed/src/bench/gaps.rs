@@ -29,8 +29,8 @@ const BACK_LIMIT: Duration = Duration::from_secs(30);
 const SIZES: [usize; 2] = [3, 5];
 
 /// How the leader goes.
-#[derive(Debug, Clone, Copy)]
-enum LeaderLoss {
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+pub enum LeaderLoss {
     Kill,
     Stop,
     Transfer,
@@ -52,7 +52,7 @@ impl LeaderLoss {
 pub async fn measure(arguments: &Arguments, findings: &mut Findings) -> Result<(), Error> {
     for size in SIZES {
         let mut cluster = Cluster::start(size).await?;
-        for way in [LeaderLoss::Kill, LeaderLoss::Stop, LeaderLoss::Transfer, LeaderLoss::Stays] {
+        for way in arguments.leader.iter().copied() {
             let mut gaps_ms = Vec::new();
             let mut failed = 0;
             for trial in 1..=arguments.trials {

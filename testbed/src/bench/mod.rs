@@ -101,6 +101,9 @@ pub struct Arguments {
     /// Leaders killed, stopped and handed over in `gaps`, of each as many
     #[arg(long, default_value_t = 10)]
     pub trials: usize,
+    /// What happens to the leader in `gaps`
+    #[arg(long, value_enum, value_delimiter = ',', default_values = ["kill", "stop", "transfer", "stays"])]
+    pub leader: Vec<gaps::LeaderLoss>,
     /// Tasks that `mass` fills the cluster with; a tenth is measured on the way
     #[arg(long, default_value_t = 100_000)]
     pub tasks: u64,

@@ -57,7 +57,7 @@ pub(super) struct Shot {
     weight: u64,
     load: Load,
     /// The processes whose time counts.
-    pids: Vec<u32>,
+    pub(super) pids: Vec<u32>,
     /// Processes that run in this series' turns only, so that the others don't pay for them.
     pub(super) watchers: Vec<ProcessRef>,
 }

@@ -54,6 +54,7 @@ pub async fn measure(arguments: &Arguments, findings: &mut Findings) -> Result<(
         if case == WATCHED {
             let watchers = watchers.insert(Watchers::start(&cluster).await?);
             shot.watchers = watchers.programs.iter().map(|child| child.process.clone()).collect();
+            shot.pids.extend(shot.watchers.iter().map(|process| process.pid));
         }
         shots.push(shot);
         if settings.get("enable_prometheus").is_none() {
