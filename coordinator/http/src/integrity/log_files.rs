@@ -189,5 +189,9 @@ mod tests {
         assert!(matches!(read_idle(&file), Content::Damaged(why) if why.contains("at byte")));
         let hangs = read(&file, || BETWEEN_LOOKS, &CancellationToken::new());
         assert!(matches!(hangs, Content::Unread(_)), "the same write goes on all the time: {hangs:?}");
+        for length in [0, 4096] {
+            std::fs::write(&file, vec![0; length]).unwrap();
+            assert!(matches!(read_idle(&file), Content::Damaged(why) if why.contains("at byte 0")));
+        }
     }
 }

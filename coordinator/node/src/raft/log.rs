@@ -152,7 +152,7 @@ impl RaftLog {
     fn reading<T: Send>(
         &self,
         read: impl FnOnce(&Engine) -> raft_engine::Result<T> + Send,
-    ) -> raft_engine::Result<T> {
+    ) -> Result<T, String> {
         let had = READS.replace(self.number);
         let outcome = if had == 0 || had == self.number {
             read(&self.engine)
@@ -163,10 +163,11 @@ impl RaftLog {
                 read.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
             })
         };
-        if let Err(error) = &outcome {
-            self.doubt(error);
-        }
-        outcome
+        outcome.inspect_err(|error| self.doubt(error)).map_err(|error| match error {
+            // The engine would print it in its debug form.
+            raft_engine::Error::Io(error) => error.to_string(),
+            other => other.to_string(),
+        })
     }
 
     /// What was compacted meanwhile is no damage.
@@ -635,7 +636,7 @@ mod tests {
         for length in [80, 0] {
             std::fs::File::options().write(true).open(&file).unwrap().set_len(length).unwrap();
             let why = log.page(1, 10).unwrap_err();
-            assert!(why.contains("shorter than what was written"), "{why}");
+            assert!(why.ends_with("log: a log file is shorter than what was written to it"), "{why}");
             assert!(log.take_doubt());
         }
     }

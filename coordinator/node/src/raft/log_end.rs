@@ -157,6 +157,8 @@ pub fn look(file: &Path, afresh: bool) -> std::io::Result<Result<u64, (usize, St
     let mut records = 0;
     let found = walk(&bytes, |_| records += 1);
     Ok(match found {
+        // An empty file has lost its header. Only a rewrite that met a full disk leaves one behind.
+        Err((0, why)) if file.extension().is_some_and(|ending| ending == "raftlog") => Err((0, why)),
         Err((offset, why)) if !never_written(&bytes[offset..]) => Err((offset, why)),
         _ => Ok(records),
     })
