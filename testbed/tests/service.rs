@@ -147,3 +147,22 @@ async fn a_node_that_the_majority_outvotes_serves_no_reads() {
     assert!(refusal["detail"].to_string().contains("differs from the majority's"), "{refusal}");
     shows(&cluster, 0, "/api/health/ready", "/status", "ok").await;
 }
+
+#[tokio::test]
+async fn a_log_that_is_emptied_under_a_running_node_is_named_and_sound_after_the_rejoin() {
+    let cluster = Cluster::start(3).await.unwrap();
+    submit(&cluster, "before").await;
+    all_have(&cluster, "before").await;
+    let node = (cluster.leader(LIMIT).await.unwrap() + 1) % 3;
+    let (place, pid) = (cluster.place(node), cluster.pid(node));
+    assert_eq!(post(&cluster, node, "/api/admin/snapshot", json!({})).await.0, 200);
+    std::fs::write(place.data_dir.join("raft/0000000000000001.raftlog"), "").unwrap();
+    let (_, found) = post(&cluster, node, "/api/admin/verify", json!({})).await;
+    assert_eq!(found["sound"], false, "{found}");
+    reports(&cluster, node, "/status/role", "failed").await;
+    assert_eq!(post(&cluster, node, "/api/admin/rejoin", json!({"node_id": place.id})).await.0, 202);
+    reports(&cluster, node, "/status/role", "follower").await;
+    let (_, found) = post(&cluster, node, "/api/admin/verify", json!({})).await;
+    assert_eq!(found["parts"][0]["sound"], true, "{found}");
+    assert_eq!(cluster.pid(node), pid);
+}

@@ -144,7 +144,7 @@ pub(crate) async fn rejoin(
         let why = format!("this is node {}, not {}; nothing was done", app.node.node_id(), body.node_id);
         return Err(ApiError::new(ErrorCode::InvalidState, why));
     }
-    let begun = app.node.rejoin("an operator requested the rejoin");
+    let begun = app.node.rejoin("an operator or the recovery daemon requested the rejoin");
     let operation = begun.map_err(|e| of_change(&app, &e))?;
     // What was found is about the log and the state that go into quarantine now.
     [Part::Log, Part::Machine].into_iter().for_each(|part| app.integrity.forget(part));

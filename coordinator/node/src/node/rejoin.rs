@@ -60,6 +60,7 @@ impl Node {
             return;
         }
         *self.shared.founding.write() = None;
+        self.shared.snapshots.forget_all();
         *self.shared.machine.write() = Machine::new();
         self.shared.settings.publish(&Machine::new());
         *self.shared.writer.disk.lock() = Default::default();

@@ -125,6 +125,11 @@ impl Snapshots {
         self.known.lock().damaged = None;
     }
 
+    /// To be called when the files have been moved away.
+    pub fn forget_all(&self) {
+        *self.known.lock() = Known::default();
+    }
+
     /// Takes a name for the newest.
     pub fn note(&self, name: &SnapshotName) {
         self.known.lock().newest = Some(name.clone());
