@@ -396,7 +396,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for HeadTimeoutStream<S> {
             let limit = self.head_limit;
             self.deadline.get_or_insert_with(|| Box::pin(tokio::time::sleep(limit)));
         }
-        self.begun |= buffer.filled().len() > filled;
+        // Some clients send an empty line after a body; it starts no request.
+        self.begun |= buffer.filled()[filled..].iter().any(|byte| !b"\r\n".contains(byte));
         let over = self.deadline.as_mut().is_some_and(|deadline| deadline.as_mut().poll(context).is_ready());
         if over && read.is_pending() {
             if self.begun {

@@ -149,7 +149,8 @@ async fn a_slow_head_is_cut_off_and_an_idle_connection_is_not() {
     client.write_all(request).await.unwrap();
     let mut bytes = vec![0; 1024];
     assert!(client.read(&mut bytes).await.unwrap() > 0);
-    // Idle for longer than a head may take: still served.
+    // Idle for longer than a head may take, after a stray empty line: still served.
+    client.write_all(b"\r\n").await.unwrap();
     tokio::time::sleep(3 * head_limit).await;
     client.write_all(request).await.unwrap();
     assert!(client.read(&mut bytes).await.unwrap() > 0);
