@@ -135,8 +135,7 @@ async fn peer(
         ));
     };
     let header = header.to_owned();
-    let body = std::mem::take(request.body_mut());
-    let read = super::extract::read_whole(request.headers(), body).await;
+    let read = super::extract::take_body(request).await;
     let bytes = read.map_err(|e| Box::new(e.into_response()))?;
     let path = request.uri().path_and_query().map_or("/", |p| p.as_str());
     let hello = request.headers().get(HANDSHAKE).map_or(&b""[..], |v| v.as_bytes());

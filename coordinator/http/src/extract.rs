@@ -11,9 +11,8 @@
 use super::problem::ApiError;
 use api::ErrorCode;
 use api::name;
-use axum::body::{Body, Bytes};
+use axum::body::Bytes;
 use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
-use axum::http::HeaderMap;
 use axum::http::request::Parts;
 use coordinator_config::access::Caller;
 use listener::body::BODY_LIMIT;
@@ -42,8 +41,8 @@ pub struct Id(pub String);
 impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonBody<T> {
     type Rejection = ApiError;
 
-    async fn from_request(request: Request, _state: &S) -> Result<Self, ApiError> {
-        let bytes = read_body(request).await?;
+    async fn from_request(mut request: Request, _state: &S) -> Result<Self, ApiError> {
+        let bytes = take_body(&mut request).await?;
         if bytes.is_empty() {
             return Err(ApiError::new(
                 ErrorCode::MalformedJson,
@@ -57,8 +56,8 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonBody<T> {
 impl<T: DeserializeOwned + Default, S: Send + Sync> FromRequest<S> for OptionalJson<T> {
     type Rejection = ApiError;
 
-    async fn from_request(request: Request, _state: &S) -> Result<Self, ApiError> {
-        let bytes = read_body(request).await?;
+    async fn from_request(mut request: Request, _state: &S) -> Result<Self, ApiError> {
+        let bytes = take_body(&mut request).await?;
         if bytes.is_empty() { Ok(OptionalJson(T::default())) } else { parse_json(&bytes).map(OptionalJson) }
     }
 }
@@ -89,21 +88,10 @@ impl<S: Send + Sync> FromRequestParts<S> for Id {
     }
 }
 
-/// Reads the whole body, within its limits of size and time.
-pub async fn read_body(request: Request<Body>) -> Result<Bytes, ApiError> {
-    let (parts, body) = request.into_parts();
-    read_whole(&parts.headers, body).await
-}
-
-/// Reads the whole body, and leaves the rest of the request.
+/// Reads the whole body, within its limits of size and time, and leaves the rest of the request.
 pub async fn take_body(request: &mut Request) -> Result<Bytes, ApiError> {
     let body = std::mem::take(request.body_mut());
-    read_whole(request.headers(), body).await
-}
-
-/// Reads the whole body of a request that is already split into parts.
-pub async fn read_whole(headers: &HeaderMap, body: Body) -> Result<Bytes, ApiError> {
-    Ok(listener::body::read(headers, body, MAX_BODY_BYTES, BODY_LIMIT).await?)
+    Ok(listener::body::read(request.headers(), body, MAX_BODY_BYTES, BODY_LIMIT).await?)
 }
 
 /// Reads JSON; an error names line and column, or the field.
