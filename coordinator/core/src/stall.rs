@@ -10,6 +10,8 @@
 
 use std::time::Duration;
 
+/// A write counts as a stall after this many of the longest election timeouts.
+pub const STALL_TIMEOUTS: u32 = 3;
 /// The least that counts as a stall, whatever the election timeout.
 const LEAST_LIMIT: Duration = Duration::from_millis(750);
 /// An applier batch, which may include taking a snapshot, counts as a stall after this many limits.
@@ -29,7 +31,7 @@ pub struct Stall {
 impl Stall {
     /// With the limit that fits the election timeout.
     pub fn new(election_timeout_max: Duration) -> Self {
-        Stall { limit: (3 * election_timeout_max).max(LEAST_LIMIT), quiet_until: Duration::ZERO }
+        Stall { limit: (STALL_TIMEOUTS * election_timeout_max).max(LEAST_LIMIT), quiet_until: Duration::ZERO }
     }
 
     /// Whether either has been in one piece of work for too long.

@@ -10,9 +10,12 @@
 //!   the newest, as if each had been written in its turn.
 //! - Messages that wait for a write that only moves the commit index promise nothing new; they still
 //!   leave behind every older write that is not durable.
+//! - The answer to a heartbeat depends only on the term, so it overtakes writes once the term is durable.
+//!   Otherwise one slow sync on shared storage would make the leader step down. On a stalled disk it waits like the rest.
 
 use super::{LogWrite, OlderEntries, Replica, Turn};
-use raft::eraftpb::HardState;
+use crate::stall::STALL_TIMEOUTS;
+use raft::eraftpb::{HardState, Message, MessageType};
 
 /// A commit index that has been owed for this many ticks is written alone.
 const OWED_TICKS: u64 = 100;
@@ -25,6 +28,9 @@ pub(super) struct UnsyncedWrite {
     pub(super) last: u64,
     /// There was nothing to write: it is durable as soon as those before it are.
     pub(super) only_counts: bool,
+    /// The term that is durable with it.
+    pub(super) term: u64,
+    since_tick: u64,
 }
 
 /// A commit index that the disk does not have yet, with the term and vote that it has.
@@ -46,9 +52,16 @@ impl<O: OlderEntries> Replica<O> {
             let since_tick = self.deferred.as_ref().map_or(self.ticks, |deferred| deferred.since_tick);
             self.deferred = Some(DeferredCommit { state, since_tick });
         }
+        if self.disk_keeps_up() {
+            let promises_nothing = |message: &mut Message| {
+                message.msg_type == MessageType::MsgHeartbeatResponse && message.term == self.durable_term
+            };
+            turn.send.extend(write.then_send.extract_if(.., promises_nothing));
+        }
         let only_counts = !keeps && write.then_send.is_empty();
         let last = write.entries.last().map_or(0, |entry| entry.index);
-        self.unsynced.push_back(UnsyncedWrite { number, last, only_counts });
+        let (term, since_tick) = (self.raw.raft.term, self.ticks);
+        self.unsynced.push_back(UnsyncedWrite { number, last, only_counts, term, since_tick });
         if keeps {
             turn.writes.push(write);
         } else if self.unsynced.len() == 1 {
@@ -57,6 +70,12 @@ impl<O: OlderEntries> Replica<O> {
         } else if !only_counts {
             turn.writes.push(write);
         }
+    }
+
+    /// Whether no write has waited long enough to count as a stall.
+    fn disk_keeps_up(&self) -> bool {
+        let limit = u64::from(STALL_TIMEOUTS) * self.longest_timeout_ticks() as u64;
+        self.unsynced.front().is_none_or(|oldest| self.ticks < oldest.since_tick + limit)
     }
 
     /// What is owed, as a write, once it is old enough.
@@ -76,7 +95,7 @@ impl<O: OlderEntries> Replica<O> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::fixture::{Disk, config, replica, voters};
+    use super::super::fixture::{Disk, config, replica, settle, voters};
     use super::super::*;
     use super::OWED_TICKS;
     use raft::eraftpb::EntryType;
@@ -149,6 +168,44 @@ mod tests {
         writes.extend(turn.writes);
         let answers: usize = writes.iter().map(|write| write.then_send.len()).sum();
         assert!(answers >= 2, "{writes:?}");
+    }
+
+    fn answers_heartbeat(replica: &mut Replica<Disk>, term: u64) -> bool {
+        let msg_type = MessageType::MsgHeartbeat;
+        replica.step(Message { msg_type, from: 1, to: 2, term, ..Message::default() });
+        let sent = replica.turn().send;
+        assert!(sent.iter().all(|m| m.msg_type == MessageType::MsgHeartbeatResponse), "{sent:?}");
+        !sent.is_empty()
+    }
+
+    /// A follower in term 1 whose disk is busy with its second entry.
+    fn syncing_follower() -> Replica<Disk> {
+        let mut replica = follower();
+        replica.step(append(1, 0, 1));
+        settle(&mut replica);
+        replica.step(append(2, 0, 1));
+        replica
+    }
+
+    #[test]
+    fn a_heartbeat_is_answered_during_a_slow_sync_but_not_on_a_stalled_disk() {
+        let mut replica = syncing_follower();
+        for _ in 0..3 * replica.config.election_ticks_max {
+            assert!(answers_heartbeat(&mut replica, 1));
+            replica.tick();
+        }
+        assert!(!answers_heartbeat(&mut replica, 1));
+    }
+
+    #[test]
+    fn a_heartbeat_of_a_new_term_is_answered_when_the_term_is_durable() {
+        let mut replica = syncing_follower();
+        let older = replica.turn().writes.pop().unwrap().number;
+        assert!(!answers_heartbeat(&mut replica, 2));
+        replica.on_durable(older);
+        assert!(!answers_heartbeat(&mut replica, 2));
+        replica.on_durable(older + 1);
+        assert!(answers_heartbeat(&mut replica, 2));
     }
 
     #[test]

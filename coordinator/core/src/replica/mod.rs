@@ -221,6 +221,8 @@ pub struct Replica<O: OlderEntries> {
     expired: Vec<Tag>,
     /// Writes handed out and not reported durable.
     unsynced: VecDeque<UnsyncedWrite>,
+    /// The term that the disk has.
+    durable_term: u64,
     /// A commit index that the disk does not have yet.
     deferred: Option<DeferredCommit>,
     elections: u64,
@@ -275,6 +277,7 @@ impl<O: OlderEntries> Replica<O> {
             .map_err(|e| format!("can't start Raft: {e}"))?;
         let suspect = config.suspect.then(|| Suspicion::in_term(raw.raft.term));
         let mut replica = Replica {
+            durable_term: raw.raft.term,
             raw,
             applied: config.applied,
             proposals: VecDeque::new(),
@@ -420,6 +423,7 @@ impl<O: OlderEntries> Replica<O> {
         let mut durable = None;
         while let Some(write) = self.unsynced.pop_front_if(|w| w.number <= number || w.only_counts) {
             number = number.max(write.number);
+            self.durable_term = write.term;
             durable = Some(write.last).filter(|last| *last > 0).or(durable);
         }
         if let Some(index) = durable {
