@@ -90,6 +90,10 @@ pub fn steps_to_fail_over(seed: u64, refused: bool) -> u64 {
     while world.newest_leader().is_none() {
         assert!(world.now < killed + FIRST_ELECTION_STEPS, "no leader: {}", world.standings());
         world.step();
+        // A node keeps reconnecting, so a refusal also follows the leader's last message.
+        if refused && world.now == killed + 1 {
+            world.refuse_connections(leader);
+        }
     }
     world.now - killed
 }
