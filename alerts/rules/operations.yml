@@ -149,7 +149,7 @@ groups:
           severity: info
         annotations:
           summary: '{{ $labels.node }} loses log lines.'
-          description: '{{ $value | printf "%.0f" }} lines of {{ $labels.node }} did not reach its log file within 15 minutes: it can''t be written, or not fast enough.'
+          description: '{{ $value | printf "%.0f" }} lines of {{ $labels.node }} were lost within 15 minutes: its log can''t be written, or not fast enough.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastloglineslost'
           dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
           incident_url: *incident

@@ -367,7 +367,7 @@ tests:
             exp_annotations:
               dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-1'
               incident_url: ''
-              description: '12 lines of node-1 did not reach its log file within 15 minutes: it can''t be written, or not fast enough.'
+              description: '12 lines of node-1 were lost within 15 minutes: its log can''t be written, or not fast enough.'
               runbook_url: 'docs/runbooks.md#holdfastloglineslost'
               summary: 'node-1 loses log lines.'
 

@@ -69,7 +69,7 @@ async fn run_node(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Ok(export) => (export, None),
         Err(error) => (otlp::Export::off(), Some(error)),
     };
-    let (logs, guard, control) = coordinator_telemetry::logs::init(&config, &export)?;
+    let (logs, control) = coordinator_telemetry::logs::init(&config, &export)?;
     for remark in &remarks {
         match remark.grade {
             Grade::Warning => tracing::warn!("{remark}"),
@@ -88,11 +88,12 @@ async fn run_node(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let stop = CancellationToken::new();
     signals.watch(&live, &stop);
     let options = ServeOptions { force_sync: arguments.force_sync };
-    let ended = server::serve(live, logs, guard, export.clone(), stop.clone(), options).await;
+    let ended = server::serve(live, logs, export.clone(), stop.clone(), options).await;
     if let Err(error) = &ended {
         tracing::error!(%error, "the node exits with an error");
     }
     export.shutdown(server::FLUSH).await;
+    coordinator_telemetry::logs::flush();
     match ended? {
         ServerExit::Stopped => Ok(ExitCode::SUCCESS),
         // A stop that arrives while the node restarts is a stop.

@@ -13,7 +13,6 @@ use coordinator_node::raft::{data_dir, start_over};
 use coordinator_node::repair::{force_sync, state_recovery};
 use coordinator_store::{OnWritten, Store, StoreOptions};
 use coordinator_telemetry::Telemetry;
-use coordinator_telemetry::logs::LogGuard;
 use coordinator_telemetry::ring::LogRing;
 use listener::{bind, connections};
 use program::stop_mark::StopMark;
@@ -88,7 +87,6 @@ pub enum ServerExit {
 pub async fn serve(
     live: Live,
     logs: LogRing,
-    _guard: LogGuard,
     export: otlp::Export,
     stop: CancellationToken,
     options: ServeOptions,

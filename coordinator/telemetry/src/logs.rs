@@ -1,35 +1,38 @@
 //! Log lines: to standard error for people, or as JSON to standard output or to a file that rotates by size; and
 //! always to the ring behind `GET /api/logs`.
 
-use super::log_file::{self, LostLines, WriterGuard};
+use super::log_writer::{LineQueue, LostLines, Output};
 use super::ring::{LogRing, RingLayer};
 use coordinator_config::Config;
 use otlp::Export;
 use otlp::log_format::LogFormat;
 use program::rotating_file::{FileLimits, RotatingFile};
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use tracing_subscriber::filter::EnvFilter;
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::{Registry, reload};
 
-/// Keeps the log file's writer alive; drop it last, it writes what still waits.
-#[derive(Debug)]
-#[must_use = "log lines are written only while this lives"]
-pub struct LogGuard {
-    _writer: Option<WriterGuard>,
+static QUEUE: OnceLock<LineQueue> = OnceLock::new();
+
+/// Writes the lines that are still queued. Call it before the process ends or is replaced.
+pub fn flush() {
+    if let Some(queue) = QUEUE.get() {
+        queue.flush();
+    }
+}
+
+/// Ends the process at once, after the lines that say why.
+pub fn abort() -> ! {
+    flush();
+    std::process::abort()
 }
 
 /// Why logging can't be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
-    /// The thread of the log file can't be started.
-    #[error("log_file {path}: {source}")]
-    File {
-        path: String,
-        /// What the system said.
-        source: io::Error,
-    },
+    #[error("can't start the thread that writes log lines")]
+    Thread(#[from] io::Error),
     /// Another subscriber is there.
     #[error("logging is set up already")]
     Twice,
@@ -53,7 +56,7 @@ impl LogControl {
 }
 
 /// Sets up the process's logging as the config wants it; lines go to `export` as well, if it takes them.
-pub fn init(config: &Config, export: &Export) -> Result<(LogRing, LogGuard, LogControl), LogError> {
+pub fn init(config: &Config, export: &Export) -> Result<(LogRing, LogControl), LogError> {
     let lost = LostLines::default();
     let ring = LogRing::with_lost(lost.clone());
     let (filter, handle) = reload::Layer::new(filter(config));
@@ -63,20 +66,26 @@ pub fn init(config: &Config, export: &Export) -> Result<(LogRing, LogGuard, LogC
         .with(filter)
         .with(RingLayer::new(ring.clone()))
         .with(export.log_layer());
-    let json = || otlp::log_format::json("node", &config.node_id);
-    let Some(path) = &config.log_file else {
-        // It was checked with the config.
-        match config.log_format.parse().unwrap_or_default() {
-            LogFormat::Json => base.with(json().with_writer(io::stdout)).try_init(),
-            LogFormat::Text => base.with(otlp::log_format::text()).try_init(),
-        }
-        .map_err(|_| LogError::Twice)?;
-        return Ok((ring, LogGuard { _writer: None }, control));
+    // It was checked with the config.
+    let output = match (&config.log_file, config.log_format.parse().unwrap_or_default()) {
+        (Some(path), _) => Output::File(RotatingFile::new(path, file)),
+        (None, LogFormat::Json) => Output::Stdout,
+        (None, LogFormat::Text) => Output::Stderr,
     };
-    let (queue, writer) = log_file::spawn(RotatingFile::new(path, file), lost)
-        .map_err(|source| LogError::File { path: path.display().to_string(), source })?;
-    base.with(json().with_writer(queue)).try_init().map_err(|_| LogError::Twice)?;
-    Ok((ring, LogGuard { _writer: Some(writer) }, control))
+    let text = matches!(output, Output::Stderr);
+    let queue = LineQueue::start(output, lost)?;
+    let queue = QUEUE.get_or_init(|| queue).clone();
+    match text {
+        true => base.with(otlp::log_format::text().with_writer(queue)).try_init(),
+        false => base.with(otlp::log_format::json("node", &config.node_id).with_writer(queue)).try_init(),
+    }
+    .map_err(|_| LogError::Twice)?;
+    let report_panic = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        flush();
+        report_panic(panic);
+    }));
+    Ok((ring, control))
 }
 
 /// Our own modules at the configured level, libraries at WARN, Raft's events as configured. The

@@ -3,7 +3,7 @@
 //! Bounded twice: [`MAX_LINES`] lines, each of them cut at [`MAX_TEXT_BYTES`]. What falls out is
 //! still in the log file; a reader sees from a gap in `seq` that it came too late.
 
-use super::log_file::LostLines;
+use super::log_writer::LostLines;
 use api::cluster::{LogLine, LogLines};
 use jiff::Timestamp;
 use parking_lot::Mutex;

@@ -63,18 +63,15 @@ pub fn init(export: &Export, service: &str, has_output: bool) -> Result<(), Stri
             base.with(json("service", service).with_writer(io::stderr)).try_init()
         }
         LogFormat::Json => base.with(json("service", service).with_writer(io::stdout)).try_init(),
-        LogFormat::Text => base.with(text()).try_init(),
+        LogFormat::Text => base.with(text().with_writer(program::log_lines)).try_init(),
     };
     export.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
     Ok(())
 }
 
-/// Lines for people, on standard error.
-pub fn text<S>() -> impl tracing_subscriber::Layer<S>
-where
-    S: Subscriber + for<'a> LookupSpan<'a>,
-{
-    tracing_subscriber::fmt::layer().with_writer(program::log_lines).with_ansi(io::stderr().is_terminal())
+/// Lines for people, coloured if standard error is a terminal.
+pub fn text<S>() -> Layer<S> {
+    tracing_subscriber::fmt::layer().with_ansi(io::stderr().is_terminal())
 }
 
 /// One JSON object a line, each with this name of who writes it: lines of several are read together.

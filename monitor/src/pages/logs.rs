@@ -55,7 +55,7 @@ pub struct NodeLines {
     pub node: String,
     /// Its lines; or why it gives none, in a sentence, and those that the monitor had read before.
     pub outcome: Result<Vec<LogLine>, (String, Vec<LogLine>)>,
-    /// Lines that did not reach its log file.
+    /// Lines that it could not write.
     pub lost_lines: u64,
 }
 
@@ -105,7 +105,7 @@ pub fn logs_page(seen: &PageModel, wanted: &LogQuery, from: &[NodeLines]) -> Log
     };
     let mut missing: Vec<String> = from.iter().filter_map(unread).collect();
     let lost = from.iter().filter(|node| node.lost_lines > 0);
-    missing.extend(lost.map(|n| format!("{}: {} lines did not reach its log file", n.node, n.lost_lines)));
+    missing.extend(lost.map(|n| format!("{}: {} lines are missing from its own log", n.node, n.lost_lines)));
     let text = match names.len() {
         0 => "No log can be read.".to_owned(),
         _ => format!(

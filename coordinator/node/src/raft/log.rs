@@ -398,7 +398,7 @@ fn write_batch(
             // Nothing of it was acknowledged. Without its log the node can't continue, and what the disk
             // holds is decided at the next start.
             tracing::error!(%error, attempt, "can't write the log; the process exits");
-            std::process::abort();
+            coordinator_telemetry::logs::abort();
         }
         if attempt.is_power_of_two() {
             tracing::error!(why = obstacle.detail, attempt, "can't write the log; retrying");
@@ -415,7 +415,7 @@ fn hard_state_alone(state: &HardState) -> LogBatch {
     let mut batch = LogBatch::default();
     if let Err(e) = batch.put_message(GROUP, HARD_STATE_KEY.to_vec(), state) {
         tracing::error!(error = %e, "can't encode the hard state for the log; the process exits");
-        std::process::abort();
+        coordinator_telemetry::logs::abort();
     }
     batch
 }
@@ -454,7 +454,7 @@ impl WriteGroup {
         }
         if let Err(e) = self.encode(write, batch, engine) {
             tracing::error!(error = %e, "can't encode entries for the log; the process exits");
-            std::process::abort();
+            coordinator_telemetry::logs::abort();
         }
     }
 

@@ -550,7 +550,7 @@ pub struct LogLines {
     pub lines: Vec<LogLine>,
     /// Give this as `since` for what follows.
     pub next: u64,
-    /// Lines that did not reach the log file since the process started.
+    /// Lines that could not be written since the process started.
     #[serde(default)]
     pub lost_lines: u64,
 }

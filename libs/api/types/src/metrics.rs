@@ -86,7 +86,7 @@ macro_rules! metrics {
 metrics! {
     BUILD_INFO = Gauge "holdfast.build.info" "{info}" ["version"] "Always 1; the labels name the build.";
     NODE_UPTIME = Gauge "holdfast.uptime" "s" [] "Seconds since the process started.";
-    LOG_LINES_LOST = Counter "holdfast.log.lines.lost" "{line}" [] "Log lines missing from the log file because writing it failed or was too slow.";
+    LOG_LINES_LOST = Counter "holdfast.log.lines.lost" "{line}" [] "Log lines that are missing because writing them failed or was too slow.";
     OTLP_ITEMS = Counter "holdfast.otlp.items" "{item}" ["signal", "outcome"] "Spans (traces), log records (logs) and collections of metrics (metrics) for the collector, by outcome: sent, failed (it did not take them), dropped (too many waited). All 0 where nothing is exported.";
     RAFT_TERM = Gauge "holdfast.raft.term" "{term}" [] "Raft term of this node.";
     RAFT_ROLE = Gauge "holdfast.raft.role" "{role}" ["state"] "1 for the node's present role, 0 for each other.";
