@@ -12,10 +12,8 @@ use super::{
     Arguments, Case, ETCD_GRPC, ETCD_HTTP, Findings, HOLDFAST, HTTP_LIMIT, LEADER_LIMIT, WARM_UP, batch_body,
     body, grpc, mass, pids,
 };
-use crate::process::ProcessRef;
 use crate::{Cluster, Error};
 use api::task::Submitted;
-use rustix::process::Signal;
 use std::time::Duration;
 
 /// Tasks in one request of the case `batches`.
@@ -57,9 +55,7 @@ pub(super) struct Shot {
     weight: u64,
     load: Load,
     /// The processes whose time counts.
-    pub(super) pids: Vec<u32>,
-    /// Processes that run in this series' turns only, so that the others don't pay for them.
-    pub(super) watchers: Vec<ProcessRef>,
+    pids: Vec<u32>,
 }
 
 impl Shot {
@@ -70,21 +66,21 @@ impl Shot {
         pids: &[u32],
         load: Load,
     ) -> Shot {
-        Shot {
-            subject,
-            case: case.into(),
-            clients,
-            weight: 1,
-            load,
-            pids: pids.to_vec(),
-            watchers: Vec::new(),
-        }
+        Shot { subject, case: case.into(), clients, weight: 1, load, pids: pids.to_vec() }
     }
 
-    fn signal_watchers(&self, signal: Signal) {
-        for watcher in &self.watchers {
-            watcher.signal(signal);
-        }
+    /// Warms up and measures once. Also returns the tasks that were acknowledged.
+    pub(super) async fn run(&self, round: usize, arguments: &Arguments) -> Result<(Run, u64), Error> {
+        let warm = self.load.run(self.clients, WARM_UP.min(arguments.duration())).await?;
+        let before = Processor::used(&self.pids);
+        let sample = self.load.run(self.clients, arguments.duration()).await?;
+        let run = Run::of(&sample, Processor::used(&self.pids).since(before), self.weight);
+        println!(
+            "run {round} of {}: {}, {}, {} clients: {:.0} a second, {:.1} us of processor time each",
+            arguments.runs, self.subject, self.case, self.clients, run.per_second, run.cpu_us
+        );
+        let requests = if self.makes_tasks() { warm.acknowledged + sample.acknowledged } else { 0 };
+        Ok((run, requests * self.weight))
     }
 
     /// Whether an acknowledgement is a task of ours.
@@ -101,22 +97,10 @@ pub(super) async fn in_turns(
 ) -> Result<u64, Error> {
     let mut runs: Vec<Vec<Run>> = shots.iter().map(|_| Vec::new()).collect();
     let mut acknowledged = 0;
-    shots.iter().for_each(|shot| shot.signal_watchers(Signal::STOP));
     for round in 1..=arguments.runs {
         for (shot, runs) in shots.iter().zip(&mut runs) {
-            shot.signal_watchers(Signal::CONT);
-            let warm = shot.load.run(shot.clients, WARM_UP.min(arguments.duration())).await?;
-            let before = Processor::used(&shot.pids);
-            let sample = shot.load.run(shot.clients, arguments.duration()).await?;
-            let run = Run::of(&sample, Processor::used(&shot.pids).since(before), shot.weight);
-            shot.signal_watchers(Signal::STOP);
-            if shot.makes_tasks() {
-                acknowledged += (warm.acknowledged + sample.acknowledged) * shot.weight;
-            }
-            println!(
-                "run {round} of {}: {}, {}, {} clients: {:.0} a second, {:.1} us of processor time each",
-                arguments.runs, shot.subject, shot.case, shot.clients, run.per_second, run.cpu_us
-            );
+            let (run, tasks) = shot.run(round, arguments).await?;
+            acknowledged += tasks;
             runs.push(run);
         }
     }

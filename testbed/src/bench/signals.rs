@@ -2,9 +2,11 @@
 //!
 //! Metrics are read once a second, as a monitor and a Prometheus would. Traces go out by OTLP to a
 //! collector in this process that takes everything. One cluster also has a monitor and a recovery daemon.
+//!
+//! Every run has a fresh cluster to itself, so that no run pays for another's backlog or watchers.
 
-use super::rates::{Load, Shot, in_turns};
-use super::report::Figure;
+use super::rates::{Load, Shot};
+use super::report::{Figure, Run, Series};
 use super::{Arguments, Findings, HOLDFAST, LEADER_LIMIT, body, mass, pids};
 use crate::binaries::Binaries;
 use crate::layout::write_json;
@@ -23,8 +25,6 @@ const WATCHED: &str = "write, metrics, 1 % of traces, monitor and daemon";
 
 /// Measures it. The last figures are the rates beside the first cluster's, which has nothing on.
 pub async fn measure(arguments: &Arguments, findings: &mut Findings) -> Result<(), Error> {
-    // What runs beside the clusters ends with this.
-    let mut beside = JoinSet::new();
     // A collector that takes everything.
     let all = Router::new().fallback(|_: axum::body::Bytes| async { StatusCode::OK });
     let (collector, _serving) = ports::serve(all).await?;
@@ -43,36 +43,28 @@ pub async fn measure(arguments: &Arguments, findings: &mut Findings) -> Result<(
         ("write, metrics and every trace", traced(1.0)),
     ];
     let clients = arguments.clients.iter().copied().max().unwrap_or(1);
-    let (mut clusters, mut shots) = (Vec::new(), Vec::new());
-    let mut watchers = None;
-    for (case, settings) in subjects {
-        println!("starting {} coordinators: {case}", arguments.nodes);
-        let cluster = start(arguments.nodes, &settings).await?;
-        let leader = cluster.place(cluster.leader(LEADER_LIMIT).await?).address();
-        let load = Load::post(&leader, "/api/tasks", &body(), 201);
-        let mut shot = Shot::new(HOLDFAST, case, clients, &pids(&cluster), load);
-        if case == WATCHED {
-            let watchers = watchers.insert(Watchers::start(&cluster).await?);
-            shot.watchers = watchers.programs.iter().map(|child| child.process.clone()).collect();
-            shot.pids.extend(shot.watchers.iter().map(|process| process.pid));
+    let mut runs: Vec<Vec<Run>> = subjects.iter().map(|_| Vec::new()).collect();
+    for round in 1..=arguments.runs {
+        for ((case, settings), runs) in subjects.iter().zip(&mut runs) {
+            let cluster = start(arguments.nodes, settings).await?;
+            let watchers = if *case == WATCHED { Some(Watchers::start(&cluster).await?) } else { None };
+            let _scraping = settings.get("enable_prometheus").is_none().then(|| scrape(&cluster));
+            let mut pids = pids(&cluster);
+            pids.extend(watchers.iter().flat_map(|w| &w.programs).map(|child| child.process.pid));
+            let leader = cluster.place(cluster.leader(LEADER_LIMIT).await?).address();
+            let load = Load::post(&leader, "/api/tasks", &body(), 201);
+            let (run, tasks) = Shot::new(HOLDFAST, *case, clients, &pids, load).run(round, arguments).await?;
+            findings.count(&cluster, tasks).await?;
+            runs.push(run);
         }
-        shots.push(shot);
-        if settings.get("enable_prometheus").is_none() {
-            scrape(&cluster, &mut beside);
-        }
-        clusters.push(cluster);
     }
-    let from = findings.series.len();
-    let mut acknowledged = in_turns(&shots, arguments, &mut findings.series).await?;
-    for cluster in &clusters {
-        findings.count(cluster, std::mem::take(&mut acknowledged)).await?;
+    for ((case, _), with) in subjects.iter().zip(&runs).skip(1) {
+        let percents: Vec<f64> =
+            with.iter().zip(&runs[0]).map(|(with, none)| 100.0 * with.per_second / none.per_second).collect();
+        findings.figures.push(Figure::of(HOLDFAST, format!("{case}: rate beside none"), "%", &percents));
     }
-    let measured = &findings.series[from..];
-    for with in &measured[1..] {
-        let percent = 100.0 * with.ratio_to(&measured[0]);
-        let name = format!("{}: rate beside none", with.case);
-        findings.figures.push(Figure::of(HOLDFAST, name, "%", &[percent]));
-    }
+    let series = subjects.iter().zip(runs).map(|((case, _), runs)| Series::of(HOLDFAST, case, clients, runs));
+    findings.series.extend(series);
     Ok(())
 }
 
@@ -144,8 +136,9 @@ impl Drop for Watchers {
     }
 }
 
-/// Reads every node's metrics once a second.
-fn scrape(cluster: &Cluster, beside: &mut JoinSet<()>) {
+/// Reads every node's metrics once a second, until the result is dropped.
+fn scrape(cluster: &Cluster) -> JoinSet<()> {
+    let mut beside = JoinSet::new();
     for index in 0..cluster.len() {
         let url = format!("http://127.0.0.1:{}/metrics", cluster.place(index).prometheus_port);
         beside.spawn(async move {
@@ -158,4 +151,5 @@ fn scrape(cluster: &Cluster, beside: &mut JoinSet<()>) {
             }
         });
     }
+    beside
 }
