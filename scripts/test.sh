@@ -159,8 +159,10 @@ run_tests() {
     [ "${1:-}" != --all ] || { all=yes; shift; }
     [ $# -eq 0 ] || fail "test takes --all or nothing; for one test use: cargo nextest run NAME"
     setup
-    local extra=()
-    [ ! -f .duckdb/bundled ] || extra=(--features coordinator/bundled)
+    # Only coordinator-failpoints can arm a failpoint, so one build serves all tests.
+    local extra=(--features coordinator/failpoints)
+    export TESTBED_FAILPOINTS_BUILT=1
+    [ ! -f .duckdb/bundled ] || extra+=(--features coordinator/bundled)
     export PATH="$root/.tools/usr/bin:$PATH"
     if ! { cargo fmt --version && cargo clippy --version; } >/dev/null 2>&1 && command -v rustup >/dev/null; then
         rustup component add rustfmt clippy
@@ -174,7 +176,6 @@ run_tests() {
     lint_while_building
     # Also the programs that the tests with real processes run.
     step "build and lint" cargo build --locked --workspace --all-targets "${extra[@]}"
-    step failpoints build_failpoints dev
     finish_beside_build
     if [ "$(id -u)" != 0 ]; then
         row skipped "tests that need root" "full disks, files of another user; without user namespaces also the guide and pid 1"

@@ -57,6 +57,10 @@ fn file_of(cluster: &Cluster, index: usize) -> PathBuf {
 
 /// Builds the program, so that a test never runs an old one, and returns its folder.
 pub fn build() -> Result<Binaries, Error> {
+    // `./dev test` builds it with everything else.
+    if std::env::var_os("TESTBED_FAILPOINTS_BUILT").is_some() {
+        return Binaries::find();
+    }
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut features = "coordinator/failpoints".to_owned();
     if root.join(".duckdb/bundled").exists() {

@@ -1,8 +1,6 @@
 //! What the cluster knows outranks a config that is out of date.
 
-mod node_calls;
-
-use node_calls::{LIMIT, all_have, post, reports, shows, submit};
+use crate::node_calls::{LIMIT, all_have, post, reports, shows, submit};
 use serde_json::{Value, json};
 use testbed::binaries::Binaries;
 use testbed::ports::Ports;

@@ -574,10 +574,14 @@ async fn a_collector_that_is_gone_holds_up_nobody(traced: &mut Traced, leader: u
     }
     let task: TaskRecord = client.get("/api/tasks/unseen-49").await.unwrap();
     assert_eq!(task.task_id, "unseen-49");
-    let log = std::fs::read_to_string(&traced.cluster.place(leader).log_file).unwrap();
     for signal in ["traces", "logs", "metrics"] {
         let said = |line: &&str| line.contains("the collector does not take") && line.contains(signal);
-        assert_eq!(log.lines().filter(said).count(), 1, "{signal}: a failure is said once");
+        let what = format!("the log to name the failure of {signal}");
+        let times = wait::until(&what, LIMIT, || async {
+            let log = std::fs::read_to_string(&traced.cluster.place(leader).log_file).unwrap();
+            Some(log.lines().filter(said).count()).filter(|times| *times > 0).ok_or(log)
+        });
+        assert_eq!(times.await.unwrap(), 1, "{signal}: a failure is said once");
     }
 }
 

@@ -3,6 +3,8 @@
 use client::Repeat;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::io::Write;
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use testbed::binaries::Binaries;
@@ -198,6 +200,40 @@ fn a_config_is_read_again_on_sighup() {
         assert!(refused.faults[0].contains("LOUD"), "{refused:?}");
         assert!(refused.applied.is_empty());
     });
+}
+
+#[test]
+fn a_node_whose_output_nobody_reads_keeps_serving_and_stops() {
+    for format in ["text", "json"] {
+        runtime().block_on(async {
+            let cluster = Cluster::prepare(1, Binaries::find().unwrap(), "coordinator").unwrap();
+            cluster.configure(0, &json!({"log_format": format})).unwrap();
+            let (mut output, _reader) = std::os::unix::net::UnixStream::pair().unwrap();
+            output.set_nonblocking(true).unwrap();
+            while output.write(&[b'x'; 4096]).is_ok() {}
+            output.set_nonblocking(false).unwrap();
+            let mut node =
+                tokio::process::Command::new(Binaries::find().unwrap().path("coordinator").unwrap())
+                    .arg("--config")
+                    .arg(&cluster.place(0).config)
+                    .stdout(OwnedFd::from(output.try_clone().unwrap()))
+                    .stderr(OwnedFd::from(output))
+                    .kill_on_drop(true)
+                    .spawn()
+                    .unwrap();
+
+            let url = cluster.place(0).url("/api/tasks");
+            wait::until("an accepted task", LIMIT, || async {
+                let answer = wait::http().post(&url).json(&json!({"type": "noop"})).send().await;
+                answer.and_then(|answer| answer.error_for_status()).map_err(|e| e.to_string())
+            })
+            .await
+            .unwrap();
+            let pid = rustix::process::Pid::from_raw(node.id().unwrap() as i32).unwrap();
+            rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
+            assert!(tokio::time::timeout(LIMIT, node.wait()).await.unwrap().unwrap().success());
+        });
+    }
 }
 
 #[test]

@@ -33,7 +33,7 @@ fn elsewhere(test: &str) -> bool {
     let status = Command::new("unshare")
         .arg("-m")
         .arg(own)
-        .args(["--exact", test, "--nocapture"])
+        .args(["--exact", &format!("full_disk::{test}"), "--nocapture"])
         .env(INSIDE, "1")
         .status()
         .unwrap();

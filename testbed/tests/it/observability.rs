@@ -1,7 +1,7 @@
 //! Prometheus and Alertmanager on the shipped files, beside a real cluster.
 
+use crate::queries::{self, Of};
 use client::Repeat;
-use queries::Of;
 use serde_json::{Value, json};
 use std::time::Duration;
 use testbed::binaries::Binaries;
@@ -15,8 +15,6 @@ use testbed::prometheus::Prometheus;
 use testbed::scrape::Samples;
 use testbed::{Error, runtime};
 use testbed::{judge, wait};
-
-mod queries;
 
 const LIMIT: Duration = Duration::from_secs(120);
 

@@ -9,6 +9,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
+use testbed::binaries::Binaries;
 use testbed::cluster::READY_LIMIT;
 use testbed::{Cluster, judge, runtime, wait};
 use tokio::task::JoinHandle;
@@ -190,7 +191,7 @@ fn with_stalls(test: &str) -> Option<PathBuf> {
         return None;
     };
     let status = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", test, "--nocapture"])
+        .args(["--exact", &format!("leadership::{test}"), "--nocapture"])
         .env("LD_PRELOAD", library)
         .env(STALL_FOLDER, folder.path())
         .status()
@@ -270,6 +271,34 @@ fn disk_stall_moves_leadership() {
         assert!(known.is_empty(), "{known:?}");
         all_there(&cluster, &written).await;
         judge::await_all_equal(&cluster).await.unwrap();
+    });
+}
+
+#[test]
+fn a_slow_sync_on_every_follower_causes_no_election() {
+    let Some(folder) = with_stalls("a_slow_sync_on_every_follower_causes_no_election") else { return };
+    runtime().block_on(async {
+        let mut cluster = Cluster::prepare(3, Binaries::find().unwrap(), "coordinator").unwrap();
+        let timers = json!({"election_timeout_min": 500, "election_timeout_max": 1000});
+        (0..3).for_each(|index| cluster.configure(index, &timers).unwrap());
+        cluster.start_all().await.unwrap();
+        let leader = cluster.leader(READY_LIMIT).await.unwrap();
+        let term = cluster.status(leader).await.unwrap().term;
+        let writers = Plain::start(&cluster, &[leader], "w");
+        writers.progress("before the slow sync").await;
+
+        let followers = (0..3).filter(|index| *index != leader);
+        let stalls: Vec<_> =
+            followers.map(|index| folder.join(cluster.pid(index).unwrap().to_string())).collect();
+        stalls.iter().for_each(|stall| std::fs::write(stall, "").unwrap());
+        // The sync lasts for three quorum checks, which is half of what counts as a stall.
+        tokio::time::sleep(Duration::from_millis(1500)).await;
+        stalls.iter().for_each(|stall| std::fs::remove_file(stall).unwrap());
+
+        writers.progress("after the slow sync").await;
+        let (_, failed, _) = writers.end().await;
+        assert_eq!(cluster.status(leader).await.unwrap().term, term);
+        assert!(failed.is_empty(), "{failed:?}");
     });
 }
 

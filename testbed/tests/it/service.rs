@@ -1,8 +1,6 @@
 //! Real nodes notice what keeps them from serving, and get out of the way.
 
-mod node_calls;
-
-use node_calls::{LIMIT, all_have, post, reports, shows, submit};
+use crate::node_calls::{LIMIT, all_have, post, reports, shows, submit};
 use serde_json::{Value, json};
 use testbed::process::ProcessRef;
 use testbed::{Cluster, wait};

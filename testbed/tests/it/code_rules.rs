@@ -140,6 +140,19 @@ fn the_purity_rule_sees_uses_and_no_comments() {
 }
 
 #[test]
+fn every_file_of_these_tests_is_a_module() {
+    let declared = include_str!("main.rs");
+    let files = files();
+    let modules = files.iter().filter_map(|file| file.strip_prefix("testbed/tests/it/")?.strip_suffix(".rs"));
+    for module in modules.filter(|module| *module != "main" && !module.contains('/')) {
+        assert!(
+            declared.contains(&format!("mod {module};")),
+            "main.rs lacks `mod {module};`, so its tests don't run"
+        );
+    }
+}
+
+#[test]
 fn no_file_grows_too_long() {
     let faults: Vec<String> = files()
         .into_iter()

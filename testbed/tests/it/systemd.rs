@@ -57,7 +57,7 @@ impl Scene {
         for index in 1..=3 {
             scene.make_node(index, &first);
         }
-        let shipped = include_str!("../../deploy/systemd/holdfast-recovery.service");
+        let shipped = include_str!("../../../deploy/systemd/holdfast-recovery.service");
         // Its limits and its view of the files are its own, and no node's that it starts.
         let limits =
             format!("[Service]\nLimitNOFILE=300\nProtectSystem=strict\nReadWritePaths={FOLDER}/recovery\n");

@@ -15,7 +15,6 @@ use testbed::binaries::Binaries;
 use testbed::process::{ChildProcess, Lifetime};
 use testbed::wait;
 
-#[path = "guide/recovery.rs"]
 mod recovery;
 
 const LIMIT: Duration = Duration::from_secs(90);
