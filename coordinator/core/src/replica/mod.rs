@@ -375,6 +375,10 @@ impl<O: OlderEntries> Replica<O> {
         if message.get_msg_type() == MessageType::MsgTimeoutNow && !may_lead() {
             return;
         }
+        // raft-rs would pass it on under the asker's id, for which the leader closes the connection. The asker repeats it.
+        if message.get_msg_type() == MessageType::MsgReadIndex && self.raw.raft.state != StateRole::Leader {
+            return;
+        }
         // No entry has term 0, but Raft finds it beyond a log's end, so that anything would fit there.
         if message.get_msg_type() == MessageType::MsgAppend && message.index > 0 && message.log_term == 0 {
             return;

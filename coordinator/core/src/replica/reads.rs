@@ -80,3 +80,19 @@ impl<O: OlderEntries> Replica<O> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::fixture::{Group, settle};
+
+    #[test]
+    fn a_follower_does_not_pass_on_the_read_of_another() {
+        let mut group = Group::led_by_1();
+        group.replicas.iter_mut().for_each(|replica| drop(settle(replica)));
+        group.replicas[1].read(1);
+        let mut misdirected = settle(&mut group.replicas[1]).pop().unwrap();
+        misdirected.to = 3;
+        group.replicas[2].step(misdirected);
+        assert_eq!(settle(&mut group.replicas[2]), []);
+    }
+}
