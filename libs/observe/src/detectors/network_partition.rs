@@ -116,7 +116,9 @@ fn unreached(node: &NodeView, now: &ClusterView, window: &Window, limits: &Limit
         })
     };
     let held = window.held(now, lost);
-    if !held.at_least(limits.confirmations, 0.0) {
+    // A node that restarts breaks the request in flight, so even an observer that acts on one round waits for two.
+    let least = if matches!(node.failure, Some(ScrapeFailure::Unreachable { .. })) { 2 } else { 1 };
+    if !held.at_least(limits.confirmations.max(least), 0.0) {
         return None;
     }
     let hearers: Vec<&str> = now.heard_by(name).collect();

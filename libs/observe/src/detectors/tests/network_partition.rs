@@ -2,7 +2,7 @@
 
 use super::{kinds, timed_out};
 use crate::finding::{FaultKind, Finding, Severity};
-use crate::fixture::{Scene, only};
+use crate::fixture::{Answers, Scene, only};
 use crate::report::ScrapeFailure;
 
 #[test]
@@ -24,6 +24,18 @@ fn one_observer_is_not_the_truth() {
     );
     assert!(findings.iter().all(|f| f.kind != FaultKind::ProcessCrash && f.kind != FaultKind::Deadlock));
     assert!(snapshot.verdict.contains("says nothing about them"), "{}", snapshot.verdict);
+}
+
+#[test]
+fn one_broken_request_is_no_partition() {
+    let mut scene = Scene::new(3);
+    scene.limits.confirmations = 1;
+    scene.calm(2);
+    let broken = |a: &mut Answers| {
+        a.fail(3, ScrapeFailure::Unreachable { why: "connection closed".into() }).cut(1, 3).cut(2, 3);
+    };
+    assert_eq!(kinds(&scene.round(broken).1), []);
+    assert_eq!(kinds(&scene.round(broken).1), [FaultKind::NetworkPartition]);
 }
 
 #[test]
