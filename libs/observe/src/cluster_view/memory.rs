@@ -26,6 +26,9 @@ pub struct Memory {
     #[serde(default)]
     unresponsive: BTreeMap<String, u32>,
     pub(super) led_at: Option<Timestamp>,
+    /// When the majority's cluster last had a leader. Unlike `led_at`, it goes on beside a second cluster.
+    #[serde(default)]
+    pub(super) majority_led_at: Option<Timestamp>,
     pub(super) began_at: Option<Timestamp>,
     /// Who led last, and since when if that was seen.
     #[serde(default)]
@@ -119,6 +122,9 @@ impl Memory {
         self.highest_commit = snapshot.highest_commit;
         self.non_members.clone_from(&snapshot.non_members);
         self.heard = snapshot.reporting().next().is_some();
+        if snapshot.acting_leader().is_some() {
+            self.majority_led_at = Some(snapshot.at);
+        }
         if let Some(leader) = &snapshot.leader {
             self.led_at = Some(snapshot.at);
             let reign = (snapshot.cluster_ids.first().cloned(), leader.clone(), snapshot.highest_term);

@@ -2,8 +2,9 @@
 //!
 //! No detector has a say in this, so an outage shows even if nothing knows its cause.
 
+use super::memory::is_starting;
 use super::{ClusterView, Memory, NodeState, NodeView, reporting};
-use crate::report::shorten;
+use crate::report::{seconds_between, shorten};
 use api::cluster::{HealthStatus, Report, Role};
 use api::service::{Obstacle, Reason, Service};
 use serde::{Deserialize, Serialize};
@@ -125,7 +126,7 @@ fn is_brief_election(snapshot: &ClusterView, memory: &Memory) -> bool {
             .filter(|node| node.persists())
     };
     memory.service.accepts_tasks()
-        && snapshot.leaderless_seconds.is_some_and(|seconds| seconds * 1e3 < limit_ms as f64)
+        && memory.majority_led_at.is_some_and(|at| seconds_between(at, snapshot.at) * 1e3 < limit_ms as f64)
         && voters().count() >= snapshot.quorum.majority.max(1)
         && voters().filter_map(|node| node.service.as_ref()).all(only_waits)
         && !snapshot.reporting().all(|(_, report)| follows_unseen_leader(snapshot, report))
@@ -158,6 +159,9 @@ fn without_leader(snapshot: &ClusterView) -> ServiceHealth {
         };
     }
     ServiceHealth::outage(match () {
+        () if snapshot.reporting().all(|(_, report)| is_starting(&report.status)) => {
+            "the nodes that answer are still starting"
+        }
         () if snapshot.quorum.voters.is_empty() => "no cluster is founded yet",
         () if snapshot.quorum.is_met() => "there is no leader",
         () => "a majority of the voters is not up",

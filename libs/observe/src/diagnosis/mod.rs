@@ -17,6 +17,8 @@ use serde::Serialize;
 
 /// How long after the first sign a running daemon may take to pick an incident up.
 const PICK_UP_SECONDS: f64 = 20.0;
+/// How long a node that has started may take to hear from a running daemon.
+const CHECK_IN_SECONDS: f64 = 3.0;
 /// How long a node may be down for a repair before that is a crash.
 const RESTART_SECONDS: f64 = 5.0;
 
@@ -255,8 +257,8 @@ fn incident(mut finding: Finding, symptoms: Vec<String>, snapshot: &ClusterView)
 
 fn will_be_picked_up(finding: &Finding, snapshot: &ClusterView) -> bool {
     let has_steps = finding.cause <= DiskLow && finding.cause != Certificate;
-    // Daemons are heard of through the nodes. If none reports, one may be starting them.
-    let is_watched = snapshot.reporting().next().is_none()
+    // Daemons are heard of through the nodes. If none has been up for long, one may be starting them.
+    let is_watched = snapshot.reporting().all(|(_, report)| report.status.uptime_seconds < CHECK_IN_SECONDS)
         || snapshot.live_daemons().iter().any(|daemon| daemon.pause.why.is_none());
     has_steps && is_watched && seconds_between(finding.since, snapshot.at) < PICK_UP_SECONDS
 }

@@ -199,6 +199,43 @@ fn an_election_is_an_outage_only_once_it_outlasts_the_patience_of_the_nodes() {
 }
 
 #[test]
+fn a_brief_election_beside_a_second_cluster_is_no_outage() {
+    let split = |a: &mut Answers| {
+        let status = &mut a.report(3).status;
+        (status.cluster_id, status.role) = (Some("other".into()), api::cluster::Role::Leader);
+    };
+    let mut scene = Scene::new(3);
+    scene.calm(2).rounds(10, split);
+    let (view, _) = scene.round(|a| {
+        split(a);
+        for n in 1..=2 {
+            let status = &mut a.report(n).status;
+            (status.role, status.current_leader) = (api::cluster::Role::Candidate, None);
+        }
+    });
+    assert!(view.service.state.accepts_tasks(), "{}", view.service.headline);
+}
+
+#[test]
+fn the_first_node_that_is_back_from_a_full_outage_calls_no_operator() {
+    let mut scene = Scene::new(3);
+    scene.calm(2).round(|a| (1..=3).for_each(|n| _ = a.kill(n)));
+    let (view, findings) = scene.round(|a| {
+        let status = &mut a.kill(2).kill(3).report(1).status;
+        (status.role, status.current_leader, status.cluster_id) =
+            (api::cluster::Role::Uninitialised, None, None);
+        (status.voters, status.uptime_seconds) = (Vec::new(), 0.2);
+        status.role_detail = Some("starting".into());
+    });
+    assert_eq!(view.service.headline, "Not accepting tasks: the nodes that answer are still starting");
+    let incidents = diagnose(&view, findings);
+    assert!(
+        !incidents.is_empty() && incidents.iter().all(|incident| !incident.needs_operator),
+        "{incidents:?}"
+    );
+}
+
+#[test]
 fn a_leader_at_its_connection_limit_serves_through_its_followers_until_they_fail_too() {
     let crowd = |a: &mut Answers, n| a.service(n).refuses = obstacle(Reason::Connections);
     assert!(after(|a| crowd(a, 2)).0.service.state.accepts_tasks());
