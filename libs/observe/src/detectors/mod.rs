@@ -3,7 +3,7 @@
 //!
 //! Invariants:
 //! - One round proves nothing. A finding needs its condition in `confirmations` rounds in a row,
-//!   the present one included, so the first round of an observer finds nothing at all.
+//!   the present one included. Only two leaders of one term and a stray cluster need no confirmation.
 //! - Every finding carries what was seen, in words an operator can check against the nodes.
 //! - One observer is not the truth. When no node answers or refuses, there is one finding about the observer,
 //!   and none about the nodes.

@@ -59,7 +59,14 @@ fn two_in_one_term(now: &ClusterView, window: &Window) -> Vec<Finding> {
 /// Nodes that name different clusters.
 fn two_clusters(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     let held = window.held(now, |s| s.cluster_ids.len() > 1);
-    if !held.at_least(limits.confirmations, 0.0) {
+    if held.rounds == 0 {
+        return None;
+    }
+    let defectors = now.defectors();
+    let is_empty = |node: &&NodeView| node.service.as_ref().is_some_and(|service| !service.held_client_data);
+    let is_stray = !defectors.is_empty() && defectors.iter().all(is_empty);
+    // A stray's cluster id is on its disk, so one round proves it, and a daemon may set it aside before the next.
+    if !is_stray && !held.at_least(limits.confirmations, 0.0) {
         return None;
     }
     let evidence = now.cluster_ids.iter().map(|id| {
@@ -70,9 +77,7 @@ fn two_clusters(now: &ClusterView, window: &Window, limits: &Limits) -> Option<F
             .collect();
         format!("cluster {id}: {}", members.join(", "))
     });
-    let defectors = now.defectors();
-    let is_empty = |node: &&NodeView| node.service.as_ref().is_some_and(|service| !service.held_client_data);
-    if !defectors.is_empty() && defectors.iter().all(is_empty) {
+    if is_stray {
         let nodes = defectors.iter().map(|node| node.name().to_owned()).collect();
         return Some(Finding::new(Cause::StrayCluster, Severity::Critical, held, nodes, evidence.collect()));
     }

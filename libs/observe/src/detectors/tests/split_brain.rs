@@ -54,6 +54,18 @@ fn two_clusters_under_one_configuration_and_a_cloned_node() {
     assert!(twins.evidence[0].starts_with("two processes answer as node-1"), "{:?}", twins.evidence);
 }
 
+#[test]
+fn an_empty_stray_is_named_in_its_first_round() {
+    for held_client_data in [false, true] {
+        let (_, findings) = Scene::new(3).calm(2).round(|a| {
+            a.report(3).status.cluster_id = Some("another".into());
+            a.service(3).held_client_data = held_client_data;
+        });
+        let causes: Vec<_> = findings.iter().map(|finding| finding.cause.as_str()).collect();
+        assert_eq!(causes, if held_client_data { vec![] } else { vec!["stray_cluster"] });
+    }
+}
+
 /// Every node reports cluster `id`, which holds `tasks` tasks.
 fn belong_to(a: &mut Answers, id: &str, tasks: u64) {
     for n in 1..=a.0.len() {
