@@ -212,15 +212,17 @@ fn a_node_whose_output_nobody_reads_keeps_serving_and_stops() {
             output.set_nonblocking(true).unwrap();
             while output.write(&[b'x'; 4096]).is_ok() {}
             output.set_nonblocking(false).unwrap();
-            let mut node =
+            let start = || {
                 tokio::process::Command::new(Binaries::find().unwrap().path("coordinator").unwrap())
                     .arg("--config")
                     .arg(&cluster.place(0).config)
                     .stdout(OwnedFd::from(output.try_clone().unwrap()))
-                    .stderr(OwnedFd::from(output))
+                    .stderr(OwnedFd::from(output.try_clone().unwrap()))
                     .kill_on_drop(true)
                     .spawn()
-                    .unwrap();
+                    .unwrap()
+            };
+            let mut node = start();
 
             let url = cluster.place(0).url("/api/tasks");
             wait::until("an accepted task", LIMIT, || async {
@@ -229,6 +231,8 @@ fn a_node_whose_output_nobody_reads_keeps_serving_and_stops() {
             })
             .await
             .unwrap();
+            let second = tokio::time::timeout(LIMIT, start().wait()).await.expect("a failed start exits");
+            assert_eq!(second.unwrap().code(), Some(1));
             let pid = rustix::process::Pid::from_raw(node.id().unwrap() as i32).unwrap();
             rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
             assert!(tokio::time::timeout(LIMIT, node.wait()).await.unwrap().unwrap().success());
