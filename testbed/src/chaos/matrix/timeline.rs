@@ -9,6 +9,8 @@ use std::fmt;
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(default)]
 pub struct Incident {
+    /// Empty for an incident that is only news, of which the monitor keeps no record.
+    #[serde(deserialize_with = "text_or_null")]
     pub id: String,
     pub kind: String,
     /// Programs from before `/api/incidents` name only the kind.
@@ -21,6 +23,10 @@ pub struct Incident {
     pub command: Option<String>,
     pub needs_operator: bool,
     pub standing: String,
+}
+
+fn text_or_null<'de, D: serde::Deserializer<'de>>(text: D) -> Result<String, D::Error> {
+    Option::deserialize(text).map(Option::unwrap_or_default)
 }
 
 impl Incident {
