@@ -26,7 +26,7 @@ pub struct Memory {
     #[serde(default)]
     unresponsive: BTreeMap<String, u32>,
     pub(super) led_at: Option<Timestamp>,
-    /// When the majority's cluster last had a leader. Unlike `led_at`, it goes on beside a second cluster.
+    /// When the majority's cluster last had a leader. Unlike `led_at`, it also advances during a split brain.
     #[serde(default)]
     pub(super) majority_led_at: Option<Timestamp>,
     pub(super) began_at: Option<Timestamp>,
