@@ -179,19 +179,8 @@ pub async fn end_at(cluster: &mut Cluster, index: usize, point: &Point) -> Resul
         }
         When::Write | When::Snapshot => arm(cluster, index, &point.name)?,
         When::Install => {
-            let had = cluster.status(index).await.map(|s| s.last_log_index).unwrap_or_default();
             cluster.kill9(index);
-            wait::until("the log to begin behind what the node has", BEHIND_LIMIT, || async {
-                let leader = cluster.leader(READY_LIMIT).await.map_err(|e| e.to_string())?;
-                take_snapshot(cluster, leader).await;
-                let first = cluster.status(leader).await?.first_log_index;
-                if first > had + 1 {
-                    Ok(())
-                } else {
-                    Err(format!("it begins at {first}, the node has {had}"))
-                }
-            })
-            .await?;
+            outrun_ended_nodes(cluster).await?;
             arm(cluster, index, &point.name)?;
             cluster.start_node(index)?;
         }
@@ -237,6 +226,27 @@ pub async fn end_at(cluster: &mut Cluster, index: usize, point: &Point) -> Resul
     let ended = await_end(cluster, index, &point.name, stir).await;
     disarm(cluster, index);
     ended
+}
+
+/// Waits until the running nodes have dropped every entry that an ended node may lack next, so that it needs a
+/// snapshot whoever leads. What that node last reported is no bound: it took entries until it ended.
+async fn outrun_ended_nodes(cluster: &mut Cluster) -> Result<(), Error> {
+    let running: Vec<usize> = (0..cluster.len()).filter(|index| cluster.is_running(*index)).collect();
+    let cluster = &*cluster;
+    // The entry of this lease follows all that were sent before.
+    new_epoch(cluster, "behind").await?;
+    let leader = cluster.leader(READY_LIMIT).await?;
+    let bound =
+        wait::until("the leader's status", READY_LIMIT, || cluster.status(leader)).await?.last_log_index;
+    for index in running {
+        wait::until("the log to begin behind what the ended node has", BEHIND_LIMIT, || async {
+            take_snapshot(cluster, index).await;
+            let first = cluster.status(index).await?.first_log_index;
+            if first > bound + 1 { Ok(()) } else { Err(format!("it begins at {first}, not past {bound}")) }
+        })
+        .await?;
+    }
+    Ok(())
 }
 
 /// Asks a node to replace its state by that of the majority. It may end before it answers.
