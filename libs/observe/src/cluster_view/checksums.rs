@@ -79,6 +79,8 @@ fn marks(report: &Report) -> Marks<'_> {
     let mut marks: BTreeMap<u64, (&str, &str)> =
         held.checkpoints.iter().map(|c| (c.index, (c.log_chain.as_str(), c.checksum.as_str()))).collect();
     marks.insert(held.applied_index, (&held.log_chain, &held.checksum));
+    // No entry made the state at index 0: a starting node has an empty one until it has loaded its founders.
+    marks.remove(&0);
     marks
 }
 

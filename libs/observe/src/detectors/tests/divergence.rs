@@ -143,6 +143,19 @@ fn a_node_that_lags_is_not_accused_of_divergence() {
 }
 
 #[test]
+fn nodes_that_have_applied_nothing_yet_are_not_compared() {
+    let (_, findings) = Scene::new(3).rounds(3, |a| {
+        for n in 1..=3 {
+            let held = &mut a.report(n).state_checksum;
+            (held.applied_index, held.log_chain) = (0, reports::hash("log", 0));
+            held.checkpoints.clear();
+            bend_state(a, n);
+        }
+    });
+    assert!(!kinds(&findings).contains(&FaultKind::StateDivergence), "{findings:#?}");
+}
+
+#[test]
 fn a_damaged_database_and_a_damaged_log_say_so_themselves() {
     let mut scene = Scene::new(3);
     let (_, findings) = scene.rounds(2, |a| {
