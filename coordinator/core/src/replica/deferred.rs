@@ -30,7 +30,8 @@ pub(super) struct UnsyncedWrite {
     pub(super) only_counts: bool,
     /// The term that is durable with it.
     pub(super) term: u64,
-    since_tick: u64,
+    /// When it was handed out, or when the disk finished the write before it, whichever is later.
+    pub(super) since_tick: u64,
 }
 
 /// A commit index that the disk does not have yet, with the term and vote that it has.
@@ -72,7 +73,7 @@ impl<O: OlderEntries> Replica<O> {
         }
     }
 
-    /// Whether no write has waited long enough to count as a stall.
+    /// Whether the disk has not been busy with one write for long enough to count as stalled.
     fn disk_keeps_up(&self) -> bool {
         let limit = u64::from(STALL_TIMEOUTS) * self.longest_timeout_ticks() as u64;
         self.unsynced.front().is_none_or(|oldest| self.ticks < oldest.since_tick + limit)
@@ -195,6 +196,21 @@ mod tests {
             replica.tick();
         }
         assert!(!answers_heartbeat(&mut replica, 1));
+    }
+
+    #[test]
+    fn the_wait_behind_another_slow_sync_is_no_stall() {
+        let mut replica = syncing_follower();
+        let syncing = replica.turn().writes.pop().unwrap().number;
+        replica.step(append(3, 0, 1));
+        let queued = replica.turn().writes.pop().unwrap().number;
+        for number in [syncing, queued] {
+            for _ in 0..2 * replica.config.election_ticks_max {
+                assert!(answers_heartbeat(&mut replica, 1));
+                replica.tick();
+            }
+            replica.on_durable(number);
+        }
     }
 
     #[test]

@@ -428,6 +428,9 @@ impl<O: OlderEntries> Replica<O> {
         while let Some(write) = self.unsynced.pop_front_if(|w| w.number <= number || w.only_counts) {
             number = number.max(write.number);
             self.durable_term = write.term;
+            if let Some(next) = self.unsynced.front_mut() {
+                next.since_tick = self.ticks;
+            }
             durable = Some(write.last).filter(|last| *last > 0).or(durable);
         }
         if let Some(index) = durable {
