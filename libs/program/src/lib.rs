@@ -19,20 +19,25 @@ mod url;
 pub use url::percent_encode;
 
 use std::io::Write;
+use std::time::Duration;
 
-/// Sets the process up: a panic in any thread ends the whole process.
+/// How long the report of a panic may hold up the end of the process.
+const PANIC_REPORT_LIMIT: Duration = Duration::from_secs(5);
+
+/// Sets the process up: a panic in any thread ends the whole process, even if nobody reads its report.
 ///
 /// A node whose log writer or applier is gone must not keep answering. Release builds are compiled to abort;
-/// debug builds share their dependencies with the tests, which need to unwind, so a hook does it.
+/// debug builds share their dependencies with the tests, which need to unwind, so the hook does it.
 pub fn begin() {
-    #[cfg(panic = "unwind")]
-    {
-        let report = std::panic::take_hook();
-        std::panic::set_hook(Box::new(move |panic| {
-            report(panic);
-            std::process::abort();
-        }));
-    }
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        let _ = std::thread::Builder::new().spawn(|| {
+            std::thread::sleep(PANIC_REPORT_LIMIT);
+            std::process::abort()
+        });
+        report(panic);
+        std::process::abort();
+    }));
 }
 
 /// Whether this process ignores SIGHUP: `nohup` starts its program so, and it has to stay so.

@@ -10,6 +10,7 @@ use api::task::{PAGE_MAX, TaskPage};
 use client::{Client, ClientError, Repeat};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -86,6 +87,21 @@ fn a_node_that_ends_in_the_middle_of_a_step_loses_nothing_acknowledged() {
     let binaries = points::build().unwrap();
     let points = one_of_each(&points_of(&binaries, &WHILE_SERVING));
     runtime().block_on(end_at_each(binaries, &points));
+}
+
+#[test]
+fn a_panic_ends_a_node_whose_output_nobody_reads() {
+    let binaries = points::build().unwrap();
+    let program = binaries.path(points::PROGRAM).unwrap();
+    runtime().block_on(async {
+        let cluster = points::prepare(1, binaries).unwrap();
+        let (output, _reader) = crate::unread_output();
+        let mut node = tokio::process::Command::new(program);
+        node.arg("--config").arg(&cluster.place(0).config).env("FAILPOINTS", "apply_before=panic");
+        let ended = tokio::time::timeout(PROGRESS_LIMIT, node.stderr(output).kill_on_drop(true).status());
+        let status = ended.await.expect("the node ends").unwrap();
+        assert_eq!(status.signal(), Some(rustix::process::Signal::ABORT.as_raw()));
+    });
 }
 
 /// Every file below a node's quarantine.

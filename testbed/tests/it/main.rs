@@ -45,3 +45,12 @@ mod systemd;
 mod traces;
 mod upgrade;
 mod verdicts;
+
+/// An output that is full, so that every write to it blocks, and its other end.
+fn unread_output() -> (std::os::fd::OwnedFd, std::os::unix::net::UnixStream) {
+    let (mut output, reader) = std::os::unix::net::UnixStream::pair().unwrap();
+    output.set_nonblocking(true).unwrap();
+    while std::io::Write::write(&mut output, &[b'x'; 4096]).is_ok() {}
+    output.set_nonblocking(false).unwrap();
+    (output.into(), reader)
+}

@@ -3,8 +3,6 @@
 use client::Repeat;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::io::Write;
-use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use testbed::binaries::Binaries;
@@ -208,16 +206,13 @@ fn a_node_whose_output_nobody_reads_keeps_serving_and_stops() {
         runtime().block_on(async {
             let cluster = Cluster::prepare(1, Binaries::find().unwrap(), "coordinator").unwrap();
             cluster.configure(0, &json!({"log_format": format})).unwrap();
-            let (mut output, _reader) = std::os::unix::net::UnixStream::pair().unwrap();
-            output.set_nonblocking(true).unwrap();
-            while output.write(&[b'x'; 4096]).is_ok() {}
-            output.set_nonblocking(false).unwrap();
+            let (output, _reader) = crate::unread_output();
             let start = || {
                 tokio::process::Command::new(Binaries::find().unwrap().path("coordinator").unwrap())
                     .arg("--config")
                     .arg(&cluster.place(0).config)
-                    .stdout(OwnedFd::from(output.try_clone().unwrap()))
-                    .stderr(OwnedFd::from(output.try_clone().unwrap()))
+                    .stdout(output.try_clone().unwrap())
+                    .stderr(output.try_clone().unwrap())
                     .kill_on_drop(true)
                     .spawn()
                     .unwrap()
