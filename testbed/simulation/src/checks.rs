@@ -91,6 +91,15 @@ impl Truth {
         }
     }
 
+    /// Log matching also holds for the log that a node starts on: each entry follows the one it was written after.
+    pub fn recovered(&self, entries: &[Entry]) {
+        for (before, entry) in entries.iter().zip(entries.iter().skip(1)) {
+            if let Some((_, Some(term))) = self.written.get(&(entry.index, entry.term)) {
+                assert_eq!(before.term, *term, "a recovered log differs before index {}", entry.index);
+            }
+        }
+    }
+
     pub fn highest_committed(&self) -> u64 {
         self.committed.last_key_value().map_or(0, |(index, _)| *index)
     }

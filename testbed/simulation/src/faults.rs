@@ -104,6 +104,8 @@ pub struct Plan {
     pub logs: bool,
     pub timers: bool,
     pub resets: bool,
+    /// A node ends as soon as a write has shortened its log.
+    pub truncations: bool,
 }
 
 impl Plan {
@@ -127,6 +129,7 @@ impl Plan {
             logs: seed % 5 == 1,
             timers: seed % 4 == 2,
             resets: seed % 7 < 4,
+            truncations: seed.is_multiple_of(3),
         }
     }
 }

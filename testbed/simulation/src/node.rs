@@ -151,6 +151,7 @@ impl World {
         let suspect = std::mem::take(&mut node.torn) && self.mutation != Mutation::TrustedTornLog;
         node.disk.keep_named_file();
         let disk = node.disk.0.borrow();
+        self.truth.recovered(&disk.synced.entries);
         let recovered = RecoveredLog {
             hard_state: disk.synced.hard_state.clone(),
             conf_state: match &disk.synced.snapshot {

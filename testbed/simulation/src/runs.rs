@@ -13,8 +13,9 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// What many seeds together must have injected, beside a crash at every boundary.
-const KINDS: [&str; 38] = [
+const KINDS: [&str; 39] = [
     "crash: anywhere",
+    "crash: log just truncated",
     "power loss everywhere",
     "unsynced record lost",
     "unsynced record torn",

@@ -78,6 +78,7 @@ macro_rules! mutation_is_caught {
 
 mutation_is_caught! {
     a_skipped_sync_is_caught: SkippedSync,
+    a_forgotten_truncation_is_caught: ForgottenTruncation,
     an_unsafe_read_is_caught: UnsafeRead,
     an_amnesiac_voter_is_caught: AmnesiacVoter,
     a_damaged_log_that_is_ignored_is_caught: IgnoredDamage,
@@ -93,7 +94,6 @@ mod slow {
     }
 
     mutation_is_caught! {
-        a_forgotten_truncation_is_caught: ForgottenTruncation,
         a_vote_not_persisted_is_caught: VoteNotPersisted,
         a_trusted_torn_log_is_caught: TrustedTornLog,
     }

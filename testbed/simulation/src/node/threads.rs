@@ -234,6 +234,12 @@ impl World {
             let states = record.iter_mut().filter_map(|w| w.hard_state.as_mut());
             states.for_each(|state| state.vote = 0);
         }
+        let end = record.iter().rev().find_map(|w| w.entries.last()).map(|entry| entry.index);
+        let shortens = end.is_some_and(|end| end < self.nodes[at].disk.0.borrow().written.last().index);
+        if self.plan.truncations && shortens && !self.healed {
+            self.faults.count("crash: log just truncated");
+            self.nodes[at].armed = Some(synced);
+        }
         self.truth.written(&record, &self.nodes[at]);
         self.nodes[at].disk.write(record, forget);
         if self.reached(at, unsynced) {
