@@ -149,3 +149,14 @@ impl Timeline {
         lines.iter().map(|(at_s, line)| format!("{:7.2} {line}\n", at_s - zero_s)).collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_incident_without_a_record_is_read() {
+        let incident: Incident = serde_json::from_str(r#"{"id": null, "severity": "info"}"#).unwrap();
+        assert!(incident.id.is_empty() && incident.is_info());
+    }
+}
