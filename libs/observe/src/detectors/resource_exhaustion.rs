@@ -14,6 +14,8 @@ const CPU_HOLD_SECONDS: f64 = 3.0;
 const CPU_MEMORY_SECONDS: f64 = 15.0;
 /// Whether a restart has freed memory shows only once the new process has loaded its state.
 const RESTART_SECONDS: f64 = 5.0;
+/// A full disk that is being emptied passes through "low". It has to stay there for this long to be named so.
+const EMPTYING_SECONDS: f64 = 2.5;
 /// Refusals at a limit are a finding once they last this long, with no break of half as long.
 const REFUSING_SECONDS: f64 = 5.0;
 
@@ -51,7 +53,12 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
             let Some(held) = held else { continue };
             let receding =
                 |(cause, _, text)| (cause, Severity::Warning, format!("{text} is its low-water mark"));
-            if let Some((cause, severity, text)) = read(now, limits).or_else(|| read(now, &low).map(receding))
+            let mut shortage = read(now, limits).or_else(|| read(now, &low).map(receding));
+            if matches!(shortage, Some((Cause::DiskLow, ..))) {
+                let mut earlier = window.recent(now, EMPTYING_SECONDS).filter_map(|s| read(s, limits));
+                shortage = earlier.find(|(cause, ..)| *cause == Cause::DiskFull).or(shortage);
+            }
+            if let Some((cause, severity, text)) = shortage
                 && (cause != Cause::Cpu || is_held_up(name, now, window))
             {
                 findings.push(Finding::new(cause, severity, held, vec![name.to_owned()], vec![text]));

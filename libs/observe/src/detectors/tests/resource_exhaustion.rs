@@ -38,6 +38,20 @@ fn disk_full_is_named() {
 }
 
 #[test]
+fn a_full_disk_that_is_being_emptied_is_no_second_incident() {
+    let mut scene = Scene::new(3);
+    let mut cause = |rounds, usage: f64| {
+        let (_, findings) = scene.rounds(rounds, |a| a.report(1).resources.disk_usage = usage);
+        findings.first().map(|finding| finding.cause)
+    };
+    assert_eq!(cause(2, 100.0), Some(crate::Cause::DiskFull));
+    assert_eq!(cause(1, 89.6), Some(crate::Cause::DiskFull));
+    assert_eq!(cause(1, 10.0), None);
+    assert_eq!(cause(2, 100.0), Some(crate::Cause::DiskFull));
+    assert_eq!(cause(3, 89.6), Some(crate::Cause::DiskLow), "too little was freed");
+}
+
+#[test]
 fn a_tenth_of_a_large_disk_is_plenty() {
     let used = |percent: f64, free_gib: u64| {
         move |a: &mut crate::fixture::Answers| {
