@@ -1,6 +1,7 @@
 //! What the unit tests of a replica begin with: a config, and a log in memory.
 
 use super::{OlderEntries, RecoveredLog, Replica, ReplicaConfig};
+use raft::eraftpb::MessageType::{MsgRequestVote, MsgRequestVoteResponse};
 use raft::eraftpb::{ConfState, Entry, Message};
 
 /// The entries of a log on disk; one of term 0 can't be read back.
@@ -72,6 +73,8 @@ pub struct Group {
     in_flight: Vec<(u64, Message)>,
     pub cut_off: u64,
     pub delay: u64,
+    /// Added to a vote and to the request for it, which each wait for a sync.
+    pub vote_delay: u64,
     now: u64,
 }
 
@@ -90,6 +93,7 @@ impl Group {
             in_flight: Vec::new(),
             cut_off: 0,
             delay: 0,
+            vote_delay: 0,
             now: 0,
         };
         group.replicas[0].campaign();
@@ -102,7 +106,11 @@ impl Group {
             self.now += 1;
             for replica in &mut self.replicas {
                 replica.tick();
-                self.in_flight.extend(settle(replica).into_iter().map(|m| (self.now + self.delay, m)));
+                for message in settle(replica) {
+                    let is_vote = matches!(message.get_msg_type(), MsgRequestVote | MsgRequestVoteResponse);
+                    self.in_flight
+                        .push((self.now + self.delay + u64::from(is_vote) * self.vote_delay, message));
+                }
             }
             for (_, message) in self.in_flight.extract_if(.., |(due, _)| *due <= self.now) {
                 if ![message.from, message.to].contains(&self.cut_off) {

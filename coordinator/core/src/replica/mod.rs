@@ -239,6 +239,8 @@ pub struct Replica<O: OlderEntries> {
     /// The election timeout before it is stretched.
     drawn_ticks: usize,
     timer_factor: usize,
+    /// Terms that this replica has entered since it last knew a leader.
+    leaderless_terms: u32,
     avoids_leadership: bool,
     campaign_turns: Option<CampaignTurns>,
 }
@@ -308,6 +310,7 @@ impl<O: OlderEntries> Replica<O> {
             drawn_for: (u64::MAX, StateRole::Follower),
             drawn_ticks: 0,
             timer_factor: 1,
+            leaderless_terms: 0,
             avoids_leadership: false,
             campaign_turns: None,
             config,

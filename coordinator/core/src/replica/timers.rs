@@ -1,7 +1,10 @@
-//! Election timeouts, and how a containment stretches them.
+//! Election timeouts, and how a containment or a series of failed elections stretches them.
 //!
 //! Stretching delays a replica's own campaigns and a leader's quorum check. Heartbeats keep their pace, and so
 //! does the lease during which a follower ignores candidates: a contained voter votes as promptly as any other.
+//!
+//! A vote waits for two syncs in sequence. If those outlast the timeout, each election interrupts the one before, and
+//! no daemon can help, because its lease needs a leader. So the timeout doubles with every further term without one.
 //!
 //! Invariant: only time is changed, never the rules of a vote, so a replica that alone can win still does.
 //! With raft-rs' priorities, two voters can refuse each other for ever.
@@ -10,8 +13,11 @@ use super::{OlderEntries, Replica};
 use api::service::MAX_TIMER_FACTOR;
 use raft::StateRole;
 
+/// How often failed elections double the timeout.
+const MAX_DOUBLINGS: u32 = 4;
+const _: () = assert!(1 << MAX_DOUBLINGS >= MAX_TIMER_FACTOR);
 /// Every election timeout is below this multiple of the configured maximum.
-pub(super) const MAX_STRETCH: usize = 2 * MAX_TIMER_FACTOR as usize;
+pub(super) const MAX_STRETCH: usize = 2 << MAX_DOUBLINGS;
 
 impl<O: OlderEntries> Replica<O> {
     /// Stretches the timers by `timer_factor`. With `avoid_leadership`, the replica campaigns later than every
@@ -32,9 +38,10 @@ impl<O: OlderEntries> Replica<O> {
     /// One tick of raft-rs' timers.
     pub(super) fn tick_raft(&mut self) {
         let longest = self.longest_timeout_ticks();
-        let head_start = if self.avoids_leadership { longest } else { 0 };
+        let factor = self.timer_factor.max(1 << self.leaderless_terms.saturating_sub(1).min(MAX_DOUBLINGS));
+        let head_start = if self.avoids_leadership { self.config.election_ticks_max } else { 0 };
         let raft = &mut self.raw.raft;
-        raft.set_randomized_election_timeout(head_start + self.drawn_ticks * self.timer_factor);
+        raft.set_randomized_election_timeout((head_start + self.drawn_ticks) * factor);
         match raft.state {
             // On a leader, this counter times the quorum check and the end of a transfer.
             StateRole::Leader if !self.ticks.is_multiple_of(self.timer_factor as u64) => {
@@ -51,6 +58,10 @@ impl<O: OlderEntries> Replica<O> {
     /// drawing it again from the replica's own makes a run repeatable.
     pub(super) fn draw_timeout(&mut self) {
         let now = (self.raw.raft.term, self.raw.raft.state);
+        self.leaderless_terms = match self.raw.raft.leader_id {
+            raft::INVALID_ID => self.leaderless_terms.saturating_add(u32::from(now.0 > self.drawn_for.0)),
+            _ => 0,
+        };
         if now == self.drawn_for {
             return;
         }
@@ -108,6 +119,20 @@ mod tests {
         group.replicas[0].propose(&[], 0, 0, 1).unwrap();
         group.replicas[0].transfer_to(3).unwrap();
         assert_eq!(group.leaders_after(400), [3; 4]);
+    }
+
+    #[test]
+    fn an_election_ends_even_if_votes_outlast_the_timeout() {
+        let mut group = Group::led_by_1();
+        (group.cut_off, group.vote_delay) = (1, 50);
+        let leaders = group.leaders_after(1_500);
+        assert!(leaders[1] > 1 && leaders[1..] == [leaders[1]; 3], "{leaders:?}");
+
+        (group.cut_off, group.vote_delay) = (0, 0);
+        assert_eq!(group.leaders_after(10), [leaders[1]; 4]);
+        group.cut_off = leaders[1];
+        let next = group.leaders_after(45)[3];
+        assert!(next != 0 && next != leaders[1], "the next election is as prompt as ever");
     }
 
     #[test]
