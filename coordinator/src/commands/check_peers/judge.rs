@@ -140,11 +140,9 @@ fn say_round_trips(config: &Config, peer: &PeerObservation, longest: f64) -> Lin
     let seen = format!("round trip: median {median:.1} ms, maximum {longest:.1} ms");
     let least = config.election_timeout_min as f64;
     let advice = |says: &str| {
-        let election = ((median * 10.0).max(300.0) / 50.0).ceil() * 50.0;
         format!(
-            "{seen}: {says} `election_timeout_min` ({least} ms); for this network: heartbeat_interval {:.0}, election_timeout_min {election:.0}, election_timeout_max {:.0}",
-            (election / 3.0).round(),
-            election * 2.0
+            "{seen}: {says} `election_timeout_min` ({least} ms); for this network: {}",
+            timers(median * 10.0)
         )
     };
     if median > least / 3.0 {
@@ -154,6 +152,16 @@ fn say_round_trips(config: &Config, peer: &PeerObservation, longest: f64) -> Lin
     } else {
         line(Grade::Ok, &peer.name, seen)
     }
+}
+
+/// Timer settings whose shortest election timeout is at least `needed_ms`.
+fn timers(needed_ms: f64) -> String {
+    let election = (needed_ms.max(300.0) / 50.0).ceil() * 50.0;
+    format!(
+        "heartbeat_interval {:.0}, election_timeout_min {election:.0}, election_timeout_max {:.0}",
+        (election / 3.0).round(),
+        election * 2.0
+    )
 }
 
 fn judge_disk(config: &Config, disk: &Result<SyncTimes, String>) -> Line {
@@ -171,7 +179,8 @@ fn judge_disk(config: &Config, disk: &Result<SyncTimes, String>) -> Line {
             Grade::Failure,
             "data_dir",
             format!(
-                "{seen}: votes and writes wait for them, and `election_timeout_min` is {least} ms; use a faster disk or raise the timers"
+                "{seen}: votes and writes wait for them, and `election_timeout_min` is {least} ms; use a faster disk, or set on every node: {}",
+                timers(times.median_ms * 4.0)
             ),
         )
     } else if times.median_ms > beat || times.longest_ms > least {
@@ -320,6 +329,7 @@ mod tests {
         assert_eq!(worst(&seen).grade, Grade::Warning);
         seen.disk = Ok(SyncTimes { median_ms: 80.0, longest_ms: 90.0, count: 50 });
         assert_eq!(worst(&seen).grade, Grade::Failure);
+        assert!(worst(&seen).says.ends_with("election_timeout_min 350, election_timeout_max 700"));
         let mut late = peer(Answer::Node("node-2".into()));
         late.clock_offset_ms = Some(-2_000);
         let line = worst(&measured(late));

@@ -17,8 +17,9 @@ use std::time::{Duration, Instant};
 const ROUND_TRIPS: usize = 20;
 /// What is asked for a round trip: it needs no proof, so it is one request and one answer.
 const LIVE_PATH: &str = "/api/health/live";
-/// Syncs that are measured.
+/// Syncs that are measured, unless they take longer than [`SYNCS_LIMIT`] together.
 const SYNCS: usize = 50;
+const SYNCS_LIMIT: Duration = Duration::from_secs(3);
 /// Bytes written before each sync: one block, as a small log entry.
 const SYNC_BYTES: usize = 4096;
 
@@ -167,12 +168,13 @@ fn sync_times(data_dir: &Path) -> Result<SyncTimes, String> {
     let failed = |e: std::io::Error| {
         format!("{} can't be written: {e}; the node needs a directory of its own there", folder.display())
     };
-    let mut file = tempfile::Builder::new().prefix(".sync-probe-").tempfile_in(&folder).map_err(failed)?;
+    let mut file = tempfile::tempfile_in(&folder).map_err(failed)?;
     let block = [0x5a_u8; SYNC_BYTES];
     let mut times = Vec::with_capacity(SYNCS);
-    for _ in 0..SYNCS {
+    let first_began = Instant::now();
+    while times.is_empty() || (times.len() < SYNCS && first_began.elapsed() < SYNCS_LIMIT) {
         let began = Instant::now();
-        file.write_all(&block).and_then(|()| file.as_file().sync_data()).map_err(failed)?;
+        file.write_all(&block).and_then(|()| file.sync_data()).map_err(failed)?;
         times.push(began.elapsed().as_secs_f64() * 1000.0);
     }
     times.sort_by(f64::total_cmp);
