@@ -159,7 +159,7 @@ fn timers(needed_ms: f64) -> String {
     let election = (needed_ms.max(300.0) / 50.0).ceil() * 50.0;
     format!(
         "heartbeat_interval {:.0}, election_timeout_min {election:.0}, election_timeout_max {:.0}",
-        (election / 3.0).round(),
+        (election / 30.0).floor() * 10.0,
         election * 2.0
     )
 }
@@ -329,7 +329,7 @@ mod tests {
         assert_eq!(worst(&seen).grade, Grade::Warning);
         seen.disk = Ok(SyncTimes { median_ms: 80.0, longest_ms: 90.0, count: 50 });
         assert_eq!(worst(&seen).grade, Grade::Failure);
-        assert!(worst(&seen).says.ends_with("election_timeout_min 350, election_timeout_max 700"));
+        assert!(worst(&seen).says.ends_with("110, election_timeout_min 350, election_timeout_max 700"));
         let mut late = peer(Answer::Node("node-2".into()));
         late.clock_offset_ms = Some(-2_000);
         let line = worst(&measured(late));
