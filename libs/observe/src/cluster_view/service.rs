@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 const OUTAGE_MS: u64 = 1_500;
 /// A peer that was silent for this long is not counted on, even if its connection is still open.
 const SILENT_MS: u64 = 1_500;
+const COMMITS_NOTHING: &str = "leads, but commits nothing";
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -95,7 +96,12 @@ pub(super) fn judge(snapshot: &ClusterView, memory: &Memory) -> ServiceHealth {
     if report.status.maintenance.enabled {
         return ServiceHealth::of(ServiceState::Maintenance);
     }
-    match refusal(snapshot, leader, report) {
+    // On slow links, a leader may be deposed before its first commit. Only a commit ends an outage.
+    let is_unproven = memory.service == ServiceState::NotServing
+        && snapshot.cluster_ids.len() == 1
+        && snapshot.highest_commit <= memory.highest_commit
+        && report.status.commit_index < report.status.last_log_index;
+    match refusal(snapshot, leader, report).or_else(|| is_unproven.then(|| COMMITS_NOTHING.into())) {
         Some(why) => ServiceHealth::outage(&format!("{} {why}", leader.name())),
         None => serving(snapshot),
     }
@@ -189,7 +195,7 @@ fn refusal(snapshot: &ClusterView, leader: &NodeView, report: &Report) -> Option
         });
     }
     if service.commit_wait_ms >= OUTAGE_MS {
-        return Some("leads, but commits nothing".into());
+        return Some(COMMITS_NOTHING.into());
     }
     (service.failing_ms >= OUTAGE_MS).then(|| "fails every submission".into())
 }

@@ -196,6 +196,11 @@ fn an_election_is_an_outage_only_once_it_outlasts_the_patience_of_the_nodes() {
     scene.calm(2);
     assert!(scene.round(electing).0.service.state.accepts_tasks());
     assert!(scene.round(electing).0.service.is_out());
+
+    let elected = |a: &mut Answers| (1..=3).for_each(|n| a.report(n).status.commit_index = 1);
+    assert!(scene.round(elected).0.service.is_out(), "a leader that has committed nothing ends no outage");
+    assert!(scene.round(electing).0.service.is_out());
+    assert!(scene.round(|_| {}).0.service.state.accepts_tasks());
 }
 
 #[test]
