@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from cluster import NODES, Cluster, until
-from surface import broken_promises, documents, probed, surface
+from surface import broken_promises, documents, exit_codes, probed, surface
 
 
 def assert_contains(found: Any, released: Any, where: str) -> None:
@@ -114,9 +114,9 @@ def interfaces(cluster: Cluster, expected: Any) -> None:
     cluster.serve(*NODES)
     cluster.serve("recovery", "monitor")
     released = set((cluster.folder / "surface.txt").read_text().splitlines())
-    # Both releases document a node's roles here by mistake. No login ever returned one of them.
+    # The first two releases document a node's roles here by mistake. No login ever returned one of them.
     released = {line for line in released if not line.startswith("field POST /api/auth/login 200.role = ")}
-    current = surface(cluster, (Path(__file__).parents[3] / "docs/metrics.md").read_text())
+    current = surface(cluster, Path(__file__).parents[3])
     # Some fields appear only once the monitor has compared the nodes. Those that never do are named below.
     fields = {line for line in released if line.startswith(("field monitor", "field recovery"))}
 
@@ -133,6 +133,11 @@ def interfaces(cluster: Cluster, expected: Any) -> None:
     assert "upgrade" in cluster.ask("recovery", "/api/health")["brake"]
     for path, answer in expected["history"].items():
         assert_contains(cluster.ask("monitor", path), answer, path)
+    # An incident that was open when the release's monitor stopped may have ended since.
+    for known in expected.get("open_incidents", []):
+        assert_contains(cluster.ask("monitor", f"/api/incidents/{known['id']}"), known, "open incident")
+    if released_codes := expected.get("exit_codes"):
+        assert_contains(exit_codes(cluster, released_codes), released_codes, "exit code")
 
 
 def main() -> None:

@@ -4,6 +4,7 @@
 //! so that no change to a Rust type can change the check along with it.
 
 mod client_7f9347b;
+mod client_d1965f2;
 mod client_f4b3bc8;
 
 use std::process::Command;
@@ -51,10 +52,12 @@ macro_rules! release {
 
 release!(release_f4b3bc8, "f4b3bc8");
 release!(release_7f9347b, "7f9347b");
+release!(release_d1965f2, "d1965f2");
 
 #[tokio::test]
 async fn the_rust_client_of_each_release_works() {
     let cluster = Cluster::start(1).await.unwrap();
     client_f4b3bc8::run(cluster.addresses()).await.unwrap();
     client_7f9347b::run(cluster.addresses()).await.unwrap();
+    client_d1965f2::run(cluster.addresses()).await.unwrap();
 }

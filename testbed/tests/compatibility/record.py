@@ -7,20 +7,63 @@ log. node-3 is killed as the leader, with an earlier snapshot and an entry that 
 import contextlib
 import json
 import re
+import shutil
 import sys
 import tarfile
 import tempfile
 import time
 from collections.abc import Iterator
+from datetime import datetime
 from pathlib import Path
 from typing import Any
 
-from cluster import NODES, Cluster, until
-from surface import knows_key, probed, surface
+from cluster import ENVIRONMENT, NODES, Cluster, until
+from surface import exit_codes, knows_key, probed, surface
 
 LEADER = "node-3"
 JUNIT = '<testsuite><testcase name="a"/><testcase name="b"><failure message="no"/></testcase></testsuite>'
 TIMES = {"started_at": "2026-01-01T00:00:00Z", "finished_at": "2026-01-01T00:00:01Z"}
+# Commands whose exit codes are recorded. They run in this order on the fixture's cluster, where repair is paused.
+COMMANDS = """
+holdfast --version
+holdfast no-such-command
+holdfast status
+holdfast status --no-such-flag
+holdfast health {closed}
+holdfast members list
+holdfast members remove no-such-node
+holdfast transfer --to no-such-node
+holdfast tasks list
+holdfast tasks show first-1
+holdfast tasks show no-such-task
+holdfast tasks cancel no-such-task
+holdfast runs show 1
+holdfast runs show 999
+holdfast settings get
+holdfast settings set no_such_setting=1
+holdfast test command --list 'echo a' --run ': {tests}; true'
+holdfast test command --list 'echo a' --run ': {tests}; false'
+holdfast maintenance status --json
+holdfast maintenance enable
+holdfast maintenance status
+holdfast maintenance disable
+holdfast incidents show no-such-incident
+holdfast incidents list --monitor http://{closed}
+holdfast repair status
+holdfast repair plan
+holdfast repair ack no-such-fault
+holdfast repair status --recovery {closed}
+holdfast repair pause
+coordinator --check-config --config node-1.json
+coordinator --check-config --config monitor.json
+coordinator --config no-such-file.json
+coordinator --no-such-flag
+coordinator backup verify no-such-file.tar
+monitor --config no-such-file.json
+monitor --no-such-flag
+recovery --config no-such-file.json
+recovery --no-such-flag
+""".strip().splitlines()
 
 
 def config_keys(cluster: Cluster, program: str, words: set[str], section: str = "") -> Iterator[str]:
@@ -83,14 +126,32 @@ def run_tests(cluster: Cluster) -> list[str]:
 
 
 def watch_an_outage(cluster: Cluster, began: int) -> dict[str, Any]:
-    """Kills node-1 under the eyes of monitor and daemon, stops those, and returns what they had recorded."""
+    """Kills node-1 twice under the eyes of monitor and daemon, stops those, and returns what they had recorded.
+
+    The first incident ends, and the second one stays open.
+    """
+
+    def incidents() -> list[Any]:
+        return list(cluster.ask("monitor", "/api/incidents")["incidents"])
+
+    def crash() -> str:
+        cluster.kill("node-1")
+        return str(until("an incident", lambda: [one["id"] for one in incidents() if one["cause"] == "crashed"])[0])
+
+    def audited_incidents() -> set[str]:
+        return {record["id"] for record in cluster.ask("recovery", "/api/audit")["records"] if "kind" in record}
+
     until("history", lambda: time.time() > began + 25)
     cluster.ask("recovery", "/api/brake", {"on": True, "why": "upgrade"})
-    cluster.kill("node-1")
-    until("a finding", lambda: cluster.ask("monitor", "/api/anomalies")["anomalies"])
-    until(
-        "an audit of it", lambda: any("kind" in record for record in cluster.ask("recovery", "/api/audit")["records"])
-    )
+    first = crash()
+    until("an audit of it", audited_incidents)
+    cluster.serve("node-1")
+    until("its end", lambda: cluster.ask("monitor", f"/api/incidents/{first}")["ended_at"])
+    until("the daemon to see its end", lambda: not cluster.ask("recovery", "/api/plans")["plans"])
+    over = cluster.ask("monitor", f"/api/incidents/{first}")["ended_at"]
+    until("its last log lines", lambda: time.time() > datetime.fromisoformat(over).timestamp() + 20)
+    second = crash()
+    until("an audit of it", lambda: len(audited_incidents()) > 1)
     audit = cluster.ask("recovery", "/api/audit")["records"]
     cluster.stop("monitor", "recovery")
     ended = int(time.time()) + 1
@@ -99,10 +160,13 @@ def watch_an_outage(cluster: Cluster, began: int) -> dict[str, Any]:
     paths = [
         f"/api/history?metric=memory&step=1&from={began}&to={began + 20}",
         f"/api/history/events?from={began}&to={ended}",
+        f"/api/incidents/{first}",
     ]
     history = {path: cluster.ask("monitor", path) for path in paths}
+    still_open = cluster.ask("monitor", f"/api/incidents/{second}")
     cluster.stop("monitor")
-    return {"audit": audit, "history": history}
+    lasting = {key: still_open[key] for key in ("id", "kind", "cause", "nodes")}
+    return {"audit": audit, "history": history, "open_incidents": [lasting]}
 
 
 def record(cluster: Cluster, source: Path) -> dict[str, Any]:
@@ -112,7 +176,7 @@ def record(cluster: Cluster, source: Path) -> dict[str, Any]:
     if cluster.ask(LEADER, "/api/status")["role"] != "leader":
         cluster.ask(LEADER, "/api/cluster/transfer", {"to": LEADER})
     cluster.serve("recovery", "monitor")
-    lines = surface(cluster, (source / "docs/metrics.md").read_text()) | set(unlisted(cluster, source))
+    lines = surface(cluster, source) | set(unlisted(cluster, source))
     (cluster.folder / "surface.txt").write_text("\n".join(sorted(lines)))
     cluster.ask(LEADER, "/api/settings", {"finished_tasks": 100, "heartbeat_interval_ms": 500, "worker_lost_ms": 3000})
     work(cluster, "first")
@@ -146,12 +210,28 @@ def record(cluster: Cluster, source: Path) -> dict[str, Any]:
     return expected | {"term": third["term"]}
 
 
+def hide_paths(folder: Path, programs: Path) -> None:
+    """The daemon's records of how it starts each node name where this machine keeps the programs."""
+    local = [str(programs.absolute()), ENVIRONMENT["LD_LIBRARY_PATH"]]
+    for file in folder.glob("recovery/starts/*"):
+        file.write_text(re.sub("|".join(map(re.escape, filter(None, local))), "/nonexistent", file.read_text()))
+
+
 def main() -> None:
     programs, source, fixture, base_port = sys.argv[1:]
-    with tempfile.TemporaryDirectory() as name:
-        folder = Path(name)
+    # Runs and audit records name this folder, so it is the same on every machine.
+    folder = Path(tempfile.gettempdir(), "holdfast-fixture")
+    folder.mkdir()
+    with tempfile.TemporaryDirectory() as name, contextlib.ExitStack() as cleanup:
+        cleanup.callback(shutil.rmtree, folder)
         with Cluster(Path(programs), folder, int(base_port)) as cluster:
-            (folder / "expected.json").write_text(json.dumps(record(cluster, Path(source))))
+            expected = record(cluster, Path(source))
+        hide_paths(folder, Path(programs))
+        with Cluster(Path(programs), shutil.copytree(folder, Path(name, "copy")), int(base_port)) as cluster:
+            cluster.serve(*NODES)
+            cluster.serve("recovery", "monitor")
+            expected["exit_codes"] = exit_codes(cluster, COMMANDS)
+        (folder / "expected.json").write_text(json.dumps(expected))
         with tarfile.open(fixture, "w:xz") as archive:
             for part in (*NODES, "monitor", "recovery", "backup.tar", "expected.json", "surface.txt"):
                 archive.add(folder / part, part, filter=lambda file: None if file.name.endswith("ballast") else file)

@@ -2,7 +2,10 @@
 
 import json
 import re
+import shlex
+import socket
 from collections.abc import Iterable, Iterator
+from pathlib import Path
 from typing import Any
 
 from cluster import Cluster
@@ -127,12 +130,34 @@ def metrics(cluster: Cluster, reference: str) -> Iterator[str]:
         yield from (f"served {port} {name}" for name in served)
 
 
-def surface(cluster: Cluster, metrics_reference: str) -> set[str]:
+def rules(source: Path) -> Iterator[str]:
+    """The names of the shipped alerts and recorded series, on which users' routes and dashboards rely."""
+    for file in (source / "alerts/rules").glob("*.yml"):
+        for kind, name in re.findall(r"^ *- (alert|record): (\S+)", file.read_text(), re.MULTILINE):
+            yield f"{kind} {name}"
+
+
+def exit_codes(cluster: Cluster, command_lines: Iterable[str]) -> dict[str, int]:
+    """Runs the commands in order, beside one worker. `{closed}` stands for an address where nothing listens."""
+    variables = {
+        "HOLDFAST_COORDINATORS": cluster.address("node-1"),
+        "HOLDFAST_RECOVERY": cluster.address("recovery"),
+        "HOLDFAST_MONITOR": f"http://{cluster.address('monitor')}",
+    }
+    cluster.spawn("worker", "holdfast", "worker", "--id", "exits", "--coordinators", cluster.address("node-1"))
+    with socket.socket() as unused:
+        unused.bind(("127.0.0.1", 0))
+        closed = f"127.0.0.1:{unused.getsockname()[1]}"
+        return {
+            line: cluster.run(*shlex.split(line.replace("{closed}", closed)), **variables)[0] for line in command_lines
+        }
+
+
+def surface(cluster: Cluster, source: Path) -> set[str]:
     """All programs of `cluster` must be running."""
     lines = {line for name in PROGRAMS if (cluster.programs / name).exists() for line in commands(cluster, name)}
-    lines.update(
-        api(cluster.ask("node-1", "/api/openapi.json")), node_config(cluster), metrics(cluster, metrics_reference)
-    )
+    lines.update(api(cluster.ask("node-1", "/api/openapi.json")), node_config(cluster), rules(source))
+    lines.update(metrics(cluster, (source / "docs/metrics.md").read_text()))
     return lines | documents(cluster)
 
 
