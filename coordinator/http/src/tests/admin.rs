@@ -153,11 +153,10 @@ async fn a_snapshot_is_taken_and_resources_are_cleaned_up_on_demand() {
     assert!(taken.body["index"].as_u64().unwrap() > 0 && taken.body["bytes"].as_u64().unwrap() > 0);
     let cleaned = live.act("/api/admin/cleanup_resources").await;
     assert_eq!(cleaned.status, 200, "{}", cleaned.body);
-    assert!(
-        cleaned.body["steps"][0].as_str().unwrap().starts_with("took a snapshot at index"),
-        "{}",
-        cleaned.body
-    );
+    // Where the soft limit of open files is below the hard one, raising it comes first.
+    let mut steps = cleaned.body["steps"].as_array().unwrap().iter().filter_map(|step| step.as_str());
+    let first = steps.find(|step| !step.starts_with("raised the limit of open files"));
+    assert!(first.is_some_and(|step| step.starts_with("took a snapshot at index")), "{}", cleaned.body);
     let none = live.act("/api/admin/cancel_operations").await.body;
     assert_eq!(none["cancelled"], json!([]));
     let unknown = live.post("/api/admin/cancel_operations", json!({"id": "verify-99"})).await;
