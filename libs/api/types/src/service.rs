@@ -20,6 +20,8 @@ pub const MAX_NOTES: usize = 16;
 pub const MAX_NOTE_CHARS: usize = 1_000;
 /// How the warning of a node begins whose metrics port is taken.
 pub const NO_METRICS: &str = "no metrics are served";
+/// How the instruction begins with which `role_detail` ends while a node votes with a lost log.
+pub const BACK_UP_FIRST: &str = "Take a backup first";
 
 /// `GET /api/report`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
@@ -60,7 +62,7 @@ pub struct Service {
     pub election_timeout_ms: u64,
     /// The containment that is in force; `ttl_ms` is the time that is left.
     pub containment: Option<Containment>,
-    /// Whether its cluster ever accepted a task or a run, or was restored from another one.
+    /// Whether its cluster ever accepted a client's write, or was restored from another one.
     pub held_client_data: bool,
     /// The recovery daemons that have checked in within the last day.
     pub daemons: Vec<DaemonContact>,
