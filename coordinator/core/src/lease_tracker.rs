@@ -176,6 +176,11 @@ impl LeaseTracker {
         }
     }
 
+    /// Writes were refused until now, so no earlier silence is held against a worker or a run's client.
+    pub fn listen_anew(&mut self, now_ms: u64) {
+        self.listening_since_ms = now_ms;
+    }
+
     /// The worker gave a sign of life and named the leases it holds.
     pub fn heard(&mut self, worker_id: &str, tokens: &[u64], now_ms: u64) {
         self.heard_ms.insert(worker_id.to_owned(), now_ms);

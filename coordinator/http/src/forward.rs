@@ -14,7 +14,7 @@
 
 use super::App;
 use super::extract::take_body;
-use super::problem::{ApiError, ApiResult};
+use super::problem::{ApiError, ApiResult, of_proposal};
 use super::submissions::is_submission;
 use api::cluster::{PeerStatus, Role};
 use api::service::Reason;
@@ -24,6 +24,7 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use coordinator_node::NodeError;
 use std::time::{Duration, Instant};
 
 /// How long the leader may take, beyond what the longest lease call waits.
@@ -116,6 +117,13 @@ pub fn tune(builder: reqwest::ClientBuilder) -> reqwest::ClientBuilder {
 pub async fn to_leader(app: &App, mut request: Request, next: Next) -> ApiResult<Response> {
     let forwarded = request.headers().contains_key(FORWARDED_BY);
     let body = take_body(&mut request).await?;
+    // Any other answer of a stray would be about the wrong cluster, and would keep the client here.
+    if let Some(fence) = app.node.fenced() {
+        if is_submission(request.method(), request.uri()) {
+            app.submissions.failed(fence.reason, &fence.detail);
+        }
+        return Err(of_proposal(&NodeError::Refusing(fence), None));
+    }
     *request.body_mut() = Body::from(body.clone());
     let mut kept = BufferedRequest::of(&request, body);
     if !app.node.leads() {

@@ -68,6 +68,13 @@ pub fn of_proposal(error: &NodeError, leader: Option<String>) -> ApiError {
             let why = format!("{}; nothing was done, ask another node", obstacle.detail);
             return ApiError::new(ErrorCode::Unavailable, why);
         }
+        NodeError::NoDurableMajority(why) => {
+            (ErrorCode::Unavailable, format!("{why}; nothing was done. `holdfast doctor` says how to repair it"))
+        }
+        NodeError::NotDurable => (
+            ErrorCode::UnknownOutcome,
+            "a voter has lost its log, and the write is not known to be in a majority of sound ones: it may last or not; check before you repeat it (a submission with the same task id is safe to repeat)".to_owned(),
+        ),
         NodeError::DiskFull { why } => (
             ErrorCode::DiskFull,
             format!("free disk space is below the limit: {why}; nothing was done. Free disk space, or ask the operator to"),
@@ -101,7 +108,7 @@ pub fn of_proposal(error: &NodeError, leader: Option<String>) -> ApiError {
 /// What a failed read means to the client: nothing happened, whatever went wrong.
 pub fn of_read(error: &NodeError, leader: Option<String>) -> ApiError {
     match error {
-        NodeError::UnknownOutcome | NodeError::NotLeader => ApiError::new(
+        NodeError::UnknownOutcome | NodeError::NotDurable | NodeError::NotLeader => ApiError::new(
             ErrorCode::NoLeader,
             "no leader confirmed in time that this read is current; send it again, or ask with ?consistency=local",
         )

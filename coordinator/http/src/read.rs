@@ -4,6 +4,7 @@
 //! whichever node is asked. `?consistency=local` answers from this node's machine as it is: that state may
 //! be old, but it was committed, and it moves on with the log. A node whose state does not (it has no
 //! cluster yet, was removed, or stopped because of damage) refuses, so that the reader asks another.
+//! So does a fenced stray, unless an operator asks for its own state with `?consistency=stray`.
 //! `?min_index=N` waits until entry N is applied here; together with `consistency=local` it is the
 //! cheap way to read one's own write on any node.
 
@@ -25,6 +26,8 @@ pub enum Consistency {
     Linearizable,
     /// What this node has applied, however far behind; refused if it does not follow the log.
     Local,
+    /// As `local`, but a fenced stray answers too, from the cluster that it founded.
+    Stray,
 }
 
 /// A request with nothing but `consistency` and `min_index`.
@@ -43,7 +46,10 @@ impl App {
     /// Waits until this node's machine may answer. Returns an index that it has applied.
     pub async fn catch_up(&self, consistency: Consistency, min_index: Option<u64>) -> ApiResult<u64> {
         let refused = |error| problem::of_read(&error, self.leader_address());
-        self.node.check_readable().map_err(refused)?;
+        match consistency {
+            Consistency::Stray => self.node.check_own_state().map_err(refused)?,
+            _ => self.node.check_readable().map_err(refused)?,
+        }
         if let Some(index) = min_index.filter(|index| *index > self.node.applied_index()) {
             self.node.wait_applied(index, INDEX_LIMIT).await.map_err(|_| {
                 let applied = self.node.applied_index();
@@ -58,7 +64,7 @@ impl App {
             })?;
         }
         match consistency {
-            Consistency::Local => Ok(self.node.applied_index()),
+            Consistency::Local | Consistency::Stray => Ok(self.node.applied_index()),
             Consistency::Linearizable => self.node.read_barrier().await.map_err(refused),
         }
     }

@@ -92,6 +92,13 @@ pub(crate) async fn results(
     let names: Vec<(String, u64)> = body.results.iter().map(|r| (r.task_id.clone(), r.token)).collect();
     let proposals = body.results.into_iter().map(|done| accept(&app, &worker_id, done));
     let outcomes = futures_util::future::join_all(proposals).await;
+    // If the node took none of them, the call fails as a whole, so that the worker's client asks another node.
+    let is_unavailable = |ApiError(problem): &ApiError| problem.code == ErrorCode::Unavailable;
+    if let Some(Err(refusal)) = outcomes.first()
+        && outcomes.iter().all(|outcome| outcome.as_ref().is_err_and(is_unavailable))
+    {
+        return Err(refusal.clone());
+    }
     let mut accepted = Vec::with_capacity(names.len());
     let mut verdicts = Vec::with_capacity(names.len());
     for ((task_id, token), outcome) in names.into_iter().zip(outcomes) {

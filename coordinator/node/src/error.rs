@@ -29,6 +29,12 @@ pub enum NodeError {
     /// This node takes no writes, but another one may; nothing was done.
     #[error("{}", .0.detail)]
     Refusing(Obstacle),
+    /// Too few voters have a sound log and answer; nothing was done.
+    #[error("{0}")]
+    NoDurableMajority(String),
+    /// The entry was committed with the help of a lost log, so it may not survive.
+    #[error("the write reached no majority of sound logs")]
+    NotDurable,
     /// The process uses more memory than it may; nothing was done.
     #[error("the node uses {used_mb} MiB of memory, more than its limit of {limit_mb} MiB")]
     OutOfMemory {

@@ -1,5 +1,7 @@
 //! Real nodes notice what keeps them from serving, and get out of the way.
 
+mod lost_logs;
+
 use crate::node_calls::{LIMIT, all_have, post, reports, shows, submit};
 use serde_json::{Value, json};
 use testbed::process::ProcessRef;
@@ -44,15 +46,17 @@ async fn a_leader_over_its_memory_limit_hands_over_to_a_voter_with_room() {
 #[tokio::test]
 async fn a_node_whose_data_is_removed_votes_while_it_is_needed_and_then_rejoins() {
     let mut cluster = Cluster::start(3).await.unwrap();
+    submit(&cluster, "before").await;
     cluster.stop_node(2).unwrap();
     std::fs::rename(&cluster.place(1).data_dir, cluster.folder().join("moved")).unwrap();
     reports(&cluster, 1, "/service/cannot_persist/reason", "data_removed").await;
-    submit(&cluster, "with-its-vote").await;
+    lost_logs::refuses_writes(&cluster, 0, "node-2 has lost its log, node-3 does not answer").await;
+    assert!(lost_logs::instruction(&cluster, 1).await.contains("Then bring node-3 back"));
     cluster.start_node(2).unwrap();
     reports(&cluster, 1, "/status/role", "failed").await;
     shows(&cluster, 0, "/api/cluster/can_lose?node=node-3", "/can_lose", false).await;
     assert_eq!(post(&cluster, 1, "/api/admin/rejoin", json!({"node_id": "node-2"})).await.0, 202);
-    all_have(&cluster, "with-its-vote").await;
+    all_have(&cluster, "before").await;
     assert_eq!(reports(&cluster, 1, "/service/cannot_persist", Value::Null).await["db"]["healthy"], true);
 
     // Nor does a restart let it vote with an empty log.

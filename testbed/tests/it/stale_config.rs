@@ -35,14 +35,16 @@ async fn with_wiped_founder(program: &'static str) -> Cluster {
     cluster
 }
 
-/// Lets the first node found a cluster while the others can't call it. Returns the call that sets it aside.
-async fn make_stray(cluster: &mut Cluster, with_task: bool) -> Value {
+/// Lets the first node found a cluster and accept `writes` while the others can't call it. Returns the call that
+/// sets it aside.
+async fn make_stray(cluster: &mut Cluster, writes: &[(&str, Value)]) -> Value {
     let home = cluster.status(1).await.unwrap().cluster_id;
     assert!(cluster.pause(1) && cluster.pause(2));
     cluster.start_node(0).unwrap();
     cluster.wait_ready(0, LIMIT).await.unwrap();
-    if with_task {
-        assert_eq!(post(cluster, 0, "/api/tasks", json!({"task_id": "astray", "type": "noop"})).await.0, 201);
+    for (path, body) in writes {
+        let (status, answer) = post(cluster, 0, path, body.clone()).await;
+        assert!(status < 300, "{path}: {answer}");
     }
     assert!(cluster.resume(1) && cluster.resume(2));
     let report = reports(cluster, 0, "/service/refuses/reason", "fenced").await;
@@ -59,7 +61,12 @@ async fn a_founder_that_lost_its_disk_joins_those_who_know_it() {
 #[tokio::test]
 async fn a_stray_fences_itself_and_only_an_operator_sets_its_tasks_aside() {
     let mut cluster = with_wiped_founder("coordinator").await;
-    let mut call = make_stray(&mut cluster, true).await;
+    let mut call =
+        make_stray(&mut cluster, &[("/api/tasks", json!({"task_id": "astray", "type": "noop"}))]).await;
+    let through_stray: Value =
+        cluster.client().unwrap().with_deadline(LIMIT).get("/api/tasks/kept").await.unwrap();
+    assert_eq!(through_stray["task_id"], "kept");
+    shows(&cluster, 0, "/api/tasks?consistency=stray", "/tasks/0/task_id", "astray").await;
     assert!(check_peers(&cluster, 1).contains("but this node is in cluster"));
     assert!(cluster.pause(1) && cluster.pause(2));
     cluster.stop_node(0).unwrap();
@@ -74,6 +81,18 @@ async fn a_stray_fences_itself_and_only_an_operator_sets_its_tasks_aside() {
     shows(&cluster, 0, "/api/tasks/astray", "/code", "unknown_task").await;
     let mut quarantine = cluster.place(0).data_dir.join("quarantine").read_dir().unwrap();
     assert!(quarantine.any(|folder| folder.unwrap().path().join("identity.json").exists()));
+}
+
+#[tokio::test]
+async fn a_released_lease_keeps_a_stray_for_an_operator_also_after_a_snapshot_and_a_restart() {
+    let mut cluster = with_wiped_founder("coordinator").await;
+    let lease = |ttl_ms: u64| ("/api/leases/deploy", json!({"holder": "somebody", "ttl_ms": ttl_ms}));
+    let call = make_stray(&mut cluster, &[lease(60_000), lease(0), ("/api/admin/snapshot", json!({}))]).await;
+    cluster.stop_node(0).unwrap();
+    cluster.start_node(0).unwrap();
+    assert_eq!(reports(&cluster, 0, "/status/role", "leader").await["service"]["held_client_data"], true);
+    let (status, answer) = post(&cluster, 0, "/api/admin/set_aside", call).await;
+    assert!(status == 409 && answer["detail"].to_string().contains("has held client data"), "{answer}");
 }
 
 #[tokio::test]
@@ -123,7 +142,7 @@ mod slow {
         let mut cluster = with_wiped_founder("coordinator-failpoints").await;
         let file = cluster.folder().join("failpoint");
         cluster.set_environment(0, "HOLDFAST_FAILPOINTS_FILE", file.to_str().unwrap());
-        let call = make_stray(&mut cluster, false).await;
+        let call = make_stray(&mut cluster, &[]).await;
         let points = [
             "quarantine_before_manifest",
             "renewal_after_quarantine",

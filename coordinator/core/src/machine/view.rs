@@ -309,7 +309,11 @@ impl Machine {
             maintenance: self.maintenance,
             held_back: self.is_held_back(),
             unfinished_tasks: self.tasks.unfinished_len(),
-            held_client_data: self.last_seq > 0 || self.runs.last > 0,
+            held_client_data: self.last_seq > 0
+                || self.runs.last > 0
+                || self.maintenance
+                || self.named.keys().any(|name| name != crate::fence::LEASE)
+                || self.limits != Limits::default(),
             checkpoint: self.checkpoints.back().copied(),
         }
     }
@@ -444,7 +448,7 @@ pub struct StateSummary {
     pub held_back: bool,
     /// Tasks that count toward the setting of this name.
     pub unfinished_tasks: u64,
-    /// Whether a task or a run was ever accepted.
+    /// Whether a task or a run was ever accepted, or a client's lease, a setting or maintenance mode is in force.
     pub held_client_data: bool,
     /// The newest checkpoint.
     pub checkpoint: Option<super::Checkpoint>,

@@ -22,6 +22,7 @@
 use super::{OlderEntries, Replica};
 use crate::members::checks::{may_stop_voting, quorum};
 use raft::StateRole;
+use raft::eraftpb::ConfState;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -172,10 +173,15 @@ impl<O: OlderEntries> Replica<O> {
         self.releases.granted
     }
 
+    /// Whether this peer's last pulse is recent enough to count.
+    pub fn hears_pulses_of(&self, raft_id: u64) -> bool {
+        self.releases.peers.contains_key(&raft_id)
+    }
+
     /// Why this replica votes on with a damaged log; none if its log is sound.
     pub fn held(&self) -> Option<ReleaseObstacle> {
         self.releases.own?;
-        let voters = self.conf_state().voters;
+        let ConfState { voters, voters_outgoing, .. } = self.conf_state();
         let own = self.config.raft_id;
         let peer = |id: &u64| self.releases.peers.get(id);
         let damaged = |id: &u64| *id == own || peer(id).is_some_and(|peer| peer.told.request.is_some());
@@ -186,6 +192,8 @@ impl<O: OlderEntries> Replica<O> {
             _ if sound >= needed => ReleaseObstacle::Asking,
             _ if voters.len() <= needed => ReleaseObstacle::TooFewVoters,
             Some(missing) => ReleaseObstacle::Missing(*missing),
+            // A restart could cost the outgoing voters their quorum.
+            None if !voters_outgoing.is_empty() => ReleaseObstacle::Asking,
             None => voters
                 .iter()
                 .copied()
@@ -284,6 +292,17 @@ mod tests {
         all[1].set_damaged(false);
         (0..5).for_each(|_| round(&mut all, &[1, 2, 3]));
         assert!(all[2].is_released() && !all[1].is_released());
+    }
+
+    #[test]
+    fn no_restart_is_advised_in_a_joint_configuration() {
+        let conf_state = ConfState { voters_outgoing: vec![1, 2, 4], ..voters(&[1, 2, 3]) };
+        let mut first =
+            replica(config(1), Vec::new(), RecoveredLog { conf_state, ..RecoveredLog::default() });
+        first.set_damaged(true);
+        first.hear_release(2, first.release(), false);
+        first.hear_release(3, Release::default(), true);
+        assert_eq!(first.held(), Some(ReleaseObstacle::Asking));
     }
 
     #[test]

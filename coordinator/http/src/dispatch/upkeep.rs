@@ -84,6 +84,11 @@ impl Dispatch {
 
     /// Ends what has run out.
     async fn expire(&self) {
+        if self.node().no_durable_majority().is_some() {
+            // A node that no longer leads has no ledger.
+            let _ = self.with_ledger(|ledger, now_ms| ledger.listen_anew(now_ms));
+            return;
+        }
         let (leases, mut instances, log_ms) = self.held();
         let workers: Vec<String> = instances.keys().cloned().collect();
         let now_log_ms = self.now_log_ms(log_ms);

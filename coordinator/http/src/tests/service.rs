@@ -120,6 +120,66 @@ async fn a_fence_holds_until_an_operator_lifts_it_for_good() {
 }
 
 #[tokio::test]
+async fn a_fenced_node_denies_nothing_and_shows_its_own_state_only_on_request() {
+    let live = Live::leading().await;
+    live.noop("own").await;
+    live.register("own", 1).await;
+    let mut call = live.stray_call();
+    call["by_hand"] = true.into();
+    assert_eq!(live.post("/api/admin/fence_writes", call).await.status, 200);
+    let mut answers = Vec::new();
+    for path in ["tasks", "tasks/home", "runs", "runs/1", "results", "workers", "settings", "backup"] {
+        for consistency in ["linearizable", "local"] {
+            answers.push(live.get(&format!("/api/{path}?consistency={consistency}")).await);
+        }
+    }
+    let mut result = report(1, "home");
+    answers.push(live.post("/api/tasks/home/result", result.clone()).await);
+    result.as_object_mut().unwrap().remove("worker_id");
+    result["task_id"] = "home".into();
+    for worker in ["own", "home"] {
+        answers.push(live.act(&format!("/api/workers/{worker}/heartbeat")).await);
+        answers.push(live.lease(worker, 1, 0, &[1]).await);
+        answers
+            .push(live.post(&format!("/api/workers/{worker}/results"), json!({"results": [result]})).await);
+    }
+    for Answer { status, body, .. } in answers {
+        assert!(status == 503 && body["detail"].to_string().contains("member of cluster home"), "{body}");
+        assert_eq!(body["leader"], Value::Null, "the client must ask another node");
+    }
+    assert_eq!(live.get("/api/tasks?consistency=stray").await.body["tasks"][0]["task_id"], "own");
+    assert_eq!(live.get("/api/backup?consistency=stray").await.status, 200);
+    live.end().await;
+}
+
+#[tokio::test]
+async fn every_write_of_a_client_is_data_even_if_it_was_undone() {
+    let lease = |ttl_ms: u64| json!({"holder": "somebody", "ttl_ms": ttl_ms});
+    let batch_tasks = coordinator_core::machine::Limits::default().batch_tasks;
+    let cases = [
+        (true, [("leases/deploy", lease(60_000)), ("leases/deploy", lease(0))]),
+        (true, [("maintenance/enable", json!({})), ("maintenance/disable", json!({}))]),
+        (true, [("settings", json!({"batch_tasks": 7})), ("settings", json!({"batch_tasks": batch_tasks}))]),
+        (
+            false,
+            [("leases/recovery", lease(60_000)), ("workers/register", json!({"worker_id": "w", "slots": 1}))],
+        ),
+    ];
+    for (is_data, writes) in cases {
+        let live = Live::leading().await;
+        for (path, body) in &writes {
+            assert_eq!(live.post(&format!("/api/{path}"), body.clone()).await.status, 200, "{path}");
+        }
+        let fenced = live.post("/api/admin/fence_writes", live.stray_call()).await;
+        assert_eq!(fenced.status == 409, is_data, "{writes:?}");
+        // A write that the fence refuses is no data.
+        live.act("/api/maintenance/disable").await;
+        assert_eq!(live.service().await["held_client_data"], is_data, "{writes:?}");
+        live.end().await;
+    }
+}
+
+#[tokio::test]
 async fn a_write_in_flight_and_a_fence_never_both_succeed() {
     let live = Live::leading().await;
     let (write, fence) = tokio::join!(live.submit(), live.post("/api/admin/fence_writes", live.stray_call()));

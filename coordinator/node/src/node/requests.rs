@@ -3,6 +3,8 @@
 //! This is the way every write takes, so nothing here waits for the machine's lock or copies a view.
 
 use super::Node;
+use super::service::serves_repair;
+use super::stray::leaves_no_trace;
 use crate::error::NodeError;
 use crate::raft::inbox::AppliedCommand;
 use crate::raft::inbox::Input;
@@ -37,6 +39,9 @@ impl Node {
     /// Proposes a command on this node, which must lead, and waits until it is applied.
     pub async fn propose(&self, command: Command) -> Result<AppliedCommand, NodeError> {
         self.admit(&command)?;
+        if leaves_no_trace(&command) {
+            Box::pin(self.note_client_data()).await;
+        }
         let mut span = otlp::context::child("raft.propose", otlp::SpanKind::Internal);
         if let Some(span) = &mut span {
             span.put("holdfast.command", command.name());
@@ -46,11 +51,16 @@ impl Node {
         let followed = span.as_ref().filter(|_| !matches!(command, Command::Complete { .. }));
         let input = Input::Propose(command.encode(), reply, followed.map(otlp::Span::context));
         self.unless_fenced(&command, || self.tell_driver(input))?;
-        let answer = match tokio::time::timeout(PROPOSAL_LIMIT, outcome).await {
-            Ok(Ok(answer)) => answer,
-            // The applier ended, or time ran out: the entry may still be applied elsewhere.
-            Ok(Err(_)) | Err(_) => Err(NodeError::UnknownOutcome),
+        let durable = async {
+            // If the applier ended or time ran out, the entry may still be applied elsewhere.
+            let applied = outcome.await.map_err(|_| NodeError::UnknownOutcome)??;
+            if !serves_repair(&command) {
+                self.shared.settings.durability.confirm(applied.index).await?;
+            }
+            Ok(applied)
         };
+        let answer =
+            tokio::time::timeout(PROPOSAL_LIMIT, durable).await.unwrap_or(Err(NodeError::UnknownOutcome));
         if let Some(span) = &mut span {
             match &answer {
                 Ok(applied) => span.put("holdfast.raft.index", applied.index as i64),
@@ -60,13 +70,14 @@ impl Node {
         answer
     }
 
-    /// Fails if no read may rely on this node's state, however old a state the reader accepts: it does not
-    /// follow the log, or is being replaced because it differs from that of the majority.
+    /// Fails if no read may rely on this node's state, however old a state the reader accepts.
     pub fn check_readable(&self) -> Result<(), NodeError> {
-        // An empty stray would deny the tasks of the cluster that the client means.
-        if let Some(fence) = self.fenced().filter(|_| !self.held_client_data()) {
-            return Err(NodeError::Refusing(fence));
-        }
+        // A stray would deny the tasks of the cluster that the client means.
+        self.fenced().map_or_else(|| self.check_own_state(), |fence| Err(NodeError::Refusing(fence)))
+    }
+
+    /// Fails if this node's state does not follow its log, or differs from that of the majority.
+    pub fn check_own_state(&self) -> Result<(), NodeError> {
         if let Some(why) = self.unreadable() {
             return Err(NodeError::Unavailable { role: self.view().role, why });
         }

@@ -9,6 +9,7 @@ use crate::raft::self_check::SelfCheck;
 use api::cluster::Role;
 use api::service::{Containment, Obstacle, Reason};
 use coordinator_core::command::Command;
+use coordinator_core::fence::LEASE;
 use std::time::{Duration, Instant};
 
 impl Node {
@@ -36,9 +37,11 @@ impl Node {
         self.shared.writer.disk.lock().recent_sync()
     }
 
-    /// Whether its cluster ever accepted a task or a run, or was restored from another one.
+    /// Whether its cluster ever accepted a client's write, or was restored from another one.
     pub fn held_client_data(&self) -> bool {
-        self.shared.settings.summary().held_client_data || self.restored_from().is_some()
+        self.shared.settings.summary().held_client_data
+            || self.shared.stray.has_noted_client_data()
+            || self.restored_from().is_some()
     }
 
     /// Why an entry would not reach this node's disk, or not survive a restart.
@@ -72,14 +75,26 @@ impl Node {
             .or_else(|| self.capacity().majority_obstacle())
             .or_else(|| self.capacity().memory_obstacle())
             .or_else(|| view.leader.is_none().then(|| Reason::NoLeader.because("no leader is known")))
+            .or_else(|| self.no_durable_majority().map(|why| Reason::Other.because(why)))
             .or_else(|| state.maintenance.then(|| Reason::Maintenance.because("maintenance mode is on")))
             .or_else(|| (unfinished >= limit).then(|| Reason::TaskLimit.because(at_limit())))
     }
 
-    /// Refuses a command for which this node has no room or no disk. A stalled write may still return.
+    /// Why clients' writes are refused while too many logs are lost.
+    pub fn no_durable_majority(&self) -> Option<String> {
+        self.shared.settings.durability.refusal()
+    }
+
+    /// Refuses a command for which there is no room or no disk. A stalled write may still return.
     pub(super) fn admit(&self, command: &Command) -> Result<(), NodeError> {
+        if let Some(why) = self.no_durable_majority().filter(|_| !serves_repair(command)) {
+            return Err(NodeError::NoDurableMajority(why));
+        }
         self.capacity().admit(command)?;
-        let obstacle = self.data_removed().or_else(|| self.shared.writer.disk.lock().failure());
+        let obstacle = {
+            let disk = self.shared.writer.disk.lock();
+            disk.loss().filter(|loss| loss.reason == Reason::DataRemoved).or_else(|| disk.failure())
+        };
         match obstacle.filter(|_| grows_the_log(command)) {
             Some(Obstacle { reason: Reason::DiskFull, detail }) => Err(NodeError::DiskFull { why: detail }),
             Some(obstacle) => Err(NodeError::Refusing(obstacle)),
@@ -105,5 +120,13 @@ impl Node {
             .or_else(|| self.fenced().map(|fence| fence.detail))
             .or_else(|| (check.isolated || no_link).then(|| "it is cut off from its cluster".into()))
             .or_else(|| sheds.then(|| "a containment sends reads to other nodes".into()))
+    }
+}
+
+/// Commands that the repair of a lost log needs, so that they can't wait for a majority of sound logs.
+pub(super) fn serves_repair(command: &Command) -> bool {
+    match command {
+        Command::NamedLease { name, .. } => name == LEASE,
+        _ => matches!(command, Command::Checkpoint | Command::RaiseVersion { .. }),
     }
 }

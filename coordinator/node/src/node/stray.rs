@@ -2,11 +2,12 @@
 //!
 //! A founder that loses its disk still has the config that says "found a cluster alone". The other members keep
 //! calling it, so it listens before it founds, and joins them. If their call comes too late, it fences itself
-//! against writes until it is set aside or an operator lifts the fence.
+//! against writes and reads until it is set aside or an operator lifts the fence.
 //!
 //! Invariant: only an operator sets client data aside. A write is queued under the fence's lock, so an entry
 //! that is proposed after the fence is applied after every write that passed it.
 
+use super::service::serves_repair;
 use super::{MembershipError, Node};
 use crate::error::NodeError;
 use crate::raft::bootstrap::card_at;
@@ -22,6 +23,7 @@ use coordinator_core::command::Command;
 use futures_util::future::join_all;
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore};
 
@@ -29,6 +31,10 @@ use tokio::sync::{Mutex, Semaphore};
 const LISTEN: Duration = Duration::from_millis(750);
 /// The most callers that are asked for their members at once.
 const MAX_INQUIRIES: u32 = 8;
+/// The file with the id of the cluster in which this node has taken a write that [`leaves_no_trace`].
+const CLIENT_DATA: &str = "client_data";
+/// How long a write waits for that file on a disk that stalls.
+const NOTE_LIMIT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -47,6 +53,8 @@ pub(super) struct StrayGuard {
     deciding: Mutex<()>,
     inquiries: Semaphore,
     founds_alone: bool,
+    /// Whether [`CLIENT_DATA`] names this cluster, or is being written.
+    noted_client_data: AtomicBool,
 }
 
 impl StrayGuard {
@@ -56,7 +64,10 @@ impl StrayGuard {
         let saved = serde_json::from_slice::<(String, WriteFence)>(&bytes).ok();
         let saved = saved
             .filter(|(cluster_id, _)| identity.founding().is_some_and(|own| own.cluster_id == *cluster_id));
+        let noted = std::fs::read_to_string(config.data_dir.join(CLIENT_DATA))
+            .is_ok_and(|cluster_id| identity.founding().is_some_and(|own| own.cluster_id == cluster_id));
         StrayGuard {
+            noted_client_data: AtomicBool::new(noted),
             fence: RwLock::new(saved.map_or(WriteFence::Open, |(_, fence)| fence)),
             deciding: Mutex::default(),
             inquiries: Semaphore::new(MAX_INQUIRIES as usize),
@@ -64,6 +75,18 @@ impl StrayGuard {
                 || config.peers.iter().all(|peer| peer.address() == config.address()),
         }
     }
+
+    pub(super) fn has_noted_client_data(&self) -> bool {
+        self.noted_client_data.load(Ordering::SeqCst)
+    }
+}
+
+/// Writes of clients that the state forgets once they are undone or expire. Tasks and runs are counted for good.
+pub(super) fn leaves_no_trace(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::NamedLease { .. } | Command::Maintenance { .. } | Command::ChangeSettings { .. }
+    ) && !serves_repair(command)
 }
 
 fn refused<T>(why: impl Into<String>) -> Result<T, MembershipError> {
@@ -83,8 +106,23 @@ impl Node {
     fn explain(&self, fence: &WriteFence) -> Option<Obstacle> {
         let WriteFence::Fenced { home_cluster_id } = fence else { return None };
         Some(Reason::Fenced.because(format!(
-"this node runs a cluster of its own, but is a member of cluster {home_cluster_id} (to return it: {}; to keep it apart: {})",
-self.command("set-aside"), self.command("unfence"))))
+            "this node runs a cluster of its own, but is a member of cluster {home_cluster_id} (to read or back up what it accepted, add ?consistency=stray; to return it: {}; to keep it apart: {})",
+            self.command("set-aside"),
+            self.command("unfence")
+        )))
+    }
+
+    /// Remembers, also across restarts, that a client's write is about to be proposed.
+    pub(super) async fn note_client_data(&self) {
+        let Some(cluster_id) = self.cluster_id().filter(|_| self.fenced().is_none()) else { return };
+        if self.shared.stray.noted_client_data.swap(true, Ordering::SeqCst) {
+            return;
+        }
+        let path = self.shared.data_dir.join(CLIENT_DATA);
+        let saving = self.on_disk(move || program::durable::replace(&path, cluster_id.as_bytes()));
+        if let Ok(Err(error)) = tokio::time::timeout(NOTE_LIMIT, saving).await {
+            tracing::warn!(%error, "can't save that this cluster has held client data");
+        }
     }
 
     pub(super) fn unless_fenced(

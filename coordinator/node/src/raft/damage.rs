@@ -1,14 +1,26 @@
 //! A log that is damaged or was removed: the node stops voting if it may
-//! ([`coordinator_core::replica::Release`]), and says what it waits for if it may not.
+//! ([`coordinator_core::replica::Release`]), and tells the operator what to do if it may not.
+//!
+//! Invariant: that instruction is written here only. It names nodes, so it reads the same on each of them, and
+//! the monitor, `doctor` and the recovery daemon quote it. Two instructions could restart two nodes at once.
+
+mod durability;
+
+pub(crate) use durability::Durability;
 
 use super::driver::{Driver, Waiting};
-use super::publish::Publisher;
+use api::service::BACK_UP_FIRST;
 use coordinator_core::replica::{OlderEntries, ReleaseObstacle};
+use raft::eraftpb::{Message, MessageType};
+use std::time::{Duration, Instant};
+
+/// How long the pulses take to tell the leader of a lost log.
+const TELLING: Duration = Duration::from_millis(250);
 
 /// What a node says that a damaged log keeps out, with the way back.
 pub fn kept_out(damage: &str, address: &str) -> String {
     format!(
-        "{damage}; the node does not vote or serve. To bring it back as a new member, with its log kept in quarantine: holdfast node rejoin {address}"
+        "{damage}; the node does not vote or serve. If that is so on a majority, copy every data directory and see `coordinator recover-quorum --help`. Otherwise, to bring it back as a new member, with its log kept in quarantine: holdfast node rejoin {address}"
     )
 }
 
@@ -18,6 +30,7 @@ impl<O: OlderEntries> Driver<O> {
         let damage = self.fitness.writer.disk.lock().loss().map(|loss| loss.detail);
         match (&waiting.damage, &damage) {
             (None, Some(why)) => {
+                waiting.damaged_at = Some(Instant::now());
                 tracing::error!(
                     why,
                     "this node's log is damaged; asking the leader whether the node may stop voting"
@@ -32,35 +45,83 @@ impl<O: OlderEntries> Driver<O> {
         waiting.damage = damage;
     }
 
+    /// Leaves out a leader's entries until it can know that this log is lost: it would count their
+    /// acknowledgements as copies. It sends them again.
+    pub(super) fn withhold_acknowledgements(&self, messages: &mut Vec<Message>, waiting: &Waiting) {
+        if waiting.damage.is_some() && waiting.damaged_at.is_some_and(|at| at.elapsed() < TELLING) {
+            messages.retain(|message| message.get_msg_type() != MessageType::MsgAppend);
+        }
+    }
+
     /// Whether the leader has let this node go: from now on it is what it would be after a restart.
     pub(super) fn stops_for_damage(&self, waiting: &Waiting) -> bool {
         let damage = waiting.damage.as_deref().filter(|_| self.replica.is_released());
         if let Some(damage) = damage {
             tracing::error!("the other voters form a quorum: this node stops voting");
-            (self.fail)(kept_out(damage, &self.publisher.address_of(self.raft_id)));
+            (self.fail)(kept_out(damage, &self.argument(&[self.raft_id])));
         }
         damage.is_some()
     }
 
-    /// Why the node still votes with a damaged log, and what to do first.
-    pub(super) fn held_detail(&self, waiting: &Waiting) -> Option<String> {
-        let (damage, held) = (waiting.damage.as_deref()?, self.replica.held()?);
-        Some(format!("{damage}. {}", advice(held, self.raft_id, &self.publisher)))
+    /// Notes why the node still votes with a damaged log, and logs each new instruction.
+    pub(super) fn explain_damage(&self, waiting: &mut Waiting) {
+        let explained = waiting.damage.as_ref().zip(self.replica.held()).map(|(damage, held)| {
+            let Some(step) = self.next_step(held) else {
+                return format!("{damage}. The node is asking the leader whether it may stop voting");
+            };
+            format!(
+                "{damage}. The node still votes, because the sound voters are no majority. {BACK_UP_FIRST}: `coordinator backup --coordinators {} --out holdfast-rescue.tar`. Then {step}.",
+                self.argument(&self.backup_sources(waiting))
+            )
+        });
+        if let Some(why) = explained.as_ref().filter(|_| explained != waiting.held)
+            && why.contains(BACK_UP_FIRST)
+        {
+            tracing::error!(why, "this node's log is lost, and the cluster needs its vote");
+        }
+        waiting.held = explained;
     }
-}
 
-fn advice(held: ReleaseObstacle, own: u64, names: &Publisher) -> String {
-    let name = |id: u64| names.name_of(id).unwrap_or_else(|| format!("member {id}"));
-    match held {
-        ReleaseObstacle::Asking => "The node is asking the leader whether it may stop voting".into(),
-        ReleaseObstacle::Missing(id) => format!(
-            "It still votes, because the others have no quorum without it. Bring {} back first; do not restart this node before that",
-            name(id)
-        ),
-        ReleaseObstacle::Restart(id) => format!(
-            "It still votes, because other logs are damaged, too. Restart {} first and let it rejoin (holdfast node rejoin {}); then the others, one at a time",
-            if id == own { "this node".into() } else { name(id) }, names.address_of(id)
-        ),
-        ReleaseObstacle::TooFewVoters => "It still votes, because this cluster needs every voter. Do not restart it: take a backup now (coordinator backup), then add members until there are three".into(),
+    /// What follows the backup; none while the cluster may still help itself.
+    fn next_step(&self, held: ReleaseObstacle) -> Option<String> {
+        let rejoin =
+            |id| format!("if its role is failed, run `holdfast node rejoin {}`", self.argument(&[id]));
+        Some(match held {
+            ReleaseObstacle::Asking => return None,
+            ReleaseObstacle::Missing(id) => format!(
+                "bring {} back; {}. Leave the other nodes running until it votes again",
+                self.name(id),
+                rejoin(id)
+            ),
+            ReleaseObstacle::Restart(id) => format!(
+                "restart {}; {}. Leave the other nodes running until it votes again",
+                self.name(id),
+                rejoin(id)
+            ),
+            ReleaseObstacle::TooFewVoters => {
+                "add members until there are three (see `holdfast members add --help`). Leave every node running until they vote".into()
+            }
+        })
+    }
+
+    /// The voters that answer, those with sound logs first.
+    fn backup_sources(&self, waiting: &Waiting) -> Vec<u64> {
+        let mut voters = waiting.sets.voters.clone();
+        voters.retain(|id| self.answers(*id));
+        voters.sort_by_key(|id| (self.has_lost_log(*id, waiting), *id));
+        voters
+    }
+
+    fn name(&self, raft_id: u64) -> String {
+        self.publisher.name_of(raft_id).unwrap_or_else(|| format!("member {raft_id}"))
+    }
+
+    /// The addresses of these members, as one word of a command line.
+    fn argument(&self, members: &[u64]) -> String {
+        let scheme = if self.limits.uses_tls { "https://" } else { "" };
+        let urls: Vec<_> =
+            members.iter().map(|id| format!("{scheme}{}", self.publisher.address_of(*id))).collect();
+        let word = urls.join(",");
+        if word.contains('[') { format!("'{word}'") } else { word }
     }
 }

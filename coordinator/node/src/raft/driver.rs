@@ -100,6 +100,10 @@ pub(super) struct Waiting {
     pub(super) silence: Option<Duration>,
     /// What a check found damaged in the log.
     pub(super) damage: Option<String>,
+    /// When the damage was found.
+    pub(super) damaged_at: Option<Instant>,
+    /// Why the node still votes with a damaged log, and what to do.
+    pub(super) held: Option<String>,
     /// This leader is giving leadership away because of its trouble.
     pub(super) handing_over: bool,
     elections: u64,
@@ -131,6 +135,8 @@ impl<O: OlderEntries> Driver<O> {
             condition: Condition::default(),
             silence: None,
             damage: None,
+            damaged_at: None,
+            held: None,
             handing_over: false,
             elections: 0,
             compacted_at: Instant::now(),
@@ -152,11 +158,13 @@ impl<O: OlderEntries> Driver<O> {
             self.propose(&mut waiting);
             let turn = self.replica.turn();
             self.set_pulse(&waiting);
+            self.mind_durability(&waiting);
             self.hand_out(turn, &mut waiting);
             self.publish(&mut waiting);
             self.turns.fetch_add(1, Ordering::Relaxed);
         }
         self.fitness.check.lock().probe = None;
+        self.fitness.settings.durability.end();
         if let Some(write) = self.replica.settle() {
             let _ = self.writer.send(write);
         }
@@ -186,6 +194,7 @@ impl<O: OlderEntries> Driver<O> {
                 default(until(next_tick)) => None,
             }
         };
+        self.take_damage(waiting);
         // If clients are waiting, an entry follows shortly and tells the others what is committed.
         let entry_follows = matches!(first, Some(Input::Propose(..))) || !self.outbox.clients.is_empty();
         self.replica.commit_rides(entry_follows);
@@ -213,6 +222,7 @@ impl<O: OlderEntries> Driver<O> {
         match input {
             Input::Peer(mut messages) => {
                 self.fitness.admit(&mut messages);
+                self.withhold_acknowledgements(&mut messages, waiting);
                 waiting.silence = Some(Duration::ZERO);
                 self.outbox.peers_waiting.fetch_sub(1, Ordering::Relaxed);
                 messages.into_iter().for_each(|m| self.replica.step(m));
@@ -272,7 +282,7 @@ impl<O: OlderEntries> Driver<O> {
             self.replica.catch_up(due);
             waiting.sets = self.replica.voter_sets();
             self.compare_ends(waiting);
-            self.take_damage(waiting);
+            self.explain_damage(waiting);
             self.mind_fitness(waiting);
             self.check_self(due, waiting);
             self.compact_again(waiting);
@@ -453,8 +463,7 @@ impl<O: OlderEntries> Driver<O> {
         }
         waiting.elections = self.replica.elections();
         let matched = self.replica.progress();
-        let held = self.held_detail(waiting);
-        self.publisher.publish(&standing, &matched, self.replica.awaited(), held);
+        self.publisher.publish(&standing, &matched, self.replica.awaited(), waiting.held.clone());
         if !waiting.traced.is_empty() {
             let name_of = |peer| self.publisher.name_of(peer);
             waiting.traced.matched(self.telemetry.traces(), self.raft_id, &matched, name_of);

@@ -14,6 +14,8 @@ pub struct RaftLimits {
     max_log_entries: AtomicU64,
     /// The average size of the entries before the newest snapshot.
     entry_bytes: AtomicU64,
+    /// Whether addresses in commands need `https://`. No reload changes it.
+    pub(super) uses_tls: bool,
 }
 
 impl RaftLimits {
@@ -24,6 +26,7 @@ impl RaftLimits {
             snapshot_threshold_entries: AtomicU64::new(config.snapshot_threshold),
             max_log_entries: AtomicU64::new(config.max_log_size),
             entry_bytes: AtomicU64::new(0),
+            uses_tls: config.enable_tls,
         }
     }
 

@@ -1,6 +1,7 @@
-//! The replicated settings for those who check requests: read without the machine, which the
-//! applier holds for a whole batch.
+//! What those who check requests read without the machine, which the applier holds for a whole batch: the
+//! replicated settings, a summary of the state, and whether a write would be durable.
 
+use super::damage::Durability;
 use coordinator_core::machine::{Limits, Machine, StateSummary};
 use parking_lot::RwLock;
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use std::sync::Arc;
 pub struct Settings {
     limits: RwLock<Arc<Limits>>,
     summary: RwLock<StateSummary>,
+    pub(crate) durability: Durability,
 }
 
 impl Settings {

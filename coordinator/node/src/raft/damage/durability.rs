@@ -1,0 +1,163 @@
+//! Whether a write is durable while a voter's log is lost.
+//!
+//! A voter with a lost log keeps acknowledging entries, because its repair needs a quorum for membership changes
+//! and the lease `recovery`. Raft counts those acknowledgements, so "committed" no longer means "durable".
+//!
+//! Invariant: a client's write succeeds only once a majority of each set of voters has it in sound logs. It is
+//! refused if no such majority answers, and its outcome is unknown if that turns out after it was proposed.
+
+use crate::error::NodeError;
+use crate::raft::driver::{Driver, Waiting};
+use coordinator_core::members::checks::quorum;
+use coordinator_core::replica::{OlderEntries, VoterSets};
+use raft::StateRole;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::sync::watch;
+
+/// What the owner thread tells requests about lost logs.
+#[derive(Debug, Default)]
+pub(crate) struct Durability {
+    /// Whether any voter's log is lost. While none is, requests read nothing else.
+    is_impaired: AtomicBool,
+    progress: watch::Sender<SoundProgress>,
+}
+
+/// How far the sound logs have come.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct SoundProgress {
+    /// The last entry known to be in a majority of sound logs.
+    durable_index: u64,
+    /// Whether this node can learn of later ones: only a leader does.
+    advances: bool,
+    /// Why clients' writes are refused.
+    refusal: Option<String>,
+}
+
+impl Durability {
+    /// Why no client's write would be durable now.
+    pub(crate) fn refusal(&self) -> Option<String> {
+        self.is_impaired.load(Ordering::Acquire).then(|| self.progress.borrow().refusal.clone())?
+    }
+
+    /// Waits until the committed entry at `index` is in a majority of sound logs.
+    pub(crate) async fn confirm(&self, index: u64) -> Result<(), NodeError> {
+        if !self.is_impaired.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        let mut progress = self.progress.subscribe();
+        let settled = progress.wait_for(|now| now.durable_index >= index || !now.advances);
+        match Box::pin(settled).await {
+            Ok(now) if now.durable_index >= index => Ok(()),
+            _ => Err(NodeError::NotDurable),
+        }
+    }
+
+    /// The owner thread has ended: the node's role now says why it refuses.
+    pub(crate) fn end(&self) {
+        self.progress.send_modify(|progress| (progress.advances, progress.refusal) = (false, None));
+    }
+}
+
+impl<O: OlderEntries> Driver<O> {
+    /// Whether this member said in its last pulse, however old, that its log is damaged or removed.
+    pub(super) fn has_lost_log(&self, raft_id: u64, waiting: &Waiting) -> bool {
+        match raft_id == self.raft_id {
+            true => waiting.damage.is_some(),
+            false => waiting.ends.get(&raft_id).is_some_and(|pulse| pulse.release.request.is_some()),
+        }
+    }
+
+    pub(super) fn answers(&self, raft_id: u64) -> bool {
+        raft_id == self.raft_id || self.replica.hears_pulses_of(raft_id)
+    }
+
+    /// Must run before the turn's committed entries go to the applier, which answers their clients.
+    pub(in crate::raft) fn mind_durability(&self, waiting: &Waiting) {
+        let Durability { is_impaired, progress } = &self.fitness.settings.durability;
+        let was_impaired = is_impaired.load(Ordering::Relaxed);
+        let is_lost = |id: &u64| self.has_lost_log(*id, waiting);
+        if !waiting.sets.voters.iter().chain(&waiting.sets.outgoing).any(is_lost) {
+            if was_impaired {
+                self.publish_progress(SoundProgress {
+                    durable_index: u64::MAX,
+                    advances: true,
+                    refusal: None,
+                });
+                is_impaired.store(false, Ordering::Release);
+            }
+            return;
+        }
+        let (sets, standing, matched) =
+            (self.replica.voter_sets(), self.replica.standing(), self.replica.progress());
+        let sound_end = |id: u64| {
+            matched.iter().find(|(member, _)| *member == id && !is_lost(&id)).map_or(0, |(_, index)| *index)
+        };
+        let before = if was_impaired { progress.borrow().durable_index } else { waiting.applied };
+        let refusal = self.lack_of_majority(&sets, waiting);
+        self.publish_progress(SoundProgress {
+            durable_index: majority_index(&sets, sound_end).min(standing.commit).max(before),
+            advances: standing.role == StateRole::Leader && refusal.is_none(),
+            refusal,
+        });
+        is_impaired.store(true, Ordering::Release);
+    }
+
+    fn publish_progress(&self, now: SoundProgress) {
+        let progress = &self.fitness.settings.durability.progress;
+        if *progress.borrow() == now {
+            return;
+        }
+        let before = progress.send_replace(now.clone());
+        match (before.refusal, now.refusal) {
+            (None, Some(why)) => tracing::error!(why, "refusing clients' writes"),
+            (Some(_), None) => tracing::info!("a majority has sound logs again; accepting clients' writes"),
+            _ => {}
+        }
+    }
+
+    /// Names the voters that don't count, if the others are no majority.
+    fn lack_of_majority(&self, sets: &VoterSets, waiting: &Waiting) -> Option<String> {
+        let fault = |id: u64| match id {
+            _ if self.has_lost_log(id, waiting) => Some("has lost its log"),
+            _ if !self.answers(id) => Some("does not answer"),
+            _ if waiting.ends.get(&id).is_some_and(|pulse| pulse.condition.disk_blocked) => {
+                Some("can't write")
+            }
+            _ => None,
+        };
+        let is_short = |set: &&Vec<u64>| {
+            !set.is_empty() && set.iter().filter(|id| fault(**id).is_none()).count() < quorum(set.len())
+        };
+        let short = [&sets.voters, &sets.outgoing].into_iter().find(is_short)?;
+        let mut faults: Vec<_> = short
+            .iter()
+            .filter_map(|id| fault(*id).map(|fault| format!("{} {fault}", self.name(*id))))
+            .collect();
+        faults.sort();
+        Some(format!("no write would be durable on a majority: {}", faults.join(", ")))
+    }
+}
+
+/// The highest index that a majority of each set has, given where each voter's log ends.
+fn majority_index(sets: &VoterSets, end_of: impl Fn(u64) -> u64) -> u64 {
+    let of_set = |set: &Vec<u64>| {
+        let mut ends: Vec<u64> = set.iter().copied().map(&end_of).collect();
+        ends.sort_unstable();
+        ends.into_iter().nth_back(quorum(set.len()) - 1)
+    };
+    [&sets.voters, &sets.outgoing].into_iter().filter_map(of_set).min().unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_needs_a_majority_of_both_sets_of_a_joint_configuration() {
+        let end_of = |id: u64| [9, 0, 4, 8][id as usize - 1];
+        let mut sets = VoterSets { index: 0, voters: vec![1, 2, 4], outgoing: Vec::new() };
+        assert_eq!(majority_index(&sets, end_of), 8);
+        sets.outgoing = vec![1, 2, 3];
+        assert_eq!(majority_index(&sets, end_of), 4);
+    }
+}
