@@ -6,10 +6,14 @@
 use crate::cause::Cause::*;
 use crate::cluster_view::{ClusterView, NodeView};
 use crate::finding::{Finding, Severity};
+use crate::report::shorten;
 use api::cluster::Role;
+use api::service::BACK_UP_FIRST;
 
 /// A limit that was set very low is not merely doubled: it would be reached again at once.
 const LEAST_RAISED_LIMIT: u64 = 10_000;
+/// The most characters of a node's own instruction.
+const MAX_QUOTED_CHARS: usize = 900;
 
 /// The instruction, and the command in it. `retry` makes a daemon that has given up try again.
 pub(super) fn of(
@@ -17,6 +21,9 @@ pub(super) fn of(
     snapshot: &ClusterView,
     retry: Option<String>,
 ) -> (String, Option<String>) {
+    if let Some(text) = from_nodes(finding, snapshot) {
+        return (text, None);
+    }
     let nodes = finding.nodes.join(", ");
     let with_command = match retry.filter(|_| finding.cause == CrashLoop) {
         Some(retry) => {
@@ -28,6 +35,17 @@ pub(super) fn of(
         Some((text, command)) => (format!("{text}: `{command}`"), Some(command)),
         None => (by_hand(finding).replace("NODE", &nodes), None),
     }
+}
+
+/// What the nodes say to do while the cluster needs the vote of a lost log. Only they know which one may stop.
+pub(super) fn from_nodes(finding: &Finding, snapshot: &ClusterView) -> Option<String> {
+    if !matches!(finding.cause, DataRemoved | LogDamaged) {
+        return None;
+    }
+    finding.nodes.iter().chain(&snapshot.quorum.voters).find_map(|name| {
+        let detail = snapshot.report_of(name)?.status.role_detail.as_ref()?;
+        Some(shorten(&detail[detail.rfind(BACK_UP_FIRST)?..], MAX_QUOTED_CHARS))
+    })
 }
 
 /// The setting and its value in a refusal such as `9 of 9 unfinished tasks (setting unfinished_tasks)`.
@@ -63,9 +81,19 @@ fn with_command(finding: &Finding, snapshot: &ClusterView) -> Option<(String, St
             );
             (text, format!("node set-aside {} {cluster}", quoted(&url(stray))))
         }
-        DataRemoved | LogDamaged if node?.role() == Some(Role::Failed) => {
-            (format!("Let {name} rejoin as a new member"), on_node("rejoin")?)
+        DataRemoved | LogDamaged if node?.role() != Some(Role::Failed) => {
+            let text = format!(
+                "Save the data with a backup, and leave {name} running unless its status in the evidence says otherwise"
+            );
+            return Some((text, format!("coordinator backup {cluster} --out holdfast-rescue.tar")));
         }
+        DataRemoved | LogDamaged if !snapshot.quorum.is_met() => (
+            format!(
+                "If a majority has the role failed, copy every data directory and see `coordinator recover-quorum --help`. Otherwise let {name} rejoin as a new member"
+            ),
+            on_node("rejoin")?,
+        ),
+        DataRemoved | LogDamaged => (format!("Let {name} rejoin as a new member"), on_node("rejoin")?),
         LogDiffers | StateDiffers => (
             format!("Give {name} the majority's state; its own goes into quarantine"),
             on_node("force-sync")?,
@@ -138,9 +166,6 @@ fn for_cause(cause: crate::Cause) -> &'static str {
             "Start the process of NODE again with its old data directory. If that is lost, start it empty: it rejoins."
         }
         Stopped => "Start NODE when you are done with it.",
-        DataRemoved | LogDamaged => {
-            "Do not restart NODE: it would not vote again. First bring back the nodes that the evidence names."
-        }
         LogDiffers | StateDiffers => {
             "Keep every data directory and replace nothing. Start the voters that are down, so that a majority can agree."
         }
@@ -186,7 +211,7 @@ fn for_cause(cause: crate::Cause) -> &'static str {
             "Repair the worker's host. It gets one task every 10 seconds, and is released by the first that it can run."
         }
         RecoveryDown => "Start the recovery daemon. If it is running, check its log and its token.",
-        DatabaseDamaged | OperationOverdue | TaskLimit | LogGrowth | ForgottenVoter | UnplaceableTasks
-        | Unknown => "Read the log of NODE.",
+        DataRemoved | LogDamaged | DatabaseDamaged | OperationOverdue | TaskLimit | LogGrowth
+        | ForgottenVoter | UnplaceableTasks | Unknown => "Read the log of NODE.",
     }
 }

@@ -235,7 +235,11 @@ fn incident(mut finding: Finding, symptoms: Vec<String>, snapshot: &ClusterView)
         notes.iter().max_by_key(|note| (note.repairing, note.retry.is_some(), note.host_evidence.is_some()));
     // The daemon waits out a planned stop, so only an operator ends an outage that one causes.
     let is_planned_outage = finding.cause == Stopped && stops && !is_election;
+    // While every voter still votes, a daemon has no step that frees one with a lost log.
+    let awaits_operator = instruction::from_nodes(&finding, snapshot).is_some()
+        && snapshot.quorum.reporting.len() == snapshot.quorum.voters.len();
     let is_in_hand = !is_planned_outage
+        && !awaits_operator
         && note.map_or_else(|| will_be_picked_up(&finding, snapshot), |note| note.repairing);
     let (instruction, command) =
         instruction::of(&finding, snapshot, note.and_then(|note| note.retry.clone()));

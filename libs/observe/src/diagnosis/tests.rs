@@ -361,3 +361,38 @@ fn a_limit_that_keeps_refusing_runs_is_an_incident_while_tasks_are_accepted() {
         assert_eq!(summaries(&incidents), expected);
     }
 }
+
+#[test]
+fn the_instruction_for_lost_logs_is_the_one_that_the_nodes_give() {
+    let told = "Take a backup first: `coordinator backup`. Then restart node-3.";
+    let (_, incidents) = after(|a| {
+        for n in [1, 3] {
+            a.service(n).cannot_persist = obstacle(Reason::DataRemoved);
+            a.report(n).status.role_detail = Some(format!("a file of node-{n} is gone. {told}"));
+        }
+    });
+    assert_eq!(incidents.iter().map(|incident| &incident.instruction).collect::<Vec<_>>(), [told; 2]);
+}
+
+#[test]
+fn a_node_of_an_earlier_release_with_a_lost_log_is_not_contradicted() {
+    let (_, incidents) = after(|a| {
+        a.service(3).cannot_persist = obstacle(Reason::DataRemoved);
+        a.report(3).status.role_detail = Some("Restart this node first".into());
+    });
+    assert!(incidents[0].instruction.starts_with("Save the data with a backup"), "{incidents:?}");
+    assert!(incidents[0].finding.evidence.contains(&"Restart this node first".to_owned()));
+}
+
+#[test]
+fn failed_nodes_are_told_to_rejoin_only_if_the_others_are_a_majority() {
+    for (first, start) in [(3, "Let node-3 rejoin"), (2, "If a majority has the role failed, copy")] {
+        let (_, incidents) = after(|a| {
+            for n in first..=3 {
+                a.service(n).cannot_persist = obstacle(Reason::LogDamaged);
+                a.report(n).status.role = api::cluster::Role::Failed;
+            }
+        });
+        assert!(incidents[0].instruction.starts_with(start), "{incidents:?}");
+    }
+}
