@@ -10,6 +10,8 @@ use api::name::{self, is_loopback};
 use std::collections::BTreeSet;
 
 const MAX_PEERS: usize = 1_024;
+/// Sums and multiples of a longer timer could overflow.
+const MAX_TIMER_MS: u64 = 1_000_000_000_000_000;
 
 /// Checks every value, also against the others.
 pub fn check(config: &Config) -> Findings {
@@ -170,12 +172,21 @@ fn peers(config: &Config, found: &mut Findings) {
     }
 }
 
+/// The first timer that no node can run with, and why.
+fn timer_out_of_bounds(least: u64, most: u64, beat: u64) -> Option<(&'static str, String)> {
+    if beat == 0 {
+        return Some(("heartbeat_interval", "must be at least 1 ms".into()));
+    }
+    let all = [("heartbeat_interval", beat), ("election_timeout_min", least), ("election_timeout_max", most)];
+    let (key, ms) = all.into_iter().find(|(_, ms)| *ms > MAX_TIMER_MS)?;
+    Some((key, format!("is {ms} ms; must be at most {MAX_TIMER_MS} ms")))
+}
+
 fn timers(config: &Config, found: &mut Findings) {
     let (least, most, beat) =
         (config.election_timeout_min, config.election_timeout_max, config.heartbeat_interval);
-    if beat == 0 {
-        found.fault("heartbeat_interval", "must be at least 1 ms");
-        return;
+    if let Some((key, why)) = timer_out_of_bounds(least, most, beat) {
+        return found.fault(key, why);
     }
     if least < 2 * beat {
         found.fault(

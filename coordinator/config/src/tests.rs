@@ -232,6 +232,14 @@ fn timers_outside_the_recommended_ranges_are_warned_of() {
 }
 
 #[test]
+fn a_timer_that_would_overflow_is_refused() {
+    for key in ["heartbeat_interval", "election_timeout_min", "election_timeout_max"] {
+        let error = load(with(json!({key: u64::MAX})), &[]).unwrap_err();
+        assert!(error.contains(key) && error.contains("must be at most"), "{error}");
+    }
+}
+
+#[test]
 fn what_is_unusual_is_noted() {
     for (key, changes, says) in [
         ("node_id", json!({"node_id": "first"}), "a name and a number"),

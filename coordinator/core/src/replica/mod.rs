@@ -261,6 +261,7 @@ impl<O: OlderEntries> Replica<O> {
         older: O,
         logger: &slog::Logger,
     ) -> Result<Self, String> {
+        let config = timers::spread(config);
         if config.applied > recovered.last.index {
             return Err(format!(
                 "the machine has applied index {}, but the log ends at {}: entries are missing",

@@ -3,13 +3,14 @@
 //! Stretching delays a replica's own campaigns and a leader's quorum check. Heartbeats keep their pace, and so
 //! does the lease during which a follower ignores candidates: a contained voter votes as promptly as any other.
 //!
-//! A vote waits for two syncs in sequence. If those outlast the timeout, each election interrupts the one before, and
-//! no daemon can help, because its lease needs a leader. So the timeout doubles with every further term without one.
+//! A vote waits for two syncs in sequence. If those outlast the timeout, each election interrupts the one before. A
+//! recovery daemon stretches the timers then, but a cluster may have none. So the timeout also doubles with every
+//! further term without a leader.
 //!
 //! Invariant: only time is changed, never the rules of a vote, so a replica that alone can win still does.
 //! With raft-rs' priorities, two voters can refuse each other for ever.
 
-use super::{OlderEntries, Replica};
+use super::{OlderEntries, Replica, ReplicaConfig};
 use api::service::MAX_TIMER_FACTOR;
 use raft::StateRole;
 
@@ -18,6 +19,20 @@ const MAX_DOUBLINGS: u32 = 4;
 const _: () = assert!(1 << MAX_DOUBLINGS >= MAX_TIMER_FACTOR);
 /// Every election timeout is below this multiple of the configured maximum.
 pub(super) const MAX_STRETCH: usize = 2 << MAX_DOUBLINGS;
+
+/// No timer is longer, so that a stretched one can't overflow. At 10 ms a tick, this is almost two days.
+const MAX_TICKS: usize = 1 << 24;
+
+/// Moves apart the timers that rounding to ticks has made equal.
+///
+/// raft-rs refuses an election timeout that is not above the heartbeat, and panics at one that is not below its maximum.
+/// Candidates need at least two timeouts to draw from, or they could split the vote for ever.
+pub(super) fn spread(config: ReplicaConfig) -> ReplicaConfig {
+    let heartbeat_ticks = config.heartbeat_ticks.clamp(1, MAX_TICKS / 4);
+    let election_ticks_min = config.election_ticks_min.clamp(heartbeat_ticks + 1, MAX_TICKS / 2);
+    let election_ticks_max = config.election_ticks_max.clamp(election_ticks_min + 2, MAX_TICKS);
+    ReplicaConfig { heartbeat_ticks, election_ticks_min, election_ticks_max, ..config }
+}
 
 impl<O: OlderEntries> Replica<O> {
     /// Stretches the timers by `timer_factor`. With `avoid_leadership`, the replica campaigns later than every
@@ -71,7 +86,7 @@ impl<O: OlderEntries> Replica<O> {
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         mixed ^= mixed >> 31;
-        let span = (self.config.election_ticks_max - self.config.election_ticks_min).max(1);
+        let span = self.config.election_ticks_max - self.config.election_ticks_min;
         // With a damaged log it goes last; two of them must not meet every time.
         let earliest = if self.is_damaged() { span / 2 } else { 0 };
         let drawn = earliest + (mixed % (span - earliest) as u64) as usize;
@@ -81,8 +96,68 @@ impl<O: OlderEntries> Replica<O> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::fixture::Group;
+    use super::super::RecoveredLog;
+    use super::super::fixture::{self, Group};
     use super::*;
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    /// Ticks a voter with these timers under every containment and after any number of failed elections.
+    fn tick_at_every_stretch([heartbeat_ms, min_ms, max_ms]: [usize; 3], seed: u64) {
+        let config = ReplicaConfig {
+            heartbeat_ticks: heartbeat_ms.div_ceil(10),
+            election_ticks_min: min_ms.div_ceil(10),
+            election_ticks_max: max_ms.div_ceil(10),
+            seed,
+            ..fixture::config(1)
+        };
+        let recovered = RecoveredLog { conf_state: fixture::voters(&[1, 2, 3]), ..RecoveredLog::default() };
+        let mut replica = fixture::replica(config, Vec::new(), recovered);
+        for term in 1..=u64::from(MAX_DOUBLINGS) + 3 {
+            replica.raw.raft.become_follower(term, raft::INVALID_ID);
+            for factor in 0..=MAX_TIMER_FACTOR + 1 {
+                for avoids_leadership in [false, true] {
+                    replica.contain(factor, avoids_leadership);
+                    replica.tick();
+                }
+            }
+        }
+        assert!(replica.leaderless_terms > MAX_DOUBLINGS, "the longest back-off was reached");
+    }
+
+    #[test]
+    fn timers_that_round_to_the_same_tick_work() {
+        tick_at_every_stretch([50, 151, 160], 1);
+        tick_at_every_stretch([1, 2, 3], 1);
+    }
+
+    #[allow(clippy::disallowed_methods)] // Only the test reads the environment.
+    fn seeded() -> ProptestConfig {
+        let seed = std::env::var("HOLDFAST_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1);
+        println!("HOLDFAST_SEED={seed}");
+        ProptestConfig {
+            rng_seed: RngSeed::Fixed(seed),
+            failure_persistence: None,
+            ..ProptestConfig::default()
+        }
+    }
+
+    fn milliseconds() -> impl Strategy<Value = usize> {
+        prop_oneof![3 => 0..12_usize, 2 => 0..2_000_usize, 1 => 0..1_usize << 50]
+    }
+
+    proptest! {
+        #![proptest_config(seeded())]
+
+        #[test]
+        fn all_timers_that_the_config_accepts_work(
+            (beat, above_two_beats, span) in (milliseconds(), milliseconds(), milliseconds()),
+            seed: u64,
+        ) {
+            let min_ms = 2 * (beat + 1) + above_two_beats;
+            tick_at_every_stretch([beat + 1, min_ms, min_ms + 1 + span], seed);
+        }
+    }
 
     #[test]
     fn a_contained_voter_votes_promptly() {
