@@ -3,6 +3,8 @@ kind: Service
 metadata:
   name: monitor
 spec:
+  # The pages and metrics of a stalled monitor say that it has stalled.
+  publishNotReadyAddresses: true
   selector:
     app: monitor
   ports:

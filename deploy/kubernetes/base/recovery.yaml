@@ -31,6 +31,8 @@ kind: Service
 metadata:
   name: recovery
 spec:
+  # Prometheus, the monitor and operators must reach the daemon most of all when it is in trouble.
+  publishNotReadyAddresses: true
   selector:
     app: recovery
   ports:
@@ -85,9 +87,10 @@ spec:
               port: http
             initialDelaySeconds: 60
             failureThreshold: 6
+          # Not /api/health, which fails while the daemon is halted: a StatefulSet updates no pod that is not ready.
           readinessProbe:
             httpGet:
-              path: /api/health
+              path: /api/health/live
               port: http
           resources:
             requests:

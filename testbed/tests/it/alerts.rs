@@ -121,3 +121,15 @@ fn every_failure_that_the_monitor_names_has_an_alert() {
         assert_eq!(faults.matches(&format!("kind=\"{kind}\"")).count(), 1, "{kind}");
     }
 }
+
+#[test]
+fn kubernetes_keeps_a_program_in_trouble_within_reach_of_prometheus() {
+    let targets = read("deploy/kubernetes/prometheus.yml");
+    for program in ["coordinator", "monitor", "recovery"] {
+        assert!(targets.contains(&format!("{program}.holdfast.svc")), "{program} is scraped by another name");
+        let manifest = read(&format!("deploy/kubernetes/base/{program}.yaml"));
+        let head = format!("kind: Service\nmetadata:\n  name: {program}\n");
+        let service = manifest.split("\n---\n").find(|resource| resource.contains(&head)).unwrap();
+        assert!(service.contains("\n  publishNotReadyAddresses: true\n"), "{service}");
+    }
+}
