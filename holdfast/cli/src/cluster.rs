@@ -246,7 +246,7 @@ pub struct TransferCommand {
     #[command(flatten)]
     pub cluster: ClusterArgs,
     /// Node id of the new leader; by default the most caught-up voter.
-    #[arg(long, value_name = "NODE")]
+    #[arg(long, value_name = "NODE", allow_hyphen_values = true)]
     pub to: Option<String>,
 }
 

@@ -8,6 +8,7 @@ use super::members::of_leader;
 use super::{CliError, ClusterArgs, print};
 use api::cluster::{CanLose, Leadership, Member, Status, Transfer};
 use client::{Client, Repeat};
+use program::shell::fill;
 use serde_json::json;
 use std::time::{Duration, Instant};
 
@@ -69,7 +70,7 @@ impl RollingRestartCommand {
     async fn restart(&self, client: &Client, node: &Member) -> Result<f64, CliError> {
         let address = node.address.clone().unwrap_or_default();
         self.wait(&format!("the cluster can lose {}", node.node_id), || async {
-            let path = format!("/api/cluster/can_lose?node={}", node.node_id);
+            let path = format!("/api/cluster/can_lose?node={}", program::percent_encode(&node.node_id));
             let verdict: CanLose =
                 client.with_deadline(LOOK_LIMIT).get(&path).await.map_err(|e| e.to_string())?;
             if verdict.can_lose { Ok(()) } else { Err(verdict.why) }
@@ -149,7 +150,7 @@ async fn look(client: &Client, address: &str) -> Result<Status, String> {
 
 async fn run(command: &str, node: &str, address: &str) -> Result<(), CliError> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    let filled = command.replace("{node}", node).replace("{host}", host.trim_matches(['[', ']']));
+    let filled = fill(&command.replace("{host}", host.trim_matches(['[', ']'])), "{node}", node);
     print::say(&format!("running: {filled}"));
     let status = tokio::process::Command::new("sh").arg("-c").arg(&filled).status().await;
     let status = status.map_err(|source| CliError::Io { what: format!("run {filled:?}"), source })?;

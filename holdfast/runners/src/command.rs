@@ -119,7 +119,8 @@ fn plain<'a>(name: &'a str, cwd: &str) -> &'a str {
 /// The tests are arguments of the shell, so that none of them is read as code.
 pub fn start(batch: &TestBatch, shell: &Path, folder: &Path) -> io::Result<Start> {
     let options = options(&batch.arguments).map_err(io::Error::other)?;
-    let line = options.run.replace(TESTS, "\"$@\"").replace(BATCH, &folder.display().to_string());
+    let line =
+        ::program::shell::fill(&options.run.replace(TESTS, "\"$@\""), BATCH, &folder.to_string_lossy());
     std::fs::write(folder.join(BEGAN), "")?;
     let mut command = vec![shell.display().to_string(), "-c".into(), line, "holdfast".into()];
     command.extend(listed(batch).into_iter().map(str::to_owned));
@@ -218,7 +219,7 @@ fn reports(batch: &TestBatch, folder: &Path) -> BTreeSet<PathBuf> {
     let modified = |file: &Path| file.metadata().and_then(|found| found.modified()).ok();
     let began = modified(&folder.join(BEGAN));
     let patterns = options.reports.iter().map(|pattern| {
-        let pattern = pattern.replace(BATCH, &folder.display().to_string());
+        let pattern = pattern.replace(BATCH, &glob::Pattern::escape(&folder.to_string_lossy()));
         Path::new(&batch.cwd).join(pattern).display().to_string()
     });
     let files = patterns.flat_map(|pattern| glob::glob(&pattern).into_iter().flatten().flatten());

@@ -196,7 +196,7 @@ fn a_skipped_test_beside_one_that_ran_does_not_hide_it() {
 
 #[test]
 fn tests_reach_the_command_as_arguments_and_never_as_code() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = tempfile::TempDir::with_prefix("a worker's folder ").unwrap();
     let names = ["a b", "$(touch gone)", "it's \"odd\"", "ü🙂\\", "[x]*"];
     let mut batch = batch(&names, folder.path());
     batch.arguments[3] = "printf '%s\\n' {tests} >{batch}/seen".into();

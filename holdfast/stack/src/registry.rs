@@ -60,9 +60,5 @@ pub(crate) fn remove(layout: &Layout) {
 
 /// A path as one word of a shell.
 pub(crate) fn quoted(path: &Path) -> String {
-    let text = path.to_string_lossy();
-    match text.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c)) {
-        true => text.into_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
+    program::shell_word(&path.to_string_lossy())
 }

@@ -12,10 +12,13 @@ pub mod owner;
 pub mod pem;
 pub mod private;
 pub mod rotating_file;
+pub mod shell;
 pub mod stop_mark;
 pub mod systemd;
+pub mod text;
 mod url;
 
+pub use shell::shell_word;
 pub use url::percent_encode;
 
 use std::io::Write;

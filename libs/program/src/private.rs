@@ -48,7 +48,7 @@ pub fn exposed(file: &Path) -> Option<String> {
     let found = std::fs::metadata(file).ok()?;
     let handed_out = found.uid() == 0 && !rustix::process::geteuid().is_root();
     let (mode, others) = (found.mode() & 0o777, if handed_out { 0o006 } else { 0o066 });
-    let file = file.display();
+    let file = crate::shell_word(&file.to_string_lossy());
     (mode & others != 0).then(|| {
         format!("is not private: {file} is open to other users (mode {mode:03o}); chmod 600 {file} closes it")
     })

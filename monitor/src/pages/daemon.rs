@@ -161,7 +161,8 @@ impl DaemonStatus {
 pub(super) fn resume(seen: &PageModel) -> Option<Command> {
     let url = &seen.audit.as_ref()?.url;
     let address = url.split_once("://").map_or(url.as_str(), |(_, address)| address);
-    let text = format!("holdfast repair resume --recovery {}", address.trim_end_matches('/'));
+    let text =
+        format!("holdfast repair resume --recovery {}", program::shell_word(address.trim_end_matches('/')));
     Some(Command { name: "To resume it".into(), text })
 }
 

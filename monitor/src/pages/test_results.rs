@@ -253,12 +253,8 @@ fn repeat(task: &TaskRecord, test: &str) -> Option<Command> {
 
 /// A text as one word of a shell; none if a page can't show it as it is.
 fn shell_word(text: &str) -> Option<String> {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-:=+,@%".contains(c);
     let is_shown = text.len() <= COMMAND_BYTES && web::escape::is_shown_as_it_is(text);
-    is_shown.then(|| match !text.is_empty() && text.chars().all(is_plain) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    })
+    is_shown.then(|| program::shell_word(text))
 }
 
 /// What the last runs say of a test.

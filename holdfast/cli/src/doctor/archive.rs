@@ -43,8 +43,11 @@ pub fn write(path: &Path, nodes: &[NodeObservation], verdict: &str) -> io::Resul
     file.sync_all()
 }
 
-/// A node's name as the name of a folder.
+/// A node's name as the name of a folder. A valid node id is kept, so that no two nodes share a folder.
 fn folder(name: &str) -> String {
+    if api::name::fault_of_node_id(name).is_none() && api::name::fault_of_address(name).is_some() {
+        return format!("nodes/{name}");
+    }
     let safe = |c: char| if c.is_ascii_alphanumeric() || "-_.".contains(c) { c } else { '_' };
     let folder: String = name.chars().map(safe).collect();
     format!("nodes/{}", folder.trim_start_matches('.'))
@@ -95,5 +98,11 @@ mod tests {
         assert_eq!(names[0].1, "all is well");
         assert!(names[1].1.contains("refused"));
         assert_eq!(write(&path, &[node], "").unwrap_err().kind(), io::ErrorKind::AlreadyExists);
+    }
+
+    #[test]
+    fn nodes_with_similar_ids_get_folders_of_their_own() {
+        let folders = ["节点", "结点", "127.0.0.1:8080", "../x"].map(folder);
+        assert_eq!(folders, ["nodes/节点", "nodes/结点", "nodes/127.0.0.1_8080", "nodes/_x"]);
     }
 }

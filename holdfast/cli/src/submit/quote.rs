@@ -1,13 +1,6 @@
 //! PURE. Putting a line into a shell command without the shell seeing into it.
 
-/// `text` as one word of a POSIX shell.
-pub fn quoted(text: &str) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "_@%+:,./-".contains(c);
-    if !text.is_empty() && text.chars().all(plain) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
-}
+use program::shell::{Quoting, quoting_after, shell_word};
 
 /// A command with places for the line.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,40 +26,22 @@ impl Template {
     /// Reads a template. `{}` inside quotes is refused: a quoted line in there would end the
     /// quotes, and the shell would read the line's own text as code.
     pub fn parse(text: &str) -> Result<Template, TemplateError> {
-        #[derive(PartialEq)]
-        enum Quoting {
-            Nothing,
-            Single,
-            Double,
-        }
-        let mut within = Quoting::Nothing;
-        let mut parts = vec![String::new()];
-        let mut chars = text.chars().peekable();
-        while let Some(c) = chars.next() {
-            if c == '{' && chars.peek() == Some(&'}') {
-                if within != Quoting::Nothing {
-                    return Err(TemplateError::PlaceInQuotes(text.into()));
-                }
-                chars.next();
-                parts.push(String::new());
-                continue;
+        let (mut parts, mut from) = (Vec::new(), 0);
+        for (at, place) in text.match_indices("{}") {
+            match quoting_after(&text[..at]) {
+                Quoting::Escaped => continue,
+                Quoting::Single | Quoting::Double => return Err(TemplateError::PlaceInQuotes(text.into())),
+                Quoting::Nothing => parts.push(text[from..at].to_owned()),
             }
-            let part = parts.last_mut().expect("there is always one part");
-            part.push(c);
-            match (c, &within) {
-                ('\\', Quoting::Nothing | Quoting::Double) => part.extend(chars.next()),
-                ('\'', Quoting::Nothing) => within = Quoting::Single,
-                ('\'', Quoting::Single) | ('"', Quoting::Double) => within = Quoting::Nothing,
-                ('"', Quoting::Nothing) => within = Quoting::Double,
-                _ => {}
-            }
+            from = at + place.len();
         }
+        parts.push(text[from..].to_owned());
         if parts.len() == 1 { Err(TemplateError::NoPlace(text.into())) } else { Ok(Template { parts }) }
     }
 
     /// The command for a line.
     pub fn render(&self, line: &str) -> String {
-        self.parts.join(&quoted(line))
+        self.parts.join(&shell_word(line))
     }
 
     /// Whether the command is pytest's, so that its collection output may be the input.
@@ -87,15 +62,6 @@ mod tests {
         assert!(output.status.success(), "{script:?}: {}", String::from_utf8_lossy(&output.stderr));
         let text = String::from_utf8(output.stdout).unwrap();
         text.split_terminator('\0').map(str::to_owned).collect()
-    }
-
-    #[test]
-    fn plain_words_stay_readable() {
-        assert_eq!(quoted("tests/test_a.py::test_b"), "tests/test_a.py::test_b");
-        assert_eq!(quoted("test_a.py::test_b[1-x y]"), "'test_a.py::test_b[1-x y]'");
-        assert_eq!(quoted("it's"), r"'it'\''s'");
-        assert_eq!(quoted(""), "''");
-        assert_eq!(quoted("A=1"), "'A=1'", "would be an assignment at the start of a command");
     }
 
     #[test]
@@ -120,7 +86,7 @@ mod tests {
 
         #[test]
         fn a_real_shell_gives_back_every_line(lines in proptest::collection::vec("[^\0]{0,40}", 1..20)) {
-            let script = format!("printf '%s\\0' {}", lines.iter().map(|l| quoted(l)).collect::<Vec<_>>().join(" "));
+            let script = format!("printf '%s\\0' {}", lines.iter().map(|l| shell_word(l)).collect::<Vec<_>>().join(" "));
             prop_assert_eq!(words(&script), lines);
         }
 
