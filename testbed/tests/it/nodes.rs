@@ -1,5 +1,7 @@
 //! Nodes on real disks: bad starts, log ends that were torn or damaged, snapshots between nodes.
 
+mod names;
+
 use api::admin::Verified;
 use api::cluster::{Role, Status};
 use api::task::TaskRecord;

@@ -35,6 +35,18 @@ pub(super) struct Handshake {
     pub(super) last_index: Option<u64>,
 }
 
+impl Handshake {
+    /// JSON in ASCII: nodes of earlier releases read no other header value, and a node id may be in any script.
+    pub(super) fn header_value(&self) -> String {
+        let json = serde_json::to_string(self).unwrap_or_default();
+        let escaped = |unit: u16| match u8::try_from(unit) {
+            Ok(byte) if byte.is_ascii() => char::from(byte).to_string(),
+            _ => format!("\\u{unit:04x}"),
+        };
+        json.encode_utf16().map(escaped).collect()
+    }
+}
+
 /// What a peer's refusal means for this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RefusalEffect {
@@ -249,5 +261,13 @@ mod tests {
         assert_eq!(verdict(&mut state, &torn), Ok(()), "a torn end is told as such");
         let verdicts = [RefusalEffect::Removed, RefusalEffect::RolledBack];
         assert!(verdicts.into_iter().all(|v| RefusalEffect::parse(v.as_str()) == Some(v)));
+    }
+
+    #[test]
+    fn a_node_id_in_any_script_travels_as_ascii() {
+        let sent = Handshake { node_id: "nöde-🦀".into(), ..hello(1, 1, 1) };
+        let value = sent.header_value();
+        assert!(value.is_ascii(), "{value}");
+        assert_eq!(serde_json::from_str::<Handshake>(&value).unwrap(), sent);
     }
 }

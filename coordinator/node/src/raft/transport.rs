@@ -329,17 +329,14 @@ impl Transport {
             suspect: pulse.suspect,
             last_index: (pulse.term > 0).then_some(pulse.last_index),
         };
-        serde_json::to_string(&hello).unwrap_or_default()
+        hello.header_value()
     }
 
     /// Checks who is at the other end; returns its Raft id.
     fn admit(&self, headers: &HeaderMap) -> Result<(u64, Handshake), Refusal> {
-        let text = headers
-            .get(HANDSHAKE)
-            .and_then(|v| v.to_str().ok())
-            .ok_or_else(|| Refusal::from("no handshake".to_owned()))?;
+        let value = headers.get(HANDSHAKE).ok_or_else(|| Refusal::from("no handshake".to_owned()))?;
         let hello: Handshake =
-            serde_json::from_str(text).map_err(|e| format!("can't read the handshake: {e}"))?;
+            serde_json::from_slice(value.as_bytes()).map_err(|e| format!("can't read the handshake: {e}"))?;
         if hello.cluster_id != self.own.cluster_id {
             return Err(format!(
                 "node {} belongs to cluster {}, but this node belongs to cluster {}",

@@ -208,7 +208,7 @@ impl Applying {
 
 impl Live {
     fn request(&self, request: &Request, route: &'static str, may_begin: bool) -> Option<Span> {
-        let header = |name: &str| request.headers().get(name)?.to_str().ok();
+        let header = |name: &str| str::from_utf8(request.headers().get(name)?.as_bytes()).ok();
         let forwarded_by = header(api::FORWARDED_BY);
         // The node that forwarded it has thrown the dice.
         let parent = self.tracer.accept(header(context::TRACEPARENT), may_begin && forwarded_by.is_none())?;
