@@ -1,7 +1,7 @@
 //! PURE. What each action says it will do, and the requests that do it.
 
 use crate::pages::PageModel;
-use program::percent_encode;
+use program::{percent_encode, shell_word};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -101,13 +101,13 @@ impl Action {
             }
             Action::TakeOver => (
                 format!("Take over: {}", incident()?),
-                format!("ack {id}"),
+                format!("ack {}", shell_word(target)),
                 format!("/api/ack/{id}"),
                 json!({}),
             ),
             _ => (
                 format!("Retry the repair: {}", incident()?),
-                format!("retry {id}"),
+                format!("retry {}", shell_word(target)),
                 format!("/api/retry/{id}"),
                 json!({}),
             ),
@@ -115,7 +115,7 @@ impl Action {
         Ok(Order {
             title,
             effect: self.effect(),
-            command: format!("holdfast repair {verb} --recovery {url}"),
+            command: format!("holdfast repair {verb} --recovery {}", shell_word(url)),
             recipient: Recipient::Daemon(url.clone()),
             path,
             body,
@@ -133,6 +133,7 @@ impl Action {
             return Err("No such node answers the monitor.".into());
         }
         let scheme = if snapshot.secure { "https://" } else { "" };
+        let url = |address: &str| shell_word(&format!("{scheme}{address}"));
         let order = |title, command, addresses, path: &str, body| {
             Ok(Order {
                 title,
@@ -145,7 +146,7 @@ impl Action {
         };
         if self == Action::Verify {
             let commands: Vec<_> =
-                chosen.iter().map(|node| format!("holdfast node verify {scheme}{}", node.address)).collect();
+                chosen.iter().map(|node| format!("holdfast node verify {}", url(&node.address))).collect();
             let title = format!("Verify {}", if target.is_empty() { "all nodes" } else { target });
             return order(
                 title,
@@ -165,7 +166,7 @@ impl Action {
             ),
             Action::Transfer => (
                 format!("Transfer leadership to {target}"),
-                format!("transfer --to {}", percent_encode(target)),
+                format!("transfer --to {}", shell_word(target)),
                 "/api/cluster/transfer",
                 json!({"to": target}),
             ),
@@ -184,7 +185,7 @@ impl Action {
         };
         order(
             title,
-            format!("holdfast {verb} --coordinators {scheme}{}", leader.address),
+            format!("holdfast {verb} --coordinators {}", url(&leader.address)),
             vec![leader.address.clone()],
             path,
             body,
