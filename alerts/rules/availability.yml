@@ -39,8 +39,8 @@ groups:
           summary: 'The cluster has no leader; no task is accepted or assigned.'
           description: 'For 30 seconds no coordinator of job {{ $labels.job }} has known a leader, or none has answered. Running tasks go on, their results wait at the workers.{{ range query (printf "count(instance:holdfast_coordinator_up{cluster=''%s''} == 0)" $labels.cluster) }} {{ .Value }} of the coordinators do not answer.{{ end }}'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastnoleader'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster }}'
-          incident_url: &incident '{{ with $externalLabels.cluster_view }}{{ . }}/incidents{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=~%q, node=~%q})" $labels.cluster (or $labels.kind ".*") (or $labels.node ".*")) }}/{{ first . | label "id" }}{{ end }}{{ end }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster | urlquery }}'
+          incident_url: &incident '{{ with $externalLabels.cluster_view }}{{ . }}/incidents{{ $node := "" }}{{ with $labels.node }}{{ $node = printf ", node=%q" . }}{{ end }}{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=~%q%s})" $labels.cluster (or $labels.kind ".*") $node) }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
 
       - alert: HoldfastInsufficientMembers
         expr: |
@@ -55,7 +55,7 @@ groups:
           summary: 'Too few coordinators answer for a quorum.'
           description: 'Only {{ $value }} coordinators of job {{ $labels.job }} have answered for 3 minutes, fewer than a majority. The cluster can neither accept nor assign tasks until a majority runs with its old data.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastinsufficientmembers'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastMembersDown
@@ -75,7 +75,7 @@ groups:
           summary: 'Coordinator {{ $labels.instance }} is down, or comes and goes.'
           description: '{{ $labels.instance }} of job {{ $labels.job }} has not answered for most of the last 5 minutes. A cluster of three survives the loss of one, one of five the loss of two.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastmembersdown'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastCrashLoop
@@ -92,10 +92,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'Coordinator {{ $labels.node }} crashes again and again.'
-          description: '{{ $labels.node }} was started {{ $value }} times within 10 minutes, and the monitor found its process gone in between. Each time it serves again for a while; the end of its log says why it ended.'
+          summary: 'Coordinator {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} crashes again and again.'
+          description: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} was started {{ $value }} times within 10 minutes, and the monitor found its process gone in between. Each time it serves again for a while; the end of its log says why it ended.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastcrashloop'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastTargetsMissing
@@ -112,7 +112,7 @@ groups:
           summary: 'Prometheus watches no coordinator.'
           description: 'For 5 minutes no target has been a coordinator: the scrape config or the discovery is wrong, and no other alert can fire.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfasttargetsmissing'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastNotFounded
@@ -125,7 +125,7 @@ groups:
           summary: 'The cluster has not been founded.'
           description: 'For 10 minutes every coordinator of job {{ $labels.job }} that answers has been waiting for the others. A cluster is founded once all configured nodes answer with the same list.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastnotfounded'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastNodeNotServing
@@ -140,10 +140,10 @@ groups:
           severity: warning
           wakes: recovery
         annotations:
-          summary: 'Coordinator {{ $labels.node }} does not take part in the cluster: it is {{ $labels.state }}.'
-          description: '{{ $labels.node }} of job {{ $labels.job }} has been in role {{ $labels.state }} for a minute. The process runs; role_detail in its status says why.'
+          summary: 'Coordinator {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} does not take part in the cluster: it is {{ $labels.state }}.'
+          description: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} of job {{ $labels.job }} has been in role {{ $labels.state }} for a minute. The process runs; role_detail in its status says why.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastnodenotserving'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastTooManyLeaderChanges
@@ -164,7 +164,7 @@ groups:
           summary: 'The leader changes too often.'
           description: '{{ $value | printf "%.0f" }} leader changes were seen by one coordinator of job {{ $labels.job }} within 15 minutes, and as many elections. Each one holds up writes for a moment; late heartbeats, slow disks and timers that are too short are the usual causes.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfasttoomanyleaderchanges'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastMonitorGone
@@ -184,7 +184,7 @@ groups:
           summary: 'The monitor does not answer; anomalies are not seen.'
           description: 'No monitor has answered for 2 minutes. The cluster may be healthy, but it is not being watched.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastmonitorgone'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastMonitorStalled
@@ -197,7 +197,7 @@ groups:
           summary: 'The monitor answers, but no longer looks at the cluster.'
           description: 'Monitor {{ $labels.instance }} has ended no round for 3 minutes; what it shows is old.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastmonitorstalled'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastRecoveryGone
@@ -215,7 +215,7 @@ groups:
           summary: 'The recovery daemon does not answer; nothing is repaired.'
           description: 'No recovery daemon has answered for 2 minutes. The cluster may be healthy, but faults are not repaired automatically.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastrecoverygone'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-recovery?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-recovery?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastRecoveryStalled
@@ -228,7 +228,7 @@ groups:
           summary: 'The recovery daemon answers, but no longer looks at the cluster.'
           description: 'Recovery daemon {{ $labels.instance }} has ended no round for 7 minutes; nothing is repaired.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastrecoverystalled'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-recovery?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-recovery?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastWatchdog
@@ -241,5 +241,5 @@ groups:
           summary: 'Prometheus and Alertmanager work.'
           description: 'This alert always fires. It goes to an outside service that alerts an operator when it stops arriving: then no other alert would arrive either.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastwatchdog'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident

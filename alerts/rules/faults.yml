@@ -5,6 +5,9 @@
 #
 # Silence is not health: a dead monitor's last word keeps an alert firing for an hour, or until a monitor exports 0.
 # Likewise, a node that died with a damaged log still has a damaged log.
+#
+# In all rule files, `reReplaceAll … "$0 "` keeps a name from becoming a mention or a link in a chat. The monitor does
+# that for evidence and instructions.
 groups:
   - name: holdfast-faults
     rules:
@@ -82,8 +85,8 @@ groups:
           summary: 'The recovery daemon should look at the cluster.'
           description: 'This alert is for the recovery daemon only. It also fires during a planned restart.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastwakeup'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-recovery?var-cluster={{ $labels.cluster }}'
-          incident_url: &incident '{{ with $externalLabels.cluster_view }}{{ . }}/incidents{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=~%q, node=~%q})" $labels.cluster (or $labels.kind ".*") (or $labels.node ".*")) }}/{{ first . | label "id" }}{{ end }}{{ end }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-recovery?var-cluster={{ $labels.cluster | urlquery }}'
+          incident_url: &incident '{{ with $externalLabels.cluster_view }}{{ . }}/incidents{{ $node := "" }}{{ with $labels.node }}{{ $node = printf ", node=%q" . }}{{ end }}{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=~%q%s})" $labels.cluster (or $labels.kind ".*") $node) }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
 
       - alert: HoldfastDiagnosed
         # It outlasts the incident by a minute, as symptoms may, but it ends with the monitor.
@@ -97,7 +100,7 @@ groups:
           summary: 'A working monitor has named an incident.'
           description: 'This alert is sent to no one. It inhibits the alerts that would report the same incident again.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastdiagnosed'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-recovery?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-recovery?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastProcessCrash
@@ -110,10 +113,10 @@ groups:
           severity: '{{ $labels.severity }}'
           wakes: recovery
         annotations:
-          summary: &cause '{{ $labels.kind | reReplaceAll "_" " " | title }}{{ with $labels.node }} on {{ . }}{{ end }}{{ range query (printf "incident:holdfast_text{cluster=%q, kind=%q, node=%q, cause!=''''}" $labels.cluster $labels.kind $labels.node) | sortByLabel "cause" }}: {{ .Labels.cause | reReplaceAll "_" " " }}{{ end }}.'
+          summary: &cause '{{ $labels.kind | reReplaceAll "_" " " | title }}{{ with $labels.node }} on {{ . | reReplaceAll "[]@<]" "$0 " }}{{ end }}{{ range query (printf "incident:holdfast_text{cluster=%q, kind=%q, node=%q, cause!=''''}" $labels.cluster $labels.kind $labels.node) | sortByLabel "cause" }}: {{ .Labels.cause | reReplaceAll "_" " " }}{{ end }}.'
           description: &instruction '{{ range query (printf "incident:holdfast_text{cluster=%q, kind=%q, node=%q, cause!=''''}" $labels.cluster $labels.kind $labels.node) | sortByLabel "cause" }}{{ .Labels.instruction }}{{ "\n" }}{{ end }}{{ range query (printf "incident:holdfast_text{cluster=%q, kind=%q, node=%q, evidence!=''''}" $labels.cluster $labels.kind $labels.node) | sortByLabel "evidence" }}Seen: {{ .Labels.evidence }}.{{ end }}'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastprocesscrash'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastNetworkPartition
@@ -128,7 +131,7 @@ groups:
           summary: *cause
           description: *instruction
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastnetworkpartition'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastDatabaseCorruption
@@ -143,7 +146,7 @@ groups:
           summary: *cause
           description: *instruction
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastdatabasecorruption'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastLogCorruption
@@ -158,7 +161,7 @@ groups:
           summary: *cause
           description: *instruction
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastlogcorruption'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastSplitBrain
@@ -173,7 +176,7 @@ groups:
           summary: *cause
           description: *instruction
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastsplitbrain'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastTermDivergence
@@ -189,7 +192,7 @@ groups:
           summary: *cause
           description: *instruction
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfasttermdivergence'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastStateDivergence
@@ -204,7 +207,7 @@ groups:
           summary: *cause
           description: *instruction
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfaststatedivergence'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastDeadlock
@@ -220,7 +223,7 @@ groups:
           summary: *cause
           description: *instruction
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastdeadlock'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastResourceExhaustion
@@ -235,7 +238,7 @@ groups:
           summary: *cause
           description: *instruction
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastresourceexhaustion'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastSlowFollower
@@ -251,7 +254,7 @@ groups:
           summary: *cause
           description: *instruction
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastslowfollower'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastServiceOutage
@@ -266,7 +269,7 @@ groups:
           summary: 'The cluster is not serving; the cause is unknown.'
           description: *instruction
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastserviceoutage'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastRecoveryDown
@@ -280,7 +283,7 @@ groups:
           summary: 'Nothing repairs this cluster.'
           description: *instruction
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastrecoverydown'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-recovery?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-recovery?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastBadReport
@@ -291,10 +294,10 @@ groups:
         labels:
           severity: '{{ $labels.severity }}'
         annotations:
-          summary: 'The monitor cannot read the report of {{ $labels.node }}.'
+          summary: 'The monitor cannot read the report of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }}.'
           description: *instruction
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastbadreport'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}'
           incident_url: *incident
 
       # The fallback: what the nodes report of themselves.
@@ -308,10 +311,10 @@ groups:
           severity: warning
           wakes: recovery
         annotations:
-          summary: 'The {{ $labels.check }} thread of {{ $labels.node }} stands still.'
-          description: '{{ $labels.node }} says itself that its {{ $labels.check }} thread has been in one piece of work for more than 10 seconds. Seen without the monitor.'
+          summary: 'The {{ $labels.check }} thread of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} stands still.'
+          description: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} says itself that its {{ $labels.check }} thread has been in one piece of work for more than 10 seconds. Seen without the monitor.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastnodestuck'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastIntegrityDamaged
@@ -322,10 +325,10 @@ groups:
           severity: critical
           wakes: recovery
         annotations:
-          summary: '{{ $labels.node }} has found damage in its {{ $labels.part }}.'
-          description: 'The last check of the {{ $labels.part }} of {{ $labels.node }} found damage. Seen without the monitor.'
+          summary: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} has found damage in its {{ $labels.part }}.'
+          description: 'The last check of the {{ $labels.part }} of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} found damage. Seen without the monitor.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastintegritydamaged'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastPeersCutOff
@@ -337,10 +340,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: '{{ $labels.node }} does not reach {{ $value }} of its peers.'
-          description: 'For a minute {{ $labels.node }} has had no connection to {{ $value }} of its peers, though every coordinator answers Prometheus. Seen without the monitor.'
+          summary: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} does not reach {{ $value }} of its peers.'
+          description: 'For a minute {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} has had no connection to {{ $value }} of its peers, though every coordinator answers Prometheus. Seen without the monitor.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastpeerscutoff'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastFollowerLags
@@ -354,10 +357,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: '{{ $labels.node }} is {{ $value }} log entries behind.'
-          description: 'For 2 minutes {{ $labels.node }} has been more than 1,000 entries behind the leader; it is {{ $value }} now. Seen without the monitor.'
+          summary: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} is {{ $value }} log entries behind.'
+          description: 'For 2 minutes {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} has been more than 1,000 entries behind the leader; it is {{ $value }} now. Seen without the monitor.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastfollowerlags'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastStoreUnhealthy
@@ -368,10 +371,10 @@ groups:
           severity: warning
           wakes: recovery
         annotations:
-          summary: 'DuckDB of {{ $labels.node }} takes no writes.'
-          description: 'For a minute the database of {{ $labels.node }} has taken no writes. Tasks go on; finished tasks can''t be looked up there.'
+          summary: 'DuckDB of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} takes no writes.'
+          description: 'For a minute the database of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} has taken no writes. Tasks go on; finished tasks can''t be looked up there.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfaststoreunhealthy'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastStoreLags
@@ -381,10 +384,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'DuckDB of {{ $labels.node }} is {{ $value }} entries behind.'
-          description: 'For 10 minutes the database of {{ $labels.node }} has been more than 100,000 entries behind what is applied. The log can''t be shortened before it has caught up.'
+          summary: 'DuckDB of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} is {{ $value }} entries behind.'
+          description: 'For 10 minutes the database of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} has been more than 100,000 entries behind what is applied. The log can''t be shortened before it has caught up.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfaststorelags'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastClockOffset
@@ -394,8 +397,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'The clocks of {{ $labels.node }} and {{ $labels.peer }} are {{ $value | printf "%.2f" }} s apart.'
-          description: 'For a minute the wall clocks of {{ $labels.node }} and {{ $labels.peer }} have been {{ $value | printf "%.2f" }} s apart, more than 0.25 s. Leases and elections do not use the wall clock; timestamps, logs and tokens do.'
+          summary: 'The clocks of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} and {{ $labels.peer | reReplaceAll "[]@<]" "$0 " }} are {{ $value | printf "%.2f" }} s apart.'
+          description: 'For a minute the wall clocks of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} and {{ $labels.peer | reReplaceAll "[]@<]" "$0 " }} have been {{ $value | printf "%.2f" }} s apart, more than 0.25 s. Leases and elections do not use the wall clock; timestamps, logs and tokens do.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastclockoffset'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}'
           incident_url: *incident

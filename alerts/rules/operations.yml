@@ -16,8 +16,8 @@ groups:
           summary: 'The last backup is too old.'
           description: 'The last backup of job {{ $labels.job }} was sent {{ $value | printf "%.0f" }} hours ago; one a day is expected.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastbackuptooold'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster }}'
-          incident_url: &incident '{{ with $externalLabels.cluster_view }}{{ . }}/incidents{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=~%q, node=~%q})" $labels.cluster (or $labels.kind ".*") (or $labels.node ".*")) }}/{{ first . | label "id" }}{{ end }}{{ end }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster | urlquery }}'
+          incident_url: &incident '{{ with $externalLabels.cluster_view }}{{ . }}/incidents{{ $node := "" }}{{ with $labels.node }}{{ $node = printf ", node=%q" . }}{{ end }}{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=~%q%s})" $labels.cluster (or $labels.kind ".*") $node) }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
 
       - alert: HoldfastBackupMissing
         # It was there 26 hours ago: a new cluster has a day's time.
@@ -32,7 +32,7 @@ groups:
           summary: 'No backup was ever made of this cluster.'
           description: 'The coordinators of job {{ $labels.job }} have been running for more than 26 hours and have sent no backup.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastbackupmissing'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastCertificateExpires
@@ -42,10 +42,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'The certificate of {{ or $labels.node $labels.instance }} expires soon.'
-          description: 'The certificate of {{ or $labels.node $labels.instance }} ends in {{ $value | printf "%.1f" }} days. A new one counts without a restart.'
+          summary: 'The certificate of {{ or $labels.node $labels.instance | reReplaceAll "[]@<]" "$0 " }} expires soon.'
+          description: 'The certificate of {{ or $labels.node $labels.instance | reReplaceAll "[]@<]" "$0 " }} ends in {{ $value | printf "%.1f" }} days. A new one counts without a restart.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastcertificateexpires'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastCertificateExpiresNow
@@ -55,10 +55,10 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: 'The certificate of {{ or $labels.node $labels.instance }} is about to expire, or has.'
-          description: 'The certificate of {{ or $labels.node $labels.instance }} ends in {{ $value | printf "%.1f" }} days; then no client can connect to it.'
+          summary: 'The certificate of {{ or $labels.node $labels.instance | reReplaceAll "[]@<]" "$0 " }} is about to expire, or has.'
+          description: 'The certificate of {{ or $labels.node $labels.instance | reReplaceAll "[]@<]" "$0 " }} ends in {{ $value | printf "%.1f" }} days; then no client can connect to it.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastcertificateexpiresnow'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastRecoveryHalted
@@ -71,7 +71,7 @@ groups:
           summary: 'The recovery daemon can''t write its audit, and repairs nothing.'
           description: 'Recovery daemon {{ $labels.instance }} acts only on what it could write down first; its audit has refused writes for a minute.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastrecoveryhalted'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-recovery?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-recovery?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastRecoveryBrakeOn
@@ -84,7 +84,7 @@ groups:
           summary: 'The brake of the recovery daemon has been on for an hour.'
           description: 'Nothing is repaired while the brake of {{ $labels.instance }} is on. It may have been forgotten.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastrecoverybrakeon'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-recovery?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-recovery?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastMaintenanceForgotten
@@ -97,7 +97,7 @@ groups:
           summary: 'The cluster has been in maintenance for 4 hours.'
           description: 'The cluster of job {{ $labels.job }} accepts and assigns no tasks: it has been in maintenance for 4 hours. It may have been forgotten.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastmaintenanceforgotten'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastSnapshotsFail
@@ -108,10 +108,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: '{{ $labels.node }} can''t write snapshots.'
-          description: '{{ $value | printf "%.0f" }} snapshots of {{ $labels.node }} have failed within 30 minutes. Its log grows until one succeeds.'
+          summary: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} can''t write snapshots.'
+          description: '{{ $value | printf "%.0f" }} snapshots of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} have failed within 30 minutes. Its log grows until one succeeds.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastsnapshotsfail'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastMemberForgotten
@@ -124,7 +124,7 @@ groups:
           summary: 'A voter neither answers nor stands in the configs.'
           description: '{{ $value }} voters of job {{ $labels.job }} neither answer nor are named in a node''s config. Each one weakens the quorum until it is removed.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastmemberforgotten'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastVersionsDiffer
@@ -137,7 +137,7 @@ groups:
           summary: 'Coordinators run different versions.'
           description: '{{ $value }} versions have run in job {{ $labels.job }} for an hour. New behaviour waits until every node runs the newer one.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastversionsdiffer'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastLogLinesLost
@@ -148,10 +148,10 @@ groups:
         labels:
           severity: info
         annotations:
-          summary: '{{ $labels.node }} loses log lines.'
-          description: '{{ $value | printf "%.0f" }} lines of {{ $labels.node }} were lost within 15 minutes: its log can''t be written, or not fast enough.'
+          summary: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} loses log lines.'
+          description: '{{ $value | printf "%.0f" }} lines of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} were lost within 15 minutes: its log can''t be written, or not fast enough.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastloglineslost'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastNodeLabelOverwritten
@@ -164,7 +164,7 @@ groups:
           summary: 'Prometheus overwrites the label node in job {{ $labels.job }}.'
           description: 'Alerts name the wrong node, and two failures may become one alert. Set honor_labels: true in that job.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastnodelabeloverwritten'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastExportFails
@@ -175,8 +175,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: '{{ or $labels.node $labels.instance }} can''t export its {{ $labels.signal }}.'
-          description: '{{ $value | printf "%.0f" }} items ({{ $labels.signal }}) of {{ or $labels.node $labels.instance }} did not reach the OpenTelemetry collector in the last 5 minutes, and it has been so for 10 minutes. They are lost; the cluster itself is not concerned.'
+          summary: '{{ or $labels.node $labels.instance | reReplaceAll "[]@<]" "$0 " }} can''t export its {{ $labels.signal }}.'
+          description: '{{ $value | printf "%.0f" }} items ({{ $labels.signal }}) of {{ or $labels.node $labels.instance | reReplaceAll "[]@<]" "$0 " }} did not reach the OpenTelemetry collector in the last 5 minutes, and it has been so for 10 minutes. They are lost; the cluster itself is not concerned.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastexportfails'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}'
           incident_url: *incident

@@ -13,11 +13,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'Log syncs of {{ $labels.node }} are slow.'
-          description: 'The 99th percentile of log syncs of {{ $labels.node }} has been above 0.5 s for 10 minutes; it is {{ $value | printf "%.2f" }} s. Every write waits for a sync on a majority.'
+          summary: 'Log syncs of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} are slow.'
+          description: 'The 99th percentile of log syncs of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} has been above 0.5 s for 10 minutes; it is {{ $value | printf "%.2f" }} s. Every write waits for a sync on a majority.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastlogsyncslow'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster }}'
-          incident_url: &incident '{{ with $externalLabels.cluster_view }}{{ . }}/incidents{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=~%q, node=~%q})" $labels.cluster (or $labels.kind ".*") (or $labels.node ".*")) }}/{{ first . | label "id" }}{{ end }}{{ end }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster | urlquery }}'
+          incident_url: &incident '{{ with $externalLabels.cluster_view }}{{ . }}/incidents{{ $node := "" }}{{ with $labels.node }}{{ $node = printf ", node=%q" . }}{{ end }}{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=~%q%s})" $labels.cluster (or $labels.kind ".*") $node) }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
 
       - alert: HoldfastLogSyncVerySlow
         expr: |
@@ -28,10 +28,10 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: 'Log syncs of {{ $labels.node }} are slow.'
-          description: 'The 99th percentile of log syncs of {{ $labels.node }} has been above 1 s for 10 minutes; it is {{ $value | printf "%.2f" }} s. Every write waits for a sync on a majority.'
+          summary: 'Log syncs of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} are slow.'
+          description: 'The 99th percentile of log syncs of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} has been above 1 s for 10 minutes; it is {{ $value | printf "%.2f" }} s. Every write waits for a sync on a majority.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastlogsyncveryslow'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastPeerRttHigh
@@ -41,10 +41,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'The round trip from {{ $labels.node }} to {{ $labels.peer }} is long.'
-          description: 'The round trip between {{ $labels.node }} and {{ $labels.peer }} has not been below {{ $value | printf "%.2f" }} s for 5 minutes. Election time-outs must be ten times that.'
+          summary: 'The round trip from {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} to {{ $labels.peer | reReplaceAll "[]@<]" "$0 " }} is long.'
+          description: 'The round trip between {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} and {{ $labels.peer | reReplaceAll "[]@<]" "$0 " }} has not been below {{ $value | printf "%.2f" }} s for 5 minutes. Election time-outs must be ten times that.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastpeerrtthigh'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastDiskFillsUp
@@ -58,10 +58,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'The disk of {{ $labels.node }} will be full within 4 hours.'
-          description: 'As it has gone for the last hour, the disk of {{ $labels.node }} will be full within 4 hours. Below the limit on free space the node refuses writes.'
+          summary: 'The disk of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} will be full within 4 hours.'
+          description: 'As it has gone for the last hour, the disk of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} will be full within 4 hours. Below the limit on free space the node refuses writes.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastdiskfillsup'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastDiskNearlyFull
@@ -76,10 +76,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'The disk of {{ $labels.node }} is nearly full.'
-          description: '{{ $value | printf "%.1f" }} % of the disk of {{ $labels.node }} are free, less than 15 %.'
+          summary: 'The disk of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} is nearly full.'
+          description: '{{ $value | printf "%.1f" }} % of the disk of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} are free, less than 15 %.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastdisknearlyfull'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastDiskAtFloor
@@ -90,10 +90,10 @@ groups:
           severity: critical
           wakes: recovery
         annotations:
-          summary: '{{ $labels.node }} refuses writes: free disk space is below the limit.'
-          description: 'The disk of {{ $labels.node }} has less free than disk_floor_percent or disk_reserve_mb leave. It takes no writes until there is room.'
+          summary: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} refuses writes: free disk space is below the limit.'
+          description: 'The disk of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} has less free than disk_floor_percent or disk_reserve_mb leave. It takes no writes until there is room.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastdiskatfloor'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastMemoryHigh
@@ -105,10 +105,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: '{{ $labels.node }} is near its memory limit.'
-          description: '{{ $labels.node }} uses {{ $value | printf "%.0f" }} % of max_memory_mb. At the limit it refuses new tasks.'
+          summary: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} is near its memory limit.'
+          description: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} uses {{ $value | printf "%.0f" }} % of max_memory_mb. At the limit it refuses new tasks.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastmemoryhigh'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastDescriptorsHigh
@@ -122,10 +122,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: '{{ $labels.node }} runs out of file descriptors.'
-          description: '{{ $labels.node }} has {{ $value | printf "%.0f" }} % of its file descriptors open.'
+          summary: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} runs out of file descriptors.'
+          description: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} has {{ $value | printf "%.0f" }} % of its file descriptors open.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastdescriptorshigh'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastConnectionsRefused
@@ -136,8 +136,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: '{{ $labels.node }} refuses connections.'
-          description: '{{ $labels.node }} has refused {{ $value | printf "%.0f" }} connections beyond max_concurrent_connections within 10 minutes.'
+          summary: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} refuses connections.'
+          description: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} has refused {{ $value | printf "%.0f" }} connections beyond max_concurrent_connections within 10 minutes.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastconnectionsrefused'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster }}&var-node={{ $labels.node }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}'
           incident_url: *incident

@@ -160,8 +160,8 @@ groups:
           summary: 'Writes fail: the error budget of the month is gone in days.'
           description: '{{ $value | humanizePercentage }} of the submissions to job {{ $labels.job }} fail with a server''s error; 0.1 % may. At this pace the month''s budget is gone within days.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastwriteerrorsburnfast'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster }}'
-          incident_url: &incident '{{ with $externalLabels.cluster_view }}{{ . }}/incidents{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=~%q, node=~%q})" $labels.cluster (or $labels.kind ".*") (or $labels.node ".*")) }}/{{ first . | label "id" }}{{ end }}{{ end }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}'
+          incident_url: &incident '{{ with $externalLabels.cluster_view }}{{ . }}/incidents{{ $node := "" }}{{ with $labels.node }}{{ $node = printf ", node=%q" . }}{{ end }}{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=~%q%s})" $labels.cluster (or $labels.kind ".*") $node) }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
 
       - alert: HoldfastWriteErrorsBurnSlow
         expr: |
@@ -193,7 +193,7 @@ groups:
           summary: 'Writes fail a little too often.'
           description: '{{ $value | humanizePercentage }} of the submissions to job {{ $labels.job }} fail with a server''s error; 0.1 % may.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastwriteerrorsburnslow'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastWriteLatencyBurnFast
@@ -227,7 +227,7 @@ groups:
           summary: 'Writes are slow: the latency budget of the month is gone in days.'
           description: '{{ $value | humanizePercentage }} of the submissions to job {{ $labels.job }} take longer than 0.25 s; 1 % may. At this pace the month''s budget is gone within days.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastwritelatencyburnfast'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastWriteLatencyBurnSlow
@@ -261,5 +261,5 @@ groups:
           summary: 'Writes are a little too often slow.'
           description: '{{ $value | humanizePercentage }} of the submissions to job {{ $labels.job }} take longer than 0.25 s; 1 % may.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastwritelatencyburnslow'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident

@@ -30,8 +30,8 @@ groups:
           summary: 'Tasks wait, and no worker is there.'
           description: '{{ $value }} tasks of job {{ $labels.job }} have waited for 2 minutes, and no worker is running.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastnoworkers'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-waiting?var-cluster={{ $labels.cluster }}'
-          incident_url: &incident '{{ with $externalLabels.cluster_view }}{{ . }}/incidents{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=~%q, node=~%q})" $labels.cluster (or $labels.kind ".*") (or $labels.node ".*")) }}/{{ first . | label "id" }}{{ end }}{{ end }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-waiting?var-cluster={{ $labels.cluster | urlquery }}'
+          incident_url: &incident '{{ with $externalLabels.cluster_view }}{{ . }}/incidents{{ $node := "" }}{{ with $labels.node }}{{ $node = printf ", node=%q" . }}{{ end }}{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=~%q%s})" $labels.cluster (or $labels.kind ".*") $node) }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
 
       - alert: HoldfastTasksUnplaceable
         # Without any worker all tasks are, and the alert above says it.
@@ -43,10 +43,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'No worker can take tasks that want {{ $labels.requirement }}.'
-          description: '{{ $value }} tasks of job {{ $labels.job }} have waited for 2 minutes for a worker with {{ $labels.requirement }}. No running worker has that: they wait until one comes.'
+          summary: 'No worker can take tasks that want {{ $labels.requirement | reReplaceAll "[]@<]|:/" "$0 " }}.'
+          description: '{{ $value }} tasks of job {{ $labels.job }} have waited for 2 minutes for a worker with {{ $labels.requirement | reReplaceAll "[]@<]|:/" "$0 " }}. No running worker has that: they wait until one comes.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfasttasksunplaceable'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-waiting?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-waiting?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastBacklogGrows
@@ -66,7 +66,7 @@ groups:
           summary: 'Tasks come faster than workers end them.'
           description: '{{ $value }} tasks of job {{ $labels.job }} wait for a free slot, and for 4 minutes there have been more and more. Every worker that could take them is busy: start more workers, or find out what holds them up.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastbackloggrows'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-waiting?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-waiting?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastTasksStartLate
@@ -82,7 +82,7 @@ groups:
           summary: 'Tasks wait long for a worker.'
           description: '{{ $value | humanizePercentage }} of the tasks that job {{ $labels.job }} started within the last hour had waited for more than 2 minutes; 5 % may. More slots would shorten the runs.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfasttasksstartlate'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-waiting?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-waiting?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastWorkerFails
@@ -92,10 +92,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'Everything fails on worker {{ $labels.worker }}.'
-          description: 'The last {{ $value }} tasks of worker {{ $labels.worker }} have failed, or all of their tests, while other workers had success. Stop it before it fails more runs (SIGTERM lets its tasks end), then look at its host: a variable, a service or a package is not as elsewhere.'
+          summary: 'Everything fails on worker {{ $labels.worker | reReplaceAll "[]@<]|:/" "$0 " }}.'
+          description: 'The last {{ $value }} tasks of worker {{ $labels.worker | reReplaceAll "[]@<]|:/" "$0 " }} have failed, or all of their tests, while other workers had success. Stop it before it fails more runs (SIGTERM lets its tasks end), then look at its host: a variable, a service or a package is not as elsewhere.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastworkerfails'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-waiting?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-waiting?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident
 
       - alert: HoldfastWorkerHeld
@@ -105,8 +105,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'Worker {{ $labels.worker }} can''t run what other workers can.'
-          description: 'A program, a directory or disk space is missing on the host of worker {{ $labels.worker }}. It gets no tasks; they run elsewhere. `holdfast doctor` says what it could not run.'
+          summary: 'Worker {{ $labels.worker | reReplaceAll "[]@<]|:/" "$0 " }} can''t run what other workers can.'
+          description: 'A program, a directory or disk space is missing on the host of worker {{ $labels.worker | reReplaceAll "[]@<]|:/" "$0 " }}. It gets no tasks; they run elsewhere. `holdfast doctor` says what it could not run.'
           runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastworkerheld'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-waiting?var-cluster={{ $labels.cluster }}'
+          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-waiting?var-cluster={{ $labels.cluster | urlquery }}'
           incident_url: *incident

@@ -5,6 +5,33 @@ rule_files:
 evaluation_interval: 5s
 
 tests:
+  - name: 'HoldfastProcessCrash: a node id is no pattern, no mention and no part of a URL'
+    interval: 15s
+    external_labels:
+      cluster_view: https://monitor.example.com
+    input_series:
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="process_crash", node="@n(+1", severity="warning"}'
+        values: '1x20'
+      - series: 'holdfast_monitor_incident_start_timestamp_seconds{cluster="c1", kind="process_crash", node="@n(+1", id="crash-@n(+1-7"}'
+        values: '7x20'
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: HoldfastProcessCrash
+        exp_alerts:
+          - exp_labels:
+              cluster: 'c1'
+              job: 'monitor'
+              kind: 'process_crash'
+              node: '@n(+1'
+              severity: 'warning'
+              wakes: 'recovery'
+            exp_annotations:
+              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=%40n%28%2B1'
+              incident_url: 'https://monitor.example.com/incidents/crash-%40n%28%2B1-7'
+              description: ''
+              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
+              summary: 'Process Crash on @ n(+1.'
+
   - name: 'HoldfastProcessCrash: news raises nothing, an incident carries its instruction'
     interval: 5s
     input_series:

@@ -146,6 +146,31 @@ tests:
               runbook_url: 'docs/runbooks.md#holdfastworkerheld'
               summary: 'Worker anna can''t run what other workers can.'
 
+  - name: 'HoldfastWorkerHeld: names are no mentions or links, and are escaped in URLs'
+    interval: 15s
+    external_labels:
+      cluster_view: https://monitor.example.com
+    input_series:
+      - series: 'holdfast_workers_held{cluster="a&b", job="coordinator", worker="@All <!here> [a](http://b)"}'
+        values: '1x20'
+      - series: 'holdfast_monitor_incident_start_timestamp_seconds{cluster="a&b", kind="deadlock", node="n#1", id="deadlock-n#1-7"}'
+        values: '7x20'
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: HoldfastWorkerHeld
+        exp_alerts:
+          - exp_labels:
+              cluster: 'a&b'
+              job: 'coordinator'
+              severity: 'warning'
+              worker: '@All <!here> [a](http://b)'
+            exp_annotations:
+              dashboard_url: '/d/holdfast-waiting?var-cluster=a%26b'
+              incident_url: 'https://monitor.example.com/incidents/deadlock-n%231-7'
+              description: 'A program, a directory or disk space is missing on the host of worker @ All < !here> [a] (http:/ /b). It gets no tasks; they run elsewhere. `holdfast doctor` says what it could not run.'
+              runbook_url: 'docs/runbooks.md#holdfastworkerheld'
+              summary: 'Worker @ All < !here> [a] (http:/ /b) can''t run what other workers can.'
+
   - name: 'HoldfastWorkerFails: all of its tasks fail'
     interval: 15s
     input_series:

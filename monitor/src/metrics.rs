@@ -13,6 +13,7 @@ use monitor_observe::cluster_view::ServiceState;
 use monitor_observe::observer::Round;
 use monitor_observe::report::seconds_between;
 use parking_lot::Mutex;
+use program::text::without_markup;
 use series::{Evidence, Series, label};
 use std::sync::Arc;
 
@@ -128,8 +129,9 @@ impl MonitorMetrics {
             || round.findings.iter().filter(|finding| finding.cause == monitor_observe::Cause::CrashLoop);
         shown.retain(|(_, node), _| !loops().any(|finding| finding.names(node)));
         *shown = series::evidence(&round.findings, &round.snapshot, &shown);
+        // The alert rules copy evidence and instructions into notifications.
         for ((kind, node), text) in shown.iter() {
-            add(&declared::MONITOR_EVIDENCE, &[kind, node, text], 1);
+            add(&declared::MONITOR_EVIDENCE, &[kind, node, &without_markup(text)], 1);
         }
         for (state, name) in ServiceState::NAMES {
             add(&declared::MONITOR_SERVICE, &[name], u64::from(state == round.snapshot.service.state));
@@ -141,7 +143,11 @@ impl MonitorMetrics {
         {
             let (kind, cause) = (incident.finding.kind.as_str(), incident.finding.cause.as_str());
             for node in series::node_labels(&incident.finding, &round.snapshot) {
-                add(&declared::MONITOR_INCIDENT, &[kind, &node, cause, &incident.instruction], 1);
+                add(
+                    &declared::MONITOR_INCIDENT,
+                    &[kind, &node, cause, &without_markup(&incident.instruction)],
+                    1,
+                );
                 if !incident.needs_operator {
                     add(&declared::MONITOR_REPAIRING, &[kind, &node], 1);
                 }
@@ -205,5 +211,32 @@ fn observe_own(meter: &Meter, own: &Arc<Mutex<OwnState>>) {
     for metric in [&declared::PROCESS_CPU, &declared::FORMER_PROCESS_CPU] {
         let cpu = own.clone();
         observed::counter_f64(meter, metric, move || plain(cpu.lock().process.cpu_seconds));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use monitor_observe::Observer;
+    use monitor_observe::detectors::Limits;
+    use monitor_observe::fixture::{Answers, reports};
+
+    #[test]
+    fn the_texts_for_notifications_mention_nobody() {
+        let mut observer = Observer::new(Limits::default(), 1.0);
+        let rounds = (1..=10).map(f64::from).map(|seconds| {
+            let mut answers = Answers::healthy(3, 1, 7, seconds);
+            if seconds > 2.0 {
+                answers.kill(3);
+            }
+            observer.take(&answers.0, reports::after(seconds))
+        });
+        let mut round = rounds.collect::<Vec<_>>().pop().unwrap();
+        round.findings[0].evidence = vec!["it said @Channel".into()];
+        round.incidents[0].instruction = "Start @all.".into();
+        let metrics = MonitorMetrics::new().unwrap();
+        metrics.show(&round, &[]);
+        let text = metrics.text().unwrap();
+        assert!(text.contains("it said @\u{200b}Channel") && text.contains("Start @\u{200b}all."), "{text}");
     }
 }

@@ -4,16 +4,52 @@ use super::incident::{divergence_table, remarks, timeline_row};
 use super::incidents::row;
 use crate::incidents::IncidentReport;
 use jiff::Timestamp;
+use program::text::{Part, begins_link, parts};
 
 const CELL_CHARS: usize = 2_000;
 
-/// Text that stays text, on one line.
+/// Text that stays text, on one line: no formatting, link or mention.
 fn plain(text: &str) -> String {
     let text = api::name::one_line(text, CELL_CHARS);
-    text.chars().flat_map(|c| r"\`*_[]<>|&~#$".contains(c).then_some('\\').into_iter().chain([c])).collect()
+    let mut escaped = String::with_capacity(text.len());
+    for (at, c) in text.char_indices() {
+        if r"\`*_[]<>|&~#$".contains(c) || begins_link(&text[..at], c, &text[at + c.len_utf8()..]) {
+            escaped.push('\\');
+        }
+        escaped.push(c);
+        // Mentions are found after the backslashes are gone, so it takes a zero-width space.
+        if c == '@' {
+            escaped.push_str("&#8203;");
+        }
+    }
+    escaped
 }
 
-/// The same, keeping the text between backticks as code that can be pasted.
+/// As [`plain`], for the beginning of a line, where a sign or a number could start a list or a rule.
+fn paragraph(text: &str) -> String {
+    let mut text = plain(text);
+    let rest = text.trim_start_matches(|c: char| c.is_ascii_digit());
+    let digits = text.len() - rest.len();
+    if (digits == 0 && rest.starts_with(['-', '+'])) || matches!(rest.split(' ').next(), Some("." | ")")) {
+        text.insert(digits, '\\');
+    }
+    text
+}
+
+/// An instruction, with its commands as code that can be pasted.
+fn instruction(text: &str) -> String {
+    let markdown = |part| match part {
+        Part::Prose(prose) => with_code(prose),
+        Part::Command(command) => {
+            let command = api::name::one_line(command, CELL_CHARS);
+            let fence = "`".repeat(command.matches('`').count() + 1);
+            format!("{fence}{command}{fence}")
+        }
+    };
+    parts(text).into_iter().map(markdown).collect::<Vec<_>>().join(" ").trim().to_owned()
+}
+
+/// As [`plain`], keeping the text between backticks as code.
 fn with_code(text: &str) -> String {
     let part = |(place, part): (usize, &str)| {
         if place % 2 == 0 { plain(part) } else { format!("`{}`", api::name::one_line(part, CELL_CHARS)) }
@@ -49,15 +85,15 @@ pub fn draft(report: &IncidentReport, now: Timestamp) -> String {
     let mut parts = vec![
         format!("# {}", plain(&record.title)),
         table(["Incident", &record.id], facts.map(|(name, value)| [name.into(), value])),
-        plain(&remarks(record).join(" ")),
+        paragraph(&remarks(record).join(" ")),
     ];
     parts.extend(
-        record.instruction.iter().map(|text| format!("The operator's instruction: {}", with_code(text))),
+        record.instruction.iter().map(|text| format!("The operator's instruction: {}", instruction(text))),
     );
     for found in record.divergences.iter().map(divergence_table) {
         parts.extend([
             "## Records that differed".into(),
-            plain(&found.summary),
+            paragraph(&found.summary),
             table(found.columns.each_ref().map(String::as_str), found.rows),
         ]);
     }
@@ -72,7 +108,7 @@ pub fn draft(report: &IncidentReport, now: Timestamp) -> String {
     parts.extend(report.truncated.then(|| "The middle of the timeline or of the log is left out.".into()));
     parts.extend([
         "## Evidence".into(),
-        record.evidence.iter().map(|text| format!("- {}", plain(text))).collect::<Vec<_>>().join("\n"),
+        record.evidence.iter().map(|text| format!("- {}", paragraph(text))).collect::<Vec<_>>().join("\n"),
     ]);
     let logs = report.logs.iter().filter(|kept| kept.line.level != "INFO").map(|kept| {
         let text = kept

@@ -241,6 +241,39 @@ fn an_incident_says_what_the_daemon_does_and_keeps_hostile_text_as_text() {
 }
 
 #[test]
+fn a_postmortem_mentions_nobody_links_nowhere_and_keeps_its_command() {
+    let seen = seen_crash();
+    let record = IncidentRecord {
+        evidence: ["@Channel https://a.example WWW.a.example", "1. is down", "--- x", "1.5 s"]
+            .map(String::from)
+            .into(),
+        instruction: Some("If @all stays away: `holdfast members remove 'a`b'`".into()),
+        ..(*seen.records[0]).clone()
+    };
+    let report = IncidentReport { record, timeline: vec![], logs: vec![], truncated: false };
+    let draft = postmortem::draft(&report, seen.snapshot.at);
+    for line in [
+        r"- @&#8203;Channel https\://a.example WWW\.a.example",
+        r"- 1\. is down",
+        r"- \--- x",
+        "- 1.5 s",
+        "The operator's instruction: If @&#8203;all stays away: ``holdfast members remove 'a`b'``",
+    ] {
+        assert!(draft.lines().any(|shown| shown == line), "{line} is missing in {draft}");
+    }
+}
+
+#[test]
+fn the_command_of_an_action_names_its_node_as_a_shell_word() {
+    for (id, word) in [("node+2", "node+2"), ("nöde-2", "nöde-2"), ("a;b'c", r"'a;b'\''c'")] {
+        let (snapshot, _) = Scene::new(3).round(|answers| answers.report(2).status.node_id = id.into());
+        let seen = PageModel { snapshot: Arc::new(snapshot), ..seen() };
+        let command = crate::actions::Action::Transfer.order(&seen, id, "", "").unwrap().command;
+        assert!(command.starts_with(&format!("holdfast transfer --to {word} --coordinators ")), "{command}");
+    }
+}
+
+#[test]
 fn a_page_of_the_list_does_not_end_among_incidents_that_started_together() {
     let seen = seen_crash();
     let record = |n: i64| IncidentRecord {

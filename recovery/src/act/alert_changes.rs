@@ -9,6 +9,7 @@ use jiff::{SignedDuration, Timestamp};
 use monitor_observe::FaultKind::{self, *};
 use monitor_observe::finding::title;
 use monitor_observe::report::shorten;
+use program::text::without_markup;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -96,11 +97,14 @@ impl Alert {
             true => String::new(),
             false => format!(" Seen: {}.", shorten(&self.evidence.join("; "), EVIDENCE_CHARS)),
         };
-        let cluster = labels.get("cluster").map_or("", String::as_str);
+        let cluster = labels.get("cluster").map(|name| program::percent_encode(name)).unwrap_or_default();
         let dashboard = |grafana: &String| format!("{grafana}/d/holdfast-recovery?var-cluster={cluster}");
         let annotations = [
-            ("summary", Some(format!("The recovery daemon needs an operator: {}.", self.name()))),
-            ("description", Some(format!("{}.{seen}", self.why))),
+            (
+                "summary",
+                Some(format!("The recovery daemon needs an operator: {}.", notification_text(&self.name()))),
+            ),
+            ("description", Some(notification_text(&format!("{}.{seen}", self.why)))),
             ("runbook_url", Some(links.runbook(&self.kind))),
             ("incident_url", links.incident(self)),
             ("dashboard_url", links.grafana.as_ref().map(dashboard)),
@@ -273,12 +277,14 @@ impl AlertChanges {
     }
 }
 
-/// Slack reads `<…>` as a mention or a link, other chat programs `@name` and `[…](…)`.
+/// Text for one line of a notification, in which it mentions nobody and links nowhere.
+fn notification_text(text: &str) -> String {
+    without_markup(&api::name::one_line(text, usize::MAX))
+}
+
+/// As [`notification_text`], with the three entities that chat programs expect from a webhook.
 fn chat_text(text: &str) -> String {
-    let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace("](", "] (");
-    ["all", "channel", "everyone", "here"]
-        .iter()
-        .fold(text, |text, word| text.replace(&format!("@{word}"), &format!("@\u{200b}{word}")))
+    notification_text(&text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;"))
 }
 
 #[cfg(test)]
@@ -379,5 +385,31 @@ mod tests {
         let text = message["text"].as_str().unwrap();
         assert!(text.contains("&lt;!channel&gt;") && text.ends_with("@\u{200b}here [a] (b)"), "{text}");
         assert_eq!(message["alerts"][0]["nodes"][0], "<!channel>");
+    }
+
+    #[test]
+    fn users_text_mentions_nobody_and_links_nowhere_in_any_notification() {
+        let text = "@Channel @alice <!here> [a](b) https://a.example\nHoldfast: over";
+        let odd = Alert {
+            nodes: vec!["@All".into()],
+            why: text.into(),
+            evidence: vec![text.into()],
+            ..alert("a", Some(1))
+        };
+        let news = AlertChanges { began: vec![odd.clone()], ended: vec![odd] };
+        let chat = news.webhook(&Links::default(), |_| text.to_owned());
+        let labels = BTreeMap::from([("cluster".to_owned(), "a&b c".to_owned())]);
+        let links = Links { grafana: Some("https://g".into()), ..Links::default() };
+        let sent = news.alertmanager(&[], &labels, &links, Timestamp::UNIX_EPOCH);
+        let annotations = &sent[0]["annotations"];
+        for shown in [&chat["text"], &annotations["summary"], &annotations["description"]] {
+            let shown = shown.as_str().unwrap();
+            for markup in ["@C", "@a", "@A", "<", "](", "://"] {
+                assert!(!shown.contains(markup), "{markup:?} in {shown}");
+            }
+        }
+        assert_eq!(chat["text"].as_str().unwrap().lines().count(), 2);
+        assert_eq!(annotations["dashboard_url"], "https://g/d/holdfast-recovery?var-cluster=a%26b%20c");
+        assert_eq!(sent[0]["labels"]["node"], "@All");
     }
 }
