@@ -154,10 +154,29 @@ clean_up_tests() {
     rm -rf "$scratch"
 }
 
+# What a developer has set for a real cluster, a terminal or a proxy must not reach the programs under test.
+isolate_tests() {
+    local name
+    for name in $(compgen -e); do
+        case "$name" in
+            HOLDFAST_SEED | HOLDFAST_SEEDS | HOLDFAST_FROM_SEED | HOLDFAST_MUTATIONS | HOLDFAST_REWRITE_GOLDEN) ;;
+            HOLDFAST_SHOTS | HOLDFAST_EVERY_LOOK | HOLDFAST_BIN_DIR | HOLDFAST_RELEASED_PROGRAMS) ;;
+            HOLDFAST_* | OTEL_* | PYTEST_* | TRACEPARENT | RUST_LOG | NO_COLOR | FORCE_COLOR | CLICOLOR*) unset "$name" ;;
+        esac
+    done
+    # Downloads still go through the proxy.
+    no_proxy="127.0.0.1,localhost,::1,${no_proxy:-${NO_PROXY:-}}"
+    no_proxy=${no_proxy%,}
+    export no_proxy NO_PROXY=$no_proxy
+    # LD_PRELOAD can't name a path with a space, and the path of a socket must be short.
+    [[ ${TMPDIR:-/tmp} =~ ^[A-Za-z0-9/._-]{1,60}$ ]] || export TMPDIR=/tmp
+}
+
 run_tests() {
     local all=''
     [ "${1:-}" != --all ] || { all=yes; shift; }
     [ $# -eq 0 ] || fail "test takes --all or nothing; for one test use: cargo nextest run NAME"
+    isolate_tests
     setup
     # Only coordinator-failpoints can arm a failpoint, so one build serves all tests.
     local extra=(--features coordinator/failpoints)

@@ -162,6 +162,8 @@ def main():
     parser.add_argument("--seed", type=int, default=20)
     parser.add_argument("--seconds", type=int, default=50, help="for each of the two nodes")
     arguments = parser.parse_args()
+    # The nodes are on this machine, where a proxy would not find them.
+    os.environ["no_proxy"] = "*"
     arguments.coordinator = arguments.coordinator.resolve()
     arguments.schemathesis = arguments.schemathesis.absolute()
     print(f"seed {arguments.seed}, {arguments.seconds} s for each of two nodes")

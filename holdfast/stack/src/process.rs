@@ -200,6 +200,13 @@ impl ChildProcess {
         lifetime: Lifetime,
     ) -> Result<ChildProcess, Error> {
         let mut command = Command::new(program);
+        // They override config files: HOLDFAST_DATA_DIR would send a node to the data of another cluster.
+        for (variable, _) in std::env::vars_os() {
+            let key = variable.to_str().and_then(|variable| variable.strip_prefix("HOLDFAST_"));
+            if key.is_some_and(|key| !["LOG_LEVEL", "LOG_FORMAT", "BIN_DIR"].contains(&key)) {
+                command.env_remove(variable);
+            }
+        }
         command.args(arguments).envs(environment.iter().map(|(name, value)| (name, value)));
         ChildProcess::spawn_command(name, command, log_file, lifetime)
     }

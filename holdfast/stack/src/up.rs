@@ -342,16 +342,7 @@ impl RunningStack {
         arguments: &[String],
         log_file: &Path,
     ) -> Result<ProcessRef, Error> {
-        let mut command = std::process::Command::new(program);
-        command.args(arguments);
-        // They override config files: HOLDFAST_DATA_DIR would send these nodes to the data of another cluster.
-        for (variable, _) in std::env::vars_os() {
-            let key = variable.to_str().and_then(|variable| variable.strip_prefix("HOLDFAST_"));
-            if key.is_some_and(|key| !["LOG_LEVEL", "LOG_FORMAT"].contains(&key)) {
-                command.env_remove(variable);
-            }
-        }
-        let started = ChildProcess::spawn_command(name, command, log_file, Lifetime::OwnSession)?;
+        let started = ChildProcess::spawn(name, program, arguments, log_file, Lifetime::OwnSession)?;
         let process = started.process.clone();
         say!("started {name} (pid {})", process.pid);
         self.children.push(started);

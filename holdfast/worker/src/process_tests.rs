@@ -86,7 +86,7 @@ async fn a_task_may_open_as_many_files_as_the_worker_was_started_to() {
 fn a_task_that_the_guard_does_not_know_yet_has_not_begun() {
     let folder = tempfile::tempdir().unwrap();
     let mark = folder.path().join("mark");
-    let mut command = command(&shell(&format!("echo begun > {}", mark.display()))).unwrap();
+    let mut command = command(&shell(&format!("echo begun > '{}'", mark.display()))).unwrap();
     let mut held = hold(&mut command).unwrap();
     held.set_nonblocking(false).unwrap();
     let starting = std::thread::spawn(move || command.spawn().map(|_| ()));

@@ -349,7 +349,7 @@ fn what_our_documents_have_people_type_works(hosts: &Hosts, names: &[(String, St
             continue;
         }
         pages += 1;
-        let script = format!("set -xeuo pipefail\ncd {}\n{script}", hosts.folder.path().display());
+        let script = format!("set -xeuo pipefail\ncd '{}'\n{script}", hosts.folder.path().display());
         let all = "HOLDFAST_COORDINATORS=node-1.example:8080,node-2.example:8080,node-3.example:8080";
         let run = hosts.run(names, &["env", &path, all, "bash", "-c", &script]);
         let said = String::from_utf8_lossy(&run.stderr).into_owned();

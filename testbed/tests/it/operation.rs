@@ -259,7 +259,7 @@ fn maintenance_outlives_its_leader_and_waits_for_running_tasks() {
         cluster.start_worker("", 1).await.unwrap();
         let client = cluster.client().unwrap();
         let gate = cluster.folder().join("gate");
-        let command = format!("while [ ! -e {} ]; do sleep 0.1; done", gate.display());
+        let command = format!("while [ ! -e '{}' ]; do sleep 0.1; done", gate.display());
         let task = json!({"task_id": "long", "type": "command", "config": {"command": command}});
         let _: Value = client.post("/api/tasks", &task, client::Repeat::Idempotent).await.unwrap();
         wait::until("the task to run", LIMIT, || async {
