@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 impl Node {
     /// The command line that runs a repair on this node.
     pub fn command(&self, repair: &str) -> String {
-        format!("holdfast node {repair} {}", self.shared.address)
+        format!("holdfast node {repair} {}", program::shell_word(&self.shared.address))
     }
 
     /// What the Raft thread has measured.

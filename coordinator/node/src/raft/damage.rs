@@ -121,7 +121,6 @@ impl<O: OlderEntries> Driver<O> {
         let scheme = if self.limits.uses_tls { "https://" } else { "" };
         let urls: Vec<_> =
             members.iter().map(|id| format!("{scheme}{}", self.publisher.address_of(*id))).collect();
-        let word = urls.join(",");
-        if word.contains('[') { format!("'{word}'") } else { word }
+        program::shell_word(&urls.join(","))
     }
 }

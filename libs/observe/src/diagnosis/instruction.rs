@@ -62,6 +62,14 @@ fn quoted(word: &str) -> String {
     }
 }
 
+/// The arguments of a command about one node. An id that looks like an option goes last, after `--`.
+fn node_and_options(id: &str, options: &str) -> String {
+    match id.starts_with('-') {
+        true => format!("{options} -- {}", quoted(id)),
+        false => format!("{} {options}", quoted(id)),
+    }
+}
+
 fn with_command(finding: &Finding, snapshot: &ClusterView) -> Option<(String, String)> {
     let url = |node: &NodeView| format!("{}{}", if snapshot.secure { "https://" } else { "" }, node.address);
     let defectors = snapshot.defectors();
@@ -116,7 +124,7 @@ fn with_command(finding: &Finding, snapshot: &ClusterView) -> Option<(String, St
         ),
         ForgottenVoter => (
             format!("Start {name} and name it in `peers`. If it is not coming back"),
-            format!("members remove {} {cluster}", quoted(name)),
+            format!("members remove {}", node_and_options(name, &cluster)),
         ),
         UnplaceableTasks if finding.evidence.iter().all(|line| line.ends_with("no worker is running")) => {
             ("Start a worker on a host that can run the tasks".into(), format!("worker {cluster}"))

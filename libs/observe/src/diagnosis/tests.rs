@@ -396,3 +396,15 @@ fn failed_nodes_are_told_to_rejoin_only_if_the_others_are_a_majority() {
         assert!(incidents[0].instruction.starts_with(start), "{incidents:?}");
     }
 }
+
+#[test]
+fn a_node_id_that_looks_like_an_option_follows_two_dashes() {
+    let (view, incidents) = after(|answers| _ = answers.kill(3));
+    let cause = crate::Cause::ForgottenVoter;
+    let finding = Finding { cause, nodes: vec!["-n".into()], ..incidents[0].finding.clone() };
+    let command = instruction::of(&finding, &view, None).1.unwrap();
+    assert!(
+        command.starts_with("holdfast members remove --coordinators ") && command.ends_with(" -- -n"),
+        "{command}"
+    );
+}
