@@ -98,6 +98,10 @@ pub(super) fn open_or_quarantine(
     path: &Path,
     options: &StoreOptions,
 ) -> Result<(OpenDatabase, Option<PathBuf>), StoreError> {
+    if !path.exists() && contents_of(path).iter().any(|file| file.exists()) && owned_and_free(path).is_ok() {
+        // DuckDB would delete these, or replay them into the new file.
+        set_aside(path, options, "the database that these files belong to was deleted")?;
+    }
     match open(path, options) {
         Ok(open) => Ok((open, None)),
         Err(StoreError::Corrupt { why, .. }) => {
@@ -109,13 +113,13 @@ pub(super) fn open_or_quarantine(
     }
 }
 
-/// Moves the file and its write-ahead log into quarantine. Returns the folder.
+/// Moves the file and its write-ahead logs into quarantine. Returns the folder.
 pub(super) fn set_aside(path: &Path, options: &StoreOptions, why: &str) -> Result<PathBuf, StoreError> {
     let beside = path.parent().unwrap_or(Path::new(".")).join("quarantine");
     let root = options.quarantine.as_deref().unwrap_or(&beside);
     let label = path.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
     failpoint!("database_before_move");
-    let moved = quarantine(&[path.to_owned(), wal_path(path)], root, &label, why);
+    let moved = quarantine(&contents_of(path), root, &label, why);
     let folder = moved.map_err(|e| StoreError::io("move into quarantine", path, e))?;
     failpoint!("database_after_move");
     Ok(folder.unwrap_or_else(|| root.to_owned()))
@@ -125,14 +129,35 @@ pub(super) fn set_aside(path: &Path, options: &StoreOptions, why: &str) -> Resul
 /// another program's or in use.
 pub fn files_of(path: &Path) -> Vec<PathBuf> {
     match owned_and_free(path) {
-        Ok(()) => vec![path.to_owned(), wal_path(path), wanted_path(path)],
+        Ok(()) => [contents_of(path), vec![wanted_path(path)]].concat(),
         Err(_) => Vec::new(),
     }
 }
 
-/// Every path that a database takes beside its own.
-pub fn paths_of(path: &Path) -> [PathBuf; 4] {
-    [path.to_owned(), wal_path(path), mark_path(path), wanted_path(path)]
+/// Every path that a database takes, its own first.
+pub fn paths_of(path: &Path) -> Vec<PathBuf> {
+    [contents_of(path), vec![mark_path(path), wanted_path(path)]].concat()
+}
+
+/// The file, and what DuckDB and a migration write beside it. A link is not among them: it has to stay, so that
+/// the next database is on the same disk.
+fn contents_of(path: &Path) -> Vec<PathBuf> {
+    const SIDECARS: [&str; 6] =
+        [".wal", ".wal.checkpoint", ".wal.recovery", ".tmp", ".migrating", ".migrating.wal"];
+    let file = link_target(path);
+    let mut all = vec![file.clone()];
+    all.extend(SIDECARS.map(|suffix| with_suffix(&file, suffix)));
+    if file != path {
+        all.extend(SIDECARS.map(|suffix| with_suffix(path, suffix)));
+    }
+    all
+}
+
+/// Follows links, also to a file that does not exist yet.
+fn link_target(path: &Path) -> PathBuf {
+    const MAX_LINKS: usize = 40;
+    let follow = |link: &PathBuf| Some(link.parent()?.join(link.read_link().ok()?));
+    std::iter::successors(Some(path.to_owned()), follow).take(MAX_LINKS).last().unwrap_or_default()
 }
 
 /// Opens the file, or makes it.
@@ -159,6 +184,9 @@ pub(super) fn open(path: &Path, options: &StoreOptions) -> Result<OpenDatabase, 
     let marked = std::fs::read_to_string(&mark_path).is_ok_and(|text| text.starts_with(APPLICATION));
     let ours = marked || bytes == 0;
     let mut mark = take_mark(path, &mark_path)?;
+    if path.is_symlink() && !path.exists() {
+        drop(connect(&link_target(path), options, true)?);
+    }
     let attempt = || {
         connect(path, options, ours).and_then(|connection| {
             let (applied_index, rows) = check(&connection, path, marked)?;

@@ -219,3 +219,44 @@ fn a_migration_that_fails_or_is_killed_keeps_every_row() {
     assert_eq!(tables(), fresh);
     assert!(!copy.exists() && !folder.path().join("quarantine").exists());
 }
+
+fn rebuild_afresh(path: &Path) {
+    let (store, history) = (open(path).0, mixed());
+    store.rebuild(
+        history.index(),
+        history.machine.effects_for_rebuild(),
+        Rebuild::Fresh { why: "a test".into() },
+    );
+    store.reopen(LIMIT).unwrap();
+    assert_eq!(results(&store), 4);
+}
+
+#[test]
+fn every_write_ahead_log_goes_with_its_database() {
+    let sidecars = ["db.duckdb.wal.checkpoint", "db.duckdb.wal.recovery", "db.duckdb.migrating"];
+    for deleted in [false, true] {
+        let folder = tempfile::tempdir().unwrap();
+        let path = filled(folder.path());
+        match deleted {
+            true => std::fs::remove_file(&path).unwrap(),
+            false => std::fs::write(&path, [7; 20_000]).unwrap(),
+        }
+        sidecars.iter().for_each(|name| std::fs::write(folder.path().join(name), "old").unwrap());
+        assert_eq!(open(&path).1, 0);
+        let (kept, manifest) = manifest_of(&folder.path().join("quarantine"));
+        for name in sidecars {
+            assert!(kept.join(name).exists() && !folder.path().join(name).exists(), "{name}: {manifest}");
+        }
+    }
+}
+
+#[test]
+fn a_database_behind_a_link_is_rebuilt_behind_it() {
+    let (data, disk) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (link, file) = (data.path().join("db.duckdb"), filled(disk.path()));
+    std::os::unix::fs::symlink(&file, &link).unwrap();
+    rebuild_afresh(&link);
+    assert!(link.is_symlink() && file.is_file());
+    let (kept, _) = manifest_of(&data.path().join("quarantine"));
+    assert!(kept.join("db.duckdb").symlink_metadata().unwrap().is_file());
+}
