@@ -4,6 +4,7 @@
 
 use api::name::is_loopback;
 use coordinator_config::{Config, Grade, Remark};
+use coordinator_node::raft::data_dir::{VOLUMES, own_files};
 use futures_util::future::join_all;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,15 +14,16 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// How long the check of a config waits for a resolver.
 const LOOKUP_LIMIT: Duration = Duration::from_secs(3);
 
-/// Waits for the files that the config names, and for the file system of the data directory.
+/// Waits for the files that the config names, and for the file systems of the data directory.
 pub async fn wait_for_files(config: &Config) {
     client::files::wait_for(config.needed_files()).await;
     let mut is_said = false;
-    while let Some(point) = awaited_mount(&config.data_dir) {
+    let read = |path| std::fs::read_to_string(path).unwrap_or_default();
+    while let Some(point) = awaited_mount(&config.data_dir, &read("/etc/fstab"), &read("/proc/self/mounts")) {
         if !is_said {
             let (point, folder) = (point.display(), config.data_dir.display());
             tracing::warn!(
-                "waiting for {point} to be mounted: /etc/fstab lists it, and `data_dir` {folder} is there"
+                "waiting for {point} to be mounted: /etc/fstab lists it, and `data_dir` {folder} is there, or a part of it"
             );
             is_said = true;
         }
@@ -30,12 +32,20 @@ pub async fn wait_for_files(config: &Config) {
 }
 
 /// The file system that a node without data waits for. One that has data there runs without it on purpose.
-fn awaited_mount(data_dir: &Path) -> Option<PathBuf> {
-    if !matches!(data_dir.join("identity.json").try_exists(), Ok(false)) {
-        return None;
+fn awaited_mount(data_dir: &Path, fstab: &str, mounts: &str) -> Option<PathBuf> {
+    let data_dir = std::path::absolute(data_dir).ok()?;
+    let own = not_mounted(&data_dir, fstab, mounts);
+    if own.is_some() && matches!(data_dir.join("identity.json").try_exists(), Ok(false)) {
+        return own;
     }
-    let read = |path| std::fs::read_to_string(path).unwrap_or_default();
-    not_mounted(&std::path::absolute(data_dir).ok()?, &read("/etc/fstab"), &read("/proc/self/mounts"))
+    let empty = VOLUMES
+        .iter()
+        .map(|name| data_dir.join(name))
+        .filter(|folder| own_files(folder).is_ok_and(|files| files.is_empty()));
+    empty
+        .map(|folder| folder.read_link().map_or(folder, |target| data_dir.join(target)))
+        .filter_map(|folder| not_mounted(&folder, fstab, mounts))
+        .find(|point| Some(point) != own.as_ref())
 }
 
 /// The mount point in fstab that `folder` is on, if nothing is mounted there.
@@ -130,6 +140,18 @@ mod tests {
         assert_eq!(of("/data/my disk/node1", "/dev/sdb /data ext4 rw\n"), Some("/data/my disk".into()));
         assert_eq!(of("/database/node1", root), None);
         assert_eq!(not_mounted(Path::new("/data"), "", ""), None);
+    }
+
+    #[test]
+    fn the_volume_of_the_log_is_waited_for() {
+        let data = tempfile::tempdir().unwrap();
+        let raft = data.path().join("raft");
+        std::fs::write(data.path().join("identity.json"), "{}").unwrap();
+        let line = format!("/dev/b {} xfs\n", raft.display().to_string().replace(' ', "\\040"));
+        assert_eq!(awaited_mount(data.path(), &line, ""), Some(raft.clone()));
+        assert_eq!(awaited_mount(data.path(), &line, &line), None);
+        std::os::unix::fs::symlink("/absent-disk/raft", &raft).unwrap();
+        assert_eq!(awaited_mount(data.path(), "/dev/b /absent-disk xfs\n", ""), Some("/absent-disk".into()));
     }
 
     #[tokio::test]

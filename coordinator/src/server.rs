@@ -124,6 +124,7 @@ pub async fn serve(
     warn_of_few_files(&config, &limit);
     follow_config(&live, &node, &app, limit);
     node.speaks_with(app.access.outbound().map_err(|e| part("access")(e.to_string()))?);
+    let self_repair = app.self_repair.clone();
     let listeners = sockets.serve(app, &telemetry);
     let bound = config.bind_host().unwrap_or("all addresses");
     tracing::info!(node_id = %config.node_id, address = %config.address(), bound, "listening");
@@ -147,18 +148,23 @@ pub async fn serve(
     maintaining.into_iter().for_each(|task| task.abort());
     leave_cluster(&node, &config, ended).await;
     listeners.drain(if ended == ServerExit::Restart { RESTART_DRAIN } else { DRAIN }).await;
+    self_repair.secure_snapshot().await;
     node.stop().await;
     dispatching.abort();
     reconciling_members.abort();
-    let closed = tokio::task::spawn_blocking(move || store.close());
-    if !matches!(tokio::time::timeout(CLOSE, closed).await, Ok(Ok(()))) {
-        tracing::warn!("the store did not close cleanly; it catches up at the next start");
-    }
+    close_store(store).await;
     if tokio::time::timeout(CLOSE, marking).await.is_err() {
         tracing::warn!("the mark of this shutdown was not written to disk in time");
     }
     tracing::info!("stopped");
     Ok(ended)
+}
+
+async fn close_store(store: Arc<Store>) {
+    let closed = tokio::task::spawn_blocking(move || store.close());
+    if !matches!(tokio::time::timeout(CLOSE, closed).await, Ok(Ok(()))) {
+        tracing::warn!("the store did not close cleanly; it catches up at the next start");
+    }
 }
 
 /// What of a config that was read again counts at once.
@@ -288,6 +294,7 @@ fn open_identity(config: &Config, options: ServeOptions) -> Result<(Identity, bo
     if let Err(why) = force_sync::finish(config, &mut identity, options.force_sync) {
         force_sync::give_up(&config.data_dir, &why);
     }
+    data_dir::tidy(config);
     let asked = force_sync::asked_by_flag(&config.data_dir, options.force_sync).unwrap_or_else(|why| {
         tracing::error!(why, "can't read whether --force-sync has already been done; skipping it");
         false

@@ -143,7 +143,7 @@ pub(crate) async fn force_sync(
     OptionalJson(call): OptionalJson<AdminCall>,
 ) -> ApiResult<(StatusCode, Json<ForceSyncStarted>)> {
     app.admit(&call, true).await?;
-    if app.node.is_alone(&app.config) {
+    if app.node.is_alone() {
         let why = "this is a single-node cluster (`enable_redundancy` is false): there is no majority to fetch the state from";
         return Err(ApiError::new(ErrorCode::InvalidState, why));
     }

@@ -12,6 +12,7 @@ use api::service::Reason;
 use axum::Json;
 use coordinator_node::capacity::{DiskLevel, give_memory_back};
 use coordinator_node::operations::Operation;
+use coordinator_node::raft::data_dir::quarantines;
 use coordinator_store::quarantine::{bytes_in, prune};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::os::unix::fs::MetadataExt;
@@ -87,26 +88,31 @@ pub(crate) async fn clean_up(
 
 fn delete_files(app: &App) -> Vec<String> {
     let mut steps = Vec::new();
-    match prune(&app.config.data_dir.join("quarantine")) {
-        Ok(0) => {}
-        Ok(gone) => {
-            steps.push(format!("quarantine: deleted the {gone} oldest folders, which exceeded its limits"))
+    for root in quarantines(&app.config) {
+        match prune(&root) {
+            Ok(0) => {}
+            Ok(gone) => steps
+                .push(format!("quarantine: deleted the {gone} oldest folders, which exceeded its limits")),
+            Err(error) => steps.push(format!("quarantine: {error}")),
         }
-        Err(error) => steps.push(format!("quarantine: {error}")),
     }
     let full = app.node.disk_obstacle().is_some_and(|obstacle| obstacle.reason == Reason::DiskFull);
     if let Some(log_file) = &app.config.log_file
         && (full || disk_is_short(&app.sampler.resources()))
     {
-        let gone = delete_rotated(log_file, app.live.config().log_backup_count, &app.config.data_dir);
+        let gone = delete_rotated(
+            log_file,
+            app.live.config().log_backup_count,
+            app.node.capacity().fullest_folder(),
+        );
         steps.push(format!("deleted {gone} rotated log files"));
     }
     steps
 }
 
-/// Deletes the backups that the node's own rotation makes, if that frees space for `data_dir`.
-fn delete_rotated(log_file: &Path, backup_count: u32, data_dir: &Path) -> usize {
-    let device = data_dir.metadata().ok().map(|found| found.dev());
+/// Deletes the backups that the node's own rotation makes, if that frees space for `folder`.
+fn delete_rotated(log_file: &Path, backup_count: u32, folder: &Path) -> usize {
+    let device = folder.metadata().ok().map(|found| found.dev());
     (1..=backup_count)
         .map(|number| format!("{}.{number}", log_file.display()))
         .filter(|path| {

@@ -2,7 +2,7 @@
 //!
 //! A disk that is full in the middle of a write tears things. So the node stops taking writes while
 //! there is still room for what keeps it a member: its vote, the log of what others committed,
-//! leases, cleaning up. Levels, by what is free on the data directory's file system:
+//! leases, cleaning up. Levels, by what is free on the fullest of the node's file systems:
 //!
 //! | level | from | this node |
 //! |---|---|---|
@@ -11,7 +11,8 @@
 //! | closed | the ballast is gone, and little is left | appends no entries of a leader either; it falls behind, and catches up later |
 //!
 //! The *ballast* is a file as large as the reserve. It is removed when the free space comes near its
-//! end, so that what must be written still can be, and made again when there is room.
+//! end, so that what must be written still can be, and made again when there is room. If `raft` or
+//! `snapshots` is a separate volume, it has its own level and ballast; only the log's volume closes the node.
 //!
 //! Memory has one level: beyond `max_memory_mb` what adds tasks or workers is refused as overloaded.
 //!
@@ -20,12 +21,14 @@
 //! log, instead of ending the process.
 
 use crate::error::NodeError;
+use crate::raft::data_dir::VOLUMES;
 use api::service::{Obstacle, Reason};
 use coordinator_config::Config;
 use coordinator_core::command::{Command, KeyedWrite};
 use parking_lot::Mutex;
 use std::fs::File;
 use std::io::Write;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -148,189 +151,32 @@ fn judge(limits: &CapacityLimits, space: DiskSpace, now: DiskLevel, ballast_byte
     DiskDecision { level, ballast }
 }
 
-/// The node's room. Cheap to share.
+/// One file system that the node writes to.
 #[derive(Debug)]
-pub struct Capacity {
+struct Volume {
     folder: PathBuf,
-    limits: Mutex<CapacityLimits>,
-    disk: AtomicU8,
+    level: AtomicU8,
     free_bytes: AtomicU64,
     ballast_bytes: AtomicU64,
-    memory_bytes: AtomicU64,
-    memory_over: AtomicBool,
-    /// When memory was last over the limit, and what the limit was.
-    last_over: Mutex<Option<(Instant, u64)>>,
-    /// So many voters have full disks that nothing more could be committed.
-    cluster_full: AtomicBool,
-    /// One looks at a time.
-    looking: Mutex<()>,
 }
 
-impl Capacity {
-    fn new(data_dir: &Path, limits: CapacityLimits) -> Capacity {
-        let capacity = Capacity {
-            folder: data_dir.to_owned(),
-            limits: Mutex::new(limits),
-            disk: AtomicU8::new(DiskLevel::Open as u8),
+impl Volume {
+    fn new(folder: PathBuf) -> Volume {
+        let kept = std::fs::metadata(folder.join("ballast")).map_or(0, |found| found.len());
+        Volume {
+            folder,
+            level: AtomicU8::new(DiskLevel::Open as u8),
             free_bytes: AtomicU64::new(u64::MAX),
-            ballast_bytes: AtomicU64::new(0),
-            memory_bytes: AtomicU64::new(0),
-            memory_over: AtomicBool::new(false),
-            last_over: Mutex::new(None),
-            cluster_full: AtomicBool::new(false),
-            looking: Mutex::new(()),
-        };
-        let kept = std::fs::metadata(capacity.ballast_path()).map_or(0, |found| found.len());
-        capacity.ballast_bytes.store(kept, Ordering::Relaxed);
-        capacity.look(false);
-        capacity
-    }
-
-    /// Checks once, then in the background for as long as a handle exists.
-    pub fn start(data_dir: &Path, limits: CapacityLimits) -> Arc<Capacity> {
-        let capacity = Arc::new(Capacity::new(data_dir, limits));
-        let weak = Arc::downgrade(&capacity);
-        let watch = move || {
-            let mut trimmed = None;
-            loop {
-                std::thread::sleep(LOOK_EVERY);
-                let Some(capacity) = weak.upgrade() else { return };
-                capacity.look(true);
-                capacity.look_at_memory(&mut trimmed);
-            }
-        };
-        if let Err(error) = std::thread::Builder::new().name("capacity".into()).spawn(watch) {
-            tracing::error!(%error, "can't start the thread that watches disk and memory");
+            ballast_bytes: AtomicU64::new(kept),
         }
-        capacity
-    }
-
-    pub fn set_limits(&self, limits: CapacityLimits) {
-        *self.limits.lock() = limits;
     }
 
     fn ballast_path(&self) -> PathBuf {
         self.folder.join("ballast")
     }
 
-    /// How much room the disk has.
-    pub fn disk(&self) -> DiskLevel {
-        DiskLevel::ALL[usize::from(self.disk.load(Ordering::Relaxed)).min(2)]
-    }
-
-    /// Whether resident memory is beyond its bound.
-    pub fn memory_over(&self) -> bool {
-        self.memory_over.load(Ordering::Relaxed)
-    }
-
-    /// The leader says whether enough voters have room for a write to be committed.
-    pub fn set_cluster_full(&self, full: bool) {
-        if self.cluster_full.swap(full, Ordering::Relaxed) != full {
-            match full {
-                true => tracing::error!("a majority of the voters have full disks; writes are refused"),
-                false => {
-                    tracing::info!("a majority of the voters have free disk space again; writes are accepted")
-                }
-            }
-        }
-    }
-
-    /// Whether the node has too little memory to relieve a leader that is over its limit.
-    pub fn memory_short(&self) -> bool {
-        let limit = self.limits.lock().max_memory_bytes;
-        self.memory_bytes.load(Ordering::Relaxed) > limit - limit / 10
-            || self
-                .last_over
-                .lock()
-                .is_some_and(|(at, then)| limit <= then && at.elapsed() < SHORT_AFTER_OVER)
-    }
-
-    /// What was measured, if memory is over its limit.
-    pub fn memory_obstacle(&self) -> Option<Obstacle> {
-        self.memory_over().then(|| {
-            let used_mb = self.memory_bytes.load(Ordering::Relaxed) >> 20;
-            Reason::Memory.because(format!("{used_mb} of {} MiB", self.limits.lock().max_memory_bytes >> 20))
-        })
-    }
-
-    /// What was measured, if this node's disk is full.
-    pub fn disk_obstacle(&self) -> Option<Obstacle> {
-        (self.disk() != DiskLevel::Open).then(|| {
-            Reason::DiskFull.because(format!(
-                "{} MiB are free under {}, below `disk_reserve_mb` or the limit of `disk_floor_percent`",
-                self.free_bytes.load(Ordering::Relaxed) >> 20,
-                self.folder.display()
-            ))
-        })
-    }
-
-    /// On the leader: whether the disks of too many voters are full.
-    pub fn majority_obstacle(&self) -> Option<Obstacle> {
-        let why = "free disk space is below the limit on a majority of the voters";
-        self.cluster_full.load(Ordering::Relaxed).then(|| Reason::MajorityDiskFull.because(why))
-    }
-
-    /// Whether there is room for this command.
-    pub fn admit(&self, command: &Command) -> Result<(), NodeError> {
-        if grows_the_log(command)
-            && let Some(full) = self.disk_obstacle().or_else(|| self.majority_obstacle())
-        {
-            return Err(NodeError::DiskFull { why: full.detail });
-        }
-        if self.memory_over() && grows_memory(command) {
-            return Err(NodeError::OutOfMemory {
-                used_mb: self.memory_bytes.load(Ordering::Relaxed) >> 20,
-                limit_mb: self.limits.lock().max_memory_bytes >> 20,
-            });
-        }
-        Ok(())
-    }
-
-    /// Whether a client may have `bytes` written beside the log for a while: a copy that fills the disk would stop it.
-    pub fn admit_copy(&self, bytes: u64) -> Result<(), NodeError> {
-        let reserve = self.limits.lock().reserve_bytes;
-        let Some(space) = DiskSpace::of(&self.folder) else { return Ok(()) };
-        let needed = bytes.saturating_add(reserve.min(space.usable_bytes / 10));
-        if self.disk() == DiskLevel::Open && space.free_bytes >= needed {
-            return Ok(());
-        }
-        let (free_mb, needed_mb, folder) = (space.free_bytes >> 20, needed >> 20, self.folder.display());
-        let why = format!(
-            "this needs up to {needed_mb} MiB under {folder} for a while, and {free_mb} MiB are free"
-        );
-        Err(NodeError::DiskFull { why })
-    }
-
-    /// Returns when there is room for `bytes` of log. Frees the ballast for it; if that is not enough, it
-    /// waits until space is freed.
-    pub fn wait_to_write(&self, bytes: u64) {
-        let mut since: Option<Instant> = None;
-        loop {
-            let Some(space) = DiskSpace::of(&self.folder) else { return };
-            if space.free_bytes >= bytes + WRITE_MARGIN_BYTES {
-                if let Some(since) = since {
-                    let waited_ms = since.elapsed().as_millis() as u64;
-                    tracing::info!(waited_ms, "there is enough disk space for the log again");
-                }
-                return;
-            }
-            if self.drop_ballast() {
-                continue;
-            }
-            if since.is_none() {
-                since = Some(Instant::now());
-                self.disk.store(DiskLevel::Closed as u8, Ordering::Relaxed);
-                tracing::error!(bytes, free_bytes = space.free_bytes, folder = %self.folder.display(),
-                    "not enough disk space to write the log; waiting. Free space on this file system");
-            }
-            std::thread::sleep(WAIT_STEP);
-        }
-    }
-
-    /// After a write that failed for want of room: gives up the ballast. True if it was there.
-    pub fn drop_ballast(&self) -> bool {
-        let _one = self.looking.lock();
-        self.remove_ballast()
+    fn level(&self) -> DiskLevel {
+        DiskLevel::ALL[usize::from(self.level.load(Ordering::Relaxed)).min(2)]
     }
 
     fn remove_ballast(&self) -> bool {
@@ -353,19 +199,17 @@ impl Capacity {
         }
     }
 
-    fn look(&self, make_ballast: bool) {
-        let _one = self.looking.lock();
+    fn look(&self, limits: &CapacityLimits, make_ballast: bool) {
         // A file system that can't be asked is the sampler's to report; nothing is known, nothing changes.
         let Some(space) = DiskSpace::of(&self.folder) else { return };
-        let before = self.disk();
+        let before = self.level();
         let ballast_bytes = self.ballast_bytes.load(Ordering::Relaxed);
-        let limits = *self.limits.lock();
-        let verdict = judge(&limits, space, before, ballast_bytes);
+        let verdict = judge(limits, space, before, ballast_bytes);
         self.free_bytes.store(space.free_bytes, Ordering::Relaxed);
-        self.disk.store(verdict.level as u8, Ordering::Relaxed);
+        self.level.store(verdict.level as u8, Ordering::Relaxed);
         match (verdict.ballast, ballast_bytes > 0) {
             (false, true) => drop(self.remove_ballast()),
-            (true, false) if make_ballast => self.make_ballast(&limits, space),
+            (true, false) if make_ballast => self.make_ballast(limits, space),
             _ => {}
         }
         let (free_mb, used) = (space.free_bytes >> 20, format!("{:.1} %", space.used_percent()));
@@ -410,6 +254,219 @@ impl Capacity {
                 let _ = std::fs::remove_file(&path);
             }
         }
+    }
+}
+
+/// The node's room. Cheap to share.
+#[derive(Debug)]
+pub struct Capacity {
+    /// The data directory's file system first, then those of `raft` and `snapshots` if they differ.
+    volumes: Vec<Volume>,
+    /// Which of them holds the log.
+    log_volume: usize,
+    limits: Mutex<CapacityLimits>,
+    memory_bytes: AtomicU64,
+    memory_over: AtomicBool,
+    /// When memory was last over the limit, and what the limit was.
+    last_over: Mutex<Option<(Instant, u64)>>,
+    /// So many voters have full disks that nothing more could be committed.
+    cluster_full: AtomicBool,
+    /// One looks at a time.
+    looking: Mutex<()>,
+}
+
+impl Capacity {
+    fn new(data_dir: &Path, limits: CapacityLimits) -> Capacity {
+        let device = |folder: &Path| folder.metadata().ok().map(|found| found.dev());
+        let place = |volumes: &[Volume], folder: &Path| {
+            volumes.iter().position(|volume| device(&volume.folder) == device(folder))
+        };
+        let mut volumes = vec![Volume::new(data_dir.to_owned())];
+        for folder in VOLUMES.map(|name| data_dir.join(name)) {
+            if folder.is_dir() && place(&volumes, &folder).is_none() {
+                volumes.push(Volume::new(folder));
+            }
+        }
+        let capacity = Capacity {
+            log_volume: place(&volumes, &data_dir.join("raft")).unwrap_or(0),
+            volumes,
+            limits: Mutex::new(limits),
+            memory_bytes: AtomicU64::new(0),
+            memory_over: AtomicBool::new(false),
+            last_over: Mutex::new(None),
+            cluster_full: AtomicBool::new(false),
+            looking: Mutex::new(()),
+        };
+        capacity.look(false);
+        capacity
+    }
+
+    /// Checks once, then in the background for as long as a handle exists.
+    pub fn start(data_dir: &Path, limits: CapacityLimits) -> Arc<Capacity> {
+        let capacity = Arc::new(Capacity::new(data_dir, limits));
+        let weak = Arc::downgrade(&capacity);
+        let watch = move || {
+            let mut trimmed = None;
+            loop {
+                std::thread::sleep(LOOK_EVERY);
+                let Some(capacity) = weak.upgrade() else { return };
+                capacity.look(true);
+                capacity.look_at_memory(&mut trimmed);
+            }
+        };
+        if let Err(error) = std::thread::Builder::new().name("capacity".into()).spawn(watch) {
+            tracing::error!(%error, "can't start the thread that watches disk and memory");
+        }
+        capacity
+    }
+
+    pub fn set_limits(&self, limits: CapacityLimits) {
+        *self.limits.lock() = limits;
+    }
+
+    fn log_volume(&self) -> &Volume {
+        &self.volumes[self.log_volume]
+    }
+
+    /// The volume that is nearest to stopping writes.
+    fn fullest(&self) -> &Volume {
+        let room =
+            |volume: &&Volume| (std::cmp::Reverse(volume.level()), volume.free_bytes.load(Ordering::Relaxed));
+        self.volumes.iter().min_by_key(room).unwrap_or(self.log_volume())
+    }
+
+    /// A folder on the file system that is nearest to stopping writes.
+    pub fn fullest_folder(&self) -> &Path {
+        &self.fullest().folder
+    }
+
+    /// How much room the disks have.
+    pub fn disk(&self) -> DiskLevel {
+        self.log_volume().level().max(self.fullest().level().min(DiskLevel::ReadOnly))
+    }
+
+    /// Whether resident memory is beyond its bound.
+    pub fn memory_over(&self) -> bool {
+        self.memory_over.load(Ordering::Relaxed)
+    }
+
+    /// The leader says whether enough voters have room for a write to be committed.
+    pub fn set_cluster_full(&self, full: bool) {
+        if self.cluster_full.swap(full, Ordering::Relaxed) != full {
+            match full {
+                true => tracing::error!("a majority of the voters have full disks; writes are refused"),
+                false => {
+                    tracing::info!("a majority of the voters have free disk space again; writes are accepted")
+                }
+            }
+        }
+    }
+
+    /// Whether the node has too little memory to relieve a leader that is over its limit.
+    pub fn memory_short(&self) -> bool {
+        let limit = self.limits.lock().max_memory_bytes;
+        self.memory_bytes.load(Ordering::Relaxed) > limit - limit / 10
+            || self
+                .last_over
+                .lock()
+                .is_some_and(|(at, then)| limit <= then && at.elapsed() < SHORT_AFTER_OVER)
+    }
+
+    /// What was measured, if memory is over its limit.
+    pub fn memory_obstacle(&self) -> Option<Obstacle> {
+        self.memory_over().then(|| {
+            let used_mb = self.memory_bytes.load(Ordering::Relaxed) >> 20;
+            Reason::Memory.because(format!("{used_mb} of {} MiB", self.limits.lock().max_memory_bytes >> 20))
+        })
+    }
+
+    /// What was measured, if this node's disk is full.
+    pub fn disk_obstacle(&self) -> Option<Obstacle> {
+        let volume = self.fullest();
+        (volume.level() != DiskLevel::Open).then(|| {
+            Reason::DiskFull.because(format!(
+                "{} MiB are free under {}, below `disk_reserve_mb` or the limit of `disk_floor_percent`",
+                volume.free_bytes.load(Ordering::Relaxed) >> 20,
+                volume.folder.display()
+            ))
+        })
+    }
+
+    /// On the leader: whether the disks of too many voters are full.
+    pub fn majority_obstacle(&self) -> Option<Obstacle> {
+        let why = "free disk space is below the limit on a majority of the voters";
+        self.cluster_full.load(Ordering::Relaxed).then(|| Reason::MajorityDiskFull.because(why))
+    }
+
+    /// Whether there is room for this command.
+    pub fn admit(&self, command: &Command) -> Result<(), NodeError> {
+        if grows_the_log(command)
+            && let Some(full) = self.disk_obstacle().or_else(|| self.majority_obstacle())
+        {
+            return Err(NodeError::DiskFull { why: full.detail });
+        }
+        if self.memory_over() && grows_memory(command) {
+            return Err(NodeError::OutOfMemory {
+                used_mb: self.memory_bytes.load(Ordering::Relaxed) >> 20,
+                limit_mb: self.limits.lock().max_memory_bytes >> 20,
+            });
+        }
+        Ok(())
+    }
+
+    /// Whether a client may have `bytes` written beside the log for a while: a copy that fills the disk would stop it.
+    pub fn admit_copy(&self, bytes: u64) -> Result<(), NodeError> {
+        let reserve = self.limits.lock().reserve_bytes;
+        let data_dir = &self.volumes[0];
+        let Some(space) = DiskSpace::of(&data_dir.folder) else { return Ok(()) };
+        let needed = bytes.saturating_add(reserve.min(space.usable_bytes / 10));
+        if data_dir.level() == DiskLevel::Open && space.free_bytes >= needed {
+            return Ok(());
+        }
+        let (free_mb, needed_mb, folder) = (space.free_bytes >> 20, needed >> 20, data_dir.folder.display());
+        let why = format!(
+            "this needs up to {needed_mb} MiB under {folder} for a while, and {free_mb} MiB are free"
+        );
+        Err(NodeError::DiskFull { why })
+    }
+
+    /// Returns when there is room for `bytes` of log. Frees the ballast for it; if that is not enough, it
+    /// waits until space is freed.
+    pub fn wait_to_write(&self, bytes: u64) {
+        let mut since: Option<Instant> = None;
+        let volume = self.log_volume();
+        loop {
+            let Some(space) = DiskSpace::of(&volume.folder) else { return };
+            if space.free_bytes >= bytes + WRITE_MARGIN_BYTES {
+                if let Some(since) = since {
+                    let waited_ms = since.elapsed().as_millis() as u64;
+                    tracing::info!(waited_ms, "there is enough disk space for the log again");
+                }
+                return;
+            }
+            if self.drop_ballast() {
+                continue;
+            }
+            if since.is_none() {
+                since = Some(Instant::now());
+                volume.level.store(DiskLevel::Closed as u8, Ordering::Relaxed);
+                tracing::error!(bytes, free_bytes = space.free_bytes, folder = %volume.folder.display(),
+                    "not enough disk space to write the log; waiting. Free space on this file system");
+            }
+            std::thread::sleep(WAIT_STEP);
+        }
+    }
+
+    /// After a write that failed for want of room: gives up the ballast. True if it was there.
+    pub fn drop_ballast(&self) -> bool {
+        let _one = self.looking.lock();
+        self.log_volume().remove_ballast()
+    }
+
+    fn look(&self, make_ballast: bool) {
+        let _one = self.looking.lock();
+        let limits = *self.limits.lock();
+        self.volumes.iter().for_each(|volume| volume.look(&limits, make_ballast));
     }
 
     fn look_at_memory(&self, trimmed: &mut Option<Instant>) {

@@ -23,7 +23,6 @@ use crate::events::Events;
 use crate::operations::OperationBook;
 use crate::raft::applier::ApplierProgress;
 use crate::raft::bootstrap::{Bootstrap, IdentityCard, Stage};
-use crate::raft::damage::kept_out;
 use crate::raft::identity::{Founding, Identity};
 use crate::raft::limits::RaftLimits;
 use crate::raft::log::WriterProgress;
@@ -33,6 +32,7 @@ use crate::raft::publish::RaftView;
 use crate::raft::self_check::SelfCheck;
 use crate::raft::settings::Settings;
 use crate::raft::snapshots::Snapshots;
+use crate::raft::stored_state::lost_log;
 use crate::raft::transport::{RefusalEffect, Transport};
 use api::cluster::{PeerStatus, Progress, Role};
 use coordinator_config::access::outbound::Outbound;
@@ -75,6 +75,8 @@ struct NodeShared {
     node_id: String,
     address: String,
     data_dir: PathBuf,
+    /// Whether the config names other nodes.
+    redundant: bool,
     check: Arc<Mutex<SelfCheck>>,
     stray: stray::StrayGuard,
     boot_nonce: String,
@@ -114,6 +116,7 @@ impl Node {
                 boot_nonce,
                 address: config.address(),
                 data_dir: config.data_dir.clone(),
+                redundant: config.enable_redundancy,
                 check: Arc::default(),
                 stray: stray::StrayGuard::open(config, &identity),
                 outbound: OnceLock::new(),
@@ -148,12 +151,9 @@ impl Node {
         telemetry: Telemetry,
     ) -> Result<(), String> {
         let folder = config.data_dir.join("raft");
-        if self.shared.bootstrap.has_participated()
-            && log_end::files(&folder).is_ok_and(|files| files.is_empty())
-        {
-            let why = format!("the log in {} is gone", folder.display());
+        if let Some(why) = lost_log(&config.data_dir, self.shared.bootstrap.has_participated()) {
             self.shared.writer.disk.lock().removed = Some(why.clone());
-            return Err(self.fail(kept_out(&why, &self.shared.address)));
+            return Err(self.fail(self.cannot_start(&why)));
         }
         let checked = tokio::task::spawn_blocking({
             let (folder, quarantine) = (folder.clone(), config.data_dir.join("quarantine"));
@@ -169,7 +169,7 @@ impl Node {
             Ok(LogEnd::Damaged { file, offset, why }) => {
                 let damage = format!("the log is damaged in {} at byte {offset}: {why}", file.display());
                 self.shared.writer.disk.lock().damage = Some(damage.clone());
-                return Err(self.fail(kept_out(&damage, &self.shared.address)));
+                return Err(self.fail(self.cannot_start(&damage)));
             }
             Err(why) => return Err(self.fail(why)),
         };

@@ -29,7 +29,7 @@ pub enum Command {
     Restore(storage::RestoreCommand),
     /// Create a new cluster from a surviving node's data, when a quorum is permanently lost.
     RecoverQuorum(recover_quorum::RecoverQuorumCommand),
-    /// Check that a node's log is whole, without changing it.
+    /// Check that a node would start from its files, without changing them.
     CheckLog(check_log::CheckLogCommand),
 }
 

@@ -8,20 +8,21 @@
 //! first file moves, and until its [`QuarantinedFiles`] is kept. What an error stops is undone at once, what a crash
 //! stops by whoever next takes the data directory ([`put_back`]).
 
+mod retention;
+
+pub use retention::{prune, prune_and_log};
+
+use retention::new_folder;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{ErrorKind, Read};
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use xxhash_rust::xxh3::Xxh3;
 
 /// The quarantine folder beside files that are on a different file system from the rest.
 const BESIDE: &str = "quarantine";
-/// Folders that stay, the newest.
-const KEEP_FOLDERS: usize = 10;
-/// Bytes that stay, beside the newest folder.
-const KEEP_BYTES: u64 = 4 << 30;
 const MANIFEST: &str = "manifest.json";
 const UNFINISHED: &str = "unfinished.json";
 
@@ -31,7 +32,8 @@ pub struct ManifestFile {
     name: String,
     from: String,
     bytes: u64,
-    xxh3_128: String,
+    /// None if the file can't be read.
+    xxh3_128: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -109,6 +111,8 @@ impl QuarantinedFiles {
                         entries.map(|entry| Ok(entry?.file_name())).collect::<std::io::Result<_>>()?;
                     record.filled.insert(relative(path, root), names);
                 }
+                // A link whose target is missing belongs to the layout.
+                Err(_) if path.is_symlink() => {}
                 Err(_) => record.new.push(relative(path, root)),
             }
         }
@@ -125,13 +129,13 @@ impl QuarantinedFiles {
     ) -> std::io::Result<QuarantinedFiles> {
         let mut aside = QuarantinedFiles { folders: vec![new_folder(root, label)?] };
         let elsewhere = aside.fill(rename, paths, root, why)?;
-        for (root, paths) in elsewhere {
-            let folder = new_folder(&root, label)?;
+        for (other, paths) in elsewhere {
+            let folder = new_folder(&other, label)?;
             let mut record = read_record(&aside.folders[0])?.unwrap_or_default();
-            record.others.push(std::path::absolute(&folder)?);
+            record.others.push(relative(&folder, root));
             write_record(&aside.folders[0], &record)?;
             aside.folders.push(folder);
-            aside.fill(rename, &paths, &root, why)?;
+            aside.fill(rename, &paths, &other, why)?;
         }
         Ok(aside)
     }
@@ -145,8 +149,14 @@ impl QuarantinedFiles {
         why: &str,
     ) -> std::io::Result<BTreeMap<PathBuf, Vec<PathBuf>>> {
         let folder = &self.folders[self.folders.len() - 1];
-        let there = paths.iter().filter(|path| path.symlink_metadata().is_ok());
-        let there: Vec<(String, &PathBuf)> = there.map(|path| (name_of(path), path)).collect();
+        let mut there = Vec::<(String, &PathBuf)>::new();
+        for path in paths.iter().filter(|path| path.symlink_metadata().is_ok()) {
+            let mut name = entry_name(path, root);
+            while there.iter().any(|(taken, _)| *taken == name) {
+                name.push('~');
+            }
+            there.push((name, path));
+        }
         let old = there.iter().map(|(name, from)| (name.clone(), relative(from, root))).collect();
         write_record(folder, &PendingMove { old, ..PendingMove::default() })?;
         let (mut files, mut moved) = (Vec::new(), false);
@@ -154,9 +164,11 @@ impl QuarantinedFiles {
         for (name, from) in there {
             let to = folder.join(&name);
             let parent = folder_of(from);
+            std::fs::create_dir_all(folder_of(&to))?;
             match rename(from, &to) {
-                Err(e) if e.kind() == ErrorKind::CrossesDevices && root != parent.join(BESIDE) => {
-                    elsewhere.entry(parent.join(BESIDE)).or_default().push(from.clone());
+                Err(e) if e.kind() == ErrorKind::CrossesDevices && root != beside(from) => {
+                    elsewhere.entry(beside(from)).or_default().push(from.clone());
+                    remove_empty_parents(folder, &name);
                     continue;
                 }
                 Err(e) => {
@@ -165,18 +177,17 @@ impl QuarantinedFiles {
                 Ok(()) => moved = true,
             }
             describe(&to, &name, &from.display().to_string(), &mut files)?;
+            File::open(folder_of(&to))?.sync_all()?;
             File::open(parent)?.sync_all()?;
         }
         failpoint!("quarantine_before_manifest");
         if moved {
-            let manifest = Manifest { quarantined_at: jiff::Timestamp::now(), why, files: &files };
-            program::durable::replace(&folder.join(MANIFEST), &serde_json::to_vec_pretty(&manifest)?)?;
-            File::open(root)?.sync_all()?;
+            write_manifest(folder, why, &files)?;
         }
         Ok(elsewhere)
     }
 
-    /// Leaves the files where they are now. Returns the first folder that holds any.
+    /// Leaves the files where they are now, and enforces the limits. Returns the first folder that holds any.
     pub fn keep(mut self) -> std::io::Result<Option<PathBuf>> {
         // From here on nothing goes back: half of it would be worse than either.
         let folders = std::mem::take(&mut self.folders);
@@ -185,7 +196,10 @@ impl QuarantinedFiles {
             File::open(folder)?.sync_all()?;
         }
         // An empty folder is only in the way.
-        Ok(folders.into_iter().find(|folder| std::fs::remove_dir(folder).is_err()))
+        let filled: Vec<_> =
+            folders.into_iter().filter(|folder| std::fs::remove_dir(folder).is_err()).collect();
+        filled.iter().for_each(|folder| prune_and_log(folder_of(folder)));
+        Ok(filled.into_iter().next())
     }
 }
 
@@ -201,10 +215,15 @@ impl Drop for QuarantinedFiles {
 
 /// Undoes what a crash stopped while files were being set aside or replaced. Returns how often that was.
 pub fn put_back(root: &Path) -> std::io::Result<usize> {
-    let folders = std::fs::read_dir(root).into_iter().flatten().flatten().map(|entry| entry.path());
-    let broken_off: Vec<PathBuf> = folders.filter(|folder| folder.join(UNFINISHED).exists()).collect();
+    let broken_off = unfinished(root);
     broken_off.iter().try_for_each(|folder| undo(folder))?;
     Ok(broken_off.len())
+}
+
+/// The folders of moves that are under way or were interrupted.
+pub fn unfinished(root: &Path) -> Vec<PathBuf> {
+    let folders = std::fs::read_dir(root).into_iter().flatten().flatten().map(|entry| entry.path());
+    folders.filter(|folder| folder.join(UNFINISHED).exists()).collect()
 }
 
 /// Each step may be the last one before a crash: the same again then finishes it.
@@ -230,12 +249,15 @@ fn undo(folder: &Path) -> std::io::Result<()> {
         // From now on, what is there is the old content.
         write_record(folder, &record)?;
     }
-    record.others.iter().try_for_each(|other| undo(other))?;
+    record.others.iter().try_for_each(|other| undo(&home.join(other)))?;
     for (name, from) in &record.old {
         let (aside, place) = (folder.join(name), home.join(from));
         if aside.symlink_metadata().is_ok() && place.symlink_metadata().is_err() {
-            std::fs::rename(aside, place)?;
+            std::fs::create_dir_all(folder_of(&place))?;
+            std::fs::rename(aside, &place)?;
+            File::open(folder_of(&place))?.sync_all()?;
         }
+        remove_empty_parents(folder, name);
     }
     File::open(home)?.sync_all()?;
     gone(std::fs::remove_file(folder.join(MANIFEST)))?;
@@ -271,28 +293,48 @@ fn name_of(path: &Path) -> String {
     path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default()
 }
 
-/// As [`quarantine`], for the log's folders; an error names the path.
-pub fn folders(
-    folders: &[PathBuf],
-    root: &Path,
-    why: &str,
-) -> Result<Option<PathBuf>, (PathBuf, std::io::Error)> {
-    quarantine(folders, root, "raft", why).map_err(|e| (root.to_owned(), e))
+/// A file keeps its path within the data directory, as in `raft/LOCK`. One from elsewhere keeps its name.
+fn entry_name(path: &Path, root: &Path) -> String {
+    let inside = relative(path, root);
+    match inside.components().all(|part| matches!(part, Component::Normal(_))) {
+        true => inside.to_string_lossy().into_owned(),
+        false => name_of(path),
+    }
 }
 
-fn new_folder(root: &Path, label: &str) -> std::io::Result<PathBuf> {
-    std::fs::create_dir_all(root)?;
-    let stamp = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%S").to_string();
-    let mut count = 0;
-    loop {
-        let suffix = if count == 0 { String::new() } else { format!("-{count}") };
-        let folder = root.join(format!("{stamp}-{label}{suffix}"));
-        match std::fs::create_dir(&folder) {
-            Ok(()) => return Ok(folder),
-            Err(e) if e.kind() == std::io::ErrorKind::AlreadyExists && count < 1000 => count += 1,
-            Err(e) => return Err(e),
-        }
+fn remove_empty_parents(folder: &Path, name: &str) {
+    for parent in Path::new(name).ancestors().skip(1).filter(|parent| !parent.as_os_str().is_empty()) {
+        let _ = std::fs::remove_dir(folder.join(parent));
     }
+}
+
+/// The quarantine that takes `file` if it is on a different file system from the data directory.
+pub fn beside(file: &Path) -> PathBuf {
+    folder_of(file).join(BESIDE)
+}
+
+/// Keeps `bytes`, which are about to be cut from the file `from`, as `name` in a new folder, and returns that.
+pub fn keep_copy(
+    bytes: &[u8],
+    from: &Path,
+    name: &str,
+    root: &Path,
+    label: &str,
+    why: &str,
+) -> std::io::Result<PathBuf> {
+    let (folder, mut files) = (new_folder(root, label)?, Vec::new());
+    let written = program::durable::replace(&folder.join(name), bytes)
+        .and_then(|()| describe(&folder.join(name), name, &from.display().to_string(), &mut files))
+        .and_then(|()| write_manifest(&folder, why, &files));
+    written.inspect_err(|_| drop(std::fs::remove_dir_all(&folder)))?;
+    prune_and_log(root);
+    Ok(folder)
+}
+
+fn write_manifest(folder: &Path, why: &str, files: &[ManifestFile]) -> std::io::Result<()> {
+    let manifest = Manifest { quarantined_at: jiff::Timestamp::now(), why, files };
+    program::durable::replace(&folder.join(MANIFEST), &serde_json::to_vec_pretty(&manifest)?)?;
+    File::open(folder_of(folder))?.sync_all()
 }
 
 fn describe(path: &Path, name: &str, from: &str, files: &mut Vec<ManifestFile>) -> std::io::Result<()> {
@@ -304,8 +346,9 @@ fn describe(path: &Path, name: &str, from: &str, files: &mut Vec<ManifestFile>) 
         }
         return Ok(());
     }
-    let (bytes, hash) = hash_of(path)?;
-    let xxh3_128 = format!("{hash:032x}");
+    // Being unreadable may be the very reason why the file is here.
+    let bytes = path.symlink_metadata()?.len();
+    let xxh3_128 = hash_of(path).ok().map(|(_, hash)| format!("{hash:032x}"));
     files.push(ManifestFile { name: name.to_owned(), from: from.to_owned(), bytes, xxh3_128 });
     Ok(())
 }
@@ -337,28 +380,6 @@ pub fn bytes_in(folder: &Path) -> u64 {
             _ => 0,
         })
         .sum()
-}
-
-/// Removes the oldest folders beyond what is kept. Returns how many went.
-pub fn prune(root: &Path) -> std::io::Result<usize> {
-    if !root.exists() {
-        return Ok(0);
-    }
-    // Their names begin with the time; others are not ours.
-    let is_ours = |path: &PathBuf| name_of(path).starts_with(|c: char| c.is_ascii_digit()) && path.is_dir();
-    let mut folders: Vec<PathBuf> =
-        std::fs::read_dir(root)?.flatten().map(|entry| entry.path()).filter(is_ours).collect();
-    folders.sort();
-    folders.reverse();
-    let (mut kept_bytes, mut gone) = (0, 0);
-    for (place, folder) in folders.iter().enumerate().skip(1) {
-        kept_bytes += bytes_in(folder);
-        if place >= KEEP_FOLDERS || kept_bytes > KEEP_BYTES {
-            std::fs::remove_dir_all(folder)?;
-            gone += 1;
-        }
-    }
-    Ok(gone)
 }
 
 #[cfg(test)]
@@ -479,15 +500,22 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_never_leaves() {
-        let root = tempfile::tempdir().unwrap();
-        std::fs::create_dir(root.path().join("lost+found")).unwrap();
-        for number in 0..KEEP_FOLDERS + 3 {
-            std::fs::create_dir(root.path().join(format!("{number:04}"))).unwrap();
+    fn files_of_a_volume_go_back_after_a_crash() {
+        let data = tempfile::tempdir().unwrap();
+        let (root, volume) = (data.path().join("quarantine"), data.path().join("raft"));
+        let paths = ["raft/1.raftlog", "snapshots/1.snapshot"].map(|name| data.path().join(name));
+        for path in &paths {
+            std::fs::create_dir(folder_of(path)).unwrap();
+            std::fs::write(path, b"old").unwrap();
         }
-        assert_eq!(prune(root.path()).unwrap(), 3);
-        assert!(root.path().join(format!("{:04}", KEEP_FOLDERS + 2)).exists());
-        assert!(!root.path().join("0000").exists());
-        assert_eq!(prune(root.path()).unwrap(), 0);
+        let rename = |from: &Path, to: &Path| match from.starts_with(&volume) == to.starts_with(&volume) {
+            true => std::fs::rename(from, to),
+            false => Err(ErrorKind::CrossesDevices.into()),
+        };
+        std::mem::forget(QuarantinedFiles::take(&rename, &paths, &root, "test", "why").unwrap());
+        assert!(paths.iter().all(|path| !path.exists()));
+        assert_eq!(put_back(&root).unwrap(), 1);
+        assert!(paths.iter().all(|path| path.exists()));
+        assert!(listing(&root).is_empty() && listing(&volume.join("quarantine")).is_empty());
     }
 }

@@ -18,8 +18,12 @@ const LIMIT: Duration = Duration::from_secs(90);
 const DISK_MB: u64 = 96;
 const INSIDE: &str = "HOLDFAST_TEST_OWN_MOUNTS";
 
-/// Runs this test again in its own mount namespace, and says so; false if it already is.
 fn elsewhere(test: &str) -> bool {
+    in_own_mounts(&format!("full_disk::{test}"))
+}
+
+/// Runs this test again in its own mount namespace, and says so; false if it already is.
+pub(crate) fn in_own_mounts(test: &str) -> bool {
     if std::env::var_os(INSIDE).is_some() {
         return false;
     }
@@ -33,7 +37,7 @@ fn elsewhere(test: &str) -> bool {
     let status = Command::new("unshare")
         .arg("-m")
         .arg(own)
-        .args(["--exact", &format!("full_disk::{test}"), "--nocapture"])
+        .args(["--exact", test, "--nocapture"])
         .env(INSIDE, "1")
         .status()
         .unwrap();

@@ -1,6 +1,9 @@
 //! Storage on real nodes: databases and snapshots that are damaged, a state that is replaced by
 //! the majority's, backups that come back.
 
+mod layouts;
+mod restart;
+
 use api::admin::Verified;
 use api::cluster::PartHealth;
 use api::task::{TaskPage, TaskRecord};

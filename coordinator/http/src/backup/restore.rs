@@ -15,7 +15,7 @@ use super::archive::{VerifiedArchive, verify};
 use super::{BackupError, io};
 use coordinator_config::Config;
 use coordinator_core::machine::Effect;
-use coordinator_node::raft::data_dir::{holds_state, state};
+use coordinator_node::raft::data_dir::{create_volume, state, state_files};
 use coordinator_node::raft::identity::{Founding, Identity, Member, lock, random_hex};
 use coordinator_node::raft::log::RaftLog;
 use coordinator_node::raft::snapshots::{SnapshotName, Snapshots};
@@ -187,8 +187,7 @@ fn look(config: &Config, quarantine_existing: bool) -> Result<(), String> {
         let _free = lock(&config.data_dir).map_err(|error| error.to_string())?;
         put_back(&config.data_dir.join("quarantine")).map_err(|error| format!("{shown}: {error}"))?;
     }
-    let there = state(config).into_iter().find(|path| holds_state(path));
-    match there {
+    match state_files(config).map_err(|error| format!("{shown}: {error}"))?.first() {
         Some(path) if !quarantine_existing => Err(format!(
             "{shown} is not empty: there is a node's {}. Restore into a directory without a node, or move its files into quarantine with --quarantine-existing; nothing was changed",
             path.display()
@@ -203,7 +202,7 @@ fn set_aside(config: &Config, archive: &VerifiedArchive) -> Result<QuarantinedFi
         "replaced by the backup of {} at index {}",
         archive.manifest.created_at, archive.manifest.index
     );
-    let old: Vec<PathBuf> = state.iter().filter(|path| holds_state(path)).cloned().collect();
+    let old = state_files(config).map_err(io(&config.data_dir))?;
     QuarantinedFiles::until_replaced(&old, &state, &root, "restore", &why).map_err(io(&config.data_dir))
 }
 
@@ -216,7 +215,7 @@ fn write_log(
     let own = Snapshots::new(&config.data_dir);
     let to = own.path(&name.file).unwrap_or_default();
     let folder = config.data_dir.join("snapshots");
-    std::fs::create_dir_all(&folder).map_err(io(&folder))?;
+    create_volume(&folder).map_err(io(&folder))?;
     std::fs::copy(from, &to).map_err(io(&to))?;
     std::fs::File::open(&to).and_then(|file| file.sync_all()).map_err(io(&to))?;
     std::fs::File::open(&folder).and_then(|file| file.sync_all()).map_err(io(&folder))?;

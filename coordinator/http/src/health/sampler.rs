@@ -73,10 +73,10 @@ impl Sampler {
         let shared = Arc::new(Shared {
             process: Mutex::new(process),
             cpu_waits: Mutex::default(),
-            disk: Mutex::new(DiskSample::take(&data_dir, dir_bytes(&data_dir))),
+            disk: Mutex::new(DiskSample::take(node.capacity().fullest_folder(), dir_bytes(&data_dir))),
             raft: Mutex::new(Turns { turns: node.progress().raft_turns, moved: Instant::now() }),
         });
-        let weak = Arc::downgrade(&shared);
+        let (weak, disks) = (Arc::downgrade(&shared), node.clone());
         spawn("sample-process", weak.clone(), move |shared| {
             shared.note_turns(node.progress().raft_turns);
             shared.note_cpu_wait(node.self_check().schedstat.as_deref().and_then(run_delay));
@@ -98,7 +98,7 @@ impl Sampler {
                 data_dir_bytes = dir_bytes(&data_dir);
                 walked = Instant::now();
             }
-            let sample = DiskSample::take(&data_dir, data_dir_bytes);
+            let sample = DiskSample::take(disks.capacity().fullest_folder(), data_dir_bytes);
             *shared.disk.lock() = sample;
         })?;
         Ok(Sampler { shared })

@@ -2,8 +2,8 @@
 //!
 //! Only two things, both of which derive from the state and endanger nothing. A database that is behind
 //! beyond its bound, can't be opened or is damaged when it is opened again is rebuilt from the machine, while
-//! the node serves. A snapshot file that a check found damaged is replaced by one of the machine, and kept in
-//! quarantine.
+//! the node serves. A snapshot file that was deleted or damaged is replaced by one of the machine, and kept in
+//! quarantine. Every look checks the file with `stat`; the scrub and a clean stop read all of it.
 //!
 //! Invariants:
 //! - The machine, the log and the vote are never touched. What they say is decided with the others
@@ -19,8 +19,10 @@ pub use attempts::{Attempts, MOST};
 use crate::integrity::{DutyCycle, Integrity, Part};
 use api::admin::Rebuilt;
 use api::cluster::Role;
+use api::service::Reason;
 use coordinator_core::machine::Machine;
 use coordinator_node::Node;
+use coordinator_node::capacity::DiskLevel;
 use coordinator_node::operations::Operation;
 use coordinator_node::raft::snapshots::SnapshotName;
 use coordinator_store::quarantine::quarantine;
@@ -38,6 +40,8 @@ const LOOK: Duration = Duration::from_secs(1);
 const REBUILD_LIMIT: Duration = Duration::from_secs(1800);
 /// How long a snapshot may take.
 const SNAPSHOT_LIMIT: Duration = Duration::from_secs(300);
+/// How long a stop may be delayed to check the snapshot and replace it.
+const STOP_LIMIT: Duration = Duration::from_secs(20);
 /// How long the log may take to name a new snapshot.
 const NAME_LIMIT: Duration = Duration::from_secs(30);
 /// Between two looks whether it does.
@@ -95,8 +99,12 @@ impl SelfRepair {
     pub async fn look(&self) {
         let node = &self.shared.node;
         let serves = matches!(node.view().role, Role::Leader | Role::Follower | Role::Learner);
+        if !serves {
+            return;
+        }
+        self.look_at_snapshot().await;
         // On a full disk nothing can be rebuilt, and a database that can't be written is not broken.
-        if !serves || node.disk_obstacle().is_some() {
+        if node.disk_obstacle().is_some() {
             return;
         }
         let health = self.shared.store.health();
@@ -107,10 +115,60 @@ impl SelfRepair {
         } else {
             self.sound(RepairTarget::Db);
         }
-        match node.snapshots().damaged() {
-            Some(name) if self.due(RepairTarget::Snapshot) => self.mend_snapshot(&name).await,
-            Some(_) => {}
-            None => self.sound(RepairTarget::Snapshot),
+    }
+
+    /// Damage is repaired at the look after the one that found it. By then the node knows whether its whole
+    /// directory was removed, and does not recreate a part of it.
+    async fn look_at_snapshot(&self) {
+        let node = &self.shared.node;
+        if node.disk_obstacle().is_some_and(|obstacle| obstacle.reason == Reason::DataRemoved) {
+            return;
+        }
+        let snapshots = node.snapshots().clone();
+        let Some(damaged) = snapshots.damaged() else {
+            self.sound(RepairTarget::Snapshot);
+            let _ = tokio::task::spawn_blocking(move || snapshots.check_if_touched()).await;
+            return;
+        };
+        if self.can_write_snapshot() && self.due(RepairTarget::Snapshot) {
+            self.mend_snapshot(&damaged).await;
+        }
+        match snapshots.damaged() {
+            Some(_) => snapshots.doubt(),
+            // While the file is damaged, memory has the only copy. So repairs that worked don't delay the next.
+            None => self.shared.attempts.lock()[RepairTarget::Snapshot as usize] = Attempts::default(),
+        }
+    }
+
+    /// The space below the disk's floor is kept for such work.
+    fn can_write_snapshot(&self) -> bool {
+        let node = &self.shared.node;
+        let at_floor = node.capacity().disk() == DiskLevel::ReadOnly;
+        node.disk_obstacle().is_none_or(|obstacle| obstacle.reason == Reason::DiskFull && at_floor)
+    }
+
+    /// Before a clean stop: reads the newest snapshot, and replaces a damaged one while the state is in memory.
+    pub async fn secure_snapshot(&self) {
+        let node = &self.shared.node;
+        if node.named_snapshot().is_none() || !self.can_write_snapshot() {
+            return;
+        }
+        let secured = async {
+            let snapshots = node.snapshots().clone();
+            let _ = tokio::task::spawn_blocking(move || snapshots.check_newest()).await;
+            match node.snapshots().damaged() {
+                Some(damaged) => self.replace_snapshot(&damaged).await.map(Some),
+                None => Ok(None),
+            }
+        };
+        let late = |_| Err(format!("it took longer than {} s", STOP_LIMIT.as_secs()));
+        match tokio::time::timeout(STOP_LIMIT, secured).await.unwrap_or_else(late) {
+            Ok(None) => {}
+            Ok(Some(done)) => tracing::warn!(done, "this node repaired its snapshot before stopping"),
+            Err(why) => tracing::error!(
+                why,
+                "can't make sure that the snapshot is sound before stopping; check it with coordinator check-log"
+            ),
         }
     }
 
@@ -213,14 +271,22 @@ impl SelfRepair {
         };
         let attempt = self.begin(RepairTarget::Snapshot);
         let outcome = self.replace_snapshot(damaged).await;
+        let replaced = outcome.is_ok();
         self.ended(RepairTarget::Snapshot, attempt, outcome);
+        if replaced {
+            // Other damage to the log is reported again.
+            let (integrity, pace) = (self.shared.integrity.clone(), DutyCycle::share(0.25));
+            let check = move || integrity.check(Part::Log, pace, &CancellationToken::new());
+            let _ = tokio::task::spawn_blocking(check).await;
+        }
     }
 
     async fn replace_snapshot(&self, damaged: &SnapshotName) -> Result<String, String> {
         let Shared { node, integrity, data_dir, .. } = &*self.shared;
-        let index = node.snapshot_now(SNAPSHOT_LIMIT).await?.index;
+        let new = node.snapshot_now(SNAPSHOT_LIMIT).await?;
+        let index = new.index;
         let deadline = tokio::time::Instant::now() + NAME_LIMIT;
-        while node.named_snapshot().is_none_or(|named| named.file == damaged.file) {
+        while node.named_snapshot().is_none_or(|named| !named.is_at_least(&new)) {
             if tokio::time::Instant::now() >= deadline {
                 return Err(format!("the log did not record the snapshot at index {index}"));
             }
@@ -233,12 +299,17 @@ impl SelfRepair {
             let moved = quarantine(&[path], &root, "snapshot", "its bytes do not match what was written");
             snapshots.forget_damaged();
             integrity.forget(Part::Log);
-            // Other damage to the log is reported again.
-            let _ = integrity.check(Part::Log, DutyCycle::share(0.25), &CancellationToken::new());
             moved
         });
         let moved = moved.await.map_err(|e| e.to_string())?.map_err(|e| format!("quarantine: {e}"))?;
-        let moved = moved.map(|folder| folder.display().to_string()).unwrap_or_default();
-        Ok(format!("a snapshot at index {index} replaced the damaged one, which is now in {moved}"))
+        Ok(match moved {
+            Some(folder) => {
+                format!(
+                    "a snapshot at index {index} replaced the damaged one, which is now in {}",
+                    folder.display()
+                )
+            }
+            None => format!("a snapshot at index {index} replaced the one that was deleted"),
+        })
     }
 }

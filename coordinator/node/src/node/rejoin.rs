@@ -10,13 +10,21 @@
 use super::{MembershipError, Node};
 use crate::operations::Operation;
 use crate::raft::DataError;
+use crate::raft::damage::kept_out;
 use crate::raft::identity::Member;
 use crate::raft::publish::RaftView;
 use crate::raft::start_over::StartOver;
 use api::cluster::Role;
 use coordinator_core::machine::Machine;
 
+const ALONE: &str = "this is the only node of its cluster, so there is nothing to rejoin: put its files back, or restore a backup (coordinator restore --quarantine-existing)";
+
 impl Node {
+    /// What a node says that can't start on its log, with the way back.
+    pub(super) fn cannot_start(&self, damage: &str) -> String {
+        if self.is_alone() { format!("{damage}; {ALONE}") } else { kept_out(damage, &self.shared.address) }
+    }
+
     /// Gives this node a new incarnation and lets it rejoin its cluster; only for a node that is not
     /// participating (role failed or removed). The old log and snapshots go into quarantine, the database
     /// stays. Returns the operation's id; the rejoin continues in the background. Asking again while the node
@@ -35,6 +43,9 @@ impl Node {
                 "this node is {} and keeps its log; only a failed or removed node can rejoin",
                 view.role
             )));
+        }
+        if self.is_alone() {
+            return Err(MembershipError::Refused(ALONE.into()));
         }
         let (id, node, why) = (operation.id(), self.clone(), why.to_owned());
         tracing::warn!(why, "this node rejoins as a new incarnation");
@@ -102,8 +113,8 @@ impl Node {
     }
 
     /// Whether neither the config nor the data directory knows of another member.
-    pub fn is_alone(&self, config: &coordinator_config::Config) -> bool {
-        !config.enable_redundancy && self.other_addresses().is_empty()
+    pub fn is_alone(&self) -> bool {
+        !self.shared.redundant && self.other_addresses().is_empty()
     }
 
     /// Where the other members were seen last; known also if Raft never started.

@@ -68,7 +68,7 @@ impl Node {
     /// The snapshot that the log names durably.
     pub fn named_snapshot(&self) -> Option<SnapshotName> {
         let log = self.shared.life.member(|member| member.log.clone())?;
-        serde_json::from_slice(log.named_snapshot()?.get_data()).ok()
+        log.named_snapshot()
     }
 
     /// The long-running operations.

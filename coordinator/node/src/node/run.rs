@@ -63,7 +63,7 @@ impl Node {
         let replay_until = recovered.last.index;
         // What a snapshot holds comes in its place.
         self.shared.machine.write().found(founders, founding.machine_version);
-        let snapshot_index = self.load_snapshot(&mut recovered, &founder_sets, &store)?;
+        let snapshot_index = self.load_snapshot(&log, &mut recovered, &founder_sets, &store)?;
         let replica = self.replica(config, raft_id, suspect, recovered, &log)?;
         let (inbox, outbox) = inbox();
         let transport = Transport::start(
@@ -161,7 +161,8 @@ impl Run {
             let thread = |name: &str| std::thread::Builder::new().name(name.into());
             let applier_thread = thread("applier").spawn(move || applier.run(&applier_queue))?;
             let driver_thread = thread("raft").spawn(move || driver.run(applied))?;
-            let watch_thread = self.log.start_watch(shared.writer.clone(), end.clone())?;
+            let watch_thread =
+                self.log.start_watch(shared.writer.clone(), shared.bootstrap.clone(), end.clone())?;
             Ok(vec![driver_thread, writer_thread, applier_thread, watch_thread])
         })
     }
@@ -175,9 +176,9 @@ impl Run {
             snapshots: shared.snapshots.clone(),
             limits: shared.limits.clone(),
             snapshot_index,
-            named_index: Arc::new({
+            named_snapshot: Arc::new({
                 let log = self.log.clone();
-                move || log.named_index()
+                move || log.named_snapshot()
             }),
             operations: shared.operations.clone(),
             events: shared.events.clone(),

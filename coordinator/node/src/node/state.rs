@@ -6,54 +6,50 @@
 //! ([`crate::raft::force_sync`]).
 
 use super::Node;
-use crate::raft::snapshots::SnapshotName;
+use crate::raft::log::RaftLog;
+use crate::raft::stored_state::{self, Base, Incomplete};
 use coordinator_core::replica::RecoveredLog;
 use coordinator_store::quarantine::quarantine;
 use coordinator_store::{Rebuild, Store};
 use raft::eraftpb::ConfState;
+use std::path::PathBuf;
 
 impl Node {
     /// Begins with the machine of the newest snapshot; returns its index.
     pub(super) fn load_snapshot(
         &self,
+        log: &RaftLog,
         recovered: &mut RecoveredLog,
         founders: &ConfState,
         store: &Store,
     ) -> Result<u64, String> {
-        let name = match &recovered.snapshot {
-            Some(snapshot) => Some(
-                serde_json::from_slice::<SnapshotName>(snapshot.get_data())
-                    .map_err(|e| format!("the snapshot's name in the log can't be read: {e}"))?,
-            ),
-            None => None,
-        };
         let snapshots = &self.shared.snapshots;
-        snapshots
-            .keep_only(name.as_ref().map(|n| n.file.as_str()))
-            .map_err(|e| format!("can't clean up the snapshot folder: {e}"))?;
-        let Some(name) = name else { return Ok(0) };
-        match snapshots.read(&name) {
-            Ok(machine) => {
-                snapshots.note(&name);
-                self.shared.applied.send_replace(name.index);
-                self.shared.settings.publish(&machine);
-                *self.shared.machine.write() = machine;
+        let (name, machine) = match stored_state::base(snapshots, log, recovered) {
+            Ok(Base::Snapshot(name, machine)) => (name, *machine),
+            Ok(Base::Empty(unreadable)) => {
+                if let Some((name, error)) = unreadable {
+                    tracing::error!(%error, "the newest snapshot can't be read; rebuilding the state from the log, which holds every entry");
+                    self.quarantine_snapshots(snapshots.path(&name.file).as_slice(), &error.to_string())?;
+                    recovered.snapshot = None;
+                    recovered.conf_state = founders.clone();
+                }
+                return self.drop_other_snapshots(None, recovered).map(|()| 0);
             }
-            Err(error) if recovered.truncated.index == 0 => {
-                tracing::error!(%error, "the newest snapshot can't be read; rebuilding the state from the log, which holds every entry");
-                self.quarantine_snapshot(&name, &error.to_string())?;
-                recovered.snapshot = None;
-                recovered.conf_state = founders.clone();
-                return Ok(0);
-            }
-            Err(error) => {
-                let why = format!(
-                    "{error}; the log before it is gone, so the state must be fetched from a majority of the other nodes"
-                );
+            Err(lost @ Incomplete::Snapshot(_)) => {
+                let why = format!("{lost}, so the state must be fetched from a majority of the other nodes");
                 self.shared.life.stop_without_state(why.clone());
                 return Err(why);
             }
-        }
+            Err(Incomplete::Log(damage)) => {
+                self.shared.writer.disk.lock().damage = Some(damage.clone());
+                return Err(self.cannot_start(&damage));
+            }
+        };
+        self.drop_other_snapshots(Some(&name.file), recovered)?;
+        snapshots.note(&name);
+        self.shared.applied.send_replace(name.index);
+        self.shared.settings.publish(&machine);
+        *self.shared.machine.write() = machine;
         // A database ahead of the log (its end was torn off) holds effects of committed entries
         // only; the leader sends those entries again, and they are skipped. One that is behind
         // what the log still holds takes the rest from the machine.
@@ -64,11 +60,17 @@ impl Node {
         Ok(name.index)
     }
 
-    fn quarantine_snapshot(&self, name: &SnapshotName, why: &str) -> Result<(), String> {
+    /// Only for a state that has loaded: until then, another snapshot may be its last good copy.
+    fn drop_other_snapshots(&self, named: Option<&str>, recovered: &RecoveredLog) -> Result<(), String> {
         let snapshots = &self.shared.snapshots;
-        let Some(path) = snapshots.path(&name.file) else { return Ok(()) };
-        let moved = quarantine(&[path], &snapshots.quarantine_root(), "snapshot", why);
-        moved.map(drop).map_err(|e| format!("can't move the damaged snapshot into quarantine: {e}"))
+        let ahead = snapshots.newer_than(recovered.last.index);
+        self.quarantine_snapshots(&ahead, "the log ends before this snapshot")?;
+        snapshots.keep_only(named).map_err(|e| format!("can't clean up the snapshot folder: {e}"))
+    }
+
+    fn quarantine_snapshots(&self, files: &[PathBuf], why: &str) -> Result<(), String> {
+        let moved = quarantine(files, &self.shared.snapshots.quarantine_root(), "snapshot", why);
+        moved.map(drop).map_err(|e| format!("can't move a snapshot into quarantine: {e}"))
     }
 
     /// Why this node can't read its own state, if its log alone does not bring it back.

@@ -98,8 +98,8 @@ pub struct Applier {
     pub limits: Arc<RaftLimits>,
     /// Index of the newest snapshot.
     pub snapshot_index: u64,
-    /// Index of the snapshot that the log engine names durably; older files may go.
-    pub named_index: Arc<dyn Fn() -> u64 + Send + Sync>,
+    /// The snapshot that the log engine names durably; older files may go.
+    pub named_snapshot: Arc<dyn Fn() -> Option<SnapshotName> + Send + Sync>,
     /// What takes longer than a moment is listed here.
     pub operations: OperationBook,
     /// What happens is told here.
@@ -192,7 +192,7 @@ impl Applier {
             machine: self.machine.clone(),
             snapshots: self.snapshots.clone(),
             inbox: self.inbox.clone(),
-            named_index: self.named_index.clone(),
+            named_snapshot: self.named_snapshot.clone(),
             operations: self.operations.clone(),
             events: self.events.clone(),
             telemetry: self.telemetry.clone(),
@@ -355,7 +355,7 @@ struct SnapshotThread {
     machine: Arc<RwLock<Machine>>,
     snapshots: Snapshots,
     inbox: Inbox,
-    named_index: Arc<dyn Fn() -> u64 + Send + Sync>,
+    named_snapshot: Arc<dyn Fn() -> Option<SnapshotName> + Send + Sync>,
     operations: OperationBook,
     events: Events,
     telemetry: Telemetry,
@@ -389,7 +389,7 @@ impl SnapshotThread {
                 self.tell(cut.term(), "snapshot_written", format!("index {index}, {} bytes", name.bytes));
                 self.state_bytes.store(name.bytes, Ordering::Relaxed);
                 self.inbox.tell(Input::SnapshotWritten(name.clone(), cut.conf_state()));
-                if let Err(error) = self.snapshots.sweep((self.named_index)()) {
+                if let Some(Err(error)) = (self.named_snapshot)().map(|named| self.snapshots.sweep(&named)) {
                     tracing::warn!(%error, "can't remove superseded snapshots; retrying with the next snapshot");
                 }
                 Ok(name)
@@ -427,7 +427,7 @@ mod tests {
             snapshots: Snapshots::new(folder),
             limits: Arc::new(RaftLimits::new(&config)),
             snapshot_index: 0,
-            named_index: Arc::new(|| 0),
+            named_snapshot: Arc::new(|| None),
             operations: OperationBook::default(),
             events: Events::new("n1", "boot"),
             replay_until: 0,

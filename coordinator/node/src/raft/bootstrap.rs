@@ -390,6 +390,17 @@ impl Bootstrap {
         self.identity.lock().retake_directory()
     }
 
+    /// Whether `file` is not what the node last wrote. Reads it without the lock that status requests take.
+    pub fn identity_differs(&self, file: &std::path::Path) -> bool {
+        let written = self.identity.lock().written().to_vec();
+        crate::raft::identity::differs(file, &written)
+    }
+
+    /// See [`Identity::rewrite`].
+    pub fn rewrite_identity(&self) -> Result<(), crate::raft::DataError> {
+        self.identity.lock().rewrite()
+    }
+
     /// See [`Identity::home`].
     pub fn home(&self) -> Option<(String, Vec<Member>)> {
         self.identity.lock().home()

@@ -2,11 +2,16 @@
 //!
 //! The directory may be the top of a volume, and then holds what file systems, backups and people put there:
 //! `lost+found`, `.snapshot`, `.Trash-0`, a `.gitkeep`. So only names that a node writes count.
+//!
+//! Invariant: the same holds for `raft` and `snapshots`, which may be mount points or links. A repair moves the
+//! node's files in and out of them, and never the folders themselves.
 
-use super::DataError;
 use super::identity::STAGE;
+use super::{DataError, log_end, snapshots};
 use coordinator_config::Config;
+use coordinator_store::quarantine;
 use program::owner::refusal;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 /// Whether the node is fenced against writes.
@@ -27,13 +32,94 @@ const STATE: [&str; 11] = [
     "last_backup.json",
     program::stop_mark::FILE,
 ];
+/// The folders that may each be a separate volume.
+pub const VOLUMES: [&str; 2] = ["raft", "snapshots"];
 /// What may stay when the state goes.
 const WORKING: [&str; 4] = ["LOCK", "ballast", "tmp", "quarantine"];
 
 /// Every path that a node's state is in, its database among them, whether it is there or not.
 pub fn state(config: &Config) -> Vec<PathBuf> {
-    let inside = STATE.iter().map(|name| config.data_dir.join(name));
-    inside.chain(coordinator_store::paths_of(&config.db_path())).collect()
+    state_in(&config.data_dir, &config.db_path())
+}
+
+fn state_in(data_dir: &Path, database: &Path) -> Vec<PathBuf> {
+    STATE.iter().map(|name| data_dir.join(name)).chain(coordinator_store::paths_of(database)).collect()
+}
+
+/// What has to be moved for the node's state to be gone.
+pub fn state_files(config: &Config) -> std::io::Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for path in state(config) {
+        match VOLUMES.iter().any(|name| path == config.data_dir.join(name)) {
+            true => files.extend(own_files(&path)?),
+            false => files.extend(holds_state(&path).then_some(path)),
+        }
+    }
+    Ok(files)
+}
+
+/// The node's files in one of [`VOLUMES`], among them the log engine's lock file. A file in the folder's place
+/// counts too, so that a repair clears the way.
+pub fn own_files(volume: &Path) -> std::io::Result<Vec<PathBuf>> {
+    let mut files = match volume.read_dir() {
+        Ok(entries) => entries.map(|entry| Ok(entry?.path())).collect::<std::io::Result<Vec<_>>>()?,
+        Err(e) if e.kind() == ErrorKind::NotFound => Vec::new(),
+        Err(_) if volume.is_file() => return Ok(vec![volume.to_owned()]),
+        Err(e) => return Err(e),
+    };
+    files.retain(|path| {
+        log_end::is_log_file(path) || snapshots::is_snapshot_file(path) || path.ends_with("LOCK")
+    });
+    files.sort();
+    Ok(files)
+}
+
+/// Creates one of [`VOLUMES`]. If it is a link whose target was deleted, this creates the target, but nothing
+/// above it: that may be a disk that is not mounted.
+pub fn create_volume(volume: &Path) -> std::io::Result<()> {
+    match volume.read_link() {
+        Ok(target) if !volume.exists() => std::fs::create_dir(volume.with_file_name("").join(target)),
+        _ => std::fs::create_dir_all(volume),
+    }
+}
+
+fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    folder.read_dir().into_iter().flatten().flatten().map(|entry| entry.path())
+}
+
+/// Durably gives `to` the content of `from`, which may be on another file system and stays.
+pub fn duplicate(from: &Path, to: &Path) -> std::io::Result<()> {
+    match std::fs::remove_file(to) {
+        Err(e) if e.kind() != ErrorKind::NotFound => return Err(e),
+        _ => {}
+    }
+    let written = std::fs::hard_link(from, to).or_else(|_| std::fs::copy(from, to).map(drop));
+    written.inspect_err(|_| drop(std::fs::remove_file(to)))?;
+    [to, to.parent().unwrap_or(to)].iter().try_for_each(|path| std::fs::File::open(path)?.sync_all())
+}
+
+/// Every place where this node's repairs may have put files in quarantine.
+pub fn quarantines(config: &Config) -> Vec<PathBuf> {
+    let folders = VOLUMES.iter().map(|name| config.data_dir.join(name)).chain([config.data_dir.clone()]);
+    let databases = coordinator_store::paths_of(&config.db_path());
+    let mut all: Vec<_> = folders.map(|folder| folder.join("quarantine")).collect();
+    all.extend(databases.iter().map(|file| quarantine::beside(file)));
+    all.sort();
+    all.dedup();
+    all
+}
+
+/// Enforces the quarantine's limits, and deletes the scratch folders of commands that were killed. The caller
+/// holds the directory's lock and has finished any change of incarnation.
+pub fn tidy(config: &Config) {
+    quarantines(config).iter().for_each(|root| quarantine::prune_and_log(root));
+    for path in entries(&config.data_dir) {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let of_restore = name.strip_prefix(".restore-").is_some_and(|pid| pid.parse::<u32>().is_ok());
+        if of_restore || [STAGE, "recover-copy"].contains(&&*name) {
+            let _ = std::fs::remove_dir_all(&path);
+        }
+    }
 }
 
 /// The same with what comes and goes beside it: every name that a node writes.
@@ -41,8 +127,8 @@ pub fn names(config: &Config) -> Vec<PathBuf> {
     WORKING.iter().map(|name| config.data_dir.join(name)).chain(state(config)).collect()
 }
 
-/// Does it hold any node state? Its folders may already exist, each as a separate volume.
-pub fn holds_state(path: &Path) -> bool {
+/// Whether the path is a file, or a folder with more than a new volume has.
+fn holds_state(path: &Path) -> bool {
     let of_a_node = |entry: std::fs::DirEntry| {
         let name = entry.file_name();
         name != "lost+found" && !name.as_encoded_bytes().starts_with(b".")
@@ -75,16 +161,24 @@ pub fn take_unpacked(data_dir: &Path) -> Result<(), DataError> {
 
 /// Names the first file that this process may not use: usually one left behind by root.
 pub fn check_access(config: &Config) -> Result<(), DataError> {
-    for path in std::iter::once(config.data_dir.clone()).chain(names(config)) {
-        // What is in quarantine is for people, and the directory itself holds what is not ours.
-        let own = path != config.data_dir && !path.ends_with("quarantine");
-        let inside =
-            path.read_dir().into_iter().flatten().flatten().filter(|_| own).map(|entry| entry.path());
-        if let Some(why) = refusal(&path).or_else(|| inside.into_iter().find_map(|path| refusal(&path))) {
-            return Err(DataError::Closed { why });
-        }
+    let paths = opened_at_start(&config.data_dir, &config.db_path());
+    paths.iter().find_map(|path| refusal(path)).map_or(Ok(()), |why| Err(DataError::Closed { why }))
+}
+
+/// The paths that a node must be able to read and write, if they exist.
+pub fn opened_at_start(data_dir: &Path, database: &Path) -> Vec<PathBuf> {
+    let mut all = vec![data_dir.to_owned()];
+    for path in WORKING.iter().map(|name| data_dir.join(name)).chain(state_in(data_dir, database)) {
+        let inside = match path.file_name().and_then(|name| name.to_str()) {
+            // What is in quarantine is for people.
+            Some("quarantine") => Vec::new(),
+            Some(name) if VOLUMES.contains(&name) => own_files(&path).unwrap_or_default(),
+            _ => entries(&path).collect(),
+        };
+        all.push(path);
+        all.extend(inside);
     }
-    Ok(())
+    all
 }
 
 #[cfg(test)]
@@ -123,5 +217,17 @@ mod tests {
         assert!(!holds_state(&path));
         std::fs::write(path.join("0000000000000001.raftlog"), b"").unwrap();
         assert!(holds_state(&path));
+    }
+
+    #[test]
+    fn a_start_needs_no_access_to_foreign_files_on_a_volume() {
+        let folder = tempfile::tempdir().unwrap();
+        let at = |name: &str| folder.path().join(name);
+        let (own, foreign) =
+            (at("raft/0000000000000001.raftlog"), [at("raft/lost+found"), at("snapshots/notes")]);
+        foreign.iter().for_each(|path| std::fs::create_dir_all(path).unwrap());
+        std::fs::write(&own, b"").unwrap();
+        let needed = opened_at_start(folder.path(), &at("db"));
+        assert!(needed.contains(&own) && !foreign.iter().any(|path| needed.contains(path)), "{needed:?}");
     }
 }

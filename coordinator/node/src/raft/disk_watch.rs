@@ -3,7 +3,10 @@
 //! A process keeps writing into a file that was deleted or moved, and every sync succeeds. So a thread checks
 //! that the log's paths still lead to the files that the engine has open. It also syncs one block of an unnamed
 //! file beside them, which shows a used-up quota, a read-only file system and a disk that hangs.
+//!
+//! While the log is in place, the thread also rewrites an `identity.json` that was deleted or changed.
 
+use super::bootstrap::Bootstrap;
 use super::log::WriterProgress;
 use super::log_end;
 use api::service::{Obstacle, Reason};
@@ -13,6 +16,7 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
@@ -125,15 +129,39 @@ impl LogFiles {
         })
     }
 
-    /// Keeps `progress` current until `end`.
-    pub(super) fn watch(&self, progress: &WriterProgress, end: &CancellationToken) {
+    /// Whether a file is shorter than in `lengths`, which this updates. The engine itself trims a file only when
+    /// it begins the next one.
+    fn shrank(&self, lengths: &mut BTreeMap<PathBuf, u64>) -> bool {
+        let files = self.seen.lock().keys().cloned().collect::<Vec<_>>();
+        let now = files.into_iter().filter_map(|path| Some((path.metadata().ok()?.len(), path)));
+        let before = std::mem::replace(lengths, now.map(|(length, path)| (path, length)).collect());
+        lengths.keys().all(|path| before.contains_key(path))
+            && lengths.iter().any(|(path, length)| *length < before[path])
+    }
+
+    /// Keeps `progress` current until `end`. Sets `doubted` if every record should be checked.
+    pub(super) fn watch(
+        &self,
+        progress: &WriterProgress,
+        bootstrap: &Bootstrap,
+        doubted: &AtomicBool,
+        end: &CancellationToken,
+    ) {
         let identity = self.folder.with_file_name("identity.json");
-        let mut probed = Instant::now();
+        let (mut probed, mut differed, mut lengths) = (Instant::now(), false, BTreeMap::new());
         while !end.is_cancelled() {
-            let no_identity = file_id(&identity).is_err_and(|error| is_gone(&error));
-            let missing = self.missing().or_else(|| no_identity.then(|| identity.clone()));
-            progress.disk.lock().removed = missing
-                .map(|path| format!("{} was deleted, moved or replaced while the node ran", path.display()));
+            let mut removed = self.missing().map(|path| removal(&path));
+            let differs = removed.is_none() && bootstrap.identity_differs(&identity);
+            // Only at the second look: the identity may be the first file of a directory that is being deleted.
+            if differs
+                && differed
+                && let Err(error) = bootstrap.rewrite_identity()
+            {
+                removed = Some(format!("{}, and can't be rewritten: {error}", removal(&identity)));
+            }
+            differed = differs;
+            doubted.fetch_or(self.shrank(&mut lengths), Ordering::Relaxed);
+            progress.disk.lock().removed = removed;
             if probed.elapsed() >= PROBE_INTERVAL {
                 probed = Instant::now();
                 progress.disk.lock().probing_since = Some(probed);
@@ -145,6 +173,12 @@ impl LogFiles {
             std::thread::sleep(CHECK_INTERVAL);
         }
         progress.disk.lock().probe_failure = None;
+        // The process may be about to end, and the next one needs the file.
+        if self.missing().is_none()
+            && let Err(error) = bootstrap.rewrite_identity()
+        {
+            tracing::error!(%error, "identity.json was deleted or changed, and can't be rewritten");
+        }
     }
 
     fn probe(&self) -> Option<Obstacle> {
@@ -155,6 +189,10 @@ impl LogFiles {
         let removed = file_id(&self.folder).is_err_and(|error| is_gone(&error));
         (!no_descriptor && !removed).then(|| write_obstacle(&self.folder, &error))
     }
+}
+
+fn removal(path: &Path) -> String {
+    format!("{} was deleted, moved or replaced while the node ran", path.display())
 }
 
 fn file_id(path: &Path) -> std::io::Result<(u64, u64)> {
@@ -196,5 +234,20 @@ mod tests {
         let reasons = [Errno::DQUOT, Errno::NOSPC, Errno::ROFS]
             .map(|errno| write_obstacle(Path::new("raft"), &errno.into()).reason);
         assert_eq!(reasons, [Reason::DiskFull, Reason::DiskFull, Reason::DiskFailing]);
+    }
+
+    #[test]
+    fn a_truncated_file_is_noticed_and_a_rotation_is_not() {
+        let folder = tempfile::tempdir().unwrap();
+        let write = |name: &str, length| std::fs::write(folder.path().join(name), vec![1; length]).unwrap();
+        let (files, mut lengths) = (LogFiles::new(folder.path()), BTreeMap::new());
+        let mut shrank = || files.missing().is_none() && files.shrank(&mut lengths);
+        write("1.raftlog", 100);
+        assert!(!shrank());
+        write("1.raftlog", 90);
+        write("2.raftlog", 100);
+        assert!(!shrank());
+        write("1.raftlog", 50);
+        assert!(shrank() && !shrank());
     }
 }

@@ -7,10 +7,14 @@
 //! Invariant: an incarnation is never used again once its log is lost; the Raft id is derived
 //! from it, so a wiped node can't vote under its old name.
 
+mod claim;
+
+pub use claim::Claim;
+
 use super::DataError;
-use super::data_dir::holds_state;
+use super::data_dir::{VOLUMES, create_volume, duplicate, own_files};
 use coordinator_core::machine::members::{MemberRecord, Membership};
-use coordinator_store::quarantine::put_back;
+use coordinator_store::quarantine::{put_back, quarantine};
 use program::stop_mark::StopMark;
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
@@ -131,9 +135,23 @@ pub struct Identity {
     /// Random, new with every start of the process.
     pub boot_nonce: u64,
     lock: File,
+    /// What `identity.json` held when it was last written. After a failed write, `stored` is ahead of it.
+    written: Vec<u8>,
+    claim: Claim,
 }
 
 impl Identity {
+    fn new(folder: &Path, stored: IdentityFile, boot_nonce: u64, lock: File) -> Identity {
+        Identity {
+            folder: folder.into(),
+            stored,
+            boot_nonce,
+            lock,
+            written: Vec::new(),
+            claim: Claim::default(),
+        }
+    }
+
     /// Takes the data directory for this process, making it at first start.
     pub fn open(folder: &Path, node_id: &str) -> Result<Identity, DataError> {
         let directory = |source| DataError::Directory { path: folder.into(), source };
@@ -151,7 +169,7 @@ impl Identity {
         let mut stored = match std::fs::read(&path) {
             Ok(bytes) => parse(&path, &bytes)?,
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => {
-                if holds_state(&folder.join("raft")) {
+                if !own_files(&folder.join("raft")).map_err(directory)?.is_empty() {
                     return Err(DataError::Damaged {
                         path,
                         why: "is missing, but there is a log: the node's identity is lost; move the directory away and start the node with an empty one".into(),
@@ -182,7 +200,7 @@ impl Identity {
         }
         stored.boot_counter += 1;
         let boot_nonce = u64::from_str_radix(&random_hex()?[..16], 16).unwrap_or(1).max(1);
-        let mut identity = Identity { folder: folder.into(), stored, boot_nonce, lock };
+        let mut identity = Identity::new(folder, stored, boot_nonce, lock);
         identity.finish_renewal()?;
         identity.save()?;
         StopMark::remove(folder).map_err(directory)?;
@@ -211,7 +229,7 @@ impl Identity {
             rejoins: None,
             renewing: None,
         };
-        Identity { folder: folder.into(), stored, boot_nonce: 0, lock }.save()
+        Identity::new(folder, stored, 0, lock).save()
     }
 
     /// Takes a directory that is there, without starting a node on it: nothing is counted up.
@@ -224,10 +242,10 @@ impl Identity {
             });
         }
         let lock = lock(folder)?;
-        let bytes = std::fs::read(&path);
-        let bytes = bytes.map_err(|source| DataError::Directory { path: folder.into(), source })?;
-        let stored = parse(&path, &bytes)?;
-        let mut identity = Identity { folder: folder.into(), stored, boot_nonce: 0, lock };
+        let directory = |source| DataError::Directory { path: folder.into(), source };
+        put_back(&folder.join("quarantine")).map_err(directory)?;
+        let stored = parse(&path, &std::fs::read(&path).map_err(directory)?)?;
+        let mut identity = Identity::new(folder, stored, 0, lock);
         identity.finish_renewal()?;
         Ok(identity)
     }
@@ -350,27 +368,33 @@ impl Identity {
     }
 
     fn finish_renewal(&mut self) -> Result<(), DataError> {
-        const FOLDERS: [&str; 2] = ["raft", "snapshots"];
         let stage = self.folder.join(STAGE);
         if let Some(Renewing::Quarantine(why)) = self.stored.renewing.clone() {
             coordinator_store::failpoint!("renewal_before_quarantine");
-            let moved = FOLDERS.map(|name| self.folder.join(name));
-            coordinator_store::quarantine::folders(&moved, &self.folder.join("quarantine"), &why)
-                .map_err(|(path, source)| DataError::Directory { path, source })?;
+            let directory = |source| DataError::Directory { path: self.folder.clone(), source };
+            let [log, snapshots] = VOLUMES.map(|name| own_files(&self.folder.join(name)).map_err(directory));
+            quarantine(&[log?, snapshots?].concat(), &self.folder.join("quarantine"), "raft", &why)
+                .map_err(directory)?;
             point_after_quarantine();
             self.stored.renewing = Some(Renewing::Place);
             self.save()?;
         }
         if self.stored.renewing == Some(Renewing::Place) {
-            for name in FOLDERS.into_iter().filter(|name| stage.join(name).exists()) {
-                let moved = std::fs::rename(stage.join(name), self.folder.join(name));
-                moved.map_err(|source| DataError::Directory { path: stage.clone(), source })?;
+            // A node that rejoins has no cluster yet. Its stage is left over from an aborted recover-quorum.
+            for name in VOLUMES.into_iter().filter(|_| self.stored.founded) {
+                let volume = self.folder.join(name);
+                let place = |file: &PathBuf| {
+                    create_volume(&volume)?;
+                    duplicate(file, &volume.join(file.file_name().unwrap_or_default()))
+                };
+                let placed = own_files(&stage.join(name)).and_then(|files| files.iter().try_for_each(place));
+                placed.map_err(|source| DataError::Directory { path: volume, source })?;
             }
-            // Empty by now; a folder that stays does no harm.
-            let _ = std::fs::remove_dir(&stage);
             point_before_end();
             self.stored.renewing = None;
             self.save()?;
+            // The next start removes what this leaves.
+            let _ = std::fs::remove_dir_all(&stage);
         }
         Ok(())
     }
@@ -418,7 +442,27 @@ impl Identity {
         Ok(())
     }
 
-    fn save(&self) -> Result<(), DataError> {
+    /// What `identity.json` should hold.
+    pub fn written(&self) -> &[u8] {
+        &self.written
+    }
+
+    /// Writes `identity.json` again if it was deleted or changed, and keeps a changed one in quarantine.
+    pub fn rewrite(&mut self) -> Result<(), DataError> {
+        let path = self.folder.join("identity.json");
+        if !differs(&path, &self.written) {
+            return Ok(());
+        }
+        self.retake_directory()?;
+        let why = "it was changed while the node ran";
+        quarantine(std::slice::from_ref(&path), &self.folder.join("quarantine"), "identity", why)
+            .map_err(|source| DataError::Directory { path: self.folder.clone(), source })?;
+        self.save()?;
+        tracing::warn!(file = %path.display(), "the node's identity was deleted or changed; rewrote it from memory");
+        Ok(())
+    }
+
+    fn save(&mut self) -> Result<(), DataError> {
         let error = |source| DataError::Directory { path: self.folder.clone(), source };
         let bytes = serde_json::to_vec_pretty(&self.stored).map_err(|e| error(e.into()))?;
         coordinator_store::failpoint!("identity_before_write");
@@ -426,6 +470,8 @@ impl Identity {
         coordinator_store::failpoint!("identity_before_rename");
         draft.take_place().map_err(error)?;
         coordinator_store::failpoint!("identity_after_rename");
+        self.written = bytes;
+        self.claim.publish(&self.stored);
         Ok(())
     }
 }
@@ -446,6 +492,24 @@ impl IdentityFile {
 /// As [`Identity::home`], for a data directory on which a node may be running.
 pub fn home_of(folder: &Path) -> Option<(String, Vec<Member>)> {
     peek(folder)?.home()
+}
+
+/// Reads the identity of a member, on whose data directory a node may be running.
+pub fn read_member(folder: &Path) -> Result<(Founding, Claim), DataError> {
+    let path = folder.join("identity.json");
+    let bytes =
+        std::fs::read(&path).map_err(|source| DataError::Directory { path: folder.into(), source })?;
+    let stored = parse(&path, &bytes)?;
+    let claim = Claim::of(&stored);
+    match stored.founding.filter(|_| stored.founded && stored.renewing.is_none()) {
+        Some(founding) => Ok((founding, claim)),
+        None => Err(DataError::Damaged { path, why: "the node has not finished joining a cluster".into() }),
+    }
+}
+
+/// Whether a start would not find `written` in the file. A lack of descriptors says nothing about that.
+pub(super) fn differs(file: &Path, written: &[u8]) -> bool {
+    std::fs::read(file).map_or_else(|error| !super::is_shortage(&error), |found| found != written)
 }
 
 fn peek(folder: &Path) -> Option<IdentityFile> {
@@ -587,7 +651,7 @@ mod tests {
         identity.save().unwrap();
         drop(identity);
         let mut identity = Identity::open(folder.path(), "node-1").unwrap();
-        assert!(!folder.path().join("raft").exists());
+        assert_eq!(folder.path().join("raft").read_dir().unwrap().count(), 0);
         identity.renew("again").unwrap();
         assert_ne!(identity.incarnation(), old);
         assert_eq!((identity.rejoins(), identity.founding(), identity.founded()), (Some("c"), None, false));
@@ -630,5 +694,16 @@ mod tests {
         });
         let _held = lock(folder.path()).unwrap();
         assert!(matches!(lock(folder.path()), Err(DataError::InUse { .. })));
+    }
+
+    #[test]
+    fn a_rejoin_does_not_take_the_log_of_an_aborted_recovery() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut identity = Identity::open(folder.path(), "node-1").unwrap();
+        let stage = folder.path().join(STAGE).join("raft");
+        std::fs::create_dir_all(&stage).unwrap();
+        std::fs::write(stage.join("1.raftlog"), b"of a cluster that was never created").unwrap();
+        identity.renew("a test").unwrap();
+        assert!(!folder.path().join("raft/1.raftlog").exists() && !stage.exists());
     }
 }

@@ -12,7 +12,9 @@
 //! lost; if the one before is bad, a valid record follows it, which means damage.
 
 use super::DataError;
+use super::bootstrap::Bootstrap;
 use super::disk_watch::{DiskState, LogFiles, write_obstacle};
+use super::snapshots::SnapshotName;
 use super::whole_reads::WholeReads;
 use crate::capacity::Capacity;
 use crate::raft::inbox::{Inbox, Input};
@@ -134,6 +136,8 @@ impl OlderEntries for RaftLog {
 impl RaftLog {
     /// Opens the log in `folder`; any record that is bad is an error.
     pub fn open(folder: &Path) -> Result<RaftLog, DataError> {
+        super::data_dir::create_volume(folder)
+            .map_err(|source| DataError::Directory { path: folder.into(), source })?;
         super::log_end::cut_unwritten(folder)?;
         let number = OPENED.fetch_add(1, Ordering::Relaxed) + 1;
         let engine = Arc::new(open_engine(folder)?);
@@ -241,24 +245,23 @@ impl RaftLog {
         (self.engine.first_index(GROUP).unwrap_or(1), self.engine.last_index(GROUP).unwrap_or(0))
     }
 
-    /// Index of the snapshot that a synced batch names; 0 without one.
-    pub fn named_index(&self) -> u64 {
-        self.named_snapshot().map_or(0, |snapshot| snapshot.get_metadata().index)
-    }
-
     /// The snapshot that a synced batch names.
-    pub fn named_snapshot(&self) -> Option<Snapshot> {
-        self.engine.get_message::<Snapshot>(GROUP, SNAPSHOT_KEY).ok().flatten()
+    pub fn named_snapshot(&self) -> Option<SnapshotName> {
+        let named = self.engine.get_message::<Snapshot>(GROUP, SNAPSHOT_KEY).ok()??;
+        serde_json::from_slice(named.get_data()).ok()
     }
 
     /// Starts the thread that watches the log's files and their disk.
     pub fn start_watch(
         &self,
         progress: Arc<WriterProgress>,
+        bootstrap: Arc<Bootstrap>,
         end: CancellationToken,
     ) -> std::io::Result<std::thread::JoinHandle<()>> {
-        let files = Arc::clone(&self.files);
-        std::thread::Builder::new().name("disk-watch".into()).spawn(move || files.watch(&progress, &end))
+        let (files, doubted) = (Arc::clone(&self.files), Arc::clone(&self.doubted));
+        std::thread::Builder::new()
+            .name("disk-watch".into())
+            .spawn(move || files.watch(&progress, &bootstrap, &doubted, &end))
     }
 
     /// Starts the writer thread.

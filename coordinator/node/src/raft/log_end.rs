@@ -143,6 +143,28 @@ pub fn files(folder: &Path) -> std::io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
+/// Whether the engine would take a file of this name for a part of the log.
+pub fn is_log_file(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    name.starts_with(|c: char| c.is_ascii_digit())
+        && (name.ends_with(".raftlog") || name.ends_with(".rewrite"))
+}
+
+/// Fills `to` with the log in `folder`: copies of the files that opening it may change, and links to the others.
+pub(super) fn mirror(folder: &Path, to: &Path) -> std::io::Result<()> {
+    for ending in [".raftlog", ".rewrite"] {
+        let files = log_files(&std::path::absolute(folder)?, ending)?;
+        for file in &files {
+            let twin = to.join(file.file_name().unwrap_or_default());
+            match files.last() == Some(file) || ends_with_zero(file)? {
+                true => std::fs::copy(file, twin).map(drop)?,
+                false => std::os::unix::fs::symlink(file, twin)?,
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Counts the records of a file that an engine may have open; or says where a bad one begins, and what
 /// is wrong with it. `afresh` reads from the disk what the system has in memory, too.
 pub fn look(file: &Path, afresh: bool) -> std::io::Result<Result<u64, (usize, String)>> {
@@ -172,7 +194,7 @@ fn log_files(folder: &Path, ending: &str) -> std::io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(folder)? {
         let path = entry?.path();
-        if path.file_name().is_some_and(|n| n.to_string_lossy().ends_with(ending)) {
+        if is_log_file(&path) && path.to_string_lossy().ends_with(ending) {
             files.push(path);
         }
     }
@@ -238,13 +260,9 @@ fn valid_record_behind(bytes: &[u8], bad: usize) -> bool {
 }
 
 fn keep_copy(file: &Path, tail: &[u8], quarantine: &Path) -> std::io::Result<()> {
-    std::fs::create_dir_all(quarantine)?;
-    let name = file.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
-    let stamp = jiff::Timestamp::now().as_millisecond();
-    let copy = quarantine.join(format!("{stamp}-{name}.torn"));
-    std::fs::write(&copy, tail)?;
-    File::open(&copy)?.sync_all()?;
-    File::open(quarantine)?.sync_all()
+    let name = format!("{}.torn", file.file_name().unwrap_or_default().to_string_lossy());
+    let why = "the log's last record was torn";
+    coordinator_store::quarantine::keep_copy(tail, file, &name, quarantine, "torn", why).map(drop)
 }
 
 fn cut(file: &Path, offset: u64) -> std::io::Result<()> {
@@ -362,7 +380,9 @@ mod tests {
         let found = check(folder.path(), &folder.path().join("q")).unwrap();
         assert_eq!(found, LogEnd::Torn { file, offset: last as u64, cut_bytes: 20 });
         let kept = std::fs::read_dir(folder.path().join("q")).unwrap().next().unwrap().unwrap();
-        assert_eq!(std::fs::read(kept.path()).unwrap(), bytes[last..last + 20]);
+        let piece = kept.path().join("0000000000000001.raftlog.torn");
+        assert!(kept.path().join("manifest.json").exists());
+        assert_eq!(std::fs::read(piece).unwrap(), bytes[last..last + 20]);
         assert_eq!(RaftLog::open(folder.path()).unwrap().bounds().1, 9);
     }
 

@@ -11,6 +11,7 @@
 //! - `dial`: how a connection to a peer is opened, and what both sides prove.
 //! - `transport`, `frames`, `handshake`, `pulse`: one long-lived connection a direction to every peer.
 //! - `snapshots`: the machine as files, written behind the applier and fetched by peers.
+//! - `stored_state`: the snapshot and the log behind it, as a start reads them.
 //! - `state_replacement`: another state for the log to begin with.
 //! - `data_dir`: which files of the data directory are a node's.
 //! - `identity`, `bootstrap`, `join`: who this node is, and how it founds a cluster or joins one.
@@ -48,6 +49,7 @@ pub mod settings;
 pub mod snapshots;
 pub mod start_over;
 mod state_replacement;
+pub mod stored_state;
 pub mod transport;
 pub mod whole_reads;
 
@@ -93,6 +95,12 @@ pub enum DataError {
     /// The log engine failed.
     #[error("log in {path}: {why}")]
     Engine { path: std::path::PathBuf, why: String },
+}
+
+/// Whether the process lacked descriptors or memory, which says nothing about the file that it tried to open.
+fn is_shortage(error: &std::io::Error) -> bool {
+    use rustix::io::Errno;
+    matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM))
 }
 
 fn remedy(error: &std::io::Error) -> &'static str {

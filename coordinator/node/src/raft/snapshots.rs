@@ -10,6 +10,7 @@
 //! Invariant: what is installed was read whole, its hash and its own checksum verified, before
 //! anything is replaced.
 
+use super::data_dir::{create_volume, duplicate, own_files};
 use super::peer_http::PeerHttp;
 use coordinator_core::machine::{Cut, CutTasks, Machine, SnapshotEncoder};
 use parking_lot::Mutex;
@@ -17,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufReader, Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -45,6 +47,13 @@ pub struct SnapshotName {
     pub bytes: u64,
     /// xxh3-128 of its bytes, hex.
     pub hash: String,
+}
+
+impl SnapshotName {
+    /// Whether this is `other`, or was taken after it.
+    pub fn is_at_least(&self, other: &SnapshotName) -> bool {
+        order_of(&self.file) >= order_of(&other.file)
+    }
 }
 
 /// Why a snapshot can't be used.
@@ -78,6 +87,8 @@ pub struct Snapshots {
 #[derive(Debug, Default)]
 struct Known {
     newest: Option<SnapshotName>,
+    /// The newest one's file when it was last known to be sound.
+    stamp: Option<FileStamp>,
     /// One that a check found damaged; it stays until it is replaced.
     damaged: Option<SnapshotName>,
     /// When a peer asked for a file last.
@@ -87,6 +98,9 @@ struct Known {
     /// True once a snapshot failed because records contradict their hashes, until a check was begun.
     state_doubted: bool,
 }
+
+/// Device, inode, length and time of the last change: what `stat` tells of a file being touched.
+type FileStamp = (u64, u64, u64, i64, i64);
 
 impl Snapshots {
     /// Snapshots in `{data_dir}/snapshots`.
@@ -132,7 +146,80 @@ impl Snapshots {
 
     /// Takes a name for the newest.
     pub fn note(&self, name: &SnapshotName) {
-        self.known.lock().newest = Some(name.clone());
+        let stamp = self.stamp_of(name);
+        let mut known = self.known.lock();
+        (known.newest, known.stamp) = (Some(name.clone()), stamp);
+    }
+
+    fn stamp_of(&self, name: &SnapshotName) -> Option<FileStamp> {
+        let found = self.folder.join(&name.file).metadata().ok()?;
+        Some((found.dev(), found.ino(), found.len(), found.ctime(), found.ctime_nsec()))
+    }
+
+    /// Checks the newest snapshot if `stat` shows that its file was touched, and notes any damage.
+    pub fn check_if_touched(&self) {
+        let Some(stamp) = self.newest().map(|name| self.stamp_of(&name)) else { return };
+        if stamp.is_none() || stamp != self.known.lock().stamp {
+            self.check_newest();
+        }
+    }
+
+    /// Reads the newest snapshot again, and notes any damage.
+    pub fn check_newest(&self) {
+        let Some(name) = self.newest().filter(|name| self.damaged().as_ref() != Some(name)) else { return };
+        let stamp = self.stamp_of(&name);
+        let checked = self.check(&name);
+        let mut known = self.known.lock();
+        match checked {
+            // It was superseded meanwhile, and may have been removed.
+            _ if known.newest.as_ref() != Some(&name) => {}
+            Ok(()) => known.stamp = stamp,
+            Err(SnapshotError::Io { source, .. }) if super::is_shortage(&source) => {}
+            Err(error) => {
+                tracing::error!(%error, "the newest snapshot is damaged or gone; taking a new one from memory");
+                known.damaged = Some(name);
+            }
+        }
+    }
+
+    /// Asks for an integrity check, which reports a damaged snapshot in the node's health.
+    pub fn doubt(&self) {
+        self.known.lock().doubted = true;
+    }
+
+    /// The complete snapshot files, named by the log or not.
+    pub fn whole_files(&self) -> Vec<PathBuf> {
+        self.files_where(|file| order_of(file).is_some())
+    }
+
+    /// The complete snapshot files that are ahead of `index`.
+    pub fn newer_than(&self, index: u64) -> Vec<PathBuf> {
+        self.files_where(|file| order_of(file).is_some_and(|(at, _)| at > index))
+    }
+
+    /// The node's files in the folder whose names pass `wanted`.
+    pub fn files_where(&self, wanted: impl Fn(&str) -> bool) -> Vec<PathBuf> {
+        let mut files = own_files(&self.folder).unwrap_or_default();
+        files.retain(|path| is_snapshot_file(path));
+        files.retain(|path| path.file_name().and_then(|name| name.to_str()).is_some_and(&wanted));
+        files
+    }
+
+    /// Puts a verified snapshot from elsewhere into this folder. A different file of its name gets the suffix
+    /// `.replaced`, once the new one is here.
+    pub fn take_over(&self, from: &Path, name: &SnapshotName) -> Result<(), SnapshotError> {
+        if self.check(name).is_ok() {
+            return Ok(());
+        }
+        let path = self.folder.join(&name.file);
+        let (part, error) =
+            (path.with_extension("part"), |source| SnapshotError::Io { path: path.clone(), source });
+        create_volume(&self.folder).and_then(|()| duplicate(from, &part)).map_err(error)?;
+        if path.exists() {
+            std::fs::rename(&path, path.with_extension("snapshot.replaced")).map_err(error)?;
+        }
+        self.finish(&part, &path)?;
+        self.check(name)
     }
 
     /// Writes a cut durably, fed with its tasks by `next`; it blocks nothing else.
@@ -144,7 +231,7 @@ impl Snapshots {
         let abandoned = |why: String| SnapshotError::Abandoned { index: cut.index(), why };
         let (file, path) = self.free_name(cut.index(), cut.term());
         let error = |source| SnapshotError::Io { path: path.clone(), source };
-        std::fs::create_dir_all(&self.folder).map_err(error)?;
+        create_volume(&self.folder).map_err(error)?;
         coordinator_store::failpoint!("snapshot_before_write");
         let mut out = Hashing::new(File::create(path.with_extension("part")).map_err(error)?);
         let mut encoder = SnapshotEncoder::new(cut);
@@ -183,17 +270,15 @@ impl Snapshots {
         Ok(name)
     }
 
-    /// A name that no file has: the log may name one of the same index, whose bytes must stay those
-    /// that it names.
+    /// A name after all others of this index. The log may name one of those, even if its file was deleted, and
+    /// that name must not come to mean other bytes.
     fn free_name(&self, index: u64, term: u64) -> (String, PathBuf) {
-        let mut file = format!("{index:020}-{term}.snapshot");
-        for again in 1.. {
-            let path = self.folder.join(&file);
-            if !path.exists() {
-                return (file, path);
-            }
-            file = format!("{index:020}-{term}-{again}.snapshot");
-        }
+        let on_disk = self.whole_files().into_iter().filter_map(|path| order_of(path.file_name()?.to_str()?));
+        let taken = on_disk.chain(self.newest().and_then(|name| order_of(&name.file)));
+        let file = match taken.filter(|(at, _)| *at == index).max() {
+            None => format!("{index:020}-{term}.snapshot"),
+            Some((_, again)) => format!("{index:020}-{term}-{}.snapshot", again.saturating_add(1)),
+        };
         (file.clone(), self.folder.join(file))
     }
 
@@ -260,7 +345,7 @@ impl Snapshots {
     pub fn fetched_index(&self) -> Option<u64> {
         let mut known = self.known.lock();
         known.served.retain(|_, at| at.elapsed() < SERVED_LATELY);
-        known.served.keys().filter_map(|file| index_of(file)).min()
+        known.served.keys().filter_map(|file| Some(order_of(file)?.0)).min()
     }
 
     /// Fetches a snapshot from a peer, verifies it and keeps it durably. What came of it before
@@ -323,12 +408,9 @@ impl Snapshots {
     /// How many bytes of a transfer are there already, cut to whole chunks. Those of others go.
     fn begin_fetch(&self, part: &Path) -> Result<u64, SnapshotError> {
         let error = |source| SnapshotError::Io { path: part.to_owned(), source };
-        std::fs::create_dir_all(&self.folder).map_err(error)?;
-        for entry in std::fs::read_dir(&self.folder).map_err(error)?.flatten() {
-            let path = entry.path();
-            if path.extension().is_some_and(|e| e == "fetch") && path != part {
-                let _ = std::fs::remove_file(path);
-            }
+        create_volume(&self.folder).map_err(error)?;
+        for other in self.files_where(|file| file.ends_with(".fetch")).iter().filter(|path| *path != part) {
+            let _ = std::fs::remove_file(other);
         }
         let file = File::options().create(true).append(true).open(part).map_err(error)?;
         let length = file.metadata().map_err(error)?.len();
@@ -338,35 +420,21 @@ impl Snapshots {
     }
 
     /// Removes what the named snapshot supersedes, but what a peer is fetching.
-    pub fn sweep(&self, named: u64) -> std::io::Result<()> {
-        let fetched = self.fetched_index().unwrap_or(u64::MAX);
+    pub fn sweep(&self, named: &SnapshotName) -> std::io::Result<()> {
+        let fetched = (self.fetched_index().unwrap_or(u64::MAX), 0);
+        let needed = order_of(&named.file).unwrap_or_default().min(fetched);
         let damaged = self.damaged().map(|name| name.file);
-        for entry in std::fs::read_dir(&self.folder)? {
-            let entry = entry?;
-            let name = entry.file_name().to_string_lossy().into_owned();
-            if index_of(&name).is_some_and(|index| index < named.min(fetched))
-                && damaged.as_ref() != Some(&name)
-            {
-                std::fs::remove_file(entry.path())?;
-            }
-        }
-        Ok(())
+        let superseded = |file: &str| {
+            order_of(file).is_some_and(|order| order < needed) && damaged.as_deref() != Some(file)
+        };
+        self.files_where(superseded).iter().try_for_each(std::fs::remove_file)
     }
 
-    /// Removes every file but the named one and what came of a transfer; they are superseded or
+    /// Removes every snapshot but the named one and what came of a transfer; they are superseded or
     /// were never named.
     pub fn keep_only(&self, file: Option<&str>) -> std::io::Result<()> {
-        if !self.folder.exists() {
-            return Ok(());
-        }
-        for entry in std::fs::read_dir(&self.folder)? {
-            let entry = entry?;
-            let name = entry.file_name().to_string_lossy().into_owned();
-            if Some(name.as_str()) != file && !name.ends_with(".fetch") {
-                std::fs::remove_file(entry.path())?;
-            }
-        }
-        Ok(())
+        let unneeded = self.files_where(|name| Some(name) != file && !name.ends_with(".fetch"));
+        unneeded.iter().try_for_each(std::fs::remove_file)
     }
 }
 
@@ -375,9 +443,23 @@ fn is_hex(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// Index of a whole snapshot by its file's name.
-fn index_of(file: &str) -> Option<u64> {
-    file.strip_suffix(".snapshot")?.split('-').next()?.parse().ok()
+/// A whole snapshot's index, and how many were taken at that index before it, by its file's name.
+fn order_of(file: &str) -> Option<(u64, u64)> {
+    let numbers = file.strip_suffix(".snapshot")?.split('-').map(|number| number.parse().ok());
+    match numbers.collect::<Option<Vec<u64>>>()?[..] {
+        [index, _term] => Some((index, 0)),
+        [index, _term, again] => Some((index, again)),
+        _ => None,
+    }
+}
+
+/// Whether the name is that of a snapshot, or of one that is being written, fetched or replaced.
+pub(super) fn is_snapshot_file(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    name.split_once('.').is_some_and(|(stem, ending)| {
+        order_of(&format!("{stem}.snapshot")).is_some()
+            && (["snapshot", "part", "snapshot.replaced"].contains(&ending) || ending.ends_with(".fetch"))
+    })
 }
 
 fn append(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
@@ -491,7 +573,7 @@ mod tests {
         assert!(!snapshots.take_doubt());
         snapshots.chunk(&names[1].file, 0).unwrap();
         assert!(snapshots.take_doubt(), "what came of it before was not what it should be");
-        snapshots.sweep(9).unwrap();
+        snapshots.sweep(&names[2]).unwrap();
         let there = |name: &SnapshotName| snapshots.path(&name.file).unwrap().exists();
         assert_eq!(names.iter().map(there).collect::<Vec<_>>(), [false, true, true]);
     }
@@ -517,5 +599,22 @@ mod tests {
             assert_eq!(snapshots.path(name), None, "{name}");
         }
         assert!(snapshots.path("00000000000000000007-2.snapshot").is_some());
+    }
+
+    #[test]
+    fn snapshots_of_one_index_neither_pile_up_nor_share_a_name() {
+        let folder = tempfile::tempdir().unwrap();
+        let snapshots = Snapshots::new(folder.path());
+        let mut named = written(&snapshots, &mut at_index(7));
+        for _ in 0..12 {
+            let next = written(&snapshots, &mut at_index(7));
+            snapshots.sweep(&named).unwrap();
+            assert_eq!(snapshots.whole_files().len(), 2);
+            named = next;
+        }
+        std::fs::remove_dir_all(&snapshots.folder).unwrap();
+        snapshots.check_if_touched();
+        assert_eq!(snapshots.damaged().as_ref(), Some(&named));
+        assert!(!named.is_at_least(&written(&snapshots, &mut at_index(7))));
     }
 }

@@ -12,7 +12,7 @@ use coordinator_store::quarantine::{put_back, quarantine};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
-pub(super) const PLAN: &str = "start_over.json";
+pub(crate) const PLAN: &str = "start_over.json";
 
 /// Which cluster the node joins at its next start.
 #[derive(Debug, Serialize, Deserialize)]
@@ -51,7 +51,7 @@ pub fn finish(config: &Config) -> Result<(), DataError> {
     put_back(&root).map_err(failed)?;
     let database = config.db_path();
     let foreign = database.exists() && coordinator_store::files_of(&database).is_empty();
-    let mut state = data_dir::state(config);
+    let mut state = data_dir::state_files(config).map_err(failed)?;
     state.retain(|file| *file != path && !(foreign && coordinator_store::paths_of(&database).contains(file)));
     let moved = quarantine(&state, &root, "set-aside", &plan.why).map_err(failed)?;
     super::identity::point_after_quarantine();

@@ -108,6 +108,13 @@ fn remove(data_dir: &Path, file: &str) -> Result<(), String> {
     }
 }
 
+/// Deletes what was fetched. Nothing needs it once no plan names it.
+fn discard_fetched(data_dir: &Path) {
+    if !folder(data_dir).join("plan.json").exists() {
+        let _ = std::fs::remove_dir_all(folder(data_dir).join("snapshots"));
+    }
+}
+
 /// Whether the flag on the command line is a request that was not done yet. A start without
 /// the flag makes the next one with it a new request.
 pub fn asked_by_flag(data_dir: &Path, flag: bool) -> Result<bool, String> {
@@ -145,6 +152,7 @@ pub async fn sync_state(
         }
         Err(why) => {
             tracing::error!(why, "the state was not replaced; nothing was changed");
+            discard_fetched(&config.data_dir);
             node.leave_reads(None);
         }
     }
@@ -203,6 +211,8 @@ async fn attempt(
     }
     operation.says(format!("fetching the state of {source} at index {}, {} bytes", name.index, name.bytes));
     let snapshots = Snapshots::new(&folder(&config.data_dir));
+    // Each round fetches another snapshot.
+    snapshots.keep_only(None).map_err(|e| format!("can't delete what an earlier round fetched: {e}"))?;
     snapshots.fetch(http, &address, &name).await.map_err(|e| e.to_string())?;
     let (reader, wanted) = (snapshots.clone(), name.clone());
     let machine = tokio::task::spawn_blocking(move || reader.read(&wanted).map_err(|e| e.to_string()));

@@ -7,7 +7,10 @@
 //! | the state differs from the majority's | log | [`force_sync`], on request |
 //! | the log | the other voters' quorum | a new incarnation: `holdfast node rejoin` |
 //! | a quorum of nodes, for good | one data directory | [`quorum_recovery`], by an operator |
+//!
+//! [`restart_check`] tells beforehand whether a restart would need any of them.
 
 pub mod force_sync;
 pub mod quorum_recovery;
+pub mod restart_check;
 pub mod state_recovery;

@@ -20,19 +20,15 @@ use crate::raft::identity::{Founding, Identity, Member, STAGE, random_hex};
 use crate::raft::log::RaftLog;
 use crate::raft::log_end::{self, LogEnd};
 use crate::raft::snapshots::{SnapshotName, Snapshots};
-use coordinator_core::command::Batch;
+use crate::raft::stored_state;
 use coordinator_core::machine::Machine;
 use coordinator_core::replica::TruncationPoint;
-use raft::eraftpb::{ConfState, EntryType, HardState, Snapshot};
+use raft::eraftpb::{ConfState, HardState, Snapshot};
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 
-/// Where the log is copied to be looked at.
-const COPY: &str = "recover-copy";
 /// Tokens that are skipped, more than a lost log end can have given out.
 const SKIPPED_TOKENS: u64 = 1_000_000;
-/// Entries read at a time.
-const PAGE_ENTRIES: usize = 1_000;
 
 /// What one survivor holds.
 #[derive(Debug, Clone, Serialize)]
@@ -87,29 +83,16 @@ pub fn examine(data_dir: &Path) -> Result<ExaminedSurvivor, RecoverError> {
         identity.founding().filter(|_| identity.founded()).cloned().ok_or_else(|| {
             unusable("does not belong to a cluster member: there is nothing to recover".into())
         })?;
-    let copy =
-        room_for_copy(data_dir).map_err(|e| unusable(format!("no space for a copy of the log: {e}")))?;
-    let raft = copy.path().join("raft");
-    copy_folder(&data_dir.join("raft"), &raft).map_err(|e| unusable(format!("can't copy its log: {e}")))?;
-    let torn = match log_end::check(&raft, &copy.path().join("cut"))? {
-        LogEnd::Whole => false,
-        LogEnd::Torn { .. } => true,
-        LogEnd::Damaged { offset, why, .. } => {
-            return Err(unusable(format!(
-                "its log is damaged at byte {offset}: {why}; use another survivor"
-            )));
-        }
-    };
-    let log = RaftLog::open(&raft)?;
-    let recovered = log.recovered(founding.membership().conf_state()).map_err(unusable)?;
-    let machine = replay(data_dir, &founding, &log, recovered.snapshot.as_ref()).map_err(unusable)?;
-    if machine.applied_index() != recovered.last.index {
-        return Err(unusable(format!(
-            "its log ends at {}, but could be replayed only to {}",
-            recovered.last.index,
-            machine.applied_index()
-        )));
+    if let Some(why) = stored_state::lost_log(data_dir, identity.has_participated()) {
+        return Err(unusable(format!("{why}; use another survivor")));
     }
+    let end = log_end::judge(&data_dir.join("raft"))?;
+    if let LogEnd::Damaged { offset, why, .. } = &end {
+        return Err(unusable(format!("its log is damaged at byte {offset}: {why}; use another survivor")));
+    }
+    let log = stored_state::open_copy(data_dir, &end).map_err(unusable)?;
+    let recovered = log.recovered(founding.membership().conf_state()).map_err(unusable)?;
+    let machine = stored_state::replay(data_dir, &founding, &log, &recovered).map_err(unusable)?;
     let known = &identity.known().members;
     let mut members: Vec<String> = if known.is_empty() { &founding.members } else { known }
         .iter()
@@ -130,7 +113,7 @@ pub fn examine(data_dir: &Path) -> Result<ExaminedSurvivor, RecoverError> {
         last_term: recovered.last.term,
         last_index: recovered.last.index,
         commit_index: recovered.hard_state.commit,
-        torn,
+        torn: end != LogEnd::Whole,
         tasks: machine.task_counts().values().sum(),
         members,
     };
@@ -200,65 +183,4 @@ fn snapshot_message(name: &SnapshotName, conf_state: ConfState) -> Snapshot {
     (metadata.index, metadata.term) = (name.index, name.term);
     metadata.set_conf_state(conf_state);
     snapshot
-}
-
-/// The machine at the end of the log: the snapshot, and every entry behind it.
-fn replay(
-    data_dir: &Path,
-    founding: &Founding,
-    log: &RaftLog,
-    snapshot: Option<&Snapshot>,
-) -> Result<Machine, String> {
-    let mut machine = match snapshot {
-        None => {
-            let mut machine = Machine::new();
-            machine.found(founding.membership(), founding.machine_version);
-            machine
-        }
-        Some(snapshot) => {
-            let name = serde_json::from_slice(snapshot.get_data())
-                .map_err(|e| format!("the snapshot's name in the log can't be read: {e}"))?;
-            Snapshots::new(data_dir).read(&name).map_err(|e| e.to_string())?
-        }
-    };
-    loop {
-        let entries = log.page(machine.applied_index() + 1, PAGE_ENTRIES)?;
-        if entries.is_empty() {
-            return Ok(machine);
-        }
-        for entry in entries {
-            if entry.index != machine.applied_index() + 1 {
-                return Err(format!("entry {} is missing", machine.applied_index() + 1));
-            }
-            // Membership changes no longer count: the new cluster has its own members.
-            if entry.get_entry_type() == EntryType::EntryNormal && !entry.data.is_empty() {
-                let batch = Batch::decode(&entry.data).map_err(|e| format!("entry {}: {e}", entry.index))?;
-                for command in &batch.commands {
-                    machine.admit(command)?;
-                    machine.apply_logged(entry.index, entry.term, &batch, command, &mut Vec::new());
-                }
-            }
-            machine.finish_entry(entry.index, entry.term, &entry.data);
-        }
-    }
-}
-
-/// A separate, empty folder. One left by an interrupted attempt is removed.
-fn room_for_copy(data_dir: &Path) -> std::io::Result<tempfile::TempDir> {
-    match std::fs::remove_dir_all(data_dir.join(COPY)) {
-        Err(e) if e.kind() != std::io::ErrorKind::NotFound => return Err(e),
-        _ => {}
-    }
-    tempfile::Builder::new().prefix(COPY).rand_bytes(0).tempdir_in(data_dir)
-}
-
-fn copy_folder(from: &Path, to: &Path) -> std::io::Result<()> {
-    std::fs::create_dir_all(to)?;
-    for entry in std::fs::read_dir(from)? {
-        let entry = entry?;
-        if entry.path().is_file() {
-            std::fs::copy(entry.path(), to.join(entry.file_name()))?;
-        }
-    }
-    Ok(())
 }

@@ -33,7 +33,7 @@ struct SelfRepairTimes {
 /// restarts, or the log says why the state can't be recovered.
 pub async fn recover_state(node: &Node, config: &Config) {
     let Some(why) = node.lost_state() else { return };
-    if node.is_alone(config) {
+    if node.is_alone() {
         tracing::error!(
             why,
             "this is the only node of its cluster, so no other node has its state: restore a backup (coordinator restore)"

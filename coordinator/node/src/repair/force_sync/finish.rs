@@ -1,15 +1,16 @@
 //! The second step: at the start that follows, the fetched state takes the old one's place.
 
-use super::{PLAN_VERSION, Plan, SyncSummary, folder, read, remove, write};
+use super::{PLAN_VERSION, Plan, SyncSummary, discard_fetched, folder, read, remove, write};
 use crate::raft::identity::Identity;
 use crate::raft::log::RaftLog;
 use crate::raft::log_end::{self, LogEnd};
 use crate::raft::snapshots::{SnapshotName, Snapshots};
+use crate::raft::stored_state::lost_log;
 use coordinator_config::Config;
 use coordinator_core::machine::Machine;
 use coordinator_store::quarantine::quarantine;
 use raft::eraftpb::Snapshot;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// What start-up continues with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,12 +30,16 @@ pub fn give_up(data_dir: &Path, why: &str) {
     if let Err(error) = std::fs::rename(&plan, plan.with_extension("failed")) {
         tracing::error!(%error, "can't set the plan aside; it will be retried at the next start");
     }
+    discard_fetched(data_dir);
 }
 
 /// Carries out the stored plan, if any. Nothing else may be open.
 pub fn finish(config: &Config, identity: &mut Identity, flag: bool) -> Result<SyncOutcome, String> {
     let data_dir = &config.data_dir;
-    let Some(mut plan) = read::<Plan>(data_dir, "plan.json")? else { return Ok(SyncOutcome::Nothing) };
+    let Some(mut plan) = read::<Plan>(data_dir, "plan.json")? else {
+        discard_fetched(data_dir);
+        return Ok(SyncOutcome::Nothing);
+    };
     if plan.version != PLAN_VERSION {
         return Err(format!(
             "the plan to replace the state has version {}, this program supports {PLAN_VERSION}: request it again",
@@ -45,20 +50,22 @@ pub fn finish(config: &Config, identity: &mut Identity, flag: bool) -> Result<Sy
     let fetched = Snapshots::new(&folder(data_dir));
     let name = plan.snapshot.clone();
     let name = &name;
-    let (from, to) = match (fetched.path(&name.file), own.path(&name.file)) {
-        (Some(from), Some(to)) => (from, to),
-        _ => return Err(format!("the plan names `{}`, which is not a snapshot", name.file)),
+    let Some(from) = fetched.path(&name.file) else {
+        return Err(format!("the plan names `{}`, which is not a snapshot", name.file));
     };
     let finished = match &plan.new_incarnation {
         Some(_) => SyncOutcome::NewIncarnation,
+        // The node's vote was lost with its log, so it must not vote under its old name.
+        None if lost_log(data_dir, identity.has_participated()).is_some() => SyncOutcome::NewIncarnation,
         None => match log_end::judge(&data_dir.join("raft")).map_err(|e| e.to_string())? {
-            LogEnd::Whole => swap(data_dir, name, &from, &to)?,
+            LogEnd::Whole => swap(data_dir, name, &from)?,
             LogEnd::Damaged { .. } => SyncOutcome::NewIncarnation,
             LogEnd::Torn { .. } => {
                 tracing::warn!(
                     "the end of the log was torn in the meantime; the node catches up first, then request the synchronisation again"
                 );
                 remove(data_dir, "plan.json")?;
+                discard_fetched(data_dir);
                 return Ok(SyncOutcome::Nothing);
             }
         },
@@ -76,7 +83,7 @@ pub fn finish(config: &Config, identity: &mut Identity, flag: bool) -> Result<Sy
         false => coordinator_store::files_of(&config.db_path()),
     };
     if !renews {
-        leaving.extend(others(&data_dir.join("snapshots"), &name.file));
+        leaving.extend(own.files_where(|file| file != name.file));
     }
     let root = data_dir.join("quarantine");
     let why = format!("replaced by the state from {} at index {}: {}", plan.source, name.index, plan.why);
@@ -91,8 +98,7 @@ pub fn finish(config: &Config, identity: &mut Identity, flag: bool) -> Result<Sy
     write(data_dir, "done.json", &SyncSummary { flag, snapshot_index: name.index, source, quarantined, at })?;
     coordinator_store::failpoint!("sync_after_done");
     remove(data_dir, "plan.json")?;
-    // What was fetched has been taken over, or is not needed by a node that rejoins.
-    let _ = std::fs::remove_dir_all(folder(data_dir).join("snapshots"));
+    discard_fetched(data_dir);
     tracing::info!(
         source = %plan.source,
         index = name.index,
@@ -105,7 +111,7 @@ pub fn finish(config: &Config, identity: &mut Identity, flag: bool) -> Result<Sy
 
 /// Puts the fetched state into its place and has the log name it. The log can't stay if it is not the
 /// majority's: then the node has to be a new one, and nothing was changed.
-fn swap(data_dir: &Path, name: &SnapshotName, from: &Path, to: &Path) -> Result<SyncOutcome, String> {
+fn swap(data_dir: &Path, name: &SnapshotName, from: &Path) -> Result<SyncOutcome, String> {
     let lies_in = if from.exists() { folder(data_dir) } else { data_dir.to_owned() };
     let machine = Snapshots::new(&lies_in).read(name).map_err(|e| e.to_string())?;
     let log = RaftLog::open(&data_dir.join("raft")).map_err(|e| e.to_string())?;
@@ -117,17 +123,7 @@ fn swap(data_dir: &Path, name: &SnapshotName, from: &Path, to: &Path) -> Result<
         );
         return Ok(SyncOutcome::NewIncarnation);
     }
-    if from.exists() {
-        std::fs::create_dir_all(data_dir.join("snapshots")).map_err(|e| e.to_string())?;
-        // An old file of that name, of the same index, is the one to be replaced.
-        if to.exists() {
-            let moved = with_suffix(to, ".replaced");
-            std::fs::rename(to, &moved).map_err(|e| format!("{}: {e}", to.display()))?;
-        }
-        std::fs::rename(from, to).map_err(|e| format!("{}: {e}", to.display()))?;
-        let folder = std::fs::File::open(data_dir.join("snapshots")).and_then(|f| f.sync_all());
-        folder.map_err(|e| e.to_string())?;
-    }
+    Snapshots::new(data_dir).take_over(from, name).map_err(|e| e.to_string())?;
     coordinator_store::failpoint!("sync_before_log");
     log.replace_state(&named(name, &machine))?;
     coordinator_store::failpoint!("sync_after_log");
@@ -142,21 +138,6 @@ fn named(name: &SnapshotName, machine: &Machine) -> Snapshot {
     metadata.set_conf_state(machine.members().conf_state());
     snapshot.data = serde_json::to_vec(name).unwrap_or_default().into();
     snapshot
-}
-
-/// The other files of the snapshot folder.
-fn others(folder: &Path, keep: &str) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
-    entries
-        .map(|entry| entry.path())
-        .filter(|path| path.file_name().is_some_and(|name| name != keep))
-        .collect()
-}
-
-fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(suffix);
-    PathBuf::from(name)
 }
 
 #[cfg(test)]
@@ -209,7 +190,7 @@ mod tests {
             let old = identity.incarnation().to_owned();
             assert_eq!(finish(&config, &mut identity, false), Ok(SyncOutcome::NewIncarnation));
             assert_ne!(identity.incarnation(), old);
-            assert!(!config.db_path().exists() && !data_dir.join("raft").exists());
+            assert!(!config.db_path().exists() && log_end::files(&data_dir.join("raft")).unwrap().is_empty());
             assert_eq!(databases_in_quarantine(data_dir), 1);
             assert_eq!(finish(&config, &mut identity, false), Ok(SyncOutcome::Nothing));
             // The one that takes its place begins at nothing, and so takes in what the peers have.
@@ -262,5 +243,24 @@ mod tests {
         std::fs::remove_file(data_dir.join("quarantine")).unwrap();
         assert_eq!(finish(&config, &mut identity, false), Ok(SyncOutcome::NewIncarnation));
         assert_eq!(databases_in_quarantine(data_dir), 1);
+    }
+
+    #[test]
+    fn a_node_whose_log_is_gone_does_not_keep_its_name() {
+        let folder = tempfile::tempdir().unwrap();
+        let (config, mut identity) = planned(folder.path(), None, false);
+        identity.note_boot(2, (1, 1)).unwrap();
+        std::fs::remove_dir_all(folder.path().join("raft")).unwrap();
+        assert_eq!(finish(&config, &mut identity, false), Ok(SyncOutcome::NewIncarnation));
+    }
+
+    #[test]
+    fn a_plan_that_is_given_up_leaves_no_snapshot_behind() {
+        let data_dir = tempfile::tempdir().unwrap();
+        planned(data_dir.path(), None, false);
+        let fetched = Snapshots::new(&folder(data_dir.path()));
+        fetched.write_machine(&mut Machine::new()).unwrap();
+        give_up(data_dir.path(), "a test");
+        assert!(fetched.whole_files().is_empty());
     }
 }

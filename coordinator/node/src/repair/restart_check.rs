@@ -1,0 +1,135 @@
+//! Whether a node would start from its files, load its whole state and vote.
+//!
+//! A hung process may hold the only good copy of the state, so this is asked before it is killed.
+//!
+//! Invariants:
+//! - The check changes nothing and takes no lock, so it works beside a frozen process.
+//! - Whatever can't be read, or leaves the outcome of a start open, counts as a failure.
+
+use super::force_sync;
+use crate::raft::identity::{self, Claim};
+use crate::raft::log_end::{self, LogEnd};
+use crate::raft::snapshots::Snapshots;
+use crate::raft::{data_dir, start_over, stored_state};
+use coordinator_store::quarantine::unfinished;
+use rustix::fs::{StatVfsMountFlags, statvfs};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+/// Returns the index of the log's last entry, or why the node would not come back whole.
+pub fn check(folder: &Path) -> Result<u64, String> {
+    let raft = folder.join("raft");
+    if !log_end::files(&raft).is_ok_and(|files| !files.is_empty()) || !folder.join("identity.json").is_file()
+    {
+        return Err(format!("{} holds no readable log and identity", folder.display()));
+    }
+    let paths = data_dir::opened_at_start(folder, &folder.join("coordinator.duckdb"));
+    if let Some(why) = paths.iter().find_map(|path| program::owner::refusal(path)) {
+        return Err(why);
+    }
+    let damaged = |file: PathBuf, offset, why: &str| {
+        Err(format!("the log is damaged in {} at byte {offset}: {why}", file.display()))
+    };
+    match log_end::judge(&raft).map_err(|error| error.to_string())? {
+        LogEnd::Whole => {}
+        LogEnd::Torn { file, offset, .. } => return damaged(file, offset, "its last record is torn"),
+        LogEnd::Damaged { file, offset, why } => return damaged(file, offset, &why),
+    }
+    let plans = [folder.join(start_over::PLAN), force_sync::folder(folder).join("plan.json")];
+    if let Some(plan) = plans.into_iter().chain(unfinished(&folder.join("quarantine"))).find(|p| p.exists()) {
+        return Err(format!(
+            "a repair is unfinished, and would replace files at the next start: {}",
+            plan.display()
+        ));
+    }
+    let (founding, claim) = identity::read_member(folder).map_err(|error| error.to_string())?;
+    if let Some(why) = NodeProcess::of(folder).and_then(|process| process.objection(folder, &paths, &claim)) {
+        return Err(why);
+    }
+    if statvfs(folder)
+        .is_ok_and(|disk| disk.f_blocks > 0 && disk.f_bavail == 0 || disk.f_files > 0 && disk.f_favail == 0)
+    {
+        return Err(format!(
+            "the disk of {} is full, and a start has to write identity.json",
+            folder.display()
+        ));
+    }
+    let log = stored_state::open_copy(folder, &LogEnd::Whole)?;
+    let recovered = log.recovered(founding.membership().conf_state())?;
+    let end = stored_state::replay(folder, &founding, &log, &recovered)?.applied_index();
+    match Snapshots::new(folder).newer_than(end).first() {
+        Some(file) => Err(format!("the log ends at index {end}, before {}: it lost its end", file.display())),
+        None if end == 0 => Err(format!("the log in {} holds no entries", raft.display())),
+        None => Ok(end),
+    }
+}
+
+/// The process that runs on a data directory. It shows what the files alone can't: that some are missing or
+/// are older copies, and which user has to open them.
+struct NodeProcess {
+    pid: i32,
+    /// Its descriptors under `/proc`, each with the path that it was opened by.
+    open: Vec<(PathBuf, PathBuf)>,
+}
+
+impl NodeProcess {
+    /// None if no process that this user may inspect has the directory's lock file open.
+    fn of(folder: &Path) -> Option<NodeProcess> {
+        let lock = folder.join("LOCK").canonicalize().ok()?;
+        let pid = std::fs::read_to_string(&lock).ok()?.trim().parse().ok()?;
+        let described = |entry: std::fs::DirEntry| {
+            let target = entry.path().read_link().ok()?.display().to_string();
+            Some((entry.path(), PathBuf::from(target.trim_end_matches(" (deleted)"))))
+        };
+        let open: Vec<_> =
+            std::fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten().filter_map(described).collect();
+        let has_lock = open.iter().any(|(descriptor, path)| *path == lock || same_file(descriptor, &lock));
+        has_lock.then_some(NodeProcess { pid, open })
+    }
+
+    fn objection(&self, folder: &Path, needed: &[PathBuf], claim: &Claim) -> Option<String> {
+        let pid = self.pid;
+        for (descriptor, path) in &self.open {
+            if claim.contradicts(path) {
+                let file = folder.join("identity.json");
+                return Some(format!("{} is not the identity that process {pid} runs with", file.display()));
+            }
+            let Some(name) = path.file_name().filter(|_| log_end::is_log_file(path)) else { continue };
+            let file = folder.join("raft").join(name);
+            if !same_file(descriptor, &file) {
+                return Some(format!(
+                    "{} was deleted, moved or replaced while process {pid} had it open",
+                    file.display()
+                ));
+            }
+            // By the descriptor, because the caller may see the directory through a read-only mount.
+            if statvfs(descriptor).is_ok_and(|disk| disk.f_flag.contains(StatVfsMountFlags::RDONLY)) {
+                return Some(format!("{} is on a read-only file system", file.display()));
+            }
+        }
+        self.closed_path(needed)
+    }
+
+    /// Root can open every file, so for root this judges by their modes what the node's user could open.
+    fn closed_path(&self, needed: &[PathBuf]) -> Option<String> {
+        let user = procfs::process::Process::new(self.pid).and_then(|process| process.status()).ok()?;
+        if user.ruid == 0 || !rustix::process::getuid().is_root() {
+            return None;
+        }
+        needed.iter().find_map(|path| {
+            let found = path.metadata().ok()?;
+            let in_group = found.gid() == user.rgid || user.groups.contains(&found.gid());
+            let shift = if found.uid() == user.ruid { 6 } else { 3 * u32::from(in_group) };
+            let wanted = if found.is_dir() { 0o7 } else { 0o6 };
+            let (path, owner, mode, uid) = (path.display(), found.uid(), found.mode() & 0o777, user.ruid);
+            ((mode >> shift) & wanted != wanted).then(|| {
+                format!("{path} belongs to user {owner} (mode {mode:03o}), and the node runs as user {uid}")
+            })
+        })
+    }
+}
+
+fn same_file(one: &Path, other: &Path) -> bool {
+    let id = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
+    id(one).is_some_and(|one| Some(one) == id(other))
+}

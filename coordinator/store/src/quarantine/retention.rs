@@ -1,0 +1,134 @@
+//! How much a quarantine keeps, and the names that put its entries in order.
+//!
+//! Invariant: a new folder's name sorts after every existing one, whatever the clock says. Otherwise a clock
+//! that was set back would make the newest folder the first to be deleted.
+
+use super::{UNFINISHED, bytes_in, name_of};
+use jiff::{SignedDuration, Timestamp, civil::DateTime, tz::TimeZone};
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+/// The most entries that stay.
+const KEEP_ENTRIES: usize = 10;
+/// The most bytes that stay beside the newest entry.
+const KEEP_BYTES: u64 = 4 << 30;
+/// On a small file system, the older entries may take only one part in this many.
+const KEEP_ONE_IN: u64 = 4;
+const STAMP: &str = "%Y%m%dT%H%M%S";
+
+/// Creates the folder for the next entry.
+pub(super) fn new_folder(root: &Path, label: &str) -> std::io::Result<PathBuf> {
+    std::fs::create_dir_all(root)?;
+    let after =
+        |time: Timestamp| time.checked_add(SignedDuration::from_secs(1)).map_err(std::io::Error::other);
+    let mut time = Timestamp::now();
+    if let Some((newest, _)) = newest_first(root)?.first() {
+        time = time.max(after(*newest)?);
+    }
+    loop {
+        let folder = root.join(format!("{}-{label}", time.strftime(STAMP)));
+        match std::fs::create_dir(&folder) {
+            Err(e) if e.kind() == ErrorKind::AlreadyExists => time = after(time)?,
+            created => return created.map(|()| folder),
+        }
+    }
+}
+
+/// Deletes the oldest entries beyond the limits. Returns how many it deleted.
+pub fn prune(root: &Path) -> std::io::Result<usize> {
+    if !root.exists() {
+        return Ok(0);
+    }
+    let disk = rustix::fs::statvfs(root)?;
+    // Some file systems report no size.
+    let share = Some(disk.f_blocks.saturating_mul(disk.f_frsize) / KEEP_ONE_IN).filter(|bytes| *bytes > 0);
+    prune_to(root, share.unwrap_or(KEEP_BYTES).min(KEEP_BYTES))
+}
+
+/// As [`prune`], for callers whose own work has succeeded either way.
+pub fn prune_and_log(root: &Path) {
+    match prune(root) {
+        Ok(0) => {}
+        Ok(deleted) => {
+            tracing::info!(deleted, folder = %root.display(), "the quarantine exceeded its limits; deleted its oldest entries")
+        }
+        Err(error) => {
+            tracing::warn!(%error, folder = %root.display(), "can't delete the oldest entries of the quarantine")
+        }
+    }
+}
+
+fn prune_to(root: &Path, keep_bytes: u64) -> std::io::Result<usize> {
+    let mut entries = newest_first(root)?;
+    // An unfinished move may still have to be undone.
+    entries.retain(|(_, path)| !path.join(UNFINISHED).exists());
+    let (mut older_bytes, mut deleted, mut failure) = (0, 0, None);
+    for (place, (_, path)) in entries.iter().enumerate().skip(1) {
+        let is_folder = path.is_dir();
+        older_bytes +=
+            if is_folder { bytes_in(path) } else { path.metadata().map_or(0, |found| found.len()) };
+        if place >= KEEP_ENTRIES || older_bytes > keep_bytes {
+            match if is_folder { std::fs::remove_dir_all(path) } else { std::fs::remove_file(path) } {
+                Ok(()) => deleted += 1,
+                Err(e) if e.kind() == ErrorKind::NotFound => {}
+                Err(e) => failure = Some(std::io::Error::new(e.kind(), format!("{}: {e}", path.display()))),
+            }
+        }
+    }
+    failure.map_or(Ok(deleted), Err)
+}
+
+/// The entries that a node made. Earlier releases gave several folders the same second.
+fn newest_first(root: &Path) -> std::io::Result<Vec<(Timestamp, PathBuf)>> {
+    let paths = std::fs::read_dir(root)?.flatten().map(|entry| entry.path());
+    let mut entries: Vec<_> = paths.filter_map(|path| Some((time_of(&path)?, path))).collect();
+    entries
+        .sort_by_cached_key(|(time, path)| (*time, path.metadata().and_then(|found| found.modified()).ok()));
+    entries.reverse();
+    Ok(entries)
+}
+
+/// The time in an entry's name; none for a foreign file or folder.
+fn time_of(path: &Path) -> Option<Timestamp> {
+    let name = name_of(path);
+    let (stamp, _) = name.split_once('-')?;
+    if path.is_dir() {
+        return TimeZone::UTC.to_timestamp(DateTime::strptime(STAMP, stamp).ok()?).ok();
+    }
+    // Earlier releases kept the torn end of a log as a single file.
+    Timestamp::from_millisecond(stamp.parse().ok().filter(|_| name.ends_with(".torn"))?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::keep_copy;
+    use super::*;
+
+    fn add(root: &Path, label: &str) -> PathBuf {
+        keep_copy(&[1; 1000], Path::new("file"), "file", root, label, "a test").unwrap()
+    }
+
+    #[test]
+    fn each_addition_deletes_the_oldest_and_nothing_foreign() {
+        let root = tempfile::tempdir().unwrap();
+        let at = |name: &str| root.path().join(name);
+        let (foreign, torn) = (["lost+found", "2024-keep-this"], at("1700000000000-1.raftlog.torn"));
+        foreign.iter().for_each(|name| std::fs::create_dir(at(name)).unwrap());
+        std::fs::write(&torn, "of an earlier release").unwrap();
+        std::fs::create_dir(at("29990101T000000-from-a-wrong-clock")).unwrap();
+        let added: Vec<_> = (0..KEEP_ENTRIES + 3).map(|n| add(root.path(), ["z", "a"][n % 2])).collect();
+        assert!(added.iter().enumerate().all(|(n, folder)| folder.exists() == (n >= 3)), "{added:?}");
+        assert!(foreign.iter().all(|name| at(name).exists()) && !torn.exists());
+        assert_eq!(root.path().read_dir().unwrap().count(), KEEP_ENTRIES + foreign.len());
+    }
+
+    #[test]
+    fn the_limit_of_bytes_spares_the_newest_and_an_unfinished_move() {
+        let root = tempfile::tempdir().unwrap();
+        let added = [(); 4].map(|()| add(root.path(), "test"));
+        std::fs::write(added[0].join(UNFINISHED), "{}").unwrap();
+        assert_eq!(prune_to(root.path(), 1500).unwrap(), 1);
+        assert_eq!(prune_to(root.path(), 0).unwrap(), 1);
+        assert_eq!(added.map(|folder| folder.exists()), [true, false, false, true]);
+    }
+}
