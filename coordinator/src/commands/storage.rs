@@ -105,7 +105,13 @@ impl Fetch {
     async fn fetch(&self, to: &Path) -> Result<(), CliError> {
         let client = self.cluster.client()?;
         let io = |source| CliError::Io { what: to.display().to_string(), source };
-        let mut answer = client.download("/api/backup", SILENCE).await?;
+        let mut answer = match client.download("/api/backup", SILENCE).await {
+            // One node that was named by itself is meant, even if it is a fenced stray.
+            Err(error) if error.code() == Some(api::ErrorCode::Unavailable) && is_fenced(&client).await => {
+                client.download("/api/backup?consistency=stray", SILENCE).await?
+            }
+            answer => answer?,
+        };
         // One that another user put there would stay theirs to read.
         let _ = tokio::fs::remove_file(to).await;
         let mut out = tokio::fs::File::create_new(to).await.map_err(io)?;
@@ -125,6 +131,14 @@ impl Fetch {
         }
         out.flush().await.map_err(io)
     }
+}
+
+/// Whether the client has one node, and that one is a fenced stray.
+async fn is_fenced(client: &client::Client) -> bool {
+    client.addresses().len() == 1
+        && client.get::<serde_json::Value>("/api/report").await.is_ok_and(|report| {
+            report["service"]["refuses"]["reason"] == api::service::Reason::Fenced.as_str()
+        })
 }
 
 /// Create the data directories of a new cluster from a backup. Nothing is changed before the backup is

@@ -67,6 +67,10 @@ async fn a_stray_fences_itself_and_only_an_operator_sets_its_tasks_aside() {
         cluster.client().unwrap().with_deadline(LIMIT).get("/api/tasks/kept").await.unwrap();
     assert_eq!(through_stray["task_id"], "kept");
     shows(&cluster, 0, "/api/tasks?consistency=stray", "/tasks/0/task_id", "astray").await;
+    let mut backup = std::process::Command::new(Binaries::find().unwrap().path("coordinator").unwrap());
+    backup.args(["backup", "--coordinators", &cluster.place(0).address(), "--out"]);
+    let saved = backup.arg(cluster.folder().join("stray.tar")).output().unwrap();
+    assert!(saved.status.success(), "{saved:?}");
     assert!(check_peers(&cluster, 1).contains("but this node is in cluster"));
     assert!(cluster.pause(1) && cluster.pause(2));
     cluster.stop_node(0).unwrap();
