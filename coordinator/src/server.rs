@@ -310,7 +310,7 @@ fn start_maintenance(
     store: &Arc<Store>,
     config: &Arc<Config>,
     ending: &CancellationToken,
-) -> [JoinHandle<()>; 3] {
+) -> [JoinHandle<()>; 4] {
     let interval = Duration::from_secs(config.scrub_interval_seconds);
     let share = config.scrub_cpu_percent as f64 / 100.0;
     app.integrity.spawn_scrub(interval, share, config.db_retention_rows, ending.clone());
@@ -324,7 +324,12 @@ fn start_maintenance(
     );
     let config = Arc::clone(config);
     let naming = async move { boot::watch_own_name(&config).await };
-    [tokio::spawn(app.self_repair.clone().run(ending.clone())), tokio::spawn(importing), tokio::spawn(naming)]
+    [
+        tokio::spawn(app.self_repair.clone().run(ending.clone())),
+        tokio::spawn(app.clone().watch_next_start(ending.clone())),
+        tokio::spawn(importing),
+        tokio::spawn(naming),
+    ]
 }
 
 /// Starts Raft, and starts it again whenever the node's identity or state was renewed.

@@ -80,6 +80,27 @@ impl Live {
         self.shared.standing.lock().clone()
     }
 
+    /// Why a new process could not start with the config as it is on disk now. Changes nothing.
+    pub fn start_fault(&self) -> Option<String> {
+        // A pipe can be read only once.
+        let path = self.shared.path.as_deref().filter(|path| path.is_file() || !path.exists())?;
+        let Reading { config, faults, .. } = Config::read(Some(path), &self.shared.environment);
+        let Some(config) = config.filter(|_| faults.is_empty()) else {
+            let faults: Vec<String> = faults.iter().map(ToString::to_string).collect();
+            return Some(format!("{}: {}", path.display(), faults.join("; ")));
+        };
+        let of_tls =
+            [&config.cert_path, &config.key_path, &config.ca_path].into_iter().filter(|_| config.enable_tls);
+        let of_tokens = [&config.jwt_secret_file].into_iter().filter(|_| config.enable_auth);
+        let mut files = of_tls.chain(of_tokens).chain([&config.cluster_secret_file]).flatten();
+        files.find_map(|file| {
+            let error = std::fs::metadata(file)
+                .and_then(|found| found.is_file().then(|| std::fs::File::open(file)).transpose())
+                .err()?;
+            Some(format!("can't read {}: {error}", file.display()))
+        })
+    }
+
     /// Reads file and environment again, takes what can be taken, and says what came of it.
     pub fn reload(&self) -> ConfigReload {
         let Reading { config, faults, remarks } =

@@ -35,10 +35,14 @@ impl App {
         };
         let mut known = current();
         // The lease may be newer than what this node has applied.
-        if call.epoch.is_some_and(|epoch| known.last_epoch.is_some_and(|last| epoch > last)) {
+        let highest = self.fence.highest();
+        if call.epoch.is_some_and(|epoch| known.last_epoch.is_some_and(|last| epoch.max(highest) > last)) {
             match self.node.read_barrier().await {
                 Ok(_) => known = current(),
                 Err(_) => known.last_epoch = None,
+            }
+            if known.last_epoch.is_some_and(|last| highest > last) {
+                self.fence.forget(highest);
             }
         }
         self.fence.admit(call, &known, destructive).map_err(|(code, why)| ApiError::new(code, why))
@@ -147,6 +151,7 @@ pub(crate) async fn force_sync(
         let why = "this is a single-node cluster (`enable_redundancy` is false): there is no majority to fetch the state from";
         return Err(ApiError::new(ErrorCode::InvalidState, why));
     }
+    app.admit_restart().await?;
     let why = reason(call, "requested");
     let operation = begun(app.node.operation_book().begin_alone_cancellable("force_sync", "beginning"))?;
     let started = ForceSyncStarted { operation: operation.id() };

@@ -1,44 +1,42 @@
-//! Check-ins of recovery daemons. Through the nodes, daemons learn of each other and of a pause, also
+//! Check-ins of recovery daemons. Through the nodes, daemons learn of each other and of holds, also
 //! without a quorum, and the monitor learns what they are doing.
 
 use crate::App;
 use crate::extract::JsonBody;
 use crate::problem::{ApiError, ApiResult};
 use api::ErrorCode;
+use api::holds::{DaemonCheckIn, DaemonCheckedIn, Holds, MAX_TAKE_OVERS, TakeOver, max_version};
 use api::name::{MAX_NODE_ID_BYTES, one_line};
-use api::service::{CheckIn, CheckedIn, DaemonContact, MAX_DAEMONS, MAX_NOTE_CHARS, MAX_NOTES, RepairPause};
+use api::service::{CheckIn, CheckedIn, DaemonContact, MAX_DAEMONS, MAX_NOTE_CHARS, MAX_NOTES, Reason};
 use axum::Json;
 use axum::extract::State;
 use coordinator_core::members::checks::MAX_MEMBERS;
-use coordinator_node::raft::data_dir::REPAIR_PAUSE;
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const REMEMBERED: Duration = Duration::from_secs(86_400);
-/// No daemon counts this far, and a pause at the end of the range could never be lifted.
-const MAX_PAUSE_VERSION: u64 = i64::MAX as u64;
 
 pub(crate) struct Daemons {
     /// The most recent first.
-    check_ins: Mutex<Vec<(CheckIn, Instant)>>,
-    pause: Mutex<RepairPause>,
-    /// The pause in the file; locked while the file is written.
-    saved: Arc<tokio::sync::Mutex<RepairPause>>,
+    check_ins: Mutex<Vec<(DaemonCheckIn, Instant)>>,
+    holds: Mutex<Holds>,
+    /// The holds in the file; locked while the file is written.
+    saved: Arc<tokio::sync::Mutex<Holds>>,
     path: PathBuf,
 }
 
 impl Daemons {
     pub fn open(data_dir: &Path) -> Daemons {
-        let path = data_dir.join(REPAIR_PAUSE);
-        // Each daemon keeps the pause too, and brings it again.
-        let pause: RepairPause =
+        let path = data_dir.join(api::holds::FILE);
+        // Each daemon keeps the holds too, and brings them again.
+        let saved: Holds =
             serde_json::from_slice(&std::fs::read(&path).unwrap_or_default()).unwrap_or_default();
         Daemons {
             check_ins: Mutex::default(),
-            saved: Arc::new(pause.clone().into()),
-            pause: Mutex::new(pause),
+            holds: Mutex::new(saved.clone().liftable(now_ms())),
+            saved: Arc::new(saved.into()),
             path,
         }
     }
@@ -48,64 +46,93 @@ impl Daemons {
         check_ins.retain(|(_, at)| at.elapsed() < REMEMBERED);
         check_ins
             .iter()
-            .map(|(check_in, at)| DaemonContact {
-                check_in: check_in.clone(),
+            .map(|(daemon, at)| DaemonContact {
+                check_in: daemon.check_in.clone(),
                 age_ms: at.elapsed().as_millis() as u64,
             })
             .collect()
     }
 
-    fn record(&self, check_in: CheckIn) {
+    fn record(&self, daemon: DaemonCheckIn) {
         let mut check_ins = self.check_ins.lock();
-        check_ins.retain(|(known, _)| known.id != check_in.id);
-        check_ins.insert(0, (check_in, Instant::now()));
+        check_ins.retain(|(known, _)| known.check_in.id != daemon.check_in.id);
+        check_ins.insert(0, (daemon, Instant::now()));
         check_ins.truncate(MAX_DAEMONS);
     }
 
-    /// Returns the greatest pause, and saves it in the background. If that fails, the next call tries again.
-    fn merge_pause(&self, brought: &RepairPause) -> RepairPause {
-        let mut pause = self.pause.lock();
-        if *brought > *pause {
-            pause.clone_from(brought);
-        }
+    /// Ids of the daemons whose last check-in had exactly these take-overs.
+    fn informed(&self, take_overs: &[TakeOver]) -> Vec<String> {
+        let check_ins = self.check_ins.lock();
+        let informed = check_ins.iter().filter(|(daemon, _)| daemon.take_overs == take_overs);
+        informed.map(|(daemon, _)| daemon.check_in.id.clone()).collect()
+    }
+
+    /// Returns the newest holds, and saves them in the background. If that fails, the next call tries again.
+    fn merge(&self, brought: &Holds) -> Holds {
+        let mut holds = self.holds.lock();
+        holds.merge(brought);
         if let Ok(mut saved) = Arc::clone(&self.saved).try_lock_owned()
-            && *saved != *pause
+            && *saved != *holds
         {
-            let (path, pause) = (self.path.clone(), pause.clone());
+            let (path, holds) = (self.path.clone(), holds.clone());
             tokio::task::spawn_blocking(move || {
-                program::durable::replace(&path, &serde_json::to_vec(&pause)?).map(|()| *saved = pause)
+                program::durable::replace(&path, &serde_json::to_vec(&holds)?).map(|()| *saved = holds)
             });
         }
-        pause.clone()
+        holds.clone()
     }
+}
+
+fn now_ms() -> u64 {
+    u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or(0)
 }
 
 pub(crate) async fn check_in(
     State(app): State<App>,
-    JsonBody(mut check_in): JsonBody<CheckIn>,
-) -> ApiResult<Json<CheckedIn>> {
-    sanitize(&mut check_in);
-    if check_in.pause.version > MAX_PAUSE_VERSION {
-        return Err(ApiError::new(
-            ErrorCode::Validation,
-            format!("`pause.version` must be at most {MAX_PAUSE_VERSION}"),
-        ));
+    JsonBody(mut daemon): JsonBody<DaemonCheckIn>,
+) -> ApiResult<Json<DaemonCheckedIn>> {
+    sanitize(&mut daemon.check_in);
+    sanitize_take_overs(&mut daemon.take_overs);
+    let brought = Holds { pause: daemon.check_in.pause.clone(), take_overs: daemon.take_overs.clone() };
+    let now_ms = now_ms();
+    if brought.clone().liftable(now_ms) != brought {
+        let why = format!("the `version` of a pause or take-over must be at most {}", max_version(now_ms));
+        return Err(ApiError::new(ErrorCode::Validation, why));
     }
-    let pause = app.daemons.merge_pause(&check_in.pause);
+    let Holds { pause, take_overs } = app.daemons.merge(&brought);
     // A caller without an id is no daemon.
-    if !check_in.id.is_empty() {
-        app.daemons.record(check_in);
+    if !daemon.check_in.id.is_empty() {
+        app.daemons.record(daemon);
     }
     let mut daemons = app.daemons.contacts();
     daemons.iter_mut().for_each(|daemon| daemon.check_in.notes.clear());
-    Ok(Json(CheckedIn {
-        boot_nonce: app.node.boot_nonce().to_owned(),
-        cluster_id: app.node.cluster_id(),
-        term: app.node.view().term,
-        trouble: crate::service::trouble(&app),
-        pause,
-        daemons,
+    Ok(Json(DaemonCheckedIn {
+        checked_in: CheckedIn {
+            boot_nonce: app.node.boot_nonce().to_owned(),
+            cluster_id: app.node.cluster_id(),
+            term: app.node.view().term,
+            trouble: crate::service::trouble(&app),
+            pause,
+            daemons,
+        },
+        informed: app.daemons.informed(&take_overs),
+        take_overs,
+        maintenance: crate::service::refuses(&app)
+            .is_some_and(|obstacle| obstacle.reason == Reason::Maintenance),
     }))
+}
+
+fn sanitize_take_overs(take_overs: &mut Vec<TakeOver>) {
+    take_overs.truncate(MAX_TAKE_OVERS);
+    take_overs.shrink_to_fit();
+    for TakeOver { kind, nodes, by, .. } in take_overs {
+        *nodes = sanitized_nodes(nodes);
+        [kind, by].into_iter().for_each(|text| *text = one_line(text, MAX_NODE_ID_BYTES));
+    }
+}
+
+fn sanitized_nodes(nodes: &[String]) -> Vec<String> {
+    nodes.iter().take(MAX_MEMBERS).map(|node| one_line(node, MAX_NODE_ID_BYTES)).collect()
 }
 
 fn sanitize(check_in: &mut CheckIn) {
@@ -115,8 +142,7 @@ fn sanitize(check_in: &mut CheckIn) {
     notes.truncate(MAX_NOTES);
     notes.shrink_to_fit();
     for note in notes {
-        note.nodes =
-            note.nodes.iter().take(MAX_MEMBERS).map(|node| one_line(node, MAX_NODE_ID_BYTES)).collect();
+        note.nodes = sanitized_nodes(&note.nodes);
         [&mut note.cause, &mut note.status]
             .into_iter()
             .chain(&mut note.host_evidence)

@@ -4,6 +4,7 @@ use super::App;
 use super::extract::{Id, JsonBody, OptionalJson, Params};
 use super::problem::{self, ApiError, ApiResult};
 use super::read::Freshness;
+use crate::fence::Fencing;
 use crate::integrity::Part;
 use crate::peers::of_membership;
 use api::ErrorCode;
@@ -72,6 +73,12 @@ pub(crate) async fn add(
     State(app): State<App>,
     JsonBody(body): JsonBody<AddMember>,
 ) -> ApiResult<(StatusCode, Json<MemberChanged>)> {
+    let changed = take_in(&app, body, None).await?;
+    Ok((if changed.index.is_some() { StatusCode::CREATED } else { StatusCode::OK }, Json(changed)))
+}
+
+/// Adds the node at an address. With `raft_id`, any other node at that address is refused.
+pub(crate) async fn take_in(app: &App, body: AddMember, raft_id: Option<u64>) -> ApiResult<MemberChanged> {
     let unasked = |code, why: String| {
         let detail = format!(
             "the node at {} did not identify itself ({why}): start it with a config whose `peers` name members of this cluster, then try again",
@@ -89,6 +96,10 @@ pub(crate) async fn add(
         Ok::<_, PeerError>(client::body::json::<IdentityCard>(answer.error_for_status()?).await?)
     };
     let card = card.await.map_err(|e| unasked(ErrorCode::InvalidState, e.to_string()))?;
+    if raft_id.is_some_and(|id| id != coordinator_core::members::raft_id(&card.node_id, &card.incarnation)) {
+        let why = format!("the node at {} is not the member that was named; nothing was done", body.address);
+        return Err(ApiError::new(ErrorCode::InvalidState, why));
+    }
     let own_cluster = app.node.cluster_id();
     if let Some(founding) = &card.founding
         && Some(&founding.cluster_id) != own_cluster.as_ref()
@@ -102,11 +113,9 @@ pub(crate) async fn add(
     let before = app.node.membership().changed_index;
     let terms = Terms { replaces: body.replaces, learner: body.learner };
     let taken = app.node.take_in(&JoinRequest::of(&card), &terms).await;
-    taken.map_err(|e| of_change(&app, &e))?;
+    taken.map_err(|e| of_change(app, &e))?;
     let after = app.node.membership().changed_index;
-    let index = (after != before).then_some(after);
-    let status = if index.is_some() { StatusCode::CREATED } else { StatusCode::OK };
-    Ok((status, Json(MemberChanged { node_id: card.node_id, index })))
+    Ok(MemberChanged { node_id: card.node_id, index: (after != before).then_some(after) })
 }
 
 /// Removes a member. A leader transfers leadership first.
@@ -138,11 +147,17 @@ fn of_change(app: &App, error: &MembershipError) -> ApiError {
 /// Lets a failed or removed node rejoin as a new member; about the node asked. It continues after the answer.
 pub(crate) async fn rejoin(
     State(app): State<App>,
+    Params(fencing): Params<Fencing>,
     JsonBody(body): JsonBody<Rejoin>,
 ) -> ApiResult<(StatusCode, Json<RejoinStarted>)> {
     if body.node_id != app.node.node_id() {
         let why = format!("this is node {}, not {}; nothing was done", app.node.node_id(), body.node_id);
         return Err(ApiError::new(ErrorCode::InvalidState, why));
+    }
+    app.admit(&fencing.call(), false).await?;
+    // A node whose data directory was removed rejoins as a new process.
+    if app.node.disk_obstacle().is_some_and(|obstacle| obstacle.reason == api::service::Reason::DataRemoved) {
+        app.admit_restart().await?;
     }
     let begun = app.node.rejoin("an operator or the recovery daemon requested the rejoin");
     let operation = begun.map_err(|e| of_change(&app, &e))?;
@@ -153,8 +168,10 @@ pub(crate) async fn rejoin(
 
 pub(crate) async fn transfer(
     State(app): State<App>,
+    Params(fencing): Params<Fencing>,
     OptionalJson(body): OptionalJson<Transfer>,
 ) -> ApiResult<Json<Leadership>> {
+    app.admit(&fencing.call(), false).await?;
     if let Some(to) = &body.to {
         let (voters, _) = app.node.members();
         if !voters.contains(to) {

@@ -2,7 +2,8 @@
 //! leader to grant one. Each answers with the node's service as it is afterwards.
 
 use crate::App;
-use crate::extract::{JsonBody, OptionalJson};
+use crate::extract::{JsonBody, OptionalJson, Params};
+use crate::fence::{Fencing, Knowledge};
 use crate::peers::of_membership;
 use crate::problem::{ApiError, ApiResult};
 use crate::service::service;
@@ -44,18 +45,23 @@ pub(crate) async fn contain(
 
 pub(crate) async fn fence_writes(
     State(app): State<App>,
+    Params(fencing): Params<Fencing>,
     JsonBody(call): JsonBody<StrayCall>,
 ) -> ApiResult<Json<Service>> {
     validate(&call)?;
+    admit_from_home(&app, fencing, &call)?;
     let node = app.node.clone();
     complete(&app, async move { node.fence_writes(&call).await }).await
 }
 
 pub(crate) async fn set_aside(
     State(app): State<App>,
+    Params(fencing): Params<Fencing>,
     JsonBody(call): JsonBody<StrayCall>,
 ) -> ApiResult<(StatusCode, Json<Service>)> {
     validate(&call)?;
+    admit_from_home(&app, fencing, &call)?;
+    app.admit_restart().await?;
     let node = app.node.clone();
     Ok((StatusCode::ACCEPTED, complete(&app, async move { node.set_aside(&call).await }).await?))
 }
@@ -73,6 +79,17 @@ pub(crate) async fn unfence_writes(
     app.admit(&call, false).await?;
     let node = app.node.clone();
     complete(&app, async move { node.unfence_writes().await }).await
+}
+
+/// Refuses an epoch older than one that this stray has seen. The epochs are the home cluster's, so the stray's own
+/// state machine says nothing about them.
+fn admit_from_home(app: &App, fencing: Fencing, call: &StrayCall) -> ApiResult<()> {
+    // The step itself refuses a node of another cluster.
+    if app.node.cluster_id().as_ref() != Some(&call.cluster_id) {
+        return Ok(());
+    }
+    let home = Knowledge { cluster_id: Some(call.home_cluster_id.clone()), ..Knowledge::default() };
+    app.fence.admit(&fencing.call(), &home, false).map_err(|(code, why)| ApiError::new(code, why))
 }
 
 /// Runs `change` to its end, even if the caller hangs up.

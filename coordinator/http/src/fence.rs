@@ -13,6 +13,22 @@ use serde::{Deserialize, Serialize};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+/// The epoch of a call whose body has no field for one. Nodes of earlier releases ignore the query.
+#[derive(Debug, Deserialize, utoipa::IntoParams)]
+#[serde(deny_unknown_fields)]
+pub struct Fencing {
+    /// The epoch of the lease `recovery` under which the caller acts; an older one is refused.
+    epoch: Option<u64>,
+    /// The cluster that issued the epoch.
+    cluster_id: Option<String>,
+}
+
+impl Fencing {
+    pub(crate) fn call(self) -> AdminCall {
+        AdminCall { epoch: self.epoch, cluster_id: self.cluster_id, ..AdminCall::default() }
+    }
+}
+
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct HighestEpoch {
     cluster_id: Option<String>,
@@ -38,6 +54,20 @@ impl Fence {
             Err(_) => unreadable,
         };
         Fence { path, seen: Mutex::new(seen) }
+    }
+
+    /// The highest epoch that this node remembers.
+    pub fn highest(&self) -> u64 {
+        self.seen.lock().epoch
+    }
+
+    /// Forgets `epoch`, which the cluster never issued: it came from a wrong call or a damaged file, and would
+    /// block every repair. The next admitted call replaces the file.
+    pub fn forget(&self, epoch: u64) {
+        let mut seen = self.seen.lock();
+        if seen.epoch == epoch {
+            *seen = HighestEpoch::default();
+        }
     }
 
     /// Lets a call pass, or says why not. A newer epoch is remembered durably first.

@@ -47,6 +47,8 @@ pub mod self_repair;
 mod service;
 pub mod settings;
 mod shortcut;
+mod spare;
+mod start_watch;
 pub mod store_queries;
 mod submissions;
 pub mod tasks;
@@ -136,6 +138,8 @@ pub struct Parts {
     pub own_names: Names,
     /// Why `/metrics` is not served, though it should be.
     pub metrics_warning: std::sync::OnceLock<String>,
+    /// Why the node would not start again.
+    pub(crate) start_warning: parking_lot::Mutex<Option<String>>,
     /// Questions to the database that may wait or run at once.
     pub(crate) store_queries: Arc<Semaphore>,
     pub(crate) submissions: Arc<submissions::Submissions>,
@@ -211,6 +215,7 @@ impl App {
             daemons: check_in::Daemons::open(&config.data_dir),
             last_comparison: Default::default(),
             metrics_warning: Default::default(),
+            start_warning: Default::default(),
             integrity,
             self_repair,
             fence,

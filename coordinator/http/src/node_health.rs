@@ -147,6 +147,7 @@ pub fn status(app: &App) -> Status {
             .map(|m| forgotten_text(m))
             .chain(app.node.held_back())
             .chain(app.metrics_warning.get().cloned())
+            .chain(app.start_warning.lock().clone())
             .chain(app.node.fenced().map(|fence| fence.detail))
             .collect(),
     }

@@ -105,7 +105,7 @@ impl RecoverQuorumCommand {
         print::say(&format!(
             "nothing was changed. {} has the most complete log of these. If no other survivor has a more complete one, and a quorum is permanently lost:\n  coordinator recover-quorum --data-dir {} --found",
             best.node_id,
-            best.data_dir.display()
+            program::shell_word(&best.data_dir.to_string_lossy())
         ));
     }
 }

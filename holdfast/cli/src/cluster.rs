@@ -182,7 +182,12 @@ fn show(seen: &[NodeAnswer]) {
         for (worker_id, why) in &status.held_workers {
             print::out(&format!("warning: {}", print::visible(&held_text(worker_id, why))));
         }
-        for warning in &status.warnings {
+        // Any node's warning about itself counts; those about the cluster come from the newest node alone.
+        let of_others = seen.iter().filter_map(|node| node.status.as_ref()).flat_map(|of| {
+            of.warnings.iter().filter(|warning| warning.starts_with(&format!("{} ", of.node_id)))
+        });
+        let warnings: std::collections::BTreeSet<&String> = status.warnings.iter().chain(of_others).collect();
+        for warning in warnings {
             print::out(&format!("warning: {warning}"));
         }
         if status.maintenance.enabled {

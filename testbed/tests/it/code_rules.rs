@@ -11,6 +11,7 @@ const MAX_LINES: usize = 700;
 
 /// Modules that are pure: values in, values out. A name may be a file or a folder.
 const PURE: &[&str] = &[
+    "libs/api/types/src/holds.rs",
     "libs/api/types/src/name.rs",
     "coordinator/telemetry/src/traces/entry.rs",
     "coordinator/telemetry/src/traces/tasks.rs",

@@ -144,6 +144,25 @@ pub fn may_remove(members: &[MemberStatus], node: &str) -> Result<Vec<u64>, Stri
     Ok(ids)
 }
 
+/// Whether the learner `spare` may take the vote of `voter`. Returns the spare.
+pub fn may_replace<'a>(
+    members: &'a [MemberStatus],
+    voter: &str,
+    spare: &str,
+) -> Result<&'a MemberStatus, String> {
+    let old = voters(members).find(|m| m.node_id == voter).ok_or(format!("`{voter}` is not a voter"))?;
+    if members.iter().any(|m| m.node_id == voter && (m.own || m.reachable)) {
+        return Err(format!("{voter} responds, and only an unreachable voter is replaced"));
+    }
+    let is_free = |m: &&MemberStatus| !m.voter && (!m.wants_vote || m.replaces == Some(old.raft_id));
+    let new = members.iter().filter(is_free).find(|m| m.node_id == spare);
+    let new = new.ok_or(format!("`{spare}` is not a spare: add it with `holdfast members add --learner`"))?;
+    if let Some(other) = members.iter().find(|m| m.replaces == Some(old.raft_id) && !m.voter && *m != new) {
+        return Err(format!("{} is already taking the place of {voter}", other.node_id));
+    }
+    unsound(new).map_or(Ok(new), |why| Err(format!("the spare {spare} {why}")))
+}
+
 /// What is to be done with a node that asks to join.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Join {

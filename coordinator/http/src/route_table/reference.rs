@@ -28,7 +28,8 @@ const READ_OPTIONS: &str = "
 
 By default a read is linearizable: on any node, it sees every write that was acknowledged before it began. With \
 `consistency=local`, the node answers from its own state, which may be slightly behind. `min_index=N` makes the node wait until \
-it has applied log entry N. Use both to read your own write cheaply.
+it has applied log entry N. Use both to read your own write cheaply. A [fenced stray](operator_guide.md#stray-clusters) answers only \
+reads with `consistency=stray`.
 ";
 
 /// The query parameters that [`READ_OPTIONS`] describes.

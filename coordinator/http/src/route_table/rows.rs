@@ -5,11 +5,12 @@ use super::{
     openapi, post, put, reference,
 };
 use crate::divergence;
+use crate::fence::Fencing;
 use crate::read::Freshness;
 use crate::tasks::{ListQuery, Nothing, Repeated};
 use crate::{
     admin, auth, backup, check_in, cluster, config, containment, events, history, maintenance, named_leases,
-    node_health, observe, peers, results, runs, settings, tasks, workers,
+    node_health, observe, peers, results, runs, settings, spare, tasks, workers,
 };
 use api::ErrorCode::{
     BodyTooLarge, ChangePending, DiskFull, IdempotencyKeyReused, InvalidState, LeaseHeld,
@@ -346,10 +347,11 @@ fn the_cluster() -> Vec<Endpoint> {
             .led()
             .refuses(&[InvalidState, ChangePending, UnknownMember]),
         post("/api/cluster/transfer", OPERATE, "Transfers leadership to another voter.", cluster::transfer)
+            .query::<Fencing>()
             .may_take::<wire::Transfer>()
             .gives::<wire::Leadership>(200, "The new leader.")
             .led()
-            .refuses(&[UnknownMember, InvalidState]),
+            .refuses(&[UnknownMember, InvalidState, StaleEpoch]),
         get(
             "/api/cluster/can_lose",
             VIEW,
@@ -391,9 +393,10 @@ fn of_admin() -> Vec<Endpoint> {
             "Lets a failed or removed node rejoin as a new member.",
             cluster::rejoin,
         )
+        .query::<Fencing>()
         .takes::<wire::Rejoin>()
         .gives::<wire::RejoinStarted>(202, "The node is rejoining in the background.")
-        .refuses(&[InvalidState, Unavailable]),
+        .refuses(&[InvalidState, StaleEpoch, Unavailable]),
         repair::<repairs::SnapshotTaken>(post(
             "/api/admin/snapshot",
             OPERATE,
@@ -446,8 +449,8 @@ fn of_containment() -> Vec<Endpoint> {
     };
     vec![
         post("/api/admin/check_in", OPERATE, "A recovery daemon's probe of this node.", check_in::check_in)
-            .takes::<service::CheckIn>()
-            .gives::<service::CheckedIn>(200, "Signs of trouble, the pause and the other daemons."),
+            .takes::<api::holds::DaemonCheckIn>()
+            .gives::<api::holds::DaemonCheckedIn>(200, "Signs of trouble, the pause and the other daemons."),
         changes(
             200,
             post("/api/admin/contain", OPERATE, "Replaces this node's containment.", containment::contain),
@@ -462,6 +465,7 @@ fn of_containment() -> Vec<Endpoint> {
                 containment::fence_writes,
             ),
         )
+        .query::<Fencing>()
         .takes::<service::StrayCall>()
         .refuses(super::NOT_LED),
         changes(
@@ -483,8 +487,19 @@ fn of_containment() -> Vec<Endpoint> {
                 containment::set_aside,
             ),
         )
+        .query::<Fencing>()
         .takes::<service::StrayCall>()
         .refuses(super::NOT_LED),
+        post(
+            "/api/admin/replace_member",
+            OPERATE,
+            "On the leader: gives the vote of an unreachable voter to a spare.",
+            spare::replace_member,
+        )
+        .takes::<spare::ReplaceMember>()
+        .gives::<wire::MemberChanged>(200, "The spare gets the vote once it has caught up.")
+        .refuses(super::NOT_LED)
+        .refuses(&[InvalidState, StaleEpoch, ChangePending, UnknownMember, Unavailable]),
     ]
 }
 

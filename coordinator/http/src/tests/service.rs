@@ -82,6 +82,62 @@ async fn check_ins_are_bounded_and_the_greatest_pause_is_kept() {
 }
 
 #[tokio::test]
+async fn every_pause_that_is_accepted_can_be_lifted() {
+    let folder = tempfile::tempdir().unwrap();
+    let stored = json!({"version": i64::MAX, "why": "stored by an earlier release"});
+    std::fs::write(folder.path().join("repair_pause.json"), stored.to_string()).unwrap();
+    let live = Live::in_folder(folder);
+    let bring = async |pause: Value| live.post("/api/admin/check_in", json!({"pause": pause})).await;
+    assert_eq!(bring(json!({})).await.body["pause"]["why"], stored["why"]);
+    assert_eq!(bring(stored).await.status, 422);
+    assert_eq!(bring(json!({"version": 1})).await.body["pause"]["why"], Value::Null);
+    let now_ms = || jiff::Timestamp::now().as_millisecond() as u64;
+    let (then_ms, highest) = (now_ms(), api::holds::max_version(now_ms()));
+    assert_eq!(bring(json!({"version": highest, "why": "the highest"})).await.status, 200);
+    until("the clock has moved on", || async { now_ms() > then_ms + 5 }).await;
+    assert_eq!(
+        bring(json!({"version": highest + 1})).await.body["pause"],
+        json!({"version": highest + 1, "why": null})
+    );
+}
+
+#[tokio::test]
+async fn a_late_rejoin_transfer_replacement_or_set_aside_is_refused() {
+    let live = Live::leading().await;
+    let take = async |holder: &str, ttl_ms: u64| {
+        live.post("/api/leases/recovery", json!({"holder": holder, "ttl_ms": ttl_ms})).await.body["epoch"]
+            .clone()
+    };
+    let old = take("a", 60_000).await;
+    take("a", 0).await;
+    let new = take("b", 60_000).await;
+    for (path, body) in [
+        (format!("/api/admin/rejoin?epoch={old}"), json!({"node_id": live.app.node.node_id()})),
+        (format!("/api/cluster/transfer?epoch={old}"), json!({})),
+        ("/api/admin/replace_member".into(), json!({"call": {"epoch": old}, "voter": "x", "spare": "y"})),
+    ] {
+        assert_eq!(code(&live.post(&path, body).await), "stale_epoch", "{path}");
+    }
+    let at_stray = async |step: &str, epoch| {
+        live.post(&format!("/api/admin/{step}?epoch={epoch}"), live.stray_call()).await
+    };
+    assert_eq!(at_stray("fence_writes", new).await.status, 200);
+    assert_eq!(code(&at_stray("set_aside", old).await), "stale_epoch");
+    live.end().await;
+}
+
+#[tokio::test]
+async fn a_damaged_record_of_epochs_blocks_no_repair_once_the_leader_has_confirmed_the_lease() {
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::write(folder.path().join("fence.json"), "{").unwrap();
+    let live = Live::in_folder(folder).lead().await;
+    let lease = live.post("/api/leases/recovery", json!({"holder": "a", "ttl_ms": 60_000})).await;
+    let answer = live.post("/api/admin/snapshot", json!({"epoch": lease.body["epoch"]})).await;
+    assert_eq!(answer.status, 200, "{}", answer.body);
+    live.end().await;
+}
+
+#[tokio::test]
 async fn a_containment_is_bounded_shows_in_readiness_and_expires() {
     let live = Live::leading().await;
     let contain = async |timer_factor: u32, ttl_ms: u64| {

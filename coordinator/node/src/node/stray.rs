@@ -11,7 +11,7 @@ use super::service::serves_repair;
 use super::{MembershipError, Node};
 use crate::error::NodeError;
 use crate::raft::bootstrap::card_at;
-use crate::raft::data_dir::WRITE_FENCE;
+use crate::raft::data_dir::{CLIENT_DATA, WRITE_FENCE};
 use crate::raft::handshake;
 use crate::raft::identity::{Identity, Member};
 use crate::raft::peer_http::PeerHttp;
@@ -31,8 +31,6 @@ use tokio::sync::{Mutex, Semaphore};
 const LISTEN: Duration = Duration::from_millis(750);
 /// The most callers that are asked for their members at once.
 const MAX_INQUIRIES: u32 = 8;
-/// The file with the id of the cluster in which this node has taken a write that [`leaves_no_trace`].
-const CLIENT_DATA: &str = "client_data";
 /// How long a write waits for that file on a disk that stalls.
 const NOTE_LIMIT: Duration = Duration::from_secs(1);
 

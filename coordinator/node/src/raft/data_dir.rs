@@ -16,10 +16,10 @@ use std::path::{Path, PathBuf};
 
 /// Whether the node is fenced against writes.
 pub const WRITE_FENCE: &str = "write_fence.json";
-/// The newest pause of repairs that a recovery daemon has brought.
-pub const REPAIR_PAUSE: &str = "repair_pause.json";
+/// Names the cluster in which this node has accepted a write that leaves no trace in the state.
+pub const CLIENT_DATA: &str = "client_data";
 /// What holds a node's state. The identity comes first: without it the rest is no node.
-const STATE: [&str; 11] = [
+const STATE: [&str; 12] = [
     "identity.json",
     "raft",
     "snapshots",
@@ -27,7 +27,8 @@ const STATE: [&str; 11] = [
     "force_sync",
     "fence.json",
     WRITE_FENCE,
-    REPAIR_PAUSE,
+    CLIENT_DATA,
+    api::holds::FILE,
     super::start_over::PLAN,
     "last_backup.json",
     program::stop_mark::FILE,

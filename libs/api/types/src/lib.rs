@@ -15,6 +15,7 @@ pub mod divergence;
 pub mod error;
 pub mod event;
 pub mod failpoint;
+pub mod holds;
 pub mod metrics;
 pub mod metrics_page;
 pub mod name;

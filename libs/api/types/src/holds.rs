@@ -1,0 +1,187 @@
+//! PURE. What operators have told the recovery daemons to leave alone: a pause, and incidents that they took over.
+//!
+//! Daemons and nodes each keep a copy and merge the copies that they meet, so an order spreads without a quorum.
+//!
+//! Invariant: every version that is accepted has a successor that is accepted, so every order can be lifted.
+
+use crate::service::{CheckIn, CheckedIn, RepairPause};
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
+use std::cmp::Reverse;
+use utoipa::openapi::{RefOr, schema::Schema};
+use utoipa::{PartialSchema, ToSchema};
+
+/// The file in a node's data directory that keeps its [`Holds`].
+pub const FILE: &str = "repair_pause.json";
+/// The most take-overs that are kept, ended ones included. The oldest are dropped.
+pub const MAX_TAKE_OVERS: usize = 32;
+
+/// The highest version that is accepted at this time, in Unix milliseconds. The limit grows, so no version is the last.
+pub const fn max_version(now_ms: u64) -> u64 {
+    (1_u64 << 62).saturating_add(now_ms)
+}
+
+/// Whether a take-over still binds the daemons.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum TakeOverState {
+    /// The incident has ended.
+    Over,
+    /// The operator has handed the incident back.
+    Withdrawn,
+    /// The operator is working on the incident.
+    Held,
+}
+
+/// An incident that an operator took over. Each daemon has its own id for an incident, so kind and nodes name it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+pub struct TakeOver {
+    /// Grows with every change. Of two take-overs of one incident, the greater one counts.
+    pub version: u64,
+    /// Whether it still binds the daemons.
+    pub state: TakeOverState,
+    /// The kind of failure, such as `deadlock`.
+    pub kind: String,
+    /// The nodes concerned.
+    pub nodes: Vec<String>,
+    /// The operator.
+    pub by: String,
+}
+
+/// The pause and the take-overs. Earlier releases read the pause alone from the same JSON.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Holds {
+    /// The newest pause or resume.
+    #[serde(flatten)]
+    pub pause: RepairPause,
+    /// One for each incident, the newest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub take_overs: Vec<TakeOver>,
+}
+
+impl Holds {
+    /// Adds whatever is newer in `other`. The order of merges does not affect the result.
+    pub fn merge(&mut self, other: &Holds) {
+        if other.pause > self.pause {
+            self.pause.clone_from(&other.pause);
+        }
+        let all = &mut self.take_overs;
+        all.extend(other.take_overs.iter().cloned());
+        all.sort_by(|a, b| (&a.kind, &a.nodes, Reverse(a)).cmp(&(&b.kind, &b.nodes, Reverse(b))));
+        all.dedup_by(|a, b| (&a.kind, &a.nodes) == (&b.kind, &b.nodes));
+        all.sort_by(|a, b| b.cmp(a));
+        all.truncate(MAX_TAKE_OVERS);
+    }
+
+    /// Whether `other` has nothing newer.
+    pub fn includes(&self, other: &Holds) -> bool {
+        let mut merged = self.clone();
+        merged.merge(other);
+        merged == *self
+    }
+
+    /// Makes versions above [`max_version`], which earlier releases accepted, the oldest of all.
+    #[must_use]
+    pub fn liftable(mut self, now_ms: u64) -> Holds {
+        if self.pause.version > max_version(now_ms) {
+            self.pause.version = 0;
+        }
+        self.take_overs.retain(|take_over| take_over.version <= max_version(now_ms));
+        self
+    }
+}
+
+/// `POST /api/admin/check_in`: a [`CheckIn`] with the take-overs that the daemon knows.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DaemonCheckIn {
+    /// What every release sends.
+    #[serde(flatten)]
+    pub check_in: CheckIn,
+    /// The take-overs that the daemon knows.
+    #[serde(default)]
+    pub take_overs: Vec<TakeOver>,
+}
+
+/// One flat object under the released name, so that generated clients keep their type.
+impl PartialSchema for DaemonCheckIn {
+    fn schema() -> RefOr<Schema> {
+        let mut schema = CheckIn::schema();
+        if let RefOr::T(Schema::Object(object)) = &mut schema {
+            let list = utoipa::openapi::Ref::from_schema_name(TakeOver::name()).to_array_builder();
+            let list = list.description(Some("The take-overs that it knows."));
+            object.properties.insert("take_overs".into(), list.into());
+        }
+        schema
+    }
+}
+
+impl ToSchema for DaemonCheckIn {
+    fn name() -> Cow<'static, str> {
+        CheckIn::name()
+    }
+
+    fn schemas(schemas: &mut Vec<(String, RefOr<Schema>)>) {
+        CheckIn::schemas(schemas);
+        schemas.push((TakeOver::name().into(), TakeOver::schema()));
+        TakeOver::schemas(schemas);
+    }
+}
+
+/// A node's answer to a check-in.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct DaemonCheckedIn {
+    /// What every release answers.
+    #[serde(flatten)]
+    pub checked_in: CheckedIn,
+    /// The take-overs that any daemon has brought.
+    pub take_overs: Vec<TakeOver>,
+    /// Ids of the daemons that knew all of these take-overs at their last check-in.
+    pub informed: Vec<String>,
+    /// Whether the node refuses tasks because of maintenance.
+    pub maintenance: bool,
+}
+
+impl DaemonCheckedIn {
+    /// The holds that the node relays.
+    pub fn holds(&self) -> Holds {
+        Holds { pause: self.checked_in.pause.clone(), take_overs: self.take_overs.clone() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn taken(node: u64, version: u64, state: TakeOverState) -> Holds {
+        let (kind, nodes) = ("deadlock".into(), vec![format!("n{node}")]);
+        Holds {
+            take_overs: vec![TakeOver { version, state, kind, nodes, by: "ada".into() }],
+            ..Holds::default()
+        }
+    }
+
+    #[test]
+    fn merges_in_any_order_agree_and_stay_bounded() {
+        let states = [TakeOverState::Held, TakeOverState::Over, TakeOverState::Withdrawn];
+        let all: Vec<Holds> = (0..200).map(|i| taken(i % 50, i * 37 % 90, states[i as usize % 3])).collect();
+        let merged = |stride: usize| {
+            let mut holds = Holds::default();
+            (0..all.len()).for_each(|i| holds.merge(&all[i * stride % all.len()]));
+            holds
+        };
+        assert_eq!(merged(1).take_overs.len(), MAX_TAKE_OVERS);
+        assert!([3, 7, 199].into_iter().all(|stride| merged(stride) == merged(1)));
+        assert!(all.iter().all(|one| merged(1).includes(one)));
+    }
+
+    #[test]
+    fn a_stored_pause_at_the_end_of_the_range_holds_until_any_resume() {
+        let stored: Holds =
+            serde_json::from_str(r#"{"version": 9223372036854775807, "why": "test"}"#).unwrap();
+        let mut holds = stored.liftable(1_000);
+        assert!(holds.pause > RepairPause::default());
+        holds.merge(&Holds { pause: RepairPause { version: 1_000, why: None }, ..Holds::default() });
+        assert_eq!(holds.pause.why, None);
+    }
+}
