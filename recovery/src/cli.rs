@@ -8,11 +8,13 @@ use crate::driver::{Driver, Options, Summary};
 use crate::error::RecoveryError;
 use crate::http::Api;
 use crate::observe::Clock;
+use crate::paths;
 use anyhow::Context;
 use clap::Parser;
 use listener::connections::{self, Limit};
 use otlp::{Export, Origin};
-use std::fs::{File, OpenOptions, TryLockError};
+use rustix::fs::OFlags;
+use std::fs::{File, TryLockError};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -251,19 +253,14 @@ impl Signals {
 
 /// One daemon a `recovery_dir`.
 fn take_instance_lock(dir: &Path) -> Result<File, RecoveryError> {
-    program::private::folder(dir).map_err(|e| RecoveryError::file("can't create", dir, e))?;
+    paths::folder(dir).map_err(|e| RecoveryError::file("can't create", dir, e))?;
     let path = dir.join("recovery.lock");
-    let mut file = OpenOptions::new()
-        .create(true)
-        .truncate(false)
-        .read(true)
-        .write(true)
-        .open(&path)
+    let mut file = paths::open(&path, OFlags::RDWR | OFlags::CREATE)
         .map_err(|e| RecoveryError::file("can't open", &path, e))?;
     match file.try_lock() {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => {
-            let pid = std::fs::read_to_string(&path).unwrap_or_default().trim().to_owned();
+            let pid = std::io::read_to_string(&file).unwrap_or_default().trim().to_owned();
             return Err(RecoveryError::SecondDaemon { path, pid });
         }
         Err(TryLockError::Error(e)) => return Err(RecoveryError::file("can't lock", &path, e)),
@@ -276,11 +273,13 @@ fn take_instance_lock(dir: &Path) -> Result<File, RecoveryError> {
 /// The lease's holder keeps its name over restarts, so that a restarted daemon renews its own.
 fn daemon_id(loaded: &LoadedConfig) -> anyhow::Result<String> {
     let path = loaded.config.recovery_dir.join("holder");
-    Ok(match std::fs::read_to_string(&path) {
-        Ok(text) if !text.trim().is_empty() => text.trim().to_owned(),
+    Ok(match paths::read(&path, 256).map(String::from_utf8) {
+        Ok(Ok(text)) if !text.trim().is_empty() => text.trim().to_owned(),
         _ => {
             let fresh = format!("recovery-{}", ulid::Ulid::generate());
-            std::fs::write(&path, &fresh).map_err(|e| RecoveryError::file("can't write", &path, e))?;
+            let file = paths::open(&path, OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC);
+            file.and_then(|mut file| file.write_all(fresh.as_bytes()))
+                .map_err(|e| RecoveryError::file("can't write", &path, e))?;
             fresh
         }
     })

@@ -14,6 +14,7 @@ pub use alerts::AlertsConfig;
 use crate::act::engine::Engine;
 use crate::decide::policy::{Policy, Rule};
 use crate::decide::step::Action;
+use crate::paths::{self, Writers};
 use actuators::absolute;
 use client::http::{Access, AccessError};
 use monitor_observe::FaultKind;
@@ -190,7 +191,11 @@ impl LoadedConfig {
     /// Reads and checks the file at `path`; every fault at once.
     pub fn read(path: &Path) -> Result<LoadedConfig, ConfigError> {
         let config: Config = from_object(read_object(path)?)?;
-        config.check()
+        let mut loaded = config.check()?;
+        let own_files = std::env::current_exe().into_iter().chain([path.to_owned()]);
+        let trusted: Writers = own_files.flat_map(|file| paths::writers(&file)).collect();
+        loaded.actuators.values_mut().flatten().for_each(|spec| spec.trusted.clone_from(&trusted));
+        Ok(loaded)
     }
 }
 

@@ -16,15 +16,17 @@ use crate::decide::plan::Plan;
 use crate::decide::policy::Policy;
 use crate::decide::step::{Gate, Lease, Outcome, Step};
 use crate::decide::timing::Timing;
-use crate::decide::{CheckUrgency, Decision, PlanView, Round, Tracker, fresh_budget};
+use crate::decide::{CheckUrgency, Decision, PlanView, Round, Tracker, holds};
 use crate::error::RecoveryError;
 use crate::metrics::Metrics;
 use crate::observe::observation::Observation;
 use crate::observe::probes;
+use crate::observe::relay::Relay;
 use crate::observe::{Clock, Observer};
 use crate::status::{PublishedStatus, Shared};
 use crate::traces::RepairTraces;
-use api::service::{CheckIn, RepairPause};
+use api::holds::{DaemonCheckedIn, Holds, TakeOverState};
+use api::service::CheckIn;
 use tokio::time::Instant;
 
 use std::collections::BTreeMap;
@@ -51,20 +53,17 @@ pub const MAX_PUBLISHED: usize = 1_000;
 pub enum Command {
     /// Put the brake on or take it off.
     Brake { on: bool, why: String, by: String, reply: oneshot::Sender<Result<(), String>> },
-    /// Take a fault over.
-    Acknowledge {
-        id: String,
-        by: String,
-        /// The answer; false if there is no such fault.
-        reply: oneshot::Sender<Result<bool, String>>,
-    },
-    /// Give a fault its whole budget again.
-    Retry {
-        id: String,
-        by: String,
-        /// The answer; false if there is no such fault.
-        reply: oneshot::Sender<Result<bool, String>>,
-    },
+    /// Take a fault over. The answer is none if there is no such fault.
+    Acknowledge { id: String, by: String, reply: oneshot::Sender<Result<Option<Reach>, String>> },
+    /// Give a fault its whole budget again, and hand it back. The answer is none if there is no such fault.
+    Retry { id: String, by: String, reply: oneshot::Sender<Result<Option<Reach>, String>> },
+}
+
+/// The daemons that an order is for.
+#[derive(Debug, Clone, Copy)]
+pub enum Reach {
+    ThisDaemon,
+    AllDaemons,
 }
 
 /// How the daemon was asked to work.
@@ -117,7 +116,11 @@ pub struct Driver {
     options: Options,
     clock: Clock,
     observer: Observer,
+    relay: Relay,
+    actuators: Actuators,
     executor: Executor,
+    /// Cancelled by an order to keep hands off, so that a restart that is still being checked kills nothing.
+    called_off: CancellationToken,
     secure: bool,
     running: JoinSet<StepResult>,
     audit: Audit,
@@ -144,7 +147,7 @@ impl Driver {
         let actuators = Actuators::new(&loaded.actuators, &loaded.config.recovery_dir, !options.dry_run)
             .with_engines(loaded.engines.clone());
         let observer = Observer::new(&loaded.config, actuators.clone(), options.interval)?;
-        let executor = Executor::new(&loaded.config, actuators)?;
+        let executor = Executor::new(&loaded.config, actuators.clone())?;
         let tracker = Tracker::restore(audit.history());
         let metrics = Metrics::new()?;
         metrics.show_brake(audit.history().brake.is_some());
@@ -155,7 +158,9 @@ impl Driver {
             brake: audit.history().brake.clone(),
             generation: audit.history().generation,
             nodes: loaded.config.nodes.len(),
-            check_in: CheckIn { pause: audit.history().pause(), ..CheckIn::default() },
+            holds: audit.history().holds(),
+            maintenance: audit.history().maintenance,
+            dry_run: options.dry_run,
             ..PublishedStatus::default()
         };
         let shared = Arc::new(Shared::new(published, metrics));
@@ -165,7 +170,10 @@ impl Driver {
             options,
             clock,
             observer,
+            relay: Relay::new(&loaded.config)?,
+            actuators,
             executor,
+            called_off: CancellationToken::new(),
             secure,
             running,
             audit,
@@ -199,10 +207,9 @@ impl Driver {
         wakes: bool,
     ) -> Result<(), RecoveryError> {
         let host = program::machine::host_name();
-        self.shared.published.write().check_in =
-            CheckIn { id, host, listen, pause: self.audit.history().pause(), notes: Vec::new() };
+        self.shared.published.write().check_in = CheckIn { id, host, listen, ..CheckIn::default() };
         self.exits = wakes.then(BTreeMap::new);
-        probes::start(&loaded.config, &self.shared, wakes, self.options.dry_run)
+        probes::start(&loaded.config, &self.relay, &self.shared, wakes)
     }
 
     /// Rounds until `end` is called.
@@ -301,9 +308,13 @@ impl Driver {
             self.take_end(ended);
         }
         let known_silent = self.shared.published.read().probes.values().any(Option::is_none);
-        let look = self.observer.look(&self.clock, known_silent).await;
+        let check_in = self.shared.published.read().next_check_in();
+        let (look, answers) = tokio::join!(
+            self.observer.look(&self.clock, known_silent),
+            self.relay.check_in_everywhere(&check_in)
+        );
         self.watch_exits(&look);
-        let adopted = self.adopt_pause(&look);
+        let adopted = self.adopt_holds(&look, &answers).await;
         let timing = self.timing();
         let round = Round {
             look: &look,
@@ -375,37 +386,23 @@ impl Driver {
         }
     }
 
-    /// Takes over a pause or resume that another daemon was given.
-    fn adopt_pause(&mut self, look: &Observation) -> Result<(), RecoveryError> {
-        let reported = look.cluster.daemons().into_iter().map(|(daemon, _)| daemon.pause.clone());
-        let newest = reported.fold(self.shared.published.read().newest_pause(), RepairPause::max);
-        if newest <= self.audit.history().pause() {
-            return Ok(());
-        }
-        self.set_pause(
-            newest.version,
-            newest.why.is_some(),
-            newest.why.unwrap_or_else(|| "resumed at another daemon".into()),
-            None,
-        )
-    }
-
-    fn set_pause(
+    /// Adopts the orders that other daemons were given. Nodes relay them in their answers and reports, and a node of
+    /// this host that does not answer has them on its disk.
+    async fn adopt_holds(
         &mut self,
-        version: u64,
-        on: bool,
-        why: String,
-        by: Option<String>,
+        look: &Observation,
+        answers: &[DaemonCheckedIn],
     ) -> Result<(), RecoveryError> {
-        self.write(Record {
-            on: Some(on),
-            pause_version: Some(version),
-            by,
-            ..self.record(DAEMON, Phase::Brake, why)
-        })?;
-        self.shared.published.write().check_in.pause = self.audit.history().pause();
-        self.shared.check_in_now.notify_waiters();
-        Ok(())
+        let mut relayed: Vec<Holds> = answers.iter().map(DaemonCheckedIn::holds).collect();
+        relayed.extend(self.shared.published.read().probes.values().flatten().map(DaemonCheckedIn::holds));
+        let reported = look.cluster.daemons().into_iter().map(|(daemon, _)| daemon.pause.clone());
+        relayed.extend(reported.map(|pause| Holds { pause, ..Holds::default() }));
+        for node in look.nodes.keys().filter(|node| look.report_of(node).is_none()) {
+            relayed.extend(self.actuators.stored_holds(node).await);
+        }
+        let mut newest = Holds::default();
+        relayed.into_iter().for_each(|holds| newest.merge(&holds.liftable(self.clock.now_ms())));
+        self.write_all(&holds::adopt(self.audit.history(), &newest, self.clock.now()))
     }
 
     /// Begins the steps of all plans at once: they concern different nodes, and after a power loss
@@ -422,6 +419,7 @@ impl Driver {
                 epoch: self.lease.as_ref().and_then(|lease| lease.lease().epoch()),
                 cluster_id: self.audit.history().cluster_id.clone(),
                 why: format!("recovery daemon: {} ({})", plan.incident.kind, plan.id),
+                called_off: self.called_off.clone(),
             };
             let mut span = self.traces.step(&plan.id, &step);
             let (executor, plan, cluster) = (self.executor.clone(), plan.clone(), look.cluster.clone());
@@ -472,6 +470,15 @@ impl Driver {
         log(&record);
         let mut published = self.shared.published.write();
         published.brake = self.audit.history().brake.clone();
+        published.maintenance = self.audit.history().maintenance;
+        if record.phase == Phase::Brake || record.take_over.is_some() {
+            published.holds = self.audit.history().holds();
+            self.shared.check_in_now.notify_waiters();
+        }
+        let is_taken_over = record.take_over.as_ref().is_some_and(|new| new.state == TakeOverState::Held);
+        if is_taken_over || record.maintenance == Some(true) || published.brake.is_some() {
+            std::mem::take(&mut self.called_off).cancel();
+        }
         if published.records.len() >= MAX_PUBLISHED {
             published.records.pop_front();
         }
@@ -484,53 +491,36 @@ impl Driver {
     }
 
     fn obey(&mut self, command: Command) {
+        let now = self.clock.now();
         match command {
             Command::Brake { on, why, by, reply } => {
-                let version = self
-                    .shared
-                    .published
-                    .read()
-                    .newest_pause()
-                    .version
-                    .saturating_add(1)
-                    .max(self.clock.now_ms());
-                let _ = reply.send(self.set_pause(version, on, why, Some(by)).map_err(|e| e.to_string()));
+                let record = holds::pause(self.audit.history(), now, on, why, Some(by));
+                let _ = reply.send(self.write(record).map_err(|e| e.to_string()));
             }
-            Command::Acknowledge { id, by, reply } => drop(reply.send(self.acknowledge(&id, &by))),
-            Command::Retry { id, by, reply } => {
-                let open = self.audit.history().open.get(&id).cloned();
-                let answer = match open {
-                    None => Ok(false),
-                    Some(open) => {
-                        let detail = "an operator asked for another attempt: the count starts again";
-                        let generation = self.shared.published.read().generation;
-                        let record =
-                            fresh_budget(self.clock.now(), DAEMON, generation, open.kind, open.nodes, detail);
-                        self.write(Record { by: Some(by), ..record })
-                            .map(|()| true)
-                            .map_err(|e| e.to_string())
-                    }
+            Command::Acknowledge { id, by, reply } => {
+                let history = self.audit.history();
+                let open = history.open.get(&id).map(|open| (open.kind, open.cause, open.nodes.clone()));
+                let seen = || {
+                    let published = self.shared.published.read();
+                    let plan = published.plans.iter().find(|plan| plan.id == id)?;
+                    Some((plan.kind, plan.cause, plan.nodes.clone()))
                 };
-                let _ = reply.send(answer);
+                let records = open.or_else(seen).map(|fault| holds::take_over(history, now, &id, fault, &by));
+                let _ = reply.send(self.write_order(records));
+            }
+            Command::Retry { id, by, reply } => {
+                let records = holds::retry(self.audit.history(), now, &id, &by);
+                let _ = reply.send(self.write_order(records));
             }
         }
     }
 
-    /// Whether there is such a fault. One that was seen and not yet confirmed is open from now on.
-    fn acknowledge(&mut self, id: &str, by: &str) -> Result<bool, String> {
-        let opened = self.audit.history().open.get(id).map(|open| (open.kind, open.nodes.clone()));
-        let is_open = opened.is_some();
-        let seen = || {
-            let published = self.shared.published.read();
-            published.plans.iter().find(|plan| plan.id == id).map(|plan| (plan.kind, plan.nodes.clone()))
-        };
-        let Some((kind, nodes)) = opened.or_else(seen) else { return Ok(false) };
-        for phase in [Phase::Seen, Phase::Acknowledged].into_iter().skip(usize::from(is_open)) {
-            let mut record = self.record(id, phase, "an operator has taken over this fault".into());
-            (record.kind, record.nodes, record.by) = (Some(kind), nodes.clone(), Some(by.to_owned()));
-            self.write(record).map_err(|e| e.to_string())?;
-        }
-        Ok(true)
+    /// Writes the records of an order about one fault; there are none if the fault is unknown.
+    fn write_order(&mut self, records: Option<Vec<Record>>) -> Result<Option<Reach>, String> {
+        let Some(records) = records else { return Ok(None) };
+        self.write_all(&records).map_err(|e| e.to_string())?;
+        let is_relayed = records.iter().any(|record| record.take_over.is_some());
+        Ok(Some(if is_relayed { Reach::AllDaemons } else { Reach::ThisDaemon }))
     }
 
     /// Reads the config again. Only the policy changes; a config with a fault changes nothing.

@@ -37,6 +37,12 @@ pub enum RecoveryError {
     /// A step of a repair failed; the next one on its ladder follows.
     #[error("can't {step}: {why}")]
     StepFailed { step: String, why: String },
+    /// A process was left running, because the node would not have come back.
+    #[error("{node} was not restarted, because it might not start again: {why}")]
+    WouldNotStart { node: String, why: String },
+    /// A step was given up before it changed anything; it may be taken later.
+    #[error("did not {step}: {why}")]
+    CalledOff { step: String, why: String },
     /// Another daemon has the lease by now; a node refused the step.
     #[error("the lease was lost: {why}")]
     LeaseLost {

@@ -7,8 +7,8 @@
 
 use crate::audit::record::Record;
 use crate::callers::TokenVerifier;
-use crate::driver::Command;
-use crate::status::Shared;
+use crate::driver::{Command, Reach};
+use crate::status::{HoldsPart, Shared};
 use api::name::{MAX_REASON_CHARS, one_line};
 use api::{ErrorCode, Problem};
 use axum::body::Bytes;
@@ -38,7 +38,7 @@ const DEFAULT_LIMIT: usize = 100;
 /// Alerts whose repetition is known, at most.
 const MAX_KNOWN_ALERTS: usize = 4_096;
 
-/// How long other daemons get to confirm a pause: their check-in, their look, and our next check-in.
+/// How long other daemons get to confirm an order: their check-in, their look, and our next check-in.
 const SPREAD_LIMIT: Duration = Duration::from_secs(5);
 
 /// What the handlers share.
@@ -212,23 +212,26 @@ async fn brake(State(api): State<Api>, Extension(Caller(by)): Extension<Caller>,
     let on = request.on;
     let (reply, answer) = oneshot::channel();
     match send(&api, Command::Brake { on, why, by, reply }, answer).await {
-        Ok(()) => Json(spread_of_pause(&api, on).await).into_response(),
+        Ok(()) => with_spread(&api, HoldsPart::Pause, json!({"on": on})).await,
         Err(refusal) => *refusal,
     }
 }
 
-/// Waits a moment for the other daemons to confirm a pause or resume, and says which did.
-async fn spread_of_pause(api: &Api, on: bool) -> serde_json::Value {
+/// Waits a moment for the other daemons to confirm an order, and adds to `answer` which of them did.
+async fn with_spread(api: &Api, part: HoldsPart, mut answer: serde_json::Value) -> Response {
     let deadline = Instant::now() + SPREAD_LIMIT;
     loop {
         let (relayed, daemons, can_relay) = {
             let published = api.shared.published.read();
-            let can_relay = published.probes.values().flatten().any(|answer| !answer.daemons.is_empty());
-            (published.is_pause_relayed(), published.other_daemons(), can_relay)
+            let mut answers = published.probes.values().flatten();
+            let can_relay = answers.any(|answer| !answer.checked_in.daemons.is_empty());
+            (published.relaying(part).next().is_some(), published.other_daemons(part), can_relay)
         };
         let (reached, unreached): (Vec<_>, Vec<_>) = daemons.keys().partition(|name| daemons[*name]);
         if !can_relay || (relayed && unreached.is_empty()) || Instant::now() >= deadline {
-            return json!({"on": on, "relayed": relayed, "reached": reached, "unreached": unreached});
+            (answer["relayed"], answer["reached"], answer["unreached"]) =
+                (json!(relayed), json!(reached), json!(unreached));
+            return Json(answer).into_response();
         }
         tokio::time::sleep(SPREAD_LIMIT / 100).await;
     }
@@ -241,7 +244,7 @@ async fn acknowledge(
 ) -> Response {
     let (reply, answer) = oneshot::channel();
     let sent = send(&api, Command::Acknowledge { id: id.clone(), by, reply }, answer).await;
-    found(sent, &id, "acknowledged")
+    found(&api, sent, &id, "acknowledged").await
 }
 
 async fn retry(
@@ -252,13 +255,15 @@ async fn retry(
     let (reply, answer) = oneshot::channel();
     let sent = send(&api, Command::Retry { id: id.clone(), by, reply }, answer).await;
     api.shared.wake.notify_one();
-    found(sent, &id, "retried")
+    found(&api, sent, &id, "retried").await
 }
 
-fn found(sent: Result<bool, Refusal>, id: &str, what: &str) -> Response {
+async fn found(api: &Api, sent: Result<Option<Reach>, Refusal>, id: &str, what: &str) -> Response {
+    let answer = json!({ "id": id, "result": what });
     match sent {
-        Ok(true) => Json(json!({ "id": id, "result": what })).into_response(),
-        Ok(false) => refuse(ErrorCode::UnknownFault, format!("no open fault has the id `{id}`")),
+        Ok(Some(Reach::AllDaemons)) => with_spread(api, HoldsPart::TakeOvers, answer).await,
+        Ok(Some(Reach::ThisDaemon)) => Json(answer).into_response(),
+        Ok(None) => refuse(ErrorCode::UnknownFault, format!("no open fault has the id `{id}`")),
         Err(refusal) => *refusal,
     }
 }

@@ -20,6 +20,7 @@ pub mod error;
 pub mod http;
 pub mod metrics;
 pub mod observe;
+pub mod paths;
 pub mod status;
 mod traces;
 

@@ -6,17 +6,34 @@ use crate::decide::PlanView;
 use crate::decide::step::Gate;
 use crate::metrics::Metrics;
 use crate::observe::observation::Observation;
+use api::holds::{DaemonCheckIn, DaemonCheckedIn, Holds};
 use api::name::one_line;
-use api::service::{CheckIn, CheckedIn, IncidentNote, MAX_NOTE_CHARS, MAX_NOTES, RepairPause};
+use api::service::{
+    CheckIn, DaemonContact, IncidentNote, MAX_DAEMONS, MAX_NOTE_CHARS, MAX_NOTES, RepairPause,
+};
 use jiff::Timestamp;
 use monitor_observe::Cause;
 use monitor_observe::cluster_view::ServiceHealth;
 use parking_lot::RwLock;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
 /// How long a note outlives its incident: the monitor may see the end a little later.
 const NOTE_LINGER_MS: u64 = 5_000;
+/// How long a daemon that no longer checks in is still named as not reached.
+const DAEMON_REMEMBERED: Duration = Duration::from_secs(86_400);
+
+/// The part of the holds that an order changes.
+#[derive(Debug, Clone, Copy)]
+pub enum HoldsPart {
+    Pause,
+    TakeOvers,
+}
+
+fn name_of(daemon: &DaemonContact) -> String {
+    format!("{} ({})", daemon.check_in.host, daemon.check_in.listen)
+}
 
 /// What the API shows.
 #[derive(Debug, Default)]
@@ -50,46 +67,74 @@ pub struct PublishedStatus {
     pub non_members: Vec<String>,
     /// What clients experienced in the last round.
     pub service: ServiceHealth,
-    /// What this daemon tells the nodes.
+    /// Who this daemon is, and its notes, as it tells the nodes.
     pub check_in: CheckIn,
+    /// The pause and the take-overs that are in its audit.
+    pub holds: Holds,
+    /// Whether it knows the cluster to be in maintenance.
+    pub maintenance: bool,
+    pub dry_run: bool,
+    /// The other daemons by name, and until when each is remembered. They can be named while no node answers.
+    pub daemons: BTreeMap<String, Instant>,
     /// Each node's answer to the last probe; none if it gave none.
-    pub probes: BTreeMap<String, Option<CheckedIn>>,
+    pub probes: BTreeMap<String, Option<DaemonCheckedIn>>,
     /// The notes of the check-in, with the time at which each was last true.
     pub notes: Vec<(IncidentNote, u64)>,
 }
 
 impl PublishedStatus {
-    /// The newest pause that this daemon or any node knows.
-    pub fn newest_pause(&self) -> RepairPause {
-        self.probes
-            .values()
-            .flatten()
-            .map(|answer| &answer.pause)
-            .fold(&self.check_in.pause, Ord::max)
-            .clone()
+    /// What this daemon tells the nodes now. A dry run tells them nothing.
+    pub fn next_check_in(&self) -> DaemonCheckIn {
+        let Holds { pause, take_overs } = self.holds.clone();
+        match self.dry_run {
+            true => DaemonCheckIn::default(),
+            false => DaemonCheckIn { check_in: CheckIn { pause, ..self.check_in.clone() }, take_overs },
+        }
     }
 
-    /// The other daemons, each with whether it has confirmed this daemon's pause.
-    pub fn other_daemons(&self) -> BTreeMap<String, bool> {
-        let mut daemons = BTreeMap::new();
-        let contacts = self.probes.values().flatten().flat_map(|answer| &answer.daemons);
-        for other in contacts.map(|contact| &contact.check_in).filter(|other| other.id != self.check_in.id) {
-            *daemons.entry(format!("{} ({})", other.host, other.listen)).or_default() |=
-                other.pause >= self.check_in.pause;
+    /// Keeps a node's answer to a probe, and the daemons that it names.
+    pub fn note_probe(&mut self, node: &str, answer: Option<DaemonCheckedIn>) {
+        let now = Instant::now();
+        let contacts = answer.iter().flat_map(|answer| &answer.checked_in.daemons);
+        for other in contacts.filter(|other| other.check_in.id != self.check_in.id) {
+            let until = now + DAEMON_REMEMBERED.saturating_sub(Duration::from_millis(other.age_ms));
+            if self.daemons.len() < MAX_DAEMONS || self.daemons.contains_key(&name_of(other)) {
+                let known = self.daemons.entry(name_of(other)).or_insert(until);
+                *known = until.max(*known);
+            }
+        }
+        self.daemons.retain(|_, until| *until > now);
+        self.probes.insert(node.to_owned(), answer);
+    }
+
+    /// The other daemons, each with whether it has confirmed the holds that `part` selects.
+    pub fn other_daemons(&self, part: HoldsPart) -> BTreeMap<String, bool> {
+        let mut daemons: BTreeMap<_, _> = self.daemons.keys().map(|name| (name.clone(), false)).collect();
+        for answer in self.relaying(part) {
+            let has_confirmed = |other: &&DaemonContact| match part {
+                HoldsPart::Pause => other.check_in.pause >= self.holds.pause,
+                HoldsPart::TakeOvers => answer.informed.contains(&other.check_in.id),
+            };
+            for other in answer.checked_in.daemons.iter().filter(has_confirmed) {
+                daemons.entry(name_of(other)).and_modify(|confirmed| *confirmed = true);
+            }
         }
         daemons
     }
 
-    /// Whether a node holds this daemon's pause for the others.
-    pub fn is_pause_relayed(&self) -> bool {
-        self.probes.values().flatten().any(|answer| answer.pause >= self.check_in.pause)
+    /// The answers of the nodes that keep this part of the daemon's holds for the other daemons.
+    pub fn relaying(&self, part: HoldsPart) -> impl Iterator<Item = &DaemonCheckedIn> {
+        let own = match part {
+            HoldsPart::Pause => Holds { take_overs: Vec::new(), ..self.holds.clone() },
+            HoldsPart::TakeOvers => Holds { pause: RepairPause::default(), ..self.holds.clone() },
+        };
+        self.probes.values().flatten().filter(move |answer| answer.holds().includes(&own))
     }
 
     fn retry_command(&self, plan: &PlanView) -> Option<String> {
         let listen = self.check_in.listen.replace("0.0.0.0:", "127.0.0.1:").replace("[::]:", "[::1]:");
-        let listen = if listen.contains('[') { format!("'{listen}'") } else { listen };
         (plan.can_retry && !listen.is_empty())
-            .then(|| format!("holdfast repair retry {} --recovery {listen}", plan.id))
+            .then(|| format!("holdfast repair retry {} --recovery {}", plan.id, program::shell_word(&listen)))
     }
 
     /// Adds the command that makes the daemon try again to the plans that wait for it.
@@ -128,6 +173,7 @@ impl PublishedStatus {
             matches!(plan.gate, Some(Acknowledged | Actuator | Brake | Budget | Maintenance | Policy));
         let from_host =
             plan.evidence.first().filter(|_| matches!(cause, Cause::CrashLoop | Cause::Cpu | Cause::Stopped));
+        let from_host = from_host.or(plan.must_not_restart.then_some(&plan.why));
         Some(IncidentNote {
             cause: cause.as_str().to_owned(),
             nodes: plan.nodes.clone(),

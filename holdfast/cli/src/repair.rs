@@ -41,14 +41,14 @@ pub enum RepairCommand {
         #[command(flatten)]
         daemon: DaemonArgs,
     },
-    /// Take a fault over: the daemon leaves it to you, except that it starts dead processes.
+    /// Take a fault over: all daemons leave it to you, except that they start dead processes.
     Ack {
         #[command(flatten)]
         daemon: DaemonArgs,
         /// The fault: its id or how that begins, or the node.
         fault: String,
     },
-    /// Have the daemon begin again with a fault on which it has given up.
+    /// Have the daemon begin again with a fault on which it has given up, or that you took over.
     Retry {
         #[command(flatten)]
         daemon: DaemonArgs,
@@ -165,10 +165,11 @@ impl RepairCommand {
             RepairCommand::Ack { daemon, fault } => {
                 let plan = daemon.find(&fault).await?;
                 let mut done = format!("you have taken over: {}", plan.headline());
-                if matches!(plan.gate.as_deref(), Some("budget" | "cooldown")) {
+                if plan.cause.as_deref() != Some(monitor_observe::Cause::ClusterReplaced.as_str()) {
                     done.push_str(&format!(
                         "\nto have it tried again: holdfast repair retry {} --recovery {}",
-                        plan.id, daemon.recovery
+                        plan.id,
+                        program::shell_word(&daemon.recovery)
                     ));
                 }
                 daemon.order(&format!("/api/ack/{}", plan.id), &json!({}), &done).await
@@ -267,7 +268,7 @@ impl DaemonArgs {
     }
 }
 
-/// Which other daemons a pause or resume has reached.
+/// Which other daemons an order has reached.
 fn say_spread(answer: &Value) {
     for (key, words) in
         [("reached", "also reached"), ("unreached", "NOT reached; it follows when it next checks in")]

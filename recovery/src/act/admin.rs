@@ -13,6 +13,7 @@ use monitor_observe::ClusterView;
 use program::error_chain;
 use serde_json::{Value, json};
 use std::time::Duration;
+use tokio_util::sync::CancellationToken;
 
 /// How long a node may take: it answers after 300 s at the latest.
 const ANSWER_LIMIT: Duration = Duration::from_secs(310);
@@ -38,6 +39,8 @@ pub struct Authority {
     pub cluster_id: Option<String>,
     /// Why it is done.
     pub why: String,
+    /// Cancelled when an operator says "hands off" after the step began.
+    pub called_off: CancellationToken,
 }
 
 impl AdminCalls {
@@ -90,26 +93,45 @@ impl AdminCalls {
             return Ok(unanswered.unwrap_or_else(|| format!("done: {step}")));
         }
         let own = address_of(&step.node)?;
-        let (fence, address, body) = match step.action {
-            Action::Rejoin => (own, own, json!({"node_id": step.node})),
-            Action::TransferLeadership => (leader()?, leader()?, json!({"to": step.node})),
-            Action::ReplaceMember => {
-                let spare = address_of(step.others.first().map_or("", String::as_str))?;
-                (leader()?, leader()?, json!({"address": spare, "replaces": step.node}))
+        match step.action {
+            Action::Rejoin => self.post(own, &fenced(path, by), &json!({"node_id": step.node}), step).await,
+            Action::TransferLeadership => {
+                self.post(leader()?, &fenced(path, by), &json!({"to": step.node}), step).await
             }
-            Action::FenceWrites | Action::SetAside => (
-                leader()?,
-                own,
-                json!(stray_call(step, by, cluster).ok_or_else(|| failed("a cluster id is not known"))?),
-            ),
-            _ => return self.post(own, path, &json!(call(step, by)), step).await,
-        };
-        // These calls take no epoch. So the fence is asked by one that does, and that cancels nothing.
-        let probe = json!(AdminCall { id: Some("none".into()), ..call(step, by) });
-        match self.post(fence, "/api/admin/cancel_operations", &probe, step).await {
-            Err(e @ RecoveryError::LeaseLost { .. }) => Err(e),
-            _ => self.post(address, path, &body, step).await,
+            Action::ReplaceMember => {
+                let spare = step.others.first().map_or("", String::as_str);
+                let order = json!({"call": call(step, by), "voter": step.node, "spare": spare});
+                match self.send(leader()?, path, &order, step).await? {
+                    // A leader of an earlier release has only the admin's call.
+                    Answer::Refused(ErrorCode::UnknownEndpoint, _) => {
+                        let order = json!({"address": address_of(spare)?, "replaces": step.node});
+                        self.confirm_epoch(leader()?, step, by).await?;
+                        self.post(leader()?, "/api/cluster/members", &order, step).await
+                    }
+                    answer => answer.of(step),
+                }
+            }
+            Action::FenceWrites | Action::SetAside => {
+                let order =
+                    stray_call(step, by, cluster).ok_or_else(|| failed("a cluster id is not known"))?;
+                // A stray knows only the epochs that it has been sent.
+                self.confirm_epoch(leader()?, step, by).await?;
+                self.post(own, &fenced(path, by), &json!(order), step).await
+            }
+            _ => self.post(own, path, &json!(call(step, by)), step).await,
         }
+    }
+
+    /// Has the leader confirm that no newer epoch exists, by a call that cancels nothing. Silence confirms nothing.
+    async fn confirm_epoch(&self, leader: &str, step: &Step, by: &Authority) -> Result<(), RecoveryError> {
+        let probe = json!(AdminCall { id: Some("none".into()), ..call(step, by) });
+        let why = match self.send(leader, "/api/admin/cancel_operations", &probe, step).await {
+            Ok(Answer::Done(_) | Answer::Refused(ErrorCode::InvalidState, _)) => return Ok(()),
+            Ok(Answer::Refused(_, why) | Answer::Silent(why)) => why,
+            Err(error) => error.to_string(),
+        };
+        let why = format!("the leader did not confirm the lease: {why}");
+        Err(RecoveryError::CalledOff { step: step.to_string(), why })
     }
 
     async fn post(
@@ -119,6 +141,16 @@ impl AdminCalls {
         body: &Value,
         step: &Step,
     ) -> Result<String, RecoveryError> {
+        self.send(address, path, body, step).await?.of(step)
+    }
+
+    async fn send(
+        &self,
+        address: &str,
+        path: &str,
+        body: &Value,
+        step: &Step,
+    ) -> Result<Answer, RecoveryError> {
         let failed = |why: String| RecoveryError::StepFailed { step: step.to_string(), why };
         let limit = if step.action.ends_with_its_answer() { QUICK_LIMIT } else { ANSWER_LIMIT };
         let url = format!("{}://{address}{path}", scheme(self.secure));
@@ -126,21 +158,44 @@ impl AdminCalls {
         let answer = match sent {
             Ok(answer) => answer,
             Err(e) if e.is_connect() => return Err(failed(error_chain(&e.without_url()))),
-            // It may have been done; the next looks show it.
-            Err(e) => return Ok(format!("no answer: {}", error_chain(&e.without_url()))),
+            Err(e) => return Ok(Answer::Silent(error_chain(&e.without_url()))),
         };
         let done = answer.status().is_success();
         let text = String::from_utf8_lossy(&client::body::excerpt(answer).await).into_owned();
-        if done {
-            return Ok(text.chars().take(ANSWER_CHARS).collect());
-        }
+        let excerpt = text.chars().take(ANSWER_CHARS).collect();
         match serde_json::from_str::<Problem>(&text) {
-            Ok(problem) if problem.code == ErrorCode::StaleEpoch => {
-                Err(RecoveryError::LeaseLost { why: problem.detail })
-            }
-            Ok(problem) => Err(failed(problem.detail)),
-            Err(_) => Err(failed(text.chars().take(ANSWER_CHARS).collect())),
+            _ if done => Ok(Answer::Done(excerpt)),
+            Ok(problem) => Ok(Answer::Refused(problem.code, problem.detail)),
+            Err(_) => Err(failed(excerpt)),
         }
+    }
+}
+
+/// What became of a call that was sent.
+enum Answer {
+    Done(String),
+    Refused(ErrorCode, String),
+    /// It may have been done; the next looks show it.
+    Silent(String),
+}
+
+impl Answer {
+    fn of(self, step: &Step) -> Result<String, RecoveryError> {
+        match self {
+            Answer::Done(text) => Ok(text),
+            Answer::Silent(why) => Ok(format!("no answer: {why}")),
+            Answer::Refused(ErrorCode::StaleEpoch, why) => Err(RecoveryError::LeaseLost { why }),
+            Answer::Refused(_, why) => Err(RecoveryError::StepFailed { step: step.to_string(), why }),
+        }
+    }
+}
+
+/// The path with the epoch in its query, for a call whose body has no field for it.
+fn fenced(path: &str, by: &Authority) -> String {
+    match (by.epoch, by.cluster_id.as_deref().map(program::percent_encode)) {
+        (Some(epoch), Some(cluster)) => format!("{path}?epoch={epoch}&cluster_id={cluster}"),
+        (Some(epoch), None) => format!("{path}?epoch={epoch}"),
+        (None, _) => path.to_owned(),
     }
 }
 
@@ -155,7 +210,7 @@ const fn path(action: Action) -> Option<&'static str> {
         Action::Rejoin => "/api/admin/rejoin",
         Action::Contain | Action::StretchTimers | Action::Release => "/api/admin/contain",
         Action::TransferLeadership => "/api/cluster/transfer",
-        Action::ReplaceMember => "/api/cluster/members",
+        Action::ReplaceMember => "/api/admin/replace_member",
         Action::FenceWrites => "/api/admin/fence_writes",
         Action::SetAside => "/api/admin/set_aside",
         Action::StartProcess | Action::RestartProcess | Action::Backup => return None,

@@ -41,7 +41,7 @@ impl Backups {
         if sources.is_empty() {
             return Err(failed("no sound node could give one".into()));
         }
-        program::private::folder(&self.folder)
+        crate::paths::folder(&self.folder)
             .map_err(|e| RecoveryError::file("can't create", &self.folder, e))?;
         let at = Timestamp::now().strftime("%Y%m%dT%H%M%S%3f");
         let out = self.folder.join(format!("before-{at}-{}.tar", step.node));

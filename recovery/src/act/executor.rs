@@ -4,7 +4,8 @@ use super::Actuators;
 use super::admin::{AdminCalls, Authority};
 use super::backup::Backups;
 use crate::config::Config;
-use crate::decide::step::{Action, Restart, Step};
+use crate::decide::preconditions::Preconditions;
+use crate::decide::step::{Action, Step};
 use crate::error::RecoveryError;
 use monitor_observe::ClusterView;
 use std::collections::BTreeMap;
@@ -55,10 +56,11 @@ impl Executor {
             Action::StartProcess | Action::RestartProcess => {
                 let started = match step.action {
                     Action::StartProcess => self.actuators.start(node).await?,
-                    _ if step.restart == Some(Restart::WithoutQuorum) => {
-                        self.actuators.restart_needed_voter(node).await?
+                    _ => {
+                        self.actuators
+                            .restart(node, Preconditions::of(step).start, by.called_off.clone())
+                            .await?
                     }
-                    _ => self.actuators.restart(node).await?,
                 };
                 match started.pid {
                     Some(pid) => tracing::warn!(%node, pid, took_ms = started.took_ms, "process started"),

@@ -1,12 +1,15 @@
 //! What a node's process is started with: whose it is, its variables, and where its last output is.
 
+use super::identity::Identity;
 use crate::config::ProcessSpec;
-use crate::error::RecoveryError;
+use crate::paths::{self, Writer, Writers};
+use rustix::fs::OFlags;
+use rustix::process::geteuid;
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{ErrorKind, Read, Seek, SeekFrom};
+use std::io::{Read, Seek, SeekFrom};
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 
 /// Bytes of the log's end that are read for the last line.
 const LOG_END_BYTES: u64 = 2_048;
@@ -25,8 +28,89 @@ const PASSED_ON: &[&str] = &[
     "RUST_BACKTRACE",
 ];
 
+/// Everything that a node's process is run with.
+pub struct Launch {
+    /// Program and arguments; never empty.
+    pub words: Vec<String>,
+    pub cwd: Option<PathBuf>,
+    pub env: BTreeMap<String, String>,
+    /// Who it runs as; none for this daemon's own identity.
+    pub identity: Option<Identity>,
+}
+
+impl Launch {
+    /// How the node would be started now, or why it can't be.
+    pub fn of(spec: &ProcessSpec) -> Result<Launch, String> {
+        if spec.command.is_empty() {
+            let why =
+                "how to start it is not known: start it once while this daemon runs, or name its `config`";
+            return Err(why.into());
+        }
+        let identity = identity(spec)?;
+        let env = variables(spec, identity.as_ref().is_some_and(|identity| identity.uid != 0));
+        let launch = Launch { words: spec.command.clone(), cwd: spec.cwd.clone(), env, identity };
+        launch.check_paths(&spec.trusted)?;
+        Ok(launch)
+    }
+
+    /// Refuses to run anything as root from files that an ordinary user can change.
+    pub fn check_paths(&self, trusted: &Writers) -> Result<(), String> {
+        if !geteuid().is_root() || self.identity.as_ref().is_some_and(|identity| identity.uid != 0) {
+            return Ok(());
+        }
+        let arguments = self.words[1..].iter().map(|word| word.strip_prefix("--config=").unwrap_or(word));
+        let mut files = self.program_paths().into_iter().chain(arguments.map(|word| self.resolve(word)));
+        files.try_for_each(|file| match foreign_writer(&file, trusted).filter(|_| file.is_file()) {
+            Some(writer) => Err(format!(
+                "it would run as root, and {writer} can change {}: run the node as an ordinary user, or leave that path to root",
+                file.display()
+            )),
+            None => Ok(()),
+        })
+    }
+
+    /// The path that a word of the command means.
+    pub fn resolve(&self, word: &str) -> PathBuf {
+        self.cwd.as_deref().unwrap_or(Path::new("")).join(word)
+    }
+
+    /// Where the program may be.
+    pub fn program_paths(&self) -> Vec<PathBuf> {
+        let program = &self.words[0];
+        if program.contains('/') {
+            return vec![self.resolve(program)];
+        }
+        let path = self.env.get("PATH").map_or("/usr/bin:/bin", String::as_str);
+        path.split(':').map(|folder| self.resolve(folder).join(program)).collect()
+    }
+
+    /// Whether the program is the coordinator itself, and not a script around it.
+    pub fn is_coordinator(&self) -> bool {
+        let name = Path::new(&self.words[0]).file_name().unwrap_or_default();
+        name == "coordinator" || name == "coordinator-failpoints"
+    }
+
+    /// A command without arguments that runs `program` as the node would be run.
+    pub fn command(&self, program: &Path) -> Command {
+        let mut command = Command::new(program);
+        command.env_clear().envs(&self.env).stdin(Stdio::null());
+        if let Some(cwd) = &self.cwd {
+            command.current_dir(cwd);
+        }
+        if let Some(identity) = &self.identity {
+            identity.assume(&mut command);
+        }
+        command
+    }
+}
+
+/// Somebody who can change the path, and can't change the daemon itself.
+pub fn foreign_writer(path: &Path, trusted: &Writers) -> Option<Writer> {
+    paths::writers(path).into_iter().find(|writer| !trusted.contains(writer))
+}
+
 /// The variables of the process: those that its last start had, or a few of the daemon's and those of the config.
-pub fn variables(spec: &ProcessSpec, of_another_user: bool) -> BTreeMap<String, String> {
+fn variables(spec: &ProcessSpec, of_another_user: bool) -> BTreeMap<String, String> {
     let of_the_daemon = |name: &&&str| !(of_another_user && matches!(**name, "HOME" | "USER"));
     let passed_on = PASSED_ON.iter().filter(|_| !spec.follows_a_process()).filter(of_the_daemon);
     let mut env: BTreeMap<String, String> =
@@ -35,28 +119,43 @@ pub fn variables(spec: &ProcessSpec, of_another_user: bool) -> BTreeMap<String, 
     env
 }
 
-/// The process runs as the data's owner (or former owner): otherwise it could not write, or others could
-/// read. None if that is this daemon's own user.
-pub fn owner(spec: &ProcessSpec) -> Result<Option<(u32, u32)>, RecoveryError> {
-    let folder = &spec.data_dir;
-    let (user, group) = match (std::fs::metadata(folder), spec.owner) {
-        (Ok(found), _) => (found.uid(), found.gid()),
-        (Err(e), Some(owner)) if e.kind() == ErrorKind::NotFound => owner,
-        (Err(e), _) => return Err(RecoveryError::file("can't look at", folder, e)),
+/// The identity that the node had or, if it was never seen running, that of its data's owner. None for this daemon's own.
+fn identity(spec: &ProcessSpec) -> Result<Option<Identity>, String> {
+    let (own, folder) = (geteuid(), &spec.data_dir);
+    let identity = match &spec.identity {
+        Some(identity) => identity.clone(),
+        None => {
+            let top =
+                std::fs::metadata(folder).map_err(|e| format!("can't look at {}: {e}", folder.display()))?;
+            // A volume that is handed to a group belongs to root, and the node's files in it to the node's user.
+            let file = std::fs::symlink_metadata(folder.join("identity.json")).ok();
+            let owner = file.filter(|file| top.uid() == 0 || file.uid() == own.as_raw() && !own.is_root());
+            let owner = owner.unwrap_or(top);
+            let identity = Identity::of_user(owner.uid(), owner.gid());
+            let is_foreign = |writer: &Writer| matches!(writer, Writer::User(_)) && !identity.is(writer);
+            let foreign =
+                paths::writers(folder).into_iter().filter(is_foreign).find(|w| !spec.trusted.contains(w));
+            match foreign.filter(|_| identity.uid == 0) {
+                Some(writer) if own.is_root() => {
+                    return Err(format!(
+                        "it was never seen running, and {writer} can redirect {}: start it by hand once",
+                        folder.display()
+                    ));
+                }
+                _ if identity.uid == own.as_raw() => return Ok(None),
+                _ => identity,
+            }
+        }
     };
-    let own = rustix::process::geteuid();
-    if user == own.as_raw() {
-        return Ok(None);
-    }
-    if !own.is_root() {
-        let why = format!(
-            "{} belongs to user {user}, and this daemon is user {}: run it as that user or as root",
-            folder.display(),
+    match (own.is_root(), identity.uid == own.as_raw()) {
+        (true, _) => Ok(Some(identity)),
+        (false, true) => Ok(None),
+        (false, false) => Err(format!(
+            "it runs as user {}, and this daemon is user {}: run the daemon as that user or as root",
+            identity.uid,
             own.as_raw()
-        );
-        return Err(RecoveryError::NotStarted { node: spec.node.clone(), why });
+        )),
     }
-    Ok(Some((user, group)))
 }
 
 /// What a process said last, to be read after how it ended.
@@ -66,7 +165,7 @@ pub fn last_words(log_file: &Path) -> String {
 
 /// The last line of a log file, for people.
 fn last_line(path: &Path) -> Option<String> {
-    let mut file = File::open(path).ok()?;
+    let mut file = paths::open(path, OFlags::RDONLY).ok()?;
     let length = file.metadata().ok()?.len();
     file.seek(SeekFrom::Start(length.saturating_sub(LOG_END_BYTES))).ok()?;
     let mut bytes = Vec::new();

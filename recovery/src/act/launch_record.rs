@@ -6,15 +6,19 @@
 //!
 //! Invariant: what something else runs is not started beside it. A process of a systemd unit is started through its
 //! unit; one in a container can't be started from outside, and what was learned before it moved there is forgotten.
-//! Invariant: variables are passed on only to the user who had them: a process of another user than the data's
-//! owner is no model for the next start.
+//! Invariant: command and variables are run only with the identity that had them, and a record grants nothing to
+//! those who can write it.
 
+use super::identity::Identity;
 use super::processes::has_open;
+use crate::config::normal;
+use crate::paths::{self, Writer, Writers};
 use procfs::process::Process;
+use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::io::Write;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::io::{BufReader, Read, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// Variables that systemd, a login or a shell set for that one process.
@@ -49,7 +53,9 @@ const OF_ONE_START: [&str; 28] = [
     "_",
 ];
 /// An argument that is an order for one start.
-const FORCE_SYNC: &str = "--force-sync";
+pub(super) const FORCE_SYNC: &str = "--force-sync";
+/// The largest record that is read.
+const MAX_BYTES: u64 = 8 * 1024 * 1024;
 
 /// How a process was started.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,8 +64,10 @@ pub struct LaunchRecord {
     pub cwd: PathBuf,
     pub env: BTreeMap<String, String>,
     pub place: Place,
-    /// User and group of its data, and of it.
+    /// User and group alone, which is all that earlier releases read and write.
     pub owner: Option<(u32, u32)>,
+    #[serde(default)]
+    pub identity: Option<Identity>,
     /// The file system that holds its data.
     pub file_system: Option<FileSystem>,
 }
@@ -93,8 +101,6 @@ pub enum Place {
 
 /// Learns from the process `pid`, if it holds the lock of `data_dir`. `can_start` says whether a unit can start it again.
 pub fn learn(pid: i32, data_dir: &Path, can_start: impl Fn(&str) -> bool) -> Result<LaunchRecord, String> {
-    let failed = |e: procfs::ProcError| format!("its process (pid {pid}) can't be looked at: {e}");
-    let process = Process::new(pid).map_err(failed)?;
     let lock = data_dir.join("LOCK");
     let held = std::fs::metadata(&lock).map_err(|e| format!("{}: {e}", lock.display()))?;
     if !has_open(pid, &held) {
@@ -105,34 +111,43 @@ pub fn learn(pid: i32, data_dir: &Path, can_start: impl Fn(&str) -> bool) -> Res
         Place::Elsewhere(why) => return Err(why),
         place => place,
     };
-    let owner = std::fs::metadata(data_dir).map_err(|e| format!("{}: {e}", data_dir.display()))?;
+    let (record, _) = read_process(pid)?;
+    Ok(LaunchRecord { place, file_system: file_system(data_dir).ok(), ..record })
+}
+
+/// Command, folder, variables and identity of a process, and all of its variables, those of the one start included.
+pub fn read_process(pid: i32) -> Result<(LaunchRecord, BTreeMap<String, String>), String> {
+    let failed = |e: procfs::ProcError| format!("its process (pid {pid}) can't be looked at: {e}");
+    let process = Process::new(pid).map_err(failed)?;
+    let identity = Identity::of_process(&process)?;
+    let inode = |path: &str| std::fs::metadata(path).map(|root| (root.dev(), root.ino())).ok();
+    let is_confined = inode(&format!("/proc/{pid}/root/")) != inode("/");
+    if is_confined && identity.uid == 0 {
+        return Err(format!("its process (pid {pid}) runs as root under another root directory"));
+    }
     let cwd = process.cwd().map_err(failed)?;
-    let arguments = process.cmdline().map_err(failed)?;
-    let command = command(arguments, &cwd, process.exe().ok())?;
-    let env = process.environ().map_err(failed)?;
-    let env = env
-        .into_iter()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-    let env = env.filter(|(name, _)| !OF_ONE_START.contains(&name.as_str())).collect();
-    let (owner, file_system) = (Some((owner.uid(), owner.gid())), file_system(data_dir).ok());
-    Ok(LaunchRecord { command, cwd, env, place, owner, file_system })
+    let command = command(process.cmdline().map_err(failed)?, &cwd, process.exe().ok())?;
+    let all = process.environ().map_err(failed)?.into_iter();
+    let all: BTreeMap<String, String> =
+        all.filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?))).collect();
+    let mut env = all.clone();
+    env.retain(|name, _| !OF_ONE_START.contains(&name.as_str()));
+    let (owner, identity) = (Some((identity.uid, identity.gid)), Some(identity));
+    Ok((LaunchRecord { command, cwd, env, owner, identity, ..LaunchRecord::default() }, all))
 }
 
-/// Why the variables of this process are not for the owner of its data, if they are not.
-pub fn foreign_user(pid: i32, data_dir: &Path) -> Option<String> {
-    let user = Process::new(pid).and_then(|process| process.status()).ok()?.euid;
-    let owner = std::fs::metadata(data_dir).ok()?.uid();
-    (user != owner).then(|| {
-        format!("its process runs as user {user}, and its data belongs to user {owner}: start it as that one")
-    })
-}
-
-/// The program by the path that it was called by, which an upgrade leaves valid; else by the file that runs.
+/// The program by the path that it was called by, which an upgrade leaves valid; else by the file that runs. The
+/// caller chooses the first argument freely, so it counts only if it names that program.
 fn command(arguments: Vec<String>, cwd: &Path, exe: Option<PathBuf>) -> Result<Vec<String>, String> {
     let mut arguments = arguments.into_iter();
-    let called = arguments.next().filter(|name| name.contains('/')).map(|name| cwd.join(name));
     let exe = exe.map(|exe| PathBuf::from(exe.to_string_lossy().trim_end_matches(" (deleted)")));
-    let program = called.into_iter().chain(exe).find(|path| path.is_file());
+    let is_it = |called: &PathBuf| {
+        let names = [called.clone(), normal(called)];
+        exe.as_ref()
+            .is_some_and(|exe| !exe.is_file() || names.iter().any(|path| path.file_name() == exe.file_name()))
+    };
+    let called = arguments.next().filter(|name| name.contains('/')).map(|name| cwd.join(name)).filter(is_it);
+    let program = called.into_iter().chain(exe.clone()).find(|path| path.is_file());
     let program = program.ok_or("its program is not there any more")?;
     let arguments = arguments.filter(|argument| argument != FORCE_SYNC);
     Ok(std::iter::once(program.display().to_string()).chain(arguments).collect())
@@ -202,17 +217,59 @@ fn file(recovery_dir: &Path, node: &str) -> PathBuf {
 pub fn remember(recovery_dir: &Path, node: &str, learned: &LaunchRecord) -> std::io::Result<()> {
     let path = file(recovery_dir, node);
     let draft = path.with_extension("new");
-    program::private::folder(path.parent().unwrap_or(recovery_dir))?;
+    paths::folder(path.parent().unwrap_or(recovery_dir))?;
     let _ = std::fs::remove_file(&draft);
-    let mut out = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&draft)?;
+    let mut out = paths::open(&draft, OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL)?;
     out.write_all(&serde_json::to_vec(learned)?)?;
     out.sync_all()?;
     std::fs::rename(&draft, &path)
 }
 
-/// What an earlier daemon learned.
-pub fn recall(recovery_dir: &Path, node: &str) -> Option<LaunchRecord> {
-    serde_json::from_slice(&std::fs::read(file(recovery_dir, node)).ok()?).ok()
+/// What an earlier daemon learned. The error says why the record is not believed.
+///
+/// A user who can write the record gets from it only what that user could do anyway: a process with the user's own
+/// identity, or the start of a unit that `runs_as` that user.
+pub fn recall(
+    recovery_dir: &Path,
+    node: &str,
+    trusted: &Writers,
+    runs_as: impl Fn(&str, &Identity) -> bool,
+) -> Result<Option<LaunchRecord>, String> {
+    let path = file(recovery_dir, node);
+    let Ok(opened) = paths::open(&path, OFlags::RDONLY) else { return Ok(None) };
+    let Ok(mut record) = serde_json::from_reader::<_, LaunchRecord>(BufReader::new(&opened).take(MAX_BYTES))
+    else {
+        return Ok(None);
+    };
+    let earlier_release = record.owner.map(|(uid, gid)| Identity::of_user(uid, gid));
+    record.identity = record.identity.or(earlier_release);
+    let own = rustix::process::geteuid();
+    let mut foreign = match opened.metadata().map_err(|e| format!("{}: {e}", path.display()))? {
+        _ if own.is_root() => paths::writers(&path),
+        // Whoever can write the folder still can't make a file that belongs to this user.
+        found if found.uid() != own.as_raw() => Writers::from([Writer::User(found.uid())]),
+        found => (found.mode() & 0o002 != 0).then_some(Writer::Anyone).into_iter().collect(),
+    };
+    foreign.retain(|writer| !trusted.contains(writer) && *writer != Writer::User(0));
+    let is_open_to = |folder: &Path, user: &Identity| {
+        folder.metadata().is_ok_and(|f| f.mode() & 0o001 != 0 || f.uid() == user.uid || f.gid() == user.gid)
+    };
+    let grants_nothing = |writer: &Writer| match (&record.place, &record.identity) {
+        (Place::Elsewhere(_), _) => true,
+        (_, None) => false,
+        (Place::Unit(unit), Some(user)) => user.is(writer) && user.is_ordinary() && runs_as(unit, user),
+        (Place::Nobody, Some(user)) => {
+            let can_enter = normal(&record.cwd).ancestors().skip(1).all(|folder| is_open_to(folder, user));
+            user.is(writer) && user.is_ordinary() && can_enter
+        }
+    };
+    match foreign.iter().find(|writer| !grants_nothing(writer)) {
+        None => Ok(Some(record)),
+        Some(writer) => Err(format!(
+            "{writer} can change {}, which would grant more than that user has: start the node by hand once, and give `recovery_dir` to the daemon's user",
+            path.display()
+        )),
+    }
 }
 
 #[cfg(test)]
@@ -259,8 +316,9 @@ mod tests {
             ["--config", "a"]
         );
         // Called by its name, and replaced since.
-        assert_eq!(started("coordinator", &format!("{path} (deleted)")).unwrap(), [path]);
+        assert_eq!(started("coordinator", &format!("{path} (deleted)")).unwrap(), [path.as_str()]);
         assert!(started("coordinator", "/gone").is_err());
+        assert_eq!(started("/bin/sh -c x", &path).unwrap()[0], path, "the caller named another program");
     }
 
     #[test]
@@ -272,7 +330,9 @@ mod tests {
         let learned = LaunchRecord { command: vec!["c".into()], env, place, ..LaunchRecord::default() };
         remember(folder.path(), "n1", &learned).unwrap();
         remember(folder.path(), "n1", &learned).unwrap();
-        assert!(recall(folder.path(), "n1") == Some(learned));
+        assert!(
+            recall(folder.path(), "n1", &paths::writers(folder.path()), |_, _| false) == Ok(Some(learned))
+        );
         let mode = std::fs::metadata(file(folder.path(), "n1")).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
     }

@@ -2,7 +2,7 @@
 //!
 //! What a node can do itself, it is asked for by its API ([`admin`]), from wherever the daemon runs. Only its
 //! process is started and ended from outside, by [`process`] on the same host. The daemon never touches a
-//! node's files.
+//! node's files, and only reads its lock, stop mark and holds.
 
 pub mod admin;
 pub mod alert_changes;
@@ -11,18 +11,21 @@ pub mod backup;
 pub mod download;
 pub mod engine;
 pub mod executor;
-mod kill_hazard;
+pub mod identity;
 pub mod launch;
 pub mod launch_record;
 pub mod lease;
 pub mod process;
 pub mod processes;
 pub mod service;
+mod start_check;
 pub mod stop;
 
 use crate::config::ProcessSpec;
+use crate::decide::preconditions::StartProof;
 use crate::error::RecoveryError;
 use crate::observe::observation::ProcessState;
+use api::holds::Holds;
 use engine::Engine;
 use jiff::Timestamp;
 use parking_lot::{Mutex, RwLock};
@@ -30,6 +33,7 @@ use process::{ProcessActuator, StartOutcome};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use tokio_util::sync::CancellationToken;
 
 /// The actuators by node id.
 type ByNode = BTreeMap<String, Arc<ProcessActuator>>;
@@ -52,9 +56,7 @@ impl Actuators {
     pub fn new(specs: &BTreeMap<String, Option<ProcessSpec>>, recovery_dir: &Path, remembers: bool) -> Self {
         let by_node = specs.iter().filter_map(|(node, spec)| {
             let actuator = ProcessActuator::new(spec.clone()?, recovery_dir);
-            let learned = launch_record::recall(recovery_dir, node).filter(|_| actuator.spec().learns);
-            let following = learned.and_then(|learned| actuator.following(&learned));
-            Some((node.clone(), Arc::new(following.unwrap_or(actuator))))
+            Some((node.clone(), Arc::new(actuator.recalled().unwrap_or(actuator))))
         });
         Actuators {
             by_node: Arc::new(RwLock::new(by_node.collect())),
@@ -72,7 +74,7 @@ impl Actuators {
 
     /// Learns how the node's process was started, once for each process.
     pub async fn learn(&self, node: &str, pid: u32) {
-        let Some(actuator) = self.of(node).filter(|actuator| actuator.spec().learns) else { return };
+        let Some(actuator) = self.of(node) else { return };
         if self.known_pids.lock().insert(node.to_owned(), pid) == Some(pid) {
             return;
         }
@@ -109,7 +111,8 @@ impl Actuators {
         }
         let spec = self.of(node).ok_or(nowhere)?.spec().clone();
         match (spec.is_startable(), &spec.elsewhere) {
-            (true, _) => Ok(spec.shown()),
+            (true, _) if spec.by_unit || !spec.data_dir.exists() => Ok(spec.shown()),
+            (true, _) => launch::Launch::of(&spec).map(|_| spec.shown()),
             (false, Some(why)) => Err(format!("can't be started from here: {why}; or name an `actuator`")),
             (false, None) => Err(
                 "not known yet, and no process of it runs: start it while this daemon runs, or set its `config`, `unit` or `actuator`"
@@ -153,26 +156,28 @@ impl Actuators {
         self.have(node, |actuator| actuator.start()).await
     }
 
-    /// Ends the node's process, which is stuck, and starts it again.
-    pub async fn restart(&self, node: &str) -> Result<StartOutcome, RecoveryError> {
-        if let Some(engine) = self.engines.get(node) {
-            return engine.restart(node).await;
+    /// Ends the node's process, which is stuck, and starts it again, once `proof` shows that it can start.
+    pub async fn restart(
+        &self,
+        node: &str,
+        proof: StartProof,
+        called_off: CancellationToken,
+    ) -> Result<StartOutcome, RecoveryError> {
+        match (self.engines.get(node), proof) {
+            (Some(_), StartProof::Files) => {
+                let why = "this daemon can't see its files".to_owned();
+                Err(RecoveryError::WouldNotStart { node: node.to_owned(), why })
+            }
+            // An engine's node can't be checked from here. The other voters hold its data.
+            (Some(engine), _) => engine.restart(node).await,
+            (None, _) => self.have(node, move |actuator| actuator.restart(proof, &called_off)).await,
         }
-        self.have(node, |actuator| actuator.restart()).await
     }
 
-    /// Restarts a hung node whose vote the others need, unless it would not vote again.
-    pub async fn restart_needed_voter(&self, node: &str) -> Result<StartOutcome, RecoveryError> {
-        let hazard = match (self.of(node), self.probe(node, None).await) {
-            (Some(actuator), ProcessState::Paused { pid } | ProcessState::Running { pid: Some(pid) }) => {
-                kill_hazard::hazard(pid, &actuator.spec().data_dir).await
-            }
-            _ => Some("this host can't see its process and its data".to_owned()),
-        };
-        match hazard {
-            Some(why) => Err(RecoveryError::StepFailed { step: format!("restart {node} safely"), why }),
-            None => self.restart(node).await,
-        }
+    /// The holds that a node of this host has on its disk.
+    pub async fn stored_holds(&self, node: &str) -> Option<Holds> {
+        let actuator = self.of(node)?;
+        tokio::task::spawn_blocking(move || actuator.stored_holds()).await.ok()?
     }
 
     async fn have(

@@ -20,31 +20,34 @@
 //! does not block a coordinator that starts at that moment.
 //!
 //! A node that a systemd unit runs is started through its unit ([`super::service`]), and never beside it.
-//! Other processes run as the user that owns the data, and outlive the daemon: restarting the daemon must not
+//! Other processes run with the identity that they had, and outlive the daemon: restarting the daemon must not
 //! take the cluster down. If the daemon is itself a service, each gets its own unit; otherwise it is a child
 //! in its own process group, and a thread reaps it so that no zombie remains.
 
-use super::launch::{self, last_words};
+use super::launch::{self, Launch, last_words};
 use super::launch_record::{self, LaunchRecord, Place, file_system};
 use super::service::{OwnUnit, Systemd};
-use super::{processes, stop};
+use super::{processes, start_check, stop};
 use crate::config::{ProcessSpec, is_this_host};
+use crate::decide::preconditions::StartProof;
 use crate::error::RecoveryError;
 use crate::observe::observation::ProcessState;
+use crate::paths;
+use api::holds::Holds;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use program::rotating_file::{FileLimits, RotatingFile};
 use program::stop_mark::{self, StopMark};
+use rustix::fs::OFlags;
 use std::cell::Cell;
-use std::collections::BTreeMap;
-use std::fs::{File, OpenOptions, TryLockError};
+use std::fs::{File, TryLockError};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio_util::sync::CancellationToken;
 
 /// How long a connection to the port is tried.
 const CONNECT_LIMIT: Duration = Duration::from_millis(500);
@@ -58,6 +61,8 @@ const UNIT_POLL: Duration = Duration::from_millis(500);
 const MAX_LOG_BYTES: u64 = 16 * 1024 * 1024;
 /// Rotated log files that are kept.
 const MAX_OLD_LOGS: u32 = 3;
+/// The most that is read of a node's stored holds.
+const MAX_HOLDS_BYTES: u64 = 256 * 1024;
 
 /// What a start brought.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -133,40 +138,68 @@ impl ProcessActuator {
     /// Learns how the process that runs was started; none if none runs.
     pub fn learn(&self) -> Option<LaunchRecord> {
         let Lock::Held(pid) = self.lock() else { return None };
-        let Some(pid) = pid else {
-            return Some(LaunchRecord::elsewhere(
-                "its process can't be seen from here: it runs in a container, or belongs to another user"
-                    .into(),
-            ));
-        };
-        let folder = &self.spec.data_dir;
-        let learned =
-            launch_record::learn(pid, folder, |unit| self.systemd.runs(unit, pid)).and_then(|learned| {
-                let is_model = self.spec.follows_a_process() && learned.place == Place::Nobody;
-                match launch_record::foreign_user(pid, folder).filter(|_| is_model) {
-                    Some(why) => Err(why),
-                    None => Ok(learned),
+        let (spec, folder) = (&self.spec, &self.spec.data_dir);
+        let unseen =
+            "its process can't be seen from here: it runs in a container, or belongs to another user";
+        let learned = pid.ok_or_else(|| unseen.to_owned()).and_then(|pid| {
+            let mut learned = launch_record::learn(pid, folder, |unit| self.systemd.runs(unit, pid))?;
+            // Whoever can write the lock can make any process of root look like the node.
+            let is_root = learned.identity.as_ref().is_some_and(|identity| identity.uid == 0);
+            match launch::foreign_writer(folder, &spec.trusted).filter(|_| is_root) {
+                Some(writer) if spec.follows_a_process() && learned.place == Place::Nobody => {
+                    return Err(format!(
+                        "its process runs as root, and {writer} can change {}: start it as the owner of its data",
+                        folder.display()
+                    ));
                 }
-            });
+                Some(_) => (learned.identity, learned.owner) = (None, None),
+                None => {}
+            }
+            Ok(learned)
+        });
         match learned {
+            // The config says everything else.
+            Ok(LaunchRecord { identity, .. }) if !spec.learns => {
+                Some(LaunchRecord { identity, ..Default::default() })
+            }
             Ok(learned) => Some(learned),
             // Who ended meanwhile could not be looked at.
-            Err(_) if !processes::pid_is_alive(pid) => None,
+            Err(_) if !spec.learns || pid.is_some_and(|pid| !processes::pid_is_alive(pid)) => None,
             Err(why) => Some(LaunchRecord::elsewhere(why)),
         }
+    }
+
+    /// The actuator that follows what an earlier daemon learned; none if that changes nothing.
+    pub fn recalled(&self) -> Option<ProcessActuator> {
+        let (node, runs_as) = (&self.spec.node, |unit: &str, user: &_| self.systemd.runs_as(unit, user));
+        match launch_record::recall(&self.recovery_dir, node, &self.spec.trusted, runs_as) {
+            Ok(learned) => self.following(&learned?),
+            Err(why) => {
+                tracing::warn!("how {node} was started is not believed: {why}");
+                self.following(&LaunchRecord::elsewhere(why)).filter(|_| self.spec.follows_a_process())
+            }
+        }
+    }
+
+    /// The holds that the node has on its disk.
+    pub fn stored_holds(&self) -> Option<Holds> {
+        let file = self.spec.data_dir.join(api::holds::FILE);
+        serde_json::from_slice(&paths::read(&file, MAX_HOLDS_BYTES).ok()?).ok()
     }
 
     /// The actuator that starts the node as it was started before; none if that changes nothing. What the
     /// config says is not changed, but if something else runs the node, it is not started beside that.
     pub fn following(&self, learned: &LaunchRecord) -> Option<ProcessActuator> {
         let mut spec = self.spec.clone();
-        (spec.unit, spec.elsewhere) = match &learned.place {
-            Place::Nobody => (None, None),
-            Place::Unit(unit) => (Some(unit.clone()), None),
-            Place::Elsewhere(why) => (None, Some(why.clone())),
-        };
-        spec.by_unit = spec.unit.is_some();
-        (spec.file_system, spec.owner) = (learned.file_system, learned.owner);
+        spec.identity.clone_from(&learned.identity);
+        if spec.learns {
+            (spec.unit, spec.elsewhere) = match &learned.place {
+                Place::Nobody => (None, None),
+                Place::Unit(unit) => (Some(unit.clone()), None),
+                Place::Elsewhere(why) => (None, Some(why.clone())),
+            };
+            (spec.by_unit, spec.file_system) = (spec.unit.is_some(), learned.file_system);
+        }
         if spec.follows_a_process() {
             (spec.command, spec.env) = (learned.command.clone(), learned.env.clone());
             spec.cwd = Some(learned.cwd.clone());
@@ -338,8 +371,12 @@ impl ProcessActuator {
         Ok(started)
     }
 
-    /// Ends a process that is stuck, and starts it again.
-    pub fn restart(&self) -> Result<StartOutcome, RecoveryError> {
+    /// Ends a process that is stuck, and starts it again. It is left running unless `proof` shows that it can start.
+    pub fn restart(
+        &self,
+        proof: StartProof,
+        called_off: &CancellationToken,
+    ) -> Result<StartOutcome, RecoveryError> {
         let guard = self.take_start_lock()?;
         let failed = |why| self.restart_failed(why);
         if let ProcessState::Stopped { .. } = self.probe_with(None) {
@@ -350,9 +387,21 @@ impl ProcessActuator {
         }
         let Lock::Held(Some(pid)) = self.lock() else {
             let folder = self.spec.data_dir.display();
-            return Err(failed(format!("no process that this daemon can see holds {folder}")));
+            return Err(self.would_not_start(format!("no process that this daemon can see holds {folder}")));
         };
-        let node = &self.spec.node;
+        let (node, was_paused) = (&self.spec.node, processes::pid_is_paused(pid));
+        let way_is_clear = match self.spec.unit.as_ref().filter(|_| self.spec.by_unit) {
+            Some(unit) => self.systemd.unloadable(unit).map_or(Ok(()), Err),
+            None => self.open_log().map(drop).map_err(|e| e.to_string()),
+        };
+        let checked = way_is_clear.and_then(|()| start_check::check(&self.spec, pid, proof));
+        // The checks take time.
+        let has_resumed = was_paused && !processes::pid_is_paused(pid);
+        if has_resumed || called_off.is_cancelled() {
+            let why = if has_resumed { "it is no longer paused" } else { "an operator stepped in" };
+            return Err(RecoveryError::CalledOff { step: format!("restart {node}"), why: why.into() });
+        }
+        checked.map_err(|why| self.would_not_start(why))?;
         let report = stop::save_threads(pid, node, &self.recovery_dir.join("threads")).map_err(failed)?;
         tracing::warn!(%node, pid, threads = %report.display(), "killing the stuck process");
         let holds = || matches!(self.lock(), Lock::Held(Some(holder)) if holder == pid);
@@ -369,6 +418,10 @@ impl ProcessActuator {
         };
         drop(guard);
         Ok(started)
+    }
+
+    fn would_not_start(&self, why: String) -> RecoveryError {
+        RecoveryError::WouldNotStart { node: self.spec.node.clone(), why }
     }
 
     fn restart_failed(&self, why: String) -> RecoveryError {
@@ -388,33 +441,15 @@ impl ProcessActuator {
             self.systemd.start(unit).map_err(|why| self.start_failed(why))?;
             return self.wait_for_lock(began, |holder| Some(holder) != before, self.end_of(unit));
         }
-        let Some(program) = self.spec.command.first() else {
-            let why =
-                "how to start it is not known: start it once while this daemon runs, or name its `config`";
-            return Err(self.not_started(why.into()));
-        };
+        let launch =
+            Launch::of(&self.spec).map_err(|why| self.start_failed(format!("can't be run: {why}")))?;
         let log = self.open_log()?;
-        let owner = launch::owner(&self.spec)?;
-        let env = launch::variables(&self.spec, owner.is_some());
         if launch_record::is_a_system_service() {
-            return self.run_in_own_unit(&env, owner, before);
+            return self.run_in_own_unit(&launch, before);
         }
         let errors = log.try_clone().map_err(|e| RecoveryError::file("can't use", &self.spec.log_file, e))?;
-        let mut command = Command::new(program);
-        command
-            .args(&self.spec.command[1..])
-            .env_clear()
-            .envs(&env)
-            .stdin(Stdio::null())
-            .stdout(log)
-            .stderr(errors)
-            .process_group(0);
-        if let Some(cwd) = &self.spec.cwd {
-            command.current_dir(cwd);
-        }
-        if let Some((user, group)) = owner {
-            command.uid(user).gid(group);
-        }
+        let mut command = launch.command(Path::new(&launch.words[0]));
+        command.args(&launch.words[1..]).stdout(log).stderr(errors).process_group(0);
         let begun = Instant::now();
         // Each child gets its own slot: the previous child's exit may still be on its way.
         let end = Arc::new(Mutex::new(None));
@@ -481,24 +516,12 @@ impl ProcessActuator {
         }
     }
 
-    fn run_in_own_unit(
-        &self,
-        env: &BTreeMap<String, String>,
-        owner: Option<(u32, u32)>,
-        before: Option<i32>,
-    ) -> Result<StartOutcome, RecoveryError> {
+    fn run_in_own_unit(&self, launch: &Launch, before: Option<i32>) -> Result<StartOutcome, RecoveryError> {
         let begun = Instant::now();
-        let folder = self.recovery_dir.join("starts");
-        program::private::folder(&folder).map_err(|e| RecoveryError::file("can't create", &folder, e))?;
-        let process = OwnUnit {
-            node: &self.spec.node,
-            command: &self.spec.command,
-            cwd: self.spec.cwd.as_deref(),
-            env,
-            owner: owner.unwrap_or((0, 0)),
-            log_file: &self.spec.log_file,
-            folder: &folder,
-        };
+        // systemd opens the log as root, and follows every link.
+        let log_file = Some(&*self.spec.log_file);
+        let log_file = log_file.filter(|file| launch::foreign_writer(file, &self.spec.trusted).is_none());
+        let process = OwnUnit { node: &self.spec.node, launch, log_file };
         let unit = self.systemd.run(&process).map_err(|why| self.start_failed(why))?;
         let unit_ended = self.end_of(&unit);
         let end = || Some(format!("{}{}", unit_ended()?, last_words(&self.spec.log_file)));
@@ -509,7 +532,7 @@ impl ProcessActuator {
     fn lock(&self) -> Lock {
         let path = self.spec.data_dir.join("LOCK");
         let identity = self.spec.data_dir.join("identity.json");
-        let mut file = match File::open(&path) {
+        let mut file = match paths::open(&path, OFlags::RDONLY) {
             Ok(file) => file,
             Err(e) if e.kind() == ErrorKind::NotFound => return Lock::Missing,
             Err(e) => return Lock::Unclear(format!("can't open {}: {e}", path.display())),
@@ -554,11 +577,7 @@ impl ProcessActuator {
     /// The lock that keeps two starters apart, with our pid in it for people.
     fn take_start_lock(&self) -> Result<File, RecoveryError> {
         let path = &self.start_lock;
-        let mut file = OpenOptions::new()
-            .create(true)
-            .truncate(false)
-            .write(true)
-            .open(path)
+        let mut file = paths::open(path, OFlags::WRONLY | OFlags::CREATE)
             .map_err(|e| RecoveryError::file("can't open", path, e))?;
         match file.try_lock() {
             Ok(()) => {}
@@ -575,9 +594,17 @@ impl ProcessActuator {
     /// The node's log file, rotated if it has grown.
     fn open_log(&self) -> Result<File, RecoveryError> {
         let path = &self.spec.log_file;
-        RotatingFile::new(path, FileLimits::new(MAX_LOG_BYTES, MAX_OLD_LOGS))
-            .into_file()
-            .map_err(|e| RecoveryError::file("can't open", path, e))
+        let open = || paths::open(path, OFlags::WRONLY | OFlags::APPEND | OFlags::CREATE);
+        let rotated = || {
+            if let Some(folder) = path.parent().filter(|folder| !folder.exists()) {
+                paths::folder(folder)?;
+            }
+            if open()?.metadata()?.len() > MAX_LOG_BYTES {
+                RotatingFile::new(path, FileLimits::new(MAX_LOG_BYTES, MAX_OLD_LOGS)).into_file()?;
+            }
+            open()
+        };
+        rotated().map_err(|e| RecoveryError::file("can't open", path, e))
     }
 
     fn not_started(&self, why: String) -> RecoveryError {

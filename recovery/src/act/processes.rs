@@ -219,7 +219,8 @@ mod tests {
             learns: false,
             elsewhere: None,
             file_system: None,
-            owner: None,
+            identity: None,
+            trusted: Default::default(),
             command: vec!["sleep".into(), "1000".into()],
             cwd: None,
             env: BTreeMap::new(),
@@ -228,6 +229,7 @@ mod tests {
         let found = |variables: &[(&str, &Path)]| {
             let mut child = std::process::Command::new("sleep")
                 .arg("999")
+                .env_remove("HOLDFAST_DATA_DIR")
                 .envs(variables.iter().copied())
                 .spawn()
                 .unwrap();

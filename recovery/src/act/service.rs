@@ -6,6 +6,8 @@
 //!
 //! Invariant: a service manager that hangs does not hang the daemon: each question has a limit.
 
+use super::identity::Identity;
+use super::launch::Launch;
 use jiff::{SignedDuration, Timestamp};
 use procfs::Current;
 use std::collections::BTreeMap;
@@ -20,7 +22,7 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 /// How often that is looked at.
 const POLL: Duration = Duration::from_millis(5);
 /// What is asked of a unit.
-const PROPERTIES: &str = "LoadState,UnitFileState,ActiveState,Job,Result,Transient,MainPID,StateChangeTimestampMonotonic,InactiveEnterTimestampMonotonic,ActiveEnterTimestampMonotonic,ExecMainStartTimestampMonotonic";
+const PROPERTIES: &str = "LoadState,User,UnitFileState,ActiveState,Job,Result,Transient,MainPID,StateChangeTimestampMonotonic,InactiveEnterTimestampMonotonic,ActiveEnterTimestampMonotonic,ExecMainStartTimestampMonotonic";
 
 /// The service manager of this host.
 #[derive(Debug, Clone)]
@@ -35,18 +37,11 @@ impl Default for Systemd {
 }
 
 /// A process that runs in its own unit.
-#[derive(Debug)]
 pub struct OwnUnit<'a> {
     pub node: &'a str,
-    pub command: &'a [String],
-    pub cwd: Option<&'a Path>,
-    /// Its variables; they may hold secrets.
-    pub env: &'a BTreeMap<String, String>,
-    pub owner: (u32, u32),
-    /// Receives its standard output and error.
-    pub log_file: &'a Path,
-    /// A folder for this daemon's user alone.
-    pub folder: &'a Path,
+    pub launch: &'a Launch,
+    /// Receives its standard output and error; without one, the journal does.
+    pub log_file: Option<&'a Path>,
 }
 
 impl Systemd {
@@ -81,6 +76,17 @@ impl Systemd {
         let parent =
             procfs::process::Process::new(pid).and_then(|process| process.stat()).map(|stat| stat.ppid);
         unit.main_pid == pid || parent.is_ok_and(|parent| parent == unit.main_pid)
+    }
+
+    /// Whether the unit runs its processes as this user.
+    pub fn runs_as(&self, unit: &str, identity: &Identity) -> bool {
+        self.look_at(unit).is_some_and(|unit| identity.is_user(&unit.user))
+    }
+
+    /// Why systemd would refuse to start the unit, if it says so.
+    pub fn unloadable(&self, unit: &str) -> Option<String> {
+        let load = self.look_at(unit)?.load;
+        (!matches!(&*load, "loaded" | "")).then(|| format!("systemd can't load {unit} ({load})"))
     }
 
     /// Evidence that nothing of the unit is running or about to run; none otherwise.
@@ -142,34 +148,49 @@ impl Systemd {
     /// Any user can read a unit's properties, so variables go through a file that only root can read.
     pub fn run(&self, process: &OwnUnit<'_>) -> Result<String, String> {
         let unit = own_unit(process.node);
-        let variables = process.folder.join(format!("{}.env", process.node));
-        write_variables(&variables, process.env).map_err(|e| format!("{}: {e}", variables.display()))?;
+        let (launch, variables) = (process.launch, Path::new("/run").join(format!("{unit}.env")));
+        // Its own thread, because the daemon's other files may belong to the owner of `recovery_dir`.
+        let write_as_root = || {
+            program::owner::create_for_owner_of(|| Some("/run".into()));
+            write_variables(&variables, &launch.env)
+        };
+        let written = std::thread::scope(|scope| scope.spawn(write_as_root).join());
+        let written = written.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        written.map_err(|e| format!("{}: {e}", variables.display()))?;
         let mut command = Command::new(self.program.with_file_name("systemd-run"));
         command.args(["--collect", "--no-ask-password", "--service-type=exec"]);
         command.arg(format!("--unit={unit}"));
         command.arg(format!("--description=Holdfast {}, started by the recovery daemon", process.node));
-        command.arg(format!("--uid={}", process.owner.0)).arg(format!("--gid={}", process.owner.1));
         let mut property = |name: &str, value: &str| {
             command.arg(format!("--property={name}={value}"));
         };
         property("EnvironmentFile", &variables.display().to_string());
-        for stream in ["StandardOutput", "StandardError"] {
-            property(stream, &format!("append:{}", process.log_file.display()));
+        for (name, value) in launch.identity.iter().flat_map(Identity::unit_properties) {
+            property(name, &value);
         }
-        if let Some(cwd) = process.cwd {
+        if let Some(file) = process.log_file {
+            for stream in ["StandardOutput", "StandardError"] {
+                property(stream, &format!("append:{}", file.display()));
+            }
+        }
+        if let Some(cwd) = &launch.cwd {
             property("WorkingDirectory", &cwd.display().to_string());
         }
         // systemd replaces variables in a command line; two of the sign are one.
-        command.arg("--").args(process.command.iter().map(|word| word.replace('$', "$$")));
+        command.arg("--").args(launch.words.iter().map(|word| word.replace('$', "$$")));
         let started = said_yes(&mut command, &format!("systemd-run {unit}"));
         let _ = std::fs::remove_file(&variables);
         started.map(|()| unit)
     }
 }
 
-/// The unit in which this daemon starts a node that has none.
+/// The unit in which this daemon starts a node that has none. Bytes that a unit's name can't hold are written in hex.
 pub fn own_unit(node: &str) -> String {
-    format!("holdfast-recovered-{node}.service")
+    let escape = |byte: u8| match byte.is_ascii_alphanumeric() || b"-_.".contains(&byte) {
+        true => char::from(byte).to_string(),
+        false => format!("_{byte:02x}"),
+    };
+    format!("holdfast-recovered-{}.service", node.bytes().map(escape).collect::<String>())
 }
 
 /// Writes variables as systemd reads them: quoted, with the few signs escaped that count between quotes.
@@ -198,7 +219,7 @@ fn said_yes(command: &mut Command, what: &str) -> Result<(), String> {
 }
 
 /// What the program says, if it does within the limit. Its answers are short: no pipe fills up.
-fn answer(command: &mut Command, limit: Duration) -> Result<Output, String> {
+pub(super) fn answer(command: &mut Command, limit: Duration) -> Result<Output, String> {
     let command = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().map_err(|e| format!("can't be run: {e}"))?;
     let began = Instant::now();
@@ -217,6 +238,7 @@ fn answer(command: &mut Command, limit: Duration) -> Result<Output, String> {
 #[derive(Debug, Default)]
 struct Unit {
     load: String,
+    user: String,
     enabled: String,
     active: String,
     job: u64,
@@ -238,6 +260,7 @@ impl Unit {
         let number = |name: &str| value(name).parse().unwrap_or(0);
         Unit {
             load: value("LoadState"),
+            user: value("User"),
             enabled: value("UnitFileState"),
             active: value("ActiveState"),
             job: value("Job").parse().unwrap_or(0),
@@ -314,6 +337,12 @@ mod tests {
             std::os::unix::fs::PermissionsExt::mode(&path.metadata().unwrap().permissions()) & 0o777,
             0o600
         );
+    }
+
+    #[test]
+    fn every_node_id_makes_a_valid_unit_name() {
+        assert_eq!(own_unit("node-3"), "holdfast-recovered-node-3.service");
+        assert_eq!(own_unit("nö@+"), "holdfast-recovered-n_c3_b6_40_2b.service");
     }
 
     #[test]

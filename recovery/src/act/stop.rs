@@ -3,11 +3,12 @@
 //! The state of its threads is saved first, because it can't be read once the process is gone. A process that
 //! a debugger holds is being worked on, and is left alone.
 
+use crate::paths;
 use procfs::process::Process;
+use rustix::fs::OFlags;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use std::fmt::Write;
 use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -76,15 +77,11 @@ pub fn save_threads(pid: i32, node: &str, folder: &Path) -> Result<PathBuf, Stri
         }
     }
     let failed = |e: std::io::Error| format!("{}: {e}", folder.display());
-    program::private::folder(folder).map_err(failed)?;
+    paths::folder(folder).map_err(failed)?;
     let at = jiff::Timestamp::now().as_millisecond();
     let path = folder.join(format!("{at}-{node}.txt"));
-    let file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
+    let file = paths::open(&path, OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL);
     file.and_then(|mut file| file.write_all(text.as_bytes())).map_err(failed)?;
-    let mut old: Vec<PathBuf> =
-        std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
-    old.sort();
-    let surplus = old.len().saturating_sub(MAX_REPORTS);
-    old[..surplus].iter().for_each(|path| drop(std::fs::remove_file(path)));
+    paths::keep_newest(folder, MAX_REPORTS, |_| true);
     Ok(path)
 }

@@ -6,6 +6,7 @@
 
 use crate::audit::record::{Phase, Record};
 use crate::decide::step::{Action, Gate, Outcome, PastStep, Restart};
+use api::holds::{Holds, TakeOver, TakeOverState, max_version};
 use api::service::RepairPause;
 use monitor_observe::{Cause, FaultKind};
 use serde::{Deserialize, Serialize};
@@ -85,6 +86,12 @@ pub struct OpenIncident {
     pub asks: Option<OperatorRequest>,
     /// An operator took it over.
     pub acknowledged: bool,
+    /// Why its node was not restarted: the start check failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refusal: Option<String>,
+    /// When an operator last asked for another attempt, Unix milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retried_ms: Option<u64>,
 }
 
 /// What an operator is needed for.
@@ -107,6 +114,26 @@ pub fn fault_key(kind: FaultKind, nodes: &[String]) -> String {
     format!("{}/{}", kind.as_str(), nodes.join(","))
 }
 
+/// The failure and the nodes that a [`fault_key`] names.
+pub fn parse_key(key: &str) -> Option<(FaultKind, Vec<String>)> {
+    let (kind, nodes) = key.split_once('/')?;
+    Some((FaultKind::parse(kind)?, nodes.split(',').filter(|n| !n.is_empty()).map(str::to_owned).collect()))
+}
+
+/// Whether a take-over applies to a failure of these nodes. Daemons on different hosts may call a node that does not
+/// answer crashed, hung or cut off.
+pub fn covers(take_over: &TakeOver, kind: FaultKind, nodes: &[String]) -> bool {
+    use FaultKind::{Deadlock, NetworkPartition, ProcessCrash};
+    let is_silence = |kind| matches!(kind, ProcessCrash | Deadlock | NetworkPartition);
+    match FaultKind::parse(&take_over.kind) {
+        Some(taken) if taken == kind && !nodes.is_empty() => {
+            nodes.iter().all(|node| take_over.nodes.contains(node))
+        }
+        Some(taken) => take_over.nodes == nodes && (taken == kind || (is_silence(taken) && is_silence(kind))),
+        None => false,
+    }
+}
+
 /// Everything the daemon remembers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IncidentHistory {
@@ -115,6 +142,12 @@ pub struct IncidentHistory {
     /// The version of the last pause or resume.
     #[serde(default)]
     pub pause_version: u64,
+    /// Incidents that operators took over, at any daemon.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub take_overs: Vec<TakeOver>,
+    /// Whether the cluster was in maintenance when a node last answered.
+    #[serde(default)]
+    pub maintenance: bool,
     /// Configured nodes that the cluster does not list. They are never started.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub non_members: Vec<String>,
@@ -131,9 +164,25 @@ pub struct IncidentHistory {
 }
 
 impl IncidentHistory {
-    /// The pause as other daemons hear of it.
-    pub fn pause(&self) -> RepairPause {
-        RepairPause { version: self.pause_version, why: self.brake.clone() }
+    /// The pause and the take-overs, as other daemons hear of them.
+    pub fn holds(&self) -> Holds {
+        let pause = RepairPause { version: self.pause_version, why: self.brake.clone() };
+        Holds { pause, take_overs: self.take_overs.clone() }
+    }
+
+    /// The take-overs that are in force.
+    pub fn held(&self) -> impl Iterator<Item = &TakeOver> {
+        self.take_overs.iter().filter(|take_over| take_over.state == TakeOverState::Held)
+    }
+
+    fn note_take_over(&mut self, take_over: &TakeOver) {
+        let mut holds = self.holds();
+        holds.merge(&Holds { take_overs: vec![take_over.clone()], ..Holds::default() });
+        self.take_overs = holds.take_overs;
+        if take_over.state == TakeOverState::Withdrawn {
+            let covered = self.open.values_mut().filter(|open| covers(take_over, open.kind, &open.nodes));
+            covered.for_each(|open| open.acknowledged = false);
+        }
     }
 
     /// What was done about this fault before.
@@ -144,6 +193,8 @@ impl IncidentHistory {
     /// Takes in one more record.
     pub fn take(&mut self, record: &Record) {
         self.generation = self.generation.max(record.generation);
+        self.maintenance = record.maintenance.unwrap_or(self.maintenance);
+        record.take_over.iter().for_each(|take_over| self.note_take_over(take_over));
         match record.phase {
             Phase::State => {
                 if let Some(state) = &record.state {
@@ -165,6 +216,12 @@ impl IncidentHistory {
             }
             _ => self.take_fault(record),
         }
+        // Earlier releases accepted versions that no resume could exceed.
+        if matches!(record.phase, Phase::Brake | Phase::State)
+            && self.pause_version > max_version(record.at_ms())
+        {
+            self.pause_version = record.at_ms();
+        }
     }
 
     fn take_fault(&mut self, record: &Record) {
@@ -184,6 +241,8 @@ impl IncidentHistory {
                     said: None,
                     asks: None,
                     acknowledged: false,
+                    refusal: None,
+                    retried_ms: None,
                 };
                 self.open.insert(record.id.clone(), open);
                 while self.open.len() > MAX_OPEN {
@@ -223,7 +282,10 @@ impl IncidentHistory {
                     for open in self.open.values_mut().filter(|open| open.key() == key) {
                         // A containment must still be undone.
                         open.taken.retain(|past| past.step.action.is_containment());
-                        (open.said, open.asks) = (None, None);
+                        (open.said, open.asks, open.refusal) = (None, None, None);
+                        if record.by.is_some() {
+                            (open.acknowledged, open.retried_ms) = (false, Some(at_ms));
+                        }
                     }
                 }
             }
@@ -234,7 +296,7 @@ impl IncidentHistory {
     fn take_intent(&mut self, record: &Record, key: String, at_ms: u64) {
         if let Some(open) = self.open.get_mut(&record.id) {
             open.intent_ms = Some(at_ms);
-            (open.asks, open.said) = (None, None);
+            (open.asks, open.said, open.refusal) = (None, None, None);
             open.taken.extend(record.step.clone().map(|step| PastStep { step, at_ms, outcome: None }));
             let surplus = open.taken.len().saturating_sub(MAX_TAKEN);
             open.taken.drain(..surplus);
@@ -256,6 +318,7 @@ impl IncidentHistory {
             && record.outcome != Some(Outcome::DryRun)
         {
             open.intent_ms = None;
+            open.refusal = (record.gate == Some(Gate::Evidence)).then(|| record.detail.clone());
             if let Some(last) = open.taken.last_mut() {
                 last.outcome = record.outcome;
             }

@@ -5,7 +5,7 @@
 //!
 //! A crash can leave a torn last line; it is kept aside and cut off. A line that can't be read
 //! anywhere else is damage: what it said about attempts and brakes is unknown, so the daemon
-//! starts with the brake on and says why.
+//! starts with the brake on and says why. The same damage does that only once.
 //!
 //! The file is bounded. A full one is kept under its date, and the new one begins with what the
 //! daemon remembers, so that nothing that counts is lost with old files.
@@ -15,10 +15,13 @@ pub mod record;
 
 use crate::audit::incident_history::IncidentHistory;
 use crate::audit::record::{DAEMON, Phase, Record};
+use crate::decide::holds;
 use crate::error::RecoveryError;
+use crate::paths;
 use jiff::Timestamp;
+use rustix::fs::OFlags;
 use std::collections::VecDeque;
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
@@ -26,8 +29,11 @@ use std::path::{Path, PathBuf};
 pub const MAX_TAIL: usize = 2_000;
 /// Bytes of the file before a new one is begun.
 const MAX_FILE_BYTES: u64 = 8 * 1024 * 1024;
-/// Old files that are kept.
+/// Old files that are kept, and torn ends too.
 const MAX_OLD_FILES: usize = 8;
+
+const APPEND: OFlags = OFlags::WRONLY.union(OFlags::APPEND).union(OFlags::CREATE);
+const REPLACE: OFlags = OFlags::WRONLY.union(OFlags::TRUNC).union(OFlags::CREATE);
 
 /// The audit, open for appending. Without a file (a dry run) records stay in memory.
 #[derive(Debug)]
@@ -43,33 +49,30 @@ pub struct Audit {
 impl Audit {
     /// Opens the audit in `dir` for appending, repairs a torn end, and reads the existing records.
     pub fn open(dir: &Path, now: Timestamp) -> Result<Audit, RecoveryError> {
-        std::fs::create_dir_all(dir).map_err(|e| RecoveryError::file("can't create", dir, e))?;
+        paths::folder(dir).map_err(|e| RecoveryError::file("can't create", dir, e))?;
         let path = path(dir);
         let past = read(&path)?;
         if let Some(torn) = &past.torn {
             keep_aside(dir, torn, past.good_bytes, now)?;
         }
-        let file = OpenOptions::new()
-            .create(true)
-            .append(true)
-            .open(&path)
-            .map_err(|e| RecoveryError::file("can't open", &path, e))?;
+        let file = paths::open(&path, APPEND).map_err(|e| RecoveryError::file("can't open", &path, e))?;
         if past.torn.is_some() {
             file.set_len(past.good_bytes).map_err(|e| RecoveryError::file("can't cut", &path, e))?;
         }
         file.sync_all().map_err(|e| RecoveryError::file("can't sync", &path, e))?;
         sync_dir(dir)?;
-        let damaged = past.damaged;
+        let damage = past.damaged.map(|(line, hash)| (line, Some(format!("{hash:016x}"))));
+        let damage = damage.filter(|(_, hash)| past.records.iter().all(|record| record.damage != *hash));
         let mut audit = Audit::remember(dir, past, Some(file));
-        if let Some(line) = damaged
-            && audit.history.brake.is_none()
-        {
+        if let Some((line, damage)) = damage {
             let why = format!(
                 "audit line {line} can't be read, so attempts and brakes before it are not known; look, then `holdfast repair resume`"
             );
-            let mut record = Record::new(now, DAEMON, Phase::Brake, audit.history.generation, why);
-            record.on = Some(true);
-            audit.write(record)?;
+            let record = match audit.history.brake {
+                None => holds::pause(&audit.history, now, true, why, None),
+                Some(_) => Record::new(now, DAEMON, Phase::Config, audit.history.generation, why),
+            };
+            audit.write(Record { damage, ..record })?;
         }
         Ok(audit)
     }
@@ -139,7 +142,7 @@ impl Audit {
             let path = path.to_owned();
             move |e| RecoveryError::File { doing, path, source: e }
         };
-        let mut file = File::create(&fresh).map_err(failed("can't create", &fresh))?;
+        let mut file = paths::open(&fresh, REPLACE).map_err(failed("can't create", &fresh))?;
         file.write_all(&line).and_then(|()| file.sync_all()).map_err(failed("can't write", &fresh))?;
         let old = self.dir.join(format!("audit-{:020}.jsonl", now.as_microsecond()));
         match std::fs::hard_link(path(&self.dir), &old) {
@@ -150,29 +153,12 @@ impl Audit {
         let current = path(&self.dir);
         std::fs::rename(&fresh, &current).map_err(failed("can't replace", &current))?;
         sync_dir(&self.dir)?;
-        self.file =
-            Some(OpenOptions::new().append(true).open(&current).map_err(failed("can't open", &current))?);
+        self.file = Some(paths::open(&current, APPEND).map_err(failed("can't open", &current))?);
         self.bytes = line.len() as u64;
-        self.drop_old_files();
+        paths::keep_newest(&self.dir, MAX_OLD_FILES, |name| {
+            name.starts_with("audit-") && name.ends_with(".jsonl")
+        });
         Ok(())
-    }
-
-    fn drop_old_files(&self) {
-        let Ok(entries) = std::fs::read_dir(&self.dir) else { return };
-        let mut old: Vec<PathBuf> = entries
-            .filter_map(|entry| Some(entry.ok()?.path()))
-            .filter(|path| {
-                let name = path.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
-                name.starts_with("audit-") && name.ends_with(".jsonl")
-            })
-            .collect();
-        old.sort();
-        let surplus = old.len().saturating_sub(MAX_OLD_FILES);
-        for path in &old[..surplus] {
-            if let Err(e) = std::fs::remove_file(path) {
-                tracing::warn!(path = %path.display(), error = %e, "can't remove an old audit file");
-            }
-        }
     }
 }
 
@@ -184,11 +170,12 @@ struct AuditFile {
     records: Vec<Record>,
     good_bytes: u64,
     torn: Option<Vec<u8>>,
-    damaged: Option<usize>,
+    /// The last unreadable line, and a hash of all of them.
+    damaged: Option<(usize, u64)>,
 }
 
 fn read(path: &Path) -> Result<AuditFile, RecoveryError> {
-    let bytes = match std::fs::read(path) {
+    let bytes = match paths::read(path, u64::MAX) {
         Ok(bytes) => bytes,
         Err(e) if e.kind() == ErrorKind::NotFound => Vec::new(),
         Err(e) => return Err(RecoveryError::file("can't read", path, e)),
@@ -203,7 +190,10 @@ fn read(path: &Path) -> Result<AuditFile, RecoveryError> {
                 past.torn = Some(line.to_vec());
                 break;
             }
-            _ => past.damaged = Some(i + 1),
+            _ => {
+                let seed = past.damaged.map_or(0, |(_, hash)| hash) ^ i as u64;
+                past.damaged = Some((i + 1, xxhash_rust::xxh3::xxh3_64_with_seed(line, seed)));
+            }
         }
         past.good_bytes += line.len() as u64;
     }
@@ -214,7 +204,8 @@ fn read(path: &Path) -> Result<AuditFile, RecoveryError> {
 fn keep_aside(dir: &Path, torn: &[u8], offset: u64, now: Timestamp) -> Result<(), RecoveryError> {
     let path = dir.join(format!("audit.torn-{}-at-{offset}", now.as_microsecond()));
     tracing::warn!(kept = %path.display(), bytes = torn.len(), "the audit's last line is torn; kept aside");
-    let mut file = File::create(&path).map_err(|e| RecoveryError::file("can't create", &path, e))?;
+    paths::keep_newest(dir, MAX_OLD_FILES - 1, |name| name.starts_with("audit.torn-"));
+    let mut file = paths::open(&path, REPLACE).map_err(|e| RecoveryError::file("can't create", &path, e))?;
     file.write_all(torn)
         .and_then(|()| file.sync_all())
         .map_err(|e| RecoveryError::file("can't write", &path, e))
@@ -265,6 +256,11 @@ mod tests {
             .filter(|e| e.as_ref().unwrap().file_name().to_string_lossy().starts_with("audit.torn-"))
             .count();
         assert_eq!(kept, 3);
+        for start in 100..120 {
+            std::fs::write(&file, "torn").unwrap();
+            Audit::open(dir.path(), at(start)).unwrap();
+        }
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), MAX_OLD_FILES + 1);
     }
 
     #[test]
@@ -283,6 +279,14 @@ mod tests {
         drop(audit);
         let audit = Audit::open(dir.path(), at(4)).unwrap();
         assert!(audit.history().brake.is_some(), "it stays on until a person takes it off");
+        let mut audit = audit;
+        audit.write(holds::pause(audit.history(), at(5), false, "looked".into(), None)).unwrap();
+        drop(audit);
+        assert_eq!(Audit::open(dir.path(), at(6)).unwrap().history().brake, None, "the resume lasts");
+        let mut bytes = std::fs::read(&file).unwrap();
+        bytes[4] ^= 0xff;
+        std::fs::write(&file, bytes).unwrap();
+        assert!(Audit::open(dir.path(), at(7)).unwrap().history().brake.is_some(), "new damage pauses again");
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use crate::audit::incident_history::IncidentHistory;
 use crate::decide::step::{Gate, Outcome, Step};
+use api::holds::TakeOver;
 use jiff::Timestamp;
 use monitor_observe::{Cause, FaultKind};
 use serde::{Deserialize, Serialize};
@@ -29,7 +30,7 @@ pub enum Phase {
     Brake,
     /// An operator took the fault over.
     Acknowledged,
-    /// The config was read again, or refused.
+    /// What the daemon goes by has changed: its config, maintenance, or a take-over at another daemon.
     Config,
     /// Which cluster the daemon looks after from now on; `nodes` are configured, but not its members.
     Cluster,
@@ -83,6 +84,15 @@ pub struct Record {
     pub pause_version: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
+    /// The new state of a take-over, for all daemons.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub take_over: Option<TakeOver>,
+    /// Whether the cluster is in maintenance from now on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub maintenance: Option<bool>,
+    /// A hash of the unreadable lines that this record reports, so that they pause repairs only once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub damage: Option<String>,
     /// What the daemon remembers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<Box<IncidentHistory>>,
@@ -113,6 +123,9 @@ impl Record {
             by: None,
             pause_version: None,
             cluster_id: None,
+            take_over: None,
+            maintenance: None,
+            damage: None,
             state: None,
         }
     }

@@ -5,7 +5,9 @@
 
 use super::NodeConfig;
 use crate::act::executor::coordinator_program;
+use crate::act::identity::Identity;
 use crate::act::launch_record::FileSystem;
+use crate::paths::Writers;
 use program::config::{ConfigError, read_object};
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -81,8 +83,10 @@ pub struct ProcessSpec {
     pub elsewhere: Option<String>,
     /// The file system that held its data while it ran, if that was learned.
     pub file_system: Option<FileSystem>,
-    /// User and group of that data.
-    pub owner: Option<(u32, u32)>,
+    /// Who its process ran as, if that was learned.
+    pub identity: Option<Identity>,
+    /// Those who can change the daemon's own program or config, and so gain nothing through any other file.
+    pub trusted: Writers,
     /// Program and arguments; empty while they are not known.
     pub command: Vec<String>,
     pub cwd: Option<PathBuf>,
@@ -114,9 +118,9 @@ impl ProcessSpec {
     /// How it is started, for people.
     pub fn shown(&self) -> String {
         match (&self.unit, self.command.first()) {
-            (Some(unit), _) if self.by_unit => format!("systemctl start {unit}"),
+            (Some(unit), _) if self.by_unit => format!("systemctl start {}", program::shell_word(unit)),
             (_, Some(program)) if self.follows_a_process() => format!("{program} …"),
-            _ => self.command.join(" "),
+            _ => self.command.iter().map(|word| program::shell_word(word)).collect::<Vec<_>>().join(" "),
         }
     }
 }
@@ -143,7 +147,8 @@ impl NodeConfig {
             learns: false,
             elsewhere: None,
             file_system: None,
-            owner: None,
+            identity: None,
+            trusted: Writers::new(),
             command: if wish.command.is_empty() { self.default_command() } else { wish.command },
             cwd: wish.cwd.as_deref().map(absolute),
             env: wish.env,

@@ -3,13 +3,15 @@
 use super::disputed_nodes::DisputedNodes;
 use super::plan::Plan;
 use super::policy::{Circumstances, PolicyDecision, QuorumView, judge};
-use super::repairs::{Repair, is_exclusive};
-use super::step::{Action, Gate, Restart, Step};
-use super::{Round, TrackedIncident, Tracker};
-use crate::audit::incident_history::AttemptHistory;
+use super::preconditions::{Certainty, Preconditions};
+use super::repairs::Repair;
+use super::step::{Action, Restart, Step};
+use super::{Round, TrackedIncident, Tracker, holds};
+use crate::audit::incident_history::{AttemptHistory, fault_key};
 use crate::observe::incidents::Incident;
-use crate::observe::observation::Observation;
-use monitor_observe::FaultKind;
+use crate::observe::observation::{NodeView, Observation};
+use api::cluster::Role;
+use monitor_observe::{FaultKind, ScrapeFailure};
 
 /// How long every other voter has to be healthy before a working node is restarted.
 const STEADY_MS: u64 = 30_000;
@@ -31,9 +33,6 @@ impl Tracker {
                 false => self.fragile.insert(node.name().to_owned()),
             };
         }
-        if look.reports().next().is_some() {
-            self.maintenance = look.maintenance();
-        }
     }
 
     /// Whether the node of this incident may be restarted though it works.
@@ -52,21 +51,49 @@ impl Tracker {
     }
 
     /// Why this step could cost a vote or data for good.
-    fn hazard(&self, round: &Round<'_>, step: &Step) -> Option<String> {
-        let (cluster, node) = (&round.look.cluster, &step.node);
-        if step.restart == Some(Restart::WithoutQuorum) && self.fragile.contains(node) {
-            return Some(format!(
-                "the others need the vote of {node}, whose log or disk was not sound when it last answered. Do not restart it: it would not vote again"
-            ));
+    pub(super) fn hazard(&self, round: &Round<'_>, plan: &Plan, first_ms: u64) -> Option<String> {
+        let (cluster, step) = (&round.look.cluster, plan.step()?);
+        let node = &step.node;
+        match Preconditions::of(step).certainty {
+            Certainty::NoHarmYet if self.fragile.contains(node) => Some(format!(
+                "{node} was not restarted, because its log or disk was not sound when it last answered, and it would not vote again"
+            )),
+            Certainty::NoHarmYet => {
+                let open = round.history.open.get(&plan.id);
+                let since_ms =
+                    open.map_or(first_ms, |open| open.retried_ms.unwrap_or(open.seen_ms.min(first_ms)));
+                let other = self.harmed(round, since_ms)?;
+                Some(format!("{node} was not restarted, because {other} did not recover from its restart"))
+            }
+            Certainty::HomeLeads => {
+                let leads = cluster.acting_leader().map(|(_, leader)| &leader.status.cluster_id);
+                (leads != Some(&round.history.cluster_id)).then(|| {
+                    "the cluster that this daemon remembers does not have the majority: nothing is touched".into()
+                })
+            }
+            Certainty::Host | Certainty::Contact | Certainty::NoDispute | Certainty::Agreement => None,
         }
-        let is_home = || {
-            cluster
-                .acting_leader()
-                .is_some_and(|(_, leader)| leader.status.cluster_id == round.history.cluster_id)
+    }
+
+    /// A node that was restarted after `since_ms`, and is worse off: it came back failed, whoever restarted it, or
+    /// this daemon killed it and it did not come back.
+    fn harmed<'a>(&self, round: &Round<'a>, since_ms: u64) -> Option<&'a String> {
+        let (look, history) = (round.look, round.history);
+        let since_seconds = look.at_ms.saturating_sub(since_ms) as f64 / 1000.0;
+        let failed = look.reports().find(|(_, report)| {
+            report.status.role == Role::Failed && report.status.uptime_seconds <= since_seconds
+        });
+        let is_down = |node: &&String| {
+            let is_refused = |view: &NodeView| matches!(view.report, Err(ScrapeFailure::Refused));
+            let starts = history.fault(&fault_key(FaultKind::ProcessCrash, std::slice::from_ref(node)));
+            let is_restarting = self.under_way.get(*node).is_some_and(Repair::is_exclusive);
+            starts.unrepaired_failures > 0
+                || (!is_restarting && look.nodes.get(*node).is_some_and(is_refused))
         };
-        (matches!(step.action, Action::FenceWrites | Action::SetAside) && !is_home()).then(|| {
-            "the cluster that this daemon remembers does not have the majority: nothing is touched".to_owned()
-        })
+        let steps = history.open.values().flat_map(|open| &open.taken);
+        let killed =
+            steps.filter(|past| past.step.action == Action::RestartProcess && past.at_ms >= since_ms);
+        failed.map(|(node, _)| node).or_else(|| killed.map(|past| &past.step.node).find(is_down))
     }
 
     pub(super) fn ask_policy(
@@ -76,9 +103,7 @@ impl Tracker {
         tracked: &TrackedIncident,
         incidents: &[Incident],
     ) -> PolicyDecision {
-        if let Some(why) = plan.step().and_then(|step| self.hazard(round, step)) {
-            return PolicyDecision::Deny { gate: Gate::Evidence, why };
-        }
+        let hazard = self.hazard(round, plan, tracked.first_ms);
         let voters = round.look.voters();
         let healthy = self.sound_nodes(round, incidents, plan.patient());
         let history: AttemptHistory = round.history.fault(&plan.incident.key());
@@ -90,13 +115,15 @@ impl Tracker {
         let circumstances = Circumstances {
             now_ms: round.now_ms(),
             brake: round.history.brake.as_deref(),
-            maintenance: self.maintenance,
-            acknowledged: open.is_some_and(|open| open.acknowledged),
+            maintenance: round.history.maintenance,
+            acknowledged: open.is_some_and(|open| open.acknowledged)
+                || holds::taken_over(round.history, &plan.incident).is_some(),
             observed_at_ms: round.look.at_ms,
             max_evidence_age_ms: round.max_evidence_age_ms,
             blind: round.look.reports().next().is_none(),
             rounds_seen: tracked.rounds,
             busy_with: busy_with.as_deref(),
+            hazard: hazard.as_deref(),
             ambiguity: ambiguity.as_deref(),
             lease: round.lease,
             goes_on: tried && plan.step().is_some_and(|step| step.action != Action::StartProcess),
@@ -139,7 +166,7 @@ impl Tracker {
         let is_over = |repair: &Repair| {
             is_urgent && repair.step.action == Action::RestartProcess && repair.is_back(look)
         };
-        let alone = is_exclusive(plan.step()?.action);
+        let alone = Preconditions::of(plan.step()?).alone;
         let in_the_way = |(node, repair): &(&String, &Repair)| {
             *node == plan.patient() || (alone && repair.is_exclusive() && !is_over(repair))
         };
@@ -157,11 +184,11 @@ fn ambiguity(
     look: &Observation,
     doubts: &DisputedNodes,
 ) -> Option<String> {
-    let action = plan.step()?.action;
-    let replaces = action.is_destructive() || action == Action::Backup;
-    if !replaces && action != Action::RestartProcess {
-        return None;
-    }
+    let replaces = match Preconditions::of(plan.step()?).certainty {
+        Certainty::Agreement => true,
+        Certainty::NoDispute | Certainty::NoHarmYet => false,
+        Certainty::Host | Certainty::Contact | Certainty::HomeLeads => return None,
+    };
     let voters = look.voters();
     let answer = voters.iter().filter(|voter| look.report_of(voter).is_some()).count();
     if replaces && answer < voters.len() / 2 + 1 {
@@ -176,6 +203,10 @@ fn ambiguity(
     match incidents.iter().filter(|incident| incident.key() != plan.incident.key()).find(unsure) {
         Some(other) if other.nodes.is_empty() => Some(of_nobody(other.kind)),
         Some(other) => Some(format!("{} of {}", other.kind, other.nodes.join(", "))),
+        // A slow link may explain a clock offset, and so hide a real one.
+        None if replaces && look.findings.iter().any(|finding| finding.kind == FaultKind::ClockOffset) => {
+            Some(FaultKind::ClockOffset.to_string())
+        }
         None => doubts.undecided().map(of_nobody),
     }
 }

@@ -1,7 +1,7 @@
 //! PURE. When a denied plan needs an operator.
 
 use super::plan::Plan;
-use super::step::{Gate, Lease};
+use super::step::{Action, Gate, Lease};
 use super::{Round, Tracker};
 use crate::observe::incidents::Proof;
 use monitor_observe::Cause;
@@ -13,7 +13,34 @@ const CONTAINED_MS: u64 = 60_000;
 /// An incident is not contained if clients have not been served for this long.
 const OUTAGE_MS: u64 = 10_000;
 
+/// Another daemon that keeps the lease for this long may be stuck.
+const LEASE_TAKEN_MS: u64 = 600_000;
+
 impl Tracker {
+    /// Why the node of a denied plan must not be killed, and what to do instead.
+    pub(super) fn must_not_restart(
+        &self,
+        round: &Round<'_>,
+        plan: &Plan,
+        gate: Gate,
+        first_ms: u64,
+    ) -> Option<String> {
+        let why = match (gate, plan.step()) {
+            (Gate::Policy, None) => round.history.open.get(&plan.id)?.refusal.clone()?,
+            (Gate::Evidence, Some(step)) if step.action == Action::RestartProcess => {
+                self.hazard(round, plan, first_ms)?
+            }
+            _ => return None,
+        };
+        let advice = match round.look.lacks_quorum() {
+            true => {
+                "Do not kill it: its memory may hold the only good copy of the state. Resume it (SIGCONT) or repair its disk, then take a backup"
+            }
+            false => "Fix that before you restart it",
+        };
+        Some(format!("{why}. {advice}"))
+    }
+
     /// Why a plan is denied, with what to do about it, and whether that needs an operator.
     pub(super) fn escalation(
         &self,
@@ -51,12 +78,12 @@ impl Tracker {
                 format!("{why}. Last error: {error}"),
                 gate == Gate::Budget || incident.cause == Cause::CrashLoop,
             ),
-            (Gate::Policy, Some(error)) if incident.cause == Cause::Hung && round.look.lacks_quorum() => (
-                format!(
-                    "{error}. The others need its vote: do not kill it, resume it (SIGCONT) or repair its disk"
-                ),
-                true,
-            ),
+            (Gate::Policy, Some(error)) if incident.cause == Cause::Hung => {
+                (format!("{why}. Last error: {error}"), true)
+            }
+            (Gate::Lease, _) if round.lease == Lease::Taken && age_ms >= LEASE_TAKEN_MS => {
+                (format!("{why}. That has lasted for 10 minutes: check that daemon"), true)
+            }
             // An election that is under way ends by itself.
             (Gate::Quorum, _) if self.leaderless_since_ms.is_some() && !round.look.lacks_quorum() => {
                 (why, lasts(self.leaderless_since_ms, OUTAGE_MS))

@@ -12,8 +12,11 @@ mod circumstances;
 mod containment;
 mod disputed_nodes;
 mod escalation;
+pub mod holds;
 pub mod plan;
 pub mod policy;
+pub mod preconditions;
+mod records;
 pub mod remedy;
 pub mod repair_steps;
 mod repairs;
@@ -21,17 +24,19 @@ pub mod step;
 pub mod timing;
 pub mod verify;
 
-use crate::audit::incident_history::{IncidentHistory, OpenIncident, START_WINDOW_MS, said};
+use crate::audit::incident_history::{IncidentHistory, OpenIncident, START_WINDOW_MS, parse_key, said};
 use crate::audit::record::{DAEMON, Phase, Record};
 use crate::decide::disputed_nodes::DisputedNodes;
 use crate::decide::plan::{Next, Plan, plan};
 use crate::decide::policy::{Policy, PolicyDecision};
+use crate::decide::records::{cause_record, denial, fault_record, fresh_budget};
 use crate::decide::remedy::PlanInput;
 use crate::decide::repairs::Repair;
 use crate::decide::step::{Action, Gate, Lease, Outcome, Step};
 use crate::observe::cluster_identity::{self, Comparison};
 use crate::observe::incidents::{Incident, Proof, incidents_of};
 use crate::observe::observation::{Observation, ProcessState};
+use api::holds::TakeOver;
 use jiff::Timestamp;
 use monitor_observe::{Cause, FaultKind};
 use serde::Serialize;
@@ -121,6 +126,9 @@ pub struct PlanView {
     pub needs_operator: bool,
     /// Whether `holdfast repair retry` makes the daemon act.
     pub can_retry: bool,
+    /// Whether the node must be left running, because it might not start again.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub must_not_restart: bool,
     /// Whether an operator has taken it over.
     pub acknowledged: bool,
     pub standing: PlanState,
@@ -157,11 +165,9 @@ pub struct Decision {
 impl Decision {
     /// Whether there is a step for which the cluster's lease is needed.
     pub fn wants_lease(&self) -> bool {
-        // What this daemon can't do or may not do, another one may.
-        let left_to_others = |gate| {
-            matches!(gate, Some(Gate::Brake | Gate::Policy | Gate::Budget | Gate::Cooldown | Gate::Actuator))
-        };
-        self.plans.iter().any(|plan| !plan.steps.is_empty() && !left_to_others(plan.gate)) && !self.blind
+        // A daemon that kept the lease for a step that is denied would block the other daemons' repairs.
+        let is_due = |gate| matches!(gate, None | Some(Gate::Lease | Gate::Confirmation | Gate::Busy));
+        self.plans.iter().any(|plan| !plan.steps.is_empty() && is_due(plan.gate)) && !self.blind
     }
 }
 
@@ -188,8 +194,8 @@ pub struct Tracker {
     healthy_since_ms: BTreeMap<String, u64>,
     leaderless_since_ms: Option<u64>,
     outage_since_ms: Option<u64>,
-    /// Maintenance mode, as last reported.
-    maintenance: bool,
+    /// Since when the incident of each take-over has not been seen; 0 if this daemon has seen it.
+    unseen_since_ms: BTreeMap<TakeOver, u64>,
     /// Nodes whose last report said that their log would not survive a restart.
     fragile: BTreeSet<String>,
     doubts: DisputedNodes,
@@ -260,6 +266,12 @@ impl Tracker {
                 ..record
             });
         }
+        let maintenance = round.look.reports().next().map(|_| round.look.maintenance());
+        if let Some(enabled) = maintenance.filter(|enabled| *enabled != round.history.maintenance) {
+            let detail = if enabled { "the cluster is in maintenance" } else { "maintenance has ended" };
+            let record = Record::new(round.at, DAEMON, Phase::Config, round.generation, detail);
+            decision.records.push(Record { maintenance, ..record });
+        }
         // An outcome of this very round already counts for its cooldown and budget.
         let mut history = round.history.clone();
         decision.records.iter().for_each(|record| history.take(record));
@@ -289,6 +301,7 @@ impl Tracker {
             self.decide(round, incident, &incidents, &mut decision);
         }
         self.forget(round, &seen, &mut decision);
+        self.end_take_overs(round, &mut decision);
         self.renew_budgets(round, &mut decision);
         if self.is_repairing() || !self.unfinished.is_empty() {
             decision.pace = CheckUrgency::Verifying;
@@ -393,6 +406,9 @@ impl Tracker {
                 format!("first seen {:.1} s ago, in {} rounds", age_ms as f64 / 1000.0, tracked.rounds);
             decision.records.push(cause_record(round, &plan, Phase::Seen, detail));
         }
+        let followed = holds::follow_take_over(round, &plan).filter(|_| confirmed || open.is_some());
+        let acknowledged = followed.is_some() || open.is_some_and(|open| open.acknowledged);
+        decision.records.extend(followed);
         match (verdict, plan.step()) {
             (PolicyDecision::Allow, Some(step)) => {
                 let mut intent = cause_record(round, &plan, Phase::Intent, step.to_string());
@@ -405,12 +421,16 @@ impl Tracker {
             }
             (PolicyDecision::Allow, None) => {}
             (PolicyDecision::Deny { gate, why }, _) => {
-                let (why, escalates) = self.escalation(round, &plan, gate, why, age_ms);
+                let warning = self.must_not_restart(round, &plan, gate, tracked.first_ms);
+                let must_not_restart = warning.is_some();
+                let (why, escalates) = warning
+                    .map_or_else(|| self.escalation(round, &plan, gate, why, age_ms), |why| (why, true));
                 let record = denial(round, &plan, gate, why.clone(), rule.escalate && escalates);
                 let is_contained = gate == Gate::Contained && self.outage_since_ms.is_none();
                 let standing = if is_contained { PlanState::Contained } else { PlanState::Denied };
                 let mut view = plan_view(&plan, standing, Some(gate), why, age_ms);
-                view.acknowledged = open.is_some_and(|open| open.acknowledged);
+                (view.acknowledged, view.must_not_restart) = (acknowledged, must_not_restart);
+                view.can_retry |= must_not_restart;
                 view.needs_operator = confirmed && record.phase == Phase::NeedsPerson;
                 if !matches!(incident.proof, Proof::Alive { .. }) || age_ms >= BINDING_MS || open.is_some() {
                     decision.plans.push(view);
@@ -502,11 +522,9 @@ impl Tracker {
             }
         }
         for (key, _) in round.history.faults.iter().filter(|(_, fault)| !fault.is_fresh()) {
-            let Some((kind, nodes)) = key.split_once('/') else { continue };
-            let Some(kind) = FaultKind::parse(kind).filter(|_| !self.faults.contains_key(key)) else {
+            let Some((kind, nodes)) = parse_key(key).filter(|_| !self.faults.contains_key(key)) else {
                 continue;
             };
-            let nodes: Vec<String> = nodes.split(',').filter(|n| !n.is_empty()).map(str::to_owned).collect();
             let hold_ms = round.policy.rule(kind).cooldown_ms.max(MIN_HEALTHY_HOLD_MS);
             let is_well = |node: &String| {
                 self.healthy_since_ms
@@ -563,6 +581,7 @@ fn plan_view(plan: &Plan, standing: PlanState, gate: Option<Gate>, why: String, 
         next_step: plan.step().map(Step::to_string),
         needs_operator: false,
         acknowledged: false,
+        must_not_restart: false,
         can_retry: matches!(gate, Some(Gate::Budget | Gate::Cooldown)),
         cause: Some(plan.incident.cause),
         standing,
@@ -572,58 +591,4 @@ fn plan_view(plan: &Plan, standing: PlanState, gate: Option<Gate>, why: String, 
         generation: plan.generation,
         age_ms,
     }
-}
-
-/// A record that gives a fault its whole budget again.
-pub fn fresh_budget(
-    at: Timestamp,
-    id: &str,
-    generation: u64,
-    kind: FaultKind,
-    nodes: Vec<String>,
-    detail: impl Into<String>,
-) -> Record {
-    let mut record = Record::new(at, id, Phase::Cleared, generation, detail);
-    record.kind = Some(kind);
-    record.nodes = nodes;
-    record.on = Some(true);
-    record
-}
-
-fn cause_record(round: &Round<'_>, plan: &Plan, phase: Phase, detail: String) -> Record {
-    let mut record = Record::new(round.at, &plan.id, phase, plan.generation, detail);
-    (record.kind, record.cause) = (Some(plan.incident.kind), Some(plan.incident.cause));
-    record.nodes = plan.incident.nodes.clone();
-    record.epoch = round.lease.epoch();
-    if matches!(phase, Phase::Seen | Phase::Intent | Phase::NeedsPerson) {
-        record.evidence = plan.incident.evidence.clone();
-        record.evidence.extend(round.look.witness.iter().cloned());
-    }
-    record
-}
-
-pub(crate) fn fault_record(
-    round: &Round<'_>,
-    id: &str,
-    open: &OpenIncident,
-    phase: Phase,
-    detail: &str,
-) -> Record {
-    let mut record = Record::new(round.at, id, phase, round.generation, detail);
-    record.kind = Some(open.kind);
-    record.nodes = open.nodes.clone();
-    record.epoch = round.lease.epoch();
-    record
-}
-
-/// What is written when a gate denies.
-fn denial(round: &Round<'_>, plan: &Plan, gate: Gate, why: String, escalates: bool) -> Record {
-    let dry_run = gate == Gate::DryRun;
-    let phase = if escalates { Phase::NeedsPerson } else { Phase::Denied };
-    let would = plan.step().map(|step| format!("would {step}"));
-    let detail = would.filter(|_| dry_run).unwrap_or(why);
-    let mut record = cause_record(round, plan, phase, detail);
-    record.gate = Some(gate);
-    record.outcome = dry_run.then_some(Outcome::DryRun);
-    record
 }

@@ -7,9 +7,10 @@
 //! Invariant: a step that failed is not repeated for the same fault, except the start of a dead process
 //! and a containment, which have a budget and a cooldown ([`crate::decide::policy`]). At the end of its ladder a fault waits for an operator.
 
+use crate::decide::preconditions::{BackupNeed, Preconditions, QuorumNeed};
 use crate::decide::remedy::{PlanInput, Remedy};
 use crate::decide::repair_steps::remedy;
-use crate::decide::step::{Action, Outcome, PastStep, Restart, Step};
+use crate::decide::step::{Action, Outcome, PastStep, Step};
 use crate::observe::incidents::Incident;
 use monitor_observe::FaultKind;
 
@@ -100,13 +101,14 @@ fn with_backup(step: Step, input: &PlanInput<'_>) -> Next {
         .taken
         .iter()
         .any(|past| past.step.action == Action::Backup && past.outcome == Some(Outcome::Done));
-    if !input.backup || !step.action.is_destructive() || has_backup {
+    let need = Preconditions::of(&step).backup;
+    if !input.backup || need == BackupNeed::None || has_backup {
         return Next::Take(step);
     }
     let backup = Step::new(Action::Backup, &step.node);
     match is_spent(&backup, input) {
         false => Next::Take(backup),
-        true if step.action.replaces_only_damage() => Next::Take(step),
+        true if need == BackupNeed::Attempted => Next::Take(step),
         true => Next::Operator(format!(
             "would {step}, but no backup could be taken before; see the audit for why, or set `backup_before_recovery` to false"
         )),
@@ -150,14 +152,12 @@ pub const fn risk(step: &Step, kind: FaultKind, serves: bool) -> Risk {
         FaultKind::ResourceExhaustion => serves,
         _ => false,
     };
-    match (step.action, kind) {
-        _ if matches!(step.restart, Some(Restart::WithoutQuorum)) => Risk::None,
-        _ if matches!(step.restart, Some(Restart::Orderly)) => Risk::Orderly,
-        (Action::FenceWrites | Action::SetAside | Action::ReplaceMember, _) => Risk::RepairsBroken,
-        (Action::RestartProcess | Action::ForceSync | Action::Rejoin, _) if works => Risk::TakesWorking,
-        (Action::RestartProcess | Action::ForceSync | Action::Rejoin, _) => Risk::RepairsBroken,
-        // It is for nothing if the step that it precedes may not be taken.
-        (Action::Backup, FaultKind::StateDivergence | FaultKind::LogCorruption) => Risk::RepairsBroken,
-        _ => Risk::None,
+    match Preconditions::of(step).quorum {
+        QuorumNeed::None => Risk::None,
+        QuorumNeed::AllOthers => Risk::Orderly,
+        QuorumNeed::Majority if works => Risk::TakesWorking,
+        // A rebuild of the database takes no voter away.
+        QuorumNeed::OfNextStep if matches!(kind, FaultKind::DatabaseCorruption) => Risk::None,
+        QuorumNeed::Majority | QuorumNeed::OfNextStep => Risk::RepairsBroken,
     }
 }

@@ -5,7 +5,8 @@
 
 use crate::audit::incident_history::{AttemptHistory, START_WINDOW_MS};
 use crate::decide::plan::{Next, Plan, Risk, risk};
-use crate::decide::step::{Action, Gate, Lease, Restart, Step};
+use crate::decide::preconditions::{Certainty, Preconditions};
+use crate::decide::step::{Action, Gate, Lease, Step};
 use monitor_observe::FaultKind;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -121,6 +122,8 @@ pub struct Circumstances<'a> {
     pub rounds_seen: u32,
     /// A repair that is under way and has to end first.
     pub busy_with: Option<&'a str>,
+    /// Why the step could cost a vote or data for good.
+    pub hazard: Option<&'a str>,
     /// Something else that is wrong, and that leaves open whether this step is right.
     pub ambiguity: Option<&'a str>,
     /// The cluster's lease for repairs.
@@ -215,10 +218,8 @@ pub fn judge(plan: &Plan, policy: &Policy, now: &Circumstances<'_>) -> PolicyDec
         let why = format!("seen in {} of {} rounds", now.rounds_seen, rule.confirmations_rounds);
         return deny(Gate::Confirmation, why);
     }
-    if let Some(why) =
-        now.lease.fault(step.action).filter(|_| !now.dry_run && step.restart != Some(Restart::WithoutQuorum))
-    {
-        return deny(Gate::Lease, why);
+    if let Some(why) = Preconditions::of(step).lease.unmet(now.lease).filter(|_| !now.dry_run) {
+        return deny(Gate::Lease, why.into());
     }
     if now.dry_run {
         return deny(Gate::DryRun, "only looking: --dry-run".into());
@@ -226,21 +227,23 @@ pub fn judge(plan: &Plan, policy: &Policy, now: &Circumstances<'_>) -> PolicyDec
     PolicyDecision::Allow
 }
 
-/// Checks what else is happening in the cluster. Starting a dead process is allowed despite maintenance, an
-/// acknowledgement or other faults: it takes nothing away.
+/// Checks what else is happening in the cluster.
 fn circumstances(step: &Step, now: &Circumstances<'_>) -> Option<(Gate, String)> {
-    let starts = step.action == Action::StartProcess;
-    if now.maintenance && !starts {
+    let needs = Preconditions::of(step);
+    if now.maintenance && needs.yields_to_operator {
         return Some((Gate::Maintenance, "the cluster is in maintenance mode".into()));
     }
-    if now.acknowledged && !starts {
+    if now.acknowledged && needs.yields_to_operator {
         return Some((Gate::Acknowledged, "an operator has taken over this fault".into()));
     }
     if now.now_ms.saturating_sub(now.observed_at_ms) > now.max_evidence_age_ms {
         return Some((Gate::Evidence, format!("the evidence is older than {} ms", now.max_evidence_age_ms)));
     }
-    if now.blind && !starts && step.restart != Some(Restart::WithoutQuorum) {
+    if now.blind && !matches!(needs.certainty, Certainty::Host | Certainty::NoHarmYet) {
         return Some((Gate::Evidence, "no node answers; the daemon itself may be cut off".into()));
+    }
+    if let Some(why) = now.hazard {
+        return Some((Gate::Evidence, why.to_owned()));
     }
     if let Some(other) = now.ambiguity {
         let why = format!(

@@ -10,9 +10,11 @@
 use crate::audit::incident_history::{OpenIncident, fault_key};
 use crate::audit::record::{Phase, Record};
 use crate::decide::plan::Plan;
-use crate::decide::step::{Action, Outcome, Step};
+use crate::decide::preconditions::Preconditions;
+use crate::decide::records::fault_record;
+use crate::decide::step::{Action, Gate, Outcome, Step};
 use crate::decide::verify::{self, Judgement, Target};
-use crate::decide::{Decision, PlanState, PlanView, Round, Tracker, fault_record};
+use crate::decide::{Decision, PlanState, PlanView, Round, Tracker};
 use crate::error::RecoveryError;
 use crate::observe::observation::{Observation, ProcessState};
 use api::cluster::Role;
@@ -79,7 +81,7 @@ impl Repair {
 
     /// Whether no other such repair may run beside it, on whatever node.
     pub(crate) const fn is_exclusive(&self) -> bool {
-        is_exclusive(self.step.action)
+        Preconditions::of(&self.step).alone
     }
 
     fn judge(&mut self, round: &Round<'_>) -> Judgement {
@@ -146,6 +148,7 @@ impl Repair {
             needs_operator: false,
             acknowledged: false,
             can_retry: false,
+            must_not_restart: false,
             standing: PlanState::Verifying,
             gate: None,
             why,
@@ -164,15 +167,6 @@ impl Repair {
         record.took_ms = Some(round.now_ms().saturating_sub(self.first_ms));
         record
     }
-}
-
-/// Steps of which there is one at a time in the whole cluster: they replace data, or take a node away.
-pub(crate) const fn is_exclusive(action: Action) -> bool {
-    action.is_destructive()
-        || matches!(
-            action,
-            Action::RestartProcess | Action::Backup | Action::SetAside | Action::ReplaceMember
-        )
 }
 
 impl Tracker {
@@ -203,11 +197,14 @@ impl Tracker {
         result: Result<String, RecoveryError>,
         at: Timestamp,
     ) -> Option<Record> {
+        let is_refused = matches!(result, Err(RecoveryError::WouldNotStart { .. }));
         let (outcome, detail) = match result {
             Ok(answer) if step.action.ends_with_its_answer() => (Some(Outcome::Done), answer),
             Ok(answer) => (None, answer),
             Err(e @ RecoveryError::NotStarted { .. }) => (Some(Outcome::Gone), e.to_string()),
-            Err(e @ RecoveryError::LeaseLost { .. }) => (Some(Outcome::Interrupted), e.to_string()),
+            Err(e @ (RecoveryError::LeaseLost { .. } | RecoveryError::CalledOff { .. })) => {
+                (Some(Outcome::Interrupted), e.to_string())
+            }
             Err(e) => (Some(Outcome::Failed), e.to_string()),
         };
         match outcome {
@@ -221,7 +218,7 @@ impl Tracker {
         let mut record = Record::new(at, &plan.id, phase, plan.generation, detail);
         record.kind = Some(plan.incident.kind);
         record.nodes = plan.incident.nodes.clone();
-        record.outcome = outcome;
+        (record.outcome, record.gate) = (outcome, is_refused.then_some(Gate::Evidence));
         Some(record)
     }
 

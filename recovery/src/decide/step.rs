@@ -93,11 +93,6 @@ impl Action {
         matches!(self, Action::RebuildDatabase | Action::ForceSync | Action::Rejoin)
     }
 
-    /// Whether all that is replaced is a file that is damaged, and goes into quarantine.
-    pub(super) const fn replaces_only_damage(self) -> bool {
-        matches!(self, Action::RebuildDatabase | Action::Rejoin)
-    }
-
     /// Whether the step is over with its answer, and whether the fault ends is the next look's question.
     pub const fn ends_with_its_answer(self) -> bool {
         self.is_repeatable()
@@ -355,30 +350,5 @@ impl Lease {
             Lease::Held(epoch) => Some(epoch),
             _ => None,
         }
-    }
-
-    /// Why this daemon may not do that now.
-    pub fn fault(self, action: Action) -> Option<String> {
-        let why = match (self, action) {
-            // A start takes nothing away, and a leader that is the fault may never grant the lease.
-            (_, Action::StartProcess)
-            | (Lease::Held(_), _)
-            | (Lease::Unavailable, Action::TransferLeadership) => {
-                return None;
-            }
-            (Lease::Asked | Lease::Unavailable, _)
-                if action.is_containment() || action == Action::StepDown =>
-            {
-                return None;
-            }
-            (Lease::Asked, _) => "the cluster was asked for the lease `recovery`",
-            (Lease::Taken, _) => {
-                "another recovery daemon holds the lease `recovery` and repairs; this one watches"
-            }
-            (Lease::Unavailable, _) => {
-                "the cluster gives no lease `recovery`: it has no leader, or does not take this daemon's token"
-            }
-        };
-        Some(why.to_owned())
     }
 }

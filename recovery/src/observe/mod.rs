@@ -6,6 +6,7 @@ pub mod detection;
 pub mod incidents;
 pub mod observation;
 pub mod probes;
+pub mod relay;
 
 use crate::act::Actuators;
 use crate::act::processes::is_starved;

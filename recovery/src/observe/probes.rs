@@ -3,22 +3,20 @@
 //!
 //! None of these is evidence. They only make the daemon look.
 //!
-//! A check-in also carries the pause and this daemon's incidents. The nodes pass both on to other daemons and to
+//! A check-in also carries the holds and this daemon's incidents. The nodes pass both on to other daemons and to
 //! the monitor, which needs no quorum.
 
+use super::relay::Relay;
 use crate::config::Config;
 use crate::error::RecoveryError;
 use crate::status::Shared;
-use api::cluster::{Health, HealthStatus};
-use api::service::CheckedIn;
-use client::http::{Access, scheme};
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{Interest, unix::AsyncFd};
 
-/// Between two probes of a node, and the longest that one may take.
+/// Between two probes of a node.
 const PROBE_EVERY: Duration = Duration::from_secs(1);
 /// The largest answer to a probe, and the longest line of the monitor's stream that is read.
 const MAX_ANSWER_BYTES: usize = 256 * 1024;
@@ -27,29 +25,11 @@ const RECONNECT: Duration = Duration::from_secs(5);
 /// The monitor sends a keep-alive every 10 s.
 const STREAM_SILENCE: Duration = Duration::from_secs(30);
 
-/// Probes every node for as long as the runtime lives. A dry run does not check in: it repairs nothing.
-pub fn start(config: &Config, shared: &Arc<Shared>, wakes: bool, dry_run: bool) -> Result<(), RecoveryError> {
+/// Probes every node for as long as the runtime lives.
+pub fn start(config: &Config, relay: &Relay, shared: &Arc<Shared>, wakes: bool) -> Result<(), RecoveryError> {
     let setup = |why: String| RecoveryError::Setup { what: "probes", why };
-    let access = Access::from_flags(config.token_file.as_deref(), config.ca_path.as_deref())
-        .map_err(|e| setup(e.to_string()))?;
-    let http = access.builder(config.enable_tls).map_err(|e| setup(e.to_string()))?;
-    let http = http
-        .no_proxy()
-        .redirect(reqwest::redirect::Policy::none())
-        .timeout(PROBE_EVERY)
-        .build()
-        .map_err(|e| setup(e.to_string()))?;
-    for node in &config.nodes {
-        let url = format!("{}://{}", scheme(config.enable_tls), node.address());
-        let probe = Probe {
-            node: node.id.clone(),
-            url,
-            http: http.clone(),
-            access: access.clone(),
-            shared: shared.clone(),
-            dry_run,
-        };
-        tokio::spawn(probe.run(wakes));
+    for node in relay.urls.keys() {
+        tokio::spawn(probe(node.clone(), relay.clone(), shared.clone(), wakes));
     }
     if let Some(url) = config.monitor_url.as_ref().filter(|_| wakes) {
         let http = client::http::marked()
@@ -66,56 +46,33 @@ pub fn start(config: &Config, shared: &Arc<Shared>, wakes: bool, dry_run: bool) 
     Ok(())
 }
 
-struct Probe {
-    node: String,
-    url: String,
-    http: reqwest::Client,
-    access: Access,
-    shared: Arc<Shared>,
-    dry_run: bool,
-}
-
-impl Probe {
-    async fn run(self, wakes: bool) {
-        let mut ticks = tokio::time::interval(PROBE_EVERY);
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut before = None;
-        loop {
-            tokio::select! {
-                _ = ticks.tick() => {}
-                () = self.shared.check_in_now.notified() => {}
-            }
-            let answer = self.ask().await;
-            let mut published = self.shared.published.write();
-            let now = answer.as_ref().map(|a| (a.boot_nonce.clone(), a.cluster_id.clone(), a.term));
-            let has_changed = std::mem::replace(&mut before, now.clone()) != now;
-            let is_troubled = answer.as_ref().is_none_or(|answer| answer.trouble.is_some());
-            if answer.as_ref().is_some_and(|answer| answer.pause > published.check_in.pause) {
-                self.shared.wake.notify_one();
-            } else if wakes && (has_changed || (is_troubled && !published.non_members.contains(&self.node))) {
-                self.shared.suspicion.notify_one();
-            }
-            published.probes.insert(self.node.clone(), answer);
+async fn probe(node: String, relay: Relay, shared: Arc<Shared>, wakes: bool) {
+    let mut ticks = tokio::time::interval(PROBE_EVERY);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let (mut before, mut holds_before) = (None, None);
+    loop {
+        tokio::select! {
+            _ = ticks.tick() => {}
+            () = shared.check_in_now.notified() => {}
         }
-    }
-
-    /// A node of an earlier release has no check-in, and is asked for its health instead.
-    async fn ask(&self) -> Option<CheckedIn> {
-        if !self.dry_run {
-            let check_in = self.shared.published.read().check_in.clone();
-            let request = self.http.post(format!("{}/api/admin/check_in", self.url)).json(&check_in);
-            let answer = self.access.authorize(request).send().await.ok()?;
-            let is_known = answer.status().is_success();
-            // Read in either case, so that the connection is kept.
-            let checked_in = read(answer).await;
-            if is_known {
-                return checked_in;
-            }
+        let check_in = shared.published.read().next_check_in();
+        let answer = relay.check_in(&relay.urls[&node], &check_in).await;
+        let mut published = shared.published.write();
+        let told = answer.as_ref().map(|answer| &answer.checked_in);
+        let now = told.map(|told| (told.boot_nonce.clone(), told.cluster_id.clone(), told.term));
+        let has_changed = std::mem::replace(&mut before, now.clone()) != now;
+        let is_troubled = told.is_none_or(|told| told.trouble.is_some());
+        // The daemon has to know of a hold, or of maintenance, before the nodes stop answering.
+        let holds = answer.as_ref().map(|answer| (answer.holds(), answer.maintenance));
+        let is_news = holds.as_ref().is_some_and(|(holds, maintenance)| {
+            !published.holds.includes(holds) || *maintenance != published.maintenance
+        });
+        if std::mem::replace(&mut holds_before, holds) != holds_before && is_news {
+            shared.wake.notify_one();
+        } else if wakes && (has_changed || (is_troubled && !published.non_members.contains(&node))) {
+            shared.suspicion.notify_one();
         }
-        let request = self.access.authorize(self.http.get(format!("{}/api/health", self.url)));
-        let health: Health = read(request.send().await.ok()?).await?;
-        let trouble = (health.status != HealthStatus::Ok).then(|| health.status.as_str().to_owned());
-        Some(CheckedIn { trouble, ..CheckedIn::default() })
+        published.note_probe(&node, answer);
     }
 }
 

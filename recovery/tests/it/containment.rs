@@ -5,10 +5,9 @@ use crate::simulated::Daemon;
 use api::cluster::{HealthStatus, Report, Role};
 use api::service::{Containment, MAX_CONTAINMENT_MS};
 use monitor_observe::Cause::{self, *};
+use recovery::decide::PlanState;
 use recovery::decide::step::Lease;
-use recovery::decide::{Decision, PlanState};
 use recovery::observe::observation::{NodeView, Observation, ProcessState};
-use std::ops::Range;
 
 fn all_well() -> [NodeView; 3] {
     [well("n1"), well("n2"), well("n3")]
@@ -18,16 +17,9 @@ fn with(cause: Cause, nodes: &[&str], look: Observation) -> Observation {
     Observation { findings: vec![found(cause, nodes)], ..look }
 }
 
-/// Shows the daemon this look once a second.
-fn watch(daemon: &mut Daemon, seconds: Range<u64>, look: &Observation) -> Decision {
-    let decisions: Vec<_> =
-        seconds.map(|second| daemon.sees(&Observation { at_ms: second * 1_000, ..look.clone() })).collect();
-    decisions.into_iter().next_back().unwrap()
-}
-
 fn steps_in(seconds: u64, look: &Observation) -> Vec<String> {
     let mut daemon = Daemon::repairing();
-    watch(&mut daemon, 1..seconds, look);
+    daemon.watch(1..seconds, look);
     daemon.steps
 }
 
@@ -56,9 +48,9 @@ fn only_a_configured_spare_replaces_a_voter_and_only_after_its_time() {
     assert!(steps_in(1_000, &gone).is_empty());
     let mut daemon = Daemon::repairing();
     (daemon.policy.spares, daemon.policy.dead_node_ms) = (vec!["n4".into()], 100_000);
-    watch(&mut daemon, 1..100, &gone);
+    daemon.watch(1..100, &gone);
     assert!(daemon.steps.is_empty());
-    watch(&mut daemon, 100..200, &gone);
+    daemon.watch(100..200, &gone);
     assert_eq!(daemon.steps, ["replace n2 with the spare n4"]);
 }
 
@@ -70,19 +62,19 @@ fn a_slow_node_is_contained_then_reported_and_released_when_it_is_fast_again() {
         || look_with(0, all_well(), |node, service| service.containment = (node == "n2").then_some(in_force));
     for cause in [SlowLink, SlowDisk, Cpu, RepeatedElections] {
         let mut daemon = Daemon::repairing();
-        watch(&mut daemon, 1..3, &with(cause, &["n2"], look(0, all_well())));
-        let plan = watch(&mut daemon, 3..50, &with(cause, &["n2"], contained())).plans.remove(0);
+        daemon.watch(1..3, &with(cause, &["n2"], look(0, all_well())));
+        let plan = daemon.watch(3..50, &with(cause, &["n2"], contained())).plans.remove(0);
         assert_eq!((plan.standing, plan.needs_operator), (PlanState::Contained, false));
-        assert!(watch(&mut daemon, 50..100, &with(cause, &["n2"], contained())).plans[0].needs_operator);
+        assert!(daemon.watch(50..100, &with(cause, &["n2"], contained())).plans[0].needs_operator);
         let mut daemon = daemon.restarted();
-        watch(&mut daemon, 100..102, &contained());
-        watch(&mut daemon, 102..104, &look(0, all_well()));
+        daemon.watch(100..102, &contained());
+        daemon.watch(102..104, &look(0, all_well()));
         assert_eq!(daemon.steps, ["keep leadership and reads away from n2", "end the containment of n2"]);
         assert!(daemon.history.open.is_empty());
-        watch(&mut daemon, 104..106, &with(cause, &["n2"], look(0, all_well())));
-        watch(&mut daemon, 106..160, &contained());
+        daemon.watch(104..106, &with(cause, &["n2"], look(0, all_well())));
+        daemon.watch(106..160, &contained());
         assert_eq!(daemon.steps.len(), 3, "a cause that came back stays contained for a minute");
-        watch(&mut daemon, 160..166, &contained());
+        daemon.watch(160..166, &contained());
         assert_eq!(daemon.steps[3], "end the containment of n2");
     }
 }
@@ -91,7 +83,7 @@ fn a_slow_node_is_contained_then_reported_and_released_when_it_is_fast_again() {
 fn timers_are_stretched_within_their_bound_and_without_a_lease() {
     let far = |node| reporting(node, |r| r.status.peers[0].rtt_ms = Some(5_000.0));
     let mut daemon = Daemon { lease: Lease::Unavailable, ..Daemon::repairing() };
-    watch(&mut daemon, 1..4, &with(RepeatedElections, &[], look(0, ["n1", "n2", "n3"].map(far))));
+    daemon.watch(1..4, &with(RepeatedElections, &[], look(0, ["n1", "n2", "n3"].map(far))));
     assert_eq!(daemon.steps, ["stretch the election timers of n1, n2, n3 by 8"]);
 }
 
@@ -120,15 +112,42 @@ fn a_hung_majority_is_restarted_one_at_a_time_unless_a_log_was_damaged() {
     let lonely =
         |node| reporting(node, |r| (r.status.role, r.status.current_leader) = (Role::Candidate, None));
     let mut daemon = Daemon { lease: Lease::Unavailable, ..Daemon::repairing() };
-    watch(&mut daemon, 1..3, &look(0, [paused(), paused(), paused()]));
+    daemon.watch(1..3, &look(0, [paused(), paused(), paused()]));
     assert_eq!(daemon.steps, ["restart the process of n1"]);
-    watch(&mut daemon, 3..4, &look(0, [lonely("n1"), paused(), paused()]));
+    daemon.watch(3..4, &look(0, [lonely("n1"), paused(), paused()]));
     assert_eq!(daemon.steps[1..], ["restart the process of n2"]);
 
     let mut daemon = Daemon { lease: Lease::Unavailable, ..Daemon::repairing() };
-    watch(&mut daemon, 1..2, &look(0, [well("n1"), reporting("n2", |r| r.log.healthy = false), well("n3")]));
-    let decision = watch(&mut daemon, 2..30, &look(0, [lonely("n1"), paused(), silent()]));
+    daemon.watch(1..2, &look(0, [well("n1"), reporting("n2", |r| r.log.healthy = false), well("n3")]));
+    let decision = daemon.watch(2..30, &look(0, [lonely("n1"), paused(), silent()]));
     assert!(daemon.steps.is_empty() && decision.plans[0].needs_operator, "{decision:?}");
+}
+
+#[test]
+fn a_restart_that_left_a_node_failed_ends_the_restarts_of_every_daemon_until_an_operator_asks() {
+    let lonely = reporting("n3", |r| (r.status.role, r.status.current_leader) = (Role::Candidate, None));
+    let failed = |uptime_seconds| {
+        reporting("n1", |r| {
+            (r.status.role, r.status.current_leader, r.status.uptime_seconds) =
+                (Role::Failed, None, uptime_seconds)
+        })
+    };
+    // Another daemon restarts n1 while this one is paused.
+    let mut daemon = Daemon { lease: Lease::Unavailable, ..Daemon::repairing() };
+    daemon.history.brake = Some("for a moment".into());
+    daemon.watch(1..10, &look(0, [silent(), paused(), lonely.clone()]));
+    daemon.history.brake = None;
+    let decision = daemon.watch(10..20, &look(0, [failed(1.0), paused(), lonely.clone()]));
+    let plan = decision.plans.iter().find(|plan| plan.must_not_restart).unwrap();
+    assert!(daemon.steps.is_empty() && plan.needs_operator && plan.can_retry, "{plan:?}");
+    assert!(
+        plan.why
+            .starts_with("n2 was not restarted, because n1 did not recover from its restart. Do not kill")
+    );
+    let at = jiff::Timestamp::from_second(20).unwrap();
+    daemon.write(recovery::decide::holds::retry(&daemon.history, at, &plan.id, "ada").unwrap());
+    daemon.watch(20..22, &look(0, [failed(11.0), paused(), lonely]));
+    assert_eq!(daemon.steps, ["restart the process of n2"]);
 }
 
 #[test]
@@ -137,7 +156,7 @@ fn a_stray_is_set_aside_only_behind_its_fence_and_for_the_remembered_cluster() {
     let steps = steps_in(10, &stray);
     assert!(steps.len() == 2 && steps[0].starts_with("fence") && steps[1].starts_with("set"), "{steps:?}");
     let mut refused = Daemon { fails: Some("fence"), ..Daemon::repairing() };
-    assert!(watch(&mut refused, 1..100, &stray).plans[0].needs_operator);
+    assert!(refused.watch(1..100, &stray).plans[0].needs_operator);
     assert_eq!(refused.steps.len(), 1);
     let usurped = [well_in("d", None, "n1"), well_in("d", None, "n2"), well("n3")];
     assert!(steps_in(100, &with(StrayCluster, &["n3"], look(0, usurped))).is_empty());
@@ -149,7 +168,7 @@ fn without_auto_restart_or_during_a_pause_nothing_is_touched_and_an_operator_hea
         let mut paused = Daemon::repairing();
         paused.history.brake = Some("for an upgrade".into());
         for mut daemon in [Daemon::new(), paused] {
-            let decision = watch(&mut daemon, 1..40, &with(cause, &["n1"], look(0, all_well())));
+            let decision = daemon.watch(1..40, &with(cause, &["n1"], look(0, all_well())));
             assert!(daemon.steps.is_empty() && decision.plans[0].needs_operator, "{decision:?}");
         }
     }
@@ -159,11 +178,9 @@ fn without_auto_restart_or_during_a_pause_nothing_is_touched_and_an_operator_hea
 fn a_removed_node_is_not_started_even_by_a_new_daemon_after_a_power_loss() {
     let without_n3 = |node| reporting(node, |r| r.status.voters.truncate(2));
     let mut daemon = Daemon::repairing();
-    assert!(
-        watch(&mut daemon, 1..10, &look(0, [without_n3("n1"), without_n3("n2"), dead()])).plans.is_empty()
-    );
+    assert!(daemon.watch(1..10, &look(0, [without_n3("n1"), without_n3("n2"), dead()])).plans.is_empty());
     let mut daemon = daemon.restarted();
-    watch(&mut daemon, 10..12, &look(0, [dead(), dead(), dead()]));
+    daemon.watch(10..12, &look(0, [dead(), dead(), dead()]));
     assert_eq!(daemon.steps, ["start the process of n1", "start the process of n2"]);
 }
 
@@ -181,7 +198,7 @@ fn a_spare_replaces_a_dead_voter_that_no_restart_brings_back_but_no_stopped_one(
         let nodes = [reporting("n1", cut_from("n2")), node, reporting("n3", cut_from("n2")), learner];
         let mut daemon = Daemon::repairing();
         (daemon.policy.spares, daemon.policy.dead_node_ms) = (vec!["n4".into()], 100_000);
-        watch(&mut daemon, 1..200, &look_with(0, nodes, |_, _| {}));
+        daemon.watch(1..200, &look_with(0, nodes, |_, _| {}));
         assert_eq!(
             daemon.steps.iter().filter(|step| step.contains("spare")).count(),
             replacements,

@@ -44,6 +44,7 @@ fn calm<'a>(history: &'a AttemptHistory, voters: &'a [String], healthy: &'a [Str
         blind: false,
         rounds_seen: 2,
         busy_with: None,
+        hazard: None,
         ambiguity: None,
         lease: Lease::Asked,
         goes_on: false,
@@ -313,4 +314,21 @@ fn a_pod_that_is_replaced_is_neither_stopped_nor_cut_off() {
         matches!(after(recovery::decide::repair_steps::PENDING_GRACE_MS), Next::Operator(_)),
         "it does not come back"
     );
+}
+
+#[test]
+fn the_manual_has_the_preconditions_of_every_step() {
+    use recovery::decide::preconditions::Preconditions;
+    use recovery::decide::step::{Action, Restart, Step};
+    let manual = include_str!("../../../docs/recovery.md");
+    let restart = |restart| Step { restart: Some(restart), ..Step::new(Action::RestartProcess, "n1") };
+    let plain = Action::ALL.map(|action| (format!("`{}`", action.as_str()), Step::new(action, "n1")));
+    let special =
+        [("orderly restart", Restart::Orderly), ("restart without a quorum", Restart::WithoutQuorum)];
+    for (name, step) in plain.into_iter().chain(special.map(|(name, kind)| (name.to_owned(), restart(kind))))
+    {
+        let conditions = Preconditions::of(&step).to_string();
+        let has_it = |row: &str| matches!(row.split(" | ").collect::<Vec<_>>()[..], [steps, said, _] if steps.contains(&name) && said == conditions);
+        assert!(manual.lines().any(has_it), "docs/recovery.md lacks the row | {name} | {conditions} | … |");
+    }
 }

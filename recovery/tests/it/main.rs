@@ -6,6 +6,8 @@ mod containment;
 mod decisions;
 mod fake;
 mod gates;
+mod holds;
+mod privileges;
 mod process;
 mod program;
 mod repair_steps;

@@ -7,6 +7,7 @@ use recovery::act::Actuators;
 use recovery::act::process::ProcessActuator;
 use recovery::act::service::Systemd;
 use recovery::config::ProcessSpec;
+use recovery::decide::preconditions::StartProof;
 use recovery::error::RecoveryError;
 use recovery::observe::observation::ProcessState;
 use std::sync::Arc;
@@ -177,7 +178,7 @@ fn a_paused_process_is_ended_and_started_again_with_a_report_of_its_threads() {
     let (n1, pid) = (actuator(&fakes, "n1"), fakes.pid("n1").unwrap());
     pause(pid);
     wait_for("n1 to be paused", || n1.probe() == ProcessState::Paused { pid });
-    let started = n1.restart().unwrap();
+    let started = n1.restart(StartProof::Launch, &Default::default()).unwrap();
     assert_eq!(fakes.pid("n1"), started.pid.map(|pid| pid as i32));
     assert_eq!(fakes.starts("n1"), 2);
     let reports: Vec<_> = fakes.recovery_dir().join("threads").read_dir().unwrap().flatten().collect();
@@ -199,7 +200,7 @@ fn a_process_that_only_has_the_number_of_the_nodes_is_left_alone() {
     wait_for("the stranger to be paused", || recovery::act::processes::pid_is_paused(stranger.id() as i32));
     let n1 = actuator(&fakes, "n1");
     assert_eq!(n1.probe(), ProcessState::Running { pid: None });
-    let error = n1.restart().unwrap_err().to_string();
+    let error = n1.restart(StartProof::Launch, &Default::default()).unwrap_err().to_string();
     assert!(error.contains("no process that this daemon can see"), "{error}");
     assert_eq!(stranger.try_wait().unwrap(), None, "it was ended in the node's place");
     std::fs::write(&lock, pid.to_string()).unwrap();
@@ -269,13 +270,14 @@ fn a_node_of_a_unit_is_started_through_it_and_never_beside_it() {
     fakes.start_by_hand("n1");
     let spec = fakes.spec("n1");
     let (script, log) = (fakes.dir.path().join("systemctl"), fakes.dir.path().join("orders"));
-    let variables: Vec<String> = spec.env.iter().map(|(name, value)| format!("{name}={value}")).collect();
+    let quoted = |path: &std::path::Path| program::shell_word(path.to_str().unwrap());
+    let words = spec.env.iter().map(|(name, value)| format!("{name}={value}")).chain(spec.command.clone());
+    let words: Vec<String> = words.map(|word| program::shell_word(&word)).collect();
     let text = format!(
-        "#!/bin/sh\nfor unit; do :; done\necho \"$1 $unit\" >> {0}\n[ $1 = restart ] && kill -9 $(cat {1}/LOCK) && flock {1}/LOCK true\ncase $1 in *start) env {2} {3} > /dev/null 2>&1 & ;; esac\n",
-        log.display(),
-        spec.data_dir.display(),
-        variables.join(" "),
-        spec.command.join(" ")
+        "#!/bin/sh\nfor unit; do :; done\necho \"$1 $unit\" >> {0}\n[ $1 = restart ] && kill -9 $(cat {1}/LOCK) && flock {1}/LOCK true\ncase $1 in *start) env {2} > /dev/null 2>&1 & ;; esac\n",
+        quoted(&log),
+        quoted(&spec.data_dir),
+        words.join(" ")
     );
     std::fs::write(&script, text).unwrap();
     std::fs::set_permissions(&script, std::os::unix::fs::PermissionsExt::from_mode(0o700)).unwrap();
@@ -284,7 +286,7 @@ fn a_node_of_a_unit_is_started_through_it_and_never_beside_it() {
     std::fs::create_dir_all(fakes.recovery_dir()).unwrap();
     fakes.kill("n1");
     n1.start().unwrap();
-    n1.restart().unwrap();
+    n1.restart(StartProof::Launch, &Default::default()).unwrap();
     assert_eq!(fakes.starts("n1"), 3);
     let orders = std::fs::read_to_string(log).unwrap();
     // Of what a unit merely contains, it is not the one to start.

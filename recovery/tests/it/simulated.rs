@@ -108,6 +108,21 @@ impl Daemon {
         decision
     }
 
+    /// Shows the daemon this look once a second.
+    pub fn watch(&mut self, seconds: std::ops::Range<u64>, look: &Observation) -> Decision {
+        let decisions: Vec<_> =
+            seconds.map(|second| self.sees(&Observation { at_ms: second * 1_000, ..look.clone() })).collect();
+        decisions.into_iter().next_back().unwrap()
+    }
+
+    /// Appends to its audit.
+    pub fn write(&mut self, records: impl IntoIterator<Item = Record>) {
+        for record in records {
+            self.history.take(&record);
+            self.records.push(record);
+        }
+    }
+
     /// The nodes it starts on seeing this.
     pub fn starts(&mut self, at_ms: u64, nodes: [NodeView; 3]) -> Vec<String> {
         let decision = self.sees(&look(at_ms, nodes));

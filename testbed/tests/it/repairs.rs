@@ -1,6 +1,8 @@
 //! The recovery daemon on real nodes, with the guide's form of config: of each node it knows address and
 //! folder, and learns the rest from the running process.
 
+mod harm;
+
 use api::cluster::Role;
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -28,8 +30,26 @@ struct Daemon {
 impl Daemon {
     /// Starts one that has seen all nodes run, and so knows how they are started.
     async fn start(cluster: &Cluster, name: &str) -> Daemon {
-        let folder = cluster.folder().join(name);
-        let nodes: Vec<Value> = (0..3)
+        let daemon = Daemon::start_with(cluster, name, |_| {});
+        wait::until("the daemon to know the nodes", LIMIT, || async {
+            let known = std::fs::read_dir(daemon.folder.join("starts")).map_or(0, Iterator::count);
+            if known == cluster.len() { Ok(()) } else { Err(format!("{known} are known")) }
+        })
+        .await
+        .unwrap();
+        daemon
+    }
+
+    fn start_with(cluster: &Cluster, name: &str, change: impl FnOnce(&mut Value)) -> Daemon {
+        let (config, ports) = (Daemon::configure(cluster, name, change), Ports::take(1).unwrap());
+        let address = format!("127.0.0.1:{}", ports.as_slice()[0]);
+        let process = Daemon::spawn(&config, &address);
+        Daemon { process, config, folder: cluster.folder().join(name), address, _ports: ports }
+    }
+
+    /// Writes a config and returns its path.
+    fn configure(cluster: &Cluster, name: &str, change: impl FnOnce(&mut Value)) -> PathBuf {
+        let nodes: Vec<Value> = (0..cluster.len())
             .map(|index| {
                 let place = cluster.place(index);
                 json!({"id": place.id, "host": "127.0.0.1", "port": place.port, "data_dir": place.data_dir})
@@ -37,20 +57,12 @@ impl Daemon {
             .collect();
         let options = json!({"auto_restart": true, "backup_before_recovery": true, "max_restart_attempts": 5,
             "restart_cooldown": 60});
-        let text = json!({"nodes": nodes, "recovery_dir": folder, "recovery_options": options}).to_string();
-        let config = cluster.folder().join(format!("{name}.json"));
-        std::fs::write(&config, text).unwrap();
-        let ports = Ports::take(1).unwrap();
-        let address = format!("127.0.0.1:{}", ports.as_slice()[0]);
-        let process = Daemon::spawn(&config, &address);
-        let daemon = Daemon { process, config, folder, address, _ports: ports };
-        wait::until("the daemon to know the nodes", LIMIT, || async {
-            let known = std::fs::read_dir(daemon.folder.join("starts")).map_or(0, Iterator::count);
-            if known == 3 { Ok(()) } else { Err(format!("{known} of 3")) }
-        })
-        .await
-        .unwrap();
-        daemon
+        let folder = cluster.folder().join(name);
+        let mut config = json!({"nodes": nodes, "recovery_dir": folder, "recovery_options": options});
+        change(&mut config);
+        let path = cluster.folder().join(format!("{name}.json"));
+        std::fs::write(&path, config.to_string()).unwrap();
+        path
     }
 
     fn spawn(config: &Path, address: &str) -> ChildProcess {
@@ -131,7 +143,11 @@ struct Scene {
 
 impl Scene {
     async fn start() -> Scene {
-        let cluster = Cluster::start(3).await.unwrap();
+        Scene::of(Cluster::prepare(3, Binaries::find().unwrap(), "coordinator").unwrap()).await
+    }
+
+    async fn of(mut cluster: Cluster) -> Scene {
+        cluster.start_all().await.unwrap();
         let daemon = Daemon::start(&cluster, "recovery").await;
         Scene { cluster, daemon }
     }
@@ -165,7 +181,7 @@ impl Scene {
 impl Drop for Scene {
     fn drop(&mut self) {
         self.daemon.process.kill9();
-        for index in 0..3 {
+        for index in 0..self.cluster.len() {
             let place = self.cluster.place(index);
             let _ = process::end(&process::coordinators_with_config(&place.id, &place.config), LIMIT);
         }

@@ -1,0 +1,151 @@
+//! Who a process runs as: its user, groups and capabilities.
+//!
+//! Invariant: a node is started with the identity that it had. The owner of its data counts only for a node that
+//! was never seen running.
+
+use crate::paths::Writer;
+use procfs::process::Process;
+use rustix::process::{Gid, Uid};
+use rustix::thread::{self, CapabilitySet, CapabilitySets};
+use serde::{Deserialize, Serialize};
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Identity {
+    pub uid: u32,
+    pub gid: u32,
+    /// Supplementary groups, sorted.
+    pub groups: Vec<u32>,
+    /// The capabilities that an ordinary user's process holds, as a bit mask.
+    pub ambient: u64,
+    /// The capabilities that it can ever gain, as a bit mask.
+    pub bounding: u64,
+    /// Whether set-user-ID programs give it nothing.
+    pub no_new_privileges: bool,
+}
+
+impl Identity {
+    /// The identity of a running process.
+    pub fn of_process(process: &Process) -> Result<Identity, String> {
+        let pid = process.pid;
+        let status = process.status().map_err(|e| format!("its process (pid {pid}) can't be read: {e}"))?;
+        // The caller of a set-user-ID program chooses its arguments, and lacks its rights.
+        let is_set_id = std::fs::metadata(format!("/proc/{pid}/exe"))
+            .is_ok_and(|program| std::os::unix::fs::MetadataExt::mode(&program) & 0o6000 != 0);
+        if is_set_id || status.ruid != status.euid || status.rgid != status.egid {
+            return Err(format!("its process (pid {pid}) runs a set-user-ID or set-group-ID program"));
+        }
+        let mut groups = status.groups;
+        groups.sort_unstable();
+        let held_by_root = if status.euid == 0 { status.capprm } else { u64::MAX };
+        Ok(Identity {
+            uid: status.euid,
+            gid: status.egid,
+            groups,
+            ambient: status.capamb.unwrap_or(0),
+            bounding: status.capbnd.unwrap_or(u64::MAX) & held_by_root,
+            no_new_privileges: status.nonewprivs == Some(1),
+        })
+    }
+
+    /// What a login gives the user. One without an account gets the group `gid` of its files, unless that is root's.
+    pub fn of_user(uid: u32, gid: u32) -> Identity {
+        let (mut gid, mut groups) = (if gid == 0 { uid } else { gid }, Vec::new());
+        if let Some(account) = account(uid) {
+            gid = account.get(3).and_then(|gid| gid.parse().ok()).unwrap_or(gid);
+            let lists_it = |group: &Vec<String>| {
+                group.get(3).is_some_and(|members| members.split(',').any(|member| member == account[0]))
+            };
+            groups.extend(
+                table("/etc/group").into_iter().filter(lists_it).filter_map(|g| g[2].parse::<u32>().ok()),
+            );
+        }
+        groups.sort_unstable();
+        Identity { uid, gid, groups, ambient: 0, bounding: u64::MAX, no_new_privileges: false }
+    }
+
+    /// Whether the user has all of this anyway.
+    pub fn is_ordinary(&self) -> bool {
+        let login = Identity::of_user(self.uid, self.uid);
+        let is_member = |gid: &u32| *gid == login.gid || login.groups.contains(gid);
+        self.uid != 0 && self.ambient == 0 && is_member(&self.gid) && self.groups.iter().all(is_member)
+    }
+
+    /// Whether `name`, a name or a number, is this user.
+    pub fn is_user(&self, name: &str) -> bool {
+        name.parse() == Ok(self.uid) || account(self.uid).is_some_and(|account| account[0] == name)
+    }
+
+    /// Whether the writer is this user, or its own group.
+    pub fn is(&self, writer: &Writer) -> bool {
+        [Writer::User(self.uid), Writer::Group(self.gid)].contains(writer)
+    }
+
+    /// Makes the command run with this identity. Only root can.
+    #[allow(unsafe_code)] // The standard library has no stable call for groups and capabilities.
+    pub fn assume(&self, command: &mut Command) {
+        let mut own = rustix::process::getgroups().unwrap_or_default();
+        own.sort_unstable_by_key(|gid| gid.as_raw());
+        let groups: Vec<Gid> = self.groups.iter().map(|gid| Gid::from_raw(*gid)).collect();
+        // A user namespace may forbid the call, even where it would change nothing.
+        let (identity, groups) = (self.clone(), (groups != own).then_some(groups));
+        // SAFETY: between fork and exec, the closure makes system calls and allocates nothing.
+        unsafe { command.pre_exec(move || Ok(identity.become_it(groups.as_deref())?)) };
+    }
+
+    fn become_it(&self, groups: Option<&[Gid]>) -> rustix::io::Result<()> {
+        let each = |mask: u64| bits(mask).map(|bit| CapabilitySet::from_bits_retain(1 << bit));
+        for capability in each(!self.bounding) {
+            if thread::capability_is_in_bounding_set(capability) == Ok(true) {
+                thread::remove_capability_from_bounding_set(capability)?;
+            }
+        }
+        groups.map_or(Ok(()), thread::set_thread_groups)?;
+        let (uid, gid) = (Uid::from_raw(self.uid), Gid::from_raw(self.gid));
+        thread::set_thread_res_gid(gid, gid, gid)?;
+        thread::set_keep_capabilities(true)?;
+        thread::set_thread_res_uid(uid, uid, uid)?;
+        let ambient = CapabilitySet::from_bits_retain(self.ambient);
+        let permitted = if self.uid == 0 { thread::capabilities(None)?.permitted } else { ambient };
+        thread::set_capabilities(
+            None,
+            CapabilitySets { effective: permitted, permitted, inheritable: ambient },
+        )?;
+        each(self.ambient).try_for_each(|one| thread::configure_capability_in_ambient_set(one, true))?;
+        if self.no_new_privileges { thread::set_no_new_privs(true) } else { Ok(()) }
+    }
+
+    /// The properties of a systemd unit with this identity. systemd adds the groups of the user's account.
+    pub fn unit_properties(&self) -> Vec<(&'static str, String)> {
+        let list = |numbers: &mut dyn Iterator<Item = u32>| {
+            numbers.map(|number| number.to_string()).collect::<Vec<_>>().join(" ")
+        };
+        let mut properties = vec![("User", self.uid.to_string()), ("Group", self.gid.to_string())];
+        let optional = [
+            ("SupplementaryGroups", list(&mut self.groups.iter().copied())),
+            ("AmbientCapabilities", list(&mut bits(self.ambient))),
+            ("NoNewPrivileges", if self.no_new_privileges { "yes" } else { "" }.to_owned()),
+        ];
+        properties.extend(optional.into_iter().filter(|(_, value)| !value.is_empty()));
+        if self.bounding != u64::MAX {
+            properties.push(("CapabilityBoundingSet", list(&mut bits(self.bounding))));
+        }
+        properties
+    }
+}
+
+/// The numbers of the bits that are set.
+fn bits(mask: u64) -> impl Iterator<Item = u32> {
+    (0..u64::BITS).filter(move |bit| mask >> bit & 1 == 1)
+}
+
+/// The lines of `/etc/passwd` or `/etc/group`, split into their fields.
+fn table(file: &str) -> Vec<Vec<String>> {
+    let text = std::fs::read_to_string(file).unwrap_or_default();
+    text.lines().map(|line| line.split(':').map(str::to_owned).collect()).collect()
+}
+
+fn account(uid: u32) -> Option<Vec<String>> {
+    table("/etc/passwd").into_iter().find(|fields| fields.get(2).is_some_and(|id| id.parse() == Ok(uid)))
+}

@@ -1,0 +1,148 @@
+//! PURE. An operator's orders to keep hands off, as audit records: those given to this daemon, and those that the
+//! nodes relay from others.
+//!
+//! Invariant: a take-over ends with its incident, whichever daemons are running by then.
+
+use super::records::{cause_record, fresh_budget};
+use super::{Decision, Round, Tracker};
+use crate::audit::incident_history::{IncidentHistory, covers, parse_key};
+use crate::audit::record::{DAEMON, Phase, Record};
+use crate::decide::plan::Plan;
+use crate::observe::incidents::Incident;
+use api::holds::{Holds, TakeOver, TakeOverState};
+use api::name::{MAX_NODE_ID_BYTES, one_line};
+use jiff::Timestamp;
+use monitor_observe::{Cause, FaultKind};
+
+/// How long a daemon that never saw a taken-over incident waits before it calls it over. Detectors need a while.
+const UNSEEN_MS: u64 = 120_000;
+
+const TAKEN_OVER: &str = "an operator has taken over this fault";
+
+fn note(history: &IncidentHistory, at: Timestamp, phase: Phase, detail: impl Into<String>) -> Record {
+    Record::new(at, DAEMON, phase, history.generation, detail)
+}
+
+/// The records that bring the daemon up to date with what the nodes relay.
+pub fn adopt(history: &IncidentHistory, relayed: &Holds, at: Timestamp) -> Vec<Record> {
+    let own = history.holds();
+    let mut newest = own.clone();
+    newest.merge(&relayed.clone().liftable(note(history, at, Phase::Config, "").at_ms()));
+    let pause = (newest.pause != own.pause).then(|| {
+        let detail = newest.pause.why.clone().unwrap_or_else(|| "resumed at another daemon".into());
+        let (on, pause_version) = (Some(newest.pause.why.is_some()), Some(newest.pause.version));
+        Record { on, pause_version, ..note(history, at, Phase::Brake, detail) }
+    });
+    let news = newest.take_overs.into_iter().filter(|take_over| !own.take_overs.contains(take_over));
+    pause.into_iter().chain(news.map(|take_over| change(history, at, take_over))).collect()
+}
+
+fn change(history: &IncidentHistory, at: Timestamp, take_over: TakeOver) -> Record {
+    let TakeOver { kind, nodes, by, state, .. } = &take_over;
+    let what = match state {
+        TakeOverState::Held => format!("{by} has taken over"),
+        TakeOverState::Withdrawn => format!("{by} has handed back"),
+        TakeOverState::Over => "the take-over has ended with its incident".to_owned(),
+    };
+    let record = note(history, at, Phase::Config, format!("{what}: {kind} {}", nodes.join(", ")));
+    Record { take_over: Some(take_over), ..record }
+}
+
+/// A pause or resume that outranks every earlier one.
+pub fn pause(history: &IncidentHistory, at: Timestamp, on: bool, why: String, by: Option<String>) -> Record {
+    let record = note(history, at, Phase::Brake, why);
+    let pause_version = Some(history.pause_version.saturating_add(1).max(record.at_ms()));
+    Record { on: Some(on), pause_version, by, ..record }
+}
+
+/// The next version of the take-over of an incident.
+fn next(history: &IncidentHistory, record: &Record, state: TakeOverState) -> Option<TakeOver> {
+    let newest = history.take_overs.iter().map(|known| known.version).max().unwrap_or(0);
+    Some(TakeOver {
+        version: newest.saturating_add(1).max(record.at_ms()),
+        state,
+        kind: record.kind?.as_str().to_owned(),
+        nodes: record.nodes.clone(),
+        by: one_line(record.by.as_deref().unwrap_or("an operator"), MAX_NODE_ID_BYTES),
+    })
+}
+
+/// The records of an operator who takes over the incident `id`. One that was seen and not yet confirmed is opened.
+pub fn take_over(
+    history: &IncidentHistory,
+    at: Timestamp,
+    id: &str,
+    (kind, cause, nodes): (FaultKind, Option<Cause>, Vec<String>),
+    by: &str,
+) -> Vec<Record> {
+    let record = Record {
+        kind: Some(kind),
+        nodes,
+        by: Some(by.to_owned()),
+        id: id.to_owned(),
+        ..note(history, at, Phase::Acknowledged, TAKEN_OVER)
+    };
+    let seen =
+        (!history.open.contains_key(id)).then(|| Record { phase: Phase::Seen, cause, ..record.clone() });
+    // To take over a replaced cluster is to accept it, which is for each daemon's operator to say.
+    let take_over =
+        next(history, &record, TakeOverState::Held).filter(|_| cause != Some(Cause::ClusterReplaced));
+    seen.into_iter().chain([Record { take_over, ..record }]).collect()
+}
+
+/// The records of an operator who asks for another attempt, and so hands the incident back. None if it is not open.
+pub fn retry(history: &IncidentHistory, at: Timestamp, id: &str, by: &str) -> Option<Vec<Record>> {
+    let open = history.open.get(id)?;
+    let detail = "an operator asked for another attempt: the count starts again";
+    let fresh = fresh_budget(at, DAEMON, history.generation, open.kind, open.nodes.clone(), detail);
+    let fresh = Record { by: Some(by.to_owned()), ..fresh };
+    let withdrawn = next(history, &fresh, TakeOverState::Withdrawn)?;
+    let held = history.held().filter(|held| covers(held, open.kind, &open.nodes));
+    let held =
+        held.map(|held| TakeOver { kind: held.kind.clone(), nodes: held.nodes.clone(), ..withdrawn.clone() });
+    Some(held.map(|take_over| change(history, at, take_over)).chain([fresh]).collect())
+}
+
+/// The take-over, at any daemon, that this incident falls under.
+pub(super) fn taken_over<'a>(history: &'a IncidentHistory, incident: &Incident) -> Option<&'a TakeOver> {
+    let applies = |held: &&TakeOver| covers(held, incident.kind, &incident.nodes);
+    history.held().find(applies).filter(|_| incident.cause != Cause::ClusterReplaced)
+}
+
+/// The record that marks an incident of this daemon as taken over at another one.
+pub(super) fn follow_take_over(round: &Round<'_>, plan: &Plan) -> Option<Record> {
+    let is_marked = round.history.open.get(&plan.id).is_some_and(|open| open.acknowledged);
+    let by = Some(taken_over(round.history, &plan.incident).filter(|_| !is_marked)?.by.clone());
+    Some(Record { by, ..cause_record(round, plan, Phase::Acknowledged, TAKEN_OVER.into()) })
+}
+
+impl Tracker {
+    /// Ends the take-overs whose incident is over.
+    pub(super) fn end_take_overs(&mut self, round: &Round<'_>, decision: &mut Decision) {
+        let (look, history) = (round.look, round.history);
+        let before = std::mem::take(&mut self.unseen_since_ms);
+        for held in history.held() {
+            let mut tracked = self.faults.keys().filter_map(|key| parse_key(key));
+            let is_back = |node: &String| {
+                look.report_of(node).is_some()
+                    || !look.nodes.contains_key(node)
+                    || history.non_members.contains(node)
+            };
+            if tracked.any(|(kind, nodes)| covers(held, kind, &nodes)) {
+                // It counts as long over as soon as it is no longer seen.
+                self.unseen_since_ms.insert(held.clone(), 0);
+                continue;
+            }
+            let was_open = history.open.values().any(|open| covers(held, open.kind, &open.nodes));
+            let since_ms = if was_open { 0 } else { before.get(held).copied().unwrap_or(look.at_ms) };
+            if !held.nodes.iter().all(is_back) || look.reports().next().is_none() {
+                self.unseen_since_ms.extend((since_ms == 0).then(|| (held.clone(), 0)));
+            } else if since_ms == 0 || look.at_ms.saturating_sub(since_ms) >= UNSEEN_MS {
+                let over = TakeOver { version: held.version + 1, state: TakeOverState::Over, ..held.clone() };
+                decision.records.push(change(history, round.at, over));
+            } else {
+                self.unseen_since_ms.insert(held.clone(), since_ms);
+            }
+        }
+    }
+}

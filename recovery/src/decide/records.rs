@@ -1,0 +1,63 @@
+//! PURE. The audit records that decisions are written as.
+
+use super::Round;
+use super::plan::Plan;
+use super::step::{Gate, Outcome};
+use crate::audit::incident_history::OpenIncident;
+use crate::audit::record::{Phase, Record};
+use jiff::Timestamp;
+use monitor_observe::FaultKind;
+
+/// A record that gives a fault its whole budget again.
+pub(super) fn fresh_budget(
+    at: Timestamp,
+    id: &str,
+    generation: u64,
+    kind: FaultKind,
+    nodes: Vec<String>,
+    detail: impl Into<String>,
+) -> Record {
+    let mut record = Record::new(at, id, Phase::Cleared, generation, detail);
+    record.kind = Some(kind);
+    record.nodes = nodes;
+    record.on = Some(true);
+    record
+}
+
+pub(super) fn cause_record(round: &Round<'_>, plan: &Plan, phase: Phase, detail: String) -> Record {
+    let mut record = Record::new(round.at, &plan.id, phase, plan.generation, detail);
+    (record.kind, record.cause) = (Some(plan.incident.kind), Some(plan.incident.cause));
+    record.nodes = plan.incident.nodes.clone();
+    record.epoch = round.lease.epoch();
+    if matches!(phase, Phase::Seen | Phase::Intent | Phase::NeedsPerson) {
+        record.evidence = plan.incident.evidence.clone();
+        record.evidence.extend(round.look.witness.iter().cloned());
+    }
+    record
+}
+
+pub(super) fn fault_record(
+    round: &Round<'_>,
+    id: &str,
+    open: &OpenIncident,
+    phase: Phase,
+    detail: &str,
+) -> Record {
+    let mut record = Record::new(round.at, id, phase, round.generation, detail);
+    record.kind = Some(open.kind);
+    record.nodes = open.nodes.clone();
+    record.epoch = round.lease.epoch();
+    record
+}
+
+/// What is written when a gate denies.
+pub(super) fn denial(round: &Round<'_>, plan: &Plan, gate: Gate, why: String, escalates: bool) -> Record {
+    let dry_run = gate == Gate::DryRun;
+    let phase = if escalates { Phase::NeedsPerson } else { Phase::Denied };
+    let would = plan.step().map(|step| format!("would {step}"));
+    let detail = would.filter(|_| dry_run).unwrap_or(why);
+    let mut record = cause_record(round, plan, phase, detail);
+    record.gate = Some(gate);
+    record.outcome = dry_run.then_some(Outcome::DryRun);
+    record
+}

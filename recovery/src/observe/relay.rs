@@ -1,0 +1,65 @@
+//! IO. Check-ins at the nodes, which relay operators' holds between the daemons without a quorum.
+
+use super::probes::read;
+use crate::config::Config;
+use crate::error::RecoveryError;
+use api::cluster::{Health, HealthStatus};
+use api::holds::{DaemonCheckIn, DaemonCheckedIn};
+use api::service::CheckedIn;
+use client::http::{Access, scheme};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The longest that a check-in may take.
+const ANSWER_LIMIT: Duration = Duration::from_secs(1);
+
+/// A client for check-ins at the configured nodes. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Relay {
+    http: reqwest::Client,
+    access: Access,
+    /// Each node's base URL, by node id.
+    pub urls: BTreeMap<String, String>,
+}
+
+impl Relay {
+    pub fn new(config: &Config) -> Result<Relay, RecoveryError> {
+        let setup = |why: String| RecoveryError::Setup { what: "probes", why };
+        let access = Access::from_flags(config.token_file.as_deref(), config.ca_path.as_deref())
+            .map_err(|e| setup(e.to_string()))?;
+        let http = access.builder(config.enable_tls).map_err(|e| setup(e.to_string()))?;
+        let http = http.no_proxy().redirect(reqwest::redirect::Policy::none()).timeout(ANSWER_LIMIT);
+        let url = |address: String| format!("{}://{address}", scheme(config.enable_tls));
+        let urls = config.nodes.iter().map(|node| (node.id.clone(), url(node.address()))).collect();
+        Ok(Relay { http: http.build().map_err(|e| setup(e.to_string()))?, access, urls })
+    }
+
+    /// Checks in at one node. A node that refuses that, such as one of an earlier release, is asked for its health.
+    pub async fn check_in(&self, url: &str, check_in: &DaemonCheckIn) -> Option<DaemonCheckedIn> {
+        let request = self.http.post(format!("{url}/api/admin/check_in")).json(check_in);
+        let answer = self.access.authorize(request).send().await.ok()?;
+        let is_known = answer.status().is_success();
+        // Read in either case, so that the connection is kept.
+        let checked_in = read(answer).await;
+        if is_known {
+            return checked_in;
+        }
+        let request = self.access.authorize(self.http.get(format!("{url}/api/health")));
+        let health: Health = read(request.send().await.ok()?).await?;
+        let trouble = (health.status != HealthStatus::Ok).then(|| health.status.as_str().to_owned());
+        Some(DaemonCheckedIn {
+            checked_in: CheckedIn { trouble, ..CheckedIn::default() },
+            ..Default::default()
+        })
+    }
+
+    /// Checks in at all nodes at once, and returns the answers.
+    pub async fn check_in_everywhere(&self, check_in: &DaemonCheckIn) -> Vec<DaemonCheckedIn> {
+        let ask = |url: &String| {
+            let (relay, url, check_in) = (self.clone(), url.clone(), check_in.clone());
+            async move { relay.check_in(&url, &check_in).await }
+        };
+        let asked: tokio::task::JoinSet<_> = self.urls.values().map(ask).collect();
+        asked.join_all().await.into_iter().flatten().collect()
+    }
+}

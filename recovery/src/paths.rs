@@ -1,0 +1,152 @@
+//! Who can change what a path leads to.
+//!
+//! The daemon may run as root and keep its files in an ordinary user's folder. That user can replace any of them
+//! with a link.
+//!
+//! Invariant: as root, the daemon follows a user's link only to something that the same user owns.
+
+use rustix::fs::{CWD, Mode, OFlags, ResolveFlags};
+use rustix::io::Errno;
+use std::collections::BTreeSet;
+use std::fs::{File, Metadata};
+use std::io::{Error, ErrorKind, Read, Result};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Component, Path, PathBuf};
+
+/// The most links in one path, as in Linux.
+const MAX_LINKS: usize = 40;
+
+/// Somebody other than root who can write or redirect a path.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Writer {
+    User(u32),
+    Group(u32),
+    Anyone,
+}
+
+impl std::fmt::Display for Writer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Writer::User(uid) => write!(f, "user {uid}"),
+            Writer::Group(gid) => write!(f, "group {gid}"),
+            Writer::Anyone => write!(f, "every user"),
+        }
+    }
+}
+
+pub type Writers = BTreeSet<Writer>;
+
+/// What was found along a path.
+#[derive(Default)]
+struct Walk {
+    /// The path without links.
+    resolved: PathBuf,
+    writers: Writers,
+    /// The links that root does not own, with their owners.
+    links: Vec<(PathBuf, u32)>,
+    /// The last entry that exists.
+    last: Option<Metadata>,
+    followed: usize,
+}
+
+impl Walk {
+    fn along(path: &Path) -> Walk {
+        let mut walk = Walk::default();
+        walk.follow(&std::path::absolute(path).unwrap_or_else(|_| path.to_owned()));
+        walk
+    }
+
+    fn follow(&mut self, path: &Path) {
+        for part in path.components() {
+            match part {
+                Component::ParentDir => drop(self.resolved.pop()),
+                Component::CurDir => continue,
+                part => self.resolved.push(part),
+            }
+            let Ok(found) = std::fs::symlink_metadata(&self.resolved) else { continue };
+            let (uid, mode) = (found.uid(), found.mode());
+            self.writers.extend((uid != 0).then_some(Writer::User(uid)));
+            if !found.is_symlink() {
+                // In a sticky folder, such as /tmp, only its owner can replace an entry.
+                let mode = if found.is_dir() && mode & 0o1000 != 0 { 0 } else { mode };
+                self.writers.extend((mode & 0o020 != 0).then_some(Writer::Group(found.gid())));
+                self.writers.extend((mode & 0o002 != 0).then_some(Writer::Anyone));
+                self.last = Some(found);
+            } else if let Ok(target) = std::fs::read_link(&self.resolved)
+                && self.followed < MAX_LINKS
+            {
+                self.links.extend((uid != 0).then(|| (self.resolved.clone(), uid)));
+                self.followed += 1;
+                self.resolved.pop();
+                self.follow(&target);
+            }
+        }
+    }
+}
+
+/// Everybody but root who can change the file or folder, or make the path lead elsewhere.
+pub fn writers(path: &Path) -> Writers {
+    Walk::along(path).writers
+}
+
+/// The path without links, if this process is root and others can redirect it. None if it can be used as it is.
+fn guarded(path: &Path) -> Result<Option<PathBuf>> {
+    if !rustix::process::geteuid().is_root() {
+        return Ok(None);
+    }
+    let Walk { resolved, writers, links, last, .. } = Walk::along(path);
+    let owner = last.as_ref().map_or(0, Metadata::uid);
+    let why = match links.iter().find(|(_, uid)| *uid != owner) {
+        _ if writers.is_empty() => return Ok(None),
+        Some((link, uid)) => {
+            format!("{} is a link of user {uid} to something of user {owner}", link.display())
+        }
+        None if last.is_some_and(|last| last.is_file() && last.nlink() > 1 && owner == 0) => {
+            format!("{} is a hard link to a file of root in another user's folder", resolved.display())
+        }
+        None => return Ok(Some(resolved)),
+    };
+    Err(Error::new(ErrorKind::InvalidInput, format!("{why}, and root does not follow it; remove the link")))
+}
+
+/// Opens a file; one that is created is for its owner alone.
+pub fn open(path: &Path, flags: OFlags) -> Result<File> {
+    let flags = flags | OFlags::CLOEXEC;
+    let mode = if flags.contains(OFlags::CREATE) { Mode::RUSR | Mode::WUSR } else { Mode::empty() };
+    let Some(path) = guarded(path)? else { return Ok(rustix::fs::open(path, flags, mode)?.into()) };
+    // A link that appeared since the check is refused, and a named pipe does not block the daemon.
+    let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK;
+    let opened = match rustix::fs::openat2(CWD, &path, flags, mode, ResolveFlags::NO_SYMLINKS) {
+        // Kernels before 5.6, and some container runtimes, lack that call.
+        Err(Errno::NOSYS | Errno::PERM) => rustix::fs::open(&path, flags, mode),
+        opened => opened,
+    };
+    Ok(opened?.into())
+}
+
+/// Reads a file, up to `max_bytes`.
+pub fn read(path: &Path, max_bytes: u64) -> Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    open(path, OFlags::RDONLY)?.take(max_bytes).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+/// Creates a folder, and closes it to other users.
+pub fn folder(path: &Path) -> Result<()> {
+    program::private::folder(guarded(path)?.as_deref().unwrap_or(path))
+}
+
+/// Removes the files in `folder` whose names fit, but for the last `keep` in the order of their names.
+pub fn keep_newest(folder: &Path, keep: usize, fits: impl Fn(&str) -> bool) {
+    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    let mut old: Vec<PathBuf> = entries
+        .filter(|entry| fits(&entry.file_name().to_string_lossy()))
+        .map(|entry| entry.path())
+        .collect();
+    old.sort();
+    for path in &old[..old.len().saturating_sub(keep)] {
+        if let Err(error) = std::fs::remove_file(path) {
+            tracing::warn!(path = %path.display(), %error, "can't remove an old file");
+        }
+    }
+}
