@@ -187,8 +187,17 @@ fn describe(url: &str, answer: &Value) -> String {
         (Some(true), _) => format!("{url} is sound."),
         (Some(false), _) => format!("{url} found damage."),
         (_, Some(leader)) => format!("{leader} leads now."),
+        _ if answer["relayed"] == false => {
+            let names = if unreached.is_empty() { "any other daemon".into() } else { unreached.join(", ") };
+            format!(
+                "Only the daemon at {url} has this order, because no node can pass it on right now. It has not reached {names}: repeat it with `holdfast repair` on each other daemon's host."
+            )
+        }
         _ if !unreached.is_empty() => {
-            format!("Done, but these daemons have not confirmed it: {}.", unreached.join(", "))
+            format!(
+                "These other daemons have not confirmed the order, and follow it once they reach a node: {}.",
+                unreached.join(", ")
+            )
         }
         _ => "Done.".into(),
     }
@@ -225,6 +234,17 @@ fn asks_for_tokens(seen: &PageModel) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_order_is_done_only_if_every_daemon_has_it() {
+        let said = |relayed: bool, unreached: &[&str]| {
+            describe("http://a:8070", &json!({"relayed": relayed, "unreached": unreached}))
+        };
+        assert_eq!(said(true, &[]), "Done.");
+        assert!(said(true, &["b (0.0.0.0:8070)"]).contains("have not confirmed the order"));
+        assert!(said(false, &[]).contains("It has not reached any other daemon"));
+        assert!(said(false, &["b (0.0.0.0:8070)"]).contains("It has not reached b (0.0.0.0:8070)"));
+    }
 
     #[test]
     fn only_a_loopback_host_without_a_proxy_is_local() {

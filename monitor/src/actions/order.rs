@@ -61,10 +61,10 @@ impl Action {
                 "Every recovery daemon repairs again under its policy, starting with the incidents that are open."
             }
             Action::TakeOver => {
-                "The recovery daemon leaves this incident to you and stops its own alerts for it. It still restarts a crashed process. If the cluster was replaced, this accepts the new one."
+                "Every recovery daemon leaves this incident to you and stops its own alerts for it. A crashed process is still restarted. If the cluster was replaced, this accepts the new one."
             }
             Action::Retry => {
-                "The recovery daemon forgets its failed attempts and tries again at once. Fix the cause first."
+                "The recovery daemon forgets its failed attempts and tries again at once. This also ends a take-over. Fix the cause first."
             }
             Action::Transfer => {
                 "The leader hands over to another voter. Writes wait for a moment, and none is lost."

@@ -3,12 +3,12 @@
 //! Invariants: a command works when it is pasted, and the text holds no figure that changes from round to
 //! round, because it becomes a metric label and an audit record.
 
-use crate::cause::Cause::*;
+use crate::cause::Cause::{self, *};
 use crate::cluster_view::{ClusterView, NodeView};
 use crate::finding::{Finding, Severity};
 use crate::report::shorten;
 use api::cluster::Role;
-use api::service::BACK_UP_FIRST;
+use api::service::{BACK_UP_FIRST, IncidentNote};
 
 /// A limit that was set very low is not merely doubled: it would be reached again at once.
 const LEAST_RAISED_LIMIT: u64 = 10_000;
@@ -33,8 +33,30 @@ pub(super) fn of(
     };
     match with_command {
         Some((text, command)) => (format!("{text}: `{command}`"), Some(command)),
+        None if matches!(finding.cause, Hung | ThreadStuck) && !snapshot.quorum.is_met() => (
+            format!(
+                "Check the host and the disk of {nodes}. The cluster needs its vote: restart it only if `coordinator check-log` passes on its data directory."
+            ),
+            None,
+        ),
         None => (by_hand(finding).replace("NODE", &nodes), None),
     }
+}
+
+/// The instruction for a node that a daemon left running, because it might not start again.
+pub(super) fn after_refused_restart(
+    finding: &Finding,
+    notes: &[&IncidentNote],
+) -> Option<(String, Option<String>)> {
+    // For any other cause, evidence from the host is the reason for the refusal.
+    let is_refusal = |note: &&&IncidentNote| {
+        note.host_evidence.is_some()
+            && !matches!(Cause::parse(&note.cause), Some(CrashLoop | Cpu | Stopped) | None)
+    };
+    let note =
+        notes.iter().find(is_refusal).filter(|_| !matches!(finding.cause, Crashed | CrashLoop | Stopped))?;
+    let text = note.host_evidence.clone()?;
+    Some((text, note.retry.clone()))
 }
 
 /// What the nodes say to do while the cluster needs the vote of a lost log. Only they know which one may stop.

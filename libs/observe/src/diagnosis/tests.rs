@@ -118,6 +118,27 @@ fn a_crash_loop_shows_the_last_error_and_the_command_of_the_daemon() {
 }
 
 #[test]
+fn nobody_is_told_to_restart_a_node_that_might_not_start_again() {
+    let freeze =
+        |a: &mut Answers, n| _ = a.fail(n, ScrapeFailure::TimedOut { connected: true, waited_ms: 800 });
+    let refusal = "node-3 was not restarted, because it might not start again. Do not kill it";
+    let note = IncidentNote {
+        cause: "hung".into(),
+        nodes: vec!["node-3".into()],
+        host_evidence: Some(refusal.into()),
+        ..IncidentNote::default()
+    };
+    let (_, incidents) = after(|a| {
+        freeze(a, 1);
+        freeze(a, 3);
+        a.service(2).daemons = daemon(500, vec![note.clone()]);
+    });
+    let told = |node: &str| &incidents.iter().find(|one| one.finding.nodes == [node]).unwrap().instruction;
+    assert_eq!(told("node-3"), refusal);
+    assert!(told("node-1").contains("restart it only if `coordinator check-log` passes"), "{incidents:?}");
+}
+
+#[test]
 fn the_word_of_a_dead_daemon_keeps_no_operator_away() {
     let note = IncidentNote {
         cause: "crashed".into(),
