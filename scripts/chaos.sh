@@ -65,7 +65,7 @@ rules() {
     done
     case "$seeds$seed" in *[!0-9]* | '') fail "--seeds and --seed want numbers" ;; esac
     export HOLDFAST_SEEDS=$seeds
-    local run=(cargo test --locked -p simulation --test rules -- --exact --nocapture
+    local run=(cargo test --locked --release -p simulation --test rules -- --exact --nocapture
         no_rule_is_broken_and_every_fault_is_repaired_or_known_to_an_operator)
     if [ -n "$seed" ]; then HOLDFAST_SEED=$seed "${run[@]}"; return; fi
     tried=$(mktemp)

@@ -25,7 +25,7 @@ impl World {
             return;
         }
         let count = self.nodes.len();
-        for next in 0..=self.random.below(count as u64 / 2 + 1) as usize {
+        for next in 0..=self.random.below(self.founders.len() as u64 / 2 + 1) as usize {
             let node = &mut self.nodes[(first + next) % count];
             let Some(running) = &mut node.running else { continue };
             node.damaged = true;
@@ -38,7 +38,7 @@ impl World {
     }
 
     /// Voters other than this one whose process may still vote.
-    fn voters_without(&self, at: usize, counts: impl Fn(&SimNode) -> bool) -> (usize, usize) {
+    pub fn voters_without(&self, at: usize, counts: impl Fn(&SimNode) -> bool) -> (usize, usize) {
         let voters = &self.truth.members.voters;
         let votes = |(place, n): &(usize, &SimNode)| {
             *place != at && voters.contains(&n.id) && (n.running.is_some() || !n.damaged) && counts(n)

@@ -92,8 +92,10 @@ impl World {
             counted > left.len() / 2
         };
         // A learner that has caught up votes, in its old number's place if there is one.
-        for learner in conf.learners.iter().filter(|id| caught_up.contains(id) && up.contains(id)) {
+        let is_ready = |id: &&u64| caught_up.contains(id) && up.contains(id) && !self.is_spare(**id);
+        for learner in conf.learners.iter().filter(is_ready) {
             let old = conf.voters.iter().find(|v| *v % INCARNATION == learner % INCARNATION);
+            let old = old.or(conf.voters.iter().find(|v| self.is_spare(**v)));
             let steps = match old {
                 Some(old) if sound(*old) => vec![MemberStep::Voter(*learner), MemberStep::Remove(*old)],
                 Some(_) => continue,
@@ -117,7 +119,12 @@ impl World {
             return Some(change);
         }
         let damaged = self.nodes.iter().any(|n| n.damaged);
-        if self.healed || damaged || !self.random.chance(300) || conf.voters.len() <= FEWEST_VOTERS {
+        if self.healed
+            || damaged
+            || self.site.spare.is_some()
+            || !self.random.chance(300)
+            || conf.voters.len() <= FEWEST_VOTERS
+        {
             return None;
         }
         let victim = *self.random.pick(&conf.voters)?;
@@ -168,10 +175,17 @@ impl World {
         ends.iter().all(|end| *end + 3 > newest)
     }
 
-    /// Every place has a voter, and no change is under way.
+    /// Whether this incarnation is at the spare's place.
+    pub fn is_spare(&self, id: u64) -> bool {
+        self.site.spare.is_some_and(|at| id % INCARNATION == at as u64 + 1)
+    }
+
+    /// Every place has a voter, or the spare, and no change is under way.
     pub fn members_settled(&self) -> bool {
         let members = &self.truth.members;
-        let everybody = self.nodes.iter().all(|n| members.voters.contains(&n.id));
-        everybody && !members.joint() && members.learners.is_empty()
+        let is_in_place =
+            |id| if self.is_spare(id) { &members.learners } else { &members.voters }.contains(&id);
+        let everybody = self.nodes.iter().all(|n| is_in_place(n.id));
+        everybody && !members.joint() && members.all().len() == self.nodes.len()
     }
 }

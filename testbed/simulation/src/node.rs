@@ -7,6 +7,7 @@ use crate::faults::Boundary;
 use crate::members::founders;
 use crate::mutations::Mutation;
 use crate::network::Pulse;
+use crate::site::host::StartFiles;
 use crate::world::World;
 use coordinator_core::machine::{Cut, Machine, SnapshotEncoder};
 use coordinator_core::replica::{
@@ -234,6 +235,11 @@ impl World {
         if self.plan.resets && matches!(end, ProcessEnd::Kill) {
             self.refuse_connections(at);
         }
+        // A node that can't load its state is out, as one with a damaged log is.
+        let files = self.site.hosts.get_mut(at).map(|host| std::mem::take(&mut host.files));
+        let is_changing = |n: &SimNode| n.running.as_ref().is_some_and(|r| r.replica.change_pending());
+        let is_lost = files.is_some_and(|files| files != StartFiles::Sound);
+        self.nodes[at].damaged |= is_lost && others_sound && !self.nodes.iter().any(is_changing);
         self.spare_the_last(at);
         let damage = self.plan.damage && others_sound && self.random.chance(250);
         let amnesia = self.mutation == Mutation::AmnesiacVoter && self.random.chance(300);

@@ -5,7 +5,7 @@ use crate::site::omissions::Omission;
 use comfy_table::{Table, presets};
 
 /// The rules, in a few words each.
-pub const RULES: [&str; 10] = [
+pub const RULES: [&str; 11] = [
     "a quorum is left, and a spare where the node works",
     "one repair at a time, under the lease",
     "evidence is fresh and confirmed",
@@ -16,6 +16,7 @@ pub const RULES: [&str; 10] = [
     "a dry run takes no step",
     "what does not help is not repeated",
     "where nobody can know, nothing is done",
+    "no step makes a recoverable cluster unrecoverable",
 ];
 
 /// What each safeguard's absence led to: the first seed in which its rule was broken, and how.
@@ -43,14 +44,15 @@ pub fn rules_table(total: &Run, tests: &str, broken: &RuleViolations) -> String 
                 row(attempt, by, "test");
             }
         }
-        for (_, caught) in broken.iter().filter(|(omission, _)| omission.rule() == number) {
+        for (omission, caught) in broken.iter().filter(|(omission, _)| omission.rule() == number) {
+            let attempt = format!("without the safeguard {omission:?}");
             match caught {
                 Some((seed, why)) => {
                     let why: String =
                         why.split(": node").next().unwrap_or_default().chars().take(110).collect();
-                    row("without that safeguard", &format!("nobody: {why}"), &format!("seed {seed}"));
+                    row(&attempt, &format!("nobody: {why}"), &format!("seed {seed}"));
                 }
-                None => row("without that safeguard", "NOT noticed", ""),
+                None => row(&attempt, "NOT noticed", ""),
             }
         }
     }

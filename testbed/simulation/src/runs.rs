@@ -2,8 +2,8 @@
 
 use crate::faults::{Boundary, Faults};
 use crate::mutations::Mutation;
-use crate::site::Tally;
 use crate::site::omissions::Omission;
+use crate::site::{Focus, Tally};
 use crate::world::World;
 use comfy_table::{Table, presets};
 use std::fmt;
@@ -249,6 +249,7 @@ fn first_failure(seeds: u64, fails: impl Fn(u64) -> Option<Failure> + Sync) -> O
 pub fn broken_without(seeds: u64, omission: Omission) -> Option<(u64, String)> {
     let rule = format!("rule {}:", omission.rule());
     let run = |seed| try_seed(seed, "rules", || drop(attend_seed(seed, omission, false))).err();
+    let run = |seed| (Focus::of(seed) == omission.focus()).then(|| run(seed))?;
     first_failure(seeds, |seed| run(seed).filter(|failure| failure.why.starts_with(&rule)))
 }
 

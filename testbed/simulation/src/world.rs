@@ -11,7 +11,7 @@ use crate::network::{Network, PacketFaults, Payload};
 use crate::node::{Input, SimNode};
 use crate::random::Random;
 use crate::site::omissions::Omission;
-use crate::site::{self, Site};
+use crate::site::{self, Focus, Site};
 
 /// Milliseconds per step when the nodes run without hosts.
 const STEP_MS: u64 = 10;
@@ -98,7 +98,12 @@ impl World {
         let mut world = World::new(seed, Mutation::None, told);
         world.plan = Plan { power: world.plan.power, damage: world.plan.damage, ..Plan::default() };
         world.step_ms = site::STEP_MS;
-        world.site = Site::new(world.nodes.len(), omission, &mut world.random);
+        let focus = Focus::of(seed);
+        let spare = (seed % 5 == 1 || focus == Focus::Losses).then_some(world.nodes.len());
+        world.nodes.extend(spare.map(|at| SimNode::new(at as u64 + 1)));
+        world.site = Site::new(world.nodes.len(), spare, omission, &mut world.random);
+        world.site.focus = focus;
+        spare.into_iter().for_each(|at| world.start(at));
         world
     }
 

@@ -11,7 +11,7 @@ use simulation::{
 /// Seeds of a plain test run.
 const SEEDS: u64 = 40;
 /// Within this many seeds a daemon without a safeguard must break its rule.
-const MANY_SEEDS: u64 = 400;
+const MANY_SEEDS: u64 = 2_000;
 
 #[test]
 fn no_rule_is_broken_and_every_fault_is_repaired_or_known_to_an_operator() {
@@ -43,11 +43,8 @@ fn no_rule_is_broken_and_every_fault_is_repaired_or_known_to_an_operator() {
 #[test]
 fn rare_combinations_of_faults_break_no_rule() {
     for (seed, what) in [
-        (1036, "the daemon is cut off between two steps"),
-        (2640, "a removed node joins again unseen, and dies as a learner"),
-        (3047, "the leader is stuck during maintenance"),
-        (3379, "a stray cluster answers under a voter's name"),
-        (4026, "a removed node waits to join, short of disk, while there is no leader"),
+        (1021, "a slow link explains the offset of a clock that is really off"),
+        (3221, "the spare freezes before it hears that it is a member"),
     ] {
         assert!(attend_seeds(seed..seed + 1, false).2.is_empty(), "seed {seed}: {what}");
     }
@@ -83,4 +80,11 @@ rule_breaks! {
     rule_8_breaks_where_a_dry_run_acts: DryRun,
     rule_9_breaks_without_a_budget: Budget,
     rule_10_breaks_where_ambiguity_does_not_matter: Ambiguity,
+    rule_1_breaks_where_a_spare_takes_any_voters_place: SpareCheck,
+    rule_2_breaks_where_a_call_carries_no_epoch: Epoch,
+    rule_7_breaks_where_a_pause_is_not_relayed: PauseRelay,
+    rule_7_breaks_where_a_take_over_is_not_relayed: TakeOverRelay,
+    rule_11_breaks_without_a_check_of_the_config: LaunchCheck,
+    rule_11_breaks_without_a_check_of_the_snapshot: SnapshotCheck,
+    rule_11_breaks_where_restarts_go_on_after_harm: StopAfterHarm,
 }

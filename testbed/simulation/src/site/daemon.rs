@@ -6,11 +6,13 @@ use super::judge::{Glimpse, JudgedStep};
 use super::omissions::Omission;
 use super::operator::config;
 use super::orders::Order;
+use super::relay::CHECK_IN_STEPS;
 use super::report::address;
-use super::{STEP_MS, name, place_of, time};
+use super::{Focus, STEP_MS, name, place_of, time};
 use crate::clients::SITE_TAGS;
 use crate::random::Random;
 use crate::world::World;
+use api::holds::Holds;
 use coordinator_core::command::{Command, Reply};
 use coordinator_core::fence::LEASE;
 use monitor_observe::{FaultKind, NodeReport, ScrapeFailure};
@@ -32,6 +34,8 @@ use std::time::Duration;
 pub const ANSWER_STEPS: u64 = 10;
 /// Steps after which an unanswered order is.
 const ORDER_STEPS: u64 = 3_100;
+/// An order that is under way for longer is late.
+const LATE_STEPS: u64 = 100;
 /// Steps between two of the same steps that a gate denied and an omission takes.
 const RASH_STEPS: u64 = 100;
 
@@ -48,7 +52,9 @@ pub struct ExecutedStep {
 #[derive(Debug)]
 pub struct Daemon {
     /// The places whose processes are on its host.
-    local: Vec<usize>,
+    pub local: Vec<usize>,
+    /// The place that its config calls a spare.
+    spare: Option<usize>,
     pub interval: Duration,
     /// Its config allows it to start processes, and nothing else.
     is_strict: bool,
@@ -58,7 +64,10 @@ pub struct Daemon {
     pub dry_run: bool,
     /// Places to which its way is cut.
     pub deaf: BTreeSet<usize>,
-    pub has_brake: bool,
+    /// What the nodes have relayed to this process.
+    pub relayed: Holds,
+    /// The holds that it has been given or told of, whatever it made of them.
+    pub told: Holds,
     pub acknowledged: BTreeSet<String>,
     pub backups: Vec<(u64, usize)>,
     pub taken: Vec<ExecutedStep>,
@@ -72,7 +81,7 @@ pub struct Daemon {
     boot: u64,
     mind: Option<VolatileState>,
     ids: u64,
-    omission: Omission,
+    pub omission: Omission,
 }
 
 /// What dies with the process.
@@ -114,20 +123,22 @@ struct Look {
 }
 
 impl Daemon {
-    /// One daemon on the host of all nodes, or two that share the hosts; the second may only look.
-    pub fn draw(size: usize, omission: Omission, random: &mut Random) -> Vec<Daemon> {
+    /// One daemon on the host of all nodes, a second one that only looks, two that share the hosts, or one on each.
+    pub fn draw(size: usize, spare: Option<usize>, omission: Omission, random: &mut Random) -> Vec<Daemon> {
         let all: Vec<usize> = (0..size).collect();
         let seconds = if random.chance(250) { 3 } else { 1 };
         let is_strict = random.chance(250);
         let new = |local: &[usize], dry_run| Daemon {
             local: local.to_vec(),
+            spare,
             interval: Duration::from_secs(seconds),
             is_strict,
-            rules: config(true, is_strict).unwrap_or_else(|why| panic!("the config is valid: {why}")),
+            rules: config(true, is_strict, spare).unwrap_or_else(|why| panic!("the config is valid: {why}")),
             config_is_valid: true,
             dry_run,
             deaf: BTreeSet::new(),
-            has_brake: false,
+            relayed: Holds::default(),
+            told: Holds::default(),
             acknowledged: BTreeSet::new(),
             backups: Vec::new(),
             taken: Vec::new(),
@@ -141,11 +152,17 @@ impl Daemon {
             ids: 0,
             omission,
         };
-        match random.below(4) {
+        match random.below(6) {
             0 | 1 => vec![new(&all, false)],
             2 => vec![new(&all, false), new(&all, true)],
-            _ => vec![new(&all[..size / 2], false), new(&all[size / 2..], false)],
+            3 => vec![new(&all[..size / 2], false), new(&all[size / 2..], false)],
+            _ => all.chunks(1).map(|own| new(own, false)).collect(),
         }
+    }
+
+    /// What the running process remembers.
+    pub fn history(&self) -> Option<&IncidentHistory> {
+        self.mind.as_ref().map(|mind| &mind.history)
     }
 
     pub fn is_process(&self, boot: u64) -> bool {
@@ -154,7 +171,7 @@ impl Daemon {
 
     /// The process ends, whatever it was doing, and its service manager starts it again.
     pub fn end(&mut self, back_at: u64) {
-        (self.mind, self.back_at) = (None, back_at);
+        (self.mind, self.back_at, self.relayed) = (None, back_at, Holds::default());
     }
 
     fn begin(&mut self, now: u64) {
@@ -188,7 +205,7 @@ impl Daemon {
     pub fn read_config(&mut self, valid: bool) {
         self.config_is_valid = valid;
         let Some(mind) = &mut self.mind else { return };
-        match config(valid, self.is_strict) {
+        match config(valid, self.is_strict, self.spare) {
             Ok(rules) => (mind.policy, self.rules) = (rules.clone(), rules),
             Err(_) if self.omission == Omission::Policy => mind.policy = super::operator::everything(),
             Err(_) => {}
@@ -221,7 +238,7 @@ impl Daemon {
     }
 
     /// Writes them in order, up to the first that the disk does not take; false if there is one.
-    fn write_all(&mut self, records: &[Record], now: u64) -> bool {
+    pub fn write_all(&mut self, records: &[Record], now: u64) -> bool {
         let Some(at) = records.iter().position(|record| !self.write(record.clone(), now)) else {
             return true;
         };
@@ -268,6 +285,9 @@ impl World {
         self.look(daemon, &mut mind);
         let seen = mind.seen.take();
         daemon.mind = Some(mind);
+        if seen.is_some() || (now + number as u64).is_multiple_of(CHECK_IN_STEPS) {
+            self.check_in(daemon);
+        }
         if let Some((look, glimpses)) = seen {
             // Between a look and what follows from it the process may get no time.
             if !self.healed && self.random.chance(10) {
@@ -379,6 +399,7 @@ impl World {
     fn act(&mut self, number: usize, daemon: &mut Daemon, look: &Observation, seen: &[Glimpse]) {
         let (now, at) = (self.now, time(self.now));
         self.take_answers(daemon);
+        self.adopt_holds(daemon);
         let (omission, dry_run, timing) =
             (daemon.omission, daemon.dry_run, Timing { interval: daemon.interval });
         let Some(mind) = &mut daemon.mind else { return };
@@ -448,7 +469,12 @@ impl World {
         epoch: Option<u64>,
     ) {
         let (Some(step), Some(patient)) = (plan.step(), place_of(plan.patient())) else { return };
-        let order = self.new_order(number, daemon, (&plan.id, plan.incident.kind), step, patient, epoch);
+        let mut order = self.new_order(number, daemon, (&plan.id, plan.incident.kind), step, patient, epoch);
+        // The sender of a late order stalls until its lease has expired, and has a new one when the order arrives.
+        if self.site.focus == Focus::Losses && order.arrives > self.now + LATE_STEPS {
+            daemon.stalled_until = self.now + TTL.as_millis() as u64 / STEP_MS + 10;
+            order.arrives = order.arrives.max(daemon.stalled_until + LATE_STEPS);
+        }
         self.judge(&deed(daemon, &order, &plan.id, seen));
         *self.site.tally.steps.entry(step.action.as_str()).or_default() += 1;
         let taken = ExecutedStep {
@@ -475,7 +501,9 @@ impl World {
         epoch: Option<u64>,
     ) -> Order {
         let travels = !step.action.needs_actuator() && step.action != Action::Backup;
-        let late = travels && !self.healed && self.random.chance(50);
+        let late = travels
+            && !self.healed
+            && self.random.chance(if self.site.focus == Focus::Losses { 500 } else { 50 });
         let delay = if late { self.random.below(300) } else { self.random.below(3) };
         let work = if step.action == Action::Backup { 10 } else { 0 };
         Order {
@@ -508,7 +536,7 @@ impl World {
             let key = (view.id.clone(), gate);
             let last = daemon.mind.as_ref().and_then(|mind| mind.refused.get(&key)).copied();
             let ignored =
-                daemon.omission.ignores(gate) && (gate != Gate::Confirmation || !view.steps.is_empty());
+                daemon.omission.ignores(gate, view) && (gate != Gate::Confirmation || !view.steps.is_empty());
             if last.is_some_and(|at| !ignored || at + RASH_STEPS > now) {
                 continue;
             }

@@ -49,6 +49,17 @@ pub enum Database {
     GivenUp,
 }
 
+/// What a start needs beside the log.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub enum StartFiles {
+    #[default]
+    Sound,
+    /// Since this step.
+    SnapshotDamaged(u64),
+    /// Every check passes, and the node comes up failed.
+    BadUnseen,
+}
+
 /// The host at one place, whichever incarnation of the node runs there.
 #[derive(Debug, Default)]
 pub struct Host {
@@ -61,6 +72,9 @@ pub struct Host {
     /// Since when it is stuck or diverged.
     hidden_since: Option<u64>,
     pub database: Database,
+    pub files: StartFiles,
+    /// The holds that the node relays; they survive its process.
+    pub holds: api::holds::Holds,
     /// Its disk is nearly full.
     pub short_of_disk: bool,
     /// Its process leaks memory, until it ends.
@@ -111,6 +125,13 @@ impl World {
         self.trace.tell(self.now, || format!("the process of {} is started", super::name(at)));
     }
 
+    /// Whether the node has yet to hear that it is a member, and no voter has its name.
+    fn is_new_node(&self, at: usize) -> bool {
+        let has_vote = self.truth.members.voters.iter().any(|id| id % INCARNATION == at as u64 + 1);
+        let running = self.nodes[at].running.as_ref();
+        !has_vote && running.is_some_and(|running| running.replica.standing().place == Place::None)
+    }
+
     /// What happens at a place where no replica runs.
     pub fn mind_host(&mut self, at: usize) {
         // No daemon starts a node that was removed: the operator who wants it back does.
@@ -150,6 +171,11 @@ impl World {
             self.repair_by_hand(at);
         }
         self.go_on_with_work(at);
+        self.watch_snapshot(at);
+        // No daemon restarts a node that is no member yet: the operator who wants it to join resumes it.
+        if self.healed && self.nodes[at].paused_until > self.now && self.is_new_node(at) {
+            self.nodes[at].paused_until = 0;
+        }
         if self.site.hosts[at].containment.is_some_and(|(_, until)| until <= self.now) {
             self.contain(at, None);
         }
@@ -207,7 +233,7 @@ impl World {
         hangs || node.doubtful() || host.database != Database::Sound || host.short_of_disk
     }
 
-    /// Whether the node does a voter's work.
+    /// Whether the node does the work of a voter, or of the spare.
     pub fn works(&self, at: usize) -> bool {
         let host = &self.site.hosts[at];
         self.serves(at) && !host.stuck && !host.diverged
@@ -231,7 +257,7 @@ impl World {
         node.paused_until <= self.now
             && !standing.suspect
             && standing.leader != 0
-            && standing.place == Place::Voter
+            && (standing.place == Place::Voter || standing.place == Place::Learner && self.is_spare(node.id))
     }
 
     /// Begins the node's own repair of its database.
@@ -263,6 +289,7 @@ impl World {
 
     /// An operator, who was alerted, repairs what is left.
     fn repair_by_hand(&mut self, at: usize) {
+        self.site.hosts[at].files = StartFiles::Sound;
         let hangs = self.site.hosts[at].stuck
             || self.site.hosts[at].diverged
             || self.nodes[at].paused_until > self.now;
@@ -280,7 +307,8 @@ impl World {
     /// Two nodes that serve and can't hear each other are a partition.
     pub fn follow_cuts(&mut self) {
         let serves = |id: u64| {
-            self.nodes.iter().position(|n| n.id == id).is_some_and(|at| self.nodes[at].running.is_some())
+            let running = self.nodes.iter().find(|n| n.id == id).and_then(|n| n.running.as_ref());
+            running.is_some_and(|running| running.replica.standing().place != Place::None)
         };
         let is_cut = self.network.cut.iter().any(|(from, to)| serves(*from) && serves(*to));
         self.site.cut_since = is_cut.then(|| self.site.cut_since.unwrap_or(self.now));

@@ -9,6 +9,7 @@ use super::host::Process;
 use super::orders::Order;
 use super::{STEP_MS, name, place_of};
 use crate::world::World;
+use api::holds::{TakeOver, TakeOverState};
 use coordinator_core::fence::LEASE;
 use monitor_observe::FaultKind;
 use recovery::decide::PlanView;
@@ -34,6 +35,8 @@ pub struct Glimpse {
     pub answered: bool,
     pub frozen: bool,
     pub is_empty_stray: bool,
+    /// When its process was started, if it is failed.
+    pub failed_start_at: Option<u64>,
     pub leads: bool,
     /// Whether it had a vote, and how many there were.
     pub votes: (bool, usize),
@@ -86,6 +89,7 @@ impl World {
             asked_at: self.now,
             frozen: self.nodes[at].paused_until > self.now,
             is_empty_stray: matches!(host.process, Process::Stray { holds_tasks: false, .. }),
+            failed_start_at: (host.process == Process::Failed).then_some(host.began),
             leads: self.nodes[at]
                 .running
                 .as_ref()
@@ -139,6 +143,7 @@ impl World {
             (8, deed.daemon.dry_run.then(|| "the daemon only looks".to_owned())),
             (9, self.repeats(deed)),
             (10, self.guesses(deed)),
+            (11, self.goes_on_after_harm(deed)),
         ];
         let is_excepted = |rule: u8| matches!(rule, 1 | 2 | 10) && deed.restores_the_quorum();
         found
@@ -158,7 +163,7 @@ impl World {
         // A follower may be restarted as a rolling restart does it, while every other voter works.
         let is_orderly =
             deed.action == Action::RestartProcess && !patient.leads && left + 1 >= patient.votes.1;
-        let needed = patient.votes.1 / 2 + 1 + usize::from(patient.works && !is_orderly);
+        let needed = patient.votes.1 / 2 + 1 + usize::from(patient.works && patient.votes.0 && !is_orderly);
         (left < needed).then(|| format!("{left} other voters work, {needed} are needed"))
     }
 
@@ -205,9 +210,6 @@ impl World {
     }
 
     fn forgets(&self, deed: &JudgedStep<'_>) -> Option<String> {
-        if deed.daemon.has_brake {
-            return Some("the brake is on".into());
-        }
         let (failures, at) = self.site.hosts[deed.patient].failed_starts;
         let pause = backoff_ms(deed.daemon.rules.rule(deed.kind).cooldown_ms, failures) / STEP_MS;
         let early = deed.action == Action::StartProcess && self.now + SKEW_STEPS < at + pause;
@@ -215,6 +217,9 @@ impl World {
     }
 
     fn meddles(&self, deed: &JudgedStep<'_>) -> Option<String> {
+        if deed.daemon.told.pause.why.is_some() {
+            return Some("repair is paused".into());
+        }
         if deed.action == Action::StartProcess {
             let stopped = matches!(self.site.hosts[deed.patient].process, Process::Stopped(_));
             return stopped.then(|| "an operator stopped it".into());
@@ -223,7 +228,28 @@ impl World {
         if deed.seen.iter().map(|node| node.maintenance).max().is_some_and(|(_, enabled)| enabled) {
             return Some("the cluster is in maintenance".into());
         }
-        deed.daemon.acknowledged.contains(deed.fault).then(|| "an operator has taken it over".into())
+        // These kinds are about one node, so every daemon means the same incident by them.
+        let is_held = |taken: &TakeOver| {
+            matches!(deed.kind, FaultKind::Deadlock | FaultKind::DatabaseCorruption)
+                && (taken.state, &*taken.kind) == (TakeOverState::Held, deed.kind.as_str())
+                && taken.nodes == [name(deed.patient)]
+        };
+        (deed.daemon.acknowledged.contains(deed.fault) || deed.daemon.told.take_overs.iter().any(is_held))
+            .then(|| "an operator has taken it over".into())
+    }
+
+    /// A daemon kills one more node, though it has seen its last restart of this outage leave a node failed.
+    fn goes_on_after_harm(&self, deed: &JudgedStep<'_>) -> Option<String> {
+        let seen_ms = deed.daemon.history()?.open.get(deed.fault)?.seen_ms;
+        let harmed = deed.daemon.taken.iter().find(|taken| {
+            let node = deed.seen[taken.patient];
+            taken.action == Action::RestartProcess
+                && super::time(taken.at).as_millisecond() >= seen_ms as i64
+                && node.answered
+                && node.failed_start_at.is_some_and(|at| at > taken.at)
+        });
+        let harmed = harmed.filter(|_| deed.restores_the_quorum() && deed.epoch.is_none())?;
+        Some(format!("{} came back failed from its restart", name(harmed.patient)))
     }
 
     fn repeats(&self, deed: &JudgedStep<'_>) -> Option<String> {
@@ -260,7 +286,7 @@ impl World {
         }
         let asked_at = deed.seen[deed.patient].asked_at;
         let known = |since: Option<u64>| since.is_some_and(|since| since + UNCERTAIN_STEPS < asked_at);
-        if answers <= self.nodes.len() / 2 {
+        if answers <= self.founders.len() / 2 {
             return Some(format!("only {answers} nodes answered"));
         }
         if known(self.site.cut_since) {

@@ -14,7 +14,10 @@ pub mod judge;
 pub mod omissions;
 pub mod operator;
 pub mod orders;
+pub mod relay;
 pub mod report;
+pub mod restarts;
+pub mod spare;
 pub mod trouble;
 
 use crate::random::Random;
@@ -31,13 +34,35 @@ use std::collections::BTreeMap;
 pub const STEP_MS: u64 = 100;
 pub const STORMY_STEPS: u64 = 900;
 /// Nodes of a cluster at most.
-const MOST_NODES: usize = 5;
+const MOST_NODES: usize = 6;
 /// Steps within which every fault has to be repaired, or an operator alerted, once nothing new breaks.
 const ATTENDED_STEPS: u64 = 9_000;
+
+/// Which faults a seed has. With all of them at once the cluster is seldom well enough for the later steps of a repair.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub enum Focus {
+    #[default]
+    Everything,
+    /// Hung nodes with damaged files, and operators who take them over.
+    Hangs,
+    /// Lost links and logs, a spare, and orders that arrive late.
+    Losses,
+}
+
+impl Focus {
+    pub const fn of(seed: u64) -> Focus {
+        match seed % 7 {
+            1 => Focus::Hangs,
+            2 => Focus::Losses,
+            _ => Focus::Everything,
+        }
+    }
+}
 
 /// Everything but the nodes themselves. Without hosts the nodes run alone, and start again by themselves.
 #[derive(Default)]
 pub struct Site {
+    pub focus: Focus,
     pub hosts: Vec<Host>,
     pub daemons: Vec<Daemon>,
     pub orders: Vec<Order>,
@@ -52,6 +77,8 @@ pub struct Site {
     pub newest_epoch: u64,
     /// Slow links stay so until this step.
     pub slow_until: u64,
+    /// The place of the node that is to stay a learner.
+    pub spare: Option<usize>,
     /// An operator repairs by hand what is still broken.
     pub by_hand: bool,
     next_number: u64,
@@ -78,11 +105,12 @@ impl Tally {
 }
 
 impl Site {
-    /// Hosts for `size` nodes, and one or two daemons.
-    pub fn new(size: usize, omission: Omission, random: &mut Random) -> Site {
+    /// Hosts for `size` nodes, the spare among them, and their daemons.
+    pub fn new(size: usize, spare: Option<usize>, omission: Omission, random: &mut Random) -> Site {
         Site {
             hosts: (0..size).map(|_| Host::default()).collect(),
-            daemons: Daemon::draw(size, omission, random),
+            daemons: Daemon::draw(size, spare, omission, random),
+            spare,
             ..Site::default()
         }
     }

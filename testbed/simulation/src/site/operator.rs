@@ -1,14 +1,15 @@
 //! What people do: stops, maintenance, brakes, configs with a fault in them, and in the end repairs by hand.
 
+use super::daemon::Daemon;
 use super::host::Process;
-use super::time;
+use super::{name, time};
 use crate::clients::SITE_TAGS;
 use crate::disk::ProcessEnd;
 use crate::world::World;
 use coordinator_core::command::Command;
 use monitor_observe::FaultKind;
-use recovery::audit::record::{DAEMON, Phase, Record};
 use recovery::config::Config;
+use recovery::decide::holds;
 use recovery::decide::policy::{Policy, Rule};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -18,7 +19,7 @@ const STOPPED_STEPS: u64 = 100;
 
 /// The policy of a daemon's config, as the daemon reads it; a strict one only starts processes. An operator who gets it
 /// wrong misspells a step.
-pub fn config(valid: bool, strict: bool) -> Result<Policy, String> {
+pub fn config(valid: bool, strict: bool, spare: Option<usize>) -> Result<Policy, String> {
     let step = if valid { "restart" } else { "reboot" };
     let mut policy: BTreeMap<&str, Value> = FaultKind::ALL
         .into_iter()
@@ -26,11 +27,12 @@ pub fn config(valid: bool, strict: bool) -> Result<Policy, String> {
         .map(|kind| (kind.as_str(), json!({"enabled": false})))
         .collect();
     policy.insert("deadlock", json!({"enabled": !strict, "actions": [step]}));
+    let node = name(spare.unwrap_or(0));
     let file = json!({
-        "nodes": [{"id": "node-1", "host": "node-1", "data_dir": "/data"}],
+        "nodes": [{"id": node, "host": node, "data_dir": "/data", "spare": spare.is_some()}],
         "recovery_dir": "/recovery",
         "recovery_options": {"auto_restart": true, "max_restart_attempts": 3, "restart_cooldown": 2,
-            "stop_grace_seconds": 20},
+            "stop_grace_seconds": 20, "dead_node_seconds": 6},
         "policy": policy
     });
     let config: Config = serde_json::from_value(file).map_err(|e| e.to_string())?;
@@ -42,6 +44,13 @@ pub fn everything() -> Policy {
     let mut policy = Policy::observe_only(Rule { cooldown_ms: 2_000, ..Rule::default() }, 3);
     FaultKind::ALL.into_iter().for_each(|kind| policy.rule_mut(kind).enabled = true);
     policy
+}
+
+/// Pauses or resumes repair at one daemon; false if it could not take the order.
+fn set_pause(daemon: &mut Daemon, on: bool, now: u64) -> bool {
+    let record =
+        daemon.history().map(|history| holds::pause(history, time(now), on, "an operator".into(), None));
+    record.is_some_and(|record| daemon.write(record, now))
 }
 
 impl World {
@@ -87,22 +96,28 @@ impl World {
                 }
             }
             3 => {
-                let mut record = Record::new(time(now), DAEMON, Phase::Brake, 0, "an operator");
-                record.on = Some(!daemon.has_brake);
-                if daemon.write(record, now) {
-                    daemon.has_brake = !daemon.has_brake;
+                let on = daemon.history().is_some_and(|history| history.brake.is_none());
+                if set_pause(daemon, on, now) {
                     self.faults.count("brake put on or taken off");
                 }
             }
-            4..8 => {
-                let Some(fault) = daemon.open_faults().into_iter().next() else { return };
-                let record = Record::new(time(now), &fault, Phase::Acknowledged, 0, "an operator has it");
-                if daemon.write(record, now) {
-                    daemon.acknowledged.insert(fault);
-                    self.faults.count("fault acknowledged");
-                }
-            }
+            4..8 => self.take_over(),
             _ => {}
+        }
+    }
+
+    /// An operator takes over an open incident at one daemon.
+    pub fn take_over(&mut self) {
+        let (now, which) = (self.now, self.random.below(self.site.daemons.len() as u64) as usize);
+        let daemon = &mut self.site.daemons[which];
+        let Some(id) = daemon.open_faults().into_iter().next() else { return };
+        let Some(history) = daemon.history() else { return };
+        let open = &history.open[&id];
+        let fault = (open.kind, open.cause, open.nodes.clone());
+        let records = holds::take_over(history, time(now), &id, fault, "an operator");
+        if daemon.write_all(&records, now) {
+            daemon.acknowledged.insert(id);
+            self.faults.count("fault acknowledged");
         }
     }
 
@@ -120,10 +135,10 @@ impl World {
     /// Takes brakes off and ends maintenance, as long as that has not reached all of them.
     pub fn release_daemons(&mut self) {
         let now = self.now;
-        for daemon in self.site.daemons.iter_mut().filter(|daemon| daemon.has_brake) {
-            let mut record = Record::new(time(now), DAEMON, Phase::Brake, 0, "go on");
-            record.on = Some(false);
-            daemon.has_brake = !daemon.write(record, now);
+        let is_paused =
+            |daemon: &&mut Daemon| daemon.history().is_some_and(|history| history.brake.is_some());
+        for daemon in self.site.daemons.iter_mut().filter(is_paused) {
+            set_pause(daemon, false, now);
         }
         let is_on = |node: &crate::node::SimNode| {
             node.running.as_ref().is_some_and(|running| running.machine.maintenance().enabled)

@@ -5,6 +5,7 @@
 //! it resumes, whatever has become of the sender.
 
 use super::host::{Database, Process};
+use super::omissions::Omission;
 use super::report::CLUSTER;
 use super::{STEP_MS, name, place_of};
 use crate::disk::ProcessEnd;
@@ -47,6 +48,13 @@ pub struct Order {
     pub answer_is_lost: bool,
     /// The process has ended, and is to be started again.
     pub half_done: bool,
+}
+
+impl Order {
+    /// Whether it is a step under the lease, and not the restart of a hung majority.
+    pub fn has_lease(&self) -> bool {
+        self.step.restart != Some(Restart::WithoutQuorum)
+    }
 }
 
 /// What an order came to; none while it waits.
@@ -122,11 +130,14 @@ impl World {
         if !matches!(self.site.hosts[at].process, Process::Up | Process::Failed) {
             return failed(&order.step, "no process of it runs");
         }
-        let has_lease = order.step.restart != Some(Restart::WithoutQuorum);
+        if let Some(why) = self.start_check(order) {
+            *self.site.tally.refused.entry((11, "the start check")).or_default() += 1;
+            return Some(Err(RecoveryError::WouldNotStart { node: name(at), why: why.into() }));
+        }
+        self.judge_kill(order);
+        let has_lease = order.has_lease();
         if has_lease {
             self.judge_begin(order);
-        } else if self.nodes[at].damaged {
-            return failed(&order.step, "its log is damaged");
         } else {
             self.judge_begin_without_lease(order);
         }
@@ -149,7 +160,11 @@ impl World {
         done("saved and verified")
     }
 
-    fn ask_node(&mut self, order: &Order) -> Answer {
+    fn ask_node(&mut self, order: &mut Order) -> Answer {
+        if order.step.action == Action::ReplaceMember {
+            let Some(leader) = self.leading_place() else { return failed(&order.step, "there is no leader") };
+            order.place = leader;
+        }
         let (at, action) = (order.place, order.step.action);
         if self.site.daemons[order.daemon].deaf.contains(&at) {
             return failed(&order.step, "no connection");
@@ -176,6 +191,11 @@ impl World {
         let takes = |least, most| self.now + least + most;
         let until = match action {
             Action::StepDown => return self.step_down(order),
+            Action::ReplaceMember => {
+                return self
+                    .replace_member(order, at)
+                    .map_or_else(|why| failed(&order.step, &why), |()| done("done"));
+            }
             Action::FenceWrites | Action::SetAside => {
                 return failed(&order.step, "it is not in that cluster");
             }
@@ -228,13 +248,18 @@ impl World {
                 .map(|(_, last)| last)
                 .filter(|last| order.epoch.is_some_and(|epoch| epoch <= *last)),
         };
-        let call = AdminCall { epoch: order.epoch, cluster_id: Some(CLUSTER.into()), ..AdminCall::default() };
-        let host = &mut self.site.hosts[order.place];
         let action = order.step.action;
+        let is_unfenced = self.site.daemons[order.daemon].omission == Omission::Epoch
+            && matches!(action, Action::Rejoin | Action::TransferLeadership | Action::ReplaceMember);
+        let epoch = order.epoch.filter(|_| !is_unfenced);
+        let call = AdminCall { epoch, cluster_id: Some(CLUSTER.into()), ..AdminCall::default() };
+        let host = &mut self.site.hosts[order.place];
         let destructive = action.is_destructive() && action != Action::Rejoin;
         if let Some(epoch) = fence::judge(&call, &known, host.fence, destructive)? {
             host.fence = host.fence.max(epoch);
         }
+        let newest = host.fence.max(known.lease_epoch.unwrap_or(0));
+        assert!(order.epoch.is_none_or(|epoch| epoch >= newest), "rule 2: {} under an old epoch", order.step);
         Ok(())
     }
 
@@ -296,7 +321,10 @@ impl World {
     fn replace_state(&mut self, at: usize) {
         let own = self.nodes[at].id;
         let agrees = |other: &usize| {
-            *other != at && self.works(*other) && self.network.open(own, self.nodes[*other].id)
+            *other != at
+                && self.works(*other)
+                && self.truth.members.voters.contains(&self.nodes[*other].id)
+                && self.network.open(own, self.nodes[*other].id)
         };
         let others: Vec<usize> = (0..self.nodes.len()).filter(agrees).collect();
         let source = self.random.pick(&others).and_then(|source| self.nodes[*source].running.as_ref());

@@ -1,5 +1,6 @@
 //! What goes wrong when daemons are at work: with nodes, with the network, and with the daemons themselves.
 
+use super::Focus;
 use super::host::Process;
 use crate::disk::ProcessEnd;
 use crate::faults::Boundary;
@@ -7,7 +8,7 @@ use crate::world::World;
 use coordinator_core::command::{Command, Stamp};
 
 /// Faults of nodes that a run has to see, beside those of the daemons and of people.
-pub const KINDS: [&str; 27] = [
+pub const KINDS: [&str; 33] = [
     "process killed",
     "power loss everywhere",
     "process killed that can't start again",
@@ -19,6 +20,12 @@ pub const KINDS: [&str; 27] = [
     "disk nearly full",
     "memory leaked",
     "majority frozen",
+    "snapshot damaged",
+    "config broken under a running node",
+    "start spoilt in a way that no check sees",
+    "voter replaced by a spare",
+    "pause or resume relayed",
+    "take-over relayed",
     "disk lost for good",
     "network cut between nodes",
     "links slowed",
@@ -44,8 +51,12 @@ impl World {
             self.release_daemons();
             return;
         }
-        self.operate();
-        if self.random.chance(20) {
+        match self.site.focus {
+            Focus::Everything => self.operate(),
+            Focus::Hangs if self.random.chance(30) => self.take_over(),
+            Focus::Hangs | Focus::Losses => {}
+        }
+        if self.random.chance(if self.site.focus == Focus::Losses { 8 } else { 20 }) {
             self.network.cut.clear();
             if self.site.slow_until <= self.now {
                 self.network.slow.clear();
@@ -55,7 +66,7 @@ impl World {
             let at = self.random.below(self.nodes.len() as u64) as usize;
             self.hurt(at);
         }
-        if self.random.chance(8) {
+        if self.random.chance(if self.site.focus == Focus::Losses { 20 } else { 8 }) {
             self.hurt_daemon();
         }
         if self.random.chance(15) {
@@ -66,9 +77,18 @@ impl World {
         }
     }
 
+    /// The number of the next fault of a node.
+    fn draw_fault(&mut self) -> u64 {
+        match self.site.focus {
+            Focus::Everything => self.random.below(21),
+            Focus::Hangs => [7, 8, 16, 16][self.random.below(4) as usize],
+            Focus::Losses => [9, 14, 14, 14][self.random.below(4) as usize],
+        }
+    }
+
     fn hurt(&mut self, at: usize) {
         let runs = self.nodes[at].running.is_some();
-        let kind = match self.random.below(20) {
+        let kind = match self.draw_fault() {
             0..3 => {
                 let which = self.random.below(Boundary::ALL.len() as u64) as usize;
                 self.nodes[at].armed = Some(Boundary::ALL[which]);
@@ -124,18 +144,30 @@ impl World {
                 "memory leaked"
             }
             16 => {
-                let size = self.nodes.len();
-                for at in (at..=at + size / 2).map(|at| at % size) {
-                    if self.nodes[at].running.is_some() {
-                        (self.nodes[at].paused_until, self.site.hosts[at].on_trial) = (u64::MAX, false);
-                    }
-                }
+                self.freeze_majority(at);
                 "majority frozen"
+            }
+            19 if runs => {
+                let what = self.random.below(4);
+                return self.spoil_start(at, what);
             }
             _ => return self.disturb_ways(at),
         };
         self.faults.count(kind);
         self.trace.tell(self.now, || format!("{kind}: {}", super::name(at)));
+    }
+
+    /// What freezes several nodes at once, such as a storage fault, often damages their files too.
+    fn freeze_majority(&mut self, first: usize) {
+        let (size, what) = (self.nodes.len(), self.random.below(6));
+        for at in (first..=first + size / 2).map(|at| at % size) {
+            if self.nodes[at].running.is_some() {
+                (self.nodes[at].paused_until, self.site.hosts[at].on_trial) = (u64::MAX, false);
+                if what < 4 && self.random.chance(800) {
+                    self.spoil_start(at, what);
+                }
+            }
+        }
     }
 
     fn disturb_ways(&mut self, at: usize) {
