@@ -121,40 +121,31 @@ fn variables(spec: &ProcessSpec, of_another_user: bool) -> BTreeMap<String, Stri
 
 /// The identity that the node had or, if it was never seen running, that of its data's owner. None for this daemon's own.
 fn identity(spec: &ProcessSpec) -> Result<Option<Identity>, String> {
-    let (own, folder) = (geteuid(), &spec.data_dir);
-    let identity = match &spec.identity {
-        Some(identity) => identity.clone(),
-        None => {
-            let top =
-                std::fs::metadata(folder).map_err(|e| format!("can't look at {}: {e}", folder.display()))?;
-            // A volume that is handed to a group belongs to root, and the node's files in it to the node's user.
-            let file = std::fs::symlink_metadata(folder.join("identity.json")).ok();
-            let owner = file.filter(|file| top.uid() == 0 || file.uid() == own.as_raw() && !own.is_root());
-            let owner = owner.unwrap_or(top);
-            let identity = Identity::of_user(owner.uid(), owner.gid());
-            let is_foreign = |writer: &Writer| matches!(writer, Writer::User(_)) && !identity.is(writer);
-            let foreign =
-                paths::writers(folder).into_iter().filter(is_foreign).find(|w| !spec.trusted.contains(w));
-            match foreign.filter(|_| identity.uid == 0) {
-                Some(writer) if own.is_root() => {
-                    return Err(format!(
-                        "it was never seen running, and {writer} can redirect {}: start it by hand once",
-                        folder.display()
-                    ));
-                }
-                _ if identity.uid == own.as_raw() => return Ok(None),
-                _ => identity,
-            }
-        }
-    };
-    match (own.is_root(), identity.uid == own.as_raw()) {
-        (true, _) => Ok(Some(identity)),
-        (false, true) => Ok(None),
-        (false, false) => Err(format!(
-            "it runs as user {}, and this daemon is user {}: run the daemon as that user or as root",
-            identity.uid,
-            own.as_raw()
+    let own = geteuid().as_raw();
+    let identity = spec.identity.clone().map_or_else(|| owner_of_data(spec, own), Ok)?;
+    match (own, identity.uid) {
+        (0, 0) if spec.identity.is_none() => Ok(None),
+        (0, _) => Ok(Some(identity)),
+        (_, uid) if uid == own => Ok(None),
+        (_, uid) => Err(format!(
+            "it runs as user {uid}, and this daemon is user {own}: run the daemon as that user or as root"
         )),
+    }
+}
+
+/// The user that the node's data belongs to. `own` is this daemon's user.
+fn owner_of_data(spec: &ProcessSpec, own: u32) -> Result<Identity, String> {
+    let folder = &spec.data_dir;
+    let top = std::fs::metadata(folder).map_err(|e| format!("can't look at {}: {e}", folder.display()))?;
+    // A volume that is handed to a group belongs to another user, and only the files in it to the node's.
+    let file = std::fs::symlink_metadata(folder.join("identity.json")).ok();
+    let owner = file.filter(|file| top.uid() == 0 || (own != 0 && file.uid() == own)).unwrap_or(top);
+    match foreign_writer(folder, &spec.trusted).filter(|_| own == 0 && owner.uid() == 0) {
+        Some(writer) => Err(format!(
+            "it was never seen running, and {writer} can change {}: start it by hand once",
+            folder.display()
+        )),
+        None => Ok(Identity::of_user(owner.uid(), owner.gid())),
     }
 }
 
