@@ -89,6 +89,10 @@ impl Live {
             let faults: Vec<String> = faults.iter().map(ToString::to_string).collect();
             return Some(format!("{}: {}", path.display(), faults.join("; ")));
         };
+        let running = self.config();
+        if config.node_id != running.node_id && config.data_dir == running.data_dir {
+            return Some(format!("{} now has another `node_id` for the same data", path.display()));
+        }
         let of_tls =
             [&config.cert_path, &config.key_path, &config.ca_path].into_iter().filter(|_| config.enable_tls);
         let of_tokens = [&config.jwt_secret_file].into_iter().filter(|_| config.enable_auth);

@@ -270,9 +270,10 @@ impl DaemonArgs {
 
 /// Which other daemons an order has reached.
 fn say_spread(answer: &Value) {
-    for (key, words) in
-        [("reached", "also reached"), ("unreached", "NOT reached; it follows when it next checks in")]
-    {
+    for (key, words) in [
+        ("reached", "also reached"),
+        ("unreached", "NOT reached, so it may still act as before; repeat this on its host"),
+    ] {
         for daemon in answer[key].as_array().into_iter().flatten().filter_map(Value::as_str) {
             print::out(&print::visible(&format!("the daemon on {daemon}: {words}")));
         }

@@ -195,7 +195,7 @@ fn describe(url: &str, answer: &Value) -> String {
         }
         _ if !unreached.is_empty() => {
             format!(
-                "These other daemons have not confirmed the order, and follow it once they reach a node: {}.",
+                "These other daemons have not confirmed the order, and may still act as before: {}. Repeat it with `holdfast repair` on their hosts.",
                 unreached.join(", ")
             )
         }

@@ -13,11 +13,16 @@ use super::processes::has_thread_in;
 use super::service::answer;
 use crate::config::{ProcessSpec, normal};
 use crate::decide::preconditions::StartProof;
+use serde_json::Value;
+use std::io::ErrorKind;
+use std::net::{TcpStream, ToSocketAddrs};
 use std::path::Path;
 use std::time::Duration;
 
 /// How long one check may take, such as reading the whole log.
 const CHECK_LIMIT: Duration = Duration::from_secs(30);
+/// How long a connection to the node's port is tried.
+const CONNECT_LIMIT: Duration = Duration::from_millis(500);
 
 /// Checks that the node that runs as `pid` would start again; the error says why it would not.
 pub fn check(spec: &ProcessSpec, pid: i32, proof: StartProof) -> Result<(), String> {
@@ -27,16 +32,14 @@ pub fn check(spec: &ProcessSpec, pid: i32, proof: StartProof) -> Result<(), Stri
     };
     check_program(&launch)?;
     // A wrapper script takes no `--check-config`; the process that it started does.
-    match launch.is_coordinator() {
-        true => check_config(&launch, &spec.data_dir)?,
-        false => match running(spec, pid) {
-            Ok(inner) if inner.is_coordinator() => check_config(&inner, &spec.data_dir)?,
-            _ => {}
-        },
-    }
+    let inner = if launch.is_coordinator() { None } else { running(spec, pid).ok() };
+    let node = inner.as_ref().unwrap_or(&launch);
+    let config = if node.is_coordinator() { read_config(node)? } else { Value::Null };
+    check_same_node(&config, node, spec)?;
     if proof != StartProof::Files {
         return Ok(());
     }
+    check_same_secret(&config, node, spec)?;
     if has_thread_in(pid, 'D') {
         return Err("one of its threads is blocked in the kernel, probably on its disk".into());
     }
@@ -69,14 +72,53 @@ fn check_program(launch: &Launch) -> Result<(), String> {
     }
 }
 
-fn check_config(launch: &Launch, data_dir: &Path) -> Result<(), String> {
+/// The effective config of the next start, if it is valid.
+fn read_config(launch: &Launch) -> Result<Value, String> {
     let mut command = launch.command(Path::new(&launch.words[0]));
     let arguments = launch.words[1..].iter().filter(|word| *word != launch_record::FORCE_SYNC);
     let printed = run(command.args(arguments).arg("--check-config"), "coordinator --check-config")?;
-    let config: serde_json::Value = serde_json::from_slice(&printed).unwrap_or_default();
-    match config["data_dir"].as_str().map(|folder| launch.resolve(folder)) {
-        Some(folder) if normal(&folder) != normal(data_dir) => {
-            Err(format!("its config now names another data directory, {}", folder.display()))
+    Ok(serde_json::from_slice(&printed).unwrap_or_default())
+}
+
+/// A config that was edited may be valid, and still start another node, or one that nobody finds.
+fn check_same_node(config: &Value, launch: &Launch, spec: &ProcessSpec) -> Result<(), String> {
+    let changed = |key: &str| Err(format!("its config now has another `{key}`, {}", config[key]));
+    if config["node_id"].as_str().is_some_and(|id| id != spec.node) {
+        return changed("node_id");
+    }
+    if config["data_dir"]
+        .as_str()
+        .is_some_and(|folder| normal(&launch.resolve(folder)) != normal(&spec.data_dir))
+    {
+        return changed("data_dir");
+    }
+    // The daemon may reach the node through a proxy. Then the old process still holds the port that the config names.
+    let port = config["port"].as_u64().and_then(|port| u16::try_from(port).ok());
+    let is_closed = |port: u16| {
+        let addresses = (config["host"].as_str().unwrap_or_default(), port).to_socket_addrs();
+        addresses.is_ok_and(|mut all| {
+            all.all(|to| {
+                TcpStream::connect_timeout(&to, CONNECT_LIMIT)
+                    .is_err_and(|e| e.kind() == ErrorKind::ConnectionRefused)
+            })
+        })
+    };
+    match port.filter(|port| !spec.address.ends_with(&format!(":{port}"))).is_some_and(is_closed) {
+        true => changed("port"),
+        false => Ok(()),
+    }
+}
+
+/// A node that starts with a new cluster secret is refused by the peers that still run with the old one.
+fn check_same_secret(config: &Value, launch: &Launch, spec: &ProcessSpec) -> Result<(), String> {
+    let of_tokens = config["jwt_secret_file"].as_str().filter(|_| config["enable_auth"] == true);
+    let file =
+        config["cluster_secret_file"].as_str().or(of_tokens).filter(|_| config["enable_redundancy"] == true);
+    let written = |path: &Path| path.metadata().and_then(|found| found.modified()).ok();
+    // Each start writes the lock file.
+    match file.map(|file| launch.resolve(file)) {
+        Some(file) if written(&file) > written(&spec.data_dir.join("LOCK")) => {
+            Err(format!("{} has changed since the node started, so its peers may refuse it", file.display()))
         }
         _ => Ok(()),
     }

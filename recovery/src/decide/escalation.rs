@@ -34,7 +34,7 @@ impl Tracker {
         };
         let advice = match round.look.lacks_quorum() {
             true => {
-                "Do not kill it: its memory may hold the only good copy of the state. Resume it (SIGCONT) or repair its disk, then take a backup"
+                "Do not kill it: its memory may hold the only good copy of the state. Get it running again (SIGCONT, or repair its disk if that hangs), take a backup, then fix the cause"
             }
             false => "Fix that before you restart it",
         };

@@ -53,9 +53,31 @@ async fn a_node_whose_config_is_broken_is_restarted_only_once_that_is_fixed() {
         ProcessRef::of("stuck", pid).is_some_and(|process| process.signal(Signal::STOP)),
         "it was killed"
     );
+    let unused = testbed::ports::Ports::take(1).unwrap();
+    for (key, value) in [("node_id", json!("renamed")), ("port", json!(unused.as_slice()[0]))] {
+        std::fs::write(&place.config, &sound).unwrap();
+        scene.cluster.configure(stuck, &json!({key: value})).unwrap();
+        assert_eq!(scene.daemon.shell(&["retry", &place.id]).0, 0);
+        scene.daemon.shell_says(&["status"], &[&format!("its config now has another `{key}`")]).await;
+    }
     std::fs::write(&place.config, sound).unwrap();
     assert_eq!(scene.daemon.shell(&["retry", &place.id]).0, 0);
     scene.has_another_process(stuck, pid).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_needed_voter_is_not_restarted_with_a_secret_that_its_peers_lack() {
+    let cluster = Cluster::prepare(3, Binaries::find().unwrap(), "coordinator").unwrap();
+    let secret = cluster.folder().join("secret");
+    std::fs::write(&secret, "0123456789abcdef".repeat(4)).unwrap();
+    (0..3).for_each(|index| cluster.configure(index, &json!({"cluster_secret_file": secret})).unwrap());
+    let mut scene = Scene::of(cluster).await;
+    std::fs::write(&secret, "fedcba9876543210".repeat(4)).unwrap();
+    assert!(scene.cluster.pause(1) && scene.cluster.pause(2));
+    let words = ["node-2 was not restarted", "node-3 was not restarted", "its peers may refuse it"];
+    scene.daemon.shell_says(&["status"], &words).await;
+    assert!((1..3).all(|index| scene.cluster.is_running(index) && scene.cluster.resume(index)));
+    submit(&scene.cluster, "after").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
