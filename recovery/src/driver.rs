@@ -302,17 +302,24 @@ impl Driver {
         }
     }
 
+    async fn look_and_check_in(&mut self) -> (Observation, Vec<DaemonCheckedIn>) {
+        let (check_in, silent): (_, Vec<String>) = {
+            let published = self.shared.published.read();
+            let silent = published.probes.iter().filter(|(_, answer)| answer.is_none());
+            (published.next_check_in(), silent.map(|(node, _)| node.clone()).collect())
+        };
+        tokio::join!(
+            self.observer.look(&self.clock, !silent.is_empty()),
+            self.relay.check_in_everywhere(&check_in, &silent)
+        )
+    }
+
     async fn go_round(&mut self) -> Decision {
         let began = self.clock.now();
         while let Some(ended) = self.running.try_join_next() {
             self.take_end(ended);
         }
-        let known_silent = self.shared.published.read().probes.values().any(Option::is_none);
-        let check_in = self.shared.published.read().next_check_in();
-        let (look, answers) = tokio::join!(
-            self.observer.look(&self.clock, known_silent),
-            self.relay.check_in_everywhere(&check_in)
-        );
+        let (look, answers) = self.look_and_check_in().await;
         self.watch_exits(&look);
         let adopted = self.adopt_holds(&look, &answers).await;
         let timing = self.timing();

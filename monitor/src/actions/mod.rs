@@ -190,12 +190,12 @@ fn describe(url: &str, answer: &Value) -> String {
         _ if answer["relayed"] == false => {
             let names = if unreached.is_empty() { "any other daemon".into() } else { unreached.join(", ") };
             format!(
-                "Only the daemon at {url} has this order, because no node can pass it on right now. It has not reached {names}: repeat it with `holdfast repair` on each other daemon's host."
+                "Only the daemon at {url} has this order, because no node can pass it on right now. It has not reached {names}: repeat it with the holdfast command on each other daemon's host."
             )
         }
         _ if !unreached.is_empty() => {
             format!(
-                "These other daemons have not confirmed the order, and may still act as before: {}. Repeat it with `holdfast repair` on their hosts.",
+                "These other daemons have not confirmed the order, and may still act as before: {}. Repeat it with the holdfast command on their hosts.",
                 unreached.join(", ")
             )
         }

@@ -132,6 +132,10 @@ fn run(command: &mut std::process::Command, name: &str) -> Result<Vec<u8>, Strin
     }
     let said = String::from_utf8_lossy(&output.stderr);
     let errors: Vec<&str> = said.lines().filter_map(|line| line.strip_prefix("error: ")).collect();
-    let said = if errors.is_empty() { said.to_string() } else { errors.join("; ") };
+    let said = if errors.is_empty() {
+        said.trim_start_matches("coordinator: ").to_owned()
+    } else {
+        errors.join("; ")
+    };
     Err(format!("`{name}` fails: {}", api::name::one_line(&said, 400)))
 }

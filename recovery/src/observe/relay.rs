@@ -53,13 +53,19 @@ impl Relay {
         })
     }
 
-    /// Checks in at all nodes at once, and returns the answers.
-    pub async fn check_in_everywhere(&self, check_in: &DaemonCheckIn) -> Vec<DaemonCheckedIn> {
+    /// Checks in at all nodes but the `silent` ones, and returns the answers. Every further connection to a hung node
+    /// fills its listen queue, and then it looks cut off.
+    pub async fn check_in_everywhere(
+        &self,
+        check_in: &DaemonCheckIn,
+        silent: &[String],
+    ) -> Vec<DaemonCheckedIn> {
         let ask = |url: &String| {
             let (relay, url, check_in) = (self.clone(), url.clone(), check_in.clone());
             async move { relay.check_in(&url, &check_in).await }
         };
-        let asked: tokio::task::JoinSet<_> = self.urls.values().map(ask).collect();
+        let urls = self.urls.iter().filter(|(node, _)| !silent.contains(node)).map(|(_, url)| url);
+        let asked: tokio::task::JoinSet<_> = urls.map(ask).collect();
         asked.join_all().await.into_iter().flatten().collect()
     }
 }

@@ -46,17 +46,31 @@ pub(super) fn of(
 /// The instruction for a node that a daemon left running, because it might not start again.
 pub(super) fn after_refused_restart(
     finding: &Finding,
+    snapshot: &ClusterView,
     notes: &[&IncidentNote],
 ) -> Option<(String, Option<String>)> {
-    // For any other cause, evidence from the host is the reason for the refusal.
+    // For any other cause, evidence from the host is the reason for a refusal.
     let is_refusal = |note: &&&IncidentNote| {
         note.host_evidence.is_some()
             && !matches!(Cause::parse(&note.cause), Some(CrashLoop | Cpu | Stopped) | None)
     };
     let note =
         notes.iter().find(is_refusal).filter(|_| !matches!(finding.cause, Crashed | CrashLoop | Stopped))?;
-    let text = note.host_evidence.clone()?;
-    Some((text, note.retry.clone()))
+    let nodes = note.nodes.join(", ");
+    Some(match note.retry.clone().filter(|_| snapshot.quorum.is_met()) {
+        Some(retry) => (
+            format!(
+                "Do not restart {nodes} yet: it might not start again. Fix what the recovery daemon names, then run on its host: `{retry}`"
+            ),
+            Some(retry),
+        ),
+        None => (
+            format!(
+                "Do not kill {nodes}: it might not start again, and its memory may hold the only good copy of the state. Get it running again (SIGCONT, or repair its disk if that hangs), take a backup, then fix what the recovery daemon names."
+            ),
+            None,
+        ),
+    })
 }
 
 /// What the nodes say to do while the cluster needs the vote of a lost log. Only they know which one may stop.

@@ -241,7 +241,7 @@ fn incident(mut finding: Finding, symptoms: Vec<String>, snapshot: &ClusterView)
     let is_in_hand = !is_planned_outage
         && !awaits_operator
         && note.map_or_else(|| will_be_picked_up(&finding, snapshot), |note| note.repairing);
-    let (instruction, command) = instruction::after_refused_restart(&finding, &notes)
+    let (instruction, command) = instruction::after_refused_restart(&finding, snapshot, &notes)
         .unwrap_or_else(|| instruction::of(&finding, snapshot, note.and_then(|note| note.retry.clone())));
     Incident {
         summary: match finding.nodes.is_empty() {
