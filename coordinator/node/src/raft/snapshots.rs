@@ -99,7 +99,7 @@ struct Known {
     state_doubted: bool,
 }
 
-/// Device, inode, length and time of the last change: what `stat` tells of a file being touched.
+/// Device, inode, length and time of the last change: enough to notice that a file was touched.
 type FileStamp = (u64, u64, u64, i64, i64);
 
 impl Snapshots {

@@ -66,7 +66,7 @@ pub struct Daemon {
     pub deaf: BTreeSet<usize>,
     /// What the nodes have relayed to this process.
     pub relayed: Holds,
-    /// The holds that it has been given or told of, whatever it made of them.
+    /// The holds that reached it, directly or by relay, whether or not it adopted them.
     pub told: Holds,
     pub acknowledged: BTreeSet<String>,
     pub backups: Vec<(u64, usize)>,
