@@ -176,7 +176,8 @@ fn nobody_waits_for_a_leader_that_stands_still_once_another_leads() {
 }
 
 /// The folder in which a file named by a pid makes that process's syncs wait.
-const STALL_FOLDER: &str = "HOLDFAST_STALL_FOLDER";
+/// The nodes must inherit it, and they inherit no variable that begins with `HOLDFAST_`.
+const STALL_FOLDER: &str = "STALLED_SYNCS_FOLDER";
 
 /// Runs this test again with a library that can stall its children's syncs. Returns the folder inside;
 /// none outside, where the test is over.
@@ -209,7 +210,7 @@ fn stalling_library(folder: &Path) -> Option<PathBuf> {
         #include <sys/syscall.h>
         #include <unistd.h>
         static void wait_while_stalled(void) {
-            const char *folder = getenv(\"HOLDFAST_STALL_FOLDER\");
+            const char *folder = getenv(\"STALLED_SYNCS_FOLDER\");
             char file[4096];
             if (!folder) return;
             snprintf(file, sizeof file, \"%s/%d\", folder, (int) getpid());
