@@ -372,6 +372,12 @@ impl Capacity {
                 .is_some_and(|(at, then)| limit <= then && at.elapsed() < SHORT_AFTER_OVER)
     }
 
+    /// Whether a leader should hand over for lack of memory. A raised limit counts before the next measurement:
+    /// nodes that offer to lead and hand over at once would pass leadership round in a circle.
+    pub fn memory_needs_relief(&self) -> bool {
+        self.memory_over() && self.memory_short()
+    }
+
     /// What was measured, if memory is over its limit.
     pub fn memory_obstacle(&self) -> Option<Obstacle> {
         self.memory_over().then(|| {
@@ -659,5 +665,15 @@ mod tests {
         let refused = capacity.admit(&Command::Submit { tasks: Vec::new() }).unwrap_err();
         assert!(matches!(refused, NodeError::OutOfMemory { limit_mb: 1, .. }), "{refused}");
         assert_eq!(capacity.admit(&Command::Cancel { task_id: "t".into() }), Ok(()));
+    }
+
+    #[test]
+    fn a_raised_memory_limit_ends_handovers_before_the_next_measurement() {
+        let folder = tempfile::tempdir().unwrap();
+        let capacity = Capacity::new(folder.path(), CapacityLimits { max_memory_bytes: MIB, ..limits() });
+        capacity.look_at_memory(&mut None);
+        assert!(capacity.memory_needs_relief() && capacity.memory_short());
+        capacity.limits.lock().max_memory_bytes = 1 << 40;
+        assert!(!capacity.memory_needs_relief() && !capacity.memory_short());
     }
 }

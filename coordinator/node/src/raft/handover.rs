@@ -87,7 +87,8 @@ impl<O: OlderEntries> Driver<O> {
         }
         let full = self.full_voters(waiting);
         self.fitness.capacity.set_cluster_full(full);
-        let (diverged, memory_over) = (waiting.condition.diverged, self.fitness.capacity.memory_over());
+        let (diverged, memory_over) =
+            (waiting.condition.diverged, self.fitness.capacity.memory_needs_relief());
         let impaired = trouble != Trouble::default() || diverged;
         if !impaired && !memory_over {
             return;
