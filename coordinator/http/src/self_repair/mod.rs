@@ -133,7 +133,9 @@ impl SelfRepair {
         if self.can_write_snapshot() && self.due(RepairTarget::Snapshot) {
             self.mend_snapshot(&damaged).await;
         }
-        match snapshots.damaged() {
+        // A replacement that reads back wrong is a failed repair. One that somebody deleted is a new fault.
+        let exists = |name: &SnapshotName| snapshots.path(&name.file).is_some_and(|path| path.exists());
+        match snapshots.damaged().filter(|name| *name == damaged || exists(name)) {
             Some(_) => snapshots.doubt(),
             // While the file is damaged, memory has the only copy. So repairs that worked don't delay the next.
             None => self.shared.attempts.lock()[RepairTarget::Snapshot as usize] = Attempts::default(),
