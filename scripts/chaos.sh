@@ -5,6 +5,7 @@ chaos() {
     case "${1:-}" in
         simulate) shift; simulate "$@" ;;
         rules) shift; rules "$@" ;;
+        hosts) shift; build; hosts --programs "$(target_folder)/release" "$@" ;;
         crash | histories | detect | matrix | record | incidents | calm)
             local profile arguments=()
             profile=$(profile_among "$@")
@@ -27,6 +28,8 @@ chaos() {
         *) testbed chaos "$@" ;;
     esac
 }
+
+hosts() { PYTHONPATH=$root/testbed python3 -B -m hosts "$@"; }
 
 # The simulation needs no programs: it is a test, run with more seeds.
 simulate() {

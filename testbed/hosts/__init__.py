@@ -1,0 +1,1 @@
+"""The judge for gray failures: faults drawn from a seed, on hosts made of namespaces. See `./dev chaos hosts`."""

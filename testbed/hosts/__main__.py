@@ -1,0 +1,104 @@
+"""Runs trials, each in its own namespaces, and prints the score."""
+
+import argparse
+import json
+import os
+import shutil
+import statistics
+import subprocess
+import sys
+import tempfile
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+from .faults import draw
+from .trial import trial
+
+NAMESPACES = ["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
+UNSHARE = ["unshare", *["--map-root-user"] * (os.geteuid() != 0), *NAMESPACES]
+MEDIANS = {
+    "outage_shown_after": "An outage is in the headline after",
+    "gradual_named_after": "A slow or lossy fault is named after",
+    "writes_resumed_after": "Interrupted writes resume after",
+}
+
+
+def parse() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="./dev chaos hosts", description=__doc__)
+    parser.add_argument(
+        "--programs", type=Path, default=Path("target/release"), help="the folder with the programs to judge"
+    )
+    parser.add_argument("--seeds", type=int, default=30, help="how many seeds to run")
+    parser.add_argument("--from", dest="first", type=int, default=1, help="the first seed")
+    parser.add_argument("--seed", type=int, action="append", help="run only this seed; may be repeated")
+    parser.add_argument("--jobs", type=int, default=4, help="trials at a time")
+    parser.add_argument("--json", type=Path, help="adds a line per trial; seeds that it holds are not run again")
+    parser.add_argument("--keep", type=Path, help="saves each trial's logs, audits and verdicts in this folder")
+    parser.add_argument("--list", action="store_true", help="only print what the seeds draw")
+    parser.add_argument("--check", action="store_true", help="only check that this machine can run a trial")
+    parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
+    return parser.parse_args()
+
+
+def lacking() -> str | None:
+    for program in "unshare", "nsenter", "ip", "cc", "openssl":
+        if not shutil.which(program):
+            return f"{program} is missing"
+    bridge = subprocess.run([*UNSHARE, "ip", "link", "add", "test", "type", "bridge"], capture_output=True, text=True)
+    return f"no namespaces can be made: {bridge.stderr.strip()}" if bridge.returncode else None
+
+
+def run_seed(seed: int, arguments: argparse.Namespace) -> dict[str, Any]:
+    with tempfile.TemporaryDirectory(prefix="holdfast-hosts-") as folder:
+        words = ["--inside", folder, "--seed", str(seed), "--programs", str(arguments.programs.resolve())]
+        words += ["--keep", str(arguments.keep.resolve() / str(seed))] if arguments.keep else []
+        # The shell is the namespace's first process, and reaps the orphans.
+        command = [*UNSHARE, "sh", "-c", '"$@"; exit', "sh", sys.executable, "-B", "-m", "hosts", *words]
+        done = subprocess.run(command, cwd=Path(__file__).parent.parent, capture_output=True, text=True)
+    broken = {"misses": [f"the trial broke: {done.stderr.strip()[-400:]}"]}
+    result: dict[str, Any] = {"seed": seed, **(broken if done.returncode else json.loads(done.stdout))}
+    word = "FAIL " if result["misses"] else "ok   " if result["exact"] else "wider"
+    print(f"{word} --seed {seed}: {draw(seed)}" + "".join(f"\n        {miss}" for miss in result["misses"]), flush=True)
+    if arguments.json:
+        with arguments.json.open("a") as lines:
+            lines.write(json.dumps(result) + "\n")
+    return result
+
+
+def print_score(results: list[dict[str, Any]]) -> None:
+    held = sum(not result["misses"] for result in results)
+    exact, hurt, harmed = (sum(bool(r.get(key)) for r in results) for key in ("exact", "clients_hurt", "harmed"))
+    print(f"\n{held} of {len(results)} trials hold, {exact} with the exact name. Clients were hurt in {hurt}.")
+    print(f"Trials with a lost write or a needless step: {harmed}.")
+    for key, words in MEDIANS.items():
+        if times := [result[key] for result in results if result.get(key) is not None]:
+            print(f"{words} {statistics.median(times):.1f} s (median of {len(times)}).")
+
+
+def main() -> int:
+    arguments = parse()
+    os.environ["PATH"] += ":/usr/sbin:/sbin"
+    seeds = arguments.seed or range(arguments.first, arguments.first + arguments.seeds)
+    if arguments.list:
+        print("\n".join(f"{seed}: {draw(seed)}" for seed in seeds))
+        return 0
+    if arguments.inside:
+        if os.getpid() > 10:
+            sys.exit("--inside is for a trial's own namespaces")
+        os.umask(0o077)
+        print(json.dumps(trial(draw(seeds[0]), arguments.programs, arguments.inside, arguments.keep)))
+        return 0
+    if why := lacking():
+        sys.exit(why)
+    if arguments.check:
+        return 0
+    lines = arguments.json.read_text().splitlines() if arguments.json and arguments.json.exists() else []
+    known = {result["seed"]: result for result in map(json.loads, lines)}
+    with ThreadPoolExecutor(arguments.jobs) as pool:
+        results = list(pool.map(lambda seed: known.get(seed) or run_seed(seed, arguments), seeds))
+    print_score(results)
+    return any(result["misses"] for result in results)
+
+
+sys.exit(main())

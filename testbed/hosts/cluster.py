@@ -1,0 +1,223 @@
+"""A deployment as the manual advises it: a node and a daemon on each host; monitor and workers at the desk."""
+
+import base64
+import hashlib
+import hmac
+import http.client
+import json
+import os
+import secrets
+import ssl
+import subprocess
+import time
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from .host import DESK, SWITCH, Host, run, wait_for
+
+NODE_PORT, MONITOR_PORT, DAEMON_PORT, PAGER_PORT = 8080, 8090, 8070, 8099
+YEAR = 365 * 86400
+AUTHORITY = """[ca]
+default_ca = site
+[site]
+database = issued
+unique_subject = no
+new_certs_dir = .
+rand_serial = yes
+default_md = sha256
+copy_extensions = copy
+policy = any
+[any]
+commonName = supplied
+"""
+
+
+@dataclass(frozen=True)
+class Layout:
+    hosts: int
+    names: bool
+    secure: bool
+
+    def __str__(self) -> str:
+        return f"{self.hosts} hosts, {'names' if self.names else 'addresses'}{', auth and TLS' * self.secure}"
+
+
+class Cluster:
+    def __init__(self, layout: Layout, programs: Path, folder: Path) -> None:
+        self.layout, self.programs, self.folder = layout, programs, folder
+        (folder / "srv").mkdir()
+        (folder / "logs").mkdir()
+        run("cc", "-shared", "-fPIC", "-O1", "-o", folder / "shim.so", Path(__file__).with_name("shim.c"), "-ldl")
+        kept = {name: os.environ[name] for name in ("PATH", "LD_LIBRARY_PATH") if name in os.environ}
+        self.environment = {**kept, "HOME": str(folder)}
+        on_hosts = {**self.environment, "LD_PRELOAD": str(folder / "shim.so")}
+        self.hosts = [Host(number, folder, on_hosts) for number in range(1, layout.hosts + 1)]
+        self.monitor: list[subprocess.Popen[bytes]] = []
+        self.workers: list[subprocess.Popen[bytes]] = []
+        self.secret = secrets.token_hex(32)
+        self.tls: ssl.SSLContext | None = None
+        self.urls = ",".join(f"{'https://' * layout.secure}{self.address(host)}:{NODE_PORT}" for host in self.hosts)
+
+    def address(self, host: Host) -> str:
+        return f"{host.name}.example" if self.layout.names else host.ip
+
+    def start(self) -> None:
+        run("ip", "link", "set", "lo", "up")
+        run("ip", "link", "add", SWITCH, "address", "02:39:00:00:00:fa", "up", "type", "bridge")
+        run("ip", "address", "add", f"{DESK}/24", "dev", SWITCH)
+        self.publish_names(self.hosts)
+        # No name server listens in this namespace, so a name that is not in the file fails at once.
+        (self.folder / "resolv.conf").write_text("nameserver 127.0.0.1\n")
+        for name in "hosts", "resolv.conf":
+            run("mount", "--bind", self.folder / name, f"/etc/{name}")
+        if self.layout.secure:
+            self.create_credentials()
+        for host in self.hosts:
+            self.configure(host)
+            host.power_on()
+            self.start_node(host)
+        if not wait_for(self.leader, 60):
+            raise RuntimeError("the nodes elected no leader")
+        for host in self.hosts:
+            self.start_daemon(host)
+        self.start_monitor()
+        self.start_workers()
+
+    def stop(self) -> None:
+        for process in self.monitor + self.workers:
+            process.kill()
+        for host in self.hosts:
+            host.power_off()
+
+    def publish_names(self, hosts: list[Host]) -> None:
+        lines = ["127.0.0.1 localhost"] + [f"{host.ip} {host.name}.example" for host in hosts]
+        with (self.folder / "hosts").open("a+") as names:
+            names.truncate(0)
+            names.write("\n".join(lines) + "\n")
+
+    def create_credentials(self) -> None:
+        (self.folder / "authority.cnf").write_text(AUTHORITY)
+        (self.folder / "issued").touch()
+        self.new_key("-x509", "-days", "3650", "-subj", "/CN=site", "-keyout", "ca.key", "-out", "ca.pem")
+        self.tls = ssl.create_default_context(cafile=self.folder / "ca.pem")
+        (self.folder / "secret").write_text(self.secret)
+        for role in "admin", "viewer", "operator", "worker":
+            self.issue_token(role)
+
+    def new_key(self, *words: str) -> None:
+        run("openssl", "req", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", *words, cwd=self.folder)
+
+    def issue_certificate(self, host: Host, seconds_left: int = YEAR) -> None:
+        names = f"subjectAltName=DNS:{host.name}.example,IP:{host.ip}"
+        self.new_key("-subj", f"/CN={host.name}", "-addext", names, "-keyout", "new.key", "-out", "new.csr")
+        start, end = (time.strftime("%Y%m%d%H%M%SZ", time.gmtime(time.time() + s)) for s in (-YEAR, seconds_left))
+        signing = "-batch -notext -config authority.cnf -cert ca.pem -keyfile ca.key -in new.csr".split()
+        certificate = run("openssl", "ca", *signing, "-startdate", start, "-enddate", end, cwd=self.folder)
+        (host.disk / "node.key").write_text((self.folder / "new.key").read_text())
+        (host.disk / "node.pem").write_text(certificate)
+
+    def issue_token(self, role: str, expired: bool = False) -> None:
+        token = run(self.programs / "holdfast", "token", "--role", role, "--jwt-secret-file", self.folder / "secret")
+        if expired:
+            header, claims, _ = token.split(".")
+            past = {**json.loads(base64.urlsafe_b64decode(claims + "==")), "exp": int(time.time()) - 3600}
+            signed = f"{header}.{base64url(json.dumps(past).encode())}"
+            token = f"{signed}.{base64url(hmac.digest(self.secret.encode(), signed.encode(), hashlib.sha256))}"
+        draft = self.folder / "token.new"
+        draft.write_text(token.strip())
+        draft.replace(self.folder / f"{role}.token")
+
+    def configure(self, host: Host) -> None:
+        here, ca = host.mount_point, str(self.folder / "ca.pem")
+        members = [{"id": other.name, "host": self.address(other), "port": NODE_PORT} for other in self.hosts]
+        node: dict[str, Any] = {
+            "node_id": host.name,
+            "host": self.address(host),
+            "port": NODE_PORT,
+            "data_dir": f"{here}/data",
+            "peers": [member for member in members if member["id"] != host.name],
+        }
+        daemon: dict[str, Any] = {
+            "nodes": [{**member, "data_dir": f"{here}/data"} for member in members],
+            "recovery_dir": f"{here}/recovery",
+            "listen": f"127.0.0.1:{DAEMON_PORT}",
+            "alerts": {"webhook_url": f"http://{DESK}:{PAGER_PORT}/page"},
+            "recovery_options": {"auto_restart": True},
+        }
+        if self.layout.secure:
+            (host.disk / "secret").write_text(self.secret)
+            self.issue_certificate(host)
+            password = run(self.programs / "holdfast", "hash-password", stdin="the judge's password\n").strip()
+            node |= {"enable_auth": True, "auth_type": "jwt", "jwt_secret_file": f"{here}/secret"}
+            node |= {"auth_users": [{"username": "admin", "password_hash": password}]}
+            node |= {"enable_tls": True, "cert_path": f"{here}/node.pem", "key_path": f"{here}/node.key", "ca_path": ca}
+            daemon |= {"enable_tls": True, "ca_path": ca, "token_file": str(self.folder / "operator.token")}
+        (host.disk / "node.json").write_text(json.dumps(node))
+        (host.disk / "daemon.json").write_text(json.dumps(daemon))
+
+    def start_node(self, host: Host) -> None:
+        host.start("node", f"'{self.programs}/coordinator' --config {host.mount_point}/node.json")
+
+    def start_daemon(self, host: Host) -> None:
+        host.start("daemon", f"'{self.programs}/recovery' --config {host.mount_point}/daemon.json --daemon")
+
+    def start_monitor(self) -> None:
+        words = ["--nodes", *self.urls.split(","), "--listen", f"127.0.0.1:{MONITOR_PORT}", "--output-dir", "monitor"]
+        self.monitor = [self.start_at_desk("monitor", "monitor", *words, *self.access("viewer"))]
+
+    def start_workers(self) -> None:
+        words = ["worker", "--slots", "2", "--coordinators", self.urls, *self.access("worker")]
+        self.workers = [self.start_at_desk("worker", "holdfast", *words) for _ in range(2)]
+
+    def start_at_desk(self, log: str, program: str, *words: str) -> "subprocess.Popen[bytes]":
+        with (self.folder / "logs" / f"{log}.log").open("a") as output:
+            command = [str(self.programs / program), *words]
+            return subprocess.Popen(
+                command, cwd=self.folder, env=self.environment, stdout=output, stderr=output, start_new_session=True
+            )
+
+    def access(self, role: str) -> list[str]:
+        return ["--ca", f"{self.folder}/ca.pem", "--token-file", f"{self.folder}/{role}.token"] * self.layout.secure
+
+    def holdfast(self, *words: str, on: Host | None = None) -> str:
+        """What the command prints for an operator at the desk, or on a host."""
+        variables = {**self.environment, "HOLDFAST_COORDINATORS": self.urls}
+        if self.layout.secure:
+            variables["HOLDFAST_CA"] = f"{self.folder}/ca.pem"
+            variables["HOLDFAST_TOKEN_FILE"] = f"{self.folder}/admin.token"
+            variables["HOLDFAST_RECOVERY_TOKEN_FILE"] = f"{self.folder}/operator.token"
+        command = [*(on.enter() if on else []), str(self.programs / "holdfast"), *words]
+        return subprocess.run(command, env=variables, cwd=self.folder, text=True, capture_output=True).stdout
+
+    def ask(self, host: Host | None, path: str, body: object = None, seconds: float = 1.5) -> Any:
+        """Asks a node, or else the monitor, on a new connection. Returns None unless the request succeeds."""
+        name, port = (self.address(host), NODE_PORT) if host else ("127.0.0.1", MONITOR_PORT)
+        headers = {"content-type": "application/json"}
+        connection = http.client.HTTPConnection(name, port, timeout=seconds)
+        if host and self.tls:
+            connection = http.client.HTTPSConnection(name, port, timeout=seconds, context=self.tls)
+            headers["authorization"] = "Bearer " + (self.folder / "admin.token").read_text()
+        try:
+            connection.request("POST" if body else "GET", path, json.dumps(body) if body else None, headers)
+            response = connection.getresponse()
+            return json.load(response) if response.status < 300 else None
+        except (OSError, ValueError, http.client.HTTPException):
+            return None
+        finally:
+            connection.close()
+
+    def leader(self) -> Host | None:
+        return next(
+            (host for host in self.hosts if (self.ask(host, "/api/status") or {}).get("role") == "leader"), None
+        )
+
+    def steps_taken(self) -> list[dict[str, Any]]:
+        """The steps that the daemons have announced in their audits."""
+        audits = [audit for host in self.hosts for audit in host.disk.glob("recovery/audit*")]
+        lines = [line for audit in audits for line in audit.read_text().splitlines() if line.endswith("}")]
+        return [record["step"] for record in map(json.loads, lines) if record.get("phase") == "intent"]
+
+
+def base64url(data: bytes) -> str:
+    return base64.urlsafe_b64encode(data).decode().rstrip("=")

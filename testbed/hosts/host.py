@@ -1,0 +1,126 @@
+"""One machine: its own network, mounts, name and process table, attached to the site's switch."""
+
+import contextlib
+import os
+import signal
+import struct
+import subprocess
+import time
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+
+SWITCH = "switch"
+DISK_SIZE = "400m"
+# These addresses exist only inside the trial's own network namespace.
+DESK = "10.39.0.250"
+
+
+def run(*words: str | Path, stdin: str | None = None, cwd: Path | None = None) -> str:
+    done = subprocess.run([str(word) for word in words], input=stdin, cwd=cwd, text=True, capture_output=True)
+    if done.returncode:
+        raise RuntimeError(f"{' '.join(map(str, words))}: {done.stderr.strip()}")
+    return done.stdout
+
+
+def wait_for(holds: Callable[[], object], seconds: float, pause: float = 0.2) -> bool:
+    deadline = time.monotonic() + seconds
+    while not holds():
+        if time.monotonic() > deadline:
+            return False
+        time.sleep(pause)
+    return True
+
+
+class Host:
+    """`disk` is mounted at `mount_point`, which is the same path on every host."""
+
+    def __init__(self, number: int, folder: Path, environment: Mapping[str, str]) -> None:
+        self.number = number
+        self.name = f"node-{number}"
+        self.ip = f"10.39.0.{number}"
+        self.disk = folder / self.name
+        self.mount_point = folder / "srv"
+        self.logs = folder / "logs"
+        self.dials = folder / f"{self.name}.dials"
+        self.environment = {**environment, "TESTBED_HOST_DIALS": str(self.dials)}
+        self.console: subprocess.Popen[str] | None = None
+        self.init = 0
+        self.disk.mkdir()
+        run("mount", "-t", "tmpfs", "-o", f"size={DISK_SIZE},mode=700", "disk", self.disk)
+        self.dials.write_bytes(bytes(16))
+
+    def power_on(self) -> None:
+        namespaces = ["--net", "--mount", "--uts", "--pid", "--fork", "--kill-child", "--mount-proc"]
+        pipe = subprocess.PIPE
+        console = subprocess.Popen(["unshare", *namespaces, "bash"], stdin=pipe, stdout=pipe, text=True,
+                                   stderr=subprocess.DEVNULL, env=self.environment)  # fmt: skip
+        self.console = console
+        self.type("echo up")
+        assert console.stdout and console.stdout.readline() == "up\n", f"{self.name} did not boot"
+        self.init = int(Path(f"/proc/{console.pid}/task/{console.pid}/children").read_text())
+        cable = f"cable{self.init}"
+        run("ip", "link", "add", cable, "master", SWITCH, "up", "type", "veth", "peer", "eth0", "netns", str(self.init))
+        # A fixed hardware address keeps the neighbours' caches right across a reboot.
+        self.run("sh", "-ec", f"""
+            echo {self.name} > /proc/sys/kernel/hostname || hostname {self.name}
+            mount --bind {self.disk} {self.mount_point}
+            ip link set lo up
+            ip link set eth0 address 02:39:00:00:00:{self.number:02x} up
+            ip address add {self.ip}/24 dev eth0""")  # fmt: skip
+
+    def power_off(self) -> None:
+        if self.console:
+            self.plug(False)
+            os.kill(self.init, signal.SIGKILL)
+            self.console.wait()
+            self.console = None
+
+    def plug(self, connected: bool) -> None:
+        run("ip", "link", "set", f"cable{self.init}", "up" if connected else "down")
+
+    def type(self, line: str) -> None:
+        assert self.console and self.console.stdin
+        self.console.stdin.write(line + "\n")
+        self.console.stdin.flush()
+
+    def start(self, log: str, command: str) -> None:
+        self.type(f"cd {self.mount_point}; setsid {command} </dev/null >>{self.logs}/{log}-{self.number}.log 2>&1 &")
+
+    def enter(self) -> list[str]:
+        return ["nsenter", "--target", str(self.init), "--net", "--mount", "--uts", "--pid"]
+
+    def run(self, *words: str, stdin: str | None = None) -> str:
+        return run(*self.enter(), *words, stdin=stdin)
+
+    def pids(self, program: str) -> list[int]:
+        """The processes of that name on this host, as the judge's process table numbers them."""
+        found = []
+        for process in Path("/proc").glob("[0-9]*") if self.console else []:
+            with contextlib.suppress(OSError):
+                is_named = (process / "comm").read_text().strip() == program and (process / "cmdline").read_bytes()
+                if is_named and (process / "ns/pid").readlink() == Path(f"/proc/{self.init}/ns/pid").readlink():
+                    found.append(int(process.name))
+        return found
+
+    def signal(self, number: int, *programs: str) -> None:
+        for pid in [pid for program in programs for pid in self.pids(program)]:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, number)
+
+    def turn_dial(self, place: int, value: int) -> None:
+        """Sets one of the two numbers that shim.c reads."""
+        with self.dials.open("r+b") as dials:
+            dials.seek(8 * place)
+            dials.write(struct.pack("q", value))
+
+
+def filter_switch(name: str, rules: Sequence[str]) -> None:
+    """Replaces the switch's rules of that name. A packet that they drop is lost without a word to its sender."""
+    body = "\n".join(rules)
+    hooks = [f"chain {hook}_rules {{\ntype filter hook {hook} priority 0\n{body}\n}}" for hook in HOOKS]
+    table = f"table bridge {name}"
+    run("nft", "-f", "-", stdin=f"{table}\ndelete {table}\n{table} {{\n" + "\n".join(hooks) + "\n}\n")
+
+
+# Between two hosts, to the desk, and from it.
+HOOKS = ("forward", "input", "output")

@@ -1,0 +1,173 @@
+"""How each fault is made. An injector makes it on the given hosts, and returns what removes it."""
+
+import secrets
+import shutil
+import socket
+from collections.abc import Callable
+from signal import SIGCONT, SIGKILL, SIGSTOP, SIGTERM
+
+from .cluster import NODE_PORT, Cluster
+from .host import DESK, DISK_SIZE, Host, filter_switch, run, wait_for
+
+Undo = Callable[[], object]
+Injector = Callable[[Cluster, list[Host]], Undo]
+
+
+def on_each(make: Callable[[Cluster, Host], object], remove: Callable[[Cluster, Host], object]) -> Injector:
+    def inject(cluster: Cluster, hosts: list[Host]) -> Undo:
+        for host in hosts:
+            make(cluster, host)
+        return lambda: [remove(cluster, host) for host in hosts]
+
+    return inject
+
+
+def boot(cluster: Cluster, host: Host) -> None:
+    host.power_on()
+    cluster.start_node(host)
+    cluster.start_daemon(host)
+
+
+def suspend(host: Host, suspended: bool) -> None:
+    host.plug(not suspended)
+    host.signal(SIGSTOP if suspended else SIGCONT, "coordinator", "recovery")
+
+
+def start_if_dead(cluster: Cluster, host: Host) -> None:
+    if not host.pids("coordinator"):
+        cluster.start_node(host)
+
+
+def fill_disks(_: Cluster, hosts: list[Host]) -> Undo:
+    """Another program's log takes whatever becomes free. Shrinking the disks first saves writing all of them."""
+    for host in hosts:
+        run("mount", "-o", f"remount,size={shutil.disk_usage(host.disk).used + (8 << 20)}", host.disk)
+        host.start("filler", "sh -c 'while :; do cat /dev/zero >>syslog 2>/dev/null; sleep 0.5; done'")
+
+    def undo() -> None:
+        for host in hosts:
+            host.signal(SIGKILL, "sh", "cat")
+            (host.disk / "syslog").unlink()
+            run("mount", "-o", f"remount,size={DISK_SIZE}", host.disk)
+
+    return undo
+
+
+def restart_with_secret(cluster: Cluster, host: Host, secret: str) -> None:
+    (host.disk / "secret").write_text(secret)
+    host.signal(SIGTERM, "coordinator")
+    wait_for(lambda: not host.pids("coordinator"), 30, pause=0.05)
+    cluster.start_node(host)
+
+
+def freezing(program: str) -> Injector:
+    return on_each(lambda _, host: host.signal(SIGSTOP, program), lambda _, host: host.signal(SIGCONT, program))
+
+
+def dial(place: int, value: int) -> Injector:
+    return on_each(lambda _, host: host.turn_dial(place, value), lambda _, host: host.turn_dial(place, 0))
+
+
+def dropping(*rules: str) -> Injector:
+    """The switch drops the packets that match a rule, in which HOST stands for each host's address."""
+
+    def inject(_: Cluster, hosts: list[Host]) -> Undo:
+        name = f"fault_{secrets.token_hex(4)}"
+        filter_switch(name, [f"{rule.replace('HOST', host.ip)} drop" for host in hosts for rule in rules])
+        return lambda: filter_switch(name, [])
+
+    return inject
+
+
+def reject_clients(_: Cluster, host: Host) -> None:
+    rule = f"ip saddr {DESK} tcp dport {NODE_PORT} reject with tcp reset"
+    host.run(
+        "nft",
+        "-f",
+        "-",
+        stdin=f"table inet clients {{\nchain c {{\ntype filter hook input priority 0\n{rule}\n}}\n}}\n",
+    )
+
+
+def saturate_links(_: Cluster, hosts: list[Host]) -> Undo:
+    """A bulk transfer keeps the queue of a narrow uplink full, so every packet waits for most of a second."""
+    sink = socket.socket(type=socket.SOCK_DGRAM)
+    sink.bind((DESK, 0))
+    for host in hosts:
+        host.run(*"tc qdisc add dev eth0 root tbf rate 1200kbit burst 4k limit 2m".split())
+        host.start("bulk", f"bash -c 'exec dd if=/dev/zero bs=1400 >/dev/udp/{DESK}/{sink.getsockname()[1]}'")
+
+    def undo() -> None:
+        for host in hosts:
+            host.signal(SIGKILL, "dd")
+            host.run(*"tc qdisc delete dev eth0 root".split())
+        sink.close()
+
+    return undo
+
+
+def unpublish_names(cluster: Cluster, hosts: list[Host]) -> Undo:
+    cluster.publish_names([host for host in cluster.hosts if host not in hosts])
+    return lambda: cluster.publish_names(cluster.hosts)
+
+
+def expiring(*roles: str) -> Injector:
+    def inject(cluster: Cluster, _: list[Host]) -> Undo:
+        for role in roles:
+            cluster.issue_token(role, expired=True)
+
+        def undo() -> None:
+            for role in roles:
+                cluster.issue_token(role)
+            if all(worker.poll() is not None for worker in cluster.workers):
+                cluster.start_workers()
+
+        return undo
+
+    return inject
+
+
+def at_desk(program: str, number: int) -> Injector:
+    def inject(cluster: Cluster, _: list[Host]) -> Undo:
+        processes = cluster.monitor if program == "monitor" else cluster.workers
+        for process in processes:
+            process.send_signal(number)
+        if number == SIGSTOP:
+            return lambda: [process.send_signal(SIGCONT) for process in processes]  # type: ignore[func-returns-value]
+        return cluster.start_monitor if program == "monitor" else cluster.start_workers
+
+    return inject
+
+
+INJECTORS: dict[str, Injector] = {
+    "host dead": on_each(lambda _, host: host.power_off(), boot),
+    "host frozen": on_each(lambda _, host: suspend(host, True), lambda _, host: suspend(host, False)),
+    "process dead": on_each(lambda _, host: host.signal(SIGKILL, "coordinator"), start_if_dead),
+    "process frozen": freezing("coordinator"),
+    "disk full": fill_disks,
+    "disk slow": dial(0, 700),
+    "link dead": dropping(f"ip saddr HOST ip daddr != {DESK}", f"ip daddr HOST ip saddr != {DESK}"),
+    "link one-way": dropping(f"ip daddr HOST ip saddr != {DESK} tcp dport {NODE_PORT}"),
+    "link lossy": dropping(*(f"ip {end} HOST numgen random mod 100 < 25" for end in ("saddr", "daddr"))),
+    "link slow": saturate_links,
+    "link by-size": dropping("ip saddr HOST ip length > 1280", "ip daddr HOST ip length > 1280"),
+    "clients dead": dropping(f"ip saddr {DESK} ip daddr HOST tcp dport {NODE_PORT}"),
+    "clients refused": on_each(reject_clients, lambda _, host: host.run(*"nft delete table inet clients".split())),
+    "names dead": unpublish_names,
+    "certificate expired": on_each(lambda cluster, host: cluster.issue_certificate(host, 2), Cluster.issue_certificate),
+    "monitor-token expired": expiring("viewer"),
+    "daemon-token expired": expiring("operator"),
+    "watcher-tokens expired": expiring("viewer", "operator"),
+    "worker-token expired": expiring("worker"),
+    "secret wrong": on_each(
+        lambda cluster, host: restart_with_secret(cluster, host, secrets.token_hex(32)),
+        lambda cluster, host: restart_with_secret(cluster, host, cluster.secret),
+    ),
+    "clock wrong": dial(1, 600),
+    "workers dead": at_desk("workers", SIGKILL),
+    "workers frozen": at_desk("workers", SIGSTOP),
+    "daemon dead": on_each(lambda _, host: host.signal(SIGKILL, "recovery"), Cluster.start_daemon),
+    "daemon frozen": freezing("recovery"),
+    "monitor dead": at_desk("monitor", SIGKILL),
+    "monitor frozen": at_desk("monitor", SIGSTOP),
+}
