@@ -47,6 +47,11 @@ impl PeerClock {
         self.rtt
     }
 
+    /// The shortest round trip among the last samples.
+    pub fn shortest_rtt(&self) -> Option<Duration> {
+        self.samples.iter().map(|sample| sample.rtt).min()
+    }
+
     /// The connection is new: what was measured over the old one is no longer valid.
     pub fn forget(&mut self) {
         *self = PeerClock::default();

@@ -230,6 +230,11 @@ impl LeaseTracker {
         now_ms.saturating_sub(heard_ms.max(self.listening_since_ms))
     }
 
+    /// How long all workers were silent while this leader listened.
+    pub fn all_silent_ms(&self, now_ms: u64) -> u64 {
+        now_ms.saturating_sub(self.heard_ms.values().copied().fold(self.listening_since_ms, u64::max))
+    }
+
     /// The times that decide from now on.
     pub fn set_timing(&mut self, timing: Timing) {
         self.timing = timing;

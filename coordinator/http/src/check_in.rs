@@ -8,10 +8,12 @@ use api::ErrorCode;
 use api::holds::{DaemonCheckIn, DaemonCheckedIn, Holds, MAX_TAKE_OVERS, TakeOver, max_version};
 use api::name::{MAX_NODE_ID_BYTES, one_line};
 use api::service::{CheckIn, CheckedIn, DaemonContact, MAX_DAEMONS, MAX_NOTE_CHARS, MAX_NOTES, Reason};
+use api::witness::{DaemonState, HeldIncident};
 use axum::Json;
 use axum::extract::State;
 use coordinator_core::members::checks::MAX_MEMBERS;
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -50,6 +52,14 @@ impl Daemons {
                 check_in: daemon.check_in.clone(),
                 age_ms: at.elapsed().as_millis() as u64,
             })
+            .collect()
+    }
+
+    pub fn states(&self) -> BTreeMap<String, DaemonState> {
+        let check_ins = self.check_ins.lock();
+        check_ins
+            .iter()
+            .filter_map(|(daemon, _)| Some((daemon.check_in.id.clone(), daemon.state.clone()?)))
             .collect()
     }
 
@@ -93,6 +103,7 @@ pub(crate) async fn check_in(
 ) -> ApiResult<Json<DaemonCheckedIn>> {
     sanitize(&mut daemon.check_in);
     sanitize_take_overs(&mut daemon.take_overs);
+    daemon.state.iter_mut().for_each(sanitize_state);
     let brought = Holds { pause: daemon.check_in.pause.clone(), take_overs: daemon.take_overs.clone() };
     let now_ms = now_ms();
     if brought.clone().liftable(now_ms) != brought {
@@ -128,6 +139,20 @@ fn sanitize_take_overs(take_overs: &mut Vec<TakeOver>) {
     for TakeOver { kind, nodes, by, .. } in take_overs {
         *nodes = sanitized_nodes(nodes);
         [kind, by].into_iter().for_each(|text| *text = one_line(text, MAX_NODE_ID_BYTES));
+    }
+}
+
+fn sanitize_state(state: &mut DaemonState) {
+    let clean = |text: &mut String| *text = one_line(text, MAX_NOTE_CHARS);
+    state.guards = sanitized_nodes(&state.guards);
+    state.webhook.iter_mut().for_each(clean);
+    let limits = state.limits.iter().take(MAX_MEMBERS);
+    state.limits = limits.map(|(key, value)| (one_line(key, MAX_NODE_ID_BYTES), *value)).collect();
+    state.incidents.truncate(MAX_NOTES);
+    state.incidents.shrink_to_fit();
+    for HeldIncident { id, cause, nodes, evidence, instruction, .. } in &mut state.incidents {
+        *nodes = sanitized_nodes(nodes);
+        [id, cause, evidence, instruction].into_iter().for_each(clean);
     }
 }
 

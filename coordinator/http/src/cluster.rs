@@ -8,6 +8,7 @@ use crate::fence::Fencing;
 use crate::integrity::Part;
 use crate::peers::of_membership;
 use api::ErrorCode;
+use api::admin::AdminCall;
 use api::cluster::{
     AddMember, CanLose, Leadership, Member, MemberChanged, Members, Rejoin, RejoinStarted, Transfer,
 };
@@ -166,12 +167,33 @@ pub(crate) async fn rejoin(
     Ok((StatusCode::ACCEPTED, Json(RejoinStarted { node_id: body.node_id, operation })))
 }
 
+/// What the caller of a transfer has seen. Nodes of earlier releases ignore the query.
+#[derive(Debug, Deserialize, utoipa::IntoParams)]
+#[serde(deny_unknown_fields)]
+pub struct TransferGuard {
+    /// The epoch of the lease `recovery` under which the caller acts; an older one is refused.
+    epoch: Option<u64>,
+    /// The cluster that issued the epoch.
+    cluster_id: Option<String>,
+    /// The call is refused if another node leads.
+    leader: Option<String>,
+    /// The call is refused in another term.
+    term: Option<u64>,
+}
+
 pub(crate) async fn transfer(
     State(app): State<App>,
-    Params(fencing): Params<Fencing>,
+    Params(TransferGuard { epoch, cluster_id, leader, term }): Params<TransferGuard>,
     OptionalJson(body): OptionalJson<Transfer>,
 ) -> ApiResult<Json<Leadership>> {
-    app.admit(&fencing.call(), false).await?;
+    app.admit(&AdminCall { epoch, cluster_id, ..AdminCall::default() }, false).await?;
+    let (own_id, own_term) = (app.node.node_id(), app.node.view().term);
+    if leader.is_some_and(|leader| leader != own_id) || term.is_some_and(|term| term != own_term) {
+        let why = format!(
+            "leadership has moved since the caller looked: {own_id} leads term {own_term}; nothing was done"
+        );
+        return Err(ApiError::new(ErrorCode::StaleEpoch, why));
+    }
     if let Some(to) = &body.to {
         let (voters, _) = app.node.members();
         if !voters.contains(to) {

@@ -258,6 +258,22 @@ async fn forward(app: &App, kept: &BufferedRequest, leader: &str) -> Response {
     tokio::select! {
         answer = send(app, kept, leader) => answer.unwrap_or_else(IntoResponse::into_response),
         next = superseded(app, leader) => of_silence(leader, &next).into_response(),
+        () = overdue(app, kept) => {
+            let why = format!("the leader at {leader} did not answer in time");
+            ApiError::new(ErrorCode::UnknownOutcome, why).into_response()
+        }
+    }
+}
+
+/// Notes a probe or a submission that the leader leaves unanswered. Ends only for a probe: a client keeps waiting.
+async fn overdue(app: &App, kept: &BufferedRequest) {
+    let is_probe = kept.uri.path() == api::probe::PATH;
+    if is_probe || is_submission(&kept.method, &kept.uri) {
+        tokio::time::sleep(crate::probe::WAIT_LIMIT + LATE).await;
+        app.probes.note_trouble();
+    }
+    if !is_probe {
+        std::future::pending().await
     }
 }
 

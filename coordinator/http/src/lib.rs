@@ -37,6 +37,7 @@ pub mod named_leases;
 pub mod node_health;
 pub mod observe;
 pub mod peers;
+mod probe;
 pub mod problem;
 pub mod read;
 pub mod request_id;
@@ -143,6 +144,7 @@ pub struct Parts {
     /// Questions to the database that may wait or run at once.
     pub(crate) store_queries: Arc<Semaphore>,
     pub(crate) submissions: Arc<submissions::Submissions>,
+    pub(crate) probes: probe::Probes,
     pub(crate) daemons: check_in::Daemons,
     pub(crate) last_comparison: divergence::LastComparison,
 }
@@ -213,6 +215,7 @@ impl App {
         let app = App(Arc::new(Parts {
             submissions,
             daemons: check_in::Daemons::open(&config.data_dir),
+            probes: Default::default(),
             last_comparison: Default::default(),
             metrics_warning: Default::default(),
             start_warning: Default::default(),

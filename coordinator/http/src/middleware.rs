@@ -64,7 +64,8 @@ fn overloaded(app: &App, request: &Request) -> Response {
 }
 
 async fn lead(app: App, request: Request, next: Next) -> Response {
-    let scope = RequestScope::begin(&app, &request, route_of(&request), true);
+    let route = route_of(&request);
+    let scope = RequestScope::begin(&app, &request, route, route != api::probe::PATH);
     scope.serve(&app, Box::pin(there(&app, request, next))).await
 }
 

@@ -12,6 +12,7 @@ use api::cluster::{
     Status,
 };
 use api::service::ServiceReport;
+use api::witness::{Witness, WitnessReport};
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -26,8 +27,14 @@ pub(crate) async fn show_status(State(app): State<App>) -> Json<Status> {
     Json(status(&app))
 }
 
-pub(crate) async fn show_report(State(app): State<App>) -> Json<ServiceReport> {
-    Json(ServiceReport { report: report(&app), service: Some(crate::service::service(&app)) })
+pub(crate) async fn show_report(State(app): State<App>) -> Json<WitnessReport> {
+    let witness = Witness {
+        links: app.node.link_qualities(),
+        workers_silent_ms: app.dispatch.workers_silent_ms(),
+        daemons: app.daemons.states(),
+    };
+    let report = ServiceReport { report: report(&app), service: Some(crate::service::service(&app)) };
+    Json(WitnessReport { report, witness: Some(witness) })
 }
 
 pub(crate) async fn overall(State(app): State<App>) -> Response {

@@ -47,7 +47,8 @@ pub(crate) fn refuses(app: &App) -> Option<Obstacle> {
     app.node
         .refuses()
         .or_else(|| {
-            (open >= most).then(|| Reason::Connections.because(format!("{open} of {most} connections")))
+            let is_full = open >= most || (failures.is_crowded() && open >= most / 2);
+            is_full.then(|| Reason::Connections.because(format!("{open} of {most} connections")))
         })
         .or(failures
             .last
@@ -82,6 +83,7 @@ pub(crate) fn trouble(app: &App) -> Option<String> {
     ])
     .or_else(|| app.node.peers().iter().find_map(|peer| peer_trouble(peer, vitals.view.last_index)))
     .or(vitals.not_ready)
+    .or_else(|| app.probes.is_troubled().then(|| "requests do not get through in time".into()))
     .or_else(|| check.containment().map(|_| "a containment is in force".into()))
 }
 

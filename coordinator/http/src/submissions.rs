@@ -25,9 +25,16 @@ pub(crate) struct Failures {
     pub last: Option<Obstacle>,
     /// The first and the last failure since a success.
     streak: Option<(Instant, Instant)>,
+    /// When the connection limit last turned a client away.
+    crowded_at: Option<Instant>,
 }
 
 impl Failures {
+    /// Clients that retry leave and come back, so the count of connections sways around its limit.
+    pub fn is_crowded(&self) -> bool {
+        self.crowded_at.is_some_and(|at| at.elapsed() < STREAK_GAP)
+    }
+
     fn streak(&self) -> Option<(Instant, Instant)> {
         self.streak.filter(|(_, last)| last.elapsed() < STREAK_GAP)
     }
@@ -61,6 +68,7 @@ impl Overflow for Submissions {
     fn admits(&self, request: &Request) -> bool {
         if is_submission(request.method(), request.uri()) {
             self.failed(Reason::Connections, "the limit of open connections is reached");
+            self.0.lock().crowded_at = Some(Instant::now());
         }
         let path = request.uri().path();
         path == "/api/report" || request.method() == Method::POST && path.starts_with("/api/admin/")

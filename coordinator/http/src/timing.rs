@@ -18,8 +18,10 @@ impl Clock {
         Clock { begun: Instant::now(), method: method_label(request.method()), route }
     }
 
-    /// Ends with its answer.
+    /// Ends with its answer. Probes stay out of the clients' figures.
     pub fn stop(&self, telemetry: &Telemetry, status: StatusCode) {
-        telemetry.http_request(self.route, self.method, status.as_u16(), self.begun.elapsed());
+        if !self.route.starts_with(api::probe::PATH) {
+            telemetry.http_request(self.route, self.method, status.as_u16(), self.begun.elapsed());
+        }
     }
 }

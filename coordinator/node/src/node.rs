@@ -329,6 +329,11 @@ impl Node {
         self.transport().map(|t| t.statuses()).unwrap_or_default()
     }
 
+    /// The quality of the link to each peer, by node id.
+    pub fn link_qualities(&self) -> std::collections::BTreeMap<String, api::witness::LinkQuality> {
+        self.transport().map(|t| t.link_qualities()).unwrap_or_default()
+    }
+
     /// Progress of the threads.
     pub fn progress(&self) -> Progress {
         let busy_ms =

@@ -210,6 +210,8 @@ impl Outbound {
         let Some(challenge) = challenge.filter(|_| first.status() == StatusCode::UNAUTHORIZED) else {
             return Err(unproved("it asked for no proof, so it has no cluster secret"));
         };
+        // Read to its end, so that the connection can be used again.
+        client::body::excerpt(first).await;
         let (proof, number) = secret
             .prove(&challenge, method.as_str(), path, &[body.as_deref().unwrap_or_default(), b""])
             .map_err(|e| PeerError::Own(e.to_string()))?;

@@ -255,6 +255,12 @@ impl Dispatch {
         self.with_ledger(|ledger, now_ms| ledger.last_seen_ms(worker_id, now_ms)).ok().flatten()
     }
 
+    /// For how long no worker has called this leader, once that exceeds two heartbeats.
+    pub fn workers_silent_ms(&self) -> Option<u64> {
+        let silent_ms = self.with_ledger(|ledger, now_ms| ledger.all_silent_ms(now_ms)).ok()?;
+        (silent_ms > 2 * self.node().settings().heartbeat_interval_ms).then_some(silent_ms)
+    }
+
     /// Why pending tasks wait, and for how long.
     pub fn waiting_tasks(&self) -> Waiting {
         let log_ms = self.node().machine().log_ms();

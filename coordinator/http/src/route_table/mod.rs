@@ -332,7 +332,9 @@ mod tests {
                 continue;
             }
             let name = format!("{} {}", row.method, row.path);
-            assert!(row.method == "GET" || !row.allowed.allows(Role::Viewer), "{name} is open to viewers");
+            // A probe is a POST, as a write is, and changes nothing.
+            let reads = row.method == "GET" || row.path.starts_with(api::probe::PATH);
+            assert!(reads || !row.allowed.allows(Role::Viewer), "{name} is open to viewers");
             let works = row.path.starts_with("/api/workers/") || row.path == "/api/tasks/{id}/result";
             assert_eq!(row.allowed.allows(Role::Worker), works && row.method == "POST", "{name} for workers");
             let peers = row.path.starts_with("/raft/");

@@ -216,6 +216,7 @@ fn about(tag: &str) -> Option<&'static str> {
     Some(match tag {
         "status" | "report" => "A node's report about itself; never waits for consensus.",
         "health" => "Health of a node; never waits for consensus.",
+        "probe" => "Whether a node can serve a client; writes nothing to the log.",
         "debug" => "Entries of a node's log.",
         "logs" => "The last log lines of a node.",
         "events" => "Cluster events, as a node sees them.",

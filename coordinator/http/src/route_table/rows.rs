@@ -10,7 +10,7 @@ use crate::read::Freshness;
 use crate::tasks::{ListQuery, Nothing, Repeated};
 use crate::{
     admin, auth, backup, check_in, cluster, config, containment, events, history, maintenance, named_leases,
-    node_health, observe, peers, results, runs, settings, spare, tasks, workers,
+    node_health, observe, peers, probe, results, runs, settings, spare, tasks, workers,
 };
 use api::ErrorCode::{
     BodyTooLarge, ChangePending, DiskFull, IdempotencyKeyReused, InvalidState, LeaseHeld,
@@ -47,7 +47,14 @@ fn node() -> Vec<Endpoint> {
             "The node's full report about itself, in one document.",
             node_health::show_report,
         )
-        .gives::<service::ServiceReport>(200, "The report."),
+        .gives::<api::witness::WitnessReport>(200, "The report."),
+        post(api::probe::PATH, VIEW, "Would a submission succeed? It writes nothing.", probe::probe)
+            .takes::<api::probe::Padded>()
+            .gives::<api::probe::ProbeAnswer>(200, "The phase that would fail, if any.")
+            .led(),
+        post(api::probe::ECHO_PATH, VIEW, "Exchanges several packets with this node.", probe::echo)
+            .takes::<api::probe::Padded>()
+            .gives::<api::probe::Padded>(200, "Padding."),
         get("/", ANYBODY, "The same as `/api/health`, for probes that name no path.", node_health::overall)
             .gives::<wire::Health>(200, "It serves.")
             .gives::<wire::Health>(503, "It does not serve."),
@@ -347,7 +354,7 @@ fn the_cluster() -> Vec<Endpoint> {
             .led()
             .refuses(&[InvalidState, ChangePending, UnknownMember]),
         post("/api/cluster/transfer", OPERATE, "Transfers leadership to another voter.", cluster::transfer)
-            .query::<Fencing>()
+            .query::<cluster::TransferGuard>()
             .may_take::<wire::Transfer>()
             .gives::<wire::Leadership>(200, "The new leader.")
             .led()
@@ -585,6 +592,9 @@ fn of_peers() -> Vec<Endpoint> {
         .takes_json()
         .answers(200, "The sample.", Content::AnyJson)
         .refuses(&[Unavailable]),
+        post(probe::ROUND_PATH, PEERS, "Exchanges several packets with the leader.", probe::echo)
+            .takes_json()
+            .answers(200, "Padding.", Content::AnyJson),
         post(JOIN_PATH, PEERS, "Asks to join the cluster.", peers::join)
             .takes_json()
             .answers(200, "The node was added.", Content::AnyJson)

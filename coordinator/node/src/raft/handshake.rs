@@ -105,6 +105,8 @@ pub(super) struct PeerState {
     /// By [`Transport::now_ms`](super::transport::Transport::now_ms), as `boot_heard_ms`.
     pub(super) last_heard_ms: Option<u64>,
     pub(super) clock: PeerClock,
+    /// How often its echoes have paused.
+    pub(super) interruptions: u64,
     pub(super) error: Option<String>,
     /// The newest boot that shook hands with us, and when it was heard last.
     pub(super) boot: Option<(u64, u64)>,

@@ -29,6 +29,7 @@ use crate::raft::pulse::{Pulse, Trouble};
 use crate::raft::queue::{Queue, Sender, queue};
 use crate::raft::snapshots::{SnapshotName, Snapshots};
 use api::cluster::{Goodbye, PeerStatus};
+use api::witness::LinkQuality;
 use axum::body::Body;
 use axum::http::{HeaderMap, Request, Response, StatusCode, header};
 use bytes::BytesMut;
@@ -40,7 +41,7 @@ use hyper_util::rt::TokioIo;
 use listener::connections::ConnectionPermit;
 use parking_lot::{Mutex, RwLock};
 use raft::eraftpb::{Message, MessageType};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -54,6 +55,8 @@ pub use crate::raft::handshake::RefusalEffect;
 pub const CONNECT_PATH: &str = "/raft/connect";
 const PROTOCOL: &str = "holdfast-raft-1";
 const PULSE_EVERY: Duration = Duration::from_millis(100);
+/// A longer pause between two echoes interrupts the link: TCP waits 200 ms before it sends a lost packet again.
+const INTERRUPTION_MS: u64 = 280;
 /// The first pause between attempts to connect; it doubles with each failure.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(20);
 /// The same after a connection that had lasted: a refusal shows that the peer has exited, and failover starts.
@@ -274,6 +277,16 @@ impl Transport {
         all.sort_by(|a, b| (&a.node_id, b.reachable).cmp(&(&b.node_id, a.reachable)));
         all.dedup_by(|a, b| a.node_id == b.node_id);
         all
+    }
+
+    /// The quality of the link to each peer, by node id.
+    pub fn link_qualities(&self) -> BTreeMap<String, LinkQuality> {
+        let of = |peer: &Arc<Peer>| {
+            let state = peer.state.lock();
+            let shortest_rtt_ms = state.clock.shortest_rtt().map(|rtt| rtt.as_micros() as f64 / 1e3);
+            (peer.member.node_id.clone(), LinkQuality { interruptions: state.interruptions, shortest_rtt_ms })
+        };
+        self.peers.read().values().map(of).collect()
     }
 
     fn status_of(&self, peer: &Peer) -> PeerStatus {
@@ -657,12 +670,14 @@ impl Transport {
                         return Err(invalid(format!("unexpected frame kind {kind}")));
                     }
                     let (sent, theirs_us): (u64, i64) = postcard::from_bytes(&payload).map_err(invalid)?;
-                    last_echo_ms = self.now_ms();
+                    let pause_ms = self.now_ms().saturating_sub(last_echo_ms);
+                    last_echo_ms += pause_ms;
                     let rtt = origin.elapsed().saturating_sub(Duration::from_nanos(sent));
                     let mut state = peer.state.lock();
                     let sent_us = now_us() - i64::try_from(rtt.as_micros()).unwrap_or(0);
                     state.clock.sample(sent_us, theirs_us, rtt);
                     state.last_heard_ms = Some(last_echo_ms);
+                    state.interruptions += u64::from(pause_ms > INTERRUPTION_MS);
                 }
             }
         }

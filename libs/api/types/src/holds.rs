@@ -5,6 +5,7 @@
 //! Invariant: every version that is accepted has a successor that is accepted, so every order can be lifted.
 
 use crate::service::{CheckIn, CheckedIn, RepairPause};
+use crate::witness::DaemonState;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -91,8 +92,8 @@ impl Holds {
     }
 }
 
-/// `POST /api/admin/check_in`: a [`CheckIn`] with the take-overs that the daemon knows.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// `POST /api/admin/check_in`: a [`CheckIn`] with the daemon's take-overs and its state.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct DaemonCheckIn {
     /// What every release sends.
     #[serde(flatten)]
@@ -100,6 +101,9 @@ pub struct DaemonCheckIn {
     /// The take-overs that the daemon knows.
     #[serde(default)]
     pub take_overs: Vec<TakeOver>,
+    /// What the daemon guards, and what it has found.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state: Option<DaemonState>,
 }
 
 /// One flat object under the released name, so that generated clients keep their type.
@@ -110,6 +114,8 @@ impl PartialSchema for DaemonCheckIn {
             let list = utoipa::openapi::Ref::from_schema_name(TakeOver::name()).to_array_builder();
             let list = list.description(Some("The take-overs that it knows."));
             object.properties.insert("take_overs".into(), list.into());
+            let state = utoipa::openapi::Ref::from_schema_name(DaemonState::name());
+            object.properties.insert("state".into(), state.into());
         }
         schema
     }
@@ -124,6 +130,8 @@ impl ToSchema for DaemonCheckIn {
         CheckIn::schemas(schemas);
         schemas.push((TakeOver::name().into(), TakeOver::schema()));
         TakeOver::schemas(schemas);
+        schemas.push((DaemonState::name().into(), DaemonState::schema()));
+        DaemonState::schemas(schemas);
     }
 }
 

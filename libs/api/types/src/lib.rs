@@ -21,10 +21,12 @@ pub mod metrics_page;
 pub mod name;
 pub mod openmetrics;
 pub mod performance;
+pub mod probe;
 pub mod run;
 pub mod service;
 pub mod task;
 pub mod unique;
+pub mod witness;
 pub mod worker;
 
 pub use access::Role as AccessRole;
