@@ -225,6 +225,14 @@ impl Access {
         }
     }
 
+    /// When the present token says that it expires, in Unix seconds. Its signature is not checked.
+    pub fn token_expiry(&self) -> Option<i64> {
+        use base64::Engine;
+        let claims =
+            base64::engine::general_purpose::URL_SAFE_NO_PAD.decode(self.token()?.split('.').nth(1)?).ok()?;
+        serde_json::from_slice::<serde_json::Value>(&claims).ok()?["exp"].as_i64()
+    }
+
     /// The same request, showing the token if there is one.
     pub fn authorize(&self, request: reqwest::RequestBuilder) -> reqwest::RequestBuilder {
         match self.token() {

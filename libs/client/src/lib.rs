@@ -1,7 +1,8 @@
 //! The HTTP client that follows the leader.
 //!
 //! It keeps the address that answered last, goes to the leader that an answer names, and tries the other
-//! addresses when one is down. It repeats a request only if that is safe: when the answer says that nothing
+//! addresses when one is down. A node that it could not reach is avoided for a while, even if it leads: the
+//! others forward. It repeats a request only if that is safe: when the answer says that nothing
 //! was done (`retryable`), or when the caller declares the request idempotent. Everything else comes back as
 //! [`ClientError::UnknownOutcome`].
 
@@ -20,8 +21,13 @@ use api::{ErrorCode, Problem};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, RwLock};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
+
+/// How long a node is avoided after a connection to it failed.
+const AVOIDANCE: Duration = Duration::from_secs(30);
+/// A connection whose packets are not acknowledged for this long is given up. A busy node's kernel still acknowledges.
+const UNACKNOWLEDGED: Duration = Duration::from_secs(4);
 
 /// May the client send the request again when it does not know what became of it?
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -99,11 +105,13 @@ pub struct Client {
     traceparent: Option<Arc<str>>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Shared {
     addresses: Vec<String>,
     next: AtomicUsize,
     leader: RwLock<Option<String>>,
+    /// The addresses at which a connection failed, and when.
+    failed: Mutex<Vec<(String, Instant)>>,
 }
 
 impl Client {
@@ -131,9 +139,12 @@ impl Client {
             .connect_timeout(Duration::from_secs(1))
             .pool_idle_timeout(Duration::from_secs(30))
             .tcp_nodelay(true)
+            .tcp_keepalive(UNACKNOWLEDGED / 2)
+            .tcp_keepalive_interval(UNACKNOWLEDGED / 4)
+            .tcp_user_timeout(UNACKNOWLEDGED)
             .build()
             .map_err(|e| AccessError::Client(error_chain(&e)))?;
-        let shared = Shared { addresses, next: AtomicUsize::new(0), leader: RwLock::new(None) };
+        let shared = Shared { addresses, ..Shared::default() };
         let deadline = Duration::from_secs(10);
         Ok(Client { http, access, secure, shared: Arc::new(shared), deadline, traceparent: None })
     }
@@ -152,7 +163,7 @@ impl Client {
     pub fn at(&self, address: &str) -> Self {
         let bare = address.trim().trim_start_matches("https://").trim_start_matches("http://");
         let addresses = vec![bare.trim_end_matches('/').to_owned()];
-        let shared = Shared { addresses, next: AtomicUsize::new(0), leader: RwLock::new(None) };
+        let shared = Shared { addresses, ..Shared::default() };
         Client { shared: Arc::new(shared), ..self.clone() }
     }
 
@@ -220,12 +231,12 @@ impl Client {
             let (last, retry) = match attempt {
                 Ok(answer) => return Ok(answer),
                 Err(Failed::Refused(why)) => {
-                    self.forget(&address);
+                    self.avoid(&address);
                     told.note(&address, &why, false);
                     (ClientError::Problem(Problem::new(ErrorCode::Unavailable, why)), true)
                 }
                 Err(Failed::Broken { why, out_of_time }) => {
-                    self.forget(&address);
+                    self.avoid(&address);
                     told.note(&address, &why, out_of_time);
                     (ClientError::UnknownOutcome { address, why }, repeat == Repeat::Idempotent)
                 }
@@ -388,8 +399,23 @@ impl Client {
         all[turn].clone()
     }
 
+    fn avoid(&self, address: &str) {
+        let mut failed = self.shared.failed.lock().unwrap_or_else(PoisonError::into_inner);
+        failed.retain(|(known, at)| known != address && at.elapsed() < AVOIDANCE);
+        failed.push((address.to_owned(), Instant::now()));
+        drop(failed);
+        self.forget(address);
+    }
+
+    fn is_avoided(&self, address: &str) -> bool {
+        let failed = self.shared.failed.lock().unwrap_or_else(PoisonError::into_inner);
+        failed.iter().any(|(known, at)| known == address && at.elapsed() < AVOIDANCE)
+    }
+
     fn follow(&self, leader: &str) {
-        if let Ok(mut known) = self.shared.leader.write() {
+        if !self.is_avoided(leader)
+            && let Ok(mut known) = self.shared.leader.write()
+        {
             *known = Some(leader.to_owned());
         }
     }
@@ -490,6 +516,16 @@ mod tests {
             client.forget("a:1");
             assert_eq!(client.target(), "b:1");
         }
+    }
+
+    #[test]
+    fn a_leader_that_could_not_be_reached_is_not_followed() {
+        let client = Client::new(["a:1", "b:1"].map(str::to_owned)).unwrap();
+        client.avoid("a:1");
+        client.follow("a:1");
+        assert_eq!(client.target(), "b:1");
+        client.follow("c:1");
+        assert_eq!(client.target(), "c:1");
     }
 
     async fn listener() -> (TcpListener, String) {
