@@ -36,6 +36,16 @@ step_in_browser() { # EVERY-LOOK, or nothing
     fi
 }
 
+# One trial on separate hosts, with a fault that needs no firewall. A machine may forbid namespaces, also in CI.
+step_on_hosts() {
+    local name="a fault on real hosts" lacking
+    if lacking=$(hosts --check 2>&1); then
+        step "$name" hosts --programs "$(target_folder)/debug" --seed 28
+    else
+        row skipped "$name" "$lacking"
+    fi
+}
+
 # The table is a file, so that steps in the background can add to it.
 row() { # RESULT NAME NOTE
     printf '%-8s %-22s %s\n' "$1" "$2" "$3" >>"$table"
@@ -109,8 +119,8 @@ fetch_test_tools() {
 # The steps that need nothing compiled and have no deadlines.
 check_files() { # ALL, or nothing
     if python_package "${pytest_plugins[@]}"; then
-        step "Python lints" .tools/pytest-xdist/bin/ruff check --no-cache holdfast/runners/python testbed/tests/compatibility
-        step "Python types" .tools/pytest-xdist/bin/mypy --strict --cache-dir "$(target_folder)/mypy" holdfast/runners/python
+        step "Python lints" .tools/pytest-xdist/bin/ruff check --no-cache holdfast/runners/python testbed/tests/compatibility testbed/hosts
+        step "Python types" .tools/pytest-xdist/bin/mypy --strict --cache-dir "$(target_folder)/mypy" holdfast/runners/python testbed/hosts
     else
         skipped "pytest plugins" "pytest-xdist and the other plugins could not be installed (python3 with venv and pip)"
     fi
@@ -223,6 +233,7 @@ run_tests() {
     else
         skipped "API document" "schemathesis $schemathesis_version could not be installed (python3 with venv and pip)"
     fi
+    step_on_hosts
     [ -z "$all" ] || step documentation document "${extra[@]}"
     step_in_browser "$all"
 

@@ -2,9 +2,11 @@
 //! is then reported.
 
 pub use crate::pages::daemon::AuditFeed;
-use crate::pages::daemon::{AuditRecord, Daemon, DaemonStatus, Plan};
+use crate::pages::daemon::{AuditRecord, Daemon};
 use jiff::Timestamp;
 
+use monitor_observe::daemon_api::Plan;
+use serde::Deserialize;
 use serde_json::Value;
 use std::time::Duration;
 
@@ -31,8 +33,10 @@ async fn fetch(http: &reqwest::Client, url: &str) -> Result<Daemon, String> {
     let audit = audit.map_err(|why| format!("its audit: {why}"))?;
     Ok(Daemon {
         records: records(&audit),
-        plans: plans.map(|value| list(&value, "plans").take(MAX_PLANS).map(Plan::read).collect()),
-        standing: health.map(|value| DaemonStatus::read(&value)),
+        plans: plans.map(|value| {
+            list(&value, "plans").take(MAX_PLANS).filter_map(|plan| Plan::deserialize(plan).ok()).collect()
+        }),
+        standing: health.and_then(|value| serde_json::from_value(value).map_err(|error| error.to_string())),
     })
 }
 

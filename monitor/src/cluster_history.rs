@@ -87,11 +87,11 @@ impl ClusterHistory {
 
     /// Takes in a round.
     pub fn take(&mut self, round: &Round) {
-        let at = round.snapshot.at;
+        let at = round.view.at;
 
         self.led_since.get_or_insert(at);
-        self.take_leader(&round.snapshot);
-        self.take_silent(&round.snapshot);
+        self.take_leader(&round.view);
+        self.take_silent(&round.view);
     }
 
     fn take_leader(&mut self, snapshot: &ClusterView) {
@@ -158,6 +158,8 @@ mod tests {
     fn refused(second: i64) -> (Vec<NodeReport>, Timestamp) {
         let at = Timestamp::from_second(1_790_000_000 + second).unwrap();
         let report = |n: u16| NodeReport {
+            witness: None,
+            probe: None,
             service: None,
             address: format!("127.0.0.1:{n}"),
             at,

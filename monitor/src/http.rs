@@ -120,7 +120,7 @@ async fn anomalies(State(shared): State<Arc<Shared>>) -> Response {
 
 async fn incidents(State(shared): State<Arc<Shared>>) -> Response {
     let Some(seen) = shared.seen() else { return refuse(&not_yet()) };
-    let ClusterView { round, at, service, .. } = seen.snapshot.as_ref();
+    let ClusterView { round, at, service, cluster_ids, nodes, .. } = seen.snapshot.as_ref();
     let with_id = |incident: &monitor_observe::Incident| {
         let mut fields = serde_json::json!(incident);
         fields["id"] = seen.record_of(&incident.finding).map(|record| record.id.as_str()).into();
@@ -129,7 +129,16 @@ async fn incidents(State(shared): State<Arc<Shared>>) -> Response {
     let incidents: Vec<_> = seen.incidents.iter().map(with_id).collect();
     let seconds = seen.availability.seconds(*at - crate::incidents::availability::DAY, *at);
     Json(serde_json::json!({
-        "round": round, "at": at, "service": service, "incidents": incidents, "last_24h_seconds": seconds
+        "round": round,
+        "at": at,
+        "age_ms": shared.silence().as_millis() as u64,
+        "cluster_ids": cluster_ids,
+        "addresses": nodes.iter().map(|node| &node.address).collect::<Vec<_>>(),
+        "service": service,
+        "incidents": incidents,
+        "next_step": monitor_observe::verdict::next_step(&seen.snapshot, &seen.incidents),
+        "last_24h_seconds": seconds,
+        "outages": crate::incidents::outages::outages(&seen.availability, &seen.records),
     }))
     .into_response()
 }

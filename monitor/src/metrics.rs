@@ -96,7 +96,7 @@ impl MonitorMetrics {
     ) {
         self.round_duration.record(own.round_ms / 1_000.0, &[]);
         self.own.lock().clone_from(own);
-        for (report, node) in reports.iter().zip(&round.snapshot.nodes) {
+        for (report, node) in reports.iter().zip(&round.view.nodes) {
             let label = KeyValue::new("node", label(node));
             if let Err(failure) = &report.outcome {
                 let labels = [label.clone(), KeyValue::new("kind", failure.kind())];
@@ -105,11 +105,11 @@ impl MonitorMetrics {
             self.scrape_duration.record(report.took_ms / 1_000.0, &[label]);
         }
         for state in ["reporting", "unknown", "down"] {
-            let count = round.snapshot.nodes.iter().filter(|n| n.state.as_str() == state).count();
+            let count = round.view.nodes.iter().filter(|n| n.state.as_str() == state).count();
             self.nodes.record(count as u64, &[KeyValue::new("state", state)]);
         }
         for finding in &round.begun {
-            let delay_seconds = seconds_between(finding.since, round.snapshot.at);
+            let delay_seconds = seconds_between(finding.since, round.view.at);
             self.detection_delay.record(delay_seconds, &[KeyValue::new("kind", finding.kind.as_str())]);
         }
         self.show(round, records);
@@ -120,7 +120,7 @@ impl MonitorMetrics {
         let mut add = |metric: &declared::Metric, labels: &[&str], value| {
             rows.push((metric.name, labels.iter().map(|text| (*text).to_owned()).collect(), value))
         };
-        for ((kind, node, severity), count) in self.series.lock().take(&round.findings, &round.snapshot) {
+        for ((kind, node, severity), count) in self.series.lock().take(&round.findings, &round.view) {
             add(&declared::MONITOR_ANOMALIES, &[kind, &node, severity], count);
         }
         let mut shown = self.evidence.lock();
@@ -128,13 +128,13 @@ impl MonitorMetrics {
         let loops =
             || round.findings.iter().filter(|finding| finding.cause == monitor_observe::Cause::CrashLoop);
         shown.retain(|(_, node), _| !loops().any(|finding| finding.names(node)));
-        *shown = series::evidence(&round.findings, &round.snapshot, &shown);
+        *shown = series::evidence(&round.findings, &round.view, &shown);
         // The alert rules copy evidence and instructions into notifications.
         for ((kind, node), text) in shown.iter() {
             add(&declared::MONITOR_EVIDENCE, &[kind, node, &without_markup(text)], 1);
         }
         for (state, name) in ServiceState::NAMES {
-            add(&declared::MONITOR_SERVICE, &[name], u64::from(state == round.snapshot.service.state));
+            add(&declared::MONITOR_SERVICE, &[name], u64::from(state == round.view.service.state));
         }
         for incident in round
             .incidents
@@ -142,7 +142,7 @@ impl MonitorMetrics {
             .filter(|incident| incident.finding.severity > monitor_observe::Severity::Info)
         {
             let (kind, cause) = (incident.finding.kind.as_str(), incident.finding.cause.as_str());
-            for node in series::node_labels(&incident.finding, &round.snapshot) {
+            for node in series::node_labels(&incident.finding, &round.view) {
                 add(
                     &declared::MONITOR_INCIDENT,
                     &[kind, &node, cause, &without_markup(&incident.instruction)],
@@ -154,7 +154,7 @@ impl MonitorMetrics {
             }
         }
         for record in records.iter().filter(|record| {
-            record.ended_at.is_none_or(|end| seconds_between(end, round.snapshot.at) < SCRAPED_SECONDS)
+            record.ended_at.is_none_or(|end| seconds_between(end, round.view.at) < SCRAPED_SECONDS)
         }) {
             for node in record.nodes.iter().map(String::as_str).chain(record.nodes.is_empty().then_some("")) {
                 add(

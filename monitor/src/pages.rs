@@ -99,10 +99,9 @@ impl PageModel {
 
     /// The record of a finding of this round.
     pub fn record_of(&self, finding: &Finding) -> Option<&IncidentRecord> {
-        let (kind, nodes) = finding.key();
         let alike = self.records.iter().filter(|record| {
-            record.kind == kind
-                && record.nodes == nodes
+            record.kind == finding.kind
+                && record.covers(finding)
                 && record.ended_at.is_none_or(|end| end >= finding.since)
         });
         alike
@@ -323,7 +322,7 @@ fn verdict(seen: &PageModel) -> SummaryLine {
         Severity::Warning => Tone::Warn,
         Severity::Critical => Tone::Bad,
     };
-    let state = snapshot.service.state.title();
+    let state = snapshot.service.title();
     let paused_repair = daemon::paused_repair(seen);
     SummaryLine {
         mark: Mark::new(tone, state),

@@ -104,14 +104,15 @@ pub(crate) async fn run(
         let reports = scraper.round().await;
         observer.daemon_error =
             shared.audit().and_then(|feed| Some(format!("{}: {}", feed.url, feed.outcome.err()?)));
+        observer.token_expires_at = scraper.token_expires_at();
         let mut round = observer.take(&reports, Timestamp::now());
-        changes.extend(discovery.learn(&round.snapshot).await);
-        round.events.extend(changes.iter().map(|change| of_change(change, round.snapshot.at)));
+        changes.extend(discovery.learn(&round.view).await);
+        round.events.extend(changes.iter().map(|change| of_change(change, round.view.at)));
         for event in &round.events {
             tracing::info!(kind = event.kind.title(), severity = event.severity.as_str(), "{}", event.text);
         }
         if let Some(journal) = journal {
-            journal.record(&round.snapshot, &round.events, observer.cluster());
+            journal.record(&round.view, &round.events, observer.cluster());
         }
         let took = started.elapsed();
         let incidents = record_incidents(shared, &mut recorder, &round);
@@ -135,7 +136,7 @@ pub(crate) async fn run(
         cluster_history.take(&round);
         log.extend(round.events);
         shared.show(PageModel {
-            snapshot: round.snapshot,
+            snapshot: round.view,
             findings: round.findings,
             incidents: round.incidents,
             records,
@@ -207,12 +208,12 @@ fn of_change(change: &Change, at: Timestamp) -> Event {
 
 /// What a round leaves to history.
 fn past(sampling: &mut Sampler, round: &Round, took: Duration, late: Duration, incidents: Changes) -> Record {
-    let at = round.snapshot.at;
+    let at = round.view.at;
     let own = OwnFigures { round_ms: milliseconds(took), late_ms: milliseconds(late) };
     let ended = |f: &monitor_observe::Finding| FindingEnd { kind: f.kind, nodes: f.nodes.clone(), at };
     Record {
         at,
-        samples: sampling.take(&round.snapshot, above_info(&round.findings), own),
+        samples: sampling.take(&round.view, above_info(&round.findings), own),
         events: round.events.clone(),
         incidents,
         begun: round.begun.iter().map(|finding| FindingStart { finding: finding.clone(), at }).collect(),
@@ -225,7 +226,7 @@ fn record_incidents(shared: &Shared, recorder: &mut Recorder, round: &Round) -> 
         (shared.audit().and_then(|feed| feed.outcome.ok()), shared.newest_runs.read().clone());
     let inputs = Inputs {
         daemon: daemon.as_ref(),
-        lines: shared.last_lines.take_fresh(&round.snapshot),
+        lines: shared.last_lines.take_fresh(&round.view),
         actions: shared.actions.take_done(),
         divergences: std::mem::take(&mut shared.divergences.lock()),
         runs: runs.as_ref().map_or(&[], |page| &page.runs),

@@ -485,17 +485,13 @@ async fn metrics_carry_the_declared_names() {
     let monitor = Running::start(config(&nodes)).await;
     monitor.wait_for_text("/api/anomalies", "network_partition").await;
     let text = monitor.text("/metrics").await;
-    // This finding is only news, so it is no incident to act on.
-    let of_incidents = [
-        api::metrics::MONITOR_INCIDENT.name,
-        api::metrics::MONITOR_REPAIRING.name,
-        api::metrics::MONITOR_INCIDENT_START.name,
-    ];
+    // No daemon repairs this incident.
+    let absent = [api::metrics::MONITOR_REPAIRING.name];
     for metric in api::metrics::ALL.iter().filter(|m| m.name.starts_with("holdfast.monitor.")) {
         let name = metric.prometheus_name();
         assert_eq!(
             text.contains(&format!("# TYPE {name} ")),
-            !of_incidents.contains(&metric.name),
+            !absent.contains(&metric.name),
             "{name} in {text}"
         );
     }

@@ -18,6 +18,7 @@ use crate::paths::{self, Writers};
 use actuators::absolute;
 use client::http::{Access, AccessError};
 use monitor_observe::FaultKind;
+use monitor_observe::detectors::Limits;
 use program::config::{ConfigError, from_object, nearest, read_object};
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,6 +68,9 @@ pub struct Config {
     /// Names under which that API is reached, beside IP addresses, `localhost` and the machine's name.
     #[serde(default)]
     pub host_names: Vec<String>,
+    /// Where "too much" begins, as in the monitor's config.
+    #[serde(default)]
+    pub limits: Limits,
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -149,7 +153,7 @@ const fn default_cooldown() -> f64 {
 }
 /// As long as the monitor's.
 fn default_stop_grace() -> f64 {
-    monitor_observe::detectors::Limits::default().stop_grace_seconds
+    Limits::default().stop_grace_seconds
 }
 
 /// The rule of one failure.
@@ -232,6 +236,8 @@ impl Config {
         self.check_nodes(&mut faults);
         self.check_services(&mut faults);
         self.alerts.check(&mut faults);
+        let of_limits = self.limits.faults().into_iter();
+        faults.extend(of_limits.map(|(key, why)| ConfigError::invalid(format!("limits.{key}"), why)));
         warnings.extend(self.alerts.doubtful_labels());
         let policy = self.policy(&mut faults, &mut warnings);
         let (mut actuators, mut engines) = (BTreeMap::new(), BTreeMap::new());

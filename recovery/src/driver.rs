@@ -27,6 +27,7 @@ use crate::status::{PublishedStatus, Shared};
 use crate::traces::RepairTraces;
 use api::holds::{DaemonCheckedIn, Holds, TakeOverState};
 use api::service::CheckIn;
+use api::witness::DaemonState;
 use tokio::time::Instant;
 
 use std::collections::BTreeMap;
@@ -127,6 +128,7 @@ pub struct Driver {
     tracker: Tracker,
     traces: RepairTraces,
     policy: Policy,
+    changed_limits: BTreeMap<String, f64>,
     lease: Option<LeaseKeeper>,
     /// Since when the audit can't be written.
     halted_since_ms: Option<u64>,
@@ -179,6 +181,7 @@ impl Driver {
             audit,
             tracker,
             policy,
+            changed_limits: loaded.config.limits.changed(),
             lease,
             halted_since_ms: None,
             exits: None,
@@ -364,6 +367,7 @@ impl Driver {
             ));
             published.halted = halted;
             published.show_plans(&decision.plans, look.at_ms);
+            published.show_state(self.own_state(), self.audit.history(), &look);
             published.non_members.clone_from(&self.audit.history().non_members);
             published.service = look.cluster.service.clone();
             published.last_round_at = Some(self.clock.now());
@@ -379,6 +383,15 @@ impl Driver {
         let open: Vec<_> = open.map(|plan| plan.kind).collect();
         self.shared.metrics.round_ended(took, &open, halted);
         decision
+    }
+
+    fn own_state(&self) -> DaemonState {
+        DaemonState {
+            guards: self.actuators.guarded(),
+            token_expires_at: self.observer.token_expires_at(),
+            limits: self.changed_limits.clone(),
+            ..DaemonState::default()
+        }
     }
 
     /// The pid of a node on another host means another process or none, which costs a needless look at most.

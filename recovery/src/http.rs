@@ -20,6 +20,7 @@ use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use client::http::Access;
 use listener::names::Names;
+use monitor_observe::daemon_api::DaemonHealth;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -291,23 +292,23 @@ async fn health(State(api): State<Api>) -> Response {
         (None, false) => "ok",
     };
     let code = if published.halted.is_some() { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK };
-    let body = json!({
-        "status": status,
-        "halted": published.halted,
-        "brake": published.brake,
-        "blind": published.blind,
-        "requires_token": api.access.token().is_some(),
-        "last_round_at": published.last_round_at,
-        "generation": published.generation,
-        "nodes": published.nodes,
-        "nodes_reporting": published.nodes_reporting,
-        "nodes_startable": published.nodes_startable,
-        "unwatched": published.unwatched,
-        "non_members": published.non_members,
-        "service": published.service,
-        "unreached": published.unreached,
-        "version": api::VERSION,
+    let mut body = json!(DaemonHealth {
+        brake: published.brake.clone(),
+        halted: published.halted.clone(),
+        blind: published.blind,
+        requires_token: api.access.token().is_some(),
+        nodes: published.nodes,
+        nodes_reporting: published.nodes_reporting,
+        nodes_startable: published.nodes_startable,
+        last_round_at: published.last_round_at,
+        service: published.service.clone(),
+        cluster_id: published.cluster_id.clone(),
+        non_members: published.non_members.clone(),
+        unwatched: published.unwatched.iter().cloned().collect(),
+        unreached: published.unreached.clone(),
     });
+    (body["status"], body["generation"], body["version"]) =
+        (json!(status), json!(published.generation), json!(api::VERSION));
     (code, Json(body)).into_response()
 }
 

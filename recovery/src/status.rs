@@ -1,6 +1,7 @@
 //! What the loop publishes for the API, the alerts and the check-ins, and how they wake it.
 
 use crate::act::alert_changes::Alert;
+use crate::audit::incident_history::IncidentHistory;
 use crate::audit::record::Record;
 use crate::decide::PlanView;
 use crate::decide::step::Gate;
@@ -11,6 +12,7 @@ use api::name::one_line;
 use api::service::{
     CheckIn, DaemonContact, IncidentNote, MAX_DAEMONS, MAX_NOTE_CHARS, MAX_NOTES, RepairPause,
 };
+use api::witness::{DaemonState, HeldIncident};
 use jiff::Timestamp;
 use monitor_observe::Cause;
 use monitor_observe::cluster_view::ServiceHealth;
@@ -80,6 +82,16 @@ pub struct PublishedStatus {
     pub probes: BTreeMap<String, Option<DaemonCheckedIn>>,
     /// The notes of the check-in, with the time at which each was last true.
     pub notes: Vec<(IncidentNote, u64)>,
+    /// The cluster that it looks after.
+    pub cluster_id: Option<String>,
+    /// What the last round left for its check-ins, and when; [`PublishedStatus::state`] completes it.
+    pub round_state: Option<(DaemonState, Instant)>,
+    /// What the other running daemons have said, by their ids.
+    pub other_states: BTreeMap<String, DaemonState>,
+    /// The name of its webhook.
+    pub webhook: Option<String>,
+    /// The ids of the incidents that the webhook has heard of.
+    pub alerted: BTreeSet<String>,
 }
 
 impl PublishedStatus {
@@ -88,8 +100,51 @@ impl PublishedStatus {
         let Holds { pause, take_overs } = self.holds.clone();
         match self.dry_run {
             true => DaemonCheckIn::default(),
-            false => DaemonCheckIn { check_in: CheckIn { pause, ..self.check_in.clone() }, take_overs },
+            false => {
+                let check_in = CheckIn { pause, ..self.check_in.clone() };
+                DaemonCheckIn { check_in, take_overs, state: Some(self.state()) }
+            }
         }
+    }
+
+    /// What the monitor and the other daemons get to know of this one.
+    pub fn state(&self) -> DaemonState {
+        let Some((mut state, at)) = self.round_state.clone() else { return DaemonState::default() };
+        state.moved_leadership_ms = state.moved_leadership_ms.map(|ms| ms + at.elapsed().as_millis() as u64);
+        state.incidents.iter_mut().for_each(|held| held.alerted = self.alerted.contains(&held.id));
+        // A daemon that can't write its audit opens no incident, so the others must not wait for its alert.
+        state.webhook =
+            self.webhook.clone().filter(|name| self.halted.is_none() && !self.unreached.contains_key(name));
+        state
+    }
+
+    /// Publishes the daemon's state after a round. `state` has what the round does not decide.
+    pub fn show_state(&mut self, state: DaemonState, history: &IncidentHistory, look: &Observation) {
+        let confirmed = self.plans.iter().filter(|plan| history.open.contains_key(&plan.id) && !plan.is_over);
+        let held = |plan: &PlanView| {
+            let instruction = if plan.needs_operator && plan.instruction.is_empty() {
+                &plan.why
+            } else {
+                &plan.instruction
+            };
+            Some(HeldIncident {
+                id: plan.id.clone(),
+                cause: plan.cause?.as_str().to_owned(),
+                nodes: plan.nodes.clone(),
+                evidence: one_line(plan.evidence.first()?, MAX_NOTE_CHARS - 1),
+                instruction: one_line(instruction, MAX_NOTE_CHARS - 1),
+                needs_operator: plan.needs_operator,
+                alerted: false,
+            })
+        };
+        let incidents = confirmed.filter_map(held).take(MAX_NOTES).collect();
+        let moved_leadership_ms = history.moved_leadership_ms.map(|at_ms| look.at_ms.saturating_sub(at_ms));
+        self.round_state = Some((DaemonState { incidents, moved_leadership_ms, ..state }, Instant::now()));
+        let others = look.cluster.live_daemons().into_iter().filter(|daemon| daemon.id != self.check_in.id);
+        self.other_states = others
+            .filter_map(|daemon| Some((daemon.id.clone(), look.cluster.state_of(daemon)?.clone())))
+            .collect();
+        self.cluster_id.clone_from(&history.cluster_id);
     }
 
     /// Keeps a node's answer to a probe, and the daemons that it names.

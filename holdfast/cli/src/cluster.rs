@@ -1,5 +1,6 @@
 //! `coordinator status` and `transfer`: the cluster and who leads it.
 
+use super::verdict::{self, SourcedVerdict, VerdictArgs};
 use super::{CliError, ClusterArgs, EXIT_NOT_SO, print};
 use api::cluster::{PeerStatus, Role, Status};
 use api::worker::held_text;
@@ -12,16 +13,23 @@ use std::time::{Duration, Instant};
 
 /// How long one node may take to say how it is.
 const STATUS_LIMIT: Duration = Duration::from_secs(2);
+/// How long the command looks for a cause by itself, if there is no monitor.
+const LOOK_LIMIT: Duration = Duration::from_secs(4);
 /// How long a transfer is watched.
 const TRANSFER_LIMIT: Duration = Duration::from_secs(10);
 
-/// Show every coordinator: role, term, log, tasks.
+/// Show the verdict on the cluster, and every coordinator: role, term, log, tasks.
 ///
 /// Exit code 0: there is a leader. 1: nodes respond, but none knows a leader. 2: no node responds.
 #[derive(Debug, clap::Args)]
 pub struct StatusCommand {
     #[command(flatten)]
     pub cluster: ClusterArgs,
+    #[command(flatten)]
+    verdict: VerdictArgs,
+    /// Exit with 1 if an operator is needed, and with 0 if not.
+    #[arg(long)]
+    check: bool,
 }
 
 /// What one address said.
@@ -56,10 +64,20 @@ impl StatusCommand {
     pub async fn run(self) -> Result<u8, CliError> {
         let client = self.cluster.client()?;
         let seen = see_all(&client).await;
+        let ids: Vec<String> = seen.iter().filter_map(|s| s.status.as_ref()?.cluster_id.clone()).collect();
+        let addresses: Vec<String> = seen.iter().map(|s| s.address.clone()).collect();
+        let found = match self.verdict.ask(&ids, &addresses, self.cluster.ca.as_deref()).await {
+            Ok(found) => found,
+            Err(why) => SourcedVerdict::own(&verdict::look(&self.cluster, addresses, LOOK_LIMIT).await?, why),
+        };
         if self.cluster.json {
-            print::json(&json!({ "nodes": seen }));
+            print::json(&json!({ "nodes": seen, "verdict": found }));
         } else {
+            print::out(&format!("{}\n", found.lines().join("\n")));
             show(&seen);
+        }
+        if self.check {
+            return Ok(if found.verdict.needs_operator() { EXIT_NOT_SO } else { 0 });
         }
         if seen.iter().all(|s| s.status.is_none()) {
             let answers = if seen.iter().any(|s| s.refused) { "reports its status" } else { "responds" };
@@ -169,9 +187,6 @@ fn show(seen: &[NodeAnswer]) {
     for (at, (why, addresses)) in reasons.iter().enumerate() {
         let between = if at == 0 { "\n" } else { "" };
         print::out(&format!("{between}{}: {}", addresses.join(", "), print::visible(why)));
-    }
-    if !reasons.is_empty() && seen.iter().any(|node| node.status.is_some()) {
-        print::out("to see what the recovery daemon does about it: holdfast repair status");
     }
     // The leader's counts are the newest; any other node's are a moment old.
     let newest = seen.iter().filter_map(|s| s.status.as_ref()).max_by_key(|s| s.applied_index);

@@ -24,6 +24,7 @@ mod snapshot;
 pub mod submit;
 mod tasks;
 mod test_run;
+mod verdict;
 mod worker;
 
 use api::ErrorCode;

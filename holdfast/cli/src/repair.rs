@@ -1,11 +1,13 @@
 //! `holdfast repair`: the recovery daemon from the shell.
 
+use super::verdict::{SourcedVerdict, VerdictArgs};
 use super::{CliError, EXIT_NOT_SO, print};
 use api::Problem;
 use client::http::Access;
-use monitor_observe::finding::title;
+use monitor_observe::daemon_api::{DaemonHealth, Plan, Plans};
+use monitor_observe::sentences::title;
 use reqwest::{Method, StatusCode};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -22,12 +24,16 @@ pub enum RepairCommand {
     Status {
         #[command(flatten)]
         daemon: DaemonArgs,
+        #[command(flatten)]
+        verdict: VerdictArgs,
     },
     /// Show what the daemon would do about each fault, what holds it back, and the evidence. Exit codes as for
     /// `status`.
     Plan {
         #[command(flatten)]
         daemon: DaemonArgs,
+        #[command(flatten)]
+        verdict: VerdictArgs,
     },
     /// Pause automatic repair on all daemons. They keep watching, and keep alerting operators.
     Pause {
@@ -72,82 +78,33 @@ pub struct DaemonArgs {
     pub json: bool,
 }
 
-/// How the daemon is, as far as it is shown.
-#[derive(Debug, Serialize, Deserialize)]
-struct Health {
-    brake: Option<String>,
-    halted: Option<String>,
-    nodes: usize,
-    nodes_reporting: usize,
-    /// When the daemon last looked at the whole cluster.
-    last_round_at: Option<jiff::Timestamp>,
-    /// What clients experienced then.
-    #[serde(default)]
-    service: monitor_observe::cluster_view::ServiceHealth,
-    /// Configured nodes that are not members.
-    #[serde(default)]
-    non_members: Vec<String>,
-    /// Voters that the daemon does not know.
-    #[serde(default)]
-    unwatched: Vec<String>,
-    nodes_startable: Option<usize>,
-    /// Receivers of alerts that it can't reach, with the reason.
-    #[serde(default)]
-    unreached: std::collections::BTreeMap<String, String>,
+fn headline(plan: &Plan) -> String {
+    let nodes = if plan.nodes.is_empty() { String::new() } else { format!(" of {}", plan.nodes.join(", ")) };
+    let age = print::duration(Duration::from_millis(plan.age_ms));
+    let cause = plan.cause.as_deref().and_then(monitor_observe::Cause::parse);
+    let title = cause.map_or_else(|| title(&plan.kind, &plan.evidence), |cause| cause.title().to_owned());
+    format!("{title}{nodes}, for {age}  [{}]", plan.id)
 }
 
-/// A fault, and what the daemon makes of it.
-#[derive(Debug, Serialize, Deserialize)]
-struct Plan {
-    id: String,
-    kind: String,
-    cause: Option<String>,
-    nodes: Vec<String>,
-    standing: String,
-    gate: Option<String>,
-    why: String,
-    next_step: Option<String>,
-    #[serde(default)]
-    needs_operator: bool,
-    evidence: Vec<String>,
-    age_ms: u64,
-}
-
-#[derive(Debug, Deserialize)]
-struct Plans {
-    plans: Vec<Plan>,
-}
-
-impl Plan {
-    fn headline(&self) -> String {
-        let nodes =
-            if self.nodes.is_empty() { String::new() } else { format!(" of {}", self.nodes.join(", ")) };
-        let age = print::duration(Duration::from_millis(self.age_ms));
-        let cause = self.cause.as_deref().and_then(monitor_observe::Cause::parse);
-        let title = cause.map_or_else(|| title(&self.kind, &self.evidence), |cause| cause.title().to_owned());
-        format!("{title}{nodes}, for {age}  [{}]", self.id)
-    }
-
-    fn state(&self) -> String {
-        let why = &self.why;
-        match (self.standing.as_str(), self.needs_operator, &self.gate) {
-            ("allowed", ..) => format!("being repaired: {why}"),
-            ("verifying", ..) => format!("being verified: {why}"),
-            (_, true, _) => format!("needs an operator: {why}"),
-            ("contained", ..) => format!("contained: {why}"),
-            // It waits for nothing.
-            (_, false, Some(gate)) if ["stopped", "brake"].contains(&gate.as_str()) => why.clone(),
-            (_, false, Some(gate)) => format!("waiting ({}): {why}", gate.replace('_', " ")),
-            (_, false, None) => format!("waiting: {why}"),
-        }
+fn state(plan: &Plan) -> String {
+    let why = &plan.why;
+    match (plan.standing.as_str(), plan.needs_operator, &plan.gate) {
+        ("allowed", ..) => format!("being repaired: {why}"),
+        ("verifying", ..) => format!("being verified: {why}"),
+        (_, true, _) => format!("needs an operator: {why}"),
+        ("contained", ..) => format!("contained: {why}"),
+        // It waits for nothing.
+        (_, false, Some(gate)) if ["stopped", "brake"].contains(&gate.as_str()) => why.clone(),
+        (_, false, Some(gate)) => format!("waiting ({}): {why}", gate.replace('_', " ")),
+        (_, false, None) => format!("waiting: {why}"),
     }
 }
 
 impl RepairCommand {
     pub async fn run(self) -> Result<u8, CliError> {
         match self {
-            RepairCommand::Status { daemon } => daemon.show(false).await,
-            RepairCommand::Plan { daemon } => daemon.show(true).await,
+            RepairCommand::Status { daemon, verdict } => daemon.show(&verdict, false).await,
+            RepairCommand::Plan { daemon, verdict } => daemon.show(&verdict, true).await,
             RepairCommand::Pause { daemon, why } => {
                 let why = Some(why.join(" ")).filter(|why| !why.is_empty());
                 let order = json!({"on": true, "why": why});
@@ -164,7 +121,7 @@ impl RepairCommand {
             }
             RepairCommand::Ack { daemon, fault } => {
                 let plan = daemon.find(&fault).await?;
-                let mut done = format!("you have taken over: {}", plan.headline());
+                let mut done = format!("you have taken over: {}", headline(&plan));
                 if plan.cause.as_deref() != Some(monitor_observe::Cause::ClusterReplaced.as_str()) {
                     done.push_str(&format!(
                         "\nto have it tried again: holdfast repair retry {} --recovery {}",
@@ -176,7 +133,7 @@ impl RepairCommand {
             }
             RepairCommand::Retry { daemon, fault } => {
                 let plan = daemon.find(&fault).await?;
-                let done = format!("it is tried again: {}", plan.headline());
+                let done = format!("it is tried again: {}", headline(&plan));
                 daemon.order(&format!("/api/retry/{}", plan.id), &json!({}), &done).await
             }
         }
@@ -184,17 +141,18 @@ impl RepairCommand {
 }
 
 impl DaemonArgs {
-    async fn show(&self, whole: bool) -> Result<u8, CliError> {
-        let health: Health = self.ask(Method::GET, "/api/health", None).await?;
+    async fn show(&self, monitor: &VerdictArgs, whole: bool) -> Result<u8, CliError> {
+        let health: DaemonHealth = self.ask(Method::GET, "/api/health", None).await?;
         let Plans { plans } = self.ask(Method::GET, "/api/plans", None).await?;
         let is_well = plans.is_empty()
             && health.brake.is_none()
             && health.halted.is_none()
             && health.unwatched.is_empty();
+        let verdict = monitor.ask(health.cluster_id.as_slice(), &[], None).await.ok();
         if self.json {
-            print::json(&json!({"daemon": health, "faults": plans}));
+            print::json(&json!({"daemon": health, "faults": plans, "verdict": verdict}));
         } else {
-            say(&health, &plans, whole);
+            say(&health, verdict.as_ref(), &plans, whole);
         }
         Ok(if is_well { 0 } else { EXIT_NOT_SO })
     }
@@ -211,7 +169,7 @@ impl DaemonArgs {
             1 => Ok(meant.remove(0)),
             0 => Err(CliError::NotSo(format!("no open fault has the id {fault:?} or concerns such a node"))),
             _ => {
-                let all: Vec<String> = meant.iter().map(Plan::headline).collect();
+                let all: Vec<String> = meant.iter().map(headline).collect();
                 Err(CliError::Usage(format!("{fault:?} may be any of these:\n{}", all.join("\n"))))
             }
         }
@@ -285,7 +243,7 @@ fn say_spread(answer: &Value) {
     }
 }
 
-fn say(health: &Health, plans: &[Plan], whole: bool) {
+fn say(health: &DaemonHealth, verdict: Option<&SourcedVerdict>, plans: &[Plan], whole: bool) {
     let line = |text: String| print::out(&print::visible(&text));
     let repair = match (&health.halted, &health.brake) {
         (Some(why), _) => format!("nothing is repaired: {why}"),
@@ -297,8 +255,10 @@ fn say(health: &Health, plans: &[Plan], whole: bool) {
         .map(|at| print::duration(jiff::Timestamp::now().duration_since(at).unsigned_abs()));
     let age = age.map_or("no round yet".to_owned(), |age| format!("as of {age} ago"));
     line(format!("{repair}; {} of {} nodes report ({age})", health.nodes_reporting, health.nodes));
-    if !health.service.headline.is_empty() {
-        line(health.service.headline.clone());
+    match verdict {
+        Some(found) => found.lines().into_iter().for_each(line),
+        None if health.service.headline.is_empty() => {}
+        None => line(health.service.headline.clone()),
     }
     for node in &health.non_members {
         line(format!("{node} is not a member any more; take it out of `nodes`"));
@@ -313,10 +273,11 @@ fn say(health: &Health, plans: &[Plan], whole: bool) {
         line(format!("operators can't be alerted through {receiver}: {why}"));
     }
     if plans.is_empty() {
-        line("no fault is open".to_owned());
+        let has_incidents = verdict.is_some_and(|found| !found.verdict.incidents.is_empty());
+        line(if has_incidents { "this daemon has nothing to repair" } else { "no fault is open" }.to_owned());
     }
     for plan in plans {
-        line(format!("\n{}\n  {}", plan.headline(), plan.state()));
+        line(format!("\n{}\n  {}", headline(plan), state(plan)));
         if !whole {
             continue;
         }
@@ -345,15 +306,16 @@ mod tests {
             needs_operator,
             evidence: Vec::new(),
             age_ms: 61_000,
+            ..Plan::default()
         };
-        assert_eq!(plan("denied", None, false).headline(), "process crash of node-2, for 1m 1s  [01J]");
+        assert_eq!(headline(&plan("denied", None, false)), "process crash of node-2, for 1m 1s  [01J]");
         for (plan, expected) in [
             (plan("allowed", None, false), "being repaired: so it is"),
             (plan("verifying", None, false), "being verified: so it is"),
             (plan("denied", Some("quorum"), true), "needs an operator: so it is"),
             (plan("denied", Some("dry_run"), false), "waiting (dry run): so it is"),
         ] {
-            assert_eq!(plan.state(), expected);
+            assert_eq!(state(&plan), expected);
         }
     }
 }

@@ -4,35 +4,40 @@
 //! - "Unknown" is never "down". A node is down only when its host refused the connection *and* no
 //!   reporting peer hears it. Everything else that is not a report is unknown.
 //! - Replicas are never added up. Tasks and workers come from one node, and the picture says which.
-//! - A leader is named only if a reporting node claims to lead the highest reported term, in the only cluster
-//!   there is. Otherwise there is none, whatever followers believe.
+//! - A leader is named only for the highest reported term of the only cluster there is: the node that claims it, or
+//!   one that gives no report while its followers hear it.
 //! - Checksums are compared only at an index that both nodes passed.
 
 mod absence;
 mod checksums;
+mod daemons;
 mod memory;
 mod places;
+mod probes;
+mod quorum;
 mod service;
 mod standing;
 mod summary;
 
 pub use checksums::{Agreement, Dissent, DissentIn, PairComparison, dissents};
+pub use daemons::DAEMON_SILENCE_MS;
 pub use memory::{KnownCluster, Memory};
+pub use quorum::Quorum;
+pub(crate) use service::SILENT_MS;
 pub use service::{ServiceHealth, ServiceState};
 pub use standing::Standing;
 
 use crate::finding::{Finding, Severity};
-use crate::report::{NodeReport, ScrapeFailure, seconds_between};
+use crate::report::{NodeReport, Probe, ScrapeFailure, seconds_between};
 use api::cluster::{Maintenance, Report, Role, Slots};
-use api::service::{CheckIn, Obstacle, Reason, Service};
+use api::probe::Phase;
+use api::service::{Obstacle, Reason, Service};
 use api::task::TaskState;
+use api::witness::Witness;
 use api::worker::WorkerState;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// A recovery daemon that has not checked in for this long is down.
-pub const DAEMON_SILENCE_MS: u64 = 10_000;
 
 /// What is known of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -92,6 +97,15 @@ pub struct NodeView {
     /// What clients get from it; none from a node of an earlier release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<Service>,
+    /// What it has seen of the others; none from a node of an earlier release.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub witness: Option<Witness>,
+    /// What a new client would have experienced there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub probe: Option<Probe>,
+    /// Whether a reporting peer has heard from it within the last second.
+    #[serde(default)]
+    pub is_heard: bool,
 }
 
 impl NodeView {
@@ -100,9 +114,20 @@ impl NodeView {
         self.node_id.as_deref().unwrap_or(&self.address)
     }
 
-    /// Whether its host takes connections, or did until the queue was full, and its process answers nothing.
-    pub fn is_unresponsive(&self) -> bool {
+    /// Whether its host takes connections, or did until the queue was full, and no report arrives.
+    pub fn accepts_silently(&self) -> bool {
         self.queue_is_full || matches!(self.failure, Some(ScrapeFailure::TimedOut { connected: true, .. }))
+    }
+
+    /// Whether it is as silent to the probe, so that size and the way beyond the node are not the reason.
+    pub fn answers_nothing(&self) -> bool {
+        let is_answered = |probe: &Probe| !matches!(probe.phase(), Some(Phase::Answer | Phase::Connect));
+        self.accepts_silently() && !self.probe.as_ref().is_some_and(is_answered)
+    }
+
+    /// Whether that silence is the process's own: no peer hears it either.
+    pub fn is_unresponsive(&self) -> bool {
+        self.answers_nothing() && !self.is_heard
     }
 
     /// What it reports under this reason, as a refusal or as a failure to persist.
@@ -142,31 +167,6 @@ pub struct LeaderClaim {
     pub cluster_id: Option<String>,
     /// The process that claims it.
     pub boot_nonce: String,
-}
-
-/// Who votes, and how many may still be lost.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Quorum {
-    /// The voters, as the leader names them; without one, as the node furthest ahead does.
-    pub voters: Vec<String>,
-    /// How many votes make a majority.
-    pub majority: usize,
-    /// Voters that reported a role that votes.
-    pub reporting: Vec<String>,
-    /// Voters that no configured address leads to.
-    pub unwatched: Vec<String>,
-    /// Those that report, can persist a write, and are heard by the leader if there is one.
-    #[serde(default)]
-    pub copies: Vec<String>,
-    /// How many of the copies may be lost before writes stop.
-    pub can_lose: usize,
-}
-
-impl Quorum {
-    /// Whether the voters that report are a majority.
-    pub fn is_met(&self) -> bool {
-        !self.voters.is_empty() && self.reporting.len() >= self.majority
-    }
 }
 
 /// Tasks and workers, as one node holds them.
@@ -240,6 +240,9 @@ pub struct ClusterView {
     /// Why the observer's configured recovery daemon does not answer.
     #[serde(skip)]
     pub daemon_error: Option<String>,
+    /// When the observer's own token expires.
+    #[serde(skip)]
+    pub token_expires_at: Option<Timestamp>,
     /// The nodes, in the order in which they are configured.
     pub nodes: Vec<NodeView>,
     /// Node id of the leader, if one is certain.
@@ -288,13 +291,14 @@ impl ClusterView {
         let leaders = claims(&nodes);
         let leader = match leaders.iter().filter(|c| c.term == highest_term).collect::<Vec<_>>()[..] {
             [only] if cluster_ids.len() <= 1 => Some(only.node_id.clone()),
+            [] if cluster_ids.len() <= 1 => service::unseen_leader(&nodes, highest_term),
             _ => None,
         };
         let claim = |l: &str| (cluster_ids.first().cloned(), l.to_owned(), highest_term);
         let leader_since = leader.as_deref().and_then(|l| memory.leads_since(&claim(l), at));
         let spokesman = spokesman(&nodes);
         let non_members = service::non_members(&nodes, &memory.non_members);
-        let quorum = spokesman.map(|(_, report)| quorum(&nodes, report)).unwrap_or_default();
+        let quorum = spokesman.map(|(_, report)| Quorum::of(&nodes, report)).unwrap_or_default();
         let work = spokesman.map(|(node, report)| Workload {
             from: node.name().to_owned(),
             from_leader: leader.as_deref() == Some(node.name()),
@@ -313,7 +317,7 @@ impl ClusterView {
         let links = links(&nodes);
         let lost_cluster = memory.lost_cluster(&nodes);
         let checksums = checksums::compare_all(&nodes, spokesman.map(|(node, _)| node.name()));
-        let mut snapshot = ClusterView {
+        let mut view = ClusterView {
             round,
             at,
             verdict: String::new(),
@@ -323,6 +327,7 @@ impl ClusterView {
             non_members,
             secure: false,
             daemon_error: None,
+            token_expires_at: None,
             nodes,
             leader,
             leader_since,
@@ -339,13 +344,13 @@ impl ClusterView {
             links,
             places: places::Places::default(),
         };
-        snapshot.service = service::judge(&snapshot, memory);
-        (snapshot.verdict, snapshot.severity) = summary::judge(&snapshot, &[]);
-        snapshot.advice = summary::advice(&snapshot);
-        snapshot
+        view.service = service::judge(&view, memory);
+        (view.verdict, view.severity) = summary::judge(&view, &[]);
+        view.advice = summary::advice(&view);
+        view
     }
 
-    /// Lets the verdict speak of what the detectors found in this snapshot.
+    /// Lets the verdict speak of what the detectors found in this view.
     pub fn note_findings(&mut self, findings: &[Finding]) {
         (self.verdict, self.severity) = summary::judge(self, findings);
     }
@@ -392,25 +397,6 @@ impl ClusterView {
             .collect()
     }
 
-    /// Each recovery daemon's newest check-in at any node, with its age in milliseconds.
-    pub fn daemons(&self) -> Vec<(&CheckIn, u64)> {
-        let contacts =
-            self.nodes.iter().filter_map(|node| node.service.as_ref()).flat_map(|service| &service.daemons);
-        let mut daemons: Vec<_> = contacts.map(|contact| (&contact.check_in, contact.age_ms)).collect();
-        daemons.sort_by_key(|(daemon, age_ms)| (&daemon.id, *age_ms));
-        daemons.dedup_by_key(|(daemon, _)| &daemon.id);
-        daemons
-    }
-
-    /// The recovery daemons that are running.
-    pub fn live_daemons(&self) -> Vec<&CheckIn> {
-        self.daemons()
-            .into_iter()
-            .filter(|(_, age_ms)| *age_ms < DAEMON_SILENCE_MS)
-            .map(|(daemon, _)| daemon)
-            .collect()
-    }
-
     /// The cell of who hears whom.
     pub fn link(&self, from: &str, to: &str) -> Option<&Link> {
         self.places.link(&self.nodes, &self.links, from, to)
@@ -421,7 +407,7 @@ impl ClusterView {
         standing::of(self, node)
     }
 
-    /// Whether a node leads and hears a majority, or enough voters report to elect one.
+    /// Whether a leader reaches a majority, or enough voters report to elect one.
     pub fn has_majority(&self) -> bool {
         let hears_majority = |leader: &str| {
             let heard = |v: &&String| {
@@ -429,7 +415,7 @@ impl ClusterView {
             };
             self.quorum.voters.iter().filter(heard).count() >= self.quorum.majority
         };
-        self.quorum.is_met() || self.leader.as_deref().is_some_and(hears_majority)
+        self.quorum.is_met() || self.passes_probe() || self.leader.as_deref().is_some_and(hears_majority)
     }
 
     /// Reporting nodes that hear `name`.
@@ -456,6 +442,9 @@ impl ClusterView {
         let mut copy = self.clone();
         for service in copy.nodes.iter_mut().filter_map(|n| n.service.as_mut()) {
             service.daemons.iter_mut().for_each(|daemon| daemon.check_in.notes.clear());
+        }
+        for witness in copy.nodes.iter_mut().filter_map(|n| n.witness.as_mut()) {
+            witness.daemons.values_mut().for_each(|daemon| daemon.incidents.clear());
         }
         for report in copy.nodes.iter_mut().filter_map(|n| n.report.as_mut()) {
             report.db.details.clear();
@@ -498,23 +487,6 @@ fn claims(nodes: &[NodeView]) -> Vec<LeaderClaim> {
 fn spokesman(nodes: &[NodeView]) -> Option<(&NodeView, &Report)> {
     service::acting_leader(nodes)
         .or_else(|| reporting(nodes).max_by_key(|(_, r)| (r.status.applied_index, r.status.term)))
-}
-
-fn quorum(nodes: &[NodeView], spokesman: &Report) -> Quorum {
-    let voters = spokesman.status.voters.clone();
-    let reporting: Vec<String> = voters
-        .iter()
-        .filter(|v| nodes.iter().any(|n| n.name() == v.as_str() && n.votes()))
-        .cloned()
-        .collect();
-    let unwatched =
-        voters.iter().filter(|v| !nodes.iter().any(|n| n.name() == v.as_str())).cloned().collect();
-    let majority = if voters.is_empty() { 0 } else { voters.len() / 2 + 1 };
-    let is_copy =
-        |voter: &&String| nodes.iter().any(|n| n.name() == *voter && service::is_copy(n, spokesman));
-    let copies: Vec<String> = reporting.iter().filter(is_copy).cloned().collect();
-    let can_lose = copies.len().saturating_sub(majority);
-    Quorum { voters, majority, reporting, unwatched, copies, can_lose }
 }
 
 /// Up to this many nodes, every pair has an entry. With more, only the peers that a node reports do.

@@ -1,6 +1,6 @@
 //! PURE. What may be wrong with a cluster, and how much it matters.
 //!
-//! The detectors make findings; the snapshot's verdict, events, pages and the recovery daemon read them.
+//! The detectors make findings; the view's verdict, events, pages and the recovery daemon read them.
 
 use crate::cause::Cause;
 use jiff::Timestamp;
@@ -192,13 +192,26 @@ pub struct Finding {
     pub since: Timestamp,
     /// In how many rounds in a row, the present one included.
     pub rounds: u32,
+    /// What to do, if the finding is a recovery daemon's and not this observer's.
+    #[serde(skip)]
+    pub daemon_instruction: Option<String>,
 }
 
 impl Finding {
     /// A warning that is seen for the first time.
     pub fn first_seen(cause: Cause, nodes: Vec<String>, evidence: Vec<String>, since: Timestamp) -> Self {
         let (kind, severity) = (cause.kind(), Severity::Warning);
-        Finding { kind, cause, nodes, severity, evidence, look_at: Vec::new(), since, rounds: 1 }
+        Finding {
+            kind,
+            cause,
+            nodes,
+            severity,
+            evidence,
+            look_at: Vec::new(),
+            since,
+            rounds: 1,
+            daemon_instruction: None,
+        }
     }
 
     /// Whether it names this node.
@@ -210,7 +223,7 @@ impl Finding {
     pub fn title(&self) -> String {
         match self.cause.kind() == self.kind {
             true => self.cause.title().to_owned(),
-            false => title(self.kind.as_str(), &self.evidence),
+            false => crate::sentences::title(self.kind.as_str(), &self.evidence),
         }
     }
 
@@ -219,28 +232,5 @@ impl Finding {
         let mut nodes = self.nodes.clone();
         nodes.sort();
         (self.kind, nodes)
-    }
-}
-
-/// The title of a stored finding or audit record, which has a kind and evidence but no cause.
-pub fn title(kind: &str, evidence: &[String]) -> String {
-    match kind {
-        "deadlock" => title_of_deadlock(evidence).to_owned(),
-        "process_crash" if evidence.iter().any(|text| text == STOPPED_ON_PURPOSE) => "shutdown".to_owned(),
-        "split_brain" if evidence.iter().any(|text| text.starts_with(CLUSTER_REPLACED)) => {
-            CLUSTER_REPLACED.to_owned()
-        }
-        "term_divergence" if evidence.iter().any(|text| text.starts_with(NO_LEADER)) => NO_LEADER.to_owned(),
-        kind => kind.replace('_', " "),
-    }
-}
-
-/// The title of a finding about a stalled node, by what was seen.
-fn title_of_deadlock(evidence: &[String]) -> &'static str {
-    let says = |words: &str| evidence.iter().any(|text| text.contains(words));
-    match () {
-        () if says(APPLIED_NOTHING) || says(IN_ONE_WRITE) || says(NOT_TURNED) => "deadlock",
-        () if says(RUNS_FOR) => OPERATION_OVERDUE,
-        () => "not responding",
     }
 }

@@ -21,13 +21,7 @@ impl Answers {
     /// Node `n` of a healthy round.
     pub fn healthy(of: usize, leader: usize, term: u64, seconds: f64) -> Self {
         let at = reports::after(seconds);
-        let answer = |n| NodeReport {
-            address: address(n),
-            at,
-            took_ms: 2.0,
-            service: None,
-            outcome: Ok(reports::healthy(n, of, leader, term, at)),
-        };
+        let answer = |n| NodeReport::new(address(n), at, 2.0, Ok(reports::healthy(n, of, leader, term, at)));
         Answers((1..=of).map(answer).collect())
     }
 
@@ -51,7 +45,7 @@ impl Answers {
     pub fn cut(&mut self, from: usize, to: usize) -> &mut Self {
         if let Ok(report) = &mut self.0[from - 1].outcome {
             let link = report.status.peers.iter_mut().find(|p| p.node_id == reports::name(to)).unwrap();
-            link.reachable = false;
+            (link.reachable, link.last_contact_ms) = (false, Some(5_000));
             link.error = Some("no answer".into());
         }
         self
@@ -106,12 +100,12 @@ impl Scene {
         let seconds = self.round as f64 * self.interval_seconds;
         let mut answers = Answers::healthy(self.of, self.leader, self.term, seconds);
         bend(&mut answers);
-        let snapshot = ClusterView::join(&answers.0, &self.memory, self.round, reports::after(seconds));
-        self.memory.learn(&snapshot);
-        self.memory.learn_cluster(&snapshot);
-        let findings = detect_all(&snapshot, &self.window, &self.limits);
-        self.window.push(&snapshot);
-        (snapshot, findings)
+        let view = ClusterView::join(&answers.0, &self.memory, self.round, reports::after(seconds));
+        self.memory.learn(&view);
+        self.memory.learn_cluster(&view);
+        let findings = detect_all(&view, &self.window, &self.limits);
+        self.window.push(&view);
+        (view, findings)
     }
 
     /// `count` rounds bent alike; what the last of them shows.

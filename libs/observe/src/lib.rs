@@ -3,7 +3,7 @@
 //! Data flows one way. [`scrape`] asks every node for its report, [`cluster_view`] joins the answers of a
 //! round into a [`ClusterView`], [`detectors`] name what is wrong in it as [`Finding`]s,
 //! [`diagnose`] folds those into one [`Incident`] for each cause, and an
-//! [`Observer`] keeps what one round needs of those before it. Only [`scrape`] touches the world; the rest
+//! [`Observer`] keeps what one round needs of those before it. Only [`scrape`] and its probes touch the world; the rest
 //! are functions of their arguments. The monitor and the recovery daemon both look through this crate, so
 //! they can't see a cluster differently.
 //!
@@ -12,6 +12,8 @@
 
 pub mod cause;
 pub mod cluster_view;
+mod continuity;
+pub mod daemon_api;
 pub mod detectors;
 pub mod diagnosis;
 pub mod events;
@@ -19,11 +21,15 @@ pub mod finding;
 #[cfg(any(test, feature = "fixture"))]
 pub mod fixture;
 pub mod observer;
+mod probe;
 pub mod report;
 pub mod scrape;
+pub mod sentences;
+pub mod verdict;
 
 pub use cause::Cause;
 pub use cluster_view::{ClusterView, Memory, NodeState, NodeView};
+pub use continuity::RELAPSE_SECONDS;
 pub use diagnosis::{Incident, diagnose};
 pub use finding::{FaultKind, Finding, Severity};
 pub use observer::Observer;

@@ -1,8 +1,10 @@
 //! PURE. Keeps what one observer needs from round to round, and says what each round showed.
 
+use crate::cause::Cause;
 use crate::cluster_view::{ClusterView, KnownCluster, Memory};
+use crate::continuity::Continuity;
 use crate::detectors::{Limits, Window, detect_all};
-use crate::diagnosis::{Incident, diagnose};
+use crate::diagnosis::{Incident, diagnose_for_people};
 use crate::events::{self, Event, EventKind, LastLeader};
 use crate::finding::{FaultKind, Finding};
 use crate::report::{NodeReport, seconds_between};
@@ -21,7 +23,7 @@ const MAX_FOLLOWED: usize = 256;
 /// What one round showed.
 #[derive(Debug, Clone)]
 pub struct Round {
-    pub snapshot: Arc<ClusterView>,
+    pub view: Arc<ClusterView>,
     /// What is wrong, the worst first.
     pub incidents: Vec<Incident>,
     /// The cause of each.
@@ -39,6 +41,7 @@ pub struct Observer {
     limits: Limits,
     window: Window,
     memory: Memory,
+    continuity: Continuity,
     last_leader: LastLeader,
     last: Option<Arc<ClusterView>>,
     followed: BTreeMap<(FaultKind, Vec<String>), OpenFinding>,
@@ -48,6 +51,8 @@ pub struct Observer {
     pub secure: bool,
     /// Why the observer's configured recovery daemon does not answer.
     pub daemon_error: Option<String>,
+    /// When the observer's own token expires.
+    pub token_expires_at: Option<Timestamp>,
 }
 
 #[derive(Debug)]
@@ -63,6 +68,7 @@ impl Observer {
             limits,
             window: Window::reaching_back(WINDOW_SECONDS, interval_seconds),
             memory: Memory::default(),
+            continuity: Continuity::default(),
             last_leader: LastLeader::default(),
             last: None,
             followed: BTreeMap::new(),
@@ -70,6 +76,7 @@ impl Observer {
             began_at: None,
             secure: false,
             daemon_error: None,
+            token_expires_at: None,
         }
     }
 
@@ -79,7 +86,8 @@ impl Observer {
         self
     }
 
-    /// The same, for nodes that were not started together with it: one that is down gets no time to start.
+    /// The same, for a first look at a running cluster: a node that is down gets no time to start, and what the
+    /// recovery daemons hold open counts at once.
     pub fn of_running_cluster(self) -> Self {
         Observer { began_at: Some(Timestamp::MIN), ..self }
     }
@@ -92,30 +100,40 @@ impl Observer {
     /// Takes in the answers of one round.
     pub fn take(&mut self, reports: &[NodeReport], at: Timestamp) -> Round {
         self.round += 1;
-        let mut snapshot = ClusterView::join(reports, &self.memory, self.round, at);
-        (snapshot.secure, snapshot.daemon_error) = (self.secure, self.daemon_error.clone());
-        self.memory.learn(&snapshot);
-        self.memory.learn_cluster(&snapshot);
+        let mut view = ClusterView::join(reports, &self.memory, self.round, at);
+        (view.secure, view.daemon_error) = (self.secure, self.daemon_error.clone());
+        view.token_expires_at = self.token_expires_at;
+        self.memory.learn(&view);
+        self.memory.learn_cluster(&view);
         let began_at = *self.began_at.get_or_insert(at);
-        let mut found = detect_all(&snapshot, &self.window, &self.limits);
+        let mut found = detect_all(&view, &self.window, &self.limits);
         if seconds_between(began_at, at) < START_SECONDS {
-            found.retain(|finding| !may_be_starting(finding, &snapshot));
+            found.retain(|finding| !may_be_starting(finding, &view));
         }
-        self.window.push(&snapshot);
-        let mut incidents = diagnose(&snapshot, found);
-        incidents.sort_by_key(|incident| std::cmp::Reverse(incident.finding.severity));
+        self.window.push(&view);
+        let is_first_look = began_at == Timestamp::MIN;
+        // A command has no limits of its own to compare.
+        found.retain(|finding| !is_first_look || finding.cause != Cause::LimitsDiffer);
+        self.continuity.carry_over(&view, &mut found);
+        self.continuity.adopt(&view, &mut found, is_first_look);
+        let mut incidents = diagnose_for_people(&view, found);
+        incidents
+            .sort_by_key(|incident| std::cmp::Reverse((incident.stops_service, incident.finding.severity)));
+        if view.service.is_out() {
+            view.advice = crate::verdict::next_step(&view, &incidents).unwrap_or_default();
+        }
         let found: Vec<Finding> = incidents.iter().map(|incident| incident.finding.clone()).collect();
-        snapshot.note_findings(&found);
-        let snapshot = Arc::new(snapshot);
-        let mut events = events::between(self.last.as_deref(), &snapshot, &mut self.last_leader);
-        self.last = Some(snapshot.clone());
+        view.note_findings(&found);
+        let view = Arc::new(view);
+        let mut events = events::between(self.last.as_deref(), &view, &mut self.last_leader);
+        self.last = Some(view.clone());
         let (findings, begun, ended) = self.follow(found);
         events.extend(begun.iter().map(|f| events::of_finding(f, EventKind::FindingBegun, at)));
         events.extend(ended.iter().map(|f| events::of_finding(f, EventKind::FindingEnded, at)));
         for (incident, followed) in incidents.iter_mut().zip(&findings) {
             incident.finding.clone_from(followed);
         }
-        Round { snapshot, incidents, findings, begun, ended, events }
+        Round { view, incidents, findings, begun, ended, events }
     }
 
     /// Joins what was found to what is followed: a finding keeps its first `since` beyond the
@@ -157,10 +175,12 @@ impl Observer {
 }
 
 /// A crash of nodes none of which was ever heard.
-fn may_be_starting(finding: &Finding, snapshot: &ClusterView) -> bool {
-    let never_heard = |name: &String| snapshot.node(name).is_some_and(|n| n.last_report_at.is_none());
+fn may_be_starting(finding: &Finding, view: &ClusterView) -> bool {
+    let never_heard = |name: &String| view.node(name).is_some_and(|n| n.last_report_at.is_none());
     finding.kind == FaultKind::ProcessCrash && finding.nodes.iter().all(never_heard)
 }
 
+#[cfg(test)]
+mod gray_failures;
 #[cfg(test)]
 mod tests;

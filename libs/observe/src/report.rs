@@ -5,7 +5,9 @@
 //! says nothing of the process behind it. Only the first can ever support "down".
 
 use api::cluster::Report;
+use api::probe::{Phase, ProbeFailure};
 use api::service::{MAX_DAEMONS, MAX_NOTES, Service};
+use api::witness::Witness;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -35,6 +37,37 @@ pub struct NodeReport {
     pub outcome: Result<Report, ScrapeFailure>,
     /// What clients get from it; none from a node of an earlier release.
     pub service: Option<Service>,
+    /// What it has seen of the others; none from a node of an earlier release.
+    pub witness: Option<Witness>,
+    /// Its last probe; none if no recent one has ended.
+    pub probe: Option<Probe>,
+}
+
+impl NodeReport {
+    /// An answer that has nothing but the outcome.
+    pub fn new(address: String, at: Timestamp, took_ms: f64, outcome: Result<Report, ScrapeFailure>) -> Self {
+        NodeReport { address, at, took_ms, outcome, service: None, witness: None, probe: None }
+    }
+}
+
+/// What a new client would have experienced at a node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Probe {
+    /// Whether it went all the way. At a node of an earlier release it neither passes nor fails.
+    pub passed: bool,
+    pub failure: Option<ProbeFailure>,
+    pub took_ms: u64,
+    /// For how long every probe has failed.
+    pub failing_ms: u64,
+    /// Whether the probe before it failed in the same phase.
+    pub is_repeated: bool,
+}
+
+impl Probe {
+    /// The phase in which it failed.
+    pub fn phase(&self) -> Option<Phase> {
+        self.failure.as_ref().map(|failure| failure.phase)
+    }
 }
 
 /// Why a node gave no report.
@@ -172,19 +205,24 @@ pub fn parse(body: &[u8]) -> Result<Report, ScrapeFailure> {
     Ok(report)
 }
 
-/// Reads the `service` of a report, within the bounds that a node keeps.
-pub fn parse_service(body: &[u8]) -> Result<Option<Service>, ScrapeFailure> {
+/// Reads the `service` and the `witness` of a report, within the bounds that a node keeps.
+pub fn parse_additions(body: &[u8]) -> Result<(Option<Service>, Option<Witness>), ScrapeFailure> {
     #[derive(Deserialize)]
     struct Part {
         service: Option<Service>,
+        witness: Option<Witness>,
     }
     let malformed = |error| ScrapeFailure::Malformed { why: shorten(&format!("service: {error}"), 300) };
-    let Part { mut service } = serde_json::from_slice(body).map_err(malformed)?;
+    let Part { mut service, mut witness } = serde_json::from_slice(body).map_err(malformed)?;
     if let Some(service) = &mut service {
         service.daemons.truncate(MAX_DAEMONS);
         service.daemons.iter_mut().for_each(|daemon| daemon.check_in.notes.truncate(MAX_NOTES));
     }
-    Ok(service)
+    witness.take_if(|witness| witness.links.len() > MAX_MEMBERS || witness.daemons.len() > MAX_DAEMONS);
+    for state in witness.iter_mut().flat_map(|witness| witness.daemons.values_mut()) {
+        state.incidents.truncate(MAX_NOTES);
+    }
+    Ok((service, witness))
 }
 
 /// The beginning of `text`, one line, at most `most` characters.

@@ -4,14 +4,16 @@
 //! other. The body is read up to a bound. Proxies of the environment are not used and redirects are not
 //! followed: the address asked is the address that answers.
 
+use crate::probe::Prober;
 use crate::report::{self, NodeReport, ScrapeFailure};
 use api::service::ServiceReport;
+use api::witness::WitnessReport;
 use client::body::{self, BodyError};
 use client::http::Access;
 use futures_util::{StreamExt, stream};
 use jiff::Timestamp;
 use otlp::SpanKind;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The largest report that is read.
@@ -20,8 +22,6 @@ pub const MAX_BODY_BYTES: usize = body::MAX_BYTES;
 pub const MAX_IN_FLIGHT: usize = 256;
 /// How much of an error's body is kept, characters.
 const ERROR_TEXT_CHARS: usize = 200;
-/// Open connections and resumed sessions never check a certificate again, so they hide what new clients get.
-const TLS_CLIENT_LIFETIME: Duration = Duration::from_secs(10);
 
 /// Why there is no scraper.
 #[derive(Debug, thiserror::Error)]
@@ -37,8 +37,8 @@ pub enum ScraperError {
 /// Asks its nodes, round after round, over connections it keeps.
 #[derive(Debug, Clone)]
 pub struct Scraper {
-    /// The client, and when it was made.
-    http: Arc<Mutex<(Instant, reqwest::Client)>>,
+    http: reqwest::Client,
+    prober: Arc<tokio::sync::Mutex<Prober>>,
     access: Access,
     secure: bool,
     nodes: Vec<String>,
@@ -59,8 +59,14 @@ impl Scraper {
         access: Access,
         secure: bool,
     ) -> Result<Self, ScraperError> {
-        let http = Arc::new(Mutex::new((Instant::now(), new_client(&access, secure, timeout)?)));
-        let mut scraper = Scraper { http, access, secure, nodes: Vec::new(), timeout };
+        let http = builder(&access, secure)?
+            // Shorter than the whole, so that "no connection" and "no answer" can be told apart.
+            .connect_timeout(timeout * 3 / 4)
+            .pool_max_idle_per_host(1)
+            .pool_idle_timeout(Duration::from_secs(90))
+            .build()?;
+        let prober = Arc::new(Prober::new(access.clone(), secure, timeout)?.into());
+        let mut scraper = Scraper { http, prober, access, secure, nodes: Vec::new(), timeout };
         scraper.watch(nodes);
         Ok(scraper)
     }
@@ -74,6 +80,11 @@ impl Scraper {
     /// Waits this long for an answer from the next round on. The time for a connection stays.
     pub fn wait_for(&mut self, timeout: Duration) {
         self.timeout = timeout;
+    }
+
+    /// When the token that it shows expires.
+    pub fn token_expires_at(&self) -> Option<Timestamp> {
+        Timestamp::from_second(self.access.token_expiry()?).ok()
     }
 
     /// The addresses it asks.
@@ -90,11 +101,16 @@ impl Scraper {
     }
 
     async fn ask_all(&self) -> Vec<NodeReport> {
+        let mut prober = self.prober.lock().await;
+        prober.begin(&self.nodes).await;
         let ask = |(place, address): (usize, String)| async move { (place, self.ask(&address).await) };
         let questions: Vec<(usize, String)> = self.nodes.iter().cloned().enumerate().collect();
         let mut answers: Vec<(usize, NodeReport)> =
             stream::iter(questions).map(ask).buffer_unordered(MAX_IN_FLIGHT).collect().await;
         answers.sort_unstable_by_key(|(place, _)| *place);
+        for (_, answer) in &mut answers {
+            answer.probe = prober.result(&answer.address).await;
+        }
         answers.into_iter().map(|(_, answer)| answer).collect()
     }
 
@@ -115,29 +131,27 @@ impl Scraper {
             }
         }
         let took_ms = started.elapsed().as_secs_f64() * 1_000.0;
-        let (outcome, service) = match outcome {
-            Ok(ServiceReport { report, service }) => (Ok(report), service),
-            Err(failure) => (Err(failure), None),
+        let (outcome, service, witness) = match outcome {
+            Ok(WitnessReport { report, witness }) => (Ok(report.report), report.service, witness),
+            Err(failure) => (Err(failure), None, None),
         };
-        NodeReport { address: address.to_owned(), at: Timestamp::now(), took_ms, outcome, service }
-    }
-
-    fn client(&self) -> reqwest::Client {
-        let mut http = self.http.lock().unwrap_or_else(PoisonError::into_inner);
-        if self.secure && http.0.elapsed() >= TLS_CLIENT_LIFETIME {
-            let renewed = new_client(&self.access, true, self.timeout).unwrap_or_else(|_| http.1.clone());
-            *http = (Instant::now(), renewed);
+        NodeReport {
+            service,
+            witness,
+            ..NodeReport::new(address.to_owned(), Timestamp::now(), took_ms, outcome)
         }
-        http.1.clone()
     }
 
-    async fn fetch(&self, address: &str, place: Option<String>) -> Result<ServiceReport, ScrapeFailure> {
+    async fn fetch(&self, address: &str, place: Option<String>) -> Result<WitnessReport, ScrapeFailure> {
         let url = format!("{}://{address}/api/report", client::http::scheme(self.secure));
-        let mut request = self.access.authorize(self.client().get(url));
+        let mut request = self.access.authorize(self.http.get(url));
         if let Some(place) = place {
             request = request.header(otlp::context::TRACEPARENT, place);
         }
-        let response = request.send().await.map_err(|error| self.classify(&error))?;
+        let response = match request.send().await {
+            Ok(response) => response,
+            Err(error) => return Err(explain(&error, self.timeout, self.secure.then_some(address)).await),
+        };
         let status = response.status();
         if !status.is_success() {
             let body = body::excerpt(response).await;
@@ -149,34 +163,52 @@ impl Scraper {
             return Err(ScrapeFailure::HttpStatus { status: status.as_u16(), text });
         }
         let body = body::read(response, MAX_BODY_BYTES).await.map_err(|error| match error {
-            BodyError::Broken(error) => self.classify(&error),
+            BodyError::Broken(error) => classify(&error, self.timeout),
             other => ScrapeFailure::Malformed { why: other.to_string() },
         })?;
         let body = report::with_short_texts(&body);
-        Ok(ServiceReport { report: report::parse(&body)?, service: report::parse_service(&body)? })
+        let (report, (service, witness)) = (report::parse(&body)?, report::parse_additions(&body)?);
+        Ok(WitnessReport { report: ServiceReport { report, service }, witness })
     }
+}
 
-    /// Which failure a client error is. The system's own error is at the end of its causes.
-    fn classify(&self, error: &reqwest::Error) -> ScrapeFailure {
-        let waited_ms = self.timeout.as_millis() as u64;
-        let mut cause: Option<&(dyn std::error::Error + 'static)> = Some(error);
-        while let Some(inner) = cause {
-            if let Some(io) = inner.downcast_ref::<std::io::Error>() {
-                match io.kind() {
-                    std::io::ErrorKind::ConnectionRefused => return ScrapeFailure::Refused,
-                    std::io::ErrorKind::TimedOut => {
-                        return ScrapeFailure::TimedOut { connected: !error.is_connect(), waited_ms };
-                    }
-                    _ => {}
+/// Which failure an error before the answer is. With TLS, a frozen process accepts the connection and never shakes
+/// hands, which the client reports as no connection; so `tls_address` is tried once more without TLS.
+pub(crate) async fn explain(
+    error: &reqwest::Error,
+    waited: Duration,
+    tls_address: Option<&str>,
+) -> ScrapeFailure {
+    match (classify(error, waited), tls_address) {
+        (ScrapeFailure::TimedOut { connected: false, waited_ms }, Some(address)) => {
+            let plain = tokio::time::timeout(waited / 8, tokio::net::TcpStream::connect(address)).await;
+            ScrapeFailure::TimedOut { connected: plain.is_ok_and(|stream| stream.is_ok()), waited_ms }
+        }
+        (failure, _) => failure,
+    }
+}
+
+/// Which failure a client error is. The system's own error is at the end of its causes.
+fn classify(error: &reqwest::Error, waited: Duration) -> ScrapeFailure {
+    let waited_ms = waited.as_millis() as u64;
+    let mut cause: Option<&(dyn std::error::Error + 'static)> = Some(error);
+    while let Some(inner) = cause {
+        if let Some(io) = inner.downcast_ref::<std::io::Error>() {
+            match io.kind() {
+                std::io::ErrorKind::ConnectionRefused => return ScrapeFailure::Refused,
+                std::io::ErrorKind::TimedOut => {
+                    return ScrapeFailure::TimedOut { connected: !error.is_connect(), waited_ms };
                 }
+                _ => {}
             }
-            cause = inner.source();
         }
-        if error.is_timeout() {
-            return ScrapeFailure::TimedOut { connected: !error.is_connect(), waited_ms };
-        }
-        let why = program::error_chain(error);
-        match program::certificate_fault(&why) {
+        cause = inner.source();
+    }
+    if error.is_timeout() {
+        return ScrapeFailure::TimedOut { connected: !error.is_connect(), waited_ms };
+    }
+    let why = program::error_chain(error);
+    match program::certificate_fault(&why) {
             Some(fault) => ScrapeFailure::Certificate { fault: report::shorten(&fault, 300) },
             // SSH speaks before it is asked, and so does a proxy that turns connections away.
             None if why.ends_with("received unexpected message from connection") => {
@@ -187,19 +219,10 @@ impl Scraper {
             }
             None => ScrapeFailure::Unreachable { why: report::shorten(&why, 300) },
         }
-    }
 }
 
-fn new_client(access: &Access, secure: bool, timeout: Duration) -> Result<reqwest::Client, ScraperError> {
-    Ok(access
-        .builder(secure)?
-        .no_proxy()
-        .redirect(reqwest::redirect::Policy::none())
-        // Shorter than the whole, so that "no connection" and "no answer" can be told apart.
-        .connect_timeout(timeout * 3 / 4)
-        .pool_max_idle_per_host(1)
-        .pool_idle_timeout(Duration::from_secs(90))
-        .tcp_nodelay(true)
-        .user_agent(concat!("holdfast-monitor/", env!("CARGO_PKG_VERSION")))
-        .build()?)
+/// Begins a client that talks to the address that it is given, and to no other.
+pub(crate) fn builder(access: &Access, secure: bool) -> Result<reqwest::ClientBuilder, ScraperError> {
+    let direct = access.builder(secure)?.no_proxy().redirect(reqwest::redirect::Policy::none());
+    Ok(direct.tcp_nodelay(true).user_agent(concat!("holdfast-monitor/", env!("CARGO_PKG_VERSION"))))
 }

@@ -84,6 +84,8 @@ fn read(kind: FaultKind) -> Recording {
 
 fn answers(round: Round) -> Vec<NodeReport> {
     let answer = |node: Node| NodeReport {
+        witness: None,
+        probe: None,
         service: None,
         outcome: match (node.report, node.failure) {
             (Some(report), _) => Ok(report),

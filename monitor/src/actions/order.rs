@@ -81,11 +81,16 @@ impl Action {
 
     fn for_daemon(self, seen: &PageModel, target: &str, note: &str) -> Result<Order, String> {
         let url = &seen.audit.as_ref().ok_or("This monitor knows no recovery daemon. Start it with --recovery URL, or use `holdfast repair`.")?.url;
+        let mut plans = seen.daemon().into_iter().flat_map(|daemon| daemon.plans.iter().flatten());
+        let plan = plans.find(|plan| plan.id == target && !plan.nodes.is_empty());
         let incident = || {
             seen.records
                 .iter()
                 .find(|record| record.ended_at.is_none() && record.has_id(target))
-                .map(|record| &record.title)
+                .map(|record| match plan.filter(|plan| plan.nodes.len() < record.nodes.len()) {
+                    Some(plan) => format!("{}, for {} only", record.title, plan.nodes.join(", ")),
+                    None => record.title.clone(),
+                })
                 .ok_or("That incident is no longer open.")
         };
         let id = percent_encode(target);

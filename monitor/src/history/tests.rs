@@ -24,6 +24,7 @@ fn finding() -> Finding {
     Finding {
         kind: FaultKind::ProcessCrash,
         cause: monitor_observe::Cause::Crashed,
+        daemon_instruction: None,
         nodes: vec!["node-2".into()],
         severity: Severity::Warning,
         evidence: vec!["it refuses".into()],

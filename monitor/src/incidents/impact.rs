@@ -16,6 +16,7 @@ const ONSET: SignedDuration = SignedDuration::from_secs(3);
 /// Refusals are kept this long for an incident that has yet to be confirmed.
 const UNCLAIMED: SignedDuration = SignedDuration::from_secs(60);
 const MAX_RUNS: usize = 100;
+const MAX_OUTAGES: usize = 100;
 
 /// Submissions that one node refused for one reason between two rounds.
 #[derive(Debug)]
@@ -89,12 +90,17 @@ impl ImpactMeter {
             [spans.partition_point(|span| span.to <= self.outages_until.max(record.started_at - ONSET))..];
         for outage in uncharged.iter().filter(|span| span.state == ServiceState::NotServing) {
             let came_with_it = outage.from.duration_since(record.started_at).abs() <= ONSET
-                && record.cause.is_none_or(|cause| cause <= Cause::NoLeader || cause == Cause::Unknown);
+                && record.cause.is_none_or(|cause| cause.is(monitor_observe::cause::STOPS));
             if came_with_it || self.blamed_for == Some(outage.from) {
                 self.charge_outage(record, outage, runs);
             }
         }
         let end = record.ended_at.unwrap_or(present.to);
+        if record.cause == Some(Cause::NoWorkers) && record.ended_at.is_none() {
+            let room = MAX_RUNS.saturating_sub(record.impact.runs_delayed.len());
+            let waiting = runs.iter().filter(|run| run.finished_at.is_none());
+            record.impact.runs_delayed.extend(waiting.map(|run| run.run).take(room));
+        }
         for refusal in refusals
             .recent
             .iter()
@@ -122,6 +128,9 @@ impl ImpactMeter {
         let from = outage.from.max(record.started_at).max(self.outages_until);
         self.outages_until = record.ended_at.map_or(outage.to, |end| outage.to.min(end + MARGIN));
         let impact = &mut record.impact;
+        if impact.outages.insert(outage.from) && impact.outages.len() > MAX_OUTAGES {
+            impact.outages.pop_first();
+        }
         impact.seconds_without_writes =
             ((impact.seconds_without_writes + seconds_between(from, self.outages_until)) * 1e3).round() / 1e3;
         let waiting = runs

@@ -9,6 +9,7 @@ pub mod availability;
 pub(crate) mod divergences;
 mod impact;
 mod log_capture;
+pub mod outages;
 mod recorder;
 mod repairs;
 #[cfg(test)]
@@ -20,6 +21,7 @@ use api::cluster::LogLine;
 use api::divergence::Divergence;
 use availability::ServiceSpan;
 use jiff::{SignedDuration, Timestamp};
+use monitor_observe::cause::Place;
 use monitor_observe::{Cause, FaultKind, Finding, Severity};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -87,6 +89,8 @@ pub struct Impact {
     pub refusals: BTreeMap<String, u64>,
     /// Runs that were under way while no task was accepted.
     pub runs_delayed: BTreeSet<u64>,
+    /// When each outage began in which it had a part; the last ones.
+    pub outages: BTreeSet<Timestamp>,
 }
 
 impl IncidentRecord {
@@ -115,13 +119,34 @@ impl IncidentRecord {
         record
     }
 
+    /// Whether the finding names the record's nodes, or those of them that are still affected.
+    pub fn covers(&self, finding: &Finding) -> bool {
+        self.nodes.is_empty() == finding.nodes.is_empty()
+            && finding.nodes.iter().all(|node| self.nodes.contains(node))
+    }
+
+    /// A cause that spreads adds nodes; one that ends on some of them takes none away.
     fn describe(&mut self, finding: &Finding) {
-        (self.kind, self.nodes) = finding.key();
+        let is_same_cause = self.cause == Some(finding.cause) && finding.cause.place() != Place::Network;
+        let earlier = std::mem::take(&mut self.nodes).into_iter().filter(|_| is_same_cause);
+        self.nodes =
+            earlier.chain(finding.nodes.iter().cloned()).collect::<BTreeSet<_>>().into_iter().collect();
+        self.kind = finding.kind;
         self.cause = Some(finding.cause).filter(|cause| cause.kind() == finding.kind);
         let on = if self.nodes.is_empty() { "" } else { " on " };
         self.title = format!("{}{on}{}", crate::pages::capital(&finding.title()), self.nodes.join(", "));
         self.severity = self.severity.max(finding.severity);
         self.evidence.clone_from(&finding.evidence);
+    }
+
+    /// Adds the nodes on which a daemon has found the same cause.
+    fn add_nodes(&mut self, finding: &Finding) {
+        if self.cause == Some(finding.cause)
+            && finding.cause.place() == Place::Process
+            && !self.covers(finding)
+        {
+            self.describe(finding);
+        }
     }
 
     /// Ends it, but not before it was confirmed.

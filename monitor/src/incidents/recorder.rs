@@ -11,9 +11,10 @@ use crate::pages::daemon::Daemon;
 use api::divergence::Divergence;
 use api::run::RunRecord;
 use jiff::{SignedDuration, Timestamp};
+use monitor_observe::cause::{Place, SHOWN_JOINED, STOPS, VAGUE};
 use monitor_observe::cluster_view::ServiceState;
 use monitor_observe::observer::Round;
-use monitor_observe::{Cause, ClusterView, FaultKind, Finding, Incident, Severity};
+use monitor_observe::{Cause, ClusterView, FaultKind, Finding, Incident, RELAPSE_SECONDS, Severity};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -65,16 +66,28 @@ impl TrackedIncident {
     /// Whether this finding continues it.
     pub(super) fn is_continued_by(&self, finding: &Finding) -> bool {
         let record = &self.record;
-        let slack = if record.outcome == IncidentOutcome::Resolved { FLICKER } else { SignedDuration::ZERO };
-        let is_in_time = record.ended_at.is_none_or(|end| finding.since <= end + slack);
+        let (cause, place) = (record.cause.unwrap_or(Cause::Unknown), finding.cause.place());
+        let is_same_place = cause.place() == place;
+        let slack = match record.outcome {
+            IncidentOutcome::Resolved if is_same_place && place == Place::Network => {
+                SignedDuration::from_secs_f64(RELAPSE_SECONDS)
+            }
+            IncidentOutcome::Resolved => FLICKER,
+            _ => SignedDuration::ZERO,
+        };
+        let is_in_time = |slack| record.ended_at.is_none_or(|end| finding.since <= end + slack);
         let shares_nodes = record.nodes.is_empty()
             || finding.nodes.is_empty()
             || record.nodes.iter().any(|node| finding.names(node));
-        // Why a node is silent, or why writes fail, may get a better name.
-        let is_vague =
-            matches!(record.cause, Some(Cause::Hung | Cause::Partition | Cause::Unknown | Cause::NoLeader));
-        let is_renamed = is_vague && finding.since <= self.seen_at && finding.cause <= Cause::NoLeader;
-        is_in_time && shares_nodes && (record.kind == finding.kind || is_renamed)
+        // Why a node is silent, why its link or its disk is slow, or why writes fail may get a better name.
+        let is_vague = record.cause.is_some_and(|cause| cause.is(VAGUE)) && finding.since <= self.seen_at;
+        let is_renamed = (is_vague && finding.cause.is(STOPS))
+            || (is_same_place
+                && (place == Place::Network
+                    || cause.explains(finding.cause)
+                    || finding.cause.explains(cause)));
+        let has_spread = cause == finding.cause && cause.is(SHOWN_JOINED) && is_in_time(SignedDuration::ZERO);
+        has_spread || (is_in_time(slack) && shares_nodes && (record.kind == finding.kind || is_renamed))
     }
 }
 
@@ -130,7 +143,7 @@ impl Recorder {
 
     /// Takes in a round, and returns what history has to store.
     pub fn take(&mut self, round: &Round, inputs: Inputs<'_>) -> Changes {
-        let (snapshot, at) = (&*round.snapshot, round.snapshot.at);
+        let (snapshot, at) = (&*round.view, round.view.at);
         let span_began = self.take_service(snapshot);
         self.refusals.take(snapshot);
         self.entries.extend(inputs.actions);
@@ -204,6 +217,13 @@ impl Recorder {
         began
     }
 
+    /// When the last outage began, if that was after `earliest` and no incident has been charged with it.
+    pub(super) fn start_of_last_outage(&self, earliest: Timestamp) -> Option<Timestamp> {
+        let mut recent = self.availability.spans().iter().rev().take_while(|span| span.from > earliest);
+        let from = recent.find(|span| span.state == ServiceState::NotServing)?.from;
+        self.tracked.iter().all(|tracked| !tracked.record.impact.outages.contains(&from)).then_some(from)
+    }
+
     pub(super) fn open(&mut self, finding: &Finding, at: Timestamp) -> usize {
         let mut record = IncidentRecord::new(finding, at);
         if self.tracked.iter().any(|other| other.record.id == record.id) {
@@ -220,9 +240,9 @@ impl Recorder {
     }
 
     fn take_incident(&mut self, incident: &Incident, round: &Round, has_audit: bool) {
-        let (finding, at) = (&incident.finding, round.snapshot.at);
+        let (finding, at) = (&incident.finding, round.view.at);
         let is_exactly = |tracked: &TrackedIncident, finding: &Finding| {
-            tracked.record.cause == Some(finding.cause) && tracked.record.nodes == finding.key().1
+            tracked.record.cause == Some(finding.cause) && tracked.record.covers(finding)
         };
         let is_free = |tracked: &TrackedIncident| {
             is_exactly(tracked, finding)
@@ -243,7 +263,8 @@ impl Recorder {
         }
         let record = &mut tracked.record;
         // On its way out, a crash loop looks like a crash and a full disk like a low one.
-        if record.kind != finding.kind || record.cause.is_none_or(|known| finding.cause <= known) {
+        let is_fading = |known: Cause| known.explains(finding.cause) && known.place() != Place::Network;
+        if record.kind != finding.kind || !record.cause.is_some_and(is_fading) {
             record.describe(finding);
         }
         record.started_at = record.started_at.min(finding.since);

@@ -8,8 +8,8 @@ use jiff::{SignedDuration, Timestamp};
 use monitor_observe::{Cause, ClusterView, FaultKind, Finding};
 use std::collections::BTreeSet;
 
-/// What a node logs after a self-repair.
-const SELF_REPAIR: &str = "this node repaired itself";
+/// Daemons that report crashes this close together have seen one event.
+const TOGETHER: SignedDuration = SignedDuration::from_secs(2);
 const MAX_KNOWN: usize = crate::history::MAX_ENTRIES;
 
 /// The newest entries that are stored: the audit and the nodes' logs are read again and again.
@@ -41,7 +41,7 @@ impl Recorder {
         }
         lines
             .iter()
-            .filter(|kept| kept.line.message == SELF_REPAIR)
+            .filter(|kept| monitor_observe::sentences::is_self_repair(&kept.line.message))
             .for_each(|kept| self.take_self_repair(kept));
     }
 
@@ -56,16 +56,27 @@ impl Recorder {
     /// Without the audit, a quick restart shows only in what the daemon tells the nodes.
     fn take_check_ins(&mut self, snapshot: &ClusterView) {
         let notes = snapshot.live_daemons().into_iter().flat_map(|daemon| &daemon.notes);
-        for note in notes.filter(|note| note.repairing && note.cause == Cause::Crashed.as_str()) {
-            let finding = Finding::first_seen(
-                Cause::Crashed,
-                note.nodes.clone(),
-                vec!["the recovery daemon found its process gone".into()],
-                snapshot.at,
-            );
+        let crashes = notes.filter(|note| note.repairing && note.cause == Cause::Crashed.as_str());
+        let crashes =
+            crashes.map(|note| (Cause::Crashed, &note.nodes, "the recovery daemon found its process gone"));
+        // A note also tells of a moment's silence, so a hang needs the confirmation of the node's own daemon.
+        let hangs = snapshot.held_incidents().into_iter().filter(|(daemon, held)| {
+            held.cause == Cause::Hung.as_str() && held.nodes.iter().all(|node| snapshot.guards(daemon, node))
+        });
+        let hangs = hangs.map(|(_, held)| (Cause::Hung, &held.nodes, held.evidence.as_str()));
+        for (cause, nodes, evidence) in crashes.chain(hangs) {
+            let since = self.start_of_last_outage(snapshot.at - MARGIN).unwrap_or(snapshot.at);
+            let finding = Finding::first_seen(cause, nodes.clone(), vec![evidence.to_owned()], since);
             // A note outlives its incident by some seconds.
-            if self.find(&Finding { since: snapshot.at - MARGIN, ..finding.clone() }).is_none() {
-                self.open(&finding, snapshot.at);
+            let noted = self.tracked.iter().map(|tracked| &tracked.record).any(|record| {
+                record.kind == finding.kind
+                    && record.covers(&finding)
+                    && record.ended_at.is_none_or(|end| snapshot.at <= end + MARGIN)
+            });
+            if !noted {
+                let together = self.find(&Finding { since: snapshot.at - TOGETHER, ..finding.clone() });
+                let place = together.unwrap_or_else(|| self.open(&finding, snapshot.at));
+                self.tracked[place].record.add_nodes(&finding);
             }
         }
     }
@@ -95,6 +106,7 @@ impl Recorder {
         if audited.is_of_fault() && !record.has_id(&audited.id) {
             record.repair_ids.push(audited.id.clone());
         }
+        record.add_nodes(&finding);
         record.started_at = record.started_at.min(since);
         record.detected_at = record.detected_at.min(entry.at);
         match audited.outcome.as_str() {

@@ -202,3 +202,38 @@ async fn findings_of_an_earlier_release_keep_their_addresses_and_claim_no_impact
     let record = watch.history.incident("deadlock-node-1-1000".into(), None).await.unwrap().unwrap().record;
     assert_eq!((record.title.as_str(), record.impact.unobserved_seconds), ("Not responding on node-1", 8.0));
 }
+
+#[tokio::test]
+async fn one_cause_on_two_nodes_is_one_record_and_two_causes_share_one_outage() {
+    let mut watch = Watch::start().await;
+    watch.rounds(5, |a| _ = a.kill(1));
+    let leave_alone = |a: &mut Answers| {
+        let alone = &mut a.kill(1).kill(3).report(2).status;
+        (alone.role, alone.current_leader) = (api::cluster::Role::Candidate, None);
+    };
+    watch.rounds(10, leave_alone);
+    watch.rounds(5, |a| _ = a.kill(3));
+    watch.rounds(30, |_| {});
+    assert_eq!(watch.summary(), ["Process crash on node-1, node-3: Resolved, 10"]);
+
+    let silent = monitor_observe::ScrapeFailure::TimedOut { connected: true, waited_ms: 800 };
+    watch.rounds(10, |a| {
+        leave_alone(a);
+        a.fail(3, silent.clone());
+    });
+    let records = watch.recorder.records();
+    let outages = outages::outages(watch.recorder.availability(), &records);
+    let causes: Vec<_> = outages.iter().map(|outage| (outage.to.is_some(), outage.incidents.len())).collect();
+    assert_eq!(causes, [(false, 2), (true, 1)]);
+}
+
+#[tokio::test]
+async fn a_link_that_fails_again_continues_its_record() {
+    let mut watch = Watch::start().await;
+    for _ in 0..3 {
+        watch.rounds(4, |a| _ = a.cut(1, 3).cut(3, 1).cut(2, 3).cut(3, 2));
+        watch.rounds(15, |_| {});
+    }
+    watch.rounds(30, |_| {});
+    assert_eq!(watch.summary(), ["Network partition on node-3: Resolved, 0"]);
+}

@@ -163,7 +163,7 @@ mod tests {
                 let mut answers = Answers::healthy(3, 1, 7, self.seconds);
                 bend(&mut answers);
                 let round = self.observer.take(&answers.0, reports::after(self.seconds));
-                exported = self.series.take(&round.findings, &round.snapshot);
+                exported = self.series.take(&round.findings, &round.view);
             }
             exported
         }
@@ -195,6 +195,7 @@ mod tests {
         let mut finding = Finding {
             kind: FaultKind::ResourceExhaustion,
             cause: monitor_observe::Cause::Unknown,
+            daemon_instruction: None,
             nodes: vec!["node-3".into()],
             severity: Severity::Warning,
             evidence: vec!["the disk is 87.6 % full".into()],
@@ -202,11 +203,11 @@ mod tests {
             since: reports::after(1.0),
             rounds: 1,
         };
-        let first = evidence(&[finding.clone()], &round.snapshot, &Evidence::new());
+        let first = evidence(&[finding.clone()], &round.view, &Evidence::new());
         assert_eq!(first[&("resource_exhaustion", "node-3".to_owned())], "the disk is 87.6 % full");
         finding.evidence = vec!["the disk is 88.1 % full".into()];
-        assert_eq!(evidence(&[finding], &round.snapshot, &first), first);
-        assert_eq!(evidence(&[], &round.snapshot, &first), Evidence::new());
+        assert_eq!(evidence(&[finding], &round.view, &first), first);
+        assert_eq!(evidence(&[], &round.view, &first), Evidence::new());
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! PURE. What the recovery daemon says of itself, and how that is shown.
 
-use super::format::capital;
 use super::{PageModel, button};
 use jiff::Timestamp;
+use monitor_observe::daemon_api::{DaemonHealth, Plan};
 use monitor_observe::report::shorten;
 use serde_json::Value;
 use web::fragments::{Command, Mark, Recovery, Tone};
@@ -36,37 +36,6 @@ pub struct AuditRecord {
     pub took_ms: Option<u64>,
 }
 
-/// What the daemon would do about a fault.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Plan {
-    pub id: String,
-    /// The gate that denies it; empty while a step is under way.
-    pub gate: String,
-    /// Why it is in that state.
-    pub why: String,
-    /// What it does or would do next; empty if that is nothing.
-    pub next_step: String,
-    /// Whether a retry makes the daemon act.
-    pub can_retry: bool,
-}
-
-/// The daemon's status.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct DaemonStatus {
-    /// Why the brake is on.
-    pub brake: Option<String>,
-    /// Why nothing is repaired at all.
-    pub halted: Option<String>,
-    /// Whether it sees no node.
-    pub blind: bool,
-    /// Nodes that reported to it, of how many.
-    pub nodes: (u64, u64),
-    /// Whether orders need a token.
-    pub requires_token: bool,
-    /// Whether it has no way to start any node.
-    pub starts_nothing: bool,
-}
-
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Daemon {
     /// Its last records, the latest first.
@@ -74,7 +43,7 @@ pub struct Daemon {
     /// What it would do now, or why that is not known.
     pub plans: Result<Vec<Plan>, String>,
     /// Its status, or why that is unknown.
-    pub standing: Result<DaemonStatus, String>,
+    pub standing: Result<DaemonHealth, String>,
 }
 
 /// What the daemon said last.
@@ -128,35 +97,6 @@ impl AuditRecord {
     }
 }
 
-impl Plan {
-    /// Takes from a plan what is shown.
-    pub fn read(value: &Value) -> Self {
-        Plan {
-            id: text(value, "id", 128),
-            gate: if value["acknowledged"] == true { "acknowledged".into() } else { text(value, "gate", 40) },
-            why: text(value, "why", 300),
-            next_step: capital(&text(value, "next_step", 200)),
-            can_retry: value["can_retry"] == true,
-        }
-    }
-}
-
-impl DaemonStatus {
-    /// Takes from the daemon's health what is shown.
-    pub fn read(value: &Value) -> Self {
-        let some = |key| Some(text(value, key, 200)).filter(|t| !t.is_empty());
-        let number = |key: &str| value.get(key).and_then(Value::as_u64).unwrap_or(0);
-        DaemonStatus {
-            brake: some("brake"),
-            halted: some("halted"),
-            blind: value.get("blind").and_then(Value::as_bool).unwrap_or(false),
-            nodes: (number("nodes_reporting"), number("nodes")),
-            requires_token: value["requires_token"] == true,
-            starts_nothing: value["nodes_startable"] == 0,
-        }
-    }
-}
-
 /// The command that lets the daemon repair again.
 pub(super) fn resume(seen: &PageModel) -> Option<Command> {
     let url = &seen.audit.as_ref()?.url;
@@ -172,7 +112,7 @@ pub(super) fn paused_repair(seen: &PageModel) -> Option<String> {
         Some(standing) => standing.brake.as_ref(),
         None => seen.snapshot.live_daemons().into_iter().map(|daemon| &daemon.pause).max()?.why.as_ref(),
     };
-    why.map(|why| format!("{PAUSED}: {why}"))
+    why.map(|why| format!("{PAUSED}: {}", shorten(why, 200)))
 }
 
 /// Whether anything repairs the cluster, and what an operator can do to the cluster as a whole.
@@ -181,24 +121,28 @@ pub(super) fn recovery(seen: &PageModel) -> Recovery {
     let hosts: Vec<&str> =
         seen.snapshot.live_daemons().into_iter().map(|daemon| daemon.host.as_str()).collect();
     let is_paused = paused_repair(seen).is_some();
+    let unguarded = seen.findings.iter().find(|finding| finding.cause == monitor_observe::Cause::Unguarded);
     let mark = match standing {
-        Some(DaemonStatus { halted: Some(why), .. }) => {
-            Mark::new(Tone::Bad, format!("The recovery daemon repairs nothing: {why}"))
+        Some(DaemonHealth { halted: Some(why), .. }) => {
+            Mark::new(Tone::Bad, format!("The recovery daemon repairs nothing: {}", shorten(why, 200)))
         }
-        Some(DaemonStatus { blind: true, .. }) => {
+        Some(DaemonHealth { blind: true, .. }) => {
             Mark::new(Tone::Warn, "The recovery daemon reaches no node")
         }
         _ if is_paused => Mark::new(Tone::Warn, PAUSED),
-        Some(DaemonStatus { starts_nothing: true, .. }) => Mark::new(
+        Some(DaemonHealth { nodes_startable: Some(0), .. }) => Mark::new(
             Tone::Warn,
             "The recovery daemon can restart no node (recovery --check-config says why)",
         ),
+        _ if let Some(finding) = unguarded => {
+            Mark::new(Tone::Warn, format!("No recovery daemon is watching {}", finding.nodes.join(", ")))
+        }
         None if hosts.is_empty() => Mark::new(Tone::Warn, "No recovery daemon is in sight"),
         _ => Mark::new(Tone::Good, "The recovery daemon is watching"),
     };
     let detail = match (&seen.audit, standing) {
         (Some(AuditFeed { url, outcome: Err(why) }), _) => format!("{url} does not answer: {why}"),
-        (_, Some(DaemonStatus { nodes: (reporting, all), .. })) => {
+        (_, Some(DaemonHealth { nodes_reporting: reporting, nodes: all, .. })) => {
             format!("it hears {reporting} of {all} nodes")
         }
         _ if seen.has_recovery => String::new(),

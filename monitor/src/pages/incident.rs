@@ -1,16 +1,22 @@
 //! PURE. The page of one incident, and what to do about it.
 
-use super::format::{grouped, moment};
+use super::format::{capital, grouped, moment};
 use super::incidents::{counted, href, row, seconds};
 use super::{HistoryAnswer, PageModel, Range, Subject, button, charts, logs, node_href, words};
 use crate::incidents::{EntryKind, IncidentRecord, IncidentReport, MARGIN, TimelineEntry};
 use api::divergence::Divergence;
 use jiff::Timestamp;
 use monitor_observe::Incident;
-use monitor_observe::report::{Span, seconds_between};
+use monitor_observe::daemon_api::Plan;
+use monitor_observe::report::{Span, seconds_between, shorten};
+use monitor_observe::sentences::reason_in;
 use web::fragments::{Advice, Mark, Tone};
 use web::incidents::{DivergenceTable, IncidentPage, TimelineRow};
 use web::pages::NavSection;
+
+fn is_taken_over(plan: &Plan) -> bool {
+    plan.acknowledged || plan.gate.as_deref() == Some("acknowledged")
+}
 
 /// What the daemon does about an ongoing incident, and what is left for an operator.
 pub(super) fn advice(
@@ -18,28 +24,30 @@ pub(super) fn advice(
     record: Option<&IncidentRecord>,
     diagnosed: Option<&Incident>,
 ) -> Advice {
-    let mut plans = seen.daemon().into_iter().flat_map(|daemon| daemon.plans.iter().flatten());
-    let plan = plans.find(|plan| record.is_some_and(|record| record.has_id(&plan.id)));
-    let repair = plan.map(|plan| match plan.gate.as_str() {
-        "" => Mark::new(Tone::Good, format!("Repairing. {}", plan.next_step)),
-        "acknowledged" => Mark::new(Tone::Idle, "An operator has taken over"),
-        "contained" => Mark::new(Tone::Warn, "Contained. The recovery daemon can't remove the cause"),
-        // What follows the first sentence is the instruction, which is shown beside it.
-        _ => Mark::new(
-            Tone::Warn,
-            format!("Recovery daemon: {}", plan.why.split(". ").next().unwrap_or_default()),
-        ),
+    let plans = seen.daemon().into_iter().flat_map(|daemon| daemon.plans.iter().flatten());
+    // A record of several nodes has a plan for each, and is taken over only once all are.
+    let plan = plans
+        .filter(|plan| record.is_some_and(|record| record.has_id(&plan.id)))
+        .min_by_key(|plan| is_taken_over(plan));
+    let repair = plan.map(|plan| match plan.gate.as_deref() {
+        _ if is_taken_over(plan) => Mark::new(Tone::Idle, "An operator has taken over"),
+        None => {
+            let step = capital(&shorten(plan.next_step.as_deref().unwrap_or_default(), 200));
+            Mark::new(Tone::Good, format!("Repairing. {step}"))
+        }
+        Some("contained") => Mark::new(Tone::Warn, "Contained. The recovery daemon can't remove the cause"),
+        Some(_) => Mark::new(Tone::Warn, format!("Recovery daemon: {}", shorten(plan.reason(), 300))),
     });
-    let is_repairing = plan.is_some_and(|plan| plan.gate.is_empty());
+    let is_repairing = plan.is_some_and(|plan| plan.gate.is_none() && !plan.acknowledged);
     let instruction = diagnosed.filter(|_| !is_repairing);
     let command = instruction.and_then(|incident| incident.command.clone());
     let back = record.map(href).unwrap_or_default();
     let buttons = plan.into_iter().flat_map(|plan| {
         let offers = [
             (plan.can_retry, "Retry", "retry"),
-            (plan.gate != "acknowledged", "Take over", "take-over"),
-            (plan.gate == "brake", "Resume repairs", "resume"),
-            (plan.gate != "brake", "Pause repairs", "pause"),
+            (!is_taken_over(plan), "Take over", "take-over"),
+            (plan.gate.as_deref() == Some("brake"), "Resume repairs", "resume"),
+            (plan.gate.as_deref() != Some("brake"), "Pause repairs", "pause"),
         ];
         offers
             .into_iter()
@@ -50,11 +58,11 @@ pub(super) fn advice(
         repair: repair.or_else(|| {
             Some(Mark::new(
                 Tone::Idle,
-                format!("Recovery daemon: {}", diagnosed?.repair.as_ref()?.split(". ").next()?),
+                format!("Recovery daemon: {}", reason_in(diagnosed?.repair.as_ref()?)),
             ))
         }),
         needs_operator: diagnosed.is_some_and(|incident| incident.needs_operator)
-            && plan.is_none_or(|plan| plan.gate != "acknowledged"),
+            && plan.is_none_or(|plan| !is_taken_over(plan)),
         instruction: instruction.map(|incident| {
             incident.instruction.replace('`', "").replace(command.as_deref().unwrap_or_default(), "")
         }),
@@ -152,6 +160,15 @@ pub(super) fn remarks(record: &IncidentRecord) -> Vec<String> {
     remarks.into_iter().flatten().collect()
 }
 
+/// Names the other incidents that had a part in the same outage, so that its time is not counted twice.
+fn shared_outage(seen: &PageModel, record: &IncidentRecord) -> Option<String> {
+    let others = seen.records.iter().filter(|other| other.id != record.id);
+    let sharing = others.filter(|other| !other.impact.outages.is_disjoint(&record.impact.outages));
+    let titles: Vec<&str> = sharing.map(|other| other.title.as_str()).collect();
+    (!titles.is_empty())
+        .then(|| format!("The time without writes was one outage, together with: {}.", titles.join("; ")))
+}
+
 pub fn page(seen: &PageModel, report: &IncidentReport, range: Range, past: &HistoryAnswer) -> IncidentPage {
     let (record, now) = (&report.record, seen.snapshot.at);
     let diagnosed = seen
@@ -166,7 +183,7 @@ pub fn page(seen: &PageModel, report: &IncidentReport, range: Range, past: &Hist
         frame,
         row: row(record, now),
         ended: record.ended_at.map(|at| moment(at, now)),
-        remarks: remarks(record),
+        remarks: remarks(record).into_iter().chain(shared_outage(seen, record)).collect(),
         nodes: record.nodes.iter().map(|node| (node.clone(), node_href(node))).collect(),
         runs: record.impact.runs_delayed.iter().copied().collect(),
         advice: record.ended_at.is_none().then(|| advice(seen, Some(record), diagnosed)),

@@ -1,5 +1,5 @@
 use super::cluster_lookup::{ClusterLookup, LookupAnswer, LookupFailure};
-use super::daemon::{Daemon, DaemonStatus, Plan};
+use super::daemon::Daemon;
 use super::logs::{LogQuery, NodeLines};
 use super::tasks::TaskQuery;
 use super::*;
@@ -36,6 +36,7 @@ fn crash(seen: &PageModel) -> Finding {
     Finding {
         kind: FaultKind::ProcessCrash,
         cause: monitor_observe::Cause::Crashed,
+        daemon_instruction: None,
         nodes: vec!["node-3".into()],
         severity: Severity::Critical,
         evidence: vec![HOSTILE.into()],
@@ -51,7 +52,7 @@ fn seen_crash() -> PageModel {
     let finding = crash(&seen);
     let round = Round {
         incidents: Vec::new(),
-        snapshot: seen.snapshot.clone(),
+        view: seen.snapshot.clone(),
         findings: vec![finding.clone()],
         begun: vec![],
         ended: vec![],
@@ -206,8 +207,8 @@ fn an_incident_says_what_the_daemon_does_and_keeps_hostile_text_as_text() {
     let standing = json!({"brake": HOSTILE, "nodes": 3, "nodes_reporting": 2});
     let daemon = Daemon {
         records: vec![],
-        plans: Ok(vec![Plan::read(&plan)]),
-        standing: Ok(DaemonStatus::read(&standing)),
+        plans: Ok(vec![serde_json::from_value(plan).unwrap()]),
+        standing: Ok(serde_json::from_value(standing).unwrap()),
     };
     seen.audit = Some(AuditFeed { url: "http://127.0.0.1:1".into(), outcome: Ok(daemon) });
     let entry = TimelineEntry {
@@ -346,7 +347,7 @@ fn a_dead_node_is_shown_as_it_was_last() {
         let snapshot = Arc::new(snapshot);
         let round = Round {
             incidents: Vec::new(),
-            snapshot: snapshot.clone(),
+            view: snapshot.clone(),
             findings,
             begun: vec![],
             ended: vec![],

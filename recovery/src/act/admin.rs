@@ -96,7 +96,14 @@ impl AdminCalls {
         match step.action {
             Action::Rejoin => self.post(own, &fenced(path, by), &json!({"node_id": step.node}), step).await,
             Action::TransferLeadership => {
-                self.post(leader()?, &fenced(path, by), &json!({"to": step.node}), step).await
+                // A leader that gives no report may still take a small request.
+                let seen = cluster.acting_leader().map(|(node, _)| node.name()).or(cluster.leader.as_deref());
+                let seen = seen.ok_or_else(|| failed("there is no leader"))?;
+                let (path, name) = (fenced(path, by), program::percent_encode(seen));
+                let term = cluster.report_of(seen).map_or(cluster.highest_term, |report| report.status.term);
+                let path =
+                    format!("{path}{}leader={name}&term={term}", if path.contains('?') { '&' } else { '?' });
+                self.post(address_of(seen)?, &path, &json!({"to": step.node}), step).await
             }
             Action::ReplaceMember => {
                 let spare = step.others.first().map_or("", String::as_str);

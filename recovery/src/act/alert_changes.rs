@@ -7,8 +7,8 @@ use crate::audit::incident_history::IncidentHistory;
 use crate::decide::PlanView;
 use jiff::{SignedDuration, Timestamp};
 use monitor_observe::FaultKind::{self, *};
-use monitor_observe::finding::title;
 use monitor_observe::report::shorten;
+use monitor_observe::sentences::title;
 use program::text::without_markup;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -45,7 +45,11 @@ impl Links {
 
     /// The section on a kind of fault.
     fn runbook(&self, kind: &str) -> String {
-        let alert = if kind == ForgottenVoter.as_str() { "member_forgotten" } else { kind };
+        let alert = match FaultKind::parse(kind) {
+            Some(ForgottenVoter) => "member_forgotten",
+            Some(UnplaceableTasks) => "no_workers",
+            _ => kind,
+        };
         let page = self.runbooks.as_deref().unwrap_or("docs/runbooks.md");
         format!("{page}#holdfast{}", alert.replace('_', ""))
     }
@@ -75,9 +79,10 @@ pub struct Alert {
 }
 
 impl Alert {
-    /// Whether both are about the same, which may have another id since it came back.
-    fn is_same(&self, other: &Alert) -> bool {
-        (&self.kind, &self.nodes) == (&other.kind, &other.nodes)
+    /// Whether both are about the same, which may have another id since it came back or spread to more nodes.
+    pub(super) fn is_same(&self, other: &Alert) -> bool {
+        self.kind == other.kind
+            && (self.nodes == other.nodes || self.nodes.iter().any(|n| other.nodes.contains(n)))
     }
 
     fn name(&self) -> String {
@@ -169,7 +174,7 @@ pub fn alerts(
 /// As the monitor grades it: by what the cluster can still do, and not by who could not repair it.
 const fn can_wait(kind: FaultKind, is_serving: bool) -> bool {
     match kind {
-        LogCorruption | SplitBrain | StateDivergence => false,
+        LogCorruption | SplitBrain | StateDivergence | UnplaceableTasks => false,
         ProcessCrash | NetworkPartition | Deadlock | TermDivergence | ResourceExhaustion | ServiceOutage => {
             is_serving
         }
@@ -226,10 +231,12 @@ impl AlertChanges {
         };
         let line = |(alert, status, why): &(&Alert, &str, String)| match *status {
             "firing" => {
+                let fact = |fact: &String| format!(" (seen: {})", chat_text(&shorten(fact, EVIDENCE_CHARS)));
                 format!(
-                    "Holdfast needs an operator: {}: {}{}",
+                    "Holdfast needs an operator: {}: {}{}{}",
                     chat_text(&alert.name()),
                     chat_text(why),
+                    alert.evidence.first().map(fact).unwrap_or_default(),
                     link(alert)
                 )
             }
@@ -336,7 +343,7 @@ mod tests {
     #[test]
     fn every_alert_links_to_a_runbook_that_is_there() {
         let runbooks = include_str!("../../../docs/runbooks.md").to_lowercase();
-        let never_sent = [UnplaceableTasks, WorkerHeld, NotMember];
+        let never_sent = [WorkerHeld, NotMember];
         let kinds =
             FaultKind::ALL.into_iter().filter(|kind| !never_sent.contains(kind)).map(FaultKind::as_str);
         for kind in kinds.chain(["recovery_halted"]) {
@@ -358,7 +365,7 @@ mod tests {
         assert_eq!(message["status"], "firing");
         assert_eq!(
             message["text"],
-            "Holdfast needs an operator: not responding (n-a): look at its disk https://m/incidents/a https://r#holdfastdeadlock\nHoldfast: over: not responding (n-b): b is repaired"
+            "Holdfast needs an operator: not responding (n-a): look at its disk (seen: silence) https://m/incidents/a https://r#holdfastdeadlock\nHoldfast: over: not responding (n-b): b is repaired"
         );
         assert_eq!(message["alerts"][1]["status"], "resolved");
         let labels = BTreeMap::from([("cluster".to_owned(), "c".to_owned())]);

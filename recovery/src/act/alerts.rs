@@ -8,6 +8,7 @@
 //! address of a webhook is often a secret: of an address only the host is shown and logged.
 
 use crate::act::alert_changes::{Alert, AlertChanges, Links};
+use crate::act::sender::is_left_to_another;
 use crate::config::LoadedConfig;
 use crate::error::RecoveryError;
 use crate::observe::Clock;
@@ -78,6 +79,9 @@ pub fn start(
         program::private::folder(&folder).map_err(|e| RecoveryError::file("can't create", &folder, e))?;
     }
     for receiver in receivers {
+        if receiver.way == AlertChannel::Webhook {
+            shared.published.write().webhook = Some(receiver.name.clone());
+        }
         tokio::spawn(receiver.run(shared.clone(), clock, end.clone()));
     }
     Ok(())
@@ -135,7 +139,19 @@ impl Receiver {
     async fn tell_news(&mut self, shared: &Shared, clock: Clock) -> Duration {
         let open = shared.published.read().alerts.clone();
         // Before its first round the daemon does not know what is open.
-        let Some(open) = open else { return Duration::ZERO };
+        let Some(mut open) = open else { return Duration::ZERO };
+        // Alertmanager joins the alerts of several daemons by itself.
+        if self.way == AlertChannel::Webhook {
+            let mut published = shared.published.write();
+            let is_told = |alert: &&Alert| self.told.values().any(|told| told.is_same(alert));
+            published.alerted = open.iter().filter(is_told).map(|alert| alert.id.clone()).collect();
+            let own = published.state();
+            for alert in &mut open {
+                if is_left_to_another(alert, (&published.check_in.id, &own), &published.other_states) {
+                    alert.asks_since_ms = None;
+                }
+            }
+        }
         let news = AlertChanges::between(&open, &mut self.told, clock.now_ms());
         let is_alertmanager = self.way != AlertChannel::Webhook;
         let repeats = is_alertmanager

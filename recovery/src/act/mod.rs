@@ -17,6 +17,7 @@ pub mod launch_record;
 pub mod lease;
 pub mod process;
 pub mod processes;
+pub mod sender;
 pub mod service;
 mod start_check;
 pub mod stop;
@@ -84,7 +85,7 @@ impl Actuators {
     }
 
     fn take_in(&self, node: &str, actuator: &ProcessActuator) {
-        let Some(learned) = actuator.learn().filter(|_| !actuator.is_elsewhere()) else { return };
+        let Some(learned) = (!actuator.is_elsewhere()).then(|| actuator.learn()).flatten() else { return };
         let Some(following) = actuator.following(&learned) else { return };
         if let Some(why) = &following.spec().elsewhere {
             tracing::warn!("{node} can't be started from here: {why}");
@@ -123,6 +124,13 @@ impl Actuators {
 
     fn of(&self, node: &str) -> Option<Arc<ProcessActuator>> {
         self.by_node.read().get(node).cloned()
+    }
+
+    /// The nodes that this daemon would start: those of an engine, and those that it has found on its host.
+    pub fn guarded(&self) -> Vec<String> {
+        let local = self.by_node.read().clone().into_iter().filter(|(_, actuator)| actuator.was_here());
+        let startable = local.map(|(node, _)| node).filter(|node| self.can_start(node));
+        self.engines.keys().cloned().chain(startable).collect()
     }
 
     /// Whether something can start the node.

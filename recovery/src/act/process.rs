@@ -48,6 +48,7 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
@@ -96,6 +97,8 @@ pub struct ProcessActuator {
     /// Since when its unit was being stopped, when that was last seen.
     stopping_since: Mutex<Option<Timestamp>>,
     last_end: Mutex<LastWords>,
+    /// Whether the node was on this host when that could last be told.
+    was_here: AtomicBool,
 }
 
 enum Lock {
@@ -117,6 +120,7 @@ impl ProcessActuator {
             systemd: Systemd::default(),
             stopping_since: Mutex::default(),
             last_end: Mutex::default(),
+            was_here: AtomicBool::new(false),
         }
     }
 
@@ -130,11 +134,21 @@ impl ProcessActuator {
         &self.spec
     }
 
-    /// Whether the node's host is another one, as far as that can be told now.
+    /// Whether the node's host is another one, as far as that can be told. While its name does not resolve, the
+    /// last answer holds, or else that a process of it has run here.
     pub fn is_elsewhere(&self) -> bool {
         let spec = &self.spec;
         let may_be_here = || spec.config.is_some() || spec.data_dir.exists();
-        spec.only_if_here && !(may_be_here() && is_this_host(&spec.address) == Ok(true))
+        let has_run_here = |_| self.was_here() || spec.file_system.is_some();
+        let is_here =
+            !spec.only_if_here || (may_be_here() && is_this_host(&spec.address).unwrap_or_else(has_run_here));
+        self.was_here.store(is_here, Ordering::Relaxed);
+        !is_here
+    }
+
+    /// Whether the node was on this host when that was last checked.
+    pub fn was_here(&self) -> bool {
+        self.was_here.load(Ordering::Relaxed)
     }
 
     /// The holds that the node has on its disk.
@@ -230,6 +244,8 @@ impl ProcessActuator {
         }
         match self.port_refuses() {
             Ok(()) => proof.push(format!("{} refuses connections", self.spec.address)),
+            // The lock and the process table need no lookup, and the lock keeps a second process out.
+            Err(_) if self.spec.address.to_socket_addrs().is_err() => {}
             Err(why) => return ProcessState::Unclear { why },
         }
         if let Some(end) = self.last_end.lock().lock().clone() {

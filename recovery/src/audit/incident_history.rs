@@ -157,6 +157,9 @@ pub struct IncidentHistory {
     pub generation: u64,
     /// When a step was last taken, Unix milliseconds.
     pub last_action_ms: u64,
+    /// When leadership was last moved, Unix milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moved_leadership_ms: Option<u64>,
     /// By failure and nodes.
     pub faults: BTreeMap<String, AttemptHistory>,
     /// Open faults by id.
@@ -302,6 +305,9 @@ impl IncidentHistory {
             open.taken.drain(..surplus);
         }
         self.last_action_ms = at_ms;
+        if record.step.as_ref().is_some_and(|step| step.action.moves_leadership()) {
+            self.moved_leadership_ms = Some(at_ms);
+        }
         let fault = self.faults.entry(key).or_default();
         if record.step.as_ref().is_none_or(|step| step.action != Action::Release) {
             fault.starts_ms.push(at_ms);

@@ -24,6 +24,7 @@ impl Tracker {
     /// Keeps what a later look may be unable to see.
     pub(super) fn remember(&mut self, look: &Observation) {
         self.doubts.learn(look);
+        self.moves.learn(look);
         let since = |is_so: bool, before: Option<u64>| is_so.then(|| before.unwrap_or(look.at_ms));
         self.leaderless_since_ms = since(!look.has_leader(), self.leaderless_since_ms);
         self.outage_since_ms = since(look.cluster.service.is_out(), self.outage_since_ms);

@@ -25,13 +25,20 @@ fn lacks(look: &Observation, node: &str, suffices: impl Fn(Containment) -> bool)
 }
 
 /// The healthy voter that hears most others, both ways; of equals the one that has stalled least.
-fn best_voter(look: &Observation, except: &str) -> Option<String> {
+fn best_voter(look: &Observation, may_lead: impl Fn(&str) -> bool) -> Option<String> {
     let unrest =
         |voter: &str| look.cluster.service_of(voter).map_or(0, |service| service.stalls + service.isolations);
     let accepts =
         |voter: &String| look.cluster.service_of(voter).is_none_or(|service| service.refuses.is_none());
-    let voters = look.healthy_voters().into_iter().filter(|voter| voter != except).filter(accepts);
+    let voters = look.healthy_voters().into_iter().filter(|voter| may_lead(voter)).filter(accepts);
     voters.max_by_key(|voter| (links(look, voter), std::cmp::Reverse(unrest(voter))))
+}
+
+/// The best voter, if no finding names it and it hears a majority.
+pub(super) fn successor(look: &Observation, leader: &str) -> Option<String> {
+    let is_spared =
+        |voter: &str| voter != leader && look.findings.iter().all(|finding| !finding.names(voter));
+    best_voter(look, is_spared).filter(|voter| links(look, voter) + 1 >= look.cluster.quorum.majority)
 }
 
 fn links(look: &Observation, voter: &str) -> usize {
@@ -47,14 +54,16 @@ pub(super) fn sideline(node: &str, look: &Observation) -> Vec<Step> {
         return Vec::new();
     }
     let contain = lacks(look, node, |found| found.avoid_leadership).then(|| Step::new(Action::Contain, node));
-    let successor = best_voter(look, node).filter(|_| look.leader() == Some(node));
+    let successor =
+        successor(look, node).filter(|_| look.leader().or(look.cluster.leader.as_deref()) == Some(node));
     contain.into_iter().chain(successor.map(|to| Step::new(Action::TransferLeadership, &to))).collect()
 }
 
 pub(super) fn partition(incident: &Incident, input: &PlanInput<'_>) -> Remedy {
     let (look, mut steps) = (input.look, Vec::new());
     let Some(leader) = look.leader() else { return Remedy::contain(steps) };
-    let better = best_voter(look, leader).filter(|best| links(look, best) > links(look, leader));
+    let better =
+        best_voter(look, |voter| voter != leader).filter(|best| links(look, best) > links(look, leader));
     steps.extend(better.map(|to| Step::new(Action::TransferLeadership, &to)));
     steps.extend(replacement(incident, input));
     Remedy::contain(steps)
@@ -62,7 +71,11 @@ pub(super) fn partition(incident: &Incident, input: &PlanInput<'_>) -> Remedy {
 
 /// The step that replaces an unreachable voter with a spare, once.
 pub(super) fn replacement(incident: &Incident, input: &PlanInput<'_>) -> Option<Step> {
-    let (look, [node]) = (input.look, &incident.nodes[..]) else { return None };
+    incident.nodes.iter().find_map(|node| replacement_of(node, input))
+}
+
+fn replacement_of(node: &str, input: &PlanInput<'_>) -> Option<Step> {
+    let look = input.look;
     let is_ready = |spare: &&String| {
         let follows = look.report_of(spare).is_some_and(|report| report.status.role == Role::Learner);
         follows && look.healthy().contains(spare) && !look.cluster.is_voter(spare)
@@ -75,10 +88,20 @@ pub(super) fn replacement(incident: &Incident, input: &PlanInput<'_>) -> Option<
     (is_lost && !super::plan::is_spent(&step, input)).then_some(step)
 }
 
+pub(super) fn faulty_link(incident: &Incident, look: &Observation) -> Remedy {
+    // If most nodes seem to be affected, the link of this daemon's own host may be the faulty one.
+    let nodes = incident.nodes.iter().filter(|_| incident.nodes.len() < look.cluster.quorum.majority);
+    Remedy::contain(nodes.flat_map(|node| sideline(node, look)).collect())
+}
+
 pub(super) fn elections(incident: &Incident, look: &Observation) -> Remedy {
     if let Some(disturber) = incident.nodes.first() {
         return Remedy::contain(sideline(disturber, look));
     }
+    stretch_timers(look)
+}
+
+pub(super) fn stretch_timers(look: &Observation) -> Remedy {
     let factors = look.reports().filter_map(|(node, report)| {
         let rtt_ms = report.status.peers.iter().filter_map(|peer| peer.rtt_ms).fold(0.0, f64::max);
         let sync_ms = report.performance.log_sync.quantile(0.99).unwrap_or(0.0) * 1e3;

@@ -13,6 +13,7 @@ mod containment;
 mod disputed_nodes;
 mod escalation;
 pub mod holds;
+mod leadership;
 pub mod plan;
 pub mod policy;
 pub mod preconditions;
@@ -137,6 +138,12 @@ pub struct PlanView {
     pub gate: Option<Gate>,
     /// Why it is in that state.
     pub why: String,
+    /// What an operator should do about the cause.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub instruction: String,
+    /// Whether the cause is gone, and only its containment is left.
+    #[serde(skip)]
+    pub is_over: bool,
     /// What shows the fault.
     pub evidence: Vec<String>,
     /// The observation it rests on.
@@ -199,6 +206,7 @@ pub struct Tracker {
     /// Nodes whose last report said that their log would not survive a restart.
     fragile: BTreeSet<String>,
     doubts: DisputedNodes,
+    moves: leadership::MoveBudget,
     /// Outcomes that the audit did not take yet.
     unwritten: Vec<Record>,
 }
@@ -473,6 +481,7 @@ impl Tracker {
             age_ms,
             backup: round.policy.backup,
             may_restart: self.may_restart(round, incident, incidents),
+            may_move_leadership: self.moves.allows(round),
             spares: if age_ms >= round.policy.dead_node_ms { &round.policy.spares } else { &[] },
             earlier_steps: (lately - attempts.starts_since(tracked.first_ms)) as u64,
         }
@@ -481,13 +490,19 @@ impl Tracker {
     /// Faults that this look no longer shows end here, if the look could have shown them.
     fn forget(&mut self, round: &Round<'_>, seen: &BTreeSet<String>, decision: &mut Decision) {
         let repairing: BTreeSet<String> = self.under_way.values().map(|repair| repair.id.clone()).collect();
-        let unfinished = &self.unfinished;
+        let (unfinished, under_way) = (&self.unfinished, &self.under_way);
         self.faults.retain(|key, tracked| {
             if seen.contains(key) || repairing.contains(&tracked.id) || unfinished.contains_key(&tracked.id) {
                 return true;
             }
             let Some(open) = round.history.open.get(&tracked.id) else { return false };
             let is_removed = open.nodes.iter().any(|node| round.history.non_members.contains(node));
+            // While a node is being repaired, nothing else that is said of it is looked at.
+            if open.kind == FaultKind::ResourceExhaustion
+                && open.nodes.iter().any(|n| under_way.contains_key(n))
+            {
+                return true;
+            }
             if !is_removed
                 && (!could_be_seen(round.look, open) || is_healing(round.look, open, tracked.last_ms))
             {
@@ -564,12 +579,16 @@ fn could_be_seen(look: &Observation, open: &OpenIncident) -> bool {
     }
 }
 
-/// A node that is stopped on purpose is left alone; after its grace an operator hears of it.
+/// A node that is stopped on purpose is left alone. An operator hears of it after its grace, or as soon as the
+/// nodes that still run are no majority.
 fn gate_of_stop(round: &Round<'_>, incident: &Incident, first_ms: u64) -> Gate {
     let at_ms = if let Proof::Stopped { at_ms } = incident.proof { at_ms } else { None };
     let since_ms = at_ms.map_or(first_ms, |at_ms| at_ms.min(first_ms));
     let overdue = round.now_ms().saturating_sub(since_ms) >= round.policy.stop_grace_ms;
-    if overdue { Gate::Policy } else { Gate::Stopped }
+    let cluster = &round.look.cluster;
+    let stops_service =
+        cluster.service.is_out() && (1..cluster.quorum.majority).contains(&cluster.quorum.reporting.len());
+    if overdue || stops_service { Gate::Policy } else { Gate::Stopped }
 }
 
 fn plan_view(plan: &Plan, standing: PlanState, gate: Option<Gate>, why: String, age_ms: u64) -> PlanView {
@@ -587,6 +606,8 @@ fn plan_view(plan: &Plan, standing: PlanState, gate: Option<Gate>, why: String, 
         standing,
         gate,
         why,
+        instruction: plan.incident.instruction.clone(),
+        is_over: plan.incident.proof == Proof::Over,
         evidence: plan.incident.evidence.clone(),
         generation: plan.generation,
         age_ms,

@@ -83,11 +83,14 @@ pub fn plan(id: &str, incident: &Incident, input: PlanInput<'_>, generation: u64
 }
 
 /// A step is not taken twice for one fault. One that was interrupted gets another chance.
-/// A containment is renewed when it expires or is lost.
+/// A containment is renewed when it expires or is lost. A move of leadership is spent with the cluster's budget.
 pub(super) fn is_spent(step: &Step, input: &PlanInput<'_>) -> bool {
     let same = |past: &&PastStep| past.step.action == step.action && past.step.node == step.node;
     let interrupted = |past: &&PastStep| matches!(past.outcome, None | Some(Outcome::Interrupted));
     let past: Vec<&PastStep> = input.taken.iter().filter(same).collect();
+    if step.action.moves_leadership() && !input.may_move_leadership {
+        return true;
+    }
     if step.action.is_repeatable() {
         return past.last().is_some_and(|last| input.look.at_ms.saturating_sub(last.at_ms) < REPEAT_AFTER_MS);
     }

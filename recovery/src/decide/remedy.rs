@@ -17,6 +17,8 @@ pub struct PlanInput<'a> {
     pub backup: bool,
     /// The node may be restarted though it works: all others have long been healthy, and that was not tried lately.
     pub may_restart: bool,
+    /// The cluster's budget allows a move of leadership.
+    pub may_move_leadership: bool,
     /// Nodes that may replace a voter now: the configured spares, once the incident is older than `dead_node_seconds`.
     pub spares: &'a [String],
     /// Steps that earlier incidents of this kind and these nodes took within the last ten minutes.

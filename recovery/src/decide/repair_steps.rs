@@ -4,6 +4,7 @@
 //! anything. What an operator should do once no step is left comes from the diagnosis.
 
 use super::containment::{self, orderly_restart};
+use super::leadership;
 use super::remedy::{PlanInput, Remedy};
 use super::step::{Action, Outcome, Restart, Step};
 use crate::observe::incidents::{Incident, Proof};
@@ -90,11 +91,26 @@ pub fn remedy(id: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
         (Cpu | SlowDisk | SlowLink | Lagging, Some(node)) => {
             containment::slow_node(node, incident.cause, input)
         }
-        (Partition, _) => containment::partition(incident, input),
+        (Partition | Unreachable, _) => containment::partition(incident, input),
+        (FaultyLink, _) => containment::faulty_link(incident, look),
+        (SlowDisks | SlowNetwork, _) => containment::stretch_timers(look),
         (RepeatedElections, _) => containment::elections(incident, look),
         (StrayCluster, Some(node)) => stray(node, input),
         (StaleLeader | TwoLeaders | TwoClusters, _) => split_brain(incident, look),
-        _ => Remedy::repair(Vec::new()),
+        (Unknown, _) => Remedy::repair(Vec::from_iter(leadership::by_symptom(look))),
+        // No wildcard: a new cause does not compile until it is decided what a daemon does about it.
+        (
+            Crashed | CrashLoop | Stopped | DatabaseDamaged | DataRemoved | LogDamaged | Hung | ThreadStuck
+            | DiskStalled | OperationOverdue | DiskFull | DiskLow | DiskFailing | Memory | Descriptors
+            | Connections | LogGrowth | Cpu | SlowDisk | SlowLink | Lagging | StrayCluster,
+            None,
+        )
+        | (
+            ClusterReplaced | NotMember | TaskLimit | Certificate | SecretDiffers | Names | ClientPath
+            | NoLeader | TokenRefused | TokenExpiring | BadReport | NoMetrics | LimitsDiffer | ClockOffset
+            | NoWorkers | WorkerHeld | UnplaceableTasks | ForgottenVoter | RecoveryDown | Unguarded,
+            _,
+        ) => Remedy::repair(Vec::new()),
     }
 }
 
@@ -190,9 +206,8 @@ fn log(incident: &Incident, input: &PlanInput<'_>) -> Remedy {
     }
 }
 
-/// The operation that runs longest beyond its limit.
-fn overdue(report: &Report) -> Option<&Operation> {
-    let limit = Limits::default().operation_seconds;
+/// The operation that runs longest beyond `limit` seconds.
+fn overdue(report: &Report, limit: f64) -> Option<&Operation> {
     let over = report.operations.operations.iter().filter(|o| o.duration_seconds > limit);
     over.max_by(|a, b| a.duration_seconds.total_cmp(&b.duration_seconds))
 }
@@ -201,7 +216,9 @@ fn deadlock(node: &str, incident: &Incident, look: &Observation) -> Remedy {
     let report = look.report_of(node);
     let only_slow = incident.cause == OperationOverdue;
     let mut steps = Vec::new();
-    if let Some(operation) = report.and_then(overdue) {
+    // If the finding is an overdue operation, the longest one is beyond whatever limit is set.
+    let limit = if only_slow { 0.0 } else { Limits::default().operation_seconds };
+    if let Some(operation) = report.and_then(|report| overdue(report, limit)) {
         if only_slow && LONG_OPERATIONS.contains(&operation.kind.as_str()) {
             return operator(format!(
                 "{node} is taking long over {}, but is otherwise making progress",
@@ -251,9 +268,12 @@ fn exhaustion(node: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy 
     let has_room = |other: &String| !look.shows(FaultKind::ResourceExhaustion, other);
     let others_have_room = look.healthy_voters().iter().any(has_room);
     let mut steps = Vec::new();
-    if look.leader() == Some(node) && others_have_room {
-        steps.push(Step::new(Action::StepDown, node));
+    // Clients that crowd several nodes would crowd any leader.
+    if incident.cause == Connections && incident.nodes.len() > 1 {
+        return Remedy::contain(steps);
     }
+    let leader = look.leader().filter(|leader| incident.nodes.iter().any(|node| node == leader));
+    steps.extend(leader.filter(|_| others_have_room).map(|leader| Step::new(Action::StepDown, leader)));
     if incident.cause == Connections {
         // At its limit a node takes admin calls only, which a transfer is not.
         steps.extend(

@@ -152,6 +152,8 @@ impl Repair {
             standing: PlanState::Verifying,
             gate: None,
             why,
+            instruction: String::new(),
+            is_over: false,
             evidence: self.evidence.clone(),
             generation: round.generation,
             age_ms: round.now_ms().saturating_sub(self.first_ms),

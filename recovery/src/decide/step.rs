@@ -104,6 +104,11 @@ impl Action {
         matches!(self, Action::Contain | Action::StretchTimers | Action::Release)
     }
 
+    /// Whether it counts against the cluster's budget of leadership moves.
+    pub const fn moves_leadership(self) -> bool {
+        matches!(self, Action::StepDown | Action::TransferLeadership)
+    }
+
     /// Whether one incident may need it again, within its budget.
     pub const fn is_repeatable(self) -> bool {
         self.is_containment() || matches!(self, Action::TransferLeadership)

@@ -4,15 +4,16 @@
 
 use jiff::Timestamp;
 use monitor_observe::detectors::{Limits, Window, detect_all};
-use monitor_observe::{ClusterView, FaultKind, Finding, Memory, NodeReport, Severity};
+use monitor_observe::{Cause, ClusterView, FaultKind, Finding, Memory, NodeReport, Severity};
 use std::collections::BTreeMap;
 
 /// How far back the detectors see, seconds.
 const WINDOW_SECONDS: f64 = 60.0;
 
-/// Findings about workers, tasks and this daemon itself are for the monitor to report.
-fn is_left_to_monitor(kind: FaultKind) -> bool {
-    matches!(kind, FaultKind::UnplaceableTasks | FaultKind::WorkerHeld | FaultKind::RecoveryDown)
+/// Findings about single workers, tasks, the clients' path and the daemons themselves are for the monitor to report.
+fn is_left_to_monitor(cause: Cause) -> bool {
+    matches!(cause.kind(), FaultKind::WorkerHeld | FaultKind::RecoveryDown)
+        || matches!(cause, Cause::UnplaceableTasks | Cause::ClientPath | Cause::TokenExpiring)
 }
 
 /// The daemon's view of its nodes over time.
@@ -27,9 +28,9 @@ pub struct Detection {
 
 impl Detection {
     /// Detection for the nodes with these ids, by the addresses at which they are asked.
-    pub fn new(by_address: BTreeMap<String, String>) -> Self {
+    pub fn new(by_address: BTreeMap<String, String>, limits: Limits) -> Self {
         // The confirmation is counted here, over this daemon's own rounds.
-        let limits = Limits { confirmations: 1, ..Limits::default() };
+        let limits = Limits { confirmations: 1, ..limits };
         let window = Window::reaching_back(WINDOW_SECONDS, crate::decide::timing::VERIFY_PAUSE.as_secs_f64());
         Detection { memory: Memory::naming(by_address.clone()), by_address, window, limits, round: 0 }
     }
@@ -44,7 +45,7 @@ impl Detection {
         self.round += 1;
         let snapshot = ClusterView::join(answers, &self.memory, self.round, at);
         let mut findings = detect_all(&snapshot, &self.window, &self.limits);
-        findings.retain(|finding| finding.severity > Severity::Info && !is_left_to_monitor(finding.kind));
+        findings.retain(|finding| finding.severity > Severity::Info && !is_left_to_monitor(finding.cause));
         for finding in &mut findings {
             finding.nodes.sort();
             finding.nodes.dedup();

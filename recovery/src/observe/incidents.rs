@@ -6,6 +6,7 @@
 
 use crate::audit::incident_history::{IncidentHistory, fault_key};
 use crate::observe::observation::{NodeView, Observation, ProcessState};
+use monitor_observe::cause::Place;
 use monitor_observe::finding::STOPPED_ON_PURPOSE;
 use monitor_observe::{Cause, FaultKind, Finding, ScrapeFailure, diagnose};
 use std::collections::{BTreeMap, BTreeSet};
@@ -99,7 +100,16 @@ pub fn incidents_of(look: &Observation, history: &IncidentHistory) -> Vec<Incide
         evidence.dedup();
         evidence.extend(incident.symptoms.iter().map(|symptom| format!("as a result: {symptom}")));
         evidence.truncate(MAX_EVIDENCE);
-        Incident { kind, cause, nodes, evidence, instruction: incident.instruction, proof }
+        let mut instruction = incident.instruction;
+        let mut spared = look.nodes.iter().filter(|(id, _)| !nodes.contains(id));
+        if let (Some((own, view)), None) = (spared.next(), spared.next())
+            && cause.place() == Place::Network
+            && view.startable
+            && nodes.len() > 1
+        {
+            instruction.push_str(&format!(" If they are fine, check the host of {own}, which reports this."));
+        }
+        Incident { kind, cause, nodes, evidence, instruction, proof }
     });
     let mut keys = BTreeSet::new();
     incidents.filter(|incident| keys.insert(incident.key())).collect()
@@ -129,6 +139,16 @@ fn on_host(id: &str, view: &NodeView, look: &Observation) -> Option<(Finding, Pr
             Proof::Finding,
             vec![format!("its process (pid {pid}) is ready to run, but gets almost no CPU")],
         ),
+        // Only from its host is it certain that nothing on the way swallows the requests.
+        ProcessState::Running { .. }
+            if look.cluster.node(id).is_some_and(|n| n.is_heard && n.answers_nothing()) =>
+        {
+            (
+                Cause::Hung,
+                Proof::Finding,
+                vec!["its peers hear it, but it answers no request from its own host".into()],
+            )
+        }
         ProcessState::Running { pid } if looks_dead => {
             let evidence = match pid {
                 Some(pid) => format!("its process runs (pid {pid})"),

@@ -86,7 +86,7 @@ impl Observer {
         };
         Ok(Observer {
             scraper,
-            detection: Detection::new(by_address),
+            detection: Detection::new(by_address, config.limits.clone()),
             actuators,
             monitor,
             secure: config.enable_tls,
@@ -125,6 +125,11 @@ impl Observer {
             nodes.insert(id.clone(), NodeView { report, process, startable });
         }
         Observation { at_ms: clock.now_ms(), nodes, findings, cluster: snapshot.into(), witness }
+    }
+
+    /// When the daemon's token expires.
+    pub fn token_expires_at(&self) -> Option<Timestamp> {
+        self.scraper.token_expires_at()
     }
 
     /// What the monitor says, as one more witness. Its silence says nothing.

@@ -67,7 +67,7 @@ fn needs_an_operator(id: &str) -> Alert {
         id: id.into(),
         kind: "split_brain".into(),
         title: "split brain".into(),
-        nodes: vec!["n1".into(), if id == "f1" { "n2" } else { "n3" }.into()],
+        nodes: if id == "f1" { ["n1", "n2"] } else { ["n3", "n4"] }.map(String::from).into(),
         why: "nothing is touched".into(),
         evidence: vec!["two leaders in term 3".into()],
         can_wait: false,
@@ -106,7 +106,10 @@ async fn each_receiver_hears_of_a_fault_and_of_its_end_once_whatever_the_others_
     alerts::start(&loaded, &shared, Clock::start(), &first).unwrap();
     let told = chat.wait_for(1).await;
     assert_eq!(told[0].0.as_deref(), Some("Bearer t0ken"));
-    assert_eq!(told[0].1["text"], "Holdfast needs an operator: split brain (n1, n2): nothing is touched");
+    assert_eq!(
+        told[0].1["text"],
+        "Holdfast needs an operator: split brain (n1, n2): nothing is touched (seen: two leaders in term 3)"
+    );
     let told = alertmanager.wait_for(1).await;
     assert_eq!(told[0].0, None, "the token is the webhook's");
     // As the rules have it: an alert a node.

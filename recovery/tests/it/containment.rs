@@ -207,3 +207,17 @@ fn a_spare_replaces_a_dead_voter_that_no_restart_brings_back_but_no_stopped_one(
         );
     }
 }
+
+#[test]
+fn a_full_disk_stays_open_while_its_node_is_restarted() {
+    let full = |node| with(DiskFull, &["n2"], look(0, [well("n1"), node, well("n3")]));
+    let starting =
+        reporting("n2", |r| (r.status.role, r.status.current_leader) = (Role::Uninitialised, None));
+    let mut daemon = Daemon::repairing();
+    daemon.watch(1..30, &full(well("n2")));
+    let id = daemon.history.open.keys().next().unwrap().clone();
+    daemon.watch(30..33, &look(0, [well("n1"), dead(), well("n3")]));
+    daemon.watch(33..40, &full(starting));
+    assert_eq!(daemon.steps.last().unwrap(), "start the process of n2");
+    assert!(daemon.history.open.contains_key(&id), "{:?}", daemon.history.open);
+}

@@ -11,6 +11,21 @@ use recovery::decide::step::{Gate, Lease, Outcome};
 use recovery::observe::observation::{NodeView, ProcessState};
 use std::collections::BTreeMap;
 
+#[test]
+fn stops_that_cost_the_majority_get_no_grace_and_lost_workers_need_an_operator() {
+    let asks = |look| Daemon::new().watch(1..10, &look).plans.iter().any(|plan| plan.needs_operator);
+    assert!(!asks(look(0, [well("n1"), well("n2"), stopped(500)])));
+    let mut alone = well("n1");
+    let status = &mut alone.report.as_mut().unwrap().status;
+    (status.role, status.current_leader) = (api::cluster::Role::Candidate, None);
+    status.peers.iter_mut().for_each(|peer| (peer.reachable, peer.last_contact_ms) = (false, Some(9_000)));
+    assert!(asks(look(0, [alone, stopped(500), stopped(500)])));
+
+    let mut serving = look(0, [well("n1"), well("n2"), well("n3")]);
+    serving.findings.push(crate::sample::found(monitor_observe::Cause::NoWorkers, &[]));
+    assert!(asks(serving));
+}
+
 /// However long it takes, and even with no peer left to say so.
 #[test]
 fn what_was_stopped_on_purpose_stays_down_until_somebody_starts_it() {

@@ -7,6 +7,7 @@ mod decisions;
 mod fake;
 mod gates;
 mod holds;
+mod leadership;
 mod privileges;
 mod process;
 mod program;

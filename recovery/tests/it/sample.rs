@@ -106,6 +106,8 @@ pub fn look_with(
         let mut service = Service { election_timeout_ms: 150, ..Service::default() };
         change(id, &mut service);
         NodeReport {
+            witness: None,
+            probe: None,
             address: format!("{id}:1"),
             at,
             took_ms: 1.0,
@@ -126,7 +128,15 @@ pub fn found(cause: Cause, nodes: &[&str]) -> Finding {
 
 /// A finding with a typical cause of this kind.
 pub fn sighting(kind: FaultKind, nodes: &[&str]) -> Finding {
-    let typical = [Cause::Crashed, Cause::LogDiffers, Cause::ThreadStuck, Cause::Lagging, Cause::TwoLeaders];
+    let typical = [
+        Cause::Crashed,
+        Cause::LogDiffers,
+        Cause::ThreadStuck,
+        Cause::Lagging,
+        Cause::TwoLeaders,
+        Cause::Partition,
+        Cause::RepeatedElections,
+    ];
     found(*typical.iter().chain(Cause::ALL).find(|cause| cause.kind() == kind).unwrap(), nodes)
 }
 
@@ -148,6 +158,7 @@ pub fn case(look: &Observation) -> PlanInput<'_> {
         was_stopped: false,
         age_ms: 0,
         backup: true,
+        may_move_leadership: true,
         may_restart: false,
         spares: &[],
         earlier_steps: 0,

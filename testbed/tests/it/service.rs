@@ -1,6 +1,7 @@
 //! Real nodes notice what keeps them from serving, and get out of the way.
 
 mod lost_logs;
+mod verdict;
 
 use crate::node_calls::{LIMIT, all_have, post, reports, shows, submit};
 use serde_json::{Value, json};

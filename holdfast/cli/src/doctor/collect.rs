@@ -1,22 +1,15 @@
 //! Asking every node for everything that helps, each on its own.
 
-use crate::{CliError, ClusterArgs};
 use api::cluster::Report;
 use client::Client;
 use coordinator_config::effective::remove_secrets;
 use futures_util::future::join_all;
-use monitor_observe::detectors::Limits;
-use monitor_observe::observer::Round;
-use monitor_observe::{Observer, Scraper};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How long one question to one node may take.
 const LIMIT: Duration = Duration::from_secs(3);
-/// Between two rounds of the diagnosis, and the longest that it takes.
-const ROUND: Duration = Duration::from_millis(500);
-const WATCH_LIMIT: Duration = Duration::from_secs(12);
 /// Bytes of metrics that are kept.
 const MAX_METRICS_BYTES: usize = 8 * 1024 * 1024;
 
@@ -81,29 +74,6 @@ pub async fn collect(client: &Client) -> Vec<NodeObservation> {
     others.dedup_by(|a, b| a.0 == b.0);
     nodes.extend(join_all(others.iter().map(|(_, address)| look_at(client, address))).await);
     nodes
-}
-
-/// Watches the nodes as the monitor does. Some findings take 10 s to hold, so it stays while a node looks unwell
-/// and no incident says why.
-pub async fn watch(cluster: &ClusterArgs, nodes: &[NodeObservation]) -> Result<Round, CliError> {
-    let access = client::http::Access::from_flags(cluster.token_file.as_deref(), cluster.ca.as_deref())
-        .map_err(client::ClientError::from)?;
-    let secure = cluster.coordinators.iter().any(|address| address.trim().starts_with("https://"));
-    let addresses = nodes.iter().map(|node| node.address.clone()).collect();
-    let scraper = Scraper::with_access(addresses, LIMIT / 2, access, secure)
-        .map_err(|e| CliError::Usage(e.to_string()))?;
-    let mut observer = Observer::new(Limits::default(), ROUND.as_secs_f64()).of_running_cluster();
-    observer.secure = secure;
-    let began = std::time::Instant::now();
-    loop {
-        let round = observer.take(&scraper.round().await, jiff::Timestamp::now());
-        if (round.snapshot.round > 1 && !super::diagnose::is_unexplained(&round))
-            || began.elapsed() >= WATCH_LIMIT
-        {
-            return Ok(round);
-        }
-        tokio::time::sleep(ROUND).await;
-    }
 }
 
 async fn look_at(client: &Client, address: &str) -> NodeObservation {

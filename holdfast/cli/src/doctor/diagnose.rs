@@ -6,7 +6,8 @@ use api::task::TaskState;
 use api::worker::WorkerState;
 use monitor_observe::detectors::Limits;
 use monitor_observe::observer::Round;
-use monitor_observe::{Cause, ClusterView, Incident, NodeView};
+use monitor_observe::verdict::{IncidentSummary, Verdict};
+use monitor_observe::{Cause, ClusterView, NodeView};
 use serde::Serialize;
 use std::collections::BTreeSet;
 
@@ -47,72 +48,79 @@ fn complain(severity: Severity, nodes: &[&str], what: impl Into<String>, advice:
     Complaint { severity, nodes, what: what.into(), advice: advice.to_owned() }
 }
 
-/// Everything that is wrong, the worst first.
-pub fn diagnose(round: &Round, nodes: &[NodeObservation]) -> Vec<Complaint> {
-    let snapshot = &round.snapshot;
-    let outage = snapshot
-        .service
-        .is_out()
-        .then(|| complain(Severity::Fault, &[], &snapshot.service.headline, &snapshot.advice));
-    let mut found = Vec::from_iter(outage);
-    found.extend(round.incidents.iter().map(|incident| of_incident(incident, snapshot)));
-    for (node, sign) in unexplained(round) {
+/// Everything that is wrong, the worst first: the verdict's incidents, and what else the command's own look shows.
+pub fn diagnose(verdict: &Verdict, round: &Round, nodes: &[NodeObservation]) -> Vec<Complaint> {
+    let (view, service) = (&round.view, &verdict.service);
+    let next_step = verdict.next_step.as_deref().unwrap_or_default();
+    let mut found = Vec::from_iter(
+        service.is_out().then(|| complain(Severity::Fault, &[], &service.headline, next_step)),
+    );
+    found.extend(verdict.incidents.iter().map(|incident| of_incident(incident, view)));
+    let is_named =
+        |name: &str| verdict.incidents.iter().any(|incident| incident.nodes.iter().any(|node| node == name));
+    for (node, sign) in signs(view, is_named) {
         found.push(complain(Severity::Warning, &[node.name()], sign, ""));
     }
     for node in nodes {
         if let Some(report) = &node.report {
             found.extend(of_config(report));
-            found.extend(timers(node, report).filter(|_| round.incidents.is_empty()));
+            found.extend(timers(node, report).filter(|_| verdict.incidents.is_empty()));
         }
     }
     let reports: Vec<&Report> = nodes.iter().filter_map(|node| node.report.as_ref()).collect();
     found.extend(versions(&reports));
-    found.extend(work(&reports));
+    let is_told = |incident: &IncidentSummary| {
+        matches!(Cause::parse(&incident.cause), Some(Cause::NoWorkers | Cause::UnplaceableTasks))
+    };
+    found.extend(work(&reports, verdict.incidents.iter().any(is_told)));
     found.sort_by_key(|complaint| complaint.severity);
     found
 }
 
-fn of_incident(incident: &Incident, snapshot: &ClusterView) -> Complaint {
-    let finding = &incident.finding;
-    let is_silent = finding.nodes.iter().any(|node| snapshot.report_of(node).is_none());
-    let severity = match finding.severity {
-        _ if is_silent && !matches!(finding.cause, Cause::Stopped | Cause::NotMember) => Severity::Fault,
+fn of_incident(incident: &IncidentSummary, view: &ClusterView) -> Complaint {
+    let cause = Cause::parse(&incident.cause);
+    let is_silent = incident.nodes.iter().any(|node| view.report_of(node).is_none());
+    let severity = match incident.severity {
+        _ if is_silent && !matches!(cause, Some(Cause::Stopped | Cause::NotMember)) => Severity::Fault,
         monitor_observe::Severity::Critical => Severity::Fault,
         monitor_observe::Severity::Warning => Severity::Warning,
         monitor_observe::Severity::Info => Severity::Note,
     };
     let advice = match &incident.repair {
         Some(status) if !incident.needs_operator => {
-            format!("nothing yet, a recovery daemon has it in hand: {status}")
+            format!("follow the recovery daemon, which says: {status}")
         }
         _ => incident.instruction.clone(),
     };
-    Complaint {
-        severity,
-        nodes: finding.nodes.clone(),
-        what: format!("{}: {}", finding.title(), finding.evidence.join("; ")),
-        advice,
-    }
+    let title = cause.map_or(incident.summary.as_str(), |cause| cause.title());
+    let what = format!("{title}: {}", incident.evidence.join("; "));
+    Complaint { severity, nodes: incident.nodes.clone(), what, advice }
 }
 
 /// Whether watching for longer may name an incident.
 pub fn is_unexplained(round: &Round) -> bool {
-    let snapshot = &round.snapshot;
-    let misses_daemon = snapshot.live_daemons().is_empty() && !snapshot.daemons().is_empty();
-    (round.incidents.is_empty() && (snapshot.service.is_out() || misses_daemon))
-        || unexplained(round).any(|(node, _)| node.stopped_at.is_none())
+    let view = &round.view;
+    let misses_daemon = view.live_daemons().len() < view.daemons().len();
+    let is_named = |name: &str| round.findings.iter().any(|finding| finding.names(name));
+    let fails_probe = |node: &NodeView| node.probe.as_ref().is_none_or(|probe| probe.failure.is_some());
+    let has_sign = view.service.is_out() || view.service.work_stalled || misses_daemon;
+    (round.incidents.is_empty()
+        && (has_sign || view.nodes.iter().any(|n| n.stopped_at.is_none() && fails_probe(n))))
+        || signs(view, is_named).any(|(node, _)| node.stopped_at.is_none())
 }
 
 /// Nodes that look unwell and that no incident names, each with what shows it.
-fn unexplained(round: &Round) -> impl Iterator<Item = (&NodeView, String)> {
-    let (snapshot, limits) = (&round.snapshot, Limits::default());
-    let is_named = |name: &str| round.findings.iter().any(|finding| finding.names(name));
+fn signs(
+    view: &ClusterView,
+    is_named: impl Fn(&str) -> bool + Copy,
+) -> impl Iterator<Item = (&NodeView, String)> {
+    let limits = Limits::default();
     let sign = move |node: &NodeView| {
         let Some(report) = node.report.as_ref().filter(|_| node.takes_part()) else {
             let detail = node.report.as_ref().and_then(|report| report.status.role_detail.as_ref());
             return Some(format!(
                 "is {}{}",
-                snapshot.standing(node).as_str(),
+                view.standing(node).as_str(),
                 detail.map(|why| format!(": {why}")).unwrap_or_default()
             ));
         };
@@ -124,10 +132,10 @@ fn unexplained(round: &Round) -> impl Iterator<Item = (&NodeView, String)> {
             .status
             .peers
             .iter()
-            .filter(|peer| !is_named(&peer.node_id) && snapshot.report_of(&peer.node_id).is_some());
+            .filter(|peer| !is_named(&peer.node_id) && view.report_of(&peer.node_id).is_some());
         let link = peers.find(|peer| !peer.reachable || peer.rtt_ms > Some(limits.ack_p99_ms));
-        let lag = snapshot.lag_entries(node.name()).filter(|lag| *lag > limits.lag_entries);
-        let note = snapshot
+        let lag = view.lag_entries(node.name()).filter(|lag| *lag > limits.lag_entries);
+        let note = view
             .live_daemons()
             .into_iter()
             .flat_map(|daemon| &daemon.notes)
@@ -138,8 +146,7 @@ fn unexplained(round: &Round) -> impl Iterator<Item = (&NodeView, String)> {
             .or(lag.map(|lag| format!("is {lag} entries behind")))
             .or(note.map(|note| format!("a recovery daemon reports {}: {}", note.cause, note.status)))
     };
-    snapshot
-        .nodes
+    view.nodes
         .iter()
         .filter(move |node| !is_named(node.name()))
         .filter_map(move |node| Some((node, sign(node)?)))
@@ -203,7 +210,7 @@ fn versions(reports: &[&Report]) -> Vec<Complaint> {
     )]
 }
 
-fn work(reports: &[&Report]) -> Vec<Complaint> {
+fn work(reports: &[&Report], is_in_verdict: bool) -> Vec<Complaint> {
     let mut found = Vec::new();
     let Some(newest) = reports.iter().max_by_key(|r| r.status.applied_index) else { return found };
     let status = &newest.status;
@@ -221,12 +228,13 @@ fn work(reports: &[&Report]) -> Vec<Complaint> {
     let hands: u64 =
         [WorkerState::Active, WorkerState::Busy].iter().filter_map(|s| status.workers.get(s)).sum();
     if pending > 0 && hands == 0 {
-        found.push(complain(
+        let complaint = complain(
             Severity::Warning,
             &[],
             format!("{pending} tasks are waiting, but there are no workers"),
             "start workers: `coordinator worker --coordinators …`",
-        ));
+        );
+        found.extend((!is_in_verdict).then_some(complaint));
     } else {
         found.extend(newest.unplaceable.iter().map(|some| {
             complain(

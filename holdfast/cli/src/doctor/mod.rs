@@ -9,12 +9,17 @@ mod archive;
 mod collect;
 mod diagnose;
 
+use super::verdict::{SourcedVerdict, VerdictArgs, look};
 use super::{CliError, ClusterArgs, EXIT_NOT_SO, print};
 use jiff::Timestamp;
 use serde_json::json;
 use std::path::PathBuf;
+use std::time::Duration;
 
-pub use diagnose::{Complaint, Severity, diagnose};
+pub use diagnose::{Complaint, Severity, diagnose, is_unexplained};
+
+/// Some findings take 10 s to hold.
+const LOOK_LIMIT: Duration = Duration::from_secs(12);
 
 /// Check every node, report problems with advice, and collect the data in an archive.
 ///
@@ -26,6 +31,8 @@ pub use diagnose::{Complaint, Severity, diagnose};
 pub struct DoctorCommand {
     #[command(flatten)]
     pub cluster: ClusterArgs,
+    #[command(flatten)]
+    verdict: VerdictArgs,
     /// The archive; by default holdfast-doctor-TIME.tar.gz in the current directory. An existing file is not
     /// overwritten.
     #[arg(long, value_name = "FILE")]
@@ -38,26 +45,32 @@ pub struct DoctorCommand {
 impl DoctorCommand {
     pub async fn run(self) -> Result<u8, CliError> {
         let nodes = collect::collect(&self.cluster.client()?).await;
-        let complaints = diagnose(&collect::watch(&self.cluster, &nodes).await?, &nodes);
+        let addresses: Vec<String> = nodes.iter().map(|node| node.address.clone()).collect();
+        let round = look(&self.cluster, addresses.clone(), LOOK_LIMIT).await?;
+        let of_monitor =
+            self.verdict.ask(&round.view.cluster_ids, &addresses, self.cluster.ca.as_deref()).await;
+        let found = of_monitor.unwrap_or_else(|why| SourcedVerdict::own(&round, why));
+        let complaints = diagnose(&found.verdict, &round, &nodes);
         let file = match self.no_archive {
             true => None,
             false => {
                 let at = Timestamp::now().strftime("%Y%m%dT%H%M%SZ").to_string();
                 let path =
                     self.output.clone().unwrap_or_else(|| format!("holdfast-doctor-{at}.tar.gz").into());
-                archive::write(&path, &nodes, &verdict(&complaints, &nodes))
+                archive::write(&path, &nodes, &text(&found, &complaints, &nodes))
                     .map_err(|source| CliError::Io { what: format!("writing {}", path.display()), source })?;
                 Some(path)
             }
         };
         if self.cluster.json {
             print::json(&json!({
+                "verdict": found,
                 "complaints": complaints,
                 "nodes": nodes.iter().map(|n| json!({"address": n.address, "node_id": n.node_id(), "error": n.error})).collect::<Vec<_>>(),
                 "archive": file.as_ref().map(|f| f.display().to_string()),
             }));
         } else {
-            print::out(verdict(&complaints, &nodes).trim_end());
+            print::out(text(&found, &complaints, &nodes).trim_end());
             if let Some(file) = &file {
                 print::out(&format!("\nthe collected data is in {}", file.display()));
             }
@@ -75,14 +88,13 @@ impl DoctorCommand {
 }
 
 /// The verdict as text.
-fn verdict(complaints: &[Complaint], nodes: &[collect::NodeObservation]) -> String {
+fn text(found: &SourcedVerdict, complaints: &[Complaint], nodes: &[collect::NodeObservation]) -> String {
     let answered = nodes.iter().filter(|node| node.report.is_some()).count();
-    let mut text = format!("{answered} of {} nodes respond", nodes.len());
-    if complaints.is_empty() {
-        text.push_str("; no problems found\n");
-        return text;
-    }
-    text.push('\n');
+    // Scripts read the first line.
+    let all_clear = if complaints.is_empty() { "; no problems found" } else { "" };
+    let mut text = format!("{answered} of {} nodes respond{all_clear}\n", nodes.len());
+    let head = [Some(found.verdict.service.headline.clone()), found.next_step(), found.origin()];
+    text.extend(head.iter().flatten().map(|line| print::visible(line) + "\n"));
     for complaint in complaints {
         let about = if complaint.nodes.is_empty() {
             String::new()

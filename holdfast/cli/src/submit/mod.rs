@@ -71,6 +71,8 @@ pub struct SubmitCommand {
     /// Where the cluster is.
     #[command(flatten)]
     pub cluster: ClusterArgs,
+    #[command(flatten)]
+    monitor: crate::verdict::VerdictArgs,
     /// Files with one task per line; `-` or none is standard input.
     #[arg(value_name = "FILE")]
     pub files: Vec<PathBuf>,
@@ -196,7 +198,11 @@ impl SubmitCommand {
             .clone()
             .unwrap_or_else(|| format!("run-{}", ulid::Ulid::generate().to_string().to_lowercase()));
         let jobs = self.jobs(&run_id, template.as_ref(), &chosen.lines)?;
-        let wanted = WorkerNeeds { kind: self.kind.clone(), requirements: self.requirements() };
+        let wanted = WorkerNeeds {
+            kind: self.kind.clone(),
+            requirements: self.requirements(),
+            monitor: self.monitor.clone(),
+        };
         if self.fail_if_unplaceable {
             run.screen.doing("waiting for a worker that can run the tasks");
             wanted.is_offered(&client).await?;

@@ -8,7 +8,6 @@ use super::task_outcome::{Kind, TaskOutcome};
 use super::watch::{self, Observer, RunningTasks};
 use super::{SubmitCommand, how_to_go_on, writing};
 use crate::{CliError, EXIT_NOT_SO, EXIT_UNKNOWN, print};
-use client::ClientError;
 use serde_json::json;
 use std::time::{Duration, Instant};
 
@@ -253,10 +252,10 @@ impl Observer for Run<'_> {
         }
     }
 
-    fn unreachable(&mut self, silent_for: Duration, error: &ClientError) {
+    fn unreachable(&mut self, silent_for: Duration, why: &str) {
         let limit = self.command.give_up_seconds;
         let left = limit.saturating_sub(silent_for.as_secs());
-        let still = format!("the cluster is unreachable, retrying for {left} s: {error}");
+        let still = format!("the cluster is unreachable, retrying for {left} s: {why}");
         if !std::mem::replace(&mut self.is_unreachable, true) {
             self.screen.remark(&still);
         }

@@ -1,5 +1,6 @@
 //! Why tasks that wait are not started.
 
+use crate::verdict::VerdictArgs;
 use crate::{CliError, print};
 use api::cluster::Maintenance;
 use api::task::Requirements;
@@ -15,6 +16,8 @@ pub const PATIENCE: Duration = Duration::from_secs(5);
 pub struct WorkerNeeds {
     pub kind: String,
     pub requirements: Requirements,
+    /// Asked first, so that a waiting run is told what the pages say.
+    pub monitor: VerdictArgs,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,6 +28,15 @@ pub enum WaitReason {
 }
 
 impl WorkerNeeds {
+    /// The monitor's headline and next step, while the cluster accepts no tasks or runs none.
+    pub async fn outage(&self, client: &Client) -> Option<String> {
+        let found = self.monitor.ask(&[], client.addresses(), None).await.ok()?;
+        let service = &found.verdict.service;
+        let next_step = found.next_step().map(|step| format!(". {step}")).unwrap_or_default();
+        (service.is_out() || service.work_stalled)
+            .then(|| print::visible(&format!("{}{next_step}", service.headline)))
+    }
+
     pub async fn why(&self, client: &Client) -> Result<WaitReason, ClientError> {
         let workers: WorkerList = client.get("/api/workers").await?;
         if let Some(why) = misfit(&self.kind, &self.requirements, &workers.workers) {
@@ -82,7 +94,7 @@ mod tests {
         )
         .unwrap();
         let requirements = serde_json::from_str(r#"{"labels": {"os": "linux"}}"#).unwrap();
-        let wanted = WorkerNeeds { kind: "command".into(), requirements };
+        let wanted = WorkerNeeds { kind: "command".into(), requirements, monitor: VerdictArgs::at(None) };
         assert!(
             wanted.turn(&workers).ends_with("busy with other tasks (1 worker)"),
             "not b: it does not fit"

@@ -58,7 +58,7 @@ pub trait Observer {
     /// A look at the cluster found these running, and perhaps why nothing starts.
     fn looked(&mut self, running: &RunningTasks, why: Option<&str>);
     /// The cluster has not answered for `silent_for`.
-    fn unreachable(&mut self, silent_for: Duration, error: &ClientError);
+    fn unreachable(&mut self, silent_for: Duration, why: &str);
     /// Whether the rest need not be followed.
     fn is_enough(&self) -> bool {
         false
@@ -169,7 +169,8 @@ impl Watch {
                 }
                 Err(error) => {
                     let since = *silent_since.get_or_insert_with(Instant::now);
-                    observer.unreachable(since.elapsed(), &error);
+                    let why = self.wanted.outage(&self.client).await.unwrap_or_else(|| error.to_string());
+                    observer.unreachable(since.elapsed(), &why);
                     if since.elapsed() >= give_up {
                         return Err(WatchError::Silent(error));
                     }
@@ -189,7 +190,9 @@ impl Watch {
     async fn why(&self) -> Result<Option<String>, WatchError> {
         match self.wanted.why(&self.client).await {
             Ok(WaitReason::Unplaceable(why)) if self.fail_if_unplaceable => Err(WatchError::Unplaceable(why)),
-            Ok(WaitReason::Unplaceable(why) | WaitReason::Waits(why)) => Ok(Some(why)),
+            Ok(WaitReason::Unplaceable(why) | WaitReason::Waits(why)) => {
+                Ok(Some(self.wanted.outage(&self.client).await.unwrap_or(why)))
+            }
             // The next sweep meets the same trouble.
             Err(_) => Ok(None),
         }

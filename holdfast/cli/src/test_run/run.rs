@@ -14,6 +14,7 @@ use crate::submit::screen::Screen;
 use crate::submit::send::{self, OutgoingTask};
 use crate::submit::waiting::WorkerNeeds;
 use crate::submit::watch::{Watch, WatchError};
+use crate::verdict::VerdictArgs;
 use crate::{CliError, print};
 use api::run::{Checkout, TESTS, TestBatch};
 use api::task::{MAX_PRIORITY, NewTask, Requirements, TaskRecord, TaskStanding, TaskState};
@@ -341,7 +342,11 @@ impl<'a> Run<'a> {
         report: &mut Report,
         controller: Option<&Controller>,
     ) -> RunOutcome {
-        let wanted = WorkerNeeds { kind: TESTS.to_owned(), requirements: self.requirements.clone() };
+        let wanted = WorkerNeeds {
+            kind: TESTS.to_owned(),
+            requirements: self.requirements.clone(),
+            monitor: VerdictArgs::at(self.command.pages.monitor.clone()),
+        };
         if self.command.fail_if_unplaceable
             && let Err(error) = wanted.is_offered(self.client).await
         {

@@ -13,6 +13,8 @@ use jiff::{SignedDuration, Timestamp};
 /// How long a new process may take to give its first report, seconds; after that it is not
 /// responding.
 const START_SECONDS: f64 = 60.0;
+/// Ten pulses.
+const HEARD_MS: u64 = 1_000;
 
 /// One node's place in the picture.
 pub(super) fn view(asked: &NodeReport, all: &[NodeReport], memory: &Memory) -> NodeView {
@@ -53,13 +55,20 @@ pub(super) fn view(asked: &NodeReport, all: &[NodeReport], memory: &Memory) -> N
         queue_is_full,
         node_id: node_id.or_else(|| memory.configured.get(&asked.address).cloned()),
         address: asked.address.clone(),
-        state,
         took_ms: asked.took_ms,
         last_report_at,
         failure,
         stopped_at,
         starting_since,
         service: asked.service.clone().filter(|_| report.is_some()),
+        witness: asked.witness.clone().filter(|_| report.is_some()),
+        probe: asked.probe.clone(),
+        is_heard: said
+            .iter()
+            .any(|(_, peer)| peer.last_contact_ms.map_or(peer.reachable, |ms| ms < HEARD_MS))
+            && !matches!(state, NodeState::Down { .. })
+            && stopped_at.is_none(),
+        state,
         report,
     }
 }

@@ -139,7 +139,7 @@ fn compare(
 /// majority of the voters agrees against some node: two nodes may meet at an index that the third did not
 /// remember. What the wrong nodes hold explains no difference between the others: that is a separate
 /// disagreement.
-pub fn dissents(snapshot: &ClusterView, kind: DissentIn) -> Vec<Dissent> {
+pub fn dissents(view: &ClusterView, kind: DissentIn) -> Vec<Dissent> {
     let unequal = |pair: &&PairComparison| {
         matches!(
             (&pair.agreement, kind),
@@ -147,15 +147,15 @@ pub fn dissents(snapshot: &ClusterView, kind: DissentIn) -> Vec<Dissent> {
                 | (Agreement::StateUnequal { .. }, DissentIn::State)
         )
     };
-    let mut pairs: Vec<&PairComparison> = snapshot.checksums.iter().filter(unequal).collect();
+    let mut pairs: Vec<&PairComparison> = view.checksums.iter().filter(unequal).collect();
     if pairs.is_empty() {
         return Vec::new();
     }
     let held: Vec<(&str, Marks)> =
-        snapshot.reporting().map(|(node, report)| (node.name(), marks(report))).collect();
+        view.reporting().map(|(node, report)| (node.name(), marks(report))).collect();
     let mut found = Vec::new();
     while let Some(top) = pairs.iter().filter_map(|pair| pair.agreement.index()).max() {
-        let dissent = decide(snapshot, &held, &pairs, top, kind);
+        let dissent = decide(view, &held, &pairs, top, kind);
         let unexplained = pairs.len();
         let wrong = dissent.minority.as_deref().unwrap_or_default();
         pairs.retain(|pair| !wrong.contains(&pair.a) && !wrong.contains(&pair.b));
@@ -169,7 +169,7 @@ pub fn dissents(snapshot: &ClusterView, kind: DissentIn) -> Vec<Dissent> {
 
 /// Who is wrong of these pairs, the highest of which differs at `top`.
 fn decide(
-    snapshot: &ClusterView,
+    view: &ClusterView,
     held: &[(&str, Marks)],
     pairs: &[&PairComparison],
     top: u64,
@@ -181,14 +181,14 @@ fn decide(
     indexes.dedup();
     let in_question = |node: &String| pairs.iter().any(|pair| pair.a == *node || pair.b == *node);
     let decided =
-        indexes.iter().rev().map(|index| camps_at(snapshot, held, *index, kind)).find(|dissent| {
+        indexes.iter().rev().map(|index| camps_at(view, held, *index, kind)).find(|dissent| {
             dissent.minority.as_ref().is_some_and(|minority| minority.iter().any(in_question))
         });
-    decided.unwrap_or_else(|| camps_at(snapshot, held, top, kind))
+    decided.unwrap_or_else(|| camps_at(view, held, top, kind))
 }
 
 /// Who holds what at `index`, and whether a majority of the voters agrees there.
-fn camps_at(snapshot: &ClusterView, held: &[(&str, Marks)], index: u64, kind: DissentIn) -> Dissent {
+fn camps_at(view: &ClusterView, held: &[(&str, Marks)], index: u64, kind: DissentIn) -> Dissent {
     let mut camps: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (node, marks) in held {
         let Some((chain, checksum)) = marks.get(&index) else { continue };
@@ -201,8 +201,8 @@ fn camps_at(snapshot: &ClusterView, held: &[(&str, Marks)], index: u64, kind: Di
     }
     let mut camps: Vec<(String, Vec<String>)> = camps.into_iter().collect();
     camps.sort_by_key(|(_, nodes)| std::cmp::Reverse(nodes.len()));
-    let votes = |nodes: &[String]| nodes.iter().filter(|n| snapshot.is_voter(n)).count();
-    let majority = snapshot.quorum.majority;
+    let votes = |nodes: &[String]| nodes.iter().filter(|n| view.is_voter(n)).count();
+    let majority = view.quorum.majority;
     let right = camps.iter().position(|(_, nodes)| majority > 0 && votes(nodes) >= majority);
     let minority = right.map(|right| {
         let others = camps.iter().enumerate().filter(|(i, _)| *i != right);

@@ -50,6 +50,12 @@ pub struct Memory {
     /// The commit index then.
     #[serde(default)]
     pub(super) highest_commit: u64,
+    /// Since when tasks wait without any worker.
+    #[serde(default)]
+    pub(super) workerless_since: Option<Timestamp>,
+    /// The count of submitted tasks then, and when it last grew.
+    #[serde(default)]
+    submitted: (Option<u64>, Option<Timestamp>),
 }
 
 /// This many unanswered rounds rule out a cut network, which accepts a connection in the first round at most.
@@ -114,25 +120,27 @@ impl Memory {
         Memory { configured, ..Memory::default() }
     }
 
-    /// Takes from `snapshot` what is worth keeping. Bounded by the configured addresses.
-    pub fn learn(&mut self, snapshot: &ClusterView) {
-        self.nodes.retain(|address, _| snapshot.nodes.iter().any(|n| n.address == *address));
-        self.began_at.get_or_insert(snapshot.at);
-        self.service = snapshot.service.state;
-        self.highest_commit = snapshot.highest_commit;
-        self.non_members.clone_from(&snapshot.non_members);
-        self.heard = snapshot.reporting().next().is_some();
-        if snapshot.acting_leader().is_some() {
-            self.majority_led_at = Some(snapshot.at);
+    /// Takes from `view` what is worth keeping. Bounded by the configured addresses.
+    pub fn learn(&mut self, view: &ClusterView) {
+        self.nodes.retain(|address, _| view.nodes.iter().any(|n| n.address == *address));
+        self.began_at.get_or_insert(view.at);
+        self.service = view.service.state;
+        self.highest_commit = view.highest_commit;
+        self.workerless_since = self.workerless_since.or(Some(view.at)).filter(|_| view.lacks_workers());
+        self.submitted = (view.submitted(), self.accepted_at(view));
+        self.non_members.clone_from(&view.non_members);
+        self.heard = view.reporting().next().is_some();
+        if view.acting_leader().is_some() {
+            self.majority_led_at = Some(view.at);
         }
-        if let Some(leader) = &snapshot.leader {
-            self.led_at = Some(snapshot.at);
-            let reign = (snapshot.cluster_ids.first().cloned(), leader.clone(), snapshot.highest_term);
-            self.led = Some((reign, snapshot.leader_since));
+        if let Some(leader) = &view.leader {
+            self.led_at = Some(view.at);
+            let reign = (view.cluster_ids.first().cloned(), leader.clone(), view.highest_term);
+            self.led = Some((reign, view.leader_since));
         }
-        self.starting = snapshot.nodes.iter().filter_map(|node| self.start_of(node)).collect();
-        self.unresponsive = snapshot.nodes.iter().filter_map(|node| self.unresponsive_of(node)).collect();
-        for node in &snapshot.nodes {
+        self.starting = view.nodes.iter().filter_map(|node| self.start_of(node)).collect();
+        self.unresponsive = view.nodes.iter().filter_map(|node| self.unresponsive_of(node)).collect();
+        for node in &view.nodes {
             if let (Some(node_id), Some(last_report_at)) = (&node.node_id, node.last_report_at) {
                 let boot_nonce = match &node.report {
                     Some(report) => report.status.boot_nonce.clone(),
@@ -143,6 +151,12 @@ impl Memory {
                 self.nodes.insert(node.address.clone(), kept);
             }
         }
+    }
+
+    /// When a task was last seen to be accepted.
+    pub(super) fn accepted_at(&self, view: &ClusterView) -> Option<Timestamp> {
+        let (before, accepted_at) = self.submitted;
+        before.filter(|before| view.submitted() > Some(*before)).map(|_| view.at).or(accepted_at)
     }
 
     fn unresponsive_of(&self, node: &NodeView) -> Option<(String, u32)> {
@@ -166,24 +180,24 @@ impl Memory {
         Some((node.address.clone(), known))
     }
 
-    /// Learns the cluster's identity from `snapshot`. Only for an observer whose memory of it an operator can
+    /// Learns the cluster's identity from `view`. Only for an observer whose memory of it an operator can
     /// correct; the recovery daemon keeps its own in its audit.
-    pub fn learn_cluster(&mut self, snapshot: &ClusterView) {
-        let [id] = &snapshot.cluster_ids[..] else { return };
-        let is_asked = |address: &String| snapshot.nodes.iter().any(|n| n.address == *address);
+    pub fn learn_cluster(&mut self, view: &ClusterView) {
+        let [id] = &view.cluster_ids[..] else { return };
+        let is_asked = |address: &String| view.nodes.iter().any(|n| n.address == *address);
         let nodes = match &self.cluster {
             Some(known) if known.cluster_id == *id => {
                 known.nodes.iter().filter(|address| is_asked(address)).cloned().collect()
             }
             Some(known)
                 if known.nodes.iter().any(is_asked)
-                    && !snapshot.reporting().any(|(_, r)| known.was_restored_as(&r.status)) =>
+                    && !view.reporting().any(|(_, r)| known.was_restored_as(&r.status)) =>
             {
                 return;
             }
             _ => BTreeSet::new(),
         };
-        let members = snapshot.reporting().filter(|(_, r)| r.status.cluster_id.is_some());
+        let members = view.reporting().filter(|(_, r)| r.status.cluster_id.is_some());
         let nodes = members.map(|(node, _)| node.address.clone()).chain(nodes).collect();
         self.cluster = Some(KnownCluster { cluster_id: id.clone(), nodes });
     }

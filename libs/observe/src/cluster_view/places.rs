@@ -1,8 +1,8 @@
-//! PURE. The positions of a name, an address and a node's links in a snapshot.
+//! PURE. The positions of a name, an address and a node's links in a view.
 //!
 //! Detectors ask for a node by its name in every round of the window; among many nodes a walk through
 //! all of them for each question is what a round costs. The index is made at the first question and
-//! goes with no copy. What it says is checked against the snapshot, so that it can be old and never
+//! goes with no copy. What it says is checked against the view, so that it can be old and never
 //! wrong.
 
 use super::{Link, NodeView};
@@ -18,7 +18,7 @@ struct Index {
     rows: HashMap<String, Range<usize>>,
 }
 
-/// The index of one snapshot.
+/// The index of one view.
 #[derive(Debug, Default)]
 pub struct Places(OnceLock<Index>);
 
@@ -29,7 +29,7 @@ impl Clone for Places {
     }
 }
 
-/// It says nothing that the snapshot does not say.
+/// It says nothing that the view does not say.
 impl PartialEq for Places {
     fn eq(&self, _: &Self) -> bool {
         true

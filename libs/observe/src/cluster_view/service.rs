@@ -1,18 +1,20 @@
-//! PURE. Whether the cluster accepts tasks, from what its leader would answer and what it did answer.
+//! PURE. Whether the cluster accepts tasks, from what its leader would answer, what it did answer, and the probes.
 //!
 //! No detector has a say in this, so an outage shows even if nothing knows its cause.
 
 use super::memory::is_starting;
-use super::{ClusterView, Memory, NodeState, NodeView, reporting};
+use super::{ClusterView, Memory, NodeState, NodeView, probes, reporting};
 use crate::report::{seconds_between, shorten};
 use api::cluster::{HealthStatus, Report, Role};
 use api::service::{Obstacle, Reason, Service};
 use serde::{Deserialize, Serialize};
 
 /// Writes that wait or fail for this long are an outage.
-const OUTAGE_MS: u64 = 1_500;
+pub(super) const OUTAGE_MS: u64 = 1_500;
 /// A peer that was silent for this long is not counted on, even if its connection is still open.
-const SILENT_MS: u64 = 1_500;
+pub(crate) const SILENT_MS: u64 = 1_500;
+/// How the headline begins while tasks are accepted and no worker fetches them.
+const NO_WORK: &str = "No tests are running";
 const COMMITS_NOTHING: &str = "leads, but commits nothing";
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,6 +66,9 @@ pub struct ServiceHealth {
     pub state: ServiceState,
     /// The same in words, with the reason for an outage.
     pub headline: String,
+    /// Whether tasks are accepted, but no worker fetches them.
+    #[serde(default)]
+    pub work_stalled: bool,
 }
 
 impl ServiceHealth {
@@ -72,25 +77,47 @@ impl ServiceHealth {
         self.state == ServiceState::NotServing
     }
 
+    /// The headline without its reason.
+    pub fn title(&self) -> &'static str {
+        if self.work_stalled { NO_WORK } else { self.state.title() }
+    }
+
     fn of(state: ServiceState) -> Self {
-        ServiceHealth { state, headline: state.title().to_owned() }
+        ServiceHealth { state, headline: state.title().to_owned(), work_stalled: false }
     }
 
     fn outage(why: &str) -> Self {
         let state = ServiceState::NotServing;
-        ServiceHealth { state, headline: format!("{}: {why}", state.title()) }
+        ServiceHealth { state, headline: format!("{}: {why}", state.title()), work_stalled: false }
     }
 }
 
-pub(super) fn judge(snapshot: &ClusterView, memory: &Memory) -> ServiceHealth {
-    let Some((leader, report)) = snapshot.acting_leader() else {
-        return if is_brief_election(snapshot, memory) {
-            serving(snapshot)
+pub(super) fn judge(view: &ClusterView, memory: &Memory) -> ServiceHealth {
+    let health = by_reports(view, memory);
+    if health.is_out() || health.state == ServiceState::Maintenance {
+        return health;
+    }
+    if let Some(why) = probes::refusal(view, memory) {
+        return ServiceHealth::outage(&why);
+    }
+    match probes::stalled_work(view, memory).filter(|_| health.state.accepts_tasks()) {
+        Some(why) => ServiceHealth { headline: format!("{NO_WORK}: {why}"), work_stalled: true, ..health },
+        None => health,
+    }
+}
+
+fn by_reports(view: &ClusterView, memory: &Memory) -> ServiceHealth {
+    let Some((leader, report)) = view.acting_leader() else {
+        let is_led = view.leader.is_some() && view.passes_probe();
+        return if is_led && view.work.as_ref().is_some_and(|work| work.maintenance.enabled) {
+            ServiceHealth::of(ServiceState::Maintenance)
+        } else if is_led || is_brief_election(view, memory) {
+            serving(view)
         } else {
-            without_leader(snapshot)
+            without_leader(view)
         };
     };
-    if !snapshot.has_majority() {
+    if !view.has_majority() {
         return ServiceHealth::outage("a majority of the voters is not up");
     }
     if report.status.maintenance.enabled {
@@ -98,17 +125,17 @@ pub(super) fn judge(snapshot: &ClusterView, memory: &Memory) -> ServiceHealth {
     }
     // On slow links, a leader may be deposed before its first commit. Only a commit ends an outage.
     let is_unproven = memory.service == ServiceState::NotServing
-        && snapshot.cluster_ids.len() == 1
-        && snapshot.highest_commit <= memory.highest_commit
+        && view.cluster_ids.len() == 1
+        && view.highest_commit <= memory.highest_commit
         && report.status.commit_index < report.status.last_log_index;
-    match refusal(snapshot, leader, report).or_else(|| is_unproven.then(|| COMMITS_NOTHING.into())) {
+    match refusal(view, leader, report).or_else(|| is_unproven.then(|| COMMITS_NOTHING.into())) {
         Some(why) => ServiceHealth::outage(&format!("{} {why}", leader.name())),
-        None => serving(snapshot),
+        None => serving(view),
     }
 }
 
-fn serving(snapshot: &ClusterView) -> ServiceHealth {
-    ServiceHealth::of(if snapshot.quorum.can_lose == 0 {
+fn serving(view: &ClusterView) -> ServiceHealth {
+    ServiceHealth::of(if view.quorum.can_lose == 0 {
         ServiceState::ServingWithoutSpare
     } else {
         ServiceState::Serving
@@ -116,48 +143,52 @@ fn serving(snapshot: &ClusterView) -> ServiceHealth {
 }
 
 /// Nodes hold a request while they elect a leader, so an election that has just begun fails no client.
-fn is_brief_election(snapshot: &ClusterView, memory: &Memory) -> bool {
+fn is_brief_election(view: &ClusterView, memory: &Memory) -> bool {
     let only_waits = |service: &Service| {
         service.failing_ms < OUTAGE_MS
             && service.refuses.as_ref().is_none_or(|obstacle| obstacle.reason == Reason::NoLeader)
     };
     // Two rounds in a row may each catch an election, with a leader in between.
-    let limit_ms = if snapshot.highest_commit > memory.highest_commit { 3 * OUTAGE_MS } else { OUTAGE_MS };
-    let voters = || {
-        snapshot
-            .quorum
-            .reporting
-            .iter()
-            .filter_map(|voter| snapshot.node(voter))
-            .filter(|node| node.persists())
-    };
+    let limit_ms = if view.highest_commit > memory.highest_commit { 3 * OUTAGE_MS } else { OUTAGE_MS };
+    let voters =
+        || view.quorum.reporting.iter().filter_map(|voter| view.node(voter)).filter(|node| node.persists());
     memory.service.accepts_tasks()
-        && memory.majority_led_at.is_some_and(|at| seconds_between(at, snapshot.at) * 1e3 < limit_ms as f64)
-        && voters().count() >= snapshot.quorum.majority.max(1)
+        && memory.majority_led_at.is_some_and(|at| seconds_between(at, view.at) * 1e3 < limit_ms as f64)
+        && voters().count() >= view.quorum.majority.max(1)
         && voters().filter_map(|node| node.service.as_ref()).all(only_waits)
-        && !snapshot.reporting().all(|(_, report)| follows_unseen_leader(snapshot, report))
+        && !view.reporting().all(|(_, report)| follows_unseen_leader(view, report))
 }
 
-fn follows_unseen_leader(snapshot: &ClusterView, report: &Report) -> bool {
+fn follows_unseen_leader(view: &ClusterView, report: &Report) -> bool {
     let leader = report.status.current_leader.as_deref();
-    leader.is_some_and(|leader| snapshot.report_of(leader).is_none() && hears(report, leader))
+    leader.is_some_and(|leader| view.report_of(leader).is_none() && hears(report, leader))
 }
 
-fn without_leader(snapshot: &ClusterView) -> ServiceHealth {
+/// The leader of the term, if it gives no report but a follower hears it.
+pub(super) fn unseen_leader(nodes: &[NodeView], term: u64) -> Option<String> {
+    let mut named =
+        reporting(nodes).filter(|(_, report)| report.status.term == term).filter_map(|(_, report)| {
+            report.status.current_leader.as_ref().filter(|leader| hears(report, leader))
+        });
+    named
+        .find(|leader| nodes.iter().any(|n| n.name() == *leader && n.report.is_none() && n.is_heard))
+        .cloned()
+}
+
+fn without_leader(view: &ClusterView) -> ServiceHealth {
     let is_out = |node: &&NodeView| matches!(node.state, NodeState::Down { .. }) || node.is_unresponsive();
-    if snapshot.reporting().next().is_none() {
-        return match snapshot.nodes.iter().filter(is_out).count() * 2 > snapshot.nodes.len() {
+    if view.reporting().next().is_none() {
+        return match view.nodes.iter().filter(is_out).count() * 2 > view.nodes.len() {
             true => ServiceHealth::outage("no node answers"),
             false => ServiceHealth::of(ServiceState::Unknown),
         };
     }
-    if snapshot.reporting().any(|(_, report)| follows_unseen_leader(snapshot, report)) {
-        let fails =
-            snapshot.nodes.iter().filter_map(|n| n.service.as_ref()).any(|s| s.failing_ms >= OUTAGE_MS);
+    if view.reporting().any(|(_, report)| follows_unseen_leader(view, report)) {
+        let fails = view.nodes.iter().filter_map(|n| n.service.as_ref()).any(|s| s.failing_ms >= OUTAGE_MS);
         return match fails
-            || snapshot
+            || view
                 .reporting()
-                .filter_map(|(_, r)| snapshot.node(r.status.current_leader.as_ref()?))
+                .filter_map(|(_, r)| view.node(r.status.current_leader.as_ref()?))
                 .any(NodeView::is_unresponsive)
         {
             true => ServiceHealth::outage("the leader does not answer"),
@@ -165,24 +196,27 @@ fn without_leader(snapshot: &ClusterView) -> ServiceHealth {
         };
     }
     ServiceHealth::outage(match () {
-        () if snapshot.reporting().all(|(_, report)| is_starting(&report.status)) => {
+        () if view.reporting().all(|(_, report)| is_starting(&report.status)) => {
             "the nodes that answer are still starting"
         }
-        () if snapshot.quorum.voters.is_empty() => "no cluster is founded yet",
-        () if snapshot.quorum.is_met() => "there is no leader",
+        () if view.quorum.voters.is_empty() => "no cluster is founded yet",
+        () if view.quorum.is_met() => "there is no leader",
+        () if view.nodes.iter().any(|node| node.report.is_none() && !is_out(&node)) => {
+            "a majority of the voters does not answer"
+        }
         () => "a majority of the voters is not up",
     })
 }
 
 /// Why the leader takes no task, as the words after its name.
-fn refusal(snapshot: &ClusterView, leader: &NodeView, report: &Report) -> Option<String> {
+fn refusal(view: &ClusterView, leader: &NodeView, report: &Report) -> Option<String> {
     let Some(service) = &leader.service else {
         return fails_check(report, "disk").then(|| "has a full disk".to_owned());
     };
     // A client that is turned away asks another node, which forwards on a connection that it has kept.
     let has_other_door =
-        snapshot.nodes.iter().any(|node| node.takes_part() && node.obstacle(Reason::Connections).is_none());
-    if let Some(obstacle) = service.refuses.as_ref().or_else(|| snapshot.task_limit())
+        view.nodes.iter().any(|node| node.takes_part() && node.obstacle(Reason::Connections).is_none());
+    if let Some(obstacle) = service.refuses.as_ref().or_else(|| view.task_limit())
         && !(obstacle.reason == Reason::Connections && has_other_door && service.failing_ms < OUTAGE_MS)
     {
         return Some(match obstacle.reason {

@@ -59,14 +59,14 @@ impl Standing {
 }
 
 /// The status of `node` among the others.
-pub(super) fn of(snapshot: &ClusterView, node: &NodeView) -> Standing {
+pub(super) fn of(view: &ClusterView, node: &NodeView) -> Standing {
     match &node.report {
-        Some(report) => reporting(snapshot, node, report),
+        Some(report) => reporting(view, node, report),
         None => silent(node),
     }
 }
 
-fn reporting(snapshot: &ClusterView, node: &NodeView, report: &Report) -> Standing {
+fn reporting(view: &ClusterView, node: &NodeView, report: &Report) -> Standing {
     if is_starting(&report.status) {
         return Standing::Starting;
     }
@@ -78,10 +78,10 @@ fn reporting(snapshot: &ClusterView, node: &NodeView, report: &Report) -> Standi
     let lacks_only_a_leader = failing.peek().is_some() && failing.all(|check| check.name == "leader");
     match report.health.status {
         HealthStatus::Failing if !lacks_only_a_leader => Standing::Failing,
-        _ if !snapshot.has_majority() => Standing::WaitsForMajority,
+        _ if !view.has_majority() => Standing::WaitsForMajority,
         HealthStatus::Failing => Standing::WaitsForLeader,
         // Between two leaders everyone is degraded for a moment.
-        HealthStatus::Degraded if snapshot.leader.is_some() => Standing::Degraded,
+        HealthStatus::Degraded if view.leader.is_some() => Standing::Degraded,
         _ => Standing::Well,
     }
 }

@@ -17,51 +17,47 @@ const MAX_CLAUSES: usize = 7;
 
 /// The sentence and its severity, given what the detectors found: nothing is called healthy while
 /// something is known to be wrong with it.
-pub(super) fn judge(snapshot: &ClusterView, findings: &[Finding]) -> (String, Severity) {
-    let (mut sentence, mut severity) = of_nodes(snapshot, findings);
-    if snapshot.service.is_out() && snapshot.leader.is_some() && snapshot.has_majority() {
-        (sentence, severity) = (format!("{}; {sentence}", snapshot.service.headline), Severity::Critical);
+pub(super) fn judge(view: &ClusterView, findings: &[Finding]) -> (String, Severity) {
+    let (mut sentence, mut severity) = of_nodes(view, findings);
+    if view.service.is_out() && view.leader.is_some() && view.has_majority() {
+        (sentence, severity) = (format!("{}; {sentence}", view.service.headline), Severity::Critical);
+    }
+    if view.service.work_stalled {
+        (sentence, severity) = (format!("{}; {sentence}", view.service.headline), Severity::Critical);
     }
     add_findings(findings, &mut sentence, &mut severity);
     (sentence, severity)
 }
 
-fn of_nodes(snapshot: &ClusterView, findings: &[Finding]) -> (String, Severity) {
-    let total = snapshot.nodes.len() - snapshot.non_members.len();
-    let reporting = snapshot.reporting().count();
+fn of_nodes(view: &ClusterView, findings: &[Finding]) -> (String, Severity) {
+    let total = view.nodes.len() - view.non_members.len();
+    let reporting = view.reporting().count();
     if reporting == 0 {
-        return nobody(snapshot, total);
+        return nobody(view, total);
     }
-    if snapshot.cluster_ids.len() > 1 {
-        let ids = snapshot.cluster_ids.join(", ");
+    if view.cluster_ids.len() > 1 {
+        let ids = view.cluster_ids.join(", ");
         return (
-            format!("{} clusters under one configuration: {ids}", snapshot.cluster_ids.len()),
+            format!("{} clusters under one configuration: {ids}", view.cluster_ids.len()),
             Severity::Critical,
         );
     }
-    let top: Vec<&str> = snapshot
-        .leaders
-        .iter()
-        .filter(|c| c.term == snapshot.highest_term)
-        .map(|c| c.node_id.as_str())
-        .collect();
+    let top: Vec<&str> =
+        view.leaders.iter().filter(|c| c.term == view.highest_term).map(|c| c.node_id.as_str()).collect();
     if top.len() > 1 {
         let names = top.join(" and ");
-        return (
-            format!("Split brain: {names} both lead term {}", snapshot.highest_term),
-            Severity::Critical,
-        );
+        return (format!("Split brain: {names} both lead term {}", view.highest_term), Severity::Critical);
     }
     let accused = |node: &NodeView| {
         findings.iter().any(|f| f.severity > Severity::Info && f.nodes.iter().any(|n| n == node.name()))
     };
-    let healthy = snapshot.nodes.iter().filter(|n| snapshot.standing(n).is_sound() && !accused(n)).count();
-    let quorum = &snapshot.quorum;
-    let (mut sentence, mut severity) = match &snapshot.leader {
+    let healthy = view.nodes.iter().filter(|n| view.standing(n).is_sound() && !accused(n)).count();
+    let quorum = &view.quorum;
+    let (mut sentence, mut severity) = match &view.leader {
         None if quorum.voters.is_empty() => {
             (format!("{reporting} of {total} report, no cluster founded yet"), Severity::Warning)
         }
-        _ if !snapshot.has_majority() => {
+        _ if !view.has_majority() => {
             let (up, voters) = (quorum.reporting.len(), quorum.voters.len());
             let head = format!("No majority ({up} of {voters} voters up): no task is accepted or assigned");
             (head, Severity::Critical)
@@ -69,21 +65,21 @@ fn of_nodes(snapshot: &ClusterView, findings: &[Finding]) -> (String, Severity) 
         Some(leader) => {
             let tight = quorum.can_lose == 0 && quorum.voters.len() > 2;
             let severity = if healthy < total || tight { Severity::Warning } else { Severity::Info };
-            let since = since(snapshot).unwrap_or_default();
+            let since = since(view).unwrap_or_default();
             (format!("{healthy} of {total} healthy, leader {leader}{since}, {}", spare(quorum)), severity)
         }
         None => {
-            let seconds = snapshot.leaderless_seconds.unwrap_or(0.0);
+            let seconds = view.leaderless_seconds.unwrap_or(0.0);
             let severity =
                 if seconds > LEADERLESS_CRITICAL_SECONDS { Severity::Critical } else { Severity::Warning };
             (format!("{healthy} of {total} healthy, no leader"), severity)
         }
     };
-    for clause in exceptions(snapshot) {
+    for clause in exceptions(view) {
         sentence.push_str("; ");
         sentence.push_str(&clause);
     }
-    if let Some(work) = &snapshot.work
+    if let Some(work) = &view.work
         && work.maintenance.enabled
     {
         sentence.push_str("; maintenance is on: nothing new starts until `holdfast maintenance disable`");
@@ -107,24 +103,24 @@ fn spare(quorum: &Quorum) -> String {
 }
 
 /// What to do first if too few nodes run: which to start, and which to leave alone.
-pub(super) fn advice(snapshot: &ClusterView) -> String {
-    let quorum = &snapshot.quorum;
-    if snapshot.lost_cluster.is_some() {
+pub(super) fn advice(view: &ClusterView) -> String {
+    let quorum = &view.quorum;
+    if view.lost_cluster.is_some() {
         return "Stop the nodes. If their old data still exists, put it back and start them; otherwise restore a backup."
             .to_owned();
     }
-    if snapshot.reporting().next().is_none() {
-        let is_down = |n: &&NodeView| matches!(snapshot.standing(n), Standing::Down | Standing::Stopped);
-        let down: Vec<&str> = snapshot.nodes.iter().filter(is_down).map(NodeView::name).collect();
+    if view.reporting().next().is_none() {
+        let is_down = |n: &&NodeView| matches!(view.standing(n), Standing::Down | Standing::Stopped);
+        let down: Vec<&str> = view.nodes.iter().filter(is_down).map(NodeView::name).collect();
         return if down.is_empty() { String::new() } else { format!("Start {}.", listed(&down, "and")) };
     }
     let missing = quorum.majority.saturating_sub(quorum.reporting.len());
-    if missing == 0 || snapshot.has_majority() {
+    if missing == 0 || view.has_majority() {
         return String::new();
     }
     let voters_that = |stand: &[Standing]| -> Vec<&str> {
-        let stands = |n: &&NodeView| snapshot.is_voter(n.name()) && stand.contains(&snapshot.standing(n));
-        snapshot.nodes.iter().filter(stands).map(NodeView::name).collect()
+        let stands = |n: &&NodeView| view.is_voter(n.name()) && stand.contains(&view.standing(n));
+        view.nodes.iter().filter(stands).map(NodeView::name).collect()
     };
     let starting = voters_that(&[Standing::Starting]);
     let down = voters_that(&[Standing::Down, Standing::Stopped]);
@@ -166,10 +162,10 @@ fn listed(names: &[&str], word: &str) -> String {
 }
 
 /// ` since 14:02`, with the date if that was another day.
-fn since(snapshot: &ClusterView) -> Option<String> {
-    let since = snapshot.leader_since?;
+fn since(view: &ClusterView) -> Option<String> {
+    let since = view.leader_since?;
     let day = |at: jiff::Timestamp| at.strftime("%Y-%m-%d").to_string();
-    let form = if day(since) == day(snapshot.at) { "%H:%M" } else { "%m-%d %H:%M" };
+    let form = if day(since) == day(view.at) { "%H:%M" } else { "%m-%d %H:%M" };
     Some(format!(" since {}", since.strftime(form)))
 }
 
@@ -183,7 +179,7 @@ fn add_findings(findings: &[Finding], sentence: &mut String, severity: &mut Seve
             true => sentence.contains(&title),
             false => finding.nodes.iter().all(is_said),
         };
-        if matches!(finding.cause, Cause::Crashed | Cause::Stopped) || is_known {
+        if matches!(finding.cause, Cause::Crashed | Cause::Stopped | Cause::NoWorkers) || is_known {
             continue;
         }
         sentence.push_str("; ");
@@ -195,8 +191,8 @@ fn add_findings(findings: &[Finding], sentence: &mut String, severity: &mut Seve
 }
 
 /// No node reports. Refusals are answers; anything else may be our own network.
-fn nobody(snapshot: &ClusterView, total: usize) -> (String, Severity) {
-    let down = snapshot.nodes.iter().filter(|n| matches!(n.state, NodeState::Down { .. })).count();
+fn nobody(view: &ClusterView, total: usize) -> (String, Severity) {
+    let down = view.nodes.iter().filter(|n| matches!(n.state, NodeState::Down { .. })).count();
     if total > 0 && down >= total {
         return (format!("All {total} nodes are down: every connection is refused"), Severity::Critical);
     }
@@ -206,21 +202,21 @@ fn nobody(snapshot: &ClusterView, total: usize) -> (String, Severity) {
             Severity::Critical,
         );
     }
-    if snapshot.service.is_out() {
+    if view.service.is_out() {
         return ("The nodes accept connections, but none answers".to_owned(), Severity::Critical);
     }
     (format!("This monitor reaches none of {total} nodes; that says nothing about them"), Severity::Warning)
 }
 
 /// A clause for each node that is not healthy, up to a number.
-fn exceptions(snapshot: &ClusterView) -> Vec<String> {
+fn exceptions(view: &ClusterView) -> Vec<String> {
     let mut clauses: Vec<String> = Vec::new();
     let mut more = 0_usize;
-    for node in &snapshot.nodes {
-        let standing = snapshot.standing(node);
+    for node in &view.nodes {
+        let standing = view.standing(node);
         // That there is no leader, the sentence has said.
         if matches!(standing, Standing::Well | Standing::WaitsForLeader)
-            || snapshot.non_members.iter().any(|name| name == node.name())
+            || view.non_members.iter().any(|name| name == node.name())
         {
             continue;
         }

@@ -17,7 +17,7 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
     let mut findings = Vec::new();
     for node in &now.nodes {
         let is_bad = |s: &ClusterView| {
-            s.node_at(&node.address).is_some_and(|n| n.failure.as_ref().is_some_and(ScrapeFailure::answered))
+            s.node_at(&node.address).is_some_and(|n| n.failure.as_ref().is_some_and(is_no_report))
         };
         let held = window.held(now, is_bad);
         if let Some(failure) = &node.failure
@@ -43,9 +43,14 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
     findings
 }
 
+/// A refused token has its own cause.
+fn is_no_report(failure: &ScrapeFailure) -> bool {
+    failure.answered() && !matches!(failure, ScrapeFailure::HttpStatus { status: 401 | 403, .. })
+}
+
 /// Who answers at an address.
-fn node_id_at<'a>(snapshot: &'a ClusterView, address: &str) -> Option<&'a str> {
-    Some(snapshot.node_at(address)?.report.as_ref()?.status.node_id.as_str())
+fn node_id_at<'a>(view: &'a ClusterView, address: &str) -> Option<&'a str> {
+    Some(view.node_at(address)?.report.as_ref()?.status.node_id.as_str())
 }
 
 /// Two nodes behind one address: its node id went to and fro.
@@ -106,9 +111,9 @@ fn other_release(now: &ClusterView, window: &Window, limits: &Limits) -> Option<
 }
 
 /// Node ids that one and the same process gave at more than one address.
-fn listed_twice(snapshot: &ClusterView) -> Vec<(String, Vec<String>)> {
+fn listed_twice(view: &ClusterView) -> Vec<(String, Vec<String>)> {
     let mut processes: BTreeMap<(&str, &str), Vec<String>> = BTreeMap::new();
-    for (node, report) in snapshot.reporting().filter(|(_, r)| !r.status.boot_nonce.is_empty()) {
+    for (node, report) in view.reporting().filter(|(_, r)| !r.status.boot_nonce.is_empty()) {
         let process = (report.status.node_id.as_str(), report.status.boot_nonce.as_str());
         processes.entry(process).or_default().push(node.address.clone());
     }

@@ -1,6 +1,6 @@
 //! Certificate: a node's certificate has expired, or is not accepted for another reason.
 //!
-//! Connections outlive the certificate that they began with, so a node may still report while its peers refuse it.
+//! Connections outlive the certificate that they began with, so a node may still report while new clients refuse it.
 
 use super::{Cause, Finding, Limits, Window};
 use crate::ScrapeFailure;
@@ -22,7 +22,11 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
 }
 
 fn fault(at: &ClusterView, node: &NodeView) -> Option<String> {
+    let probed = node.probe.as_ref().and_then(|probe| probe.failure.as_ref());
     match &node.failure {
+        _ if node.probe_phase() == Some(api::probe::Phase::Handshake) => {
+            probed.map(|found| found.detail.clone())
+        }
         Some(ScrapeFailure::Certificate { fault }) => Some(fault.clone()),
         Some(_) => None,
         None => node.report.as_ref()?.status.peers.iter().filter(|peer| !peer.reachable).find_map(|peer| {

@@ -14,11 +14,19 @@ use std::collections::BTreeMap;
 type Pair<'a> = ((&'a str, &'a str), i64);
 
 /// The larger of what the two nodes of each pair say of each other.
-fn pairs(snapshot: &ClusterView) -> Vec<Pair<'_>> {
+fn pairs(view: &ClusterView) -> Vec<Pair<'_>> {
     let mut found: BTreeMap<(&str, &str), i64> = BTreeMap::new();
-    for (node, report) in snapshot.reporting() {
+    for (node, report) in view.reporting() {
         for peer in report.status.peers.iter().filter(|peer| peer.reachable) {
             let Some(offset_ms) = peer.clock_offset_ms else { continue };
+            // A link that is slow in one direction feigns an offset of up to half its round trip.
+            let link = node.witness.as_ref().and_then(|witness| witness.links.get(&peer.node_id));
+            if link
+                .and_then(|link| link.shortest_rtt_ms)
+                .is_some_and(|ms| ms * 0.6 > offset_ms.unsigned_abs() as f64)
+            {
+                continue;
+            }
             let (name, peer) = (node.name(), peer.node_id.as_str());
             let (pair, offset_ms) =
                 if name < peer { ((name, peer), offset_ms) } else { ((peer, name), -offset_ms) };
@@ -31,8 +39,8 @@ fn pairs(snapshot: &ClusterView) -> Vec<Pair<'_>> {
     found.into_iter().collect()
 }
 
-fn beyond(snapshot: &ClusterView, limit_ms: u64) -> Vec<Pair<'_>> {
-    let mut found = pairs(snapshot);
+fn beyond(view: &ClusterView, limit_ms: u64) -> Vec<Pair<'_>> {
+    let mut found = pairs(view);
     found.retain(|(_, offset_ms)| offset_ms.unsigned_abs() > limit_ms);
     found
 }

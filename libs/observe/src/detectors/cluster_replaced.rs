@@ -2,7 +2,7 @@
 //!
 //! Nodes whose data directories vanished do what nodes do at their first start: they found a cluster, and it
 //! is healthy. Only the memory of an observer tells that from a new installation
-//! ([`crate::snapshot::Memory`]). The finding stays until the known cluster is back, a restored backup of it
+//! ([`crate::cluster_view::Memory`]). The finding stays until the known cluster is back, a restored backup of it
 //! answers, or an operator accepts the new one. Its kind is that of two clusters seen at once.
 
 use super::{Cause, Finding, Limits, Window};

@@ -38,7 +38,7 @@ fn of_node(node: &NodeView, now: &ClusterView, window: &Window, limits: &Limits)
         None => answers_nothing(&node.address, now, window, limits).into_iter().collect(),
     };
     let longest = signs.iter().map(|(_, held, _)| *held).max_by_key(|held| held.rounds)?;
-    let cause = signs.iter().map(|(cause, ..)| *cause).min()?;
+    let cause = signs.iter().map(|(cause, ..)| *cause).reduce(|a, b| if b.explains(a) { b } else { a })?;
     let evidence = signs.into_iter().map(|(.., text)| text).collect();
     let nodes = vec![node.name().to_owned()];
     // If another node leads, runs continue.

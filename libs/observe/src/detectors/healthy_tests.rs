@@ -214,7 +214,7 @@ impl Cluster {
                 Ok(self.report(n, late_ms, away))
             };
             let at = reports::after(self.seconds + self.skew_seconds);
-            NodeReport { service: None, address: address(n), at, took_ms: late_ms as f64, outcome }
+            NodeReport::new(address(n), at, late_ms as f64, outcome)
         };
         (1..=members).map(answer).collect()
     }

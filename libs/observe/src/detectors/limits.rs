@@ -1,6 +1,7 @@
 //! PURE. Where "too much" begins.
 
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// The limits of all detectors. Every one may be set in the config file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -103,6 +104,19 @@ impl Limits {
             cpu_wait_percent: self.cpu_wait_percent / 2.0,
             ..self.clone()
         }
+    }
+
+    /// The limits that differ from the defaults. A daemon has its own keys for confirmations and the grace of a stop.
+    pub fn changed(&self) -> BTreeMap<String, f64> {
+        let defaults = serde_json::json!(Limits::default());
+        let serde_json::Value::Object(own) = serde_json::json!(self) else { return BTreeMap::new() };
+        let shared = own
+            .into_iter()
+            .filter(|(key, _)| !["confirmations", "stop_grace_seconds"].contains(&key.as_str()));
+        shared
+            .filter(|(key, value)| defaults[key] != *value)
+            .filter_map(|(key, value)| Some((key, value.as_f64()?)))
+            .collect()
     }
 
     /// What is wrong with them, each as key and reason.

@@ -1,4 +1,4 @@
-//! PURE. Names what is wrong: one file a fault, each a function of the present snapshot, the ones
+//! PURE. Names what is wrong: one file a fault, each a function of the present view, the ones
 //! before it and the limits.
 //!
 //! Invariants:
@@ -22,6 +22,8 @@ mod database_corruption;
 mod deadlock;
 mod forgotten_voter;
 mod limits;
+mod link_quality;
+mod location;
 mod log_corruption;
 mod log_growth;
 mod network_partition;
@@ -70,6 +72,8 @@ pub fn detect_all(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Fi
     let detectors = [
         process_crash::detect,
         network_partition::detect,
+        location::detect,
+        link_quality::detect,
         database_corruption::detect,
         log_corruption::detect,
         split_brain::detect,

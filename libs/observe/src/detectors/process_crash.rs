@@ -14,15 +14,13 @@ use crate::cluster_view::{ClusterView, NodeState, NodeView};
 use crate::finding::Severity;
 use crate::report::{Span, seconds_between};
 
-fn is_down(snapshot: &ClusterView, address: &str) -> bool {
+fn is_down(view: &ClusterView, address: &str) -> bool {
     let has_gone = |node: &NodeView| match node.state {
         NodeState::Reporting => false,
         NodeState::Down { .. } => true,
-        NodeState::Unknown { .. } => {
-            node.stopped_at.is_some() && snapshot.heard_by(node.name()).next().is_none()
-        }
+        NodeState::Unknown { .. } => node.stopped_at.is_some() && view.heard_by(node.name()).next().is_none(),
     };
-    snapshot.node_at(address).is_some_and(has_gone)
+    view.node_at(address).is_some_and(has_gone)
 }
 
 /// A finding for each node that was down in `confirmations` rounds.

@@ -73,7 +73,7 @@ fn is_held_up(name: &str, now: &ClusterView, window: &Window) -> bool {
     let missed = window
         .recent(now, CPU_MEMORY_SECONDS)
         .filter_map(|s| s.node(name))
-        .filter(|node| node.is_unresponsive());
+        .filter(|node| node.accepts_silently());
     missed.count() as u64 + super::term_divergence::dropouts(now, window, name, CPU_MEMORY_SECONDS) >= 3
 }
 
@@ -161,7 +161,12 @@ fn task_limit(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Fin
 /// A limit that refuses runs, or requests with a key, while other submissions succeed.
 fn limit_for_some(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     let leader = now.acting_leader()?.0;
-    let error = leader.service.as_ref()?.last_error.as_ref().filter(|error| error.contains("(setting "))?;
+    let error = leader
+        .service
+        .as_ref()?
+        .last_error
+        .as_ref()
+        .filter(|error| crate::sentences::names_a_setting(error))?;
     let refused = |s: &ClusterView| {
         Some(s.service_of(leader.name())?.refusals.get(Reason::TaskLimit.as_str()).copied().unwrap_or(0))
     };

@@ -16,7 +16,9 @@ const RETURN_SECONDS: f64 = 50.0;
 /// One finding for the cluster, or one for each node that fails its own clients.
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     // Voters that elect no leader have their own detector.
-    let held = window.held(now, |s| s.service.is_out() && !(s.quorum.is_met() && s.leaders.is_empty()));
+    let held = window.held(now, |s| {
+        s.service.is_out() && !(s.quorum.is_met() && s.leaders.is_empty() && s.leader.is_none())
+    });
     // A cluster that is starting gets longer, and one whose voters have just come back gets a moment.
     let has_served = window.recent(now, RETURN_SECONDS).any(|s| s.leader.is_some());
     let is_recovering = window.recent(now, HOLD_SECONDS).any(|then| has_improved(then, now))

@@ -17,19 +17,21 @@ use crate::report::Span;
 const CATCHING_UP_SECONDS: f64 = 30.0;
 /// Over how long a log's syncs are looked at, seconds.
 const SYNC_SECONDS: f64 = 10.0;
+/// The same for their median, which a single slow sync does not move.
+const TYPICAL_SYNC_SECONDS: f64 = 3.5;
 /// Fewer syncs than this in that time say nothing.
 const LEAST_SYNCS: u64 = 2;
 
 /// A voter that the leader hears. Without a quorum of reports the end of the log is unknown.
-fn is_linked(snapshot: &ClusterView, name: &str) -> bool {
-    let Some(leader) = snapshot.leader.as_deref().filter(|_| snapshot.quorum.is_met()) else { return false };
+fn is_linked(view: &ClusterView, name: &str) -> bool {
+    let Some(leader) = view.leader.as_deref().filter(|_| view.quorum.is_met()) else { return false };
     leader != name
-        && snapshot.is_voter(name)
-        && snapshot.link(leader, name).is_some_and(|l| l.hearing == Hearing::Hears)
+        && view.is_voter(name)
+        && view.link(leader, name).is_some_and(|l| l.hearing == Hearing::Hears)
 }
 
-fn is_behind(snapshot: &ClusterView, name: &str, lag_entries: u64) -> bool {
-    is_linked(snapshot, name) && snapshot.lag_entries(name).is_some_and(|lag| lag > lag_entries)
+fn is_behind(view: &ClusterView, name: &str, lag_entries: u64) -> bool {
+    is_linked(view, name) && view.lag_entries(name).is_some_and(|lag| lag > lag_entries)
 }
 
 /// A finding for each voter whose lag or slowness held.
@@ -89,11 +91,17 @@ fn own_delay_ms(at: &ClusterView, name: &str) -> f64 {
     if trips.len() < 2 { 0.0 } else { trips.into_iter().fold(f64::MAX, f64::min) }
 }
 
-/// A quantile of the node's log syncs of the last seconds, in milliseconds.
-pub(super) fn sync_ms(at: &ClusterView, window: &Window, name: &str, quantile: f64) -> Option<f64> {
+/// The median of the node's last log syncs, in milliseconds. An observer with long intervals looks further back.
+pub(super) fn typical_sync_ms(at: &ClusterView, window: &Window, name: &str) -> Option<f64> {
+    sync_ms(at, window, name, 0.5, TYPICAL_SYNC_SECONDS)
+        .or_else(|| sync_ms(at, window, name, 0.5, SYNC_SECONDS))
+}
+
+/// A quantile of the node's log syncs of the last `seconds`, in milliseconds.
+fn sync_ms(at: &ClusterView, window: &Window, name: &str, quantile: f64, seconds: f64) -> Option<f64> {
     let report = at.report_of(name)?;
     let earlier = window
-        .recent(at, SYNC_SECONDS)
+        .recent(at, seconds)
         .filter_map(|s| s.report_of(name))
         .take_while(|r| r.status.boot_nonce == report.status.boot_nonce)
         .last()?;
@@ -109,7 +117,10 @@ fn ack_ms(at: &ClusterView, window: &Window, name: &str) -> Option<(f64, f64)> {
         Some(leader) => at.link(leader, name)?.rtt_ms? - own_delay_ms(at, leader),
         None => 0.0,
     };
-    Some((from_leader.max(own_delay_ms(at, name)), sync_ms(at, window, name, 0.99).unwrap_or(0.0)))
+    Some((
+        from_leader.max(own_delay_ms(at, name)),
+        sync_ms(at, window, name, 0.99, SYNC_SECONDS).unwrap_or(0.0),
+    ))
 }
 
 fn acknowledges_late(
@@ -125,13 +136,21 @@ fn acknowledges_late(
     if !later_than(now, limits.ack_low_ms) {
         return None;
     }
-    let held = window.latched(
-        now,
-        limits.confirmations,
-        limits.lag_hold_seconds,
-        |s| later_than(s, limits.ack_p99_ms),
-        |s| later_than(s, limits.ack_low_ms),
-    )?;
+    // If most syncs are too slow, there is no need to wait until a single slow one has left the count.
+    let is_always_late = |s: &ClusterView| {
+        later_than(s, limits.ack_p99_ms)
+            && typical_sync_ms(s, window, name).is_some_and(|ms| ms > limits.ack_p99_ms)
+    };
+    let always = window.held(now, is_always_late);
+    let held = window
+        .latched(
+            now,
+            limits.confirmations,
+            limits.lag_hold_seconds,
+            |s| later_than(s, limits.ack_p99_ms),
+            |s| later_than(s, limits.ack_low_ms),
+        )
+        .or(always.at_least(limits.confirmations, limits.lag_hold_seconds / 4.0).then_some(always))?;
     let (rtt_ms, sync_ms) = ack_ms(now, window, name)?;
     let text = format!(
         "{name} acknowledges after {:.0} ms (round trip {rtt_ms:.1} ms, p99 of its log's syncs {sync_ms:.0} ms), \

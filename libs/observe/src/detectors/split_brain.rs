@@ -22,18 +22,18 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
     findings
 }
 
-/// A claim, and the snapshot in which it was first seen.
+/// A claim, and the view in which it was first seen.
 type FirstSeen<'a> = (&'a LeaderClaim, &'a ClusterView);
 
 /// Two node ids that led the same term of the same cluster, now or in the window. No confirmation
 /// is wanted: that it was seen once, in whichever rounds, is the proof.
 fn two_in_one_term(now: &ClusterView, window: &Window) -> Vec<Finding> {
     let mut led: BTreeMap<(Option<&str>, u64), Vec<FirstSeen>> = BTreeMap::new();
-    for snapshot in window.back_from(now).rev().chain([now]) {
-        for claim in &snapshot.leaders {
+    for view in window.back_from(now).rev().chain([now]) {
+        for claim in &view.leaders {
             let heads = led.entry((claim.cluster_id.as_deref(), claim.term)).or_default();
             if !heads.iter().any(|(known, _)| known.node_id == claim.node_id) {
-                heads.push((claim, snapshot));
+                heads.push((claim, view));
             }
         }
     }
@@ -104,9 +104,9 @@ fn twins(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
 /// Boot nonce and address of a process.
 type Process<'a> = (&'a str, &'a str);
 
-fn twin_ids(snapshot: &ClusterView) -> Vec<(String, Vec<String>)> {
+fn twin_ids(view: &ClusterView) -> Vec<(String, Vec<String>)> {
     let mut by_id: BTreeMap<(Option<&str>, &str), Vec<Process>> = BTreeMap::new();
-    for (node, report) in snapshot.reporting() {
+    for (node, report) in view.reporting() {
         let id = (report.status.cluster_id.as_deref(), report.status.node_id.as_str());
         let processes = by_id.entry(id).or_default();
         if !processes.iter().any(|(nonce, _)| *nonce == report.status.boot_nonce) {
@@ -139,15 +139,15 @@ fn stale_leader(claim: &LeaderClaim, now: &ClusterView, window: &Window, limits:
     Some(Finding::new(Cause::StaleLeader, Severity::Critical, held, vec![claim.node_id.clone()], evidence))
 }
 
-fn hears_no_majority(snapshot: &ClusterView, leader: &str) -> bool {
-    let Some(report) = snapshot.report_of(leader) else { return false };
+fn hears_no_majority(view: &ClusterView, leader: &str) -> bool {
+    let Some(report) = view.report_of(leader) else { return false };
     let voters = &report.status.voters;
     let heard = voters
         .iter()
         .filter(|v| {
             v.as_str() == leader
                 || report.status.peers.iter().any(|p| p.node_id == **v && p.reachable)
-                || snapshot.link(leader, v).is_some_and(|l| l.hearing == Hearing::Hears)
+                || view.link(leader, v).is_some_and(|l| l.hearing == Hearing::Hears)
         })
         .count();
     !voters.is_empty() && heard < voters.len() / 2 + 1

@@ -14,6 +14,7 @@ use super::{Cause, Finding, Limits, Window};
 use crate::cluster_view::ClusterView;
 use crate::finding::{NO_LEADER, Severity};
 use crate::report::{ScrapeFailure, Span, seconds_between};
+use api::service::Service;
 use std::collections::BTreeMap;
 
 /// How far back changes are counted.
@@ -58,7 +59,7 @@ pub(super) fn outlasts_timers(at: &ClusterView, window: &Window) -> Option<(f64,
             .peers
             .iter()
             .filter(|peer| peer.reachable && at.is_voter(&peer.node_id));
-        let sync = |name: &str| super::slow_follower::sync_ms(at, window, name, 0.5).unwrap_or(0.0);
+        let sync = |name: &str| super::slow_follower::typical_sync_ms(at, window, name).unwrap_or(0.0);
         let mut votes: Vec<f64> = peers.filter_map(|peer| Some(peer.rtt_ms? + sync(&peer.node_id))).collect();
         votes.sort_by(f64::total_cmp);
         votes.get(at.quorum.majority.checked_sub(2)?).copied()
@@ -73,15 +74,27 @@ fn short_timers(now: &ClusterView, window: &Window, limits: &Limits) -> Option<F
     let evidence = vec![format!(
         "a vote takes {vote_ms:.0} ms (round trip and log sync), but election_timeout_min is {timeout_ms} ms"
     )];
+    let is_slow = |voter: &&String| {
+        super::slow_follower::typical_sync_ms(now, window, voter).is_some_and(|ms| ms > vote_ms / 2.0)
+    };
+    let (cause, nodes) = match now.quorum.voters.iter().filter(is_slow).cloned().collect::<Vec<_>>() {
+        slow_disks if slow_disks.is_empty() => (Cause::SlowNetwork, slow_disks),
+        slow_disks => (Cause::SlowDisks, slow_disks),
+    };
     held.at_least(limits.confirmations, SLOW_VOTES_SECONDS)
-        .then(|| Finding::new(Cause::RepeatedElections, Severity::Warning, held, Vec::new(), evidence))
+        .then(|| Finding::new(cause, Severity::Warning, held, nodes, evidence))
 }
 
 /// How often the node stalled or lost all its peers in the last `seconds`.
 pub(super) fn dropouts(at: &ClusterView, window: &Window, name: &str, seconds: f64) -> u64 {
+    let grown = |counter| growth(at, window, name, seconds, counter);
+    grown(|service| service.stalls).max(grown(|service| service.isolations))
+}
+
+fn growth(at: &ClusterView, window: &Window, name: &str, seconds: f64, counter: fn(&Service) -> u64) -> u64 {
     let mut services = window.recent(at, seconds).filter_map(|s| s.service_of(name));
     let (Some(new), Some(old)) = (services.next(), services.last()) else { return 0 };
-    new.stalls.saturating_sub(old.stalls).max(new.isolations.saturating_sub(old.isolations))
+    counter(new).saturating_sub(counter(old))
 }
 
 /// The voter that dropped out far more often than any other in the last minute, and how often.
@@ -122,6 +135,14 @@ fn restless(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Findi
     }
     let Changes { changes, how, unasked } = changes_within(MINUTE_SECONDS, now, window);
     let limit = limits.leader_changes_per_minute;
+    // A node that keeps losing its peers while it runs, and causes no elections, has a faulty link.
+    if let Some((name, count)) = disturber(now, window)
+        && changes <= limit
+        && growth(now, window, name, MINUTE_SECONDS, |service| service.stalls) * 2 < count
+    {
+        let evidence = vec![format!("{name} lost all its peers {count} times in the last minute")];
+        return Some(Finding::new(Cause::FaultyLink, Severity::Warning, held, vec![name.clone()], evidence));
+    }
     let mut evidence = vec![format!("{changes} leader changes in the last minute ({how}), limit {limit}")];
     if let Some(unasked) = unasked {
         evidence.push(format!(
@@ -148,7 +169,7 @@ fn restless(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Findi
 /// The voters that are up would be enough, yet there is no leader. What they lack may be a node that is down:
 /// an unfinished change of the members needs a majority of the old ones, too.
 fn elects_nobody(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
-    let held = window.held(now, |s| s.quorum.is_met() && s.leaders.is_empty());
+    let held = window.held(now, |s| s.quorum.is_met() && s.leaders.is_empty() && s.leader.is_none());
     if !held.at_least(limits.confirmations, ELECTION_SECONDS) {
         return None;
     }
@@ -217,10 +238,10 @@ fn changes_within(seconds: f64, now: &ClusterView, window: &Window) -> Changes {
 fn unasked_in(rounds: &[&ClusterView]) -> Option<u64> {
     let mut processes: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
     let began = rounds.first()?.at;
-    for snapshot in rounds {
-        for (_, report) in snapshot.reporting() {
+    for view in rounds {
+        for (_, report) in view.reporting() {
             let count = report.status.elections? + report.status.forced_handovers;
-            let is_new = report.status.uptime_seconds < seconds_between(began, snapshot.at);
+            let is_new = report.status.uptime_seconds < seconds_between(began, view.at);
             let first = if is_new { 0 } else { count };
             processes.entry(&report.status.boot_nonce).or_insert((first, count)).1 = count;
         }
@@ -228,10 +249,9 @@ fn unasked_in(rounds: &[&ClusterView]) -> Option<u64> {
     Some(processes.values().map(|(first, last)| last.saturating_sub(*first)).sum())
 }
 
-fn is_ahead(snapshot: &ClusterView, name: &str) -> bool {
-    let Some(report) = snapshot.report_of(name) else { return false };
-    let led =
-        snapshot.leaders.iter().filter(|c| c.cluster_id == report.status.cluster_id).map(|c| c.term).max();
+fn is_ahead(view: &ClusterView, name: &str) -> bool {
+    let Some(report) = view.report_of(name) else { return false };
+    let led = view.leaders.iter().filter(|c| c.cluster_id == report.status.cluster_id).map(|c| c.term).max();
     report.status.cluster_id.is_some() && led.is_some_and(|term| report.status.term > term)
 }
 

@@ -53,17 +53,17 @@ impl Window {
 
     /// Records a finished round. If a different cluster answers (a backup was restored, or other nodes are
     /// asked), what was seen of the old one proves nothing about it, and is dropped.
-    pub fn push(&mut self, snapshot: &ClusterView) {
-        if self.is_of_another_cluster(snapshot) {
+    pub fn push(&mut self, view: &ClusterView) {
+        if self.is_of_another_cluster(view) {
             self.rounds.clear();
         }
-        if let [id] = &snapshot.cluster_ids[..] {
+        if let [id] = &view.cluster_ids[..] {
             self.cluster_id = Some(id.clone());
         }
         if self.rounds.len() == self.capacity_rounds {
             self.rounds.pop_front();
         }
-        self.rounds.push_back(Arc::new(snapshot.compact()));
+        self.rounds.push_back(Arc::new(view.compact()));
     }
 
     /// Whether only another cluster answers in `now` than in these rounds.
@@ -130,10 +130,10 @@ impl Window {
             .collect();
         // From the oldest on: the first run above the limit that was long enough.
         let mut run: Option<Streak> = None;
-        for (snapshot, high) in standing.into_iter().rev() {
+        for (view, high) in standing.into_iter().rev() {
             let Some(held) = run.as_mut() else {
                 if high {
-                    run = Some(Streak { rounds: 1, since: snapshot.at, seconds: 0.0 });
+                    run = Some(Streak { rounds: 1, since: view.at, seconds: 0.0 });
                 }
                 continue;
             };
@@ -143,7 +143,7 @@ impl Window {
                 continue;
             }
             held.rounds += 1;
-            held.seconds = seconds_between(held.since, snapshot.at);
+            held.seconds = seconds_between(held.since, view.at);
         }
         run.filter(|held| held.at_least(rounds, seconds))
     }

@@ -10,14 +10,14 @@ use api::worker::held_text;
 use std::collections::BTreeMap;
 
 /// The workers held back, as the node that has applied most reports them.
-fn held(snapshot: &ClusterView) -> Option<&BTreeMap<String, String>> {
-    let newest = snapshot.reporting().max_by_key(|(_, report)| report.status.applied_index);
+fn held(view: &ClusterView) -> Option<&BTreeMap<String, String>> {
+    let newest = view.reporting().max_by_key(|(_, report)| report.status.applied_index);
     newest.map(|(_, report)| &report.status.held_workers).filter(|held| !held.is_empty())
 }
 
 /// One finding for all workers that are held back.
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
-    let since = window.held(now, |snapshot| held(snapshot).is_some());
+    let since = window.held(now, |view| held(view).is_some());
     let Some(workers) = held(now).filter(|_| since.at_least(limits.confirmations, 0.0)) else {
         return Vec::new();
     };

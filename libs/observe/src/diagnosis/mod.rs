@@ -9,6 +9,7 @@ mod instruction;
 mod tests;
 
 use crate::cause::Cause::{self, *};
+use crate::cause::{BLOCKS_ELECTION, HAS_STEPS, JOINED, Property, SHOWN_JOINED, STOPS, UNSETTLES};
 use crate::cluster_view::{ClusterView, ServiceState};
 use crate::finding::{Finding, Severity};
 use crate::report::seconds_between;
@@ -46,14 +47,25 @@ pub struct Incident {
     pub repair: Option<String>,
 }
 
-/// The incidents behind these findings, causes before what may follow from them.
-pub fn diagnose(snapshot: &ClusterView, mut findings: Vec<Finding>) -> Vec<Incident> {
-    findings.iter_mut().for_each(|finding| add_host_evidence(finding, snapshot));
-    [Memory, DiskFull, DiskLow].into_iter().for_each(|cause| join_shared(cause, &mut findings, snapshot));
-    findings.sort_by(|a, b| (a.cause, &a.nodes).cmp(&(b.cause, &b.nodes)));
-    let mut causes: Vec<(Finding, Vec<String>)> = Vec::new();
+/// The incidents to repair, causes before what may follow from them.
+pub fn diagnose(view: &ClusterView, findings: Vec<Finding>) -> Vec<Incident> {
+    fold(view, findings, JOINED)
+}
+
+/// The incidents to show: one cause on several nodes is one incident, even if each node needs its own repair.
+pub fn diagnose_for_people(view: &ClusterView, findings: Vec<Finding>) -> Vec<Incident> {
+    fold(view, findings, SHOWN_JOINED)
+}
+
+/// A cause, and the evidence of what follows from it.
+type Explained = (Finding, Vec<String>);
+
+fn fold(view: &ClusterView, mut findings: Vec<Finding>, joins: Property) -> Vec<Incident> {
+    findings.iter_mut().for_each(|finding| add_host_evidence(finding, view));
+    findings.sort_by(|a, b| (a.cause as usize, &a.nodes).cmp(&(b.cause as usize, &b.nodes)));
+    let mut causes: Vec<Explained> = Vec::new();
     for finding in findings {
-        match causes.iter_mut().find(|(cause, _)| explains(cause, &finding, snapshot)) {
+        match causes.iter_mut().find(|(cause, _)| explains(cause, &finding, view)) {
             Some((same, _)) if same.cause == finding.cause => same.evidence.extend(finding.evidence),
             // The headline says this already.
             Some(_) if finding.cause == Unknown && finding.nodes.is_empty() => {}
@@ -61,30 +73,43 @@ pub fn diagnose(snapshot: &ClusterView, mut findings: Vec<Finding>) -> Vec<Incid
             None => causes.push((finding, Vec::new())),
         }
     }
-    causes.into_iter().map(|(cause, symptoms)| incident(cause, symptoms, snapshot)).collect()
+    join(&mut causes, view, joins);
+    causes.into_iter().map(|(cause, symptoms)| incident(cause, symptoms, view)).collect()
 }
 
 /// What the running daemons say of this finding's nodes, or of its kind if it has none.
-fn notes<'a>(finding: &Finding, snapshot: &'a ClusterView) -> Vec<&'a IncidentNote> {
-    let is_silent = |node: &String| snapshot.report_of(node).is_none();
+fn notes<'a>(finding: &Finding, view: &'a ClusterView) -> Vec<&'a IncidentNote> {
+    let is_silent = |node: &String| view.report_of(node).is_none();
     let is_about = |note: &&IncidentNote| {
         let same_kind = Cause::parse(&note.cause).is_some_and(|cause| cause.kind() == finding.kind);
         let shares_node = note.nodes.iter().any(|node| finding.names(node) && (same_kind || is_silent(node)));
         shares_node || (same_kind && (note.nodes.is_empty() || finding.nodes.is_empty()))
     };
-    snapshot.live_daemons().into_iter().flat_map(|daemon| &daemon.notes).filter(is_about).collect()
+    view.live_daemons().into_iter().flat_map(|daemon| &daemon.notes).filter(is_about).collect()
 }
 
 /// Only a node's host can tell why it is silent.
-fn add_host_evidence(finding: &mut Finding, snapshot: &ClusterView) {
-    let notes = notes(finding, snapshot);
+fn add_host_evidence(finding: &mut Finding, view: &ClusterView) {
+    // A hung process with a full queue of connections, or a dead one without a name, looks unreachable from afar.
+    if let (Unreachable | Names | ClientPath, [node]) = (finding.cause, &finding.nodes[..])
+        && view.report_of(node).is_none()
+        && let Some((cause, evidence)) = view.held_incidents().into_iter().find_map(|(daemon, held)| {
+            let cause =
+                Cause::parse(&held.cause).filter(|cause| matches!(cause, Hung | Crashed | CrashLoop))?;
+            (held.nodes == finding.nodes && view.guards(daemon, node)).then_some((cause, &held.evidence))
+        })
+    {
+        (finding.cause, finding.kind) = (cause, cause.kind());
+        finding.evidence.insert(0, evidence.clone());
+    }
+    let notes = notes(finding, view);
     let repairs_another_cause = |note: &&IncidentNote| {
         note.repairing && Cause::parse(&note.cause).is_some_and(|cause| cause.kind() != finding.kind)
     };
     if finding.cause == Crashed
         && !notes.is_empty()
         && notes.iter().all(repairs_another_cause)
-        && seconds_between(finding.since, snapshot.at) < RESTART_SECONDS
+        && seconds_between(finding.since, view.at) < RESTART_SECONDS
     {
         finding.severity = Severity::Info;
         finding.evidence.insert(0, "it is being restarted for a repair".into());
@@ -100,25 +125,31 @@ fn add_host_evidence(finding: &mut Finding, snapshot: &ClusterView) {
     }
 }
 
-/// Every voter holds the same tasks, so a shortage that all of them have is one incident.
-fn join_shared(cause: Cause, findings: &mut Vec<Finding>, snapshot: &ClusterView) {
-    let voters = &snapshot.quorum.voters;
-    if voters.len() < 2
-        || !voters.iter().all(|voter| findings.iter().any(|f| f.cause == cause && f.names(voter)))
-    {
-        return;
-    }
-    let joined = findings.extract_if(.., |finding| finding.cause == cause).reduce(|mut all, next| {
-        all.nodes.extend(next.nodes);
-        all.nodes.sort();
-        all.evidence.extend(next.evidence);
-        all
+/// Makes one incident of a cause that several nodes have. `causes` is sorted by cause.
+fn join(causes: &mut Vec<Explained>, view: &ClusterView, joins: Property) {
+    // Every voter holds the same tasks, so no restart helps if all are short of memory.
+    let is_short =
+        |voter: &String| causes.iter().any(|(finding, _)| finding.cause == Memory && finding.names(voter));
+    let all_are_short = view.quorum.voters.iter().all(is_short);
+    causes.dedup_by(|(next, next_symptoms), (all, symptoms)| {
+        let is_joined = next.cause == all.cause
+            && (next.cause.is(joins) || (next.cause == Memory && all_are_short))
+            && next.severity.min(all.severity) > Severity::Info;
+        if is_joined {
+            all.nodes.append(&mut next.nodes);
+            all.nodes.sort();
+            all.nodes.dedup();
+            all.evidence.append(&mut next.evidence);
+            all.look_at.append(&mut next.look_at);
+            (all.severity, all.since) = (all.severity.max(next.severity), all.since.min(next.since));
+            symptoms.append(next_symptoms);
+        }
+        is_joined
     });
-    findings.extend(joined);
 }
 
 /// Whether `symptom` follows from `cause`, which sorts before it.
-fn explains(cause: &Finding, symptom: &Finding, snapshot: &ClusterView) -> bool {
+fn explains(cause: &Finding, symptom: &Finding, view: &ClusterView) -> bool {
     if cause.cause == symptom.cause {
         return cause.nodes == symptom.nodes && cause.severity == symptom.severity;
     }
@@ -127,126 +158,85 @@ fn explains(cause: &Finding, symptom: &Finding, snapshot: &ClusterView) -> bool 
     }
     if symptom.nodes.is_empty() {
         return match symptom.cause {
-            Unknown => stops_service(cause, snapshot),
+            Unknown => stops_service(cause, view),
             // A disk that is nearly full can still take a vote.
-            NoLeader if cause.cause == DiskFull => snapshot.quorum.copies.len() < snapshot.quorum.majority,
-            NoLeader => matches!(
-                cause.cause,
-                ClusterReplaced
-                    | TwoClusters
-                    | Certificate
-                    | TwoLeaders
-                    | Partition
-                    | DiskFailing
-                    | DiskStalled
-                    | RepeatedElections
-            ),
-            RepeatedElections => matches!(
-                cause.cause,
-                TwoLeaders
-                    | StaleLeader
-                    | CrashLoop
-                    | DiskFull
-                    | DiskFailing
-                    | Cpu
-                    | DiskStalled
-                    | ThreadStuck
-                    | Memory
-                    | Partition
-                    | SlowDisk
-                    | SlowLink
-            ),
+            NoLeader if cause.cause == DiskFull => view.quorum.copies.len() < view.quorum.majority,
+            NoLeader => cause.cause.is(BLOCKS_ELECTION),
+            RepeatedElections => cause.cause.is(UNSETTLES),
+            SlowNetwork => cause.cause == FaultyLink,
             LogDiffers | StateDiffers => cause.cause == TwoLeaders,
             _ => false,
         };
     }
     let shares_nodes = match (symptom.cause, &symptom.nodes[..]) {
-        (Partition, ends) if cause.cause == Certificate => ends.iter().any(|node| cause.names(node)),
+        (Partition, ends) if matches!(cause.cause, Certificate | SecretDiffers | Names | FaultyLink) => {
+            ends.iter().any(|node| cause.names(node))
+        }
         // A single broken link names both of its ends.
-        (Partition, [a, b]) => cause.names(a) || cause.names(b),
+        (Partition | FaultyLink, [a, b]) => cause.names(a) || cause.names(b),
         _ => symptom.nodes.iter().all(|node| cause.names(node)),
     };
-    shares_nodes && follows_on_the_same_node(cause.cause, symptom.cause)
-}
-
-fn follows_on_the_same_node(cause: Cause, symptom: Cause) -> bool {
-    let is_slowness = matches!(symptom, Lagging | RepeatedElections | OperationOverdue | Unknown);
-    let is_of_disk = matches!(symptom, DiskFailing | DiskStalled | SlowDisk | DatabaseDamaged);
-    match cause {
-        NotMember => true,
-        CrashLoop | Crashed | Stopped => symptom != ForgottenVoter,
-        ClusterReplaced | StrayCluster | TwoClusters | TwoLeaders | StaleLeader => {
-            is_slowness
-                || matches!(symptom, StrayCluster | TwoClusters | StaleLeader | Partition | StateDiffers)
-        }
-        DataRemoved | LogDamaged | LogDiffers => {
-            is_slowness || is_of_disk || matches!(symptom, StateDiffers | ThreadStuck)
-        }
-        DiskFull | DiskFailing | DiskStalled => is_slowness || is_of_disk || symptom == ThreadStuck,
-        Cpu => {
-            is_slowness
-                || matches!(
-                    symptom,
-                    Hung | DiskStalled | ThreadStuck | Partition | SlowDisk | SlowLink | ClockOffset
-                )
-        }
-        Descriptors => is_slowness || is_of_disk || matches!(symptom, Connections | ThreadStuck | Partition),
-        Certificate | Connections | Hung => is_slowness || matches!(symptom, Hung | Partition | BadReport),
-        ThreadStuck => is_slowness || symptom == StaleLeader,
-        Memory | SlowDisk => is_slowness,
-        Partition | SlowLink => is_slowness || matches!(symptom, SlowLink | ClockOffset),
-        StateDiffers => matches!(symptom, DatabaseDamaged | Unknown),
-        DatabaseDamaged => matches!(symptom, OperationOverdue | Lagging),
-        RepeatedElections | Lagging => matches!(symptom, Lagging | Unknown),
-        _ => false,
-    }
+    (shares_nodes || cause.cause == SlowNetwork) && cause.cause.explains(symptom.cause)
 }
 
 /// Whether the cluster takes no tasks, and this finding has a part in that.
-fn stops_service(finding: &Finding, snapshot: &ClusterView) -> bool {
-    let can_stop =
-        finding.cause == Unknown || (finding.cause <= NoLeader && finding.cause != DatabaseDamaged);
-    let is_in_the_way = snapshot.acting_leader().is_none_or(|(leader, _)| {
-        let lacks_copies = snapshot.quorum.copies.len() < snapshot.quorum.majority;
+fn stops_service(finding: &Finding, view: &ClusterView) -> bool {
+    let is_in_the_way = view.acting_leader().is_none_or(|(leader, _)| {
+        let lacks_copies = view.quorum.copies.len() < view.quorum.majority;
         finding.nodes.is_empty() || finding.names(leader.name()) || lacks_copies
     });
-    snapshot.service.is_out() && finding.severity > Severity::Info && can_stop && is_in_the_way
+    view.service.is_out() && finding.severity > Severity::Info && finding.cause.is(STOPS) && is_in_the_way
 }
 
-fn incident(mut finding: Finding, symptoms: Vec<String>, snapshot: &ClusterView) -> Incident {
-    let stops = stops_service(&finding, snapshot);
+fn incident(mut finding: Finding, symptoms: Vec<String>, view: &ClusterView) -> Incident {
+    let stops = stops_service(&finding, view);
     // One round that catches an election makes nothing critical.
-    let is_election =
-        snapshot.quorum.is_met() && snapshot.leaderless_seconds.is_some_and(|seconds| seconds < 3.0);
+    let is_election = view.quorum.is_met() && view.leaderless_seconds.is_some_and(|seconds| seconds < 3.0);
     if stops && !is_election {
         finding.severity = Severity::Critical;
     }
-    let impact = match snapshot.service.state {
+    let impact = match view.service.state {
         ServiceState::NotServing if stops => "No task is accepted.",
         ServiceState::NotServing => "This is not why tasks are refused.",
+        _ if finding.cause == NoWorkers => "Tasks are accepted, but none runs.",
         _ if finding.cause == TaskLimit => "Some submissions are refused.",
         ServiceState::ServingWithoutSpare => "Tasks are accepted, but the next failure stops that.",
         ServiceState::Serving => "Tasks are accepted.",
         ServiceState::Maintenance => "The cluster is in maintenance.",
         ServiceState::Unknown => "It is not known whether tasks are accepted.",
     };
-    let notes = notes(&finding, snapshot);
+    let notes = notes(&finding, view);
     let note =
         notes.iter().max_by_key(|note| (note.repairing, note.retry.is_some(), note.host_evidence.is_some()));
     // The daemon waits out a planned stop, so only an operator ends an outage that one causes.
     let is_planned_outage = finding.cause == Stopped && stops && !is_election;
     // While every voter still votes, a daemon has no step that frees one with a lost log.
-    let awaits_operator = instruction::from_nodes(&finding, snapshot).is_some()
-        && snapshot.quorum.reporting.len() == snapshot.quorum.voters.len();
+    let awaits_operator = instruction::from_nodes(&finding, view).is_some()
+        && view.quorum.reporting.len() == view.quorum.voters.len();
+    // Daemons take turns at freeing space, and a disk that others have filled outlasts all their turns.
+    let is_long_outage =
+        stops && finding.cause == DiskFull && seconds_between(finding.since, view.at) >= PICK_UP_SECONDS;
+    // The daemons that wait for the lease don't know that the one on the node's host has given up.
+    let is_given_up = view.held_incidents().into_iter().any(|(daemon, held)| {
+        held.needs_operator
+            && held.cause == finding.cause.as_str()
+            && held.nodes.iter().any(|node| finding.names(node) && view.guards(daemon, node))
+    });
     let is_in_hand = !is_planned_outage
+        && !is_given_up
+        && !is_long_outage
+        && finding.cause != Unguarded
         && !awaits_operator
-        && note.map_or_else(|| will_be_picked_up(&finding, snapshot), |note| note.repairing);
-    let (instruction, command) = instruction::after_refused_restart(&finding, snapshot, &notes)
-        .unwrap_or_else(|| instruction::of(&finding, snapshot, note.and_then(|note| note.retry.clone())));
+        && note.map_or_else(|| will_be_picked_up(&finding, view), |note| note.repairing);
+    let (instruction, command) = instruction::after_refused_restart(&finding, view, &notes)
+        .unwrap_or_else(|| instruction::of(&finding, view, note.and_then(|note| note.retry.clone())));
     Incident {
-        summary: match finding.nodes.is_empty() {
-            true => finding.title(),
-            false => format!("{} on {}", finding.title(), finding.nodes.join(", ")),
+        summary: match &finding.nodes[..] {
+            [] => finding.title(),
+            [_, _, ..] if finding.nodes.len() == view.nodes.len() => {
+                format!("{} on all nodes", finding.title())
+            }
+            nodes => format!("{} on {}", finding.title(), nodes.join(", ")),
         },
         symptoms,
         impact: impact.to_owned(),
@@ -259,10 +249,9 @@ fn incident(mut finding: Finding, symptoms: Vec<String>, snapshot: &ClusterView)
     }
 }
 
-fn will_be_picked_up(finding: &Finding, snapshot: &ClusterView) -> bool {
-    let has_steps = finding.cause <= DiskLow && finding.cause != Certificate;
+fn will_be_picked_up(finding: &Finding, view: &ClusterView) -> bool {
     // Daemons are heard of through the nodes. If none has been up for long, one may be starting them.
-    let is_watched = snapshot.reporting().all(|(_, report)| report.status.uptime_seconds < CHECK_IN_SECONDS)
-        || snapshot.live_daemons().iter().any(|daemon| daemon.pause.why.is_none());
-    has_steps && is_watched && seconds_between(finding.since, snapshot.at) < PICK_UP_SECONDS
+    let is_watched = view.reporting().all(|(_, report)| report.status.uptime_seconds < CHECK_IN_SECONDS)
+        || view.live_daemons().iter().any(|daemon| daemon.pause.why.is_none());
+    finding.cause.is(HAS_STEPS) && is_watched && seconds_between(finding.since, view.at) < PICK_UP_SECONDS
 }

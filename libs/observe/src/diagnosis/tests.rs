@@ -5,9 +5,9 @@ use api::service::{CheckIn, DaemonContact, Obstacle, Reason};
 
 /// What is diagnosed after 15 s of this. node-2 leads.
 fn after(bend: impl FnMut(&mut Answers)) -> (ClusterView, Vec<Incident>) {
-    let (snapshot, findings) = Scene::new(3).calm(2).rounds(15, bend);
-    let incidents = diagnose(&snapshot, findings);
-    (snapshot, incidents)
+    let (view, findings) = Scene::new(3).calm(2).rounds(15, bend);
+    let incidents = diagnose(&view, findings);
+    (view, incidents)
 }
 
 fn summaries(incidents: &[Incident]) -> Vec<&str> {
@@ -41,15 +41,15 @@ fn a_leader_over_its_memory_limit_is_an_outage_from_the_first_round() {
     assert_eq!(incidents[0].finding.severity, Severity::Critical);
 
     let (_, incidents) = after(|a| (1..=3).for_each(|n| a.service(n).refuses = obstacle(Reason::Memory)));
-    assert_eq!(summaries(&incidents), ["out of memory on node-1, node-2, node-3"]);
+    assert_eq!(summaries(&incidents), ["out of memory on all nodes"]);
 }
 
 #[test]
 fn a_full_disk_is_one_incident_and_no_copy() {
-    let (snapshot, incidents) = after(|a| fill_disk(a, 3));
+    let (view, incidents) = after(|a| fill_disk(a, 3));
     assert_eq!(summaries(&incidents), ["disk full on node-3"]);
     assert!(!incidents[0].symptoms.is_empty());
-    assert_eq!((snapshot.quorum.can_lose, snapshot.service.state), (0, ServiceState::ServingWithoutSpare));
+    assert_eq!((view.quorum.can_lose, view.service.state), (0, ServiceState::ServingWithoutSpare));
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn slow_links_are_blamed_on_the_node_that_they_share_or_else_on_the_timers() {
         .1
     };
     assert_eq!(summaries(&slow(|n, peer| n == 2 || peer == "node-2")), ["slow link on node-2"]);
-    assert_eq!(summaries(&slow(|_, _| true)), ["unstable elections"]);
+    assert_eq!(summaries(&slow(|_, _| true)), ["slow network"]);
 }
 
 #[test]
@@ -119,8 +119,9 @@ fn a_crash_loop_shows_the_last_error_and_the_command_of_the_daemon() {
 
 #[test]
 fn nobody_is_told_to_restart_a_node_that_might_not_start_again() {
-    let freeze =
-        |a: &mut Answers, n| _ = a.fail(n, ScrapeFailure::TimedOut { connected: true, waited_ms: 800 });
+    let freeze = |a: &mut Answers, n| {
+        _ = a.kill(n).fail(n, ScrapeFailure::TimedOut { connected: true, waited_ms: 800 })
+    };
     let refusal = "node-3 was not restarted, because it might not start again. Do not kill it";
     let note = IncidentNote {
         cause: "hung".into(),
@@ -163,12 +164,12 @@ fn a_removed_node_that_is_down_is_no_failure() {
 #[test]
 fn only_a_cluster_that_never_held_tasks_is_a_stray() {
     for (held, cause) in [(false, StrayCluster), (true, TwoClusters)] {
-        let (snapshot, incidents) = after(|a| {
+        let (view, incidents) = after(|a| {
             a.report(3).status.cluster_id = Some("another".into());
             a.service(3).held_client_data = held;
         });
         assert_eq!((incidents.len(), incidents[0].finding.cause), (1, cause));
-        assert_eq!(snapshot.service.state, ServiceState::ServingWithoutSpare);
+        assert_eq!(view.service.state, ServiceState::ServingWithoutSpare);
         let command = "holdfast node set-aside 127.0.0.1:8003 --coordinators 127.0.0.1:8001,127.0.0.1:8002";
         assert_eq!(incidents[0].command.as_deref(), Some(command));
     }
@@ -176,12 +177,12 @@ fn only_a_cluster_that_never_held_tasks_is_a_stray() {
 
 #[test]
 fn commands_have_the_scheme_and_are_quoted_for_a_shell() {
-    let (mut snapshot, findings) = Scene::new(3).rounds(2, |a| {
+    let (mut view, findings) = Scene::new(3).rounds(2, |a| {
         a.0[0].address = "[::1]:8001".into();
         a.report(1).db.healthy = false;
     });
-    snapshot.secure = true;
-    let command = diagnose(&snapshot, findings).remove(0).command;
+    view.secure = true;
+    let command = diagnose(&view, findings).remove(0).command;
     assert_eq!(command.as_deref(), Some("holdfast node rebuild-db 'https://[::1]:8001'"));
 }
 
@@ -286,10 +287,10 @@ fn a_restart_for_a_repair_is_no_crash_unless_the_node_stays_down() {
         ..IncidentNote::default()
     };
     for (rounds, severity) in [(3, Severity::Info), (8, Severity::Warning)] {
-        let (snapshot, findings) = Scene::new(3)
+        let (view, findings) = Scene::new(3)
             .calm(2)
             .rounds(rounds, |a| a.kill(1).service(2).daemons = daemon(0, vec![note.clone()]));
-        assert_eq!(diagnose(&snapshot, findings)[0].finding.severity, severity);
+        assert_eq!(diagnose(&view, findings)[0].finding.severity, severity);
     }
 }
 
@@ -330,9 +331,7 @@ fn a_majority_that_is_starting_again_is_no_unknown_cause() {
 #[test]
 fn expired_certificates_are_one_incident_however_many_nodes_have_them() {
     let expired = || ScrapeFailure::Certificate { fault: "expired on Monday; renew it".into() };
-    for (first, summary) in
-        [(3, "invalid certificate on node-3"), (1, "invalid certificate on node-1, node-2, node-3")]
-    {
+    for (first, summary) in [(3, "invalid certificate on node-3"), (1, "invalid certificate on all nodes")] {
         let (_, incidents) = after(|a| (first..=3).for_each(|n| _ = a.kill(n).fail(n, expired())));
         assert_eq!(summaries(&incidents), [summary]);
         assert_eq!(
@@ -362,11 +361,11 @@ fn a_memory_incident_outlasts_a_restart_and_leaves_no_unknown_cause_behind() {
 
 #[test]
 fn a_task_limit_outlasts_a_change_of_leaders() {
-    let (snapshot, incidents) = after(|a| {
+    let (view, incidents) = after(|a| {
         (a.service(1).refuses, a.service(1).failing_ms) = (obstacle(Reason::TaskLimit), 5_000);
         a.service(2).failing_ms = 1;
     });
-    assert_eq!((summaries(&incidents), snapshot.service.is_out()), (vec!["task limit"], true));
+    assert_eq!((summaries(&incidents), view.service.is_out()), (vec!["task limit"], true));
 }
 
 #[test]

@@ -186,7 +186,7 @@ impl Daemon {
             tracker: Tracker::restore(&history),
             generation: history.generation,
             history,
-            detection: Detection::new(addresses),
+            detection: Detection::new(addresses, Default::default()),
             lease: Requests::default(),
             wants_lease: false,
             lease_call: None,
@@ -350,6 +350,8 @@ impl World {
             }
             let glimpse = self.glimpse(at, outcome.is_ok());
             let report = NodeReport {
+                witness: None,
+                probe: None,
                 address: address(at),
                 at: time(now),
                 took_ms: 1.0,

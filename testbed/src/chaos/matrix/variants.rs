@@ -69,14 +69,13 @@ impl Fault {
             Injection::CutOneLink | Injection::CutOff | Injection::CutOneWay => {
                 ("network_partition", &["partition"], VictimAndPeers, 0, 0)
             }
-            Injection::Stutter | Injection::Flap => {
-                ("term_divergence", &["repeated_elections"], Victim, 0, 0)
-            }
+            Injection::Stutter => ("term_divergence", &["repeated_elections"], Victim, 0, 0),
+            Injection::Flap => ("network_partition", &["faulty_link"], Victim, 0, 0),
             Injection::PauseLeaders | Injection::CutLeaders => {
                 ("term_divergence", &["repeated_elections"], Cluster, 0, 0)
             }
             Injection::SlowLinks(TOO_SLOW_MS) => {
-                ("term_divergence", &["no_leader", "repeated_elections"], Cluster, 0, 0)
+                ("term_divergence", &["slow_network", "no_leader", "repeated_elections"], Cluster, 0, 0)
             }
             Injection::SlowLinks(_) => ("slow_follower", &["slow_link"], Victim, 0, 0),
             Injection::SlowSyncs(_) => ("slow_follower", &["slow_disk"], Victim, 0, 0),

@@ -52,6 +52,8 @@ fn changed(change: impl FnOnce(&mut [NodeObservation])) -> Vec<Complaint> {
             .clone()
             .map_or(ScrapeFailure::Refused, |text| ScrapeFailure::HttpStatus { status: 401, text });
         NodeReport {
+            witness: None,
+            probe: None,
             address: node.address.clone(),
             at,
             took_ms: 1.0,
@@ -62,7 +64,8 @@ fn changed(change: impl FnOnce(&mut [NodeObservation])) -> Vec<Complaint> {
     let answers: Vec<NodeReport> = nodes.iter().map(answer).collect();
     let mut observer = Observer::new(Limits::default(), 1.0).of_running_cluster();
     observer.take(&answers, at);
-    diagnose(&observer.take(&answers, at), &nodes)
+    let round = observer.take(&answers, at);
+    diagnose(&Verdict::of(&round), &round, &nodes)
 }
 
 fn report(nodes: &mut [NodeObservation], n: usize) -> &mut Report {
@@ -84,9 +87,9 @@ fn a_node_that_refuses_to_tell_is_not_taken_for_a_dead_one() {
         nodes[2].report = None;
         nodes[2].error = Some("the token has ended".into());
     });
-    assert!(found[0].what.contains("bad report"), "{found:#?}");
+    assert!(found[0].what.contains("token refused"), "{found:#?}");
     assert!(found[0].what.contains("the token has ended"), "{found:#?}");
-    assert!(found[0].advice.contains("--token-file"), "{found:#?}");
+    assert!(found[0].advice.contains("holdfast token"), "{found:#?}");
 }
 
 #[test]
@@ -103,7 +106,7 @@ fn a_node_that_is_missing_is_named_with_what_the_others_see() {
     assert!(found[0].advice.contains("process"), "{found:#?}");
     // One that the others reach is not down.
     let found = changed(|nodes| lose(nodes, 3));
-    assert!(found[0].what.contains("only this observer's way to it is cut"), "{found:#?}");
+    assert!(found.iter().all(|complaint| !complaint.what.contains("crash")), "{found:#?}");
 }
 
 #[test]
@@ -114,7 +117,7 @@ fn a_lost_quorum_is_told_from_an_election() {
         report(nodes, 3).status.current_leader = None;
         report(nodes, 3).status.role = Role::Candidate;
     });
-    assert_eq!(found[0].what, "Not accepting tasks: a majority of the voters is not up");
+    assert_eq!(found[0].what, "Not accepting tasks: a majority of the voters does not answer");
     let found = changed(|nodes| {
         for n in 1..=3 {
             report(nodes, n).status.role = Role::Candidate;

@@ -9,7 +9,6 @@ use crate::test_run::report::{MAX_REPEATED, Report};
 use crate::test_run::unfinished_batches::Batch;
 use api::run::{TestOutcome, TestResult};
 use api::task::{AttemptOutcome, TaskRecord, TaskState};
-use client::ClientError;
 use coordinator_runners::{BatchReport, Controller, ListedTest, Listing, RUNNER_ENDED, Runner, Supplement};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
@@ -286,10 +285,10 @@ impl Observer for BatchQueue<'_> {
         self.why_idle = why.map(str::to_owned);
     }
 
-    fn unreachable(&mut self, silent_for: Duration, error: &ClientError) {
+    fn unreachable(&mut self, silent_for: Duration, why: &str) {
         let left = print::duration(GIVE_UP_RUNNING.saturating_sub(silent_for));
         self.screen.doing(format!(
-            "paused: the cluster has no leader or can't be reached; still trying for {left}: {error}"
+            "paused: the cluster has no leader or can't be reached; still trying for {left}: {why}"
         ));
     }
 

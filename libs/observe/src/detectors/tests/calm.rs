@@ -40,21 +40,21 @@ fn one_clean_failover_is_no_finding() {
     let mut scene = Scene::new(3);
     scene.calm(5);
     // One round without a leader, everyone a term further, then a new one.
-    let (snapshot, findings) = scene.round(|a| {
+    let (view, findings) = scene.round(|a| {
         for n in 1..=3 {
             a.report(n).status.role = if n == 1 { Role::Candidate } else { Role::Follower };
             a.report(n).status.term = 8;
             a.report(n).health.status = HealthStatus::Degraded;
         }
     });
-    assert_eq!((snapshot.leader, findings), (None, vec![]));
+    assert_eq!((view.leader, findings), (None, vec![]));
     // The old leader has not heard of it yet.
     (scene.leader, scene.term) = (1, 8);
-    let (snapshot, findings) = scene.round(|a| {
+    let (view, findings) = scene.round(|a| {
         a.report(2).status.role = Role::Leader;
         a.report(2).status.term = 7;
     });
-    assert_eq!(snapshot.leader.as_deref(), Some("node-1"));
+    assert_eq!(view.leader.as_deref(), Some("node-1"));
     assert!(findings.is_empty(), "{findings:#?}");
     scene.calm(70);
 }
@@ -63,7 +63,7 @@ fn one_clean_failover_is_no_finding() {
 fn a_fresh_cluster_that_is_not_founded_has_no_findings() {
     let mut scene = Scene::new(3);
     for _ in 0..20 {
-        let (snapshot, findings) = scene.round(|a| {
+        let (view, findings) = scene.round(|a| {
             for n in 1..=3 {
                 let report = a.report(n);
                 report.status.cluster_id = None;
@@ -83,7 +83,7 @@ fn a_fresh_cluster_that_is_not_founded_has_no_findings() {
             }
         });
         assert!(findings.is_empty(), "{findings:#?}");
-        assert!(snapshot.verdict.contains("no cluster founded yet"), "{}", snapshot.verdict);
+        assert!(view.verdict.contains("no cluster founded yet"), "{}", view.verdict);
     }
 }
 
@@ -91,12 +91,12 @@ fn a_fresh_cluster_that_is_not_founded_has_no_findings() {
 fn the_window_is_bounded_and_never_looks_ahead() {
     let mut scene = Scene::new(3);
     scene.window = Window::new(4);
-    let (snapshot, findings) = scene.rounds(50, |a| {
+    let (view, findings) = scene.rounds(50, |a| {
         a.kill(3);
     });
     assert_eq!((scene.window.len(), findings[0].rounds), (4, 5));
     // The round itself is in the window by now and must not count twice.
-    let again = detect_all(&snapshot, &scene.window, &Limits::default());
+    let again = detect_all(&view, &scene.window, &Limits::default());
     assert_eq!(again[0].rounds, 4);
 }
 

@@ -47,11 +47,11 @@ fn a_frozen_process_is_no_cut_network_when_its_queue_is_full() {
         }
     };
     scene.rounds(4, frozen(true));
-    let (snapshot, findings) = scene.rounds(6, frozen(false));
+    let (view, findings) = scene.rounds(6, frozen(false));
     let finding = only(&findings, FaultKind::Deadlock);
     assert_eq!((findings.len(), finding.severity), (1, Severity::Warning), "{findings:#?}");
     assert!(finding.evidence[0].contains("until its queue was full"), "{finding:?}");
-    assert!(snapshot.verdict.contains("node-3 not responding"), "{}", snapshot.verdict);
+    assert!(view.verdict.contains("node-3 not responding"), "{}", view.verdict);
 }
 
 #[test]
@@ -82,13 +82,15 @@ fn a_stuck_log_writer_a_still_raft_thread_and_an_overdue_operation() {
 fn a_process_that_takes_connections_and_answers_nothing_is_stuck() {
     let mut scene = Scene::new(3);
     let (_, findings) = scene.rounds(2, |a| {
-        a.fail(3, timed_out(true));
+        a.fail(3, timed_out(true)).cut(1, 3).cut(2, 3);
     });
     assert!(findings.is_empty(), "{findings:#?}");
     let (_, findings) = scene.round(|a| {
-        a.fail(3, timed_out(true));
+        a.fail(3, timed_out(true)).cut(1, 3).cut(2, 3);
     });
     assert_eq!(only(&findings, FaultKind::Deadlock).nodes, ["node-3"]);
+    let (_, findings) = Scene::new(3).rounds(30, |a| _ = a.fail(3, timed_out(true)));
+    assert!(findings.iter().all(|f| f.kind != FaultKind::Deadlock), "its peers hear it: {findings:#?}");
 }
 
 #[test]
@@ -96,11 +98,11 @@ fn saturated_is_not_dead() {
     // A node that is busy to the brim answers late, or not within the time, now and then.
     let mut scene = Scene::new(3);
     for _ in 0..10 {
-        let (snapshot, findings) = scene.round(|a| {
+        let (view, findings) = scene.round(|a| {
             a.fail(3, timed_out(true));
         });
         assert!(findings.is_empty(), "{findings:#?}");
-        assert!(matches!(snapshot.nodes[2].state, crate::cluster_view::NodeState::Unknown { .. }));
+        assert!(matches!(view.nodes[2].state, crate::cluster_view::NodeState::Unknown { .. }));
         let (_, findings) = scene.round(|a| a.report(3).resources.cpu_usage = 400.0);
         assert!(findings.is_empty(), "{findings:#?}");
     }

@@ -28,12 +28,12 @@ fn a_silent_voter_that_no_config_names_is_forgotten() {
     assert!(!found(&mut scene, 29_000, &[1, 2]), "it may be restarting");
     assert!(!found(&mut scene, 60_000, &[2]), "node-1 expects it back");
     assert!(found(&mut scene, 60_000, &[1, 2]));
-    let (snapshot, mut findings) = scene.round(|a| gone(a, 60_000, &[1, 2]));
+    let (view, mut findings) = scene.round(|a| gone(a, 60_000, &[1, 2]));
     findings.retain(|finding| finding.kind == FaultKind::ForgottenVoter);
     let finding = only(&findings, FaultKind::ForgottenVoter);
     assert_eq!(finding.nodes, ["node-3"]);
     assert_eq!(finding.evidence[1], "it still counts toward the quorum: 2 of 3 voters are up");
-    assert!(snapshot.leader.is_some());
+    assert!(view.leader.is_some());
 }
 
 #[test]

@@ -9,7 +9,7 @@ use crate::report::ScrapeFailure;
 fn one_observer_is_not_the_truth() {
     let mut scene = Scene::new(3);
     scene.calm(2);
-    let (snapshot, findings) = scene.rounds(4, |a| {
+    let (view, findings) = scene.rounds(4, |a| {
         for n in 1..=3 {
             a.fail(
                 n,
@@ -20,10 +20,10 @@ fn one_observer_is_not_the_truth() {
     let blind: Vec<&Finding> = findings.iter().filter(|f| f.nodes.is_empty()).collect();
     assert_eq!(
         (blind.len(), blind[0].kind, blind[0].severity),
-        (1, FaultKind::NetworkPartition, Severity::Info)
+        (1, FaultKind::NetworkPartition, Severity::Warning)
     );
     assert!(findings.iter().all(|f| f.kind != FaultKind::ProcessCrash && f.kind != FaultKind::Deadlock));
-    assert!(snapshot.verdict.contains("says nothing about them"), "{}", snapshot.verdict);
+    assert!(view.verdict.contains("says nothing about them"), "{}", view.verdict);
 }
 
 #[test]
@@ -41,11 +41,11 @@ fn one_broken_request_is_no_partition() {
 #[test]
 fn a_time_out_is_never_a_crash() {
     let mut scene = Scene::new(3);
-    let (snapshot, findings) = scene.rounds(5, |a| {
+    let (view, findings) = scene.rounds(5, |a| {
         a.fail(3, timed_out(false)).cut(1, 3).cut(2, 3);
     });
     assert_eq!(kinds(&findings), [FaultKind::NetworkPartition]);
-    assert_eq!(snapshot.node("node-3").unwrap().state.as_str(), "unknown");
+    assert_eq!(view.node("node-3").unwrap().state.as_str(), "unknown");
     assert_eq!(findings[0].nodes, ["node-3"]);
 }
 

@@ -25,10 +25,10 @@ fn a_node_that_said_goodbye_is_no_crash_until_its_grace_is_over() {
     let mut scene = Scene::new(3);
     scene.calm(3);
     for away in 1..120 {
-        let (snapshot, findings) = scene.round(|a| left(a, 3, &[1, 2], f64::from(away)));
+        let (view, findings) = scene.round(|a| left(a, 3, &[1, 2], f64::from(away)));
         quiet(&findings);
-        assert!(snapshot.verdict.ends_with("; node-3 stopped on purpose"), "{}", snapshot.verdict);
-        assert_eq!(snapshot.nodes[2].stopped_at, Some(reports::after(3.0)));
+        assert!(view.verdict.ends_with("; node-3 stopped on purpose"), "{}", view.verdict);
+        assert_eq!(view.nodes[2].stopped_at, Some(reports::after(3.0)));
     }
     let (_, findings) = scene.rounds(2, |a| left(a, 3, &[1, 2], 121.0));
     let found = only(&findings, FaultKind::ProcessCrash);
@@ -91,10 +91,10 @@ fn a_crash_leaves_no_goodbye() {
             })
             .1,
     );
-    let (snapshot, findings) = scene.rounds(2, |a| {
+    let (view, findings) = scene.rounds(2, |a| {
         a.kill(3);
     });
-    assert_eq!(snapshot.nodes[2].stopped_at, None);
+    assert_eq!(view.nodes[2].stopped_at, None);
     only(&findings, FaultKind::ProcessCrash);
 }
 

@@ -33,8 +33,11 @@ fn a_refusal_that_a_peer_contradicts_is_no_crash() {
     let (_, findings) = scene.rounds(5, |a| {
         a.fail(3, ScrapeFailure::Refused).cut(1, 3);
     });
-    assert_eq!(kinds(&findings), [FaultKind::NetworkPartition]);
-    assert_eq!(findings[0].severity, Severity::Info);
+    assert_eq!(
+        kinds(&findings),
+        [FaultKind::NetworkPartition; 2],
+        "cut off from node-1, and from this observer"
+    );
 }
 
 #[test]

@@ -57,7 +57,7 @@ fn disk_stall_shows_as_slow_acknowledgement() {
         buckets[13] = entries / 200;
     };
     let mut scene = Scene::new(3);
-    let (_, findings) = scene.rounds(11, slow);
+    let (_, findings) = scene.rounds(4, slow);
     assert!(findings.is_empty(), "{findings:#?}");
     let (_, findings) = scene.rounds(4, slow);
     let found = only(&findings, FaultKind::SlowFollower);

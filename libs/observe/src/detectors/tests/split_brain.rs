@@ -8,9 +8,9 @@ use api::cluster::Role;
 fn two_leaders_of_one_term_are_proof_at_once() {
     let mut scene = Scene::new(3);
     scene.calm(2);
-    let (snapshot, findings) = scene.round(|a| a.report(1).status.role = Role::Leader);
+    let (view, findings) = scene.round(|a| a.report(1).status.role = Role::Leader);
     assert_eq!(only(&findings, FaultKind::SplitBrain).nodes, ["node-1", "node-2"]);
-    assert_eq!(snapshot.leader, None);
+    assert_eq!(view.leader, None);
     // Also when they led in different rounds.
     let mut scene = Scene::new(3);
     scene.calm(2);
@@ -30,9 +30,9 @@ fn a_leader_that_should_have_stepped_down_is_split_brain() {
     };
     let (_, findings) = scene.rounds(2, old_leader);
     assert!(findings.is_empty(), "it may still be going: {findings:#?}");
-    let (snapshot, findings) = scene.rounds(2, old_leader);
+    let (view, findings) = scene.rounds(2, old_leader);
     assert_eq!(only(&findings, FaultKind::SplitBrain).nodes, ["node-2"]);
-    assert_eq!(snapshot.leader.as_deref(), Some("node-1"));
+    assert_eq!(view.leader.as_deref(), Some("node-1"));
     // Cut off from everyone, and still leading.
     let mut scene = Scene::new(3);
     let (_, findings) = scene.rounds(4, |a| {
@@ -44,10 +44,10 @@ fn a_leader_that_should_have_stepped_down_is_split_brain() {
 #[test]
 fn two_clusters_under_one_configuration_and_a_cloned_node() {
     let mut scene = Scene::new(3);
-    let (snapshot, findings) = scene.rounds(2, |a| a.report(3).status.cluster_id = Some("another".into()));
+    let (view, findings) = scene.rounds(2, |a| a.report(3).status.cluster_id = Some("another".into()));
     let found = only(&findings, FaultKind::SplitBrain);
     assert!(found.evidence.contains(&"cluster another: node-3".to_owned()), "{:?}", found.evidence);
-    assert_eq!(snapshot.leader, None);
+    assert_eq!(view.leader, None);
     let mut scene = Scene::new(3);
     let (_, findings) = scene.rounds(2, |a| a.report(3).status.node_id = "node-1".into());
     let twins = only(&findings, FaultKind::SplitBrain);

@@ -74,12 +74,12 @@ fn voters_that_are_enough_and_elect_nobody_are_reported() {
     };
     let (_, findings) = scene.rounds(15, elect_nobody);
     assert!(!kinds(&findings).contains(&FaultKind::TermDivergence), "elections take time: {findings:#?}");
-    let (mut snapshot, findings) = scene.rounds(2, elect_nobody);
+    let (mut view, findings) = scene.rounds(2, elect_nobody);
     let found = only(&findings, FaultKind::TermDivergence);
     assert_eq!((found.title().as_str(), found.severity), ("no leader", Severity::Critical));
     assert_eq!(found.evidence[0], "no leader for 16 s, though 2 of 3 voters are up");
-    snapshot.note_findings(&findings);
-    assert_eq!(snapshot.verdict.matches("no leader").count(), 1, "{}", snapshot.verdict);
+    view.note_findings(&findings);
+    assert_eq!(view.verdict.matches("no leader").count(), 1, "{}", view.verdict);
     // Without a majority no leader could be elected.
     let (_, findings) = scene.rounds(20, |a| {
         elect_nobody(a);

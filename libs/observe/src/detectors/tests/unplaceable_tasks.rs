@@ -14,9 +14,9 @@ fn mistyped(answers: &mut Answers) {
 fn tasks_that_no_worker_can_run_are_named_with_the_closest_worker() {
     let mut scene = Scene::new(3);
     assert!(scene.rounds(15, mistyped).1.is_empty(), "a worker may be restarting");
-    let (snapshot, findings) = scene.round(mistyped);
+    let (view, findings) = scene.round(mistyped);
     let found = only(&findings, FaultKind::UnplaceableTasks);
     assert_eq!(found.evidence, ["7 waiting: no worker has os=linxu; closest: a os=linux"]);
-    assert!(found.nodes.is_empty() && snapshot.leader.is_some(), "no node is to blame");
+    assert!(found.nodes.is_empty() && view.leader.is_some(), "no node is to blame");
     scene.calm(20);
 }

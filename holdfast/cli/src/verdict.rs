@@ -1,0 +1,164 @@
+//! Where a command gets the cluster's verdict, and how it prints it.
+//!
+//! The monitor's verdict counts, because only the monitor has watched for long. Without one, the command looks for
+//! itself and adds what the recovery daemons have told the nodes.
+
+use crate::{CliError, ClusterArgs, print};
+use client::http::Access;
+use monitor_observe::detectors::Limits;
+use monitor_observe::observer::Round;
+use monitor_observe::verdict::Verdict;
+use monitor_observe::{Observer, Scraper, Severity};
+use serde::{Deserialize, Serialize};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+const DEFAULT_MONITOR: &str = "http://127.0.0.1:8090";
+const TOKEN_FILE_VARIABLE: &str = "HOLDFAST_MONITOR_TOKEN_FILE";
+/// How long the monitor, or a node, may take to answer.
+const ANSWER_LIMIT: Duration = Duration::from_secs(1);
+/// An older verdict of the monitor is not used.
+const MAX_AGE_MS: u64 = 10_000;
+/// Between two rounds of a command's own look.
+const ROUND: Duration = Duration::from_millis(500);
+
+/// The monitor whose verdict a command shows.
+#[derive(Debug, Clone, clap::Args)]
+pub struct VerdictArgs {
+    /// Address of the monitor whose verdict is shown, if it watches this cluster.
+    #[arg(long, env = "HOLDFAST_MONITOR", default_value = DEFAULT_MONITOR, value_name = "URL")]
+    monitor: String,
+    /// File with the token of the monitor's `access_token_file`.
+    #[arg(long, env = TOKEN_FILE_VARIABLE, value_name = "FILE", value_parser = crate::file_name())]
+    monitor_token_file: Option<PathBuf>,
+}
+
+/// A verdict, and whose it is.
+#[derive(Debug, Serialize)]
+pub struct SourcedVerdict {
+    #[serde(flatten)]
+    pub verdict: Verdict,
+    /// `monitor`, `daemons` or `first_look`.
+    source: &'static str,
+    /// Why it is not the monitor's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    monitor_error: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct MonitorAnswer {
+    #[serde(flatten)]
+    verdict: Verdict,
+    #[serde(default)]
+    cluster_ids: Vec<String>,
+    #[serde(default)]
+    addresses: Vec<String>,
+    #[serde(default)]
+    age_ms: u64,
+}
+
+impl VerdictArgs {
+    /// For a command that has its own `--monitor`.
+    pub fn at(monitor: Option<String>) -> Self {
+        let monitor_token_file =
+            std::env::var_os(TOKEN_FILE_VARIABLE).filter(|name| !name.is_empty()).map(PathBuf::from);
+        VerdictArgs { monitor: monitor.unwrap_or_else(|| DEFAULT_MONITOR.to_owned()), monitor_token_file }
+    }
+
+    /// The monitor's verdict, if it watches a cluster with one of these ids or, where none is known, these addresses.
+    pub async fn ask(
+        &self,
+        ids: &[String],
+        addresses: &[String],
+        ca: Option<&Path>,
+    ) -> Result<SourcedVerdict, String> {
+        let url = client::http::base_url(&self.monitor).map_err(|why| format!("--monitor: {why}"))?;
+        let failed =
+            |why: String| format!("the monitor at {} {why}", program::input::without_credentials(&url));
+        let access = Access::load(self.monitor_token_file.as_deref(), None, ca).map_err(|e| e.to_string())?;
+        let http = access
+            .builder(url.starts_with("https"))
+            .map_err(|e| e.to_string())?
+            .timeout(ANSWER_LIMIT)
+            .build();
+        let request = access.authorize(http.map_err(|e| e.to_string())?.get(format!("{url}/api/incidents")));
+        let response = request.send().await.map_err(|_| failed("does not answer".into()))?;
+        if response.status() == reqwest::StatusCode::UNAUTHORIZED {
+            return Err(failed("requires a token (--monitor-token-file)".into()));
+        }
+        let answer: MonitorAnswer =
+            client::body::json(response).await.map_err(|_| failed("gives no verdict".into()))?;
+        let is_this_cluster = match ids.is_empty() || answer.cluster_ids.is_empty() {
+            true => answer.addresses.iter().any(|address| addresses.contains(address)),
+            false => answer.cluster_ids.iter().any(|id| ids.contains(id)),
+        };
+        match () {
+            () if !is_this_cluster => Err(failed("is not known to watch this cluster".into())),
+            () if answer.age_ms > MAX_AGE_MS => {
+                Err(failed(format!("last looked {} s ago", answer.age_ms / 1_000)))
+            }
+            () => Ok(SourcedVerdict { verdict: answer.verdict, source: "monitor", monitor_error: None }),
+        }
+    }
+}
+
+/// Watches the nodes as the monitor does, until `limit`, or until no node looks unwell without an incident saying why.
+pub async fn look(cluster: &ClusterArgs, addresses: Vec<String>, limit: Duration) -> Result<Round, CliError> {
+    let access = Access::from_flags(cluster.token_file.as_deref(), cluster.ca.as_deref())
+        .map_err(client::ClientError::from)?;
+    let secure = cluster.coordinators.iter().any(|address| address.trim().starts_with("https://"));
+    let scraper = Scraper::with_access(addresses, ANSWER_LIMIT, access, secure)
+        .map_err(|e| CliError::Usage(e.to_string()))?;
+    let mut observer = Observer::new(Limits::default(), ROUND.as_secs_f64()).of_running_cluster();
+    observer.secure = secure;
+    let began = Instant::now();
+    loop {
+        let next_round = tokio::time::sleep(ROUND);
+        let round = observer.take(&scraper.round().await, jiff::Timestamp::now());
+        let is_explained = !crate::doctor::is_unexplained(&round);
+        if (round.view.round > 1 && is_explained) || began.elapsed() >= limit {
+            return Ok(round);
+        }
+        // What is plain to see needs a second round, but no pause before it.
+        if !is_explained {
+            next_round.await;
+        }
+    }
+}
+
+impl SourcedVerdict {
+    /// The verdict of a command's own look.
+    pub fn own(round: &Round, monitor_error: String) -> Self {
+        let (mut verdict, is_watched) = (Verdict::of(round), !round.view.live_daemons().is_empty());
+        // The monitor gives a daemon that it can't hear time to act. One look can't wait for that.
+        for incident in verdict.incidents.iter_mut().filter(|_| !is_watched) {
+            incident.needs_operator = incident.severity > Severity::Info;
+        }
+        let source = if is_watched { "daemons" } else { "first_look" };
+        SourcedVerdict { verdict, source, monitor_error: Some(monitor_error) }
+    }
+
+    /// The headline, each incident with its decisive fact, and the next step.
+    pub fn lines(&self) -> Vec<String> {
+        let mut lines = vec![self.verdict.service.headline.clone()];
+        for incident in self.verdict.incidents.iter().filter(|incident| incident.severity > Severity::Info) {
+            let fact = incident.evidence.first().map(|fact| format!(": {fact}")).unwrap_or_default();
+            lines.push(format!("  {} {}{fact}", incident.severity, incident.summary));
+            let repair = incident.repair.as_ref().filter(|_| !incident.needs_operator);
+            lines.extend(repair.map(|status| format!("    recovery daemon: {status}")));
+        }
+        lines.extend(self.next_step());
+        lines.extend(self.origin());
+        lines.iter().map(|line| print::visible(line)).collect()
+    }
+
+    pub fn next_step(&self) -> Option<String> {
+        self.verdict.next_step.as_ref().map(|step| format!("Next step: {step}"))
+    }
+
+    /// Says so if the verdict is not the monitor's.
+    pub fn origin(&self) -> Option<String> {
+        let with = if self.source == "daemons" { " and the recovery daemons' notes" } else { "" };
+        self.monitor_error.as_ref().map(|why| format!("(from this command's first look{with}; {why})"))
+    }
+}

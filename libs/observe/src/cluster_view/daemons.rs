@@ -1,0 +1,51 @@
+//! PURE. The recovery daemons, as the nodes have heard from them.
+
+use super::ClusterView;
+use api::service::CheckIn;
+use api::witness::{DaemonState, HeldIncident};
+
+/// A recovery daemon that has not checked in for this long is down.
+pub const DAEMON_SILENCE_MS: u64 = 10_000;
+
+impl ClusterView {
+    /// Each recovery daemon's newest check-in at any node, with its age in milliseconds.
+    pub fn daemons(&self) -> Vec<(&CheckIn, u64)> {
+        let contacts =
+            self.nodes.iter().filter_map(|node| node.service.as_ref()).flat_map(|service| &service.daemons);
+        let mut daemons: Vec<_> = contacts.map(|contact| (&contact.check_in, contact.age_ms)).collect();
+        daemons.sort_by_key(|(daemon, age_ms)| (&daemon.id, *age_ms));
+        daemons.dedup_by_key(|(daemon, _)| &daemon.id);
+        daemons
+    }
+
+    /// The recovery daemons that are running.
+    pub fn live_daemons(&self) -> Vec<&CheckIn> {
+        self.daemons()
+            .into_iter()
+            .filter(|(_, age_ms)| *age_ms < DAEMON_SILENCE_MS)
+            .map(|(daemon, _)| daemon)
+            .collect()
+    }
+
+    /// The newest state of a daemon; none if it, or every node, is of an earlier release.
+    pub fn state_of(&self, daemon: &CheckIn) -> Option<&DaemonState> {
+        let states = self.nodes.iter().filter_map(|node| {
+            let contact =
+                node.service.as_ref()?.daemons.iter().find(|contact| contact.check_in.id == daemon.id)?;
+            Some((contact.age_ms, node.witness.as_ref()?.daemons.get(&daemon.id)?))
+        });
+        states.min_by_key(|(age_ms, _)| *age_ms).map(|(_, state)| state)
+    }
+
+    /// Whether the daemon can see and start the node's process.
+    pub fn guards(&self, daemon: &CheckIn, node: &str) -> bool {
+        self.state_of(daemon).is_some_and(|state| state.guards.iter().any(|guarded| guarded == node))
+    }
+
+    /// The incidents that running daemons hold open.
+    pub fn held_incidents(&self) -> Vec<(&CheckIn, &HeldIncident)> {
+        let states =
+            self.live_daemons().into_iter().filter_map(|daemon| Some((daemon, self.state_of(daemon)?)));
+        states.flat_map(|(daemon, state)| state.incidents.iter().map(move |held| (daemon, held))).collect()
+    }
+}

@@ -1,0 +1,84 @@
+//! PURE. Who votes, and how many may still be lost.
+
+use super::{NodeView, service};
+use api::cluster::Report;
+use serde::{Deserialize, Serialize};
+
+/// With more voters, trying every set of failures would take too long.
+const MAX_TRIED_VOTERS: usize = 9;
+
+/// Who votes, and how many may still be lost.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Quorum {
+    /// The voters, as the leader names them; without one, as the node furthest ahead does.
+    pub voters: Vec<String>,
+    /// How many votes make a majority.
+    pub majority: usize,
+    /// Voters that reported a role that votes.
+    pub reporting: Vec<String>,
+    /// Voters that no configured address leads to.
+    pub unwatched: Vec<String>,
+    /// Those that report, can persist a write, and are heard by the leader if there is one.
+    #[serde(default)]
+    pub copies: Vec<String>,
+    /// How many voters may be lost before writes stop: the worst case, over the links that work.
+    pub can_lose: usize,
+}
+
+impl Quorum {
+    /// Whether the voters that report are a majority.
+    pub fn is_met(&self) -> bool {
+        !self.voters.is_empty() && self.reporting.len() >= self.majority
+    }
+
+    pub(super) fn of(nodes: &[NodeView], spokesman: &Report) -> Quorum {
+        let voters = spokesman.status.voters.clone();
+        let such = |is_so: &dyn Fn(&NodeView) -> bool| -> Vec<&NodeView> {
+            voters
+                .iter()
+                .filter_map(|voter| nodes.iter().find(|node| node.name() == voter && is_so(node)))
+                .collect()
+        };
+        let names = |nodes: Vec<&NodeView>| nodes.iter().map(|node| node.name().to_owned()).collect();
+        let is_copy = |node: &NodeView| node.votes() && service::is_copy(node, spokesman);
+        // A voter that only this observer can't reach still votes.
+        let is_hidden = |node: &NodeView| node.report.is_none() && node.is_heard && !node.accepts_silently();
+        let majority = if voters.is_empty() { 0 } else { voters.len() / 2 + 1 };
+        Quorum {
+            majority,
+            reporting: names(such(&NodeView::votes)),
+            unwatched: voters.iter().filter(|v| !nodes.iter().any(|n| n.name() == *v)).cloned().collect(),
+            copies: names(such(&is_copy)),
+            can_lose: can_lose(&such(&|node| is_copy(node) || is_hidden(node)), majority),
+            voters,
+        }
+    }
+}
+
+/// The most failures after which, whoever fails, some voter is still linked with a majority.
+fn can_lose(voters: &[&NodeView], majority: usize) -> usize {
+    let most = voters.len().saturating_sub(majority);
+    if voters.len() > MAX_TRIED_VOTERS {
+        return most;
+    }
+    let misses = |from: &NodeView, to: &NodeView| {
+        let mut peers = from.report.iter().flat_map(|report| &report.status.peers);
+        peers.any(|peer| peer.node_id == to.name() && !peer.reachable)
+    };
+    // Sets of voters are bit masks. Each voter is linked with itself.
+    let linked_with = |a: &&NodeView| -> u32 {
+        voters
+            .iter()
+            .enumerate()
+            .filter(|(_, b)| !misses(a, b) && !misses(b, a))
+            .map(|(bit, _)| 1 << bit)
+            .sum()
+    };
+    let links: Vec<u32> = voters.iter().map(linked_with).collect();
+    let can_lead = |failed: u32| {
+        let mut left = links.iter().enumerate().filter(|(bit, _)| failed & (1 << bit) == 0);
+        left.any(|(_, links)| (links & !failed).count_ones() as usize >= majority)
+    };
+    let fatal = (0..1_u32 << voters.len()).filter(|failed| !can_lead(*failed));
+    fatal.map(|failed| (failed.count_ones() as usize).saturating_sub(1)).min().unwrap_or(most)
+}

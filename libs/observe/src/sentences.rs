@@ -1,0 +1,77 @@
+//! PURE. The one place that reads another program's sentences. Released programs have no fields for these facts, so
+//! the words that are matched here must not change where they are written.
+
+use crate::Cause;
+use crate::finding::{
+    APPLIED_NOTHING, CLUSTER_REPLACED, IN_ONE_WRITE, NO_LEADER, NOT_TURNED, OPERATION_OVERDUE, RUNS_FOR,
+    STOPPED_ON_PURPOSE,
+};
+use api::service::BACK_UP_FIRST;
+
+/// The cause that a node's error on the link to a peer names.
+pub(crate) fn cause_of_link_error(error: &str) -> Option<Cause> {
+    match () {
+        () if error.contains("cluster secret") => Some(Cause::SecretDiffers),
+        () if error.contains("failed to lookup address") => Some(Cause::Names),
+        () => None,
+    }
+}
+
+/// The setting and its value in a refusal such as `9 of 9 unfinished tasks (setting unfinished_tasks)`.
+pub(crate) fn reached_limit(refusal: &str) -> Option<(&str, u64)> {
+    let (before, after) = refusal.split_once("(setting ")?;
+    Some((after.split_once(')')?.0, before.rsplit(' ').find_map(|word| word.parse().ok())?))
+}
+
+/// Whether a refusal names one of the cluster's settings.
+pub(crate) fn names_a_setting(refusal: &str) -> bool {
+    refusal.contains("(setting ")
+}
+
+/// The instruction with which a node's `role_detail` ends while it votes with a lost log.
+pub(crate) fn instruction_in(role_detail: &str) -> Option<&str> {
+    Some(&role_detail[role_detail.rfind(BACK_UP_FIRST)?..])
+}
+
+/// Whether a node's reason for having no disk space is a quota.
+pub(crate) fn is_quota(detail: &str) -> bool {
+    detail.to_lowercase().contains("quota exceeded")
+}
+
+/// Whether tasks can't be placed because there is no worker at all.
+pub(crate) fn lacks_any_worker(why: &str) -> bool {
+    why.ends_with("no worker is running")
+}
+
+/// Whether a line of a node's log says that it has repaired itself. The line's fields say what it did.
+pub fn is_self_repair(message: &str) -> bool {
+    message == "this node repaired itself"
+}
+
+/// The reason with which a daemon's status begins. What follows the first sentence is the instruction.
+pub fn reason_in(status: &str) -> &str {
+    status.split(". ").next().unwrap_or_default()
+}
+
+/// The title of a stored finding or audit record, which has a kind and evidence but no cause.
+pub fn title(kind: &str, evidence: &[String]) -> String {
+    match kind {
+        "deadlock" => title_of_deadlock(evidence).to_owned(),
+        "process_crash" if evidence.iter().any(|text| text == STOPPED_ON_PURPOSE) => "shutdown".to_owned(),
+        "split_brain" if evidence.iter().any(|text| text.starts_with(CLUSTER_REPLACED)) => {
+            CLUSTER_REPLACED.to_owned()
+        }
+        "term_divergence" if evidence.iter().any(|text| text.starts_with(NO_LEADER)) => NO_LEADER.to_owned(),
+        kind => kind.replace('_', " "),
+    }
+}
+
+/// The title of a finding about a stalled node, by what was seen.
+fn title_of_deadlock(evidence: &[String]) -> &'static str {
+    let says = |words: &str| evidence.iter().any(|text| text.contains(words));
+    match () {
+        () if says(APPLIED_NOTHING) || says(IN_ONE_WRITE) || says(NOT_TURNED) => "deadlock",
+        () if says(RUNS_FOR) => OPERATION_OVERDUE,
+        () => "not responding",
+    }
+}

@@ -1,0 +1,94 @@
+//! PURE. The one verdict that pages and commands show: the headline, the incidents and the next step.
+
+use crate::cause::Cause;
+use crate::cluster_view::{ClusterView, ServiceHealth, ServiceState};
+use crate::diagnosis::Incident;
+use crate::finding::Severity;
+use crate::observer::Round;
+use serde::{Deserialize, Serialize};
+
+/// The part of the monitor's `/api/incidents` that a command shows.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Verdict {
+    pub service: ServiceHealth,
+    /// The gravest first.
+    pub incidents: Vec<IncidentSummary>,
+    /// What is most likely to restore service; none if no operator is needed.
+    #[serde(default)]
+    pub next_step: Option<String>,
+}
+
+/// An [`Incident`] as any release of the monitor reports it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IncidentSummary {
+    /// The id of the monitor's record, or else of the first daemon that confirmed it.
+    pub id: Option<String>,
+    pub cause: String,
+    pub nodes: Vec<String>,
+    pub severity: Severity,
+    pub summary: String,
+    pub evidence: Vec<String>,
+    pub instruction: String,
+    pub needs_operator: bool,
+    pub repair: Option<String>,
+}
+
+impl Verdict {
+    /// The verdict of an observer that keeps no records.
+    pub fn of(round: &Round) -> Verdict {
+        let summarize = |incident: &Incident| {
+            let finding = &incident.finding;
+            let held = round.view.held_incidents().into_iter().map(|(_, held)| held);
+            let same =
+                held.filter(|held| held.cause == finding.cause.as_str() && held.nodes == finding.nodes);
+            IncidentSummary {
+                id: same.map(|held| &held.id).min().cloned(),
+                cause: finding.cause.as_str().to_owned(),
+                nodes: finding.nodes.clone(),
+                severity: finding.severity,
+                summary: incident.summary.clone(),
+                evidence: finding.evidence.clone(),
+                instruction: incident.instruction.clone(),
+                needs_operator: incident.needs_operator,
+                repair: incident.repair.clone(),
+            }
+        };
+        Verdict {
+            service: round.view.service.clone(),
+            incidents: round.incidents.iter().map(summarize).collect(),
+            next_step: next_step(&round.view, &round.incidents),
+        }
+    }
+
+    /// Whether an incident waits for an operator, or service is out or unknown and nothing is known to repair that.
+    pub fn needs_operator(&self) -> bool {
+        let mut incidents =
+            self.incidents.iter().filter(|incident| incident.severity > Severity::Info).peekable();
+        let is_unexplained =
+            (self.service.is_out() || self.service.work_stalled) && incidents.peek().is_none();
+        self.service.state == ServiceState::Unknown || is_unexplained || incidents.any(|i| i.needs_operator)
+    }
+}
+
+/// The step that is most likely to restore service. `incidents` has the gravest first.
+pub fn next_step(view: &ClusterView, incidents: &[Incident]) -> Option<String> {
+    let first = incidents.iter().find(|incident| incident.needs_operator);
+    let outage = first.filter(|incident| incident.stops_service).map(|incident| &incident.finding);
+    // A daemon restarts dead and hung nodes by itself, and checks first that they would start.
+    let missing_daemon = incidents.iter().find(|daemon| {
+        outage.is_some_and(|outage| {
+            let is_theirs = outage.nodes.iter().any(|node| daemon.finding.names(node));
+            matches!(outage.cause, Cause::Crashed | Cause::Hung)
+                && (daemon.finding.cause == Cause::RecoveryDown
+                    || (daemon.finding.cause == Cause::Unguarded && is_theirs))
+        })
+    });
+    // The view knows which of the nodes that are down make a majority.
+    let is_about_starts =
+        first.is_none_or(|_| outage.is_some_and(|o| matches!(o.cause, Cause::Crashed | Cause::Stopped)));
+    match (missing_daemon, first) {
+        _ if is_about_starts && !view.advice.is_empty() => Some(view.advice.clone()),
+        (Some(incident), _) | (None, Some(incident)) => Some(incident.instruction.clone()),
+        (None, None) => None,
+    }
+}

@@ -1,0 +1,34 @@
+//! PURE. Outages: each stretch of time without writes, once, with the incidents that had a part in it.
+
+use super::IncidentRecord;
+use super::availability::Availability;
+use jiff::Timestamp;
+use monitor_observe::cluster_view::ServiceState;
+use serde::Serialize;
+use std::sync::Arc;
+
+/// The most outages that one answer lists.
+const MAX_LISTED: usize = 100;
+
+/// A stretch of time in which no task was accepted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Outage<'a> {
+    pub from: Timestamp,
+    /// None while it lasts.
+    pub to: Option<Timestamp>,
+    /// The ids of the incidents that caused it.
+    pub incidents: Vec<&'a str>,
+}
+
+/// The outages of the last 24 hours, the newest first.
+pub fn outages<'a>(availability: &Availability, records: &'a [Arc<IncidentRecord>]) -> Vec<Outage<'a>> {
+    let spans = availability.spans().iter().rev().enumerate();
+    let without_writes = spans.filter(|(_, span)| span.state == ServiceState::NotServing).take(MAX_LISTED);
+    without_writes
+        .map(|(age, span)| {
+            let causes = records.iter().filter(|record| record.impact.outages.contains(&span.from));
+            let incidents = causes.map(|record| record.id.as_str()).collect();
+            Outage { from: span.from, to: (age > 0).then_some(span.to), incidents }
+        })
+        .collect()
+}

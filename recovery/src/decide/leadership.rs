@@ -1,0 +1,71 @@
+//! PURE. Moving leadership because service fails at the leader, and the cluster's budget for such moves.
+//!
+//! Invariant: a move after which service did not return is repeated by no daemon for ten minutes. Each daemon tells
+//! the others in its check-ins when it last moved leadership.
+
+use super::Round;
+use super::containment::successor;
+use super::step::{Action, Step};
+use crate::audit::incident_history::START_WINDOW_MS;
+use crate::observe::observation::Observation;
+use api::probe::Phase;
+use monitor_observe::NodeView;
+
+/// How long a move may take to show in the reports.
+const SETTLING_MS: u64 = 4_000;
+/// Submissions that have failed for this long make a node a witness.
+const FAILING_MS: u64 = 1_500;
+
+/// What a daemon has seen of leaders and of service.
+#[derive(Debug, Default)]
+pub(super) struct MoveBudget {
+    /// The present term, and when this daemon first saw it.
+    term: (u64, u64),
+    served_at_ms: u64,
+}
+
+impl MoveBudget {
+    pub(super) fn learn(&mut self, look: &Observation) {
+        if look.cluster.highest_term > self.term.0 {
+            self.term = (look.cluster.highest_term, look.at_ms);
+        }
+        if look.cluster.service.state.accepts_tasks() {
+            self.served_at_ms = look.at_ms;
+        }
+    }
+
+    /// Whether leadership may be moved: the last move of any daemon helped, came to nothing, or is long past.
+    pub(super) fn allows(&self, round: &Round<'_>) -> bool {
+        let (view, now_ms) = (&round.look.cluster, round.look.at_ms);
+        let of_others = view.daemons().into_iter().filter_map(|(daemon, age_ms)| {
+            now_ms.checked_sub(view.state_of(daemon)?.moved_leadership_ms?.saturating_add(age_ms))
+        });
+        of_others.chain(round.history.moved_leadership_ms).max().is_none_or(|moved_ms| {
+            let age_ms = now_ms.saturating_sub(moved_ms);
+            let came_to_nothing = age_ms >= SETTLING_MS && self.term.1 + SETTLING_MS < moved_ms;
+            self.served_at_ms > moved_ms || came_to_nothing || age_ms >= START_WINDOW_MS
+        })
+    }
+}
+
+/// The transfer that may end an outage of unknown cause: two witnesses see service fail at the leader, and another
+/// voter is healthy and hears a majority.
+pub(super) fn by_symptom(look: &Observation) -> Option<Step> {
+    let view = &look.cluster;
+    let leader = view.leader.as_deref().filter(|_| view.service.is_out() && !view.passes_probe())?;
+    let is_witness = |node: &&NodeView| {
+        let fails_at_leader = node.lasting_probe_failure().is_some_and(|failure| match failure.phase {
+            Phase::Forward | Phase::Quorum | Phase::Commit => true,
+            // What is wrong with this daemon's own names or credentials says nothing about the leader.
+            Phase::Connect | Phase::Answer | Phase::LargeRequest => node.name() == leader,
+            _ => false,
+        });
+        let fails_clients = node
+            .service
+            .as_ref()
+            .is_some_and(|service| service.failing_ms >= FAILING_MS && service.refuses.is_none());
+        view.is_voter(node.name()) && (fails_at_leader || fails_clients)
+    };
+    view.nodes.iter().filter(is_witness).nth(1)?;
+    Some(Step::new(Action::TransferLeadership, &successor(look, leader)?))
+}
