@@ -73,6 +73,8 @@ pub enum Case {
     Signals,
     /// Processor time and memory of a cluster that has nothing to do
     Idle,
+    /// What one probe a second at each node adds to an idle cluster
+    Probes,
     /// Test suites with pytest, xdist, cargo test, nextest and `holdfast test`
     Suites,
 }
@@ -194,6 +196,9 @@ async fn measure(arguments: &Arguments) -> Result<Report, Error> {
     }
     if arguments.wants(Case::Idle) {
         idle::measure(arguments, &mut findings).await?;
+    }
+    if arguments.wants(Case::Probes) {
+        idle::measure_probes(arguments, &mut findings).await?;
     }
     if arguments.wants(Case::Suites) {
         suites::measure(arguments, &mut findings).await?;
