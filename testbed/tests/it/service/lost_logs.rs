@@ -47,16 +47,28 @@ fn follow(cluster: &Cluster, instruction: &str, position: usize) -> String {
     said
 }
 
-/// Deletes the logs of these nodes, and keeps `witness` paused until they know, so that it releases none.
-async fn lose_logs(cluster: &Cluster, nodes: [usize; 2], witness: usize) {
-    assert!(cluster.pause(witness));
-    for node in nodes {
+/// Deletes the logs of node-2 and node-3, so that neither is released.
+///
+/// A node that has not noticed its own loss yet would vouch for the other one. So each notices while it runs alone,
+/// and one that leads does so first.
+async fn lose_two_logs(cluster: &Cluster) {
+    let order = if cluster.leader(LIMIT).await.unwrap() == 2 { [2, 1] } else { [1, 2] };
+    assert!((0..3).all(|node| cluster.pause(node)));
+    for node in order {
         std::fs::remove_dir_all(cluster.place(node).data_dir.join("raft")).unwrap();
+        assert!(cluster.resume(node));
+        instruction(cluster, node).await;
+        assert!(cluster.pause(node));
     }
-    for node in nodes {
-        reports(cluster, node, "/service/cannot_persist/reason", "data_removed").await;
+    assert!((0..3).all(|node| cluster.resume(node)));
+    for node in order {
+        wait::until("the node to hear both peers again", LIMIT, || async {
+            let told = instruction(cluster, node).await;
+            told.contains("Then restart").then_some(()).ok_or(told)
+        })
+        .await
+        .unwrap();
     }
-    assert!(cluster.resume(witness));
 }
 
 #[tokio::test]
@@ -65,7 +77,7 @@ async fn two_lost_logs_of_three_stop_every_write_but_those_of_the_repair() {
     submit(&cluster, "kept").await;
     assert_eq!(post(&cluster, 0, "/api/runs", json!({"run_id": "run", "name": "run"})).await.0, 201);
     all_have(&cluster, "kept").await;
-    lose_logs(&cluster, [1, 2], 0).await;
+    lose_two_logs(&cluster).await;
     reports(&cluster, 0, "/status/role", "leader").await;
     refuses_writes(&cluster, 0, "node-2 has lost its log, node-3 has lost its log").await;
 
@@ -158,7 +170,7 @@ mod slow {
         all_have(&cluster, "kept").await;
         let run = json!({"run_id": "run", "name": "run", "grace_seconds": 8});
         assert_eq!(post(&cluster, 0, "/api/runs", run).await.0, 201);
-        lose_logs(&cluster, [1, 2], 0).await;
+        lose_two_logs(&cluster).await;
         refuses_writes(&cluster, 0, "node-2 has lost its log, node-3 has lost its log").await;
         let told = instruction(&cluster, 1).await;
         follow(&cluster, &told, 0);
