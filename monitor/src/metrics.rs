@@ -1,9 +1,12 @@
 //! The monitor's own metrics, as `api::metrics` declares them.
 
 mod series;
+mod service_time;
+mod verdict;
 
 use crate::access::tls::Tls;
 use crate::incidents::IncidentRecord;
+use crate::pages::PageModel;
 use crate::self_check::OwnState;
 use api::metrics as declared;
 use instruments::observed::{self, plain};
@@ -15,6 +18,7 @@ use monitor_observe::report::seconds_between;
 use parking_lot::Mutex;
 use program::text::without_markup;
 use series::{Evidence, Series, label};
+use service_time::ServiceTime;
 use std::sync::Arc;
 
 /// An incident is exported this long after its end, so that even the shortest is scraped.
@@ -30,14 +34,18 @@ pub enum MetricsError {
     Encode(String),
 }
 
-/// What the last round showed: metric name, label values in their declared order, value.
-type Rows = Arc<Mutex<Vec<(&'static str, Vec<String>, u64)>>>;
+/// A series: metric name, label values in their declared order, value.
+type Row = (&'static str, Vec<String>, u64);
+/// What the last round showed.
+type Rows = Arc<Mutex<Vec<Row>>>;
 
 /// The instruments, and the registry they show in.
 #[derive(Debug)]
 pub struct MonitorMetrics {
     registry: Registry,
     rows: Rows,
+    verdict: Rows,
+    service_time: Arc<Mutex<ServiceTime>>,
     series: Mutex<Series>,
     evidence: Mutex<Evidence>,
     scrape_duration: Histogram<f64>,
@@ -64,6 +72,16 @@ impl MonitorMetrics {
         ] {
             observe_rows(meter, metric, rows.clone());
         }
+        let verdict = Rows::default();
+        for metric in [&declared::MONITOR_VERDICT, &declared::MONITOR_OPEN_INCIDENT] {
+            observe_rows(meter, metric, verdict.clone());
+        }
+        let service_time: Arc<Mutex<ServiceTime>> = Arc::default();
+        let counted = service_time.clone();
+        observed::counter_f64(meter, &declared::MONITOR_SERVICE_SECONDS, move || {
+            let labels = ServiceState::ALL.map(|state| vec![KeyValue::new("state", state.as_str())]);
+            counted.lock().seconds.into_iter().zip(labels).collect()
+        });
         let own: Arc<Mutex<OwnState>> = Arc::default();
         observe_own(meter, &own);
         Ok(MonitorMetrics {
@@ -74,6 +92,8 @@ impl MonitorMetrics {
             nodes: gauge(meter, &declared::MONITOR_NODES),
             registry,
             rows,
+            verdict,
+            service_time,
             series: Mutex::default(),
             evidence: Mutex::default(),
             own,
@@ -115,6 +135,12 @@ impl MonitorMetrics {
         self.show(round, records);
     }
 
+    /// Exports the verdict of a round.
+    pub fn show_verdict(&self, model: &PageModel) {
+        self.service_time.lock().take(model.snapshot.service.state, model.snapshot.at, model.interval);
+        *self.verdict.lock() = verdict::rows(model);
+    }
+
     fn show(&self, round: &Round, records: &[Arc<IncidentRecord>]) {
         let mut rows = Vec::new();
         let mut add = |metric: &declared::Metric, labels: &[&str], value| {
@@ -133,8 +159,8 @@ impl MonitorMetrics {
         for ((kind, node), text) in shown.iter() {
             add(&declared::MONITOR_EVIDENCE, &[kind, node, &without_markup(text)], 1);
         }
-        for (state, name) in ServiceState::NAMES {
-            add(&declared::MONITOR_SERVICE, &[name], u64::from(state == round.view.service.state));
+        for state in ServiceState::ALL {
+            add(&declared::MONITOR_SERVICE, &[state.as_str()], u64::from(state == round.view.service.state));
         }
         for incident in round
             .incidents

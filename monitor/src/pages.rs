@@ -41,8 +41,10 @@ use crate::self_check::OwnState;
 use api::run::RunPage;
 use askama::Template;
 use format::moment;
+use monitor_observe::cause::HAS_STEPS;
 use monitor_observe::events::{Event, EventKind};
 use monitor_observe::report::{Span, seconds_between};
+use monitor_observe::verdict::Verdict;
 use monitor_observe::{ClusterView, Finding, Severity};
 use program::percent_encode;
 use std::collections::BTreeSet;
@@ -95,6 +97,22 @@ impl PageModel {
     /// What the recovery daemon said last, if it answers.
     pub fn daemon(&self) -> Option<&daemon::Daemon> {
         self.audit.as_ref()?.outcome.as_ref().ok()
+    }
+
+    /// The verdict, with the ids of the records.
+    pub fn verdict(&self) -> Verdict {
+        Verdict::new(&self.snapshot, &self.incidents, |finding| Some(self.record_of(finding)?.id.clone()))
+    }
+
+    /// Why nothing repairs an incident. The configured daemon can say that even while no node answers.
+    pub fn repair_status(&self, incident: &monitor_observe::Incident) -> String {
+        let record = self.record_of(&incident.finding).filter(|_| incident.needs_operator);
+        let mut plans = self.daemon().into_iter().flat_map(|daemon| daemon.plans.iter().flatten());
+        let plan = plans.find(|plan| plan.needs_operator && record.is_some_and(|own| own.has_id(&plan.id)));
+        match plan.filter(|_| incident.repair.is_none() && incident.finding.cause.is(HAS_STEPS)) {
+            Some(plan) => plan.reason().to_owned(),
+            None => incident.repair_status(&self.snapshot),
+        }
     }
 
     /// The record of a finding of this round.

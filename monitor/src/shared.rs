@@ -92,6 +92,7 @@ impl Shared {
 
     /// Takes in a round: for requests, and for who watches.
     pub fn show(&self, seen: PageModel) {
+        self.metrics.show_verdict(&seen);
         self.hub.publish(pages::draw(&seen, &self.hub.watched_nodes()));
         *self.seen.write() = Some(Arc::new(seen));
         *self.last_round.write() = Instant::now();

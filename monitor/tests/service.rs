@@ -485,6 +485,11 @@ async fn metrics_carry_the_declared_names() {
     let monitor = Running::start(config(&nodes)).await;
     monitor.wait_for_text("/api/anomalies", "network_partition").await;
     let text = monitor.text("/metrics").await;
+    let (headline, id) = ("headline=\"Serving", "id=\"network_partition-node-3-");
+    let has =
+        |name, label| text.lines().any(|l| l.starts_with(name) && l.contains(label) && l.ends_with(" 1"));
+    assert!(has("holdfast_monitor_verdict{", headline), "{text}");
+    assert!(has("holdfast_monitor_open_incident{", id), "{text}");
     // No daemon repairs this incident.
     let absent = [api::metrics::MONITOR_REPAIRING.name];
     for metric in api::metrics::ALL.iter().filter(|m| m.name.starts_with("holdfast.monitor.")) {

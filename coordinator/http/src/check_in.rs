@@ -148,11 +148,13 @@ fn sanitize_state(state: &mut DaemonState) {
     state.webhook.iter_mut().for_each(clean);
     let limits = state.limits.iter().take(MAX_MEMBERS);
     state.limits = limits.map(|(key, value)| (one_line(key, MAX_NODE_ID_BYTES), *value)).collect();
-    state.incidents.truncate(MAX_NOTES);
-    state.incidents.shrink_to_fit();
-    for HeldIncident { id, cause, nodes, evidence, instruction, .. } in &mut state.incidents {
-        *nodes = sanitized_nodes(nodes);
-        [id, cause, evidence, instruction].into_iter().for_each(clean);
+    for incidents in [&mut state.incidents, &mut state.suspected] {
+        incidents.truncate(MAX_NOTES);
+        incidents.shrink_to_fit();
+        for HeldIncident { id, cause, nodes, evidence, instruction, .. } in incidents {
+            *nodes = sanitized_nodes(nodes);
+            [id, cause, evidence, instruction].into_iter().for_each(clean);
+        }
     }
 }
 

@@ -62,7 +62,7 @@ async fn first_failure(app: &App) -> Option<ProbeFailure> {
             Phase::Commit.failed(format!("the leader has committed nothing for {} ms", wait.as_millis())),
         );
     }
-    // The round goes on if the caller gives up, so that the next probe has its result.
+    // Spawned, so that the round finishes for the next probe even if this caller disconnects.
     tokio::spawn(shared_round(app.clone())).await.ok().flatten()
 }
 

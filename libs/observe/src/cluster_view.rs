@@ -240,6 +240,9 @@ pub struct ClusterView {
     /// Why the observer's configured recovery daemon does not answer.
     #[serde(skip)]
     pub daemon_error: Option<String>,
+    /// Why automatic repair is paused. While no node reports, it is what they said last.
+    #[serde(skip)]
+    pub repair_pause: Option<String>,
     /// When the observer's own token expires.
     #[serde(skip)]
     pub token_expires_at: Option<Timestamp>,
@@ -327,6 +330,7 @@ impl ClusterView {
             non_members,
             secure: false,
             daemon_error: None,
+            repair_pause: None,
             token_expires_at: None,
             nodes,
             leader,
@@ -344,6 +348,7 @@ impl ClusterView {
             links,
             places: places::Places::default(),
         };
+        view.repair_pause = daemons::repair_pause(&view, memory);
         view.service = service::judge(&view, memory);
         (view.verdict, view.severity) = summary::judge(&view, &[]);
         view.advice = summary::advice(&view);

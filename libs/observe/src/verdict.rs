@@ -3,7 +3,7 @@
 use crate::cause::Cause;
 use crate::cluster_view::{ClusterView, ServiceHealth, ServiceState};
 use crate::diagnosis::Incident;
-use crate::finding::Severity;
+use crate::finding::{Finding, Severity};
 use crate::observer::Round;
 use serde::{Deserialize, Serialize};
 
@@ -36,13 +36,25 @@ pub struct IncidentSummary {
 impl Verdict {
     /// The verdict of an observer that keeps no records.
     pub fn of(round: &Round) -> Verdict {
-        let summarize = |incident: &Incident| {
-            let finding = &incident.finding;
+        let id_of = |finding: &Finding| {
             let held = round.view.held_incidents().into_iter().map(|(_, held)| held);
             let same =
                 held.filter(|held| held.cause == finding.cause.as_str() && held.nodes == finding.nodes);
+            same.map(|held| &held.id).min().cloned()
+        };
+        Verdict::new(&round.view, &round.incidents, id_of)
+    }
+
+    /// The verdict on these incidents, which have the gravest first.
+    pub fn new(
+        view: &ClusterView,
+        incidents: &[Incident],
+        id_of: impl Fn(&Finding) -> Option<String>,
+    ) -> Self {
+        let summarize = |incident: &Incident| {
+            let finding = &incident.finding;
             IncidentSummary {
-                id: same.map(|held| &held.id).min().cloned(),
+                id: id_of(finding),
                 cause: finding.cause.as_str().to_owned(),
                 nodes: finding.nodes.clone(),
                 severity: finding.severity,
@@ -54,9 +66,9 @@ impl Verdict {
             }
         };
         Verdict {
-            service: round.view.service.clone(),
-            incidents: round.incidents.iter().map(summarize).collect(),
-            next_step: next_step(&round.view, &round.incidents),
+            service: view.service.clone(),
+            incidents: incidents.iter().map(summarize).collect(),
+            next_step: next_step(view, incidents),
         }
     }
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// How far back it reaches.
 pub const DAY: SignedDuration = SignedDuration::from_hours(24);
 /// If a round comes this much later than the interval, the monitor was stalled.
-const LATE: SignedDuration = SignedDuration::from_secs(4);
+pub(crate) const LATE: SignedDuration = SignedDuration::from_secs(4);
 
 /// A stretch of time in one state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -182,6 +182,9 @@ metrics! {
     MONITOR_INCIDENT_START = Gauge "holdfast.monitor.incident.start.timestamp" "s" ["kind", "node", "id"] "When each incident began, until two minutes after its end. Its page is /incidents/ID.";
     MONITOR_INCIDENT = Gauge "holdfast.monitor.incident" "{incident}" ["kind", "node", "cause", "instruction"] "1 for each incident, with its cause and what an operator should do.";
     MONITOR_REPAIRING = Gauge "holdfast.monitor.repairing" "{incident}" ["kind", "node"] "1 for each incident that a recovery daemon is repairing, so that it needs no operator.";
+    MONITOR_VERDICT = Gauge "holdfast.monitor.verdict" "{verdict}" ["state", "headline", "next_step"] "The headline and the next step, as pages and commands give them; 1 if an operator is needed.";
+    MONITOR_OPEN_INCIDENT = Gauge "holdfast.monitor.open_incident" "{incident}" ["id", "kind", "cause", "nodes", "severity", "stops_service", "summary", "impact", "repair", "instruction"] "Each open incident: 1 if it needs an operator, 0 while a recovery daemon has it in hand.";
+    MONITOR_SERVICE_SECONDS = Counter "holdfast.monitor.service.seconds" "{second}" ["state"] "Time in each state that clients experience. Time in which the monitor did not look is unknown.";
     MONITOR_ROUND_DURATION = Histogram "holdfast.monitor.round.duration" "s" [] "Time of one round over all nodes.", LATENCY;
     MONITOR_NODES = Gauge "holdfast.monitor.nodes" "{node}" ["state"] "Nodes by what the monitor knows of them: reporting, unknown, down.";
     MONITOR_DETECTION_DELAY = Histogram "holdfast.monitor.detection.delay" "s" ["kind"] "From the first round that showed a fault to its finding.", DURATION;

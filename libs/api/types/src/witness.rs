@@ -48,6 +48,8 @@ pub struct DaemonState {
     pub guards: Vec<String>,
     /// The incidents that it has confirmed.
     pub incidents: Vec<HeldIncident>,
+    /// Those that it has seen, but not confirmed. They are no evidence, and only have `id`, `cause` and `nodes`.
+    pub suspected: Vec<HeldIncident>,
     /// Host and port of the webhook to which it can send alerts now.
     pub webhook: Option<String>,
     /// Milliseconds since it last moved leadership.
@@ -63,7 +65,7 @@ pub struct DaemonState {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(default)]
 pub struct HeldIncident {
-    /// Its id in that daemon's audit.
+    /// The incident's id, which the daemons and the monitor share.
     pub id: String,
     /// The cause, as `/api/incidents` of the monitor names it.
     pub cause: String,

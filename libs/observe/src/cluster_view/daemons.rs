@@ -1,11 +1,18 @@
 //! PURE. The recovery daemons, as the nodes have heard from them.
 
-use super::ClusterView;
+use super::{ClusterView, Memory};
 use api::service::CheckIn;
 use api::witness::{DaemonState, HeldIncident};
 
 /// A recovery daemon that has not checked in for this long is down.
 pub const DAEMON_SILENCE_MS: u64 = 10_000;
+
+pub(super) fn repair_pause(view: &ClusterView, memory: &Memory) -> Option<String> {
+    if view.reporting().next().is_none() {
+        return memory.repair_pause.clone();
+    }
+    view.live_daemons().into_iter().map(|daemon| &daemon.pause).max()?.why.clone()
+}
 
 impl ClusterView {
     /// Each recovery daemon's newest check-in at any node, with its age in milliseconds.

@@ -53,6 +53,9 @@ pub struct Memory {
     /// Since when tasks wait without any worker.
     #[serde(default)]
     pub(super) workerless_since: Option<Timestamp>,
+    /// Why automatic repair was paused then.
+    #[serde(default)]
+    pub(super) repair_pause: Option<String>,
     /// The count of submitted tasks then, and when it last grew.
     #[serde(default)]
     submitted: (Option<u64>, Option<Timestamp>),
@@ -126,6 +129,7 @@ impl Memory {
         self.began_at.get_or_insert(view.at);
         self.service = view.service.state;
         self.highest_commit = view.highest_commit;
+        self.repair_pause.clone_from(&view.repair_pause);
         self.workerless_since = self.workerless_since.or(Some(view.at)).filter(|_| view.lacks_workers());
         self.submitted = (view.submitted(), self.accepted_at(view));
         self.non_members.clone_from(&view.non_members);

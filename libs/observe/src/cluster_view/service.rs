@@ -34,14 +34,24 @@ pub enum ServiceState {
 }
 
 impl ServiceState {
-    /// Every state, with its name in labels.
-    pub const NAMES: [(ServiceState, &str); 5] = [
-        (ServiceState::Serving, "serving"),
-        (ServiceState::ServingWithoutSpare, "serving_without_spare"),
-        (ServiceState::NotServing, "not_serving"),
-        (ServiceState::Maintenance, "maintenance"),
-        (ServiceState::Unknown, "unknown"),
+    pub const ALL: [ServiceState; 5] = [
+        ServiceState::Serving,
+        ServiceState::ServingWithoutSpare,
+        ServiceState::NotServing,
+        ServiceState::Maintenance,
+        ServiceState::Unknown,
     ];
+
+    /// Its name in labels.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            ServiceState::Serving => "serving",
+            ServiceState::ServingWithoutSpare => "serving_without_spare",
+            ServiceState::NotServing => "not_serving",
+            ServiceState::Maintenance => "maintenance",
+            ServiceState::Unknown => "unknown",
+        }
+    }
 
     /// Whether tasks are accepted.
     pub const fn accepts_tasks(self) -> bool {

@@ -47,6 +47,25 @@ pub struct Incident {
     pub repair: Option<String>,
 }
 
+impl Incident {
+    /// Why nothing repairs it, or else that a recovery daemon has it in hand.
+    pub fn repair_status(&self, view: &ClusterView) -> String {
+        let status = match (&self.repair, &view.repair_pause) {
+            _ if !self.needs_operator => "a recovery daemon has it in hand",
+            _ if !self.finding.cause.is(HAS_STEPS) => "there is no automatic repair for this cause",
+            (Some(status), _) => crate::sentences::reason_in(status),
+            (None, Some(why)) => return format!("automatic repair is paused: {why}"),
+            _ if view.daemon_error.is_some() && view.live_daemons().is_empty() => {
+                "the recovery daemon does not answer"
+            }
+            _ if view.reporting().next().is_none() => "no recovery daemon has brought a node back",
+            _ if view.live_daemons().is_empty() => "no recovery daemon is running",
+            _ => "no recovery daemon has picked it up",
+        };
+        status.to_owned()
+    }
+}
+
 /// The incidents to repair, causes before what may follow from them.
 pub fn diagnose(view: &ClusterView, findings: Vec<Finding>) -> Vec<Incident> {
     fold(view, findings, JOINED)
@@ -253,5 +272,8 @@ fn will_be_picked_up(finding: &Finding, view: &ClusterView) -> bool {
     // Daemons are heard of through the nodes. If none has been up for long, one may be starting them.
     let is_watched = view.reporting().all(|(_, report)| report.status.uptime_seconds < CHECK_IN_SECONDS)
         || view.live_daemons().iter().any(|daemon| daemon.pause.why.is_none());
-    finding.cause.is(HAS_STEPS) && is_watched && seconds_between(finding.since, view.at) < PICK_UP_SECONDS
+    finding.cause.is(HAS_STEPS)
+        && is_watched
+        && view.repair_pause.is_none()
+        && seconds_between(finding.since, view.at) < PICK_UP_SECONDS
 }

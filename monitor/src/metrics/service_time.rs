@@ -1,0 +1,47 @@
+//! PURE. The time that clients have spent in each state since the monitor started.
+
+use crate::incidents::availability::LATE;
+use jiff::Timestamp;
+use monitor_observe::cluster_view::ServiceState;
+use monitor_observe::report::seconds_between;
+use std::time::Duration;
+
+#[derive(Debug, Default)]
+pub struct ServiceTime {
+    last: Option<(ServiceState, Timestamp)>,
+    /// In the order of [`ServiceState::ALL`].
+    pub seconds: [f64; ServiceState::ALL.len()],
+}
+
+impl ServiceTime {
+    /// Takes in a round. A change of state is taken to lie half-way between two rounds.
+    pub fn take(&mut self, state: ServiceState, at: Timestamp, interval: Duration) {
+        let Some((before, since)) = self.last.replace((state, at)) else { return };
+        let passed = seconds_between(since, at).max(0.0);
+        let was_stalled = passed > interval.as_secs_f64() + LATE.as_secs_f64();
+        for half in if was_stalled { [ServiceState::Unknown; 2] } else { [before, state] } {
+            self.seconds[half as usize] += passed / 2.0;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use monitor_observe::fixture::reports::after;
+
+    #[test]
+    fn a_change_is_split_and_a_stall_is_unknown() {
+        let mut time = ServiceTime::default();
+        let (up, down) = (ServiceState::Serving, ServiceState::NotServing);
+        for (state, second) in [(up, 0.0), (up, 1.0), (down, 3.0), (down, 5.0), (down, 65.0), (up, 60.0)] {
+            time.take(state, after(second), Duration::from_secs(1));
+        }
+        let named: Vec<_> =
+            ServiceState::ALL.map(ServiceState::as_str).into_iter().zip(time.seconds).collect();
+        assert_eq!(
+            [named[0], named[2], named[4]],
+            [("serving", 2.0), ("not_serving", 3.0), ("unknown", 60.0)]
+        );
+    }
+}
