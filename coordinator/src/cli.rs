@@ -72,7 +72,8 @@ async fn run_node(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let signals = Signals::listen()?;
     let origin = otlp::Origin {
         service: coordinator_telemetry::SERVICE,
-        instance: config.node_id.clone(),
+        name: config.node_id.clone(),
+        place: config.address(),
         node_id: Some(config.node_id.clone()),
     };
     let started = config

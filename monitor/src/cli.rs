@@ -1,6 +1,6 @@
 //! The monitor's command line. Wiring only.
 
-use crate::config::{DEFAULT_LISTEN, Flags};
+use crate::config::Flags;
 use crate::{MonitorConfig, Service};
 use anyhow::Context;
 use clap::Parser;
@@ -30,7 +30,9 @@ pub fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let export = runtime.block_on(async { export(&flags) }).install();
+    let export = runtime
+        .block_on(async { Export::from_environment(&Origin::of_this_process(SERVICE), 0.0) })
+        .install();
     if let Err(why) = otlp::log_format::init(&export, SERVICE, false) {
         eprintln!("monitor: {why}");
         return ExitCode::from(EXIT_USAGE);
@@ -38,13 +40,6 @@ pub fn main() -> ExitCode {
     let code = watch(flags, &runtime);
     runtime.block_on(export.shutdown(FLUSH));
     code
-}
-
-/// What the standard variables of OpenTelemetry ask for.
-fn export(flags: &Flags) -> Export {
-    let instance = flags.listen.clone().unwrap_or_else(|| DEFAULT_LISTEN.to_owned());
-    let origin = Origin { service: SERVICE, instance, node_id: None };
-    Export::from_environment(&origin, 0.0)
 }
 
 fn watch(flags: Flags, runtime: &tokio::runtime::Runtime) -> ExitCode {

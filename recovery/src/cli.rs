@@ -85,7 +85,7 @@ pub fn main() -> ExitCode {
 
 #[tokio::main]
 async fn run(arguments: Arguments) -> ExitCode {
-    let export = export(&arguments).install();
+    let export = Export::from_environment(&Origin::of_this_process(SERVICE), 0.0).install();
     // One pass prints its report.
     if let Err(why) = otlp::log_format::init(&export, SERVICE, !arguments.daemon) {
         eprintln!("recovery: {why}");
@@ -100,13 +100,6 @@ async fn run(arguments: Arguments) -> ExitCode {
     };
     export.shutdown(FLUSH).await;
     code
-}
-
-/// What the standard variables of OpenTelemetry ask for.
-fn export(arguments: &Arguments) -> Export {
-    let instance = arguments.listen.clone().unwrap_or_else(|| DEFAULT_LISTEN.to_owned());
-    let origin = Origin { service: SERVICE, instance, node_id: None };
-    Export::from_environment(&origin, 0.0)
 }
 
 async fn work(arguments: Arguments) -> anyhow::Result<u8> {

@@ -94,7 +94,10 @@ fn export(config: &Config, found: &mut Findings) {
     }
     let Some(endpoint) = &config.otlp_endpoint else {
         if config.trace_sample_ratio > 0.0 {
-            found.note("trace_sample_ratio", "has no effect without `otlp_endpoint`: nothing is exported");
+            found.note(
+                "trace_sample_ratio",
+                "has no effect without `otlp_endpoint` or OTEL_EXPORTER_OTLP_TRACES_ENDPOINT",
+            );
         }
         return;
     };

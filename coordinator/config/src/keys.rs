@@ -102,9 +102,9 @@ config_keys! {
         otlp_headers_file: Option<PathBuf> = or(None), Restart;
         /// Certificate authority of a collector with `https://`, PEM; by default the system's authorities are trusted.
         otlp_ca_path: Option<PathBuf> = or(None), Restart;
-        /// Interval between exports of metrics, seconds.
+        /// Interval between exports of metrics, seconds. If it is not set, `OTEL_METRIC_EXPORT_INTERVAL` is used.
         otlp_metrics_interval_seconds: u64 = or(otlp::settings::METRICS_INTERVAL_SECONDS), Restart, recommended "10 to 60";
-        /// Share of writes and worker calls that start a trace, 0 to 1. For a request with a `traceparent`, that header decides instead.
+        /// Share of writes and worker calls that start a trace, 0 to 1. For a request with a `traceparent`, that header decides instead. If it is not set, `OTEL_TRACES_SAMPLER` and `OTEL_TRACES_SAMPLER_ARG` are used.
         trace_sample_ratio: f64 = or(0.0), Restart, recommended "0 to 0.01; 1 for troubleshooting";
     }
     "Access" {

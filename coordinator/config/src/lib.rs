@@ -26,7 +26,6 @@ use program::config::{ConfigError, nearest, read_with_warnings};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 /// How much a remark matters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -110,26 +109,19 @@ impl Config {
 
     /// What is exported by OTLP; none if nothing is.
     pub fn export(&self, environment: &Environment) -> Result<Option<otlp::Settings>, otlp::SettingsError> {
-        let standard = standard_export(environment);
-        let own = self.otlp_endpoint.clone();
-        let (endpoint, signal_urls, allowed) = match (own, standard.settings) {
-            _ if standard.disabled => return Ok(None),
-            (own, Some(named)) if own.as_ref().is_none_or(|own| *own == named.endpoint) => {
-                (named.endpoint, named.signal_urls, named.signals)
-            }
-            (Some(own), _) => (own, Default::default(), otlp::Signals::ALL),
-            (None, _) => return Ok(None),
+        let preset = otlp::Preset {
+            endpoint: self.otlp_endpoint.clone(),
+            ratio: Some(self.trace_sample_ratio),
+            interval_seconds: Some(self.otlp_metrics_interval_seconds),
+            default_ratio: 0.0,
+        };
+        let Some(mut settings) = otlp::Environment::read(environment, &preset).settings else {
+            return Ok(None);
         };
         let headers = self.otlp_headers_file.as_deref().map(otlp::settings::read_headers).transpose()?;
-        Ok(Some(otlp::Settings {
-            endpoint,
-            signal_urls,
-            headers: headers.unwrap_or_default(),
-            ca: self.otlp_ca_path.clone(),
-            signals: otlp::Signals::parse(&self.otlp_signals)?.and(allowed),
-            metrics_interval: Duration::from_secs(self.otlp_metrics_interval_seconds),
-            ratio: self.trace_sample_ratio,
-        }))
+        (settings.headers, settings.ca) = (headers.unwrap_or_default(), self.otlp_ca_path.clone());
+        settings.limit_to(otlp::Signals::parse(&self.otlp_signals)?);
+        Ok(Some(settings))
     }
 
     /// The host to bind; none for all addresses of the machine.
@@ -228,15 +220,18 @@ fn read_over(
     let mut sources = environment::overlay(&mut object, environment, has_file, warnings);
     let mut faults = Vec::new();
     peer::expand(&mut object, &mut faults);
+    let given = |key: &str| object.get(key).unwrap_or(&Value::Null);
+    let preset = otlp::Preset {
+        endpoint: given("otlp_endpoint").as_str().map(str::to_owned),
+        ratio: given("trace_sample_ratio").as_f64(),
+        interval_seconds: given("otlp_metrics_interval_seconds").as_u64(),
+        default_ratio: 0.0,
+    };
     let mut config = Config::take_from(&mut object, &mut faults);
-    let standard = standard_export(environment);
+    let standard = otlp::Environment::read(environment, &preset);
     warnings.extend(standard.ignored);
-    if let Some(config) = &mut config
-        && config.otlp_endpoint.is_none()
-        && let Some(named) = standard.settings.filter(|named| !named.endpoint.is_empty())
-    {
-        config.otlp_endpoint = Some(named.endpoint);
-        sources.insert("otlp_endpoint", otlp::settings::ENDPOINT_VARIABLE.to_owned());
+    if let (Some(config), Some(settings)) = (&mut config, standard.settings) {
+        sources.extend(adopt_standard_variables(config, settings));
     }
     faults.extend(unknown(&object));
     let mut remarks = environment::ignored(environment, has_file);
@@ -255,8 +250,24 @@ fn read_over(
     Reading { config, faults, remarks }
 }
 
-fn standard_export(environment: &Environment) -> otlp::Environment {
-    otlp::Environment::read(&|name| environment.get(name).cloned(), 0.0)
+/// Sets the keys that a standard variable of OpenTelemetry decides; returns each with that variable.
+fn adopt_standard_variables(config: &mut Config, settings: otlp::Settings) -> Vec<(&'static str, String)> {
+    use otlp::settings::{ENDPOINT_VARIABLE, INTERVAL_VARIABLE, RATIO_VARIABLE, SAMPLER_VARIABLE};
+    let mut sources = Vec::new();
+    if config.otlp_endpoint != settings.endpoint {
+        config.otlp_endpoint = settings.endpoint;
+        sources.push(("otlp_endpoint", ENDPOINT_VARIABLE.to_owned()));
+    }
+    if config.trace_sample_ratio != settings.sampler.ratio {
+        config.trace_sample_ratio = settings.sampler.ratio;
+        sources.push(("trace_sample_ratio", format!("{SAMPLER_VARIABLE} or {RATIO_VARIABLE}")));
+    }
+    let seconds = settings.metrics_interval.as_secs_f64().ceil() as u64;
+    if config.otlp_metrics_interval_seconds != seconds {
+        config.otlp_metrics_interval_seconds = seconds;
+        sources.push(("otlp_metrics_interval_seconds", INTERVAL_VARIABLE.to_owned()));
+    }
+    sources
 }
 
 /// A value of the environment is not in the file, where one would look for it first.

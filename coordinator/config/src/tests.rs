@@ -355,17 +355,29 @@ fn what_is_exported_is_off_until_a_collector_is_named() {
     let (config, remarks) = load(guide(), &standard).unwrap();
     assert!(remarks.iter().any(|r| r.contains("`otlp_endpoint` is set by OTEL_EXPORTER")), "{remarks:?}");
     let settings = config.export(&environment(&standard)).unwrap().unwrap();
-    assert_eq!((settings.endpoint.as_str(), settings.ratio), ("http://standard:4318", 0.5));
-    assert_eq!(settings.signals, otlp::Signals::ALL);
+    assert_eq!((settings.endpoint.as_deref(), settings.sampler.ratio), (Some("http://standard:4318"), 0.5));
+    assert_eq!(settings.signals(), otlp::Signals::ALL);
 
     let named = with(json!({"otlp_endpoint": "https://own:4318", "otlp_signals": "traces"}));
     let (config, _) = load(named, &standard).unwrap();
     let settings = config.export(&environment(&standard)).unwrap().unwrap();
     assert_eq!(
-        settings.endpoint, "https://own:4318",
+        settings.endpoint.as_deref(),
+        Some("https://own:4318"),
         "the file's own key comes before the standard variable"
     );
-    assert!(settings.signals.traces && !settings.signals.logs);
+    assert!(settings.signals().traces && !settings.signals().logs);
+
+    let tuned = [("OTEL_TRACES_SAMPLER", "always_on"), ("OTEL_METRIC_EXPORT_INTERVAL", "500")];
+    for (keys, expected) in [
+        (json!({"otlp_endpoint": "http://p:9090/api/v1/otlp"}), (1.0, 500, false)),
+        (json!({"otlp_endpoint": "http://own", "trace_sample_ratio": 0}), (0.0, 500, true)),
+    ] {
+        let (config, remarks) = load(with(keys), &tuned).unwrap();
+        let settings = config.export(&environment(&tuned)).unwrap().unwrap();
+        let is_ignored = remarks.concat().contains("OTEL_TRACES_SAMPLER` is ignored");
+        assert_eq!((settings.sampler.ratio, settings.metrics_interval.as_millis(), is_ignored), expected);
+    }
 
     assert!(config.export(&environment(&[("OTEL_SDK_DISABLED", "true")])).unwrap().is_none());
     let (config, remarks) = load(guide(), &[("OTEL_EXPORTER_OTLP_ENDPOINT", "collector:4317")]).unwrap();

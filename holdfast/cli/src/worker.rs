@@ -63,7 +63,9 @@ fn slots(text: &str) -> Result<u32, String> {
 impl WorkerCommand {
     pub async fn run(self) -> Result<u8, CliError> {
         let worker_id = self.id.clone().unwrap_or_else(coordinator_worker::default_id);
-        let origin = Origin { service: SERVICE, instance: worker_id.clone(), node_id: None };
+        // A second process with this id may be waiting beside the first.
+        let place = std::process::id().to_string();
+        let origin = Origin { service: SERVICE, name: worker_id.clone(), place, node_id: None };
         let export = Export::from_environment(&origin, 0.0);
         otlp::log_format::init(&export, SERVICE, false).map_err(CliError::Usage)?;
         coordinator_worker::secrets::close_memory();

@@ -5,6 +5,7 @@
 //! item is *sent*, *failed* (the collector did not take it) or *dropped* (too many waited). A line
 //! is logged when a signal begins to fail, and one when it goes through again.
 
+use opentelemetry::logs::LogRecord;
 use opentelemetry::metrics::{AsyncInstrument, Meter};
 use opentelemetry::{InstrumentationScope, KeyValue};
 use opentelemetry_sdk::Resource;
@@ -19,10 +20,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-/// Spans that may wait to be sent.
-pub(crate) const MAX_SPANS: usize = 8_192;
-/// Log records that may wait to be sent.
-pub(crate) const MAX_LOGS: usize = 4_096;
 const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The signals, as metrics label them.
@@ -150,6 +147,8 @@ impl Counts {
 #[derive(Debug)]
 pub(crate) struct CountingProcessor<P> {
     pub(crate) counts: Counts,
+    /// Items that may wait to be sent.
+    pub(crate) limit: usize,
     pub(crate) inner: P,
 }
 
@@ -157,7 +156,7 @@ impl<P: SpanProcessor> SpanProcessor for CountingProcessor<P> {
     fn on_start(&self, _: &mut opentelemetry_sdk::trace::Span, _: &opentelemetry::Context) {}
 
     fn on_end(&self, span: SpanData) {
-        if self.counts.enter(Signal::Traces, MAX_SPANS) {
+        if self.counts.enter(Signal::Traces, self.limit) {
             self.inner.on_end(span);
         }
     }
@@ -184,7 +183,10 @@ impl<P: LogProcessor> LogProcessor for CountingProcessor<P> {
         if OWN_LIBRARIES.iter().any(|library| target.starts_with(library)) {
             return;
         }
-        if self.counts.enter(Signal::Logs, MAX_LOGS) {
+        if self.counts.enter(Signal::Logs, self.limit) {
+            if let Some(incident) = crate::context::incident() {
+                record.add_attribute("incident", incident);
+            }
             self.inner.emit(record, scope);
         }
     }

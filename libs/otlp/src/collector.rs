@@ -6,7 +6,8 @@
 use crate::bounded::{Counts, Signal};
 use async_trait::async_trait;
 use bytes::Bytes;
-use http::header::RETRY_AFTER;
+use flate2::write::GzEncoder;
+use http::header::{CONTENT_ENCODING, RETRY_AFTER};
 use opentelemetry_http::{HttpClient, HttpError, Request, Response};
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
@@ -17,6 +18,7 @@ use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use parking_lot::Mutex;
 use prost::Message;
+use std::io::Write;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
@@ -41,6 +43,8 @@ pub(crate) struct Collector {
     /// Told why something did not go through.
     pub(crate) counts: Counts,
     pub(crate) signal: Signal,
+    /// Messages are compressed here and not by the SDK, because the cluster's id is added to them first.
+    pub(crate) gzip: bool,
     /// The SDK keeps to `Retry-After` for one message only, and would send the next at once.
     pub(crate) paused_until: Mutex<Option<Instant>>,
 }
@@ -96,6 +100,12 @@ impl Collector {
             body = with_cluster(self.signal, body, cluster)?;
         }
         let mut headers = parts.headers;
+        if self.gzip {
+            let mut encoder = GzEncoder::new(Vec::new(), flate2::Compression::fast());
+            encoder.write_all(&body)?;
+            body = encoder.finish()?.into();
+            headers.insert(CONTENT_ENCODING, http::HeaderValue::from_static("gzip"));
+        }
         // The length is that of the body as it is now.
         headers.remove(http::header::CONTENT_LENGTH);
         let request = self.client.request(parts.method, parts.uri.to_string()).headers(headers).body(body);
@@ -127,12 +137,15 @@ fn retry_after(answer: &Response<Bytes>) -> Option<Duration> {
     text.parse().ok().map(Duration::from_secs).or_else(until_date)
 }
 
-/// The same message with the cluster's id among its resources' attributes.
+/// The same message with the cluster's id among its resources' attributes, unless the user has set one.
 fn with_cluster(signal: Signal, body: Bytes, cluster: &str) -> Result<Bytes, prost::DecodeError> {
     let add = |resource: &mut Option<Resource>| {
         let value = AnyValue { value: Some(any_value::Value::StringValue(cluster.to_owned())) };
         let attribute = KeyValue { key: CLUSTER_ID.to_owned(), value: Some(value), ..KeyValue::default() };
-        resource.get_or_insert_with(Resource::default).attributes.push(attribute);
+        let attributes = &mut resource.get_or_insert_with(Resource::default).attributes;
+        if attributes.iter().all(|attribute| attribute.key != CLUSTER_ID) {
+            attributes.push(attribute);
+        }
     };
     let encoded = match signal {
         Signal::Traces => {
@@ -164,6 +177,7 @@ mod tests {
         let spans = ResourceSpans { resource: None, ..ResourceSpans::default() };
         let message = ExportTraceServiceRequest { resource_spans: vec![spans.clone(), spans] };
         let sent = with_cluster(Signal::Traces, message.encode_to_vec().into(), "c-1").unwrap();
+        let sent = with_cluster(Signal::Traces, sent, "an id that is already there stays").unwrap();
         let read = ExportTraceServiceRequest::decode(sent).unwrap();
         assert_eq!(read.resource_spans.len(), 2);
         for of in read.resource_spans {

@@ -79,6 +79,44 @@ pub fn child(name: &'static str, kind: SpanKind) -> Option<Span> {
     tracer.span(name, kind, current()?.into())
 }
 
+#[derive(Debug)]
+struct Incident(String);
+
+/// The id of the incident that the caller works on.
+pub(crate) fn incident() -> Option<String> {
+    opentelemetry::Context::map_current(|now| now.get::<Incident>().map(|incident| incident.0.clone()))
+}
+
+/// Work on one incident. Its log lines get the field `incident`, and belong to a span of the repair if there is one.
+#[derive(Debug)]
+pub struct IncidentScope(opentelemetry::Context);
+
+impl IncidentScope {
+    pub fn new(id: &str, span: Option<&Span>) -> IncidentScope {
+        // Without the tracer, the work can't begin spans, which would lack the incident's id.
+        let context = opentelemetry::Context::new().with_value(Incident(id.to_owned()));
+        IncidentScope(match span {
+            Some(span) => context.with_remote_span_context(span.context().span_context(false)),
+            None => context,
+        })
+    }
+
+    pub async fn run<T>(self, work: impl Future<Output = T>) -> T {
+        work.with_context(self.0).await
+    }
+
+    pub fn call<T>(self, work: impl FnOnce() -> T) -> T {
+        let _current = self.0.attach();
+        work()
+    }
+}
+
+/// Wraps `work` so that it runs in the caller's span and incident, even on another thread.
+pub fn carried<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
+    let scope = IncidentScope(opentelemetry::Context::current());
+    move || scope.call(work)
+}
+
 /// Runs `work` in this span, to which its log lines and spans then belong.
 pub async fn within<T>(span: &Span, work: impl Future<Output = T>) -> T {
     work.with_context(span.context().with_tracer(&span.tracer)).await

@@ -1,165 +1,381 @@
-//! The standard variables of OpenTelemetry. They are often set for a whole machine, with other programs in mind, so
-//! as the specification asks, an empty one is unset, and one that can't be used is reported and ignored.
+//! Turns the standard variables of OpenTelemetry into [`Settings`]. Each variable works, or gets a warning.
+//!
+//! The SDK reads headers, span limits and the temporality itself, and they are only checked here, because it drops a
+//! bad value in silence. The rest is read here: it applies to our own HTTP client, queues and sampling decision, or
+//! the SDK departs from the specification (it doesn't decode resource attributes).
 
+use crate::bounded::{SIGNALS, Signal};
+use crate::sampler::Sampler;
 use crate::settings::{
-    ENDPOINT_VARIABLE, INTERVAL_VARIABLE, METRICS_INTERVAL_SECONDS, RATIO_VARIABLE, Settings, Signals,
-    check_endpoint, is_url,
+    Batching, Destination, ENDPOINT_VARIABLE, INTERVAL_VARIABLE, METRICS_INTERVAL_SECONDS, RATIO_VARIABLE,
+    SAMPLER_VARIABLE, Settings, check_endpoint, is_header, is_url,
 };
-use std::collections::HashMap;
+use crate::variables::Variables;
+use std::collections::{BTreeMap, HashMap};
+use std::path::PathBuf;
 use std::time::Duration;
+
+const MAX_MS: u32 = i32::MAX as u32;
+/// The SDK allocates a whole queue at the start.
+const MAX_QUEUE: u32 = 1_000_000;
+const TIMEOUT_MS: u32 = 10_000;
+
+/// A program's own settings. A variable that contradicts one is ignored.
+#[derive(Debug, Default)]
+pub struct Preset {
+    /// The key `otlp_endpoint`.
+    pub endpoint: Option<String>,
+    /// The key `trace_sample_ratio`.
+    pub ratio: Option<f64>,
+    /// The key `otlp_metrics_interval_seconds`.
+    pub interval_seconds: Option<u64>,
+    /// The share of traces if neither `ratio` nor a variable sets one.
+    pub default_ratio: f64,
+}
 
 /// What the variables ask for.
 #[derive(Debug, Default)]
 pub struct Environment {
-    /// None if they name no collector that can be used.
+    /// None if no collector is named, or `OTEL_SDK_DISABLED` forbids any export.
     pub settings: Option<Settings>,
-    /// Whether `OTEL_SDK_DISABLED` forbids any export.
-    pub disabled: bool,
     /// Variables that were ignored, each with the words that follow its name.
-    pub ignored: Vec<(String, String)>,
-}
-
-struct Variables<'a> {
-    lookup: &'a dyn Fn(&str) -> Option<String>,
-    ignored: Vec<(String, String)>,
-}
-
-impl Variables<'_> {
-    fn get(&self, name: &str) -> Option<String> {
-        Some(program::input::unquoted(&(self.lookup)(name)?).to_owned()).filter(|value| !value.is_empty())
-    }
-
-    fn is(&self, name: &str, word: &str) -> bool {
-        self.get(name).is_some_and(|value| value.eq_ignore_ascii_case(word))
-    }
-
-    fn parse<T: std::str::FromStr>(
-        &mut self,
-        name: &str,
-        expected: &str,
-        is_valid: impl Fn(&T) -> bool,
-    ) -> Option<T> {
-        let value = self.get(name)?.parse().ok().filter(is_valid);
-        if value.is_none() {
-            self.ignored.push((name.to_owned(), format!("is ignored: expected {expected}")));
-        }
-        value
-    }
-
-    fn check_protocols(&mut self) {
-        for signal in ["", "TRACES_", "METRICS_", "LOGS_"] {
-            let expected = "http/protobuf, the only protocol that Holdfast exports with; \
-                the endpoint must be the collector's HTTP port, usually 4318";
-            let name = format!("OTEL_EXPORTER_OTLP_{signal}PROTOCOL");
-            self.parse(&name, expected, |protocol: &String| protocol.eq_ignore_ascii_case("http/protobuf"));
-        }
-    }
-
-    /// Only port 4317 proves gRPC: elsewhere a gateway may serve both protocols.
-    fn endpoint(&mut self, name: &str, is_valid: fn(&str) -> bool) -> Option<String> {
-        let protocol = self
-            .get(&name.replace("ENDPOINT", "PROTOCOL"))
-            .or_else(|| self.get("OTEL_EXPORTER_OTLP_PROTOCOL"));
-        let is_grpc =
-            |url: &str| protocol.as_deref() == Some("grpc") && url.trim_end_matches('/').ends_with(":4317");
-        self.parse(
-            name,
-            "an address for OTLP over HTTP (not gRPC), such as http://collector:4318",
-            |url: &String| is_valid(url) && !is_grpc(url),
-        )
-    }
+    pub ignored: BTreeMap<String, String>,
 }
 
 impl Environment {
-    /// Reads them. `default_ratio` is the share of traces if they name none.
-    pub fn read(lookup: &dyn Fn(&str) -> Option<String>, default_ratio: f64) -> Environment {
-        let mut variables = Variables { lookup, ignored: Vec::new() };
-        if variables.is("OTEL_SDK_DISABLED", "true") {
-            return Environment { disabled: true, ..Environment::default() };
+    pub fn read(all: &BTreeMap<String, String>, preset: &Preset) -> Environment {
+        let mut variables = Variables::new(all);
+        if variables.word("OTEL_SDK_DISABLED", &["true", "false"]) == Some("true") {
+            return Environment::default();
         }
-        let endpoint = variables.endpoint(ENDPOINT_VARIABLE, |url| check_endpoint(url).is_ok());
-        let mut signal_urls = HashMap::new();
-        let [traces, metrics, logs] = ["traces", "metrics", "logs"].map(|signal| {
-            let name = signal.to_uppercase();
-            signal_urls.extend(
-                variables
-                    .endpoint(&format!("OTEL_EXPORTER_OTLP_{name}_ENDPOINT"), is_url)
-                    .map(|url| (signal, url)),
-            );
-            (endpoint.is_some() || signal_urls.contains_key(signal))
-                && !variables.is(&format!("OTEL_{name}_EXPORTER"), "none")
-        });
-        let settings = (traces || metrics || logs).then(|| {
-            let ratio = variables
-                .parse(RATIO_VARIABLE, "a number from 0 to 1", |ratio: &f64| (0.0..=1.0).contains(ratio));
-            let interval_ms =
-                variables.parse(INTERVAL_VARIABLE, "a number of milliseconds above 0", |ms: &u64| *ms > 0);
-            variables.check_protocols();
+        let (endpoint, urls) = urls(&mut variables, preset);
+        let settings = urls.iter().any(Option::is_some).then(|| {
+            let sampler = sampler(&mut variables, preset);
+            let destinations = [Signal::Traces, Signal::Logs, Signal::Metrics].map(|signal| {
+                let url = urls[signal as usize].clone();
+                destination(&mut variables, signal, url)
+                    .filter(|_| signal != Signal::Traces || sampler != Sampler::ALWAYS_OFF)
+            });
+            let mut attributes = variables.pairs("OTEL_RESOURCE_ATTRIBUTES", |_, _| true);
+            attributes
+                .extend(variables.get("OTEL_SERVICE_NAME").map(|name| ("service.name".into(), name.into())));
+            let metrics_interval = metrics_interval(&mut variables, preset);
+            check_the_rest(&mut variables);
+            variables.report_unread();
             Settings {
-                endpoint: endpoint.unwrap_or_default(),
-                signal_urls,
+                endpoint,
+                destinations,
                 headers: HashMap::new(),
                 ca: None,
-                signals: Signals { traces, metrics, logs },
-                metrics_interval: Duration::from_millis(
-                    interval_ms.unwrap_or(METRICS_INTERVAL_SECONDS * 1_000),
-                ),
-                ratio: ratio.unwrap_or(default_ratio),
+                metrics_interval,
+                sampler,
+                attributes,
             }
         });
-        Environment { settings, disabled: false, ignored: variables.ignored }
+        Environment { settings, ignored: variables.warnings }
     }
 }
 
+/// The base address, and the address of each signal that is exported.
+fn urls(variables: &mut Variables<'_>, preset: &Preset) -> (Option<String>, [Option<String>; 3]) {
+    let expected = "a base address such as http://collector:4318, without user, query or a signal's path";
+    let named = endpoint(variables, ENDPOINT_VARIABLE, expected, |url| check_endpoint(url).is_ok());
+    let is_overridden = preset.endpoint.is_some() && preset.endpoint != named;
+    let mut overridden = Vec::from_iter(named.is_some().then(|| ENDPOINT_VARIABLE.to_owned()));
+    let base = preset.endpoint.clone().or(named);
+    let urls = SIGNALS.map(|signal| {
+        let name = format!("OTEL_EXPORTER_OTLP_{}_ENDPOINT", signal.to_uppercase());
+        let expected = format!("an address such as http://collector:4318/v1/{signal}, without user");
+        let own = endpoint(variables, &name, &expected, is_url);
+        overridden.extend(own.is_some().then_some(name));
+        let below_base = || Some(format!("{}/v1/{signal}", base.as_ref()?.trim().trim_end_matches('/')));
+        let url = own.filter(|_| !is_overridden).or_else(below_base);
+        let name = format!("OTEL_{}_EXPORTER", signal.to_uppercase());
+        if url.is_none() {
+            if variables.get(&name).is_some_and(|exporter| exporter.eq_ignore_ascii_case("otlp")) {
+                variables.ignore(&name, &format!("{ENDPOINT_VARIABLE} names no collector"));
+            }
+            return None;
+        }
+        url.filter(|_| variables.word(&name, &["otlp", "none"]) != Some("none"))
+    });
+    for name in overridden.iter().filter(|_| is_overridden) {
+        variables.ignore(name, "`otlp_endpoint` is set");
+    }
+    (base, urls)
+}
+
+fn endpoint(
+    variables: &mut Variables<'_>,
+    name: &str,
+    expected: &str,
+    is_valid: fn(&str) -> bool,
+) -> Option<String> {
+    let url = variables.parse(name, expected, |url| is_valid(url).then_some(url))?;
+    let protocol = variables.get(&name.replace("ENDPOINT", "PROTOCOL"));
+    let protocol = protocol.or_else(|| variables.get("OTEL_EXPORTER_OTLP_PROTOCOL"));
+    // Only port 4317 proves gRPC: elsewhere a gateway may serve both protocols.
+    if protocol.is_some_and(|name| name.eq_ignore_ascii_case("grpc"))
+        && url.trim_end_matches('/').ends_with(":4317")
+    {
+        variables
+            .ignore(name, "Holdfast does not export by gRPC; use the collector's HTTP port, usually 4318");
+        return None;
+    }
+    Some(url.to_owned())
+}
+
+/// An exporter's option: the signal's own variable, else the common one. Both are checked.
+fn option<'a, T>(
+    variables: &mut Variables<'a>,
+    signal: Signal,
+    option: &str,
+    read: impl Fn(&mut Variables<'a>, &str) -> Option<T>,
+) -> Option<T> {
+    let own = format!("OTEL_EXPORTER_OTLP_{}_{option}", SIGNALS[signal as usize].to_uppercase());
+    read(variables, &own).or(read(variables, &format!("OTEL_EXPORTER_OTLP_{option}")))
+}
+
+fn destination(variables: &mut Variables<'_>, signal: Signal, url: Option<String>) -> Option<Destination> {
+    option(variables, signal, "PROTOCOL", |variables, name| {
+        let expected = "http/protobuf, the only protocol that Holdfast exports with; \
+            the endpoint must be the collector's HTTP port, usually 4318";
+        variables
+            .parse(name, expected, |protocol| protocol.eq_ignore_ascii_case("http/protobuf").then_some(()))
+    });
+    option(variables, signal, "HEADERS", check_headers);
+    let compression =
+        option(variables, signal, "COMPRESSION", |variables, name| variables.word(name, &["gzip", "none"]));
+    let timeout_ms = option(variables, signal, "TIMEOUT", |variables, name| {
+        variables.number(name, "milliseconds", 0..=MAX_MS)
+    });
+    let ca = option(variables, signal, "CERTIFICATE", |variables, name| {
+        let path = PathBuf::from(variables.get(name)?);
+        let loaded = client::http::Access::load(None, None, Some(&path));
+        loaded.map(|_| path).map_err(|error| variables.ignore(name, &error.to_string())).ok()
+    });
+    let batching = match signal {
+        Signal::Traces => batching(variables, "OTEL_BSP", Batching::SPANS),
+        Signal::Logs => batching(variables, "OTEL_BLRP", Batching::LOGS),
+        Signal::Metrics => Batching::SPANS,
+    };
+    // A timeout of 0 means no limit.
+    let timeout_ms = timeout_ms.map_or(TIMEOUT_MS, |ms| if ms == 0 { MAX_MS } else { ms });
+    Some(Destination {
+        url: url?,
+        ca,
+        gzip: compression == Some("gzip"),
+        timeout: millis(timeout_ms),
+        batching,
+    })
+}
+
+fn check_headers(variables: &mut Variables<'_>, name: &str) -> Option<()> {
+    const COMMON: &str = "OTEL_EXPORTER_OTLP_HEADERS";
+    variables.pairs(name, is_header);
+    let literal = variables.literal(name)?.trim();
+    let warning = match variables.get(name) {
+        None if name != COMMON && variables.get(COMMON).is_some() => {
+            format!("is empty, but hides {COMMON}; unset it")
+        }
+        Some(value) if value != literal => {
+            "has quotes around it, which spoil its headers; remove them".to_owned()
+        }
+        _ => return None,
+    };
+    variables.warnings.insert(name.to_owned(), warning);
+    None
+}
+
+fn batching(variables: &mut Variables<'_>, prefix: &str, default: Batching) -> Batching {
+    let mut items = |name: &str, max: u32| variables.number(&format!("{prefix}_{name}"), "items", 1..=max);
+    let queue = items("MAX_QUEUE_SIZE", MAX_QUEUE).unwrap_or(default.queue);
+    let message = items("MAX_EXPORT_BATCH_SIZE", queue).unwrap_or(default.message);
+    let delay_ms = variables.number(&format!("{prefix}_SCHEDULE_DELAY"), "milliseconds", 1..=MAX_MS);
+    Batching { queue, message, delay: delay_ms.map_or(default.delay, millis) }
+}
+
+fn sampler(variables: &mut Variables<'_>, preset: &Preset) -> Sampler {
+    let name = variables.word(SAMPLER_VARIABLE, &Sampler::NAMES);
+    let ratio = variables.parse(RATIO_VARIABLE, "a number from 0 to 1", |text| {
+        text.parse().ok().filter(|ratio| (0.0..=1.0).contains(ratio))
+    });
+    if ratio.is_some() && name.is_some_and(|name| !name.ends_with("ratio")) {
+        variables.ignore(RATIO_VARIABLE, &format!("this {SAMPLER_VARIABLE} takes no argument"));
+    }
+    // The specification wants a sampler's name, but the ratio alone has always worked here.
+    let named = name.map(|name| Sampler::named(name, ratio)).or(ratio.map(Sampler::parent_based));
+    match (named, preset.ratio) {
+        (Some(named), Some(own)) if named.ratio != own => {
+            let set = [name.map(|_| SAMPLER_VARIABLE), ratio.map(|_| RATIO_VARIABLE)];
+            set.into_iter().flatten().for_each(|name| variables.ignore(name, "`trace_sample_ratio` is set"));
+            Sampler::parent_based(own)
+        }
+        (Some(named), _) => named,
+        (None, own) => Sampler::parent_based(own.unwrap_or(preset.default_ratio)),
+    }
+}
+
+fn metrics_interval(variables: &mut Variables<'_>, preset: &Preset) -> Duration {
+    match (variables.number(INTERVAL_VARIABLE, "milliseconds", 1..=MAX_MS), preset.interval_seconds) {
+        (Some(ms), Some(own)) if u64::from(ms.div_ceil(1_000)) != own => {
+            variables.ignore(INTERVAL_VARIABLE, "`otlp_metrics_interval_seconds` is set");
+            Duration::from_secs(own)
+        }
+        (Some(ms), _) => millis(ms),
+        (None, own) => Duration::from_secs(own.unwrap_or(METRICS_INTERVAL_SECONDS)),
+    }
+}
+
+/// Checks the variables that the SDK reads, or that can only confirm what Holdfast does anyway.
+fn check_the_rest(variables: &mut Variables<'_>) {
+    for limited in ["ATTRIBUTE", "EVENT", "LINK"] {
+        variables.number(&format!("OTEL_SPAN_{limited}_COUNT_LIMIT"), "items", 0..=u32::MAX);
+    }
+    variables
+        .word("OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE", &["cumulative", "delta", "lowmemory"]);
+    variables
+        .word("OTEL_EXPORTER_OTLP_METRICS_DEFAULT_HISTOGRAM_AGGREGATION", &["explicit_bucket_histogram"]);
+    variables.word("OTEL_PROPAGATORS", &["tracecontext", "tracecontext,baggage"]);
+}
+
+fn millis(ms: u32) -> Duration {
+    Duration::from_millis(ms.into())
+}
+
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
 
-    fn read(variables: &str) -> Environment {
-        let all: HashMap<_, _> = variables.split(' ').filter_map(|one| one.split_once('=')).collect();
-        Environment::read(&|name| all.get(name.strip_prefix("OTEL_")?).map(|value| (*value).to_owned()), 0.25)
+    const ON: &str = "EXPORTER_OTLP_ENDPOINT=http://c:4318/";
+
+    fn read_with(variables: &str, preset: &Preset) -> Environment {
+        let pairs = variables.split(' ').filter_map(|one| one.split_once('='));
+        Environment::read(
+            &pairs.map(|(name, value)| (format!("OTEL_{name}"), value.into())).collect(),
+            preset,
+        )
+    }
+
+    /// Reads `NAME=value NAME=value`, with the names lacking `OTEL_`.
+    pub(crate) fn read(variables: &str) -> Environment {
+        read_with(variables, &Preset { default_ratio: 0.25, ..Preset::default() })
+    }
+
+    fn settings(variables: &str) -> Settings {
+        let read = read(&format!("{ON} {variables}"));
+        assert_eq!(read.ignored, BTreeMap::new());
+        read.settings.unwrap()
+    }
+
+    fn urls(settings: &Settings) -> [Option<&str>; 3] {
+        settings.destinations.each_ref().map(|to| to.as_ref().map(|to| to.url.as_str()))
     }
 
     #[test]
-    fn empty_is_unset_and_what_can_not_be_used_is_ignored() {
-        for (ratio, interval, expected) in [
-            ("0.5", "2000", (0.5, 2, 0)),
-            ("", "", (0.25, 15, 0)),
-            ("endpoint=http://j,pollingIntervalMs=5", "0", (0.25, 15, 2)),
+    fn a_variable_without_effect_is_named_and_the_export_goes_on() {
+        for variable in [
+            "SDK_DISABLED=1",
+            "TRACES_SAMPLER=xray",
+            "TRACES_SAMPLER_ARG=endpoint=http://j",
+            "TRACES_SAMPLER_ARG=0.5 TRACES_SAMPLER=always_on",
+            "METRIC_EXPORT_INTERVAL=0",
+            "METRIC_EXPORT_TIMEOUT=5",
+            "LOGS_EXPORTER=console",
+            "PROPAGATORS=b3",
+            "RESOURCE_ATTRIBUTES=team",
+            "BSP_MAX_QUEUE_SIZE=0",
+            "BLRP_MAX_EXPORT_BATCH_SIZE=9 BLRP_MAX_QUEUE_SIZE=8",
+            "SPAN_LINK_COUNT_LIMIT=-1",
+            "EXPORTER_OTLP_PROTOCOL=grpc",
+            "EXPORTER_OTLP_LOGS_PROTOCOL=http/json",
+            "EXPORTER_OTLP_LOGS_ENDPOINT=c:4318",
+            "EXPORTER_OTLP_COMPRESSION=zstd",
+            "EXPORTER_OTLP_TIMEOUT=10s",
+            "EXPORTER_OTLP_HEADERS=authorization:secret",
+            "EXPORTER_OTLP_HEADERS='a=secret'",
+            "EXPORTER_OTLP_LOGS_HEADERS= EXPORTER_OTLP_HEADERS=a=secret",
+            "EXPORTER_OTLP_CERTIFICATE=/nowhere",
+            "EXPORTER_OTLP_CLIENT_KEY=/key",
+            "EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE=often",
+            "EXPORTER_OTLP_ENDPIONT=http://c",
         ] {
-            let read = read(&format!(
-                "EXPORTER_OTLP_ENDPOINT=http://c:4318/ TRACES_SAMPLER_ARG={ratio} METRIC_EXPORT_INTERVAL={interval}"
-            ));
-            let settings = read.settings.unwrap();
-            assert_eq!((settings.ratio, settings.metrics_interval.as_secs(), read.ignored.len()), expected);
-            assert_eq!(settings.url("traces"), "http://c:4318/v1/traces");
+            let read = read(&format!("{ON} {variable}"));
+            let name = format!("OTEL_{}", variable.split('=').next().unwrap());
+            assert_eq!(read.ignored.keys().collect::<Vec<_>>(), [&name]);
+            assert!(!read.ignored[&name].contains("secret"));
+            assert!(urls(&read.settings.unwrap()).iter().all(Option::is_some), "{variable}");
         }
+    }
+
+    #[test]
+    fn empty_variables_and_those_of_other_programs_are_not_reported() {
+        let settings =
+            settings("TRACES_SAMPLER= METRIC_EXPORT_INTERVAL= LOG_LEVEL= PYTHON_LOG_CORRELATION=true");
+        assert_eq!(
+            (settings.sampler, settings.metrics_interval.as_secs()),
+            (Sampler::parent_based(0.25), 15)
+        );
+        assert!(read("TRACES_SAMPLER=xray LOGS_EXPORTER=console").ignored.is_empty(), "nothing is exported");
+    }
+
+    #[test]
+    fn without_a_usable_endpoint_nothing_is_exported() {
         for endpoint in
-            ["c:4317", "grpc://c:4317", "unix:///run/otel", "http://c:4317 EXPORTER_OTLP_PROTOCOL=grpc"]
+            ["c:4317", "grpc://c:4317", "unix:///run/otel", "http://c:4317 EXPORTER_OTLP_PROTOCOL=GRPC"]
         {
             let read = read(&format!("EXPORTER_OTLP_ENDPOINT={endpoint}"));
-            assert!(read.settings.is_none() && read.ignored[0].0 == ENDPOINT_VARIABLE, "{endpoint}");
+            assert!(read.settings.is_none() && read.ignored.contains_key(ENDPOINT_VARIABLE), "{endpoint}");
         }
-    }
-
-    #[test]
-    fn another_protocol_is_reported_and_http_is_used() {
-        for (protocol, reports) in
-            [("PROTOCOL=grpc", 1), ("LOGS_PROTOCOL=http/json", 1), ("PROTOCOL=http/protobuf", 0)]
-        {
-            let read = read(&format!("EXPORTER_OTLP_ENDPOINT=http://c:443 EXPORTER_OTLP_{protocol}"));
-            assert!(read.settings.is_some() && read.ignored.len() == reports, "{protocol}: {read:?}");
-        }
+        assert!(read("TRACES_EXPORTER=otlp").ignored.contains_key("OTEL_TRACES_EXPORTER"));
+        assert!(read(&format!("{ON} SDK_DISABLED=TRUE")).settings.is_none());
     }
 
     #[test]
     fn each_signal_has_its_own_endpoint_and_switch() {
         let traces = read("EXPORTER_OTLP_TRACES_ENDPOINT=http://t/spans").settings.unwrap();
-        assert_eq!(
-            (&*traces.url("traces"), traces.signals),
-            ("http://t/spans", Signals::parse("traces").unwrap())
+        assert_eq!(urls(&traces), [Some("http://t/spans"), None, None]);
+        let metrics = settings(
+            "EXPORTER_OTLP_ENDPOINT=http://p/api/v1/otlp LOGS_EXPORTER=none TRACES_SAMPLER=always_off",
         );
-        assert!(!read("EXPORTER_OTLP_ENDPOINT=http://c LOGS_EXPORTER=none").settings.unwrap().signals.logs);
-        assert!(read("EXPORTER_OTLP_ENDPOINT=http://c SDK_DISABLED=TRUE").settings.is_none());
+        assert_eq!(urls(&metrics), [None, None, Some("http://p/api/v1/otlp/v1/metrics")]);
+    }
+
+    #[test]
+    fn a_signals_option_comes_before_the_common_one() {
+        let settings = settings(
+            "EXPORTER_OTLP_COMPRESSION=GZIP EXPORTER_OTLP_LOGS_COMPRESSION=none BSP_SCHEDULE_DELAY=50 \
+             EXPORTER_OTLP_TIMEOUT=300 EXPORTER_OTLP_METRICS_TIMEOUT=0",
+        );
+        let [traces, logs, metrics] = settings.destinations.map(Option::unwrap);
+        assert_eq!([traces.gzip, logs.gzip, metrics.gzip], [true, false, true]);
+        assert_eq!([traces.timeout, logs.timeout, metrics.timeout], [300, 300, MAX_MS].map(millis));
+        assert_eq!([traces.batching.delay, logs.batching.delay], [50, 2_000].map(millis));
+    }
+
+    #[test]
+    fn a_sampler_has_its_ratio() {
+        for (variables, ratio) in [
+            ("TRACES_SAMPLER_ARG=0.5", 0.5),
+            ("TRACES_SAMPLER=Always_On", 1.0),
+            ("TRACES_SAMPLER=parentbased_always_off", 0.0),
+            ("TRACES_SAMPLER=traceidratio", 1.0),
+            ("TRACES_SAMPLER=parentbased_traceidratio TRACES_SAMPLER_ARG=0.1", 0.1),
+        ] {
+            assert_eq!(settings(variables).sampler.ratio, ratio, "{variables}");
+        }
+    }
+
+    #[test]
+    fn a_programs_own_keys_come_first_and_the_variables_that_they_override_are_named() {
+        let endpoint = Some("http://own".to_owned());
+        let preset = Preset { endpoint, ratio: Some(0.5), interval_seconds: Some(7), default_ratio: 0.0 };
+        let overridden =
+            "EXPORTER_OTLP_TRACES_ENDPOINT=http://t TRACES_SAMPLER=always_on METRIC_EXPORT_INTERVAL=1";
+        let read = read_with(&format!("{ON} {overridden} LOGS_EXPORTER=none"), &preset);
+        assert_eq!(read.ignored.len(), 4, "{:?}", read.ignored);
+        let settings = read.settings.unwrap();
+        assert_eq!(urls(&settings), [Some("http://own/v1/traces"), None, Some("http://own/v1/metrics")]);
+        assert_eq!((settings.sampler.ratio, settings.metrics_interval.as_secs()), (0.5, 7));
     }
 }

@@ -1,10 +1,11 @@
 //! The whole way out, put together.
 
-use crate::bounded::{CountingExporter, CountingProcessor, Counts, MAX_LOGS, MAX_SPANS, SIGNALS, Signal};
+use crate::bounded::{CountingExporter, CountingProcessor, Counts, Signal};
 use crate::collector::{Cluster, Collector};
-use crate::settings::Settings;
+use crate::environment::{Environment, Preset};
+use crate::origin::Origin;
+use crate::settings::{Batching, Destination, Settings};
 use crate::tracer::Tracer;
-use opentelemetry::KeyValue;
 use opentelemetry::metrics::{Meter, MeterProvider, NoopMeterProvider};
 use opentelemetry_appender_tracing::layer::OpenTelemetryTracingBridge;
 use opentelemetry_otlp::{LogExporter, MetricExporter, SpanExporter, WithExportConfig, WithHttpConfig};
@@ -16,14 +17,8 @@ use parking_lot::Mutex;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// How long the collector may take to answer.
-const ANSWER_LIMIT: Duration = Duration::from_secs(10);
-/// How long connecting to it may take.
+/// How long connecting to the collector may take.
 const CONNECT_LIMIT: Duration = Duration::from_secs(3);
-/// How long spans and log records gather for one message.
-const GATHER: Duration = Duration::from_secs(2);
-/// Spans or log records in one message.
-const MESSAGE_ITEMS: usize = 512;
 
 /// Why the way out can't be set up.
 #[derive(Debug, thiserror::Error)]
@@ -37,30 +32,6 @@ pub enum ExportError {
     /// The exporter of a signal can't be made.
     #[error("the exporter of {signal} can't be made: {why}; check the variables OTEL_EXPORTER_OTLP_…")]
     Exporter { signal: &'static str, why: String },
-}
-
-/// Who exports: the attributes of the resource.
-#[derive(Debug, Clone)]
-pub struct Origin {
-    /// `service.name`.
-    pub service: &'static str,
-    /// `service.instance.id`.
-    pub instance: String,
-    /// `holdfast.node.id`, of a coordinator.
-    pub node_id: Option<String>,
-}
-
-impl Origin {
-    /// The resource: these attributes over those of `OTEL_RESOURCE_ATTRIBUTES`.
-    fn resource(&self) -> Resource {
-        let node = self.node_id.clone().map(|node_id| KeyValue::new("holdfast.node.id", node_id));
-        Resource::builder()
-            .with_service_name(self.service)
-            .with_attribute(KeyValue::new("service.version", api::VERSION))
-            .with_attribute(KeyValue::new("service.instance.id", self.instance.clone()))
-            .with_attributes(node)
-            .build()
-    }
 }
 
 /// Exports a provider's metrics.
@@ -101,20 +72,21 @@ impl Export {
         let Some(settings) = settings else { return Ok(Export::off()) };
 
         let counts = Counts::default();
-        let resource = origin.resource();
+        let resource = origin.resource(&settings.attributes);
         let cluster = Cluster::default();
         let runtime = tokio::runtime::Handle::current();
         let mut on = On { settings, resource, runtime, logs: None, cluster, providers: Mutex::default() };
-        let tracer = if on.settings.signals.traces { on.tracer(&counts)? } else { Tracer::default() };
-        if on.settings.signals.logs {
-            on.logs = Some(on.logger(&counts)?);
-        }
+        let [traces, logs, _] = &on.settings.destinations;
+        let tracer = traces.as_ref().map(|to| on.tracer(to, &counts)).transpose()?.unwrap_or_default();
+        on.logs = logs.as_ref().map(|to| on.logger(to, &counts)).transpose()?;
         Ok(Export { on: Some(Arc::new(on)), counts, tracer, warnings: Vec::new() })
     }
 
     /// Sets up what the standard variables ask for. Nothing in them keeps a program from running.
     pub fn from_environment(origin: &Origin, default_ratio: f64) -> Export {
-        let asked = crate::Environment::read(&|name| std::env::var(name).ok(), default_ratio);
+        let text = |part: std::ffi::OsString| part.to_string_lossy().into_owned();
+        let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value))).collect();
+        let asked = Environment::read(&variables, &Preset { default_ratio, ..Preset::default() });
         let mut warnings: Vec<String> =
             asked.ignored.iter().map(|(name, why)| format!("{name} {why}")).collect();
         let started = Export::start(asked.settings, origin)
@@ -144,16 +116,17 @@ impl Export {
 
     /// Whether metrics are exported.
     pub fn takes_metrics(&self) -> bool {
-        self.on.as_ref().is_some_and(|on| on.settings.signals.metrics)
+        self.on.as_ref().is_some_and(|on| on.settings.signals().metrics)
     }
 
     /// The meter provider of these readers; if metrics are exported, one that exports them too, and ends with
     /// the rest.
     pub fn provide(&self, metrics: MeterProviderBuilder) -> Result<SdkMeterProvider, ExportError> {
-        let Some(on) = self.on.as_ref().filter(|on| on.settings.signals.metrics) else {
+        let Some(on) = &self.on else { return Ok(metrics.build()) };
+        let Some(to) = &on.settings.destinations[Signal::Metrics as usize] else {
             return Ok(metrics.build());
         };
-        let reader = on.metrics_reader(&self.counts)?;
+        let reader = on.metrics_reader(to, &self.counts)?;
         let provider = metrics.with_resource(on.resource.clone()).with_reader(reader).build();
         on.providers.lock().push(provider.clone());
         Ok(provider)
@@ -207,67 +180,69 @@ impl Export {
 }
 
 impl On {
-    fn collector(&self, signal: Signal, counts: &Counts) -> Result<Arc<Collector>, ExportError> {
-        let secure = self.settings.url(SIGNALS[signal as usize]).starts_with("https://");
-        Ok(Arc::new(Collector {
+    /// Points an exporter's builder at a signal's destination.
+    fn connect<B>(
+        &self,
+        builder: B,
+        signal: Signal,
+        to: &Destination,
+        counts: &Counts,
+    ) -> Result<B, ExportError>
+    where
+        B: WithExportConfig + WithHttpConfig,
+    {
+        let collector = Collector {
             signal,
-            client: client(&self.settings, secure)?,
+            gzip: to.gzip,
+            client: client(&self.settings, to)?,
             runtime: self.runtime.clone(),
             cluster: Arc::clone(&self.cluster),
             counts: counts.clone(),
             paused_until: Mutex::default(),
-        }))
+        };
+        let builder = builder.with_http_client(collector).with_headers(self.settings.headers.clone());
+        Ok(builder.with_endpoint(&to.url).with_timeout(to.timeout))
     }
 
-    fn tracer(&self, counts: &Counts) -> Result<Tracer, ExportError> {
-        let exporter = SpanExporter::builder()
-            .with_http()
-            .with_shared_http_client(self.collector(Signal::Traces, counts)?)
-            .with_headers(self.settings.headers.clone())
-            .with_endpoint(self.settings.url("traces"))
-            .with_timeout(ANSWER_LIMIT)
+    fn tracer(&self, to: &Destination, counts: &Counts) -> Result<Tracer, ExportError> {
+        let Batching { queue, message, delay } = to.batching;
+        let exporter = self
+            .connect(SpanExporter::builder().with_http(), Signal::Traces, to, counts)?
             .build()
             .map_err(|e| failed("traces", &e))?;
         let config = opentelemetry_sdk::trace::BatchConfigBuilder::default()
-            .with_max_queue_size(MAX_SPANS)
-            .with_max_export_batch_size(MESSAGE_ITEMS)
-            .with_scheduled_delay(GATHER)
+            .with_max_queue_size(queue as usize)
+            .with_max_export_batch_size(message as usize)
+            .with_scheduled_delay(delay)
             .build();
         let inner =
             BatchSpanProcessor::new(CountingExporter { counts: counts.clone(), inner: exporter }, config);
-        let processor = CountingProcessor { counts: counts.clone(), inner };
-        Ok(Tracer::new(processor, self.resource.clone(), self.settings.ratio))
+        let processor = CountingProcessor { counts: counts.clone(), limit: queue as usize, inner };
+        Ok(Tracer::new(processor, self.resource.clone(), self.settings.sampler))
     }
 
-    fn logger(&self, counts: &Counts) -> Result<SdkLoggerProvider, ExportError> {
-        let exporter = LogExporter::builder()
-            .with_http()
-            .with_shared_http_client(self.collector(Signal::Logs, counts)?)
-            .with_headers(self.settings.headers.clone())
-            .with_endpoint(self.settings.url("logs"))
-            .with_timeout(ANSWER_LIMIT)
+    fn logger(&self, to: &Destination, counts: &Counts) -> Result<SdkLoggerProvider, ExportError> {
+        let Batching { queue, message, delay } = to.batching;
+        let exporter = self
+            .connect(LogExporter::builder().with_http(), Signal::Logs, to, counts)?
             .build()
             .map_err(|e| failed("logs", &e))?;
         let config = opentelemetry_sdk::logs::BatchConfigBuilder::default()
-            .with_max_queue_size(MAX_LOGS)
-            .with_max_export_batch_size(MESSAGE_ITEMS)
-            .with_scheduled_delay(GATHER)
+            .with_max_queue_size(queue as usize)
+            .with_max_export_batch_size(message as usize)
+            .with_scheduled_delay(delay)
             .build();
         let batches =
             BatchLogProcessor::builder(CountingExporter { counts: counts.clone(), inner: exporter })
                 .with_batch_config(config)
                 .build();
-        let gate = CountingProcessor { counts: counts.clone(), inner: batches };
+        let gate = CountingProcessor { counts: counts.clone(), limit: queue as usize, inner: batches };
         Ok(SdkLoggerProvider::builder().with_resource(self.resource.clone()).with_log_processor(gate).build())
     }
 
-    fn metrics_reader(&self, counts: &Counts) -> Result<MetricsReader, ExportError> {
-        let exporter = MetricExporter::builder()
-            .with_http()
-            .with_shared_http_client(self.collector(Signal::Metrics, counts)?)
-            .with_headers(self.settings.headers.clone())
-            .with_endpoint(self.settings.url("metrics"))
-            .with_timeout(ANSWER_LIMIT)
+    fn metrics_reader(&self, to: &Destination, counts: &Counts) -> Result<MetricsReader, ExportError> {
+        let exporter = self
+            .connect(MetricExporter::builder().with_http(), Signal::Metrics, to, counts)?
             .build()
             .map_err(|e| failed("metrics", &e))?;
         let counted = CountingExporter { counts: counts.clone(), inner: exporter };
@@ -279,13 +254,15 @@ fn failed(signal: &'static str, error: &dyn std::error::Error) -> ExportError {
     ExportError::Exporter { signal, why: program::error_chain(error) }
 }
 
-fn client(settings: &Settings, secure: bool) -> Result<reqwest::Client, ExportError> {
+fn client(settings: &Settings, to: &Destination) -> Result<reqwest::Client, ExportError> {
     let client = |why: &dyn std::error::Error| ExportError::Client(program::error_chain(why));
-    let access = client::http::Access::load(None, None, settings.ca.as_deref()).map_err(|e| client(&e))?;
-    let builder = access.builder(secure).map_err(|e| client(&e))?;
+    let access = client::http::Access::load(None, None, settings.ca.as_deref().or(to.ca.as_deref()))
+        .map_err(|e| client(&e))?;
+    let builder =
+        access.builder(to.url.to_ascii_lowercase().starts_with("https://")).map_err(|e| client(&e))?;
     builder
         .connect_timeout(CONNECT_LIMIT)
-        .timeout(ANSWER_LIMIT)
+        .timeout(to.timeout)
         .tcp_nodelay(true)
         .redirect(reqwest::redirect::Policy::none())
         .build()
@@ -295,7 +272,7 @@ fn client(settings: &Settings, secure: bool) -> Result<reqwest::Client, ExportEr
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Signals;
+    use crate::environment::tests::read;
     use opentelemetry::trace::SpanKind;
     use std::time::Instant;
 
@@ -309,7 +286,7 @@ mod tests {
     }
 
     fn origin() -> Origin {
-        Origin { service: "test", instance: "i".into(), node_id: Some("n".into()) }
+        Origin::of_this_process("test")
     }
 
     /// Nothing listens there: a span is counted as failed, and shutdown is not held up.
@@ -318,16 +295,8 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = format!("http://{}", listener.local_addr().unwrap());
         drop(listener);
-        let settings = Settings {
-            endpoint,
-            headers: Default::default(),
-            signal_urls: Default::default(),
-            ca: None,
-            signals: Signals { traces: true, metrics: false, logs: false },
-            metrics_interval: Duration::from_secs(60),
-            ratio: 1.0,
-        };
-        let export = Export::start(Some(settings), &origin()).unwrap();
+        let asked = read(&format!("EXPORTER_OTLP_TRACES_ENDPOINT={endpoint} TRACES_SAMPLER_ARG=1"));
+        let export = Export::start(asked.settings, &origin()).unwrap();
         let parent = export.tracer().accept(None, true).unwrap();
         drop(export.tracer().span("lost", SpanKind::Internal, parent));
         let begun = Instant::now();
@@ -335,6 +304,18 @@ mod tests {
         assert!(begun.elapsed() < Duration::from_secs(20));
         let failed = export.counts().read().into_iter().find(|(s, o, _)| (*s, *o) == ("traces", "failed"));
         assert_eq!(failed, Some(("traces", "failed", 1)));
+    }
+
+    /// With the default timeout, the span would still be on its way when the shutdown gives up.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_silent_collector_is_given_up_after_the_timeout() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = silent.local_addr().unwrap();
+        let asked = read(&format!("EXPORTER_OTLP_TRACES_ENDPOINT=http://{address} EXPORTER_OTLP_TIMEOUT=50"));
+        let export = Export::start(asked.settings, &origin()).unwrap();
+        drop(export.tracer().begin_rare("lost"));
+        export.shutdown(Duration::from_secs(9)).await;
+        assert_eq!(export.counts().read()[1], ("traces", "failed", 1));
     }
 
     /// Exports spans to a collector that always answers so. Returns the spans sent, those failed, and its requests.
@@ -350,8 +331,7 @@ mod tests {
                 let _ = stream.read_to_end(&mut Vec::new());
             }
         });
-        let asked =
-            crate::Environment::read(&|name| name.ends_with("TRACES_ENDPOINT").then(|| url.clone()), 1.0);
+        let asked = read(&format!("EXPORTER_OTLP_TRACES_ENDPOINT={url} TRACES_SAMPLER_ARG=1"));
         let export = Export::start(asked.settings, &origin()).unwrap();
         for _ in 0..spans {
             drop(export.tracer().span("s", SpanKind::Internal, export.tracer().accept(None, true).unwrap()));

@@ -5,8 +5,9 @@
 //!
 //! - [`context`]: a place in a trace, as the W3C header `traceparent` says it, and the place of
 //!   what is being done now.
-//! - [`tracer`]: decides what is sampled, and makes spans.
-//! - [`settings`]: what is exported where.
+//! - [`tracer`]: makes the spans that `sampler` lets through.
+//! - [`settings`]: what is exported where; `environment` reads it from the standard variables.
+//! - `origin`: the attributes that identify the program.
 //! - [`log_format`]: log lines as text or JSON, each with its place in a trace.
 //! - `collector`: the HTTP client; `bounded`: what limits, counts and reports; [`export`] puts
 //!   them together.
@@ -25,13 +26,18 @@ pub mod context;
 mod environment;
 pub mod export;
 pub mod log_format;
+mod origin;
+mod sampler;
 pub mod settings;
 pub mod tracer;
+mod variables;
 
 pub use bounded::{Counts, OUTCOMES, SIGNALS};
 pub use context::Context;
-pub use environment::Environment;
-pub use export::{Export, ExportError, Origin};
+pub use environment::{Environment, Preset};
+pub use export::{Export, ExportError};
+pub use origin::Origin;
+pub use sampler::Sampler;
 pub use settings::{Settings, SettingsError, Signals};
 pub use tracer::{Parent, Span, Tracer, with_span_id};
 

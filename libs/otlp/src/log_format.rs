@@ -9,7 +9,7 @@ use std::io::{self, IsTerminal};
 use std::str::FromStr;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::filter::EnvFilter;
-use tracing_subscriber::fmt::format::{Format, Json, JsonFields, Writer};
+use tracing_subscriber::fmt::format::{DefaultFields, Format, Json, JsonFields, Writer};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, Layer};
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::registry::LookupSpan;
@@ -70,8 +70,40 @@ pub fn init(export: &Export, service: &str, has_output: bool) -> Result<(), Stri
 }
 
 /// Lines for people, coloured if standard error is a terminal.
-pub fn text<S>() -> Layer<S> {
-    tracing_subscriber::fmt::layer().with_ansi(io::stderr().is_terminal())
+pub fn text<S>() -> Layer<S, DefaultFields, TextFormat>
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+{
+    let ansi = io::stderr().is_terminal();
+    tracing_subscriber::fmt::layer()
+        .with_ansi(ansi)
+        .map_event_format(|inner| TextFormat(inner.with_ansi(ansi)))
+}
+
+/// The text format with the incident and the trace, if any, after everything else.
+pub struct TextFormat(Format);
+
+impl<S> FormatEvent<S, DefaultFields> for TextFormat
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+{
+    fn format_event(
+        &self,
+        context: &FmtContext<'_, S, DefaultFields>,
+        mut writer: Writer<'_>,
+        event: &Event<'_>,
+    ) -> std::fmt::Result {
+        let mut line = String::with_capacity(256);
+        self.0.format_event(context, Writer::new(&mut line), event)?;
+        writer.write_str(line.strip_suffix('\n').unwrap_or(&line))?;
+        if let Some(incident) = crate::context::incident() {
+            write!(writer, " incident={incident}")?;
+        }
+        if let Some(place) = crate::context::current() {
+            write!(writer, " trace_id={}", place.trace)?;
+        }
+        writeln!(writer)
+    }
 }
 
 /// One JSON object a line, each with this name of who writes it: lines of several are read together.
@@ -86,7 +118,7 @@ where
         .map_event_format(|inner| NamedJsonFormat { inner, opening: format!("{{\"{key}\":{name},") })
 }
 
-/// The JSON format with a name and the place in a trace before everything else.
+/// The JSON format with a name, the incident and the place in a trace before everything else.
 pub struct NamedJsonFormat {
     inner: Format<Json>,
     opening: String,
@@ -106,6 +138,9 @@ where
         self.inner.format_event(context, Writer::new(&mut line), event)?;
         let rest = line.strip_prefix('{').unwrap_or(&line);
         writer.write_str(&self.opening)?;
+        if let Some(incident) = crate::context::incident() {
+            write!(writer, "\"incident\":{},", serde_json::Value::from(incident))?;
+        }
         if let Some(place) = crate::context::current() {
             write!(writer, "\"trace_id\":\"{}\",\"span_id\":\"{}\",", place.trace, place.span)?;
         }
@@ -162,6 +197,22 @@ mod tests {
         );
         assert_eq!((&line["level"], &line["message"]), (&"WARN".into(), &"lost\ncontact".into()));
         assert_eq!(line["trace_id"], "4bf92f3577b34da6a3ce929d0e0e4736");
+    }
+
+    #[test]
+    fn a_line_names_its_incident_in_both_formats_even_without_a_trace() {
+        let kept = Kept::default();
+        let (first, second) = (kept.clone(), kept.clone());
+        let lines = tracing_subscriber::registry()
+            .with(text().with_writer(move || first.clone()))
+            .with(json("service", "s").with_writer(move || second.clone()));
+        let scope = crate::context::IncidentScope::new("i-1", None);
+        let log = scope.call(|| crate::context::carried(|| tracing::warn!("stuck")));
+        tracing::subscriber::with_default(lines, log);
+        let written = String::from_utf8(kept.0.lock().unwrap().clone()).unwrap();
+        let (text, json) = written.split_once('\n').unwrap();
+        assert!(text.ends_with("stuck incident=i-1"), "{text}");
+        assert_eq!(serde_json::from_str::<serde_json::Value>(json).unwrap()["incident"], "i-1");
     }
 
     #[test]

@@ -1,11 +1,15 @@
 //! What is exported, and where to.
 
+use crate::bounded::SIGNALS;
+use crate::sampler::Sampler;
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The standard variable that names the collector.
 pub const ENDPOINT_VARIABLE: &str = "OTEL_EXPORTER_OTLP_ENDPOINT";
+/// The standard variable that names the sampler.
+pub const SAMPLER_VARIABLE: &str = "OTEL_TRACES_SAMPLER";
 /// The standard variable with the share of requests that begin a trace.
 pub const RATIO_VARIABLE: &str = "OTEL_TRACES_SAMPLER_ARG";
 /// The standard variable with the milliseconds between two exports of metrics.
@@ -23,15 +27,6 @@ pub struct Signals {
 
 impl Signals {
     pub const ALL: Signals = Signals { traces: true, metrics: true, logs: true };
-
-    /// Those that are in both.
-    pub fn and(self, other: Signals) -> Signals {
-        Signals {
-            traces: self.traces && other.traces,
-            metrics: self.metrics && other.metrics,
-            logs: self.logs && other.logs,
-        }
-    }
 
     /// Reads `traces,metrics,logs`, or some of them.
     pub fn parse(text: &str) -> Result<Signals, SettingsError> {
@@ -51,19 +46,48 @@ impl Signals {
 /// What is exported where.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// The collector's base address: `http://host:4318`.
-    pub endpoint: String,
-    /// Whole addresses for single signals, which take precedence.
-    pub signal_urls: HashMap<&'static str, String>,
-    /// Headers that go with everything.
+    /// The collector's base address, `http://host:4318`; none if each signal has its own address.
+    pub endpoint: Option<String>,
+    /// In the order of [`SIGNALS`]; none for a signal that is not exported.
+    pub(crate) destinations: [Option<Destination>; 3],
+    /// Headers that go with everything. The SDK adds those of the standard variables.
     pub headers: HashMap<String, String>,
-    /// Certificate authority of the collector, PEM; the system's if there is none.
+    /// Certificate authority for all signals, PEM; it comes before that of a destination.
     pub ca: Option<PathBuf>,
-    pub signals: Signals,
     /// Between two exports of metrics.
     pub metrics_interval: Duration,
-    /// The share of requests without a trace that begin one, 0 to 1.
-    pub ratio: f64,
+    pub sampler: Sampler,
+    /// The user's resource attributes; of two with the same key, the later one counts.
+    pub(crate) attributes: Vec<(String, String)>,
+}
+
+/// Where one signal is sent, and how.
+#[derive(Debug, Clone)]
+pub(crate) struct Destination {
+    pub(crate) url: String,
+    /// Certificate authority of the collector, PEM; the system's if there is none.
+    pub(crate) ca: Option<PathBuf>,
+    pub(crate) gzip: bool,
+    /// How long the collector may take to answer.
+    pub(crate) timeout: Duration,
+    /// Unused for metrics, which have no queue.
+    pub(crate) batching: Batching,
+}
+
+/// How spans or log records are gathered into messages.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Batching {
+    /// Items that may wait to be sent; more are dropped.
+    pub(crate) queue: u32,
+    /// Items in one message.
+    pub(crate) message: u32,
+    /// How long items gather for one message.
+    pub(crate) delay: Duration,
+}
+
+impl Batching {
+    pub(crate) const SPANS: Batching = Batching { queue: 8_192, message: 512, delay: Duration::from_secs(2) };
+    pub(crate) const LOGS: Batching = Batching { queue: 4_096, ..Batching::SPANS };
 }
 
 /// Why something can't be exported as it was asked for.
@@ -90,19 +114,27 @@ pub enum SettingsError {
 }
 
 impl Settings {
-    /// Where this signal goes.
-    pub(crate) fn url(&self, signal: &str) -> String {
-        self.signal_urls
-            .get(signal)
-            .cloned()
-            .unwrap_or_else(|| format!("{}/v1/{signal}", self.endpoint.trim().trim_end_matches('/')))
+    /// The signals that are exported.
+    pub fn signals(&self) -> Signals {
+        let [traces, logs, metrics] = self.destinations.each_ref().map(Option::is_some);
+        Signals { traces, metrics, logs }
+    }
+
+    /// Exports no signal but these.
+    pub fn limit_to(&mut self, signals: Signals) {
+        for (destination, kept) in
+            self.destinations.iter_mut().zip([signals.traces, signals.logs, signals.metrics])
+        {
+            destination.take_if(|_| !kept);
+        }
     }
 }
 
 /// Fails if this is not a valid collector address.
 pub fn check_endpoint(endpoint: &str) -> Result<(), SettingsError> {
-    let is_base = is_url(endpoint) && !endpoint.contains('?') && !endpoint.contains("/v1/");
-    if is_base {
+    let path = endpoint.trim().trim_end_matches('/');
+    let is_of_a_signal = SIGNALS.iter().any(|signal| path.ends_with(&format!("/v1/{signal}")));
+    if is_url(endpoint) && !endpoint.contains('?') && !is_of_a_signal {
         Ok(())
     } else {
         Err(SettingsError::Endpoint { endpoint: program::input::without_credentials(endpoint) })
@@ -114,6 +146,10 @@ pub(crate) fn is_url(text: &str) -> bool {
         let has_host = url.authority().is_some_and(|at| !at.host().is_empty() && !at.as_str().contains('@'));
         has_host && matches!(url.scheme_str(), Some("http" | "https"))
     })
+}
+
+pub(crate) fn is_header(name: &str, value: &str) -> bool {
+    http::HeaderName::from_bytes(name.as_bytes()).is_ok() && http::HeaderValue::from_str(value).is_ok()
 }
 
 /// Reads headers, one `name: value` a line; empty lines and those with `#` in front say nothing.
@@ -129,9 +165,7 @@ pub fn read_headers(path: &Path) -> Result<HashMap<String, String>, SettingsErro
         let wrong = || SettingsError::Headers { path: path.to_owned(), line: place + 1 };
         let (name, value) = line.split_once(':').ok_or_else(wrong)?;
         let (name, value) = (name.trim(), value.trim());
-        let fits = http::HeaderName::from_bytes(name.as_bytes()).is_ok()
-            && http::HeaderValue::from_str(value).is_ok();
-        if !fits {
+        if !is_header(name, value) {
             return Err(wrong());
         }
         headers.insert(name.to_owned(), value.to_owned());
@@ -145,9 +179,12 @@ mod tests {
 
     #[test]
     fn an_endpoint_is_a_base_address() {
-        for good in
-            ["http://localhost:4318", "https://otel.example:4318/", "http://[::1]:4318", "http://c/otlp"]
-        {
+        for good in [
+            "http://localhost:4318",
+            "https://otel.example:4318/",
+            "http://[::1]:4318",
+            "http://p/api/v1/otlp",
+        ] {
             assert!(check_endpoint(good).is_ok(), "{good}");
         }
         for bad in [

@@ -1,14 +1,15 @@
 //! The SDK's tracer behind a sampling decision.
 //!
-//! A request follows its caller's decision, and a share of those without a trace begins one. The decision is made
-//! before the SDK is called, because it builds a span and a context even for what it does not sample.
+//! The decision is made before the SDK is called, because it builds a span and a context even for what it does not
+//! sample.
 
 use crate::context::{self, Context};
+use crate::sampler::Sampler;
 use opentelemetry::trace::{
     Span as _, SpanBuilder, SpanId, SpanKind, Status, TraceContextExt, TraceId, TracerProvider,
 };
 use opentelemetry::{InstrumentationScope, KeyValue, Value};
-use opentelemetry_sdk::trace::{IdGenerator, RandomIdGenerator, Sampler, SdkTracer, SdkTracerProvider};
+use opentelemetry_sdk::trace::{IdGenerator, RandomIdGenerator, SdkTracer, SdkTracerProvider};
 use opentelemetry_sdk::{Resource, trace::SpanProcessor};
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -23,7 +24,7 @@ pub struct Tracer(Option<Arc<SampledTracer>>);
 struct SampledTracer {
     provider: SdkTracerProvider,
     sdk: SdkTracer,
-    ratio: f64,
+    sampler: Sampler,
 }
 
 /// The parent of a sampled span.
@@ -31,6 +32,8 @@ struct SampledTracer {
 pub enum Parent {
     /// The span begins a trace.
     None,
+    /// The span begins the trace with this id, which the sampler has chosen.
+    New(TraceId),
     Local(Context),
     /// A span of another process.
     Remote(Context),
@@ -43,16 +46,19 @@ impl From<Context> for Parent {
 }
 
 impl Tracer {
-    /// `ratio` is the share of requests that begin a trace.
-    pub(crate) fn new(processor: impl SpanProcessor + 'static, resource: Resource, ratio: f64) -> Tracer {
+    pub(crate) fn new(
+        processor: impl SpanProcessor + 'static,
+        resource: Resource,
+        sampler: Sampler,
+    ) -> Tracer {
         let provider = SdkTracerProvider::builder()
-            .with_sampler(Sampler::AlwaysOn)
+            .with_sampler(opentelemetry_sdk::trace::Sampler::AlwaysOn)
             .with_id_generator(SpanIds)
             .with_span_processor(processor)
             .with_resource(resource)
             .build();
         let scope = InstrumentationScope::builder("holdfast").with_version(api::VERSION).build();
-        Tracer(Some(Arc::new(SampledTracer { sdk: provider.tracer_with_scope(scope), provider, ratio })))
+        Tracer(Some(Arc::new(SampledTracer { sdk: provider.tracer_with_scope(scope), provider, sampler })))
     }
 
     #[inline]
@@ -63,11 +69,21 @@ impl Tracer {
     /// The parent for a request with this `traceparent`; none if it is not sampled. With `may_begin`, a request
     /// without the header may begin a trace.
     pub fn accept(&self, traceparent: Option<&str>, may_begin: bool) -> Option<Parent> {
-        let ratio = self.0.as_ref()?.ratio;
+        let sampler = &self.0.as_ref()?.sampler;
         match traceparent.and_then(context::parse) {
-            Some(caller) => caller.is_sampled().then(|| Parent::Remote(Context::of(&caller))),
-            None => (may_begin && rand::random::<f64>() < ratio).then_some(Parent::None),
+            Some(caller) => sampler.continues(&caller).then(|| Parent::Remote(Context::of(&caller))),
+            None if may_begin && sampler.ratio > 0.0 => {
+                let trace = RandomIdGenerator::default().new_trace_id();
+                sampler.takes(trace).then_some(Parent::New(trace))
+            }
+            None => None,
         }
+    }
+
+    /// Begins a trace whatever the ratio, for something too rare to sample. Only an `always_off` sampler prevents it.
+    pub fn begin_rare(&self, name: &'static str) -> Option<Span> {
+        self.0.as_ref().filter(|tracer| tracer.sampler.begins_traces)?;
+        self.span(name, SpanKind::Internal, Parent::None)
     }
 
     /// Begins a span below the current one, or a new trace if that is sampled.
@@ -91,6 +107,10 @@ impl Tracer {
         let root = opentelemetry::Context::new();
         let parent = match parent {
             Parent::None => root,
+            Parent::New(trace) => {
+                NEXT_TRACE_ID.set(Some(trace));
+                root
+            }
             Parent::Local(parent) => root.with_remote_span_context(parent.span_context(false)),
             Parent::Remote(parent) => root.with_remote_span_context(parent.span_context(true)),
         };
@@ -110,6 +130,7 @@ impl Tracer {
 }
 
 thread_local! {
+    static NEXT_TRACE_ID: Cell<Option<TraceId>> = const { Cell::new(None) };
     static NEXT_SPAN_ID: Cell<Option<SpanId>> = const { Cell::new(None) };
 }
 
@@ -126,7 +147,7 @@ struct SpanIds;
 
 impl IdGenerator for SpanIds {
     fn new_trace_id(&self) -> TraceId {
-        RandomIdGenerator::default().new_trace_id()
+        NEXT_TRACE_ID.take().unwrap_or_else(|| RandomIdGenerator::default().new_trace_id())
     }
 
     fn new_span_id(&self) -> SpanId {
@@ -222,8 +243,38 @@ mod tests {
     }
 
     fn tracer(ratio: f64) -> (Tracer, Receiver<SpanData>) {
+        tracer_with(Sampler::parent_based(ratio))
+    }
+
+    fn tracer_with(sampler: Sampler) -> (Tracer, Receiver<SpanData>) {
         let (sender, spans) = channel();
-        (Tracer::new(ToChannel(sender), Resource::builder_empty().build(), ratio), spans)
+        (Tracer::new(ToChannel(sender), Resource::builder_empty().build(), sampler), spans)
+    }
+
+    #[test]
+    fn only_a_parent_based_sampler_follows_its_caller() {
+        for (name, expected) in [
+            ("always_on", [true, true, true, true]),
+            ("always_off", [false, false, false, false]),
+            ("traceidratio", [false, false, false, true]),
+            ("parentbased_always_on", [true, false, true, true]),
+            ("parentbased_always_off", [true, false, false, false]),
+            ("parentbased_traceidratio", [true, false, false, true]),
+        ] {
+            let (tracer, _spans) = tracer_with(Sampler::named(name, Some(0.0)));
+            let [sampled, unsampled, root] =
+                [Some(SAMPLED), Some(UNSAMPLED), None].map(|caller| tracer.accept(caller, true).is_some());
+            assert_eq!([sampled, unsampled, root, tracer.begin_rare("repair").is_some()], expected, "{name}");
+        }
+    }
+
+    #[test]
+    fn programs_with_the_same_ratio_record_the_same_traces() {
+        let (tracer, _spans) = tracer_with(Sampler::named("traceidratio", Some(0.25)));
+        let roots = std::iter::repeat_with(|| tracer.begin("root", SpanKind::Server)).flatten();
+        for root in roots.take(100) {
+            assert!(tracer.accept(Some(&root.context().traceparent()), false).is_some());
+        }
     }
 
     #[test]

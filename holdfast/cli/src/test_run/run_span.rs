@@ -18,7 +18,7 @@ pub struct RunSpan {
 impl RunSpan {
     /// Begins it below the caller's span, if `TRACEPARENT` names one.
     pub fn begin(run_id: &str) -> RunSpan {
-        let origin = Origin { service: "holdfast", instance: run_id.to_owned(), node_id: None };
+        let origin = Origin { name: run_id.to_owned(), ..Origin::of_this_process("holdfast") };
         // A user who names a collector for one run wants to see that run.
         let export = Export::from_environment(&origin, 1.0);
         export.warnings().iter().for_each(|warning| eprintln!("warning: {warning}"));

@@ -1,0 +1,51 @@
+//! The samplers of `OTEL_TRACES_SAMPLER`, as a decision that is made before a span is built.
+
+use opentelemetry::trace::{SpanContext, SpanKind, TraceId};
+use opentelemetry_sdk::trace::{self as sdk, SamplingDecision, ShouldSample};
+
+/// Decides which traces are recorded.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Sampler {
+    /// The share of traces that are recorded, 0 to 1.
+    pub ratio: f64,
+    /// Whether a caller's decision comes before `ratio`.
+    follows_caller: bool,
+    /// Whether a trace may begin here. Unlike a ratio of 0, `false` also rules out the traces of repairs.
+    pub(crate) begins_traces: bool,
+}
+
+impl Sampler {
+    pub(crate) const NAMES: [&str; 6] = [
+        "always_on",
+        "always_off",
+        "traceidratio",
+        "parentbased_always_on",
+        "parentbased_always_off",
+        "parentbased_traceidratio",
+    ];
+    pub(crate) const ALWAYS_OFF: Sampler =
+        Sampler { ratio: 0.0, follows_caller: false, begins_traces: false };
+
+    pub(crate) fn parent_based(ratio: f64) -> Sampler {
+        Sampler { ratio, follows_caller: true, begins_traces: true }
+    }
+
+    /// The sampler with one of [`Sampler::NAMES`].
+    pub(crate) fn named(name: &str, argument: Option<f64>) -> Sampler {
+        let begins_traces = !name.ends_with("always_off");
+        let ratio = argument.filter(|_| name.ends_with("ratio")).unwrap_or(f64::from(begins_traces));
+        Sampler { ratio, follows_caller: name.starts_with("parentbased_"), begins_traces }
+    }
+
+    /// Whether a caller's trace is recorded here.
+    pub(crate) fn continues(&self, caller: &SpanContext) -> bool {
+        if self.follows_caller { caller.is_sampled() } else { self.takes(caller.trace_id()) }
+    }
+
+    /// Whether this trace is among the share. The id decides, so programs with the same ratio agree.
+    pub(crate) fn takes(&self, trace: TraceId) -> bool {
+        let sampler = sdk::Sampler::TraceIdRatioBased(self.ratio);
+        sampler.should_sample(None, trace, "", &SpanKind::Internal, &[], &[]).decision
+            == SamplingDecision::RecordAndSample
+    }
+}
