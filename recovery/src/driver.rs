@@ -28,6 +28,7 @@ use crate::traces::RepairTraces;
 use api::holds::{DaemonCheckedIn, Holds, TakeOverState};
 use api::service::CheckIn;
 use api::witness::DaemonState;
+use otlp::context::IncidentScope;
 use tokio::time::Instant;
 
 use std::collections::BTreeMap;
@@ -444,7 +445,8 @@ impl Driver {
             let mut span = self.traces.step(&plan.id, &step);
             let (executor, plan, cluster) = (self.executor.clone(), plan.clone(), look.cluster.clone());
             self.running.spawn(async move {
-                let result = executor.take(&step, &by, &sources, &cluster).await;
+                let scope = IncidentScope::new(&plan.id, span.as_ref());
+                let result = scope.run(executor.take(&step, &by, &sources, &cluster)).await;
                 if let (Some(span), Err(error)) = (&mut span, &result) {
                     span.fail(error.to_string());
                 }
@@ -483,11 +485,12 @@ impl Driver {
     }
 
     /// Writes, counts, logs and publishes one record.
-    fn write(&mut self, record: Record) -> Result<(), RecoveryError> {
+    fn write(&mut self, mut record: Record) -> Result<(), RecoveryError> {
+        record.trace_id = self.traces.trace_id(&record, self.audit.history());
         self.audit.write(record.clone())?;
         self.shared.metrics.take(&record);
-        self.traces.take(&record);
-        log(&record);
+        self.traces.log(&record, || log(&record));
+        self.traces.take(&record, self.audit.history());
         let mut published = self.shared.published.write();
         published.brake = self.audit.history().brake.clone();
         published.maintenance = self.audit.history().maintenance;

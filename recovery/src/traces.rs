@@ -1,9 +1,16 @@
 //! One trace for each repair, from the confirmed incident to its outcome. Repairs are rare, so none is sampled out.
+//!
+//! Every span has the incident's id, so that a collector can keep each on its own. The root is exported only when the
+//! incident ends, which may take days; short spans make the trace visible before that.
 
+use crate::audit::incident_history::IncidentHistory;
 use crate::audit::record::{DAEMON, Phase, Record};
 use crate::decide::step::{Action, Outcome, Step};
-use otlp::{Export, Parent, Span, SpanKind};
+use otlp::context::IncidentScope;
+use otlp::{Export, Span, SpanKind};
 use std::collections::BTreeMap;
+
+const INCIDENT_ID: &str = "holdfast.incident.id";
 
 /// The root span of each open incident, by its id.
 #[derive(Default)]
@@ -16,25 +23,53 @@ impl std::fmt::Debug for RepairTraces {
 }
 
 impl RepairTraces {
-    /// Begins or ends a trace.
-    pub(crate) fn take(&mut self, record: &Record) {
-        let Some(kind) = record.kind.filter(|_| record.id != DAEMON) else { return };
-        if !self.0.contains_key(&record.id)
-            && let Some(root) =
-                Export::installed().tracer().span("recovery.repair", SpanKind::Internal, Parent::None)
-        {
+    /// The trace of a record that is about to be written. The first record of an open incident begins one.
+    pub(crate) fn trace_id(&mut self, record: &Record, history: &IncidentHistory) -> Option<String> {
+        if !self.0.contains_key(&record.id) {
+            let kind = match history.open.get(&record.id) {
+                Some(open) => open.kind,
+                None => record.kind.filter(|_| record.phase == Phase::Seen)?,
+            };
+            let root = Export::installed().tracer().begin_rare("recovery.repair")?;
             let root = root
-                .with("holdfast.incident.id", record.id.clone())
-                .with("holdfast.incident.kind", kind.as_str());
-            self.0.insert(record.id.clone(), root.with("holdfast.node.id", record.nodes.join(",")));
+                .with(INCIDENT_ID, record.id.clone())
+                .with("holdfast.incident.kind", kind.as_str())
+                .with("holdfast.node.id", record.nodes.join(","));
+            self.0.insert(record.id.clone(), root);
         }
-        if let Some(outcome @ (Outcome::Repaired | Outcome::Gone)) = record.outcome
-            && let Some(mut root) = self.0.remove(&record.id)
-        {
-            root.put("holdfast.repair.outcome", outcome.as_str());
-        } else if let (Phase::NeedsPerson, Some(root)) = (record.phase, self.0.get_mut(&record.id)) {
-            root.fail(record.detail.clone());
+        self.0.get(&record.id).map(|root| root.context().trace.to_string())
+    }
+
+    /// Calls `log` so that its lines name the record's incident and trace.
+    pub(crate) fn log(&self, record: &Record, log: impl FnOnce()) {
+        match record.id.as_str() {
+            DAEMON => log(),
+            id => IncidentScope::new(id, self.0.get(id)).call(log),
         }
+    }
+
+    /// Adds a written record to its trace, and ends the traces of incidents that are no longer open.
+    pub(crate) fn take(&mut self, record: &Record, history: &IncidentHistory) {
+        let event = match record.phase {
+            Phase::Seen => self.child(&record.id, "recovery.detected"),
+            Phase::NeedsPerson => self.child(&record.id, "recovery.needs_operator"),
+            _ => None,
+        };
+        drop(event.map(|span| span.with("holdfast.incident.detail", record.detail.clone())));
+        if let Some(root) = self.0.get_mut(&record.id) {
+            if let Some(outcome @ (Outcome::Repaired | Outcome::Gone)) = record.outcome {
+                root.put("holdfast.repair.outcome", outcome.as_str());
+            } else if record.phase == Phase::NeedsPerson {
+                root.fail(record.detail.clone());
+            }
+        }
+        self.0.retain(|id, _| history.open.contains_key(id));
+    }
+
+    fn child(&self, id: &str, name: &'static str) -> Option<Span> {
+        let span =
+            Export::installed().tracer().span(name, SpanKind::Internal, self.0.get(id)?.context().into())?;
+        Some(span.with(INCIDENT_ID, id.to_owned()))
     }
 
     /// The span of a step of this incident's repair.
@@ -45,8 +80,7 @@ impl RepairTraces {
             Action::Backup => "recovery.backup",
             _ => "recovery.repair_call",
         };
-        let span =
-            Export::installed().tracer().span(name, SpanKind::Internal, self.0.get(id)?.context().into())?;
+        let span = self.child(id, name)?;
         Some(
             span.with("holdfast.node.id", step.node.clone())
                 .with("holdfast.repair.step", step.action.as_str()),

@@ -195,6 +195,7 @@ impl Actuators {
     ) -> Result<StartOutcome, RecoveryError> {
         let not_started = |why: String| RecoveryError::NotStarted { node: node.to_owned(), why };
         let actuator = self.of(node).ok_or_else(|| not_started("it has no actuator".into()))?;
-        tokio::task::spawn_blocking(move || work(&actuator)).await.map_err(|e| not_started(e.to_string()))?
+        let work = otlp::context::carried(move || work(&actuator));
+        tokio::task::spawn_blocking(work).await.map_err(|e| not_started(e.to_string()))?
     }
 }

@@ -93,6 +93,9 @@ pub struct Record {
     /// A hash of the unreadable lines that this record reports, so that they pause repairs only once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub damage: Option<String>,
+    /// The trace of the incident's repair, as 32 hex digits; none if traces are not exported.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trace_id: Option<String>,
     /// What the daemon remembers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<Box<IncidentHistory>>,
@@ -126,6 +129,7 @@ impl Record {
             take_over: None,
             maintenance: None,
             damage: None,
+            trace_id: None,
             state: None,
         }
     }
