@@ -1,6 +1,6 @@
-# An OpenTelemetry collector (the contrib build) that keeps the traces worth reading: what failed, what answered slowly,
-# and one in a hundred of the rest. Set trace_sample_ratio to 1 on every coordinator, so that it sees all of them, and
-# otlp_endpoint to this collector; workers and `holdfast test` take OTEL_EXPORTER_OTLP_ENDPOINT.
+# An OpenTelemetry collector (the contrib build) that keeps the traces worth reading: failures, repairs, long tasks, slow
+# answers, and one in a hundred of the rest. Set trace_sample_ratio to 1 on every coordinator, so that it sees all of them,
+# and otlp_endpoint to this collector; the other programs take OTEL_EXPORTER_OTLP_ENDPOINT.
 receivers:
   otlp:
     protocols:
@@ -9,24 +9,40 @@ receivers:
 
 processors:
   tail_sampling:
-    # A trace goes on while its tasks run. It is judged a minute after its first span; what comes later follows the verdict.
+    # A trace is judged once, a minute after its first span, and later spans follow that decision.
     decision_wait: 60s
     num_traces: 100000
+    # Remembers a kept trace after newer ones have taken its place, so that the end of a long task is kept too.
+    decision_cache:
+      sampled_cache_size: 1000000
     policies:
-      - name: failed
-        type: status_code
-        status_code:
-          status_codes: [ERROR]
-      - name: slow-answers
+      - name: worth-reading
         type: ottl_condition
         ottl_condition:
           error_mode: ignore
           span:
-            - kind.string == "Server" and end_time_unix_nano - start_time_unix_nano > 250000000
+            - status.code == STATUS_CODE_ERROR
+            - attributes["holdfast.incident.id"] != nil
+            # A node emits this span within 40 s of a submission. The task may still fail, after the decision.
+            - name == "task.unfinished"
+            # An idle worker's request for a lease is meant to wait.
+            - kind.string == "Server" and end_time_unix_nano - start_time_unix_nano > 250000000 and attributes["http.route"] != "/api/workers/{id}/lease"
       - name: some-of-the-rest
         type: probabilistic
         probabilistic:
           sampling_percentage: 1
+  # Failed spans have their own pipeline, so they are kept even if their trace was dropped before. A filter drops the
+  # spans that match.
+  filter/only_failed:
+    error_mode: ignore
+    traces:
+      span:
+        - status.code != STATUS_CODE_ERROR
+  filter/without_failed:
+    error_mode: ignore
+    traces:
+      span:
+        - status.code == STATUS_CODE_ERROR
   batch: {}
 
 exporters:
@@ -38,7 +54,11 @@ service:
   pipelines:
     traces:
       receivers: [otlp]
-      processors: [tail_sampling, batch]
+      processors: [tail_sampling, filter/without_failed, batch]
+      exporters: [otlphttp]
+    traces/failed:
+      receivers: [otlp]
+      processors: [filter/only_failed, batch]
       exporters: [otlphttp]
     metrics:
       receivers: [otlp]

@@ -18,6 +18,9 @@
 //! the owner thread and with the entry ([`entry`]) to every node. A task's place is remembered
 //! beside the machine ([`tasks`]), never in it.
 //!
+//! A collector that samples by outcome decides soon after a trace's first span, when a long task has no outcome yet.
+//! `task.unfinished` tells it to keep such a trace. Every node emits that span, so a change of leader can't lose it.
+//!
 //! Invariants:
 //! - Off, every question here is one branch. On, what is not sampled costs a look at an empty
 //!   list.
@@ -28,6 +31,7 @@ pub mod in_flight;
 pub mod tasks;
 
 use super::task_log;
+use api::task::AttemptOutcome;
 use api::worker::{FinishedAttempt, LeasedTask};
 use axum::extract::Request;
 use coordinator_core::machine::Effect;
@@ -38,15 +42,17 @@ use parking_lot::Mutex;
 use raft::eraftpb::{Entry, EntryType};
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
 use tasks::TaskPlaces;
 
 /// Applied entries whose way into DuckDB is followed at once; more are not.
 const MAX_UNWRITTEN: usize = 4_096;
 /// Commands that the span of one transaction names.
 const MAX_LINKS: usize = 128;
+/// A task gets `task.unfinished` after one to two of these. `decision_wait` in the collector's config must be longer.
+const UNFINISHED_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Makes the node's spans, or nothing. Cheap to clone; clones share everything.
 #[derive(Debug, Clone, Default)]
@@ -86,7 +92,7 @@ pub struct Applying {
 }
 
 impl Traces {
-    /// Spans for this tracer.
+    /// Spans for this tracer. If the tracer is on, this must be called on a runtime.
     pub fn new(tracer: &Tracer) -> Traces {
         let live = || Live {
             tracer: tracer.clone(),
@@ -94,7 +100,11 @@ impl Traces {
             tasks: Mutex::default(),
             unwritten: Mutex::default(),
         };
-        Traces(tracer.is_on().then(|| Arc::new(live())))
+        let live = tracer.is_on().then(|| Arc::new(live()));
+        if let Some(live) = &live {
+            tokio::spawn(report_unfinished(Arc::downgrade(live)));
+        }
+        Traces(live)
     }
 
     /// Whether spans are taken.
@@ -265,6 +275,7 @@ impl Live {
                 Some(place) => {
                     if own {
                         self.queued(effect, place, index);
+                        self.failed(effect, place);
                     }
                     context::call_within(&self.tracer, place, tell);
                 }
@@ -289,7 +300,7 @@ impl Live {
     /// The time that a task waited for its worker.
     fn queued(&self, effect: &Effect, place: Context, index: u64) {
         let Effect::Assigned { spec, worker_id, token, waited_ms } = effect else { return };
-        let waited = std::time::Duration::from_millis(*waited_ms);
+        let waited = Duration::from_millis(*waited_ms);
         let span = self.tracer.span_since("task.queue", SpanKind::Internal, place.into(), waited);
         drop(span.map(|span| {
             span.with("holdfast.task.id", spec.id.to_string())
@@ -297,6 +308,21 @@ impl Live {
                 .with("cicd.worker.id", worker_id.to_string())
                 .with("holdfast.raft.index", index as i64)
         }));
+    }
+
+    /// Marks a failed attempt in its trace. A worker that was lost, or that exports nothing, can't.
+    fn failed(&self, effect: &Effect, place: Context) {
+        use AttemptOutcome::{Failed, LeaseExpired, NotRun, TimedOut};
+        let Effect::AttemptEnded { spec, attempt, .. } = effect else { return };
+        let Some(outcome @ (Failed | TimedOut | LeaseExpired | NotRun)) = attempt.outcome else { return };
+        let Some(mut span) = self.tracer.span("task.failed", SpanKind::Internal, place.into()) else {
+            return;
+        };
+        span.put("holdfast.task.id", spec.id.to_string());
+        span.put("holdfast.task.attempt", i64::from(attempt.attempt));
+        span.put("cicd.worker.id", attempt.worker_id.to_string());
+        span.put("error.type", outcome.as_str());
+        span.fail(attempt.error.as_deref().unwrap_or(outcome.as_str()).to_owned());
     }
 
     fn note_tasks(&self, effects: &[Effect], applied: &[ApplySpan]) {
@@ -344,6 +370,24 @@ impl Live {
             .with("holdfast.task.attempt", i64::from(task.attempt))
             .with("cicd.worker.id", worker_id.to_owned());
         task.traceparent = Some(span.context().traceparent());
+    }
+}
+
+/// Emits `task.unfinished` for the traces of long tasks, until the node ends.
+async fn report_unfinished(live: Weak<Live>) {
+    let mut mark = 0;
+    loop {
+        tokio::time::sleep(UNFINISHED_INTERVAL).await;
+        let Some(live) = live.upgrade() else { return };
+        let overdue = {
+            let mut tasks = live.tasks.lock();
+            let earlier = std::mem::replace(&mut mark, tasks.mark());
+            tasks.overdue(earlier)
+        };
+        for (task_id, place) in overdue {
+            let span = live.tracer.span("task.unfinished", SpanKind::Internal, place.into());
+            drop(span.map(|span| span.with("holdfast.task.id", task_id)));
+        }
     }
 }
 

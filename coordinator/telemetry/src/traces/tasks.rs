@@ -5,7 +5,7 @@
 //! the log is; a task from before the snapshot continues without a trace.
 
 use otlp::Context;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// Tasks whose places are kept; beyond it the oldest are forgotten.
 pub const MAX_TASKS: usize = 65_536;
@@ -16,6 +16,8 @@ pub struct TaskPlaces {
     by_id: HashMap<String, (u64, Context)>,
     by_age: BTreeMap<u64, String>,
     next: u64,
+    /// The age from which [`TaskPlaces::overdue`] has not reported tasks yet.
+    reported: u64,
 }
 
 impl TaskPlaces {
@@ -40,6 +42,24 @@ impl TaskPlaces {
         self.next += 1;
         self.by_id.insert(task_id.to_owned(), (self.next, place));
         self.by_age.insert(self.next, task_id.to_owned());
+    }
+
+    /// A mark that stands for all tasks that have come so far.
+    pub fn mark(&self) -> u64 {
+        self.next
+    }
+
+    /// One unfinished task of each trace, among the tasks up to `mark` that no earlier call covered.
+    pub fn overdue(&mut self, mark: u64) -> Vec<(String, Context)> {
+        let unreported = self.by_age.range(self.reported..).take_while(|(age, _)| **age <= mark);
+        let mut traces = HashSet::new();
+        let overdue = unreported
+            .filter_map(|(_, id)| {
+                self.get(id).filter(|place| traces.insert(place.trace)).map(|place| (id.clone(), place))
+            })
+            .collect();
+        self.reported = mark + 1;
+        overdue
     }
 
     /// The task needs it no more.
@@ -71,5 +91,20 @@ mod tests {
         places.remove("t2");
         places.remove("t2");
         assert_eq!((places.by_id.len(), places.by_age.len()), (MAX_TASKS - 1, MAX_TASKS - 1));
+    }
+
+    #[test]
+    fn a_trace_with_unfinished_tasks_is_overdue_once() {
+        let of = |trace: u128| Context { trace: TraceId::from(trace), span: SpanId::from(1) };
+        let mut places = TaskPlaces::default();
+        for (id, trace) in [("finished", 1), ("a", 2), ("b", 2)] {
+            places.put(id, of(trace));
+        }
+        let mark = places.mark();
+        places.put("later", of(3));
+        places.remove("finished");
+        assert_eq!(places.overdue(mark), [("a".to_owned(), of(2))]);
+        assert_eq!(places.overdue(mark), []);
+        assert_eq!(places.overdue(places.mark()), [("later".to_owned(), of(3))]);
     }
 }
