@@ -102,14 +102,14 @@ def metrics(message):
 
 
 class Seen:
-    """What came. Of metrics, each name of each resource once."""
+    """What came. Of metrics, each name of each resource once; of requests, each kind once."""
 
     def __init__(self):
         self.lock = threading.Lock()
-        self.told = {"spans": [], "logs": [], "metrics": [], "faults": [], "requests": 0}
+        self.told = {"spans": [], "logs": [], "metrics": [], "faults": [], "requests": []}
         self.known = set()
 
-    def take(self, path, message):
+    def take(self, path, message, request):
         if path == "/v1/traces":
             kind, items = "spans", list(spans(message))
         elif path == "/v1/logs":
@@ -117,7 +117,8 @@ class Seen:
         else:
             kind, items = "metrics", list(metrics(message))
         with self.lock:
-            self.told["requests"] += 1
+            if request not in self.told["requests"]:
+                self.told["requests"].append(request)
             for item in items:
                 if kind == "metrics":
                     key = json.dumps(item, sort_keys=True)
@@ -157,14 +158,17 @@ class Collector(http.server.BaseHTTPRequestHandler):
     def do_POST(self):
         body = self.rfile.read(int(self.headers["content-length"]))
         try:
-            request, response = MESSAGES[self.path]
+            # An endpoint may have a path of its own before that of the signal.
+            path = self.path[self.path.rfind("/v1/") :]
+            request, response = MESSAGES[path]
             if self.headers["content-type"] != "application/x-protobuf":
                 raise ValueError(f"content-type {self.headers['content-type']}")
             if self.headers.get("content-encoding") == "gzip":
                 body = gzip.decompress(body)
             message = request()
             message.ParseFromString(body)
-            SEEN.take(self.path, message)
+            headers = {name: self.headers[name] for name in ("content-encoding", "authorization")}
+            SEEN.take(path, message, {"path": self.path, **headers})
         except (KeyError, ValueError, DecodeError) as why:
             SEEN.fault(f"{self.path}: {why!r}")
             self.answer(400, "text/plain", str(why).encode())

@@ -1,5 +1,8 @@
 //! Traces, metrics and log lines as a collector gets them, decoded by the protocol's own package.
 
+mod tail_sampling;
+mod variables;
+
 use api::task::{TaskRecord, TaskState};
 use client::Repeat;
 use serde_json::{Value, json};
@@ -122,13 +125,18 @@ fn node(item: &Value) -> String {
     text(&item["resource"], "holdfast.node.id")
 }
 
+/// Whether the item's `service.instance.id` is `name` with a suffix.
+fn is_instance_of(item: &Value, name: &str) -> bool {
+    text(&item["resource"], "service.instance.id").rsplit_once('-').is_some_and(|(front, _)| front == name)
+}
+
 /// The spans of one trace by id.
 struct Trace(BTreeMap<String, Value>);
 
 impl Trace {
-    /// The one span of this name on this node (or instance) for which `fits`.
+    /// The one span of this name on this node (or worker) for which `fits`.
     fn one(&self, name: &str, at: &str, fits: impl Fn(&Value) -> bool) -> Result<&Value, String> {
-        let here = |span: &&Value| node(span) == at || span["resource"]["service.instance.id"] == at;
+        let here = |span: &&Value| node(span) == at || is_instance_of(span, at);
         let found: Vec<&Value> =
             self.0.values().filter(|s| s["name"] == name).filter(here).filter(|s| fits(s)).collect();
         match found.as_slice() {
@@ -324,7 +332,7 @@ async fn metrics_and_lines_arrive(traced: &Traced) {
         let resource = &item["resource"];
         resource["service.name"] == "holdfast-coordinator"
             && resource["service.version"] == api::VERSION
-            && resource["service.instance.id"] == at
+            && is_instance_of(item, at)
             && resource["holdfast.cluster.id"] == cluster_id.as_str()
     };
     let nodes = traced.names();
@@ -426,7 +434,6 @@ async fn a_submission_belongs_to_its_callers_trace(traced: &Traced) {
 /// What a program beside the cluster must have told: a root span with one below it, a metric, a line.
 struct ExpectedSignals<'a> {
     service: &'a str,
-    instance: String,
     root: &'a str,
     below: &'a str,
     metric: &'a str,
@@ -439,11 +446,11 @@ impl ExpectedSignals<'_> {
         let own = |item: &&Value| item["resource"]["service.name"] == self.service;
         let right = |item: &Value| {
             let resource = &item["resource"];
-            resource["service.instance.id"] == self.instance.as_str()
+            is_instance_of(item, &program::machine::host_name())
                 && resource["service.version"] == api::VERSION
                 && resource.get("holdfast.node.id").is_none()
         };
-        let missing = |what: &str| format!("no {what} of {} at {}", self.service, self.instance);
+        let missing = |what: &str| format!("no {what} of {}", self.service);
         for kind in ["spans", "logs", "metrics"] {
             let wrong = seen.list(kind).iter().filter(own).find(|item| !right(item));
             assert_eq!(wrong, None, "{kind} with another resource");
@@ -473,7 +480,6 @@ async fn monitor_and_daemon_tell_theirs(traced: &Traced) {
     let mut monitor = beside(traced, "monitor", &arguments, &all);
     let told = ExpectedSignals {
         service: "holdfast-monitor",
-        instance: listen(0),
         root: "scrape.round",
         below: "scrape",
         metric: "holdfast.monitor.nodes",
@@ -510,7 +516,6 @@ async fn monitor_and_daemon_tell_theirs(traced: &Traced) {
     let mut daemon = beside(traced, "recovery", &arguments.map(str::to_owned), &all);
     let told = ExpectedSignals {
         service: "holdfast-recovery",
-        instance: listen(1),
         root: "recovery.round",
         below: "scrape.round",
         metric: "holdfast.recovery.brake",
@@ -532,13 +537,33 @@ async fn a_repair_is_one_trace(traced: &Traced) {
         let is_step_of = |root: &Value| {
             named("recovery.repair_call").any(|step| step["parent_span_id"] == root["span_id"])
         };
-        if named("recovery.repair").any(is_step_of) {
-            Ok(())
-        } else {
-            Err("no repair with a step".to_owned())
+        let root = named("recovery.repair").find(|root| is_step_of(root)).ok_or("no repair with a step")?;
+        let (trace, incident) = (text(root, "trace_id"), text(&root["attributes"], "holdfast.incident.id"));
+        let spans = seen.trace(&trace);
+        assert!(spans.names().contains("recovery.detected"), "{}", spans.names());
+        for span in spans.0.values() {
+            assert_eq!(span["attributes"]["holdfast.incident.id"], incident, "{span}");
+            assert!(tail_sampling::keeps(span), "{span}");
         }
+        let is_of_repair =
+            |line: &Value| line["trace_id"] == trace && line["attributes"]["incident"] == incident;
+        seen.list("logs").iter().find(|line| is_of_repair(line)).ok_or("no line in the repair's trace")?;
+        Ok((trace, incident))
     };
-    traced.collector.until(&traced.http, "the trace of a repair", look).await;
+    let (trace, incident) = traced.collector.until(&traced.http, "the trace of a repair", look).await;
+    let lines_about_it = |file: &str| {
+        let text = std::fs::read_to_string(traced.cluster.folder().join(file)).unwrap();
+        let lines: Vec<String> =
+            text.lines().filter(|line| line.contains(&incident)).map(str::to_owned).collect();
+        assert!(!lines.is_empty(), "{file} does not name {incident}: {text}");
+        lines
+    };
+    for line in lines_about_it("recovery.log") {
+        assert!(line.ends_with(&format!(" incident={incident} trace_id={trace}")), "{line}");
+    }
+    for line in lines_about_it("recovery/audit.jsonl") {
+        assert_eq!(serde_json::from_str::<Value>(&line).unwrap()["trace_id"], trace, "{line}");
+    }
 }
 
 async fn the_end_of_a_node_holds_nothing_back(traced: &mut Traced, index: usize) {
