@@ -43,6 +43,15 @@ pub struct Flags {
     /// A Prometheus-compatible server that scrapes the coordinators: history is read from it.
     #[arg(long, value_name = "URL")]
     pub prometheus: Option<String>,
+    /// The address under which people open this monitor's pages: alerts link to their incident.
+    #[arg(long, value_name = "URL")]
+    pub cluster_view: Option<String>,
+    /// The address of Grafana: alerts link to a dashboard.
+    #[arg(long, value_name = "URL")]
+    pub grafana: Option<String>,
+    /// The address of a rendered copy of docs/runbooks.md: alerts link to their section.
+    #[arg(long, value_name = "URL")]
+    pub runbooks: Option<String>,
     /// File with the token to show; HOLDFAST_TOKEN holds one if there is no file.
     #[arg(long, value_name = "FILE")]
     pub token_file: Option<PathBuf>,
@@ -70,6 +79,9 @@ struct InFile {
     prometheus: Option<String>,
     prometheus_selector: Option<String>,
     prometheus_token_file: Option<PathBuf>,
+    cluster_view: Option<String>,
+    grafana: Option<String>,
+    runbooks: Option<String>,
     token_file: Option<PathBuf>,
     ca_path: Option<PathBuf>,
     limits: Limits,
@@ -92,6 +104,44 @@ pub struct PrometheusConfig {
     pub selector: String,
     /// File with the token to show it.
     pub token_file: Option<PathBuf>,
+}
+
+/// Where the links of alerts lead. Each is a whole URL without a slash at the end.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Links {
+    /// This monitor's pages.
+    pub cluster_view: Option<String>,
+    pub grafana: Option<String>,
+    /// The page with a section for each alert.
+    pub runbooks: Option<String>,
+}
+
+impl Links {
+    fn load(flags: &Flags, in_file: &InFile, faults: &mut Vec<ConfigError>) -> Links {
+        let mut check = |key: &str, flag: &Option<String>, in_file: &Option<String>| {
+            let text = flag.as_ref().or(in_file.as_ref())?;
+            link(text, key == "runbooks").map_err(|why| faults.push(ConfigError::invalid(key, why))).ok()
+        };
+        Links {
+            cluster_view: check("cluster_view", &flags.cluster_view, &in_file.cluster_view),
+            grafana: check("grafana", &flags.grafana, &in_file.grafana),
+            runbooks: check("runbooks", &flags.runbooks, &in_file.runbooks),
+        }
+    }
+}
+
+/// A URL to which a fragment can be appended, and also a path unless it `may_have_query`.
+fn link(text: &str, may_have_query: bool) -> Result<String, &'static str> {
+    let url = reqwest::Url::parse(text.trim()).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
+    match url {
+        None => Err("must be a whole address that begins with http:// or https://"),
+        Some(url) if !url.username().is_empty() || url.password().is_some() => {
+            Err("must not contain a login, because metrics and notifications show it")
+        }
+        Some(url) if url.fragment().is_some() => Err("must end before the `#`"),
+        Some(url) if url.query().is_some() && !may_have_query => Err("must end before the `?`"),
+        Some(url) => Ok(url.as_str().trim_end_matches('/').to_owned()),
+    }
 }
 
 /// The settings in force.
@@ -123,6 +173,7 @@ pub struct MonitorConfig {
     pub recovery: Option<String>,
     /// A server that history is read from.
     pub prometheus: Option<PrometheusConfig>,
+    pub links: Links,
     /// The detectors' limits.
     pub limits: Limits,
     /// Who may look, and by TLS or not.
@@ -155,6 +206,7 @@ impl MonitorConfig {
             program::private::warn_if_exposed("auth_users", path);
         }
         let mut faults = Vec::new();
+        let links = Links::load(&flags, &in_file, &mut faults);
         let given = if flags.nodes.is_empty() { in_file.nodes } else { flags.nodes };
         let secure = client::http::addresses(given.iter().cloned()).map(|(_, secure)| secure);
         let secure = secure.unwrap_or_else(|error| {
@@ -184,15 +236,11 @@ impl MonitorConfig {
             key_path: in_file.key_path,
             host_names: in_file.host_names,
         };
-        for (key, why) in access.faults() {
-            faults.push(ConfigError::invalid(key, why));
-        }
+        faults.extend(access.faults().into_iter().map(|(key, why)| ConfigError::invalid(key, why)));
         for (key, why) in in_file.limits.faults() {
             faults.push(ConfigError::invalid(format!("limits.{key}"), why));
         }
-        if let Some(why) = in_file.history.fault() {
-            faults.push(ConfigError::invalid("history", why));
-        }
+        faults.extend(in_file.history.fault().map(|why| ConfigError::invalid("history", why)));
         match (listen, faults.len()) {
             (Some(listen), 0) => Ok(MonitorConfig {
                 nodes,
@@ -208,6 +256,7 @@ impl MonitorConfig {
                 listen,
                 recovery,
                 prometheus,
+                links,
                 limits: in_file.limits,
                 access,
                 history: in_file.history,
@@ -361,5 +410,16 @@ mod tests {
         std::fs::write(path, r#"{"nodes": ["f:1"], "intervall": 5}"#).unwrap();
         let error = load(&["--config", path]).unwrap_err();
         assert!(error.contains("did you mean `interval`?"), "{error}");
+    }
+
+    #[test]
+    fn a_link_is_a_whole_address_that_can_be_continued() {
+        assert_eq!(link(" https://ops.test/grafana/ ", false).unwrap(), "https://ops.test/grafana");
+        assert_eq!(link("http://wiki.test/a b?page=7", true).unwrap(), "http://wiki.test/a%20b?page=7");
+        for wrong in
+            ["docs/runbooks.md", "grafana:3000", "http://u:p@g.test", "http://g.test/#a", "http://g.test/?a"]
+        {
+            assert!(link(wrong, false).is_err(), "{wrong}");
+        }
     }
 }

@@ -2,9 +2,11 @@
 
 mod series;
 mod service_time;
+mod unattended;
 mod verdict;
 
 use crate::access::tls::Tls;
+use crate::config::Links;
 use crate::incidents::IncidentRecord;
 use crate::pages::PageModel;
 use crate::self_check::OwnState;
@@ -20,6 +22,7 @@ use program::text::without_markup;
 use series::{Evidence, Series, label};
 use service_time::ServiceTime;
 use std::sync::Arc;
+use unattended::Unattended;
 
 /// An incident is exported this long after its end, so that even the shortest is scraped.
 const SCRAPED_SECONDS: f64 = 120.0;
@@ -46,6 +49,7 @@ pub struct MonitorMetrics {
     rows: Rows,
     verdict: Rows,
     service_time: Arc<Mutex<ServiceTime>>,
+    unattended: Mutex<Unattended>,
     series: Mutex<Series>,
     evidence: Mutex<Evidence>,
     scrape_duration: Histogram<f64>,
@@ -66,14 +70,18 @@ impl MonitorMetrics {
             &declared::MONITOR_ANOMALIES,
             &declared::MONITOR_EVIDENCE,
             &declared::MONITOR_SERVICE,
-            &declared::MONITOR_INCIDENT,
             &declared::MONITOR_REPAIRING,
             &declared::MONITOR_INCIDENT_START,
         ] {
             observe_rows(meter, metric, rows.clone());
         }
         let verdict = Rows::default();
-        for metric in [&declared::MONITOR_VERDICT, &declared::MONITOR_OPEN_INCIDENT] {
+        for metric in [
+            &declared::MONITOR_VERDICT,
+            &declared::MONITOR_OPEN_INCIDENT,
+            &declared::MONITOR_INCIDENT,
+            &declared::MONITOR_UNATTENDED,
+        ] {
             observe_rows(meter, metric, verdict.clone());
         }
         let service_time: Arc<Mutex<ServiceTime>> = Arc::default();
@@ -94,6 +102,7 @@ impl MonitorMetrics {
             rows,
             verdict,
             service_time,
+            unattended: Mutex::default(),
             series: Mutex::default(),
             evidence: Mutex::default(),
             own,
@@ -104,6 +113,14 @@ impl MonitorMetrics {
     pub fn show_certificate(&self, tls: Arc<Tls>) {
         let metric = &declared::TLS_CERTIFICATE_END;
         observed::gauge_f64(&self.registry.meter, metric, move || plain(tls.not_after_s() as f64));
+    }
+
+    /// Exports where the links of alerts lead.
+    pub fn show_links(&self, links: &Links) {
+        let urls =
+            [&links.cluster_view, &links.grafana, &links.runbooks].map(|url| url.clone().unwrap_or_default());
+        let row = (declared::MONITOR_LINKS.name, urls.into(), 1);
+        observe_rows(&self.registry.meter, &declared::MONITOR_LINKS, Arc::new(Mutex::new(vec![row])));
     }
 
     /// Counts what one round brought.
@@ -138,7 +155,7 @@ impl MonitorMetrics {
     /// Exports the verdict of a round.
     pub fn show_verdict(&self, model: &PageModel) {
         self.service_time.lock().take(model.snapshot.service.state, model.snapshot.at, model.interval);
-        *self.verdict.lock() = verdict::rows(model);
+        *self.verdict.lock() = verdict::rows(model, &mut self.unattended.lock());
     }
 
     fn show(&self, round: &Round, records: &[Arc<IncidentRecord>]) {
@@ -155,27 +172,18 @@ impl MonitorMetrics {
             || round.findings.iter().filter(|finding| finding.cause == monitor_observe::Cause::CrashLoop);
         shown.retain(|(_, node), _| !loops().any(|finding| finding.names(node)));
         *shown = series::evidence(&round.findings, &round.view, &shown);
-        // The alert rules copy evidence and instructions into notifications.
+        // The alert rules copy the evidence into notifications.
         for ((kind, node), text) in shown.iter() {
             add(&declared::MONITOR_EVIDENCE, &[kind, node, &without_markup(text)], 1);
         }
         for state in ServiceState::ALL {
             add(&declared::MONITOR_SERVICE, &[state.as_str()], u64::from(state == round.view.service.state));
         }
-        for incident in round
-            .incidents
-            .iter()
-            .filter(|incident| incident.finding.severity > monitor_observe::Severity::Info)
-        {
-            let (kind, cause) = (incident.finding.kind.as_str(), incident.finding.cause.as_str());
-            for node in series::node_labels(&incident.finding, &round.view) {
-                add(
-                    &declared::MONITOR_INCIDENT,
-                    &[kind, &node, cause, &without_markup(&incident.instruction)],
-                    1,
-                );
-                if !incident.needs_operator {
-                    add(&declared::MONITOR_REPAIRING, &[kind, &node], 1);
+        for incident in round.incidents.iter().filter(|incident| !incident.needs_operator) {
+            let finding = &incident.finding;
+            if finding.severity > monitor_observe::Severity::Info {
+                for node in series::node_labels(finding, &round.view) {
+                    add(&declared::MONITOR_REPAIRING, &[finding.kind.as_str(), &node], 1);
                 }
             }
         }
@@ -259,10 +267,9 @@ mod tests {
         });
         let mut round = rounds.collect::<Vec<_>>().pop().unwrap();
         round.findings[0].evidence = vec!["it said @Channel".into()];
-        round.incidents[0].instruction = "Start @all.".into();
         let metrics = MonitorMetrics::new().unwrap();
         metrics.show(&round, &[]);
         let text = metrics.text().unwrap();
-        assert!(text.contains("it said @\u{200b}Channel") && text.contains("Start @\u{200b}all."), "{text}");
+        assert!(text.contains("it said @\u{200b}Channel"), "{text}");
     }
 }

@@ -35,6 +35,7 @@ fn config(nodes: &[StagedNode]) -> MonitorConfig {
         listen: "127.0.0.1:0".parse().unwrap(),
         recovery: None,
         prometheus: None,
+        links: monitor::config::Links::default(),
         access: monitor::access::AccessConfig::default(),
         limits: Limits::default(),
         history: monitor::history::Settings::default(),

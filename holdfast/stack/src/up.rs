@@ -267,6 +267,7 @@ impl RunningStack {
         let mut arguments = vec!["--nodes".to_owned()];
         arguments.extend(layout.node_places().iter().map(|n| n.address()));
         arguments.extend(["--interval", "1", "--listen", &address].map(str::to_owned));
+        arguments.extend(["--cluster-view".into(), layout.monitor_url("")]);
         arguments.extend(["--output-dir".into(), layout.data.join("monitor").display().to_string()]);
         if options.recovery {
             arguments.push("--recovery".into());

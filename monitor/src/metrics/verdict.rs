@@ -1,8 +1,10 @@
 //! PURE. The verdict as series, so that alerts and dashboards say what the pages say.
 
 use super::Row;
+use super::series::node_labels;
+use super::unattended::{Subject, Unattended};
 use crate::pages::PageModel;
-use api::metrics::{MONITOR_OPEN_INCIDENT, MONITOR_VERDICT};
+use api::metrics::{MONITOR_INCIDENT, MONITOR_OPEN_INCIDENT, MONITOR_UNATTENDED, MONITOR_VERDICT};
 use monitor_observe::report::shorten;
 use monitor_observe::{Incident, Severity};
 use program::text::without_markup;
@@ -15,14 +17,65 @@ fn text(sentence: &str) -> String {
     without_markup(&shorten(sentence, MAX_TEXT_CHARS))
 }
 
-/// One row for the headline, and one for each open incident.
-pub fn rows(model: &PageModel) -> Vec<Row> {
+/// One row for the headline, one for each open incident, and the rows that the alert rules read.
+pub fn rows(model: &PageModel, unattended: &mut Unattended) -> Vec<Row> {
     let verdict = model.verdict();
     let (service, next_step) = (&verdict.service, verdict.next_step.as_deref().unwrap_or_default());
     let labels = vec![service.state.as_str().to_owned(), text(&service.headline), text(next_step)];
     let open = model.incidents.iter().filter(|incident| incident.finding.severity > Severity::Info);
     let headline = (MONITOR_VERDICT.name, labels, u64::from(verdict.needs_operator()));
-    open.map(|incident| row(model, incident)).chain([headline]).collect()
+    let texts = open.clone().flat_map(|incident| alert_texts(model, incident, next_step));
+    let rows = open.map(|incident| row(model, incident)).chain([headline]).chain(texts);
+    rows.chain(unattended_rows(model, unattended)).collect()
+}
+
+/// The texts of an incident's alerts, one row for each node. An outage has the verdict's headline and next step.
+fn alert_texts(model: &PageModel, incident: &Incident, verdict_step: &str) -> Vec<Row> {
+    let finding = &incident.finding;
+    let impact = if incident.stops_service { &model.snapshot.service.headline } else { &incident.impact };
+    let has_verdict_step = incident.stops_service && !verdict_step.is_empty();
+    let next_step = if has_verdict_step { verdict_step } else { &incident.instruction };
+    let texts = [
+        finding.cause.as_str().to_owned(),
+        text(&incident.instruction),
+        model.record_of(finding).map(|record| record.id.clone()).unwrap_or_default(),
+        sentence(&incident.summary),
+        sentence(impact),
+        sentence(&model.repair_status(incident)),
+        text(next_step),
+    ];
+    let row = |node| {
+        let labels = [finding.kind.as_str().to_owned(), node].into_iter().chain(texts.clone());
+        (MONITOR_INCIDENT.name, labels.collect(), 1)
+    };
+    node_labels(finding, &model.snapshot).map(row).collect()
+}
+
+/// A phrase with a capital and a full stop.
+fn sentence(phrase: &str) -> String {
+    let mut phrase = text(phrase.trim_end_matches('.')) + ".";
+    // A node's name keeps its case.
+    let begins_with_word =
+        phrase.split(' ').next().is_some_and(|word| word.bytes().all(|b| b.is_ascii_lowercase()));
+    if let Some(first) = phrase.get_mut(..1).filter(|_| begins_with_word) {
+        first.make_ascii_uppercase();
+    }
+    phrase
+}
+
+fn unattended_rows(model: &PageModel, unattended: &mut Unattended) -> impl Iterator<Item = Row> {
+    let (mut groups, mut outage) = (Vec::new(), Vec::new());
+    for incident in model.incidents.iter().filter(|incident| incident.needs_operator) {
+        let kind = incident.finding.kind.as_str();
+        let subjects = node_labels(&incident.finding, &model.snapshot).map(|node| (kind, node));
+        match incident.stops_service {
+            true => outage.extend(subjects),
+            false => groups.push(subjects.collect::<Vec<Subject>>()),
+        }
+    }
+    groups.push(outage);
+    let counts = unattended.count(&groups, model.snapshot.at).into_iter();
+    counts.map(|((kind, node), seconds)| (MONITOR_UNATTENDED.name, vec![kind.to_owned(), node], seconds))
 }
 
 fn row(model: &PageModel, incident: &Incident) -> Row {
@@ -40,4 +93,15 @@ fn row(model: &PageModel, incident: &Incident) -> Row {
         text(&incident.instruction),
     ];
     (MONITOR_OPEN_INCIDENT.name, labels, u64::from(incident.needs_operator))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::sentence;
+
+    #[test]
+    fn a_sentence_mentions_nobody_and_keeps_the_case_of_a_name() {
+        assert_eq!(sentence("repair is paused: ask @all"), "Repair is paused: ask @\u{200b}all.");
+        assert_eq!(sentence("node-2 is down."), "node-2 is down.");
+    }
 }

@@ -1,0 +1,79 @@
+//! PURE. How long each incident has needed an operator.
+//!
+//! Prometheus may scrape once a minute, and would then take a moment's trouble for a minute's. The monitor sees every
+//! round, so it does the counting.
+
+use jiff::Timestamp;
+use monitor_observe::report::seconds_between;
+use std::collections::BTreeMap;
+
+/// An incident that is back within this time keeps its count, so that one that comes and goes is reported too.
+const GAP_SECONDS: f64 = 60.0;
+
+/// The labels `kind` and `node` of an incident's alert.
+pub type Subject = (&'static str, String);
+
+#[derive(Debug, Default)]
+pub struct Unattended {
+    last_round: Option<Timestamp>,
+    /// When each subject last needed an operator, and for how many seconds in all.
+    counts: BTreeMap<Subject, (Timestamp, f64)>,
+}
+
+impl Unattended {
+    /// Counts a round, and returns the whole seconds of every subject that needs an operator in it.
+    ///
+    /// The subjects of one group get the same count, so that their alerts fire together.
+    pub fn count(&mut self, groups: &[Vec<Subject>], now: Timestamp) -> BTreeMap<Subject, u64> {
+        let last_round = self.last_round.replace(now);
+        self.counts.retain(|_, (at, _)| Some(*at) == last_round || seconds_between(*at, now) < GAP_SECONDS);
+        let mut shown = BTreeMap::new();
+        for group in groups {
+            let mut longest = 0.0_f64;
+            for subject in group {
+                let (at, seconds) = self.counts.entry(subject.clone()).or_insert((now, 0.0));
+                if Some(*at) == last_round {
+                    *seconds += seconds_between(*at, now).max(0.0);
+                }
+                *at = now;
+                longest = longest.max(*seconds);
+            }
+            for subject in group {
+                let seconds = shown.entry(subject.clone()).or_default();
+                *seconds = (longest as u64).max(*seconds);
+            }
+        }
+        shown
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use monitor_observe::fixture::reports::after;
+
+    fn crash(node: &str) -> Subject {
+        ("process_crash", node.to_owned())
+    }
+
+    #[test]
+    fn an_incident_that_comes_and_goes_adds_up_until_it_stays_away() {
+        let mut unattended = Unattended::default();
+        let mut round = |second: u32, is_open: bool| {
+            let groups = if is_open { vec![vec![crash("a")]] } else { Vec::new() };
+            unattended.count(&groups, after(second.into())).get(&crash("a")).copied()
+        };
+        let counts = [true, true, true, false, true, true, false].into_iter().zip(0..);
+        let counts: Vec<_> = counts.map(|(is_open, second)| round(second, is_open)).collect();
+        assert_eq!(counts, [Some(0), Some(1), Some(2), None, Some(2), Some(3), None]);
+        assert_eq!(round(70, true), Some(0));
+    }
+
+    #[test]
+    fn a_node_that_joins_an_outage_has_its_count_and_another_incident_has_its_own() {
+        let mut unattended = Unattended::default();
+        unattended.count(&[vec![crash("a")]], after(0.0));
+        let shown = unattended.count(&[vec![crash("a"), crash("b")], vec![crash("c")]], after(12.0));
+        assert_eq!(shown.into_values().collect::<Vec<_>>(), [12, 12, 0]);
+    }
+}
