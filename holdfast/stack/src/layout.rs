@@ -214,8 +214,8 @@ impl Layout {
             config["webhook_token_file"] = json!(file);
             // If Alertmanager wakes the daemon, the daemon also tells it what needs an operator.
             let alertmanager = format!("http://127.0.0.1:{}", self.alertmanager_port());
-            config["alerts"] =
-                json!({"alertmanager_urls": [alertmanager], "labels": {"cluster": "holdfast"}});
+            config["alerts"] = json!({"alertmanager_urls": [alertmanager], "labels": {"cluster": "holdfast"},
+                "cluster_view": self.monitor_url("")});
         }
         write_json(&self.recovery_config(), &config)
     }

@@ -110,7 +110,7 @@ impl Alert {
                 Some(format!("The recovery daemon needs an operator: {}.", notification_text(&self.name()))),
             ),
             ("description", Some(notification_text(&format!("{}.{seen}", self.why)))),
-            ("runbook_url", Some(links.runbook(&self.kind))),
+            ("runbook_url", links.runbooks.as_ref().map(|_| links.runbook(&self.kind))),
             ("incident_url", links.incident(self)),
             ("dashboard_url", links.grafana.as_ref().map(dashboard)),
         ];
@@ -118,11 +118,12 @@ impl Alert {
     }
 
     fn since(&self) -> Timestamp {
-        i64::try_from(self.since_ms)
-            .ok()
-            .and_then(|ms| Timestamp::from_millisecond(ms).ok())
-            .unwrap_or_default()
+        timestamp(self.since_ms)
     }
+}
+
+fn timestamp(unix_ms: u64) -> Timestamp {
+    i64::try_from(unix_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok()).unwrap_or_default()
 }
 
 /// Every unacknowledged fault and, if the daemon has halted repairs, why and since when.
@@ -277,7 +278,9 @@ impl AlertChanges {
                 let own = [("alertname", ALERT_NAME), ("severity", severity), ("kind", &alert.kind)];
                 let own = own.into_iter().chain(node.map(|node| ("node", node)));
                 all.extend(own.map(|(name, value)| (name.to_owned(), value.to_owned())));
-                json!({"labels": all, "annotations": alert.annotations(labels, links), "startsAt": alert.since(),
+                // Alertmanager skips `group_wait` for an alert that began long ago, and the monitor's needs that time.
+                let starts_at = timestamp(alert.asks_since_ms.unwrap_or(alert.since_ms));
+                json!({"labels": all, "annotations": alert.annotations(labels, links), "startsAt": starts_at,
                     "endsAt": ends_at})
             })
             .collect()
