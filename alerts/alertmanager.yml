@@ -1,10 +1,13 @@
 # Alertmanager for Holdfast: the first sign of trouble wakes the recovery daemon, and people get one notification for
-# each incident that needs them.
+# each outage, and for each other incident that needs them.
 #
 # Put the addresses of your own daemon, of your own people and of your dead man's switch in. The
 # daemon's bearer token is the one in its webhook_token_file.
 global:
   resolve_timeout: 2m
+
+templates:
+  - holdfast.tmpl
 
 route:
   receiver: people
@@ -41,33 +44,35 @@ route:
       group_interval: 30s
       repeat_interval: 5m
       continue: true
-    # Incidents, from the rules or from the daemon. One of these kinds can span several nodes.
-    - matchers:
-        - kind=~"network_partition|split_brain|state_divergence|term_divergence|service_outage"
-      group_by: [cluster, alertname, kind]
-      routes: &by-urgency
-        # The daemon may see an incident before Prometheus does: HoldfastDiagnosed needs the time to arrive.
-        - receiver: people-urgent
-          matchers:
+    - receiver: people-urgent
+      matchers:
+        - severity="critical"
+      group_wait: 10s
+      # Also the longest that an alert waits after its inhibition has ended.
+      group_interval: 1m
+      repeat_interval: 1h
+      routes:
+        # The daemon's own alert waits for the monitor's, which takes up to a scrape interval longer to arrive.
+        - matchers:
             - alertname="HoldfastNeedsOperator"
-            - severity="critical"
-          group_wait: 20s
-          group_interval: 1m
-          repeat_interval: 1h
-        - &urgent
-          receiver: people-urgent
-          matchers:
-            - severity="critical"
-          group_wait: 10s
-          # Also the longest that an alert waits after its inhibition has ended.
-          group_interval: 1m
-          repeat_interval: 1h
-    # With the other kinds, each node is an incident.
+          group_wait: 75s
+        # An outage is one notification, however many nodes and causes it has.
+        - matchers:
+            - kind!=""
+          group_by: [cluster]
+        - matchers:
+            - alertname=~"HoldfastNoLeader|HoldfastInsufficientMembers"
+          group_by: [cluster]
+    # Other incidents. One cause on several nodes is one incident.
     - matchers:
         - kind!=""
-      group_by: [cluster, alertname, kind, node]
-      routes: *by-urgency
-    - *urgent
+      group_by: [cluster, alertname, kind]
+      group_interval: 1m
+      routes:
+        - matchers:
+            - alertname="HoldfastNeedsOperator"
+          group_by: [cluster, alertname, kind, node]
+          group_wait: 75s
     - receiver: people
       matchers:
         - severity="info"
@@ -92,6 +97,13 @@ receivers:
           authorization:
             type: Bearer
             credentials_file: /etc/holdfast/webhook_token
+  # A webhook gets the alerts as JSON. Every other kind of receiver can use the two texts of holdfast.tmpl:
+  #
+  #   slack_configs:
+  #     - api_url_file: /etc/holdfast/chat_webhook
+  #       send_resolved: true
+  #       title: '{{ template "holdfast.title" . }}'
+  #       text: '{{ template "holdfast.text" . }}'
   - name: people
     webhook_configs:
       - url: http://127.0.0.1:9095/people
@@ -99,73 +111,44 @@ receivers:
     webhook_configs:
       - url: http://127.0.0.1:9095/people-urgent
 
-# The monitor folds symptoms into causes, so no incident inhibits another. These rules keep one incident from being
-# reported by several sources. None of them may match HoldfastWakeUp.
+# Three sources can report one incident. The monitor's alert wins over the daemon's, and both win over the rules on the
+# nodes' own metrics. No inhibition may match HoldfastWakeUp.
+#
+# Some releases of Alertmanager remember only one source for each set of `equal` values, and stop inhibiting when that
+# one resolves. So there is exactly one HoldfastDiagnosed for each value of `covers` and each such set.
 inhibit_rules:
-  # The daemon's own alert is for incidents that the monitor does not report, and has not reported before it died.
-  - source_matchers: [alertname="HoldfastDiagnosed"]
+  # What a working monitor covers.
+  - source_matchers: [alertname="HoldfastDiagnosed", covers="outage"]
+    target_matchers: [alertname=~"Holdfast(NoLeader|InsufficientMembers|Write.*|NoWorkers|NeedsOperator|RecoveryDown|RecoveryGone)"]
+    equal: [cluster]
+  - source_matchers: [alertname="HoldfastDiagnosed", covers="members"]
+    target_matchers: [alertname=~"Holdfast(MembersDown|PeersCutOff|TooManyLeaderChanges|WriteLatency.*)"]
+    equal: [cluster]
+  - source_matchers: [alertname="HoldfastDiagnosed", covers="node"]
+    target_matchers: [&node alertname=~"Holdfast(Node(NotServing|Stuck)|IntegrityDamaged|Store.*|FollowerLags|LogSync.*|Disk.*|SnapshotsFail)"]
+    equal: [cluster, node]
+  - source_matchers: [alertname="HoldfastDiagnosed", covers="incident"]
     target_matchers: [alertname="HoldfastNeedsOperator"]
     equal: [cluster, kind, node]
+  # What the monitor reported before it died.
   - source_matchers: [alertname!="HoldfastNeedsOperator", kind!=""]
     target_matchers: [alertname="HoldfastNeedsOperator"]
     equal: [cluster, kind, node, severity]
-  - source_matchers: [kind!="", severity="critical"]
-    target_matchers: [kind!="", severity="warning"]
-    equal: [cluster, alertname, kind, node]
-  # An incident inhibits the fallback rules. Its own alert is not the source: that is silent during a repair, and
-  # outlives the monitor.
-  - source_matchers: [alertname="HoldfastDiagnosed", incident_severity="critical", kind!~"recovery_.*|bad_report"]
-    target_matchers: &outage [alertname=~"Holdfast(NoLeader|InsufficientMembers|Write.*|NoWorkers)"]
+  # What the daemon covers, for clusters without a monitor.
+  - source_matchers: [alertname="HoldfastNeedsOperator", severity="critical", &fault kind!~"recovery_.*|bad_report"]
+    target_matchers: [alertname=~"Holdfast(NoLeader|InsufficientMembers|Write.*|NoWorkers)"]
     equal: [cluster]
-  - source_matchers: [alertname="HoldfastNeedsOperator", severity="critical", kind!~"recovery_.*|bad_report"]
-    target_matchers: *outage
+  - source_matchers: [alertname="HoldfastNeedsOperator", *fault]
+    target_matchers: [alertname=~"Holdfast(MembersDown|MemberForgotten|PeersCutOff|TooManyLeaderChanges)"]
     equal: [cluster]
-  - source_matchers: [&incident alertname=~"HoldfastDiagnosed|HoldfastNeedsOperator", kind!~"recovery_.*|bad_report"]
-    target_matchers: [alertname=~"Holdfast(NodeNotServing|NodeStuck|IntegrityDamaged|Store.*|FollowerLags|LogSync.*)"]
+  - source_matchers: [alertname="HoldfastNeedsOperator", *fault]
+    target_matchers: [*node]
     equal: [cluster, node]
-  - source_matchers: [*incident, kind="resource_exhaustion"]
-    target_matchers: [alertname=~"Holdfast(Disk.*|MemoryHigh|DescriptorsHigh|ConnectionsRefused|SnapshotsFail|LogLinesLost)"]
-    equal: [cluster, node]
-  - source_matchers: [*incident, kind="log_corruption"]
-    target_matchers: [alertname=~"Holdfast(DiskAtFloor|SnapshotsFail)"]
-    equal: [cluster, node]
-  # These are reported by the other nodes, or name no node.
-  - source_matchers: [*incident, kind=~"process_crash|deadlock|network_partition|split_brain|term_divergence|log_corruption|resource_exhaustion"]
-    target_matchers: [alertname=~"Holdfast(MembersDown|PeersCutOff|TooManyLeaderChanges)"]
+  # What either says of the daemon itself.
+  - source_matchers: [alertname=~"Holdfast(Diagnosed|NeedsOperator)", kind=~"recovery_.*", node="", incident_severity=""]
+    target_matchers: [alertname=~"HoldfastRecovery(Gone|Stalled|Halted)"]
     equal: [cluster]
-  # A node that answers late also seems to have a wrong clock.
-  - source_matchers: [*incident, kind=~"deadlock|slow_follower"]
-    target_matchers: [alertname=~"Holdfast(PeerRttHigh|ClockOffset|WriteLatency.*)"]
-    equal: [cluster]
-  - source_matchers: [*incident, kind="recovery_down"]
-    target_matchers: [alertname=~"HoldfastRecovery(Gone|Stalled)"]
-    equal: [cluster]
-  - source_matchers: [*incident, kind="recovery_halted"]
-    target_matchers: [alertname="HoldfastRecoveryHalted"]
-    equal: [cluster]
-  - source_matchers: [*incident, kind="forgotten_voter"]
-    target_matchers: [alertname="HoldfastMemberForgotten"]
-    equal: [cluster]
-  # Among the fallback rules: without a leader, writes fail and tasks wait.
-  - source_matchers: [alertname="HoldfastNoLeader"]
-    target_matchers: [alertname=~"Holdfast(InsufficientMembers|MembersDown|PeersCutOff|Write.*|NoWorkers|TooManyLeaderChanges)"]
-    equal: [cluster]
-  # The worse one says it all.
-  - source_matchers: [alertname="HoldfastDiskAtFloor"]
-    target_matchers: [alertname=~"HoldfastDiskNearlyFull|HoldfastDiskFillsUp"]
-    equal: [cluster, instance]
-  - source_matchers: [alertname="HoldfastDiskNearlyFull"]
-    target_matchers: [alertname="HoldfastDiskFillsUp"]
-    equal: [cluster, instance]
-  - source_matchers: [alertname="HoldfastLogSyncVerySlow"]
-    target_matchers: [alertname="HoldfastLogSyncSlow"]
-    equal: [cluster, instance]
-  - source_matchers: [alertname="HoldfastCertificateExpiresNow"]
-    target_matchers: [alertname="HoldfastCertificateExpires"]
-    equal: [cluster, instance]
-  - source_matchers: [alertname="HoldfastWriteErrorsBurnFast"]
-    target_matchers: [alertname="HoldfastWriteErrorsBurnSlow"]
-    equal: [cluster]
-  - source_matchers: [alertname="HoldfastWriteLatencyBurnFast"]
-    target_matchers: [alertname="HoldfastWriteLatencyBurnSlow"]
-    equal: [cluster]
+  # A critical alert holds back the warnings about the same incident, the same node or the cluster as a whole.
+  - source_matchers: [alertname=~"Holdfast.*", alertname!="HoldfastNeedsOperator", severity="critical"]
+    target_matchers: [alertname=~"Holdfast.*", severity="warning"]
+    equal: [cluster, kind, node, instance]

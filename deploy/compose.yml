@@ -92,6 +92,8 @@ services:
       - --output-dir=/data
       - --recovery=http://recovery:8070
       - --prometheus=http://prometheus:9090
+      - --cluster-view=http://127.0.0.1:8090
+      - --grafana=http://127.0.0.1:3000
     volumes: ["monitor:/data"]
     ports: ["127.0.0.1:8090:8090"]
     healthcheck:
@@ -121,7 +123,8 @@ services:
     image: ${PROMETHEUS_IMAGE:-docker.io/prom/prometheus:v3.7.3}
     restart: unless-stopped
     networks: [holdfast]
-    command: ["--config.file=/etc/prometheus/prometheus.yml", "--storage.tsdb.path=/prometheus"]
+    command: ["--config.file=/etc/prometheus/prometheus.yml", "--storage.tsdb.path=/prometheus",
+      "--web.external-url=http://127.0.0.1:9090"]
     volumes:
       - ./compose/prometheus.yml:/etc/prometheus/prometheus.yml:ro
       - ./compose/coordinators.yml:/etc/prometheus/coordinators.yml:ro
@@ -142,10 +145,12 @@ services:
       - |
         umask 077
         sed -e 's|127.0.0.1:8070|recovery:8070|' -e 's|/etc/holdfast/webhook_token|/shared/webhook_token|' \
+            -e 's|- holdfast.tmpl|- /etc/alertmanager/holdfast.tmpl|' \
             /etc/alertmanager/holdfast.yml >/tmp/alertmanager.yml
-        exec alertmanager --config.file=/tmp/alertmanager.yml --storage.path=/alertmanager
+        exec alertmanager --config.file=/tmp/alertmanager.yml --storage.path=/alertmanager --web.external-url=http://127.0.0.1:9093
     volumes:
       - ../alerts/alertmanager.yml:/etc/alertmanager/holdfast.yml:ro
+      - ../alerts/holdfast.tmpl:/etc/alertmanager/holdfast.tmpl:ro
       - alertmanager:/alertmanager
       - shared:/shared:ro
     ports: ["127.0.0.1:9093:9093"]

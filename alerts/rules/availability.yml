@@ -4,21 +4,67 @@
 # scrape config where several clusters share one Prometheus. An alert is a hint: those with the label
 # `wakes: recovery` make the recovery daemon look for itself at once.
 #
-# One cause, one page. What fires together is sorted out by Alertmanager (inhibit_rules). A rule that looks back goes on
-# after the fault has ended, when the alert that explained it is gone; such a rule asks whether that one has just fired.
+# Every group sets its own interval, so Prometheus's evaluation_interval changes nothing. The rules allow for scrape
+# intervals of up to a minute. That is why a rule that the monitor can explain waits at least 75 seconds: it then rests
+# on two scrapes, and the monitor's diagnosis has arrived.
+#
+# A rule that looks back goes on after the fault has ended, when the alert that explained it is gone; such a rule asks
+# whether that one has just fired.
 groups:
-  - name: holdfast-availability
+  - name: holdfast-targets
+    interval: 1m
     rules:
       # `up` says nothing of what its target is. It counts where the target has served our metrics within a week.
+      - record: instance:holdfast_program:last7d
+        expr: |
+          group by (cluster, job, instance, node, program) (
+            label_replace(last_over_time(holdfast_raft_term[7d]), "program", "coordinator", "", "")
+              or label_replace(last_over_time(holdfast_monitor_round_late_seconds[7d]), "program", "monitor", "", "")
+              or label_replace(last_over_time(holdfast_recovery_brake[7d]), "program", "recovery", "", "")
+          )
+
+  - name: holdfast-availability
+    interval: 5s
+    rules:
+      # Where the links of alerts lead. The rule reads its own last result, so that the links outlive the monitor.
+      - record: cluster:holdfast_links
+        expr: |
+          group by (cluster, runbooks, grafana, cluster_view) (holdfast_monitor_links) or on (cluster) cluster:holdfast_links
+
+      # Addresses at which a node no longer answers.
+      - record: instance:holdfast_silent
+        expr: |
+          group by (cluster, job, instance, node) (
+            instance:holdfast_program:last7d{program="coordinator"} or last_over_time(holdfast_raft_term[5m])
+          ) unless on (cluster, job, instance, node) holdfast_raft_term
+
+      # Silent addresses that no longer count: their node answers elsewhere, or is missing from a complete list of the
+      # members. An address stays retired until its node answers there again.
+      - record: instance:holdfast_retired
+        expr: |
+          (instance:holdfast_silent and on (cluster, job, node) holdfast_raft_term)
+            or
+          (instance:holdfast_silent and instance:holdfast_retired)
+            or
+          (
+            instance:holdfast_silent
+              unless on (cluster, job, node)
+            (holdfast_raft_term or label_replace(holdfast_peer_reachable, "node", "$1", "peer", "(.+)"))
+              and on (cluster, job)
+            count by (cluster, job) (
+              group by (cluster, job, node) (holdfast_raft_term or label_replace(holdfast_peer_reachable, "node", "$1", "peer", "(.+)"))
+            ) >= (max by (cluster, job) (sum by (cluster, job, instance) (holdfast_members{state=~"voter|learner", exported_node=""})) > 0)
+          )
+
       - record: instance:holdfast_coordinator_up
         expr: |
-          up and on (cluster, job, instance) last_over_time(holdfast_raft_term[7d])
+          up and on (cluster, job, instance) (holdfast_raft_term or (instance:holdfast_silent unless instance:holdfast_retired))
       - record: instance:holdfast_monitor_up
         expr: |
-          up and on (cluster, job, instance) last_over_time(holdfast_monitor_round_late_seconds[7d])
+          up and on (cluster, job, instance) (instance:holdfast_program:last7d{program="monitor"} or last_over_time(holdfast_monitor_round_late_seconds[5m]))
       - record: instance:holdfast_recovery_up
         expr: |
-          up and on (cluster, job, instance) last_over_time(holdfast_recovery_brake[7d])
+          up and on (cluster, job, instance) (instance:holdfast_program:last7d{program="recovery"} or last_over_time(holdfast_recovery_brake[5m]))
 
       - alert: HoldfastNoLeader
         # Every node that answers knows no leader, or none answers. A cluster that was never founded has
@@ -31,31 +77,48 @@ groups:
           )
           unless
           min by (cluster, job) (holdfast_raft_role{state="uninitialised"}) == 1
-        for: 30s
+        for: 75s
         labels:
           severity: critical
           wakes: recovery
         annotations:
           summary: 'The cluster has no leader; no task is accepted or assigned.'
-          description: 'For 30 seconds no coordinator of job {{ $labels.job }} has known a leader, or none has answered. Running tasks go on, their results wait at the workers.{{ range query (printf "count(instance:holdfast_coordinator_up{cluster=''%s''} == 0)" $labels.cluster) }} {{ .Value }} of the coordinators do not answer.{{ end }}'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastnoleader'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster | urlquery }}'
-          incident_url: &incident '{{ with $externalLabels.cluster_view }}{{ . }}/incidents{{ $node := "" }}{{ with $labels.node }}{{ $node = printf ", node=%q" . }}{{ end }}{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=~%q%s})" $labels.cluster (or $labels.kind ".*") $node) }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
+          description: |-
+            Impact: No task is accepted or assigned. Running tasks go on, and their results wait at the workers.
+            Cause: For more than a minute no coordinator of job {{ $labels.job }} has known a leader.{{ range query (printf "count(instance:holdfast_coordinator_up{cluster=%q} == 0)" $labels.cluster) }} Coordinators that do not answer: {{ .Value }}.{{ end }}{{ if query (printf "max(instance:holdfast_monitor_up{cluster=%q}) == 0" $labels.cluster) }} The monitor does not answer.{{ end }}
+            Repair: {{ if query (printf "holdfast_recovery_brake{cluster=%q} == 1" $labels.cluster) }}Automatic repair is paused.{{ else if query (printf "holdfast_recovery_brake{cluster=%q}" $labels.cluster) }}The recovery daemon has not repaired it; `holdfast repair status` says why.{{ else }}No recovery daemon answers Prometheus.{{ end }}
+            Next step: Start the missing nodes with their old data directories. If all are running, run `holdfast doctor`.
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastnoleader{{ end }}'
+          dashboard_url: &raft '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-raft?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
+          incident_url: &incident '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ $node := "" }}{{ with $labels.node }}{{ $node = printf ", node=%q" . }}{{ end }}{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q%s})" $labels.cluster $node) }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
 
       - alert: HoldfastInsufficientMembers
+        # The cluster's voters count, not the targets. A cluster that has a leader has a quorum, whatever Prometheus reaches.
         expr: |
-          sum by (cluster, job) (instance:holdfast_coordinator_up == bool 1)
+          (
+            count by (cluster, job) (
+              instance:holdfast_coordinator_up == 1
+                unless on (cluster, job, instance)
+              holdfast_raft_role{state=~"learner|joining|removed"} == 1
+            )
+              or
+            0 * count by (cluster, job) (instance:holdfast_coordinator_up)
+          )
             <
-          floor(count by (cluster, job) (instance:holdfast_coordinator_up) / 2) + 1
-        for: 3m
+          floor(
+            (max by (cluster, job) (holdfast_members{state="voter"} > 0) or count by (cluster, job) (instance:holdfast_coordinator_up)) / 2
+          ) + 1
+            unless
+          max by (cluster, job) (holdfast_raft_has_leader) == 1
+        for: 75s
         labels:
           severity: critical
           wakes: recovery
         annotations:
           summary: 'Too few coordinators answer for a quorum.'
-          description: 'Only {{ $value }} coordinators of job {{ $labels.job }} have answered for 3 minutes, fewer than a majority. The cluster can neither accept nor assign tasks until a majority runs with its old data.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastinsufficientmembers'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}'
+          description: 'Only {{ $value }} voters of job {{ $labels.job }} answer, fewer than a majority. The cluster can neither accept nor assign tasks until a majority runs with its old data.'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastinsufficientmembers{{ end }}'
+          dashboard_url: &overview '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
           incident_url: *incident
 
       - alert: HoldfastMembersDown
@@ -65,17 +128,19 @@ groups:
           avg_over_time(instance:holdfast_coordinator_up[5m]) < 0.5
             and
           min_over_time(instance:holdfast_coordinator_up[45s]) == 0
+            and
+          instance:holdfast_coordinator_up
             unless on (cluster)
-          last_over_time(ALERTS{alertname="HoldfastNoLeader", alertstate="firing"}[1m])
-        for: 30s
+          last_over_time(ALERTS{alertname="HoldfastNoLeader", alertstate="firing"}[2m])
+        for: 75s
         labels:
           severity: warning
           wakes: recovery
         annotations:
           summary: 'Coordinator {{ $labels.instance }} is down, or comes and goes.'
           description: '{{ $labels.instance }} of job {{ $labels.job }} has not answered for most of the last 5 minutes. A cluster of three survives the loss of one, one of five the loss of two.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastmembersdown'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastmembersdown{{ end }}'
+          dashboard_url: *overview
           incident_url: *incident
 
       - alert: HoldfastCrashLoop
@@ -94,25 +159,8 @@ groups:
         annotations:
           summary: 'Coordinator {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} crashes again and again.'
           description: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} was started {{ $value }} times within 10 minutes, and the monitor found its process gone in between. Each time it serves again for a while; the end of its log says why it ended.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastcrashloop'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}'
-          incident_url: *incident
-
-      - alert: HoldfastTargetsMissing
-        expr: |
-          max by (cluster, job) (last_over_time(instance:holdfast_coordinator_up[1d]))
-            unless
-          max by (cluster, job) (instance:holdfast_coordinator_up)
-            or
-          absent(last_over_time(instance:holdfast_coordinator_up[1d]))
-        for: 5m
-        labels:
-          severity: critical
-        annotations:
-          summary: 'Prometheus watches no coordinator.'
-          description: 'For 5 minutes no target has been a coordinator: the scrape config or the discovery is wrong, and no other alert can fire.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfasttargetsmissing'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastcrashloop{{ end }}'
+          dashboard_url: &node '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
           incident_url: *incident
 
       - alert: HoldfastNotFounded
@@ -124,26 +172,26 @@ groups:
         annotations:
           summary: 'The cluster has not been founded.'
           description: 'For 10 minutes every coordinator of job {{ $labels.job }} that answers has been waiting for the others. A cluster is founded once all configured nodes answer with the same list.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastnotfounded'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastnotfounded{{ end }}'
+          dashboard_url: *raft
           incident_url: *incident
 
       - alert: HoldfastNodeNotServing
         expr: |
           max by (cluster, job, instance, node, state) (
-            last_over_time(holdfast_raft_role{state=~"failed|suspect"}[1h])
-              or
-            holdfast_raft_role{state="removed"}
+            holdfast_raft_role{state=~"failed|suspect|removed"}
+              or on (cluster, job, node)
+            (last_over_time(holdfast_raft_role{state=~"failed|suspect"}[1h]) unless on (cluster, job, instance, node) instance:holdfast_retired)
           ) == 1
-        for: 1m
+        for: 75s
         labels:
           severity: warning
           wakes: recovery
         annotations:
           summary: 'Coordinator {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} does not take part in the cluster: it is {{ $labels.state }}.'
-          description: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} of job {{ $labels.job }} has been in role {{ $labels.state }} for a minute. The process runs; role_detail in its status says why.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastnodenotserving'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}'
+          description: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} of job {{ $labels.job }} has been in role {{ $labels.state }} for more than a minute. The process runs; role_detail in its status says why.'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastnodenotserving{{ end }}'
+          dashboard_url: *node
           incident_url: *incident
 
       - alert: HoldfastTooManyLeaderChanges
@@ -163,8 +211,28 @@ groups:
         annotations:
           summary: 'The leader changes too often.'
           description: '{{ $value | printf "%.0f" }} leader changes were seen by one coordinator of job {{ $labels.job }} within 15 minutes, and as many elections. Each one holds up writes for a moment; late heartbeats, slow disks and timers that are too short are the usual causes.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfasttoomanyleaderchanges'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfasttoomanyleaderchanges{{ end }}'
+          dashboard_url: *raft
+          incident_url: *incident
+
+  - name: holdfast-watchers
+    interval: 15s
+    rules:
+      - alert: HoldfastTargetsMissing
+        expr: |
+          max by (cluster, job) (last_over_time(instance:holdfast_coordinator_up[1d]))
+            unless
+          max by (cluster, job) (instance:holdfast_coordinator_up)
+            or
+          absent(last_over_time(instance:holdfast_coordinator_up[1d]))
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'Prometheus watches no coordinator.'
+          description: 'For 5 minutes no target has been a coordinator: the scrape config or the discovery is wrong, and no other alert can fire.'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfasttargetsmissing{{ end }}'
+          dashboard_url: *overview
           incident_url: *incident
 
       - alert: HoldfastMonitorGone
@@ -183,8 +251,8 @@ groups:
         annotations:
           summary: 'The monitor does not answer; anomalies are not seen.'
           description: 'No monitor has answered for 2 minutes. The cluster may be healthy, but it is not being watched.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastmonitorgone'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastmonitorgone{{ end }}'
+          dashboard_url: *overview
           incident_url: *incident
 
       - alert: HoldfastMonitorStalled
@@ -196,8 +264,35 @@ groups:
         annotations:
           summary: 'The monitor answers, but no longer looks at the cluster.'
           description: 'Monitor {{ $labels.instance }} has ended no round for 3 minutes; what it shows is old.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastmonitorstalled'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastmonitorstalled{{ end }}'
+          dashboard_url: *overview
+          incident_url: *incident
+
+      - alert: HoldfastMonitorDiscoveryFails
+        expr: |
+          holdfast_monitor_discovery_failing > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The monitor can''t read its list of nodes.'
+          description: 'For 5 minutes monitor {{ $labels.instance }} has failed to read its `nodes_file` or to resolve its `dns` name. It watches the nodes that it knew, and will miss new ones. Its log has the error.'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastmonitordiscoveryfails{{ end }}'
+          dashboard_url: *overview
+          incident_url: *incident
+
+      - alert: HoldfastMonitorLosesHistory
+        # One slow write loses a few rounds; this goes on.
+        expr: |
+          increase(holdfast_monitor_history_rounds_lost_total[5m]) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The monitor can''t write its history.'
+          description: 'For 10 minutes monitor {{ $labels.instance }} has been losing rounds, so its charts have gaps. Detection still works. Check the free space and the speed of the disk under its `output_dir`.'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastmonitorloseshistory{{ end }}'
+          dashboard_url: *overview
           incident_url: *incident
 
       - alert: HoldfastRecoveryGone
@@ -214,8 +309,8 @@ groups:
         annotations:
           summary: 'The recovery daemon does not answer; nothing is repaired.'
           description: 'No recovery daemon has answered for 2 minutes. The cluster may be healthy, but faults are not repaired automatically.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastrecoverygone'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-recovery?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastrecoverygone{{ end }}'
+          dashboard_url: &recovery '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-recovery?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
           incident_url: *incident
 
       - alert: HoldfastRecoveryStalled
@@ -227,8 +322,22 @@ groups:
         annotations:
           summary: 'The recovery daemon answers, but no longer looks at the cluster.'
           description: 'Recovery daemon {{ $labels.instance }} has ended no round for 7 minutes; nothing is repaired.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastrecoverystalled'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-recovery?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastrecoverystalled{{ end }}'
+          dashboard_url: *recovery
+          incident_url: *incident
+
+      - alert: HoldfastRecoveryAlertsFail
+        # The daemon retries at least every 5 minutes, so a receiver that stays away fails in every window.
+        expr: |
+          sum by (cluster, job, instance, receiver) (increase(holdfast_recovery_alerts_total{outcome="failed"}[7m])) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The recovery daemon can''t deliver its alerts.'
+          description: 'For 10 minutes recovery daemon {{ $labels.instance }} has failed to send to its {{ $labels.receiver }}. Repairs go on, but an incident that needs an operator may reach no one. `holdfast repair status` shows the receiver and the error.'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastrecoveryalertsfail{{ end }}'
+          dashboard_url: *recovery
           incident_url: *incident
 
       - alert: HoldfastWatchdog
@@ -240,6 +349,6 @@ groups:
         annotations:
           summary: 'Prometheus and Alertmanager work.'
           description: 'This alert always fires. It goes to an outside service that alerts an operator when it stops arriving: then no other alert would arrive either.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastwatchdog'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastwatchdog{{ end }}'
+          dashboard_url: *overview
           incident_url: *incident

@@ -4,24 +4,38 @@
 # recovery daemon has the incident in hand; `for` gives a daemon the time to wake up and say so.
 #
 # Silence is not health: a dead monitor's last word keeps an alert firing for an hour, or until a monitor exports 0.
-# Likewise, a node that died with a damaged log still has a damaged log.
+# Likewise, a node that died with a damaged log still has one, until it answers at any address or leaves the cluster.
 #
 # In all rule files, `reReplaceAll … "$0 "` keeps a name from becoming a mention or a link in a chat. The monitor does
 # that for evidence and instructions.
 groups:
   - name: holdfast-faults
+    interval: 5s
     rules:
-      # Severity info is news. The kinds that are left out have alerts on the nodes' own metrics.
+      # Severity info is news. The kinds that are left out have alerts on the nodes' own metrics, but lost workers
+      # (critical unplaceable_tasks) are an outage.
       - record: incident:holdfast_open
         expr: |
           max by (cluster, job, node, kind, severity) (
             holdfast_monitor_anomalies{severity!="info", kind!~"clock_offset|forgotten_voter|unplaceable_tasks|worker_held"}
+              or
+            holdfast_monitor_anomalies{severity="critical", kind="unplaceable_tasks"}
           )
 
-      # 0 during a repair, unless the incident has been critical for 5 minutes.
+      # 0 during a repair, unless the incident has been critical for 5 minutes. The monitor counts the first seconds
+      # itself: `for` can't tell a lasting incident from one that a single, rare scrape happened to catch. Once one
+      # cause of an outage needs an operator, all its causes count, so that they are reported together.
       - record: incident:holdfast_unattended
         expr: |
-          (incident:holdfast_open unless on (cluster, kind, node) holdfast_monitor_repairing == 1)
+          (incident:holdfast_open unless on (cluster, kind, node) (holdfast_monitor_repairing == 1 or holdfast_monitor_unattended_seconds < 10))
+            or
+          (
+            incident:holdfast_open{severity="critical"}
+              and on (cluster)
+            (holdfast_monitor_unattended_seconds >= 10 and on (cluster, kind, node) incident:holdfast_open{severity="critical"} > 0)
+              and on (cluster)
+            holdfast_monitor_service{state="not_serving"} == 1
+          )
             or
           (incident:holdfast_open{severity="critical"} and min_over_time(incident:holdfast_open[5m]) > 0 and incident:holdfast_open offset 5m)
             or
@@ -41,7 +55,9 @@ groups:
       # The rule reads its own last result, so that the latest texts outlive the monitor.
       - record: incident:holdfast_text
         expr: |
-          max by (cluster, kind, node, cause, instruction, evidence) (holdfast_monitor_incident > 0 or holdfast_monitor_evidence)
+          max by (cluster, kind, node, cause, instruction, evidence, id, summary, impact, repair, next_step) (
+            holdfast_monitor_incident > 0 or holdfast_monitor_evidence
+          )
             or on (cluster, kind, node)
           (incident:holdfast_text and on (cluster, kind, node) cluster_job_severity:holdfast_monitor_anomalies:last1h > 0)
 
@@ -52,12 +68,15 @@ groups:
             holdfast_monitor_round_duration_seconds_count unless rate(holdfast_monitor_round_duration_seconds_count[2m]) == 0
           )
 
-      # It reads no rule of another group, which would cost an evaluation interval.
+      # No sign comes from a rule of another group, which would cost an evaluation interval.
       - record: sign:holdfast_trouble
         expr: |
           group by (cluster, instance, node, peer, sign) (
-            label_replace(incident:holdfast_open{kind!~"recovery_down|bad_report"} > 0, "sign", "$1", "kind", "(.+)")
-              or label_replace(up == 0 and on (cluster, job, instance) last_over_time(holdfast_raft_term[1h]), "sign", "down", "", "")
+            label_replace(incident:holdfast_open{kind!~"recovery_down|bad_report|unplaceable_tasks"} > 0, "sign", "$1", "kind", "(.+)")
+              or label_replace(
+                up == 0 and on (cluster, job, instance) (last_over_time(holdfast_raft_term[1h]) unless on (cluster, job, instance, node) instance:holdfast_retired),
+                "sign", "down", "", ""
+              )
               or label_replace(holdfast_raft_has_leader == 0, "sign", "no_leader", "", "")
               or label_replace(holdfast_peer_reachable == 0, "sign", "peer_unreachable", "", "")
               or label_replace(holdfast_raft_role{state=~"failed|suspect"} == 1, "sign", "$1", "state", "(.+)")
@@ -84,23 +103,38 @@ groups:
         annotations:
           summary: 'The recovery daemon should look at the cluster.'
           description: 'This alert is for the recovery daemon only. It also fires during a planned restart.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastwakeup'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-recovery?var-cluster={{ $labels.cluster | urlquery }}'
-          incident_url: &incident '{{ with $externalLabels.cluster_view }}{{ . }}/incidents{{ $node := "" }}{{ with $labels.node }}{{ $node = printf ", node=%q" . }}{{ end }}{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=~%q%s})" $labels.cluster (or $labels.kind ".*") $node) }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastwakeup{{ end }}'
+          dashboard_url: &recovery '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-recovery?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
+          incident_url: &incident '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ $node := "" }}{{ with $labels.node }}{{ $node = printf ", node=%q" . }}{{ end }}{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q%s})" $labels.cluster $node) }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
+
+      # Incidents that explain other alerts. They outlast their end by two minutes, as a scraped symptom may.
+      - record: incident:holdfast_recent
+        expr: |
+          max_over_time(incident:holdfast_open[2m]) > 0 and on (cluster) cluster:holdfast_monitors_watching
+
+      - record: cluster:holdfast_outage
+        expr: |
+          group by (cluster) (incident:holdfast_open{severity="critical", kind!~"recovery_down|bad_report"} > 0)
+            unless on (cluster)
+          holdfast_monitor_service{state=~"serving.*"} == 1
+            or
+          group by (cluster) (incident:holdfast_open{kind="unplaceable_tasks"} > 0)
 
       - alert: HoldfastDiagnosed
-        # It outlasts the incident by a minute, as symptoms may, but it ends with the monitor.
+        # One alert for each incident and severity, and one for each subject that `covers` names.
         expr: |
-          label_replace(max_over_time(incident:holdfast_open[1m]) > 0, "incident_severity", "$1", "severity", "(.+)")
-            and on (cluster)
-          cluster:holdfast_monitors_watching
+          label_replace(incident:holdfast_recent, "incident_severity", "$1", "severity", "(.+)")
+            or label_replace(group by (cluster, kind, node) (incident:holdfast_recent), "covers", "incident", "", "")
+            or label_replace(group by (cluster, node) (incident:holdfast_recent{node!="", kind!~"recovery_down|bad_report|not_member"}), "covers", "node", "", "")
+            or label_replace(group by (cluster) (incident:holdfast_recent{kind!~"recovery_down|bad_report|not_member|database_corruption|state_divergence"}), "covers", "members", "", "")
+            or label_replace(max_over_time(cluster:holdfast_outage[2m]) and on (cluster) cluster:holdfast_monitors_watching, "covers", "outage", "", "")
         labels:
           severity: info
         annotations:
           summary: 'A working monitor has named an incident.'
           description: 'This alert is sent to no one. It inhibits the alerts that would report the same incident again.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastdiagnosed'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-recovery?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastdiagnosed{{ end }}'
+          dashboard_url: *recovery
           incident_url: *incident
 
       - alert: HoldfastProcessCrash
@@ -113,11 +147,26 @@ groups:
           severity: '{{ $labels.severity }}'
           wakes: recovery
         annotations:
-          summary: &cause '{{ $labels.kind | reReplaceAll "_" " " | title }}{{ with $labels.node }} on {{ . | reReplaceAll "[]@<]" "$0 " }}{{ end }}{{ range query (printf "incident:holdfast_text{cluster=%q, kind=%q, node=%q, cause!=''''}" $labels.cluster $labels.kind $labels.node) | sortByLabel "cause" }}: {{ .Labels.cause | reReplaceAll "_" " " }}{{ end }}.'
-          description: &instruction '{{ range query (printf "incident:holdfast_text{cluster=%q, kind=%q, node=%q, cause!=''''}" $labels.cluster $labels.kind $labels.node) | sortByLabel "cause" }}{{ .Labels.instruction }}{{ "\n" }}{{ end }}{{ range query (printf "incident:holdfast_text{cluster=%q, kind=%q, node=%q, evidence!=''''}" $labels.cluster $labels.kind $labels.node) | sortByLabel "evidence" }}Seen: {{ .Labels.evidence }}.{{ end }}'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastprocesscrash'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}'
-          incident_url: *incident
+          summary: &cause >-
+            {{ $texts := query (printf "incident:holdfast_text{cluster=%q, kind=%q, node=%q, cause!=''}" $labels.cluster $labels.kind $labels.node) | sortByLabel "cause" -}}
+            {{ if and $texts (first $texts | label "summary") -}}
+            {{ with (first $texts).Labels }}{{ if match "^Not " .impact }}{{ .impact }} {{ .summary }}{{ else }}{{ .summary }} {{ .impact }}{{ end }}{{ end }}
+            {{- else -}}
+            {{ $labels.kind | reReplaceAll "_" " " | title }}{{ with $labels.node }} on {{ . | reReplaceAll "[]@<]" "$0 " }}{{ end }}
+            {{- range $texts }}: {{ .Labels.cause | reReplaceAll "_" " " }}{{ end }}.{{ end }}
+          description: &instruction |-
+            {{ range $at, $text := query (printf "incident:holdfast_text{cluster=%q, kind=%q, node=%q, cause!=''}" $labels.cluster $labels.kind $labels.node) | sortByLabel "cause" }}{{ with $text.Labels -}}
+            {{ if $at }}{{ "\n" }}{{ end }}{{ if .summary -}}
+            Impact: {{ .impact }}
+            Cause: {{ .summary }}
+            Repair: {{ .repair }}
+            {{ end }}Next step: {{ or .next_step .instruction }}{{ end }}{{ end }}
+            {{- range query (printf "incident:holdfast_text{cluster=%q, kind=%q, node=%q, evidence!=''}" $labels.cluster $labels.kind $labels.node) | sortByLabel "evidence" }}
+            Seen: {{ .Labels.evidence }}.{{ end }}
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastprocesscrash{{ end }}'
+          dashboard_url: &node '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
+          incident: &id '{{ printf "incident:holdfast_text{cluster=%q, kind=%q, node=%q, id!=''''} or on () vector(0)" $labels.cluster $labels.kind $labels.node | query | sortByLabel "cause" | first | label "id" }}'
+          incident_url: &page '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ with printf "incident:holdfast_text{cluster=%[1]q, kind=%[2]q, node=%[3]q, id!=''''} or on () topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%[1]q, kind=%[2]q, node=%[3]q}) or on () vector(0)" $labels.cluster $labels.kind $labels.node | query | sortByLabel "cause" | first | label "id" }}/{{ urlquery . }}{{ end }}{{ end }}'
 
       - alert: HoldfastNetworkPartition
         expr: |
@@ -130,9 +179,10 @@ groups:
         annotations:
           summary: *cause
           description: *instruction
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastnetworkpartition'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster | urlquery }}'
-          incident_url: *incident
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastnetworkpartition{{ end }}'
+          dashboard_url: &raft '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-raft?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
+          incident: *id
+          incident_url: *page
 
       - alert: HoldfastDatabaseCorruption
         expr: |
@@ -145,9 +195,10 @@ groups:
         annotations:
           summary: *cause
           description: *instruction
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastdatabasecorruption'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster | urlquery }}'
-          incident_url: *incident
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastdatabasecorruption{{ end }}'
+          dashboard_url: &storage '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-storage?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
+          incident: *id
+          incident_url: *page
 
       - alert: HoldfastLogCorruption
         expr: |
@@ -160,9 +211,10 @@ groups:
         annotations:
           summary: *cause
           description: *instruction
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastlogcorruption'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster | urlquery }}'
-          incident_url: *incident
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastlogcorruption{{ end }}'
+          dashboard_url: *storage
+          incident: *id
+          incident_url: *page
 
       - alert: HoldfastSplitBrain
         expr: |
@@ -175,9 +227,10 @@ groups:
         annotations:
           summary: *cause
           description: *instruction
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastsplitbrain'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster | urlquery }}'
-          incident_url: *incident
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastsplitbrain{{ end }}'
+          dashboard_url: *raft
+          incident: *id
+          incident_url: *page
 
       - alert: HoldfastTermDivergence
         expr: |
@@ -191,9 +244,10 @@ groups:
         annotations:
           summary: *cause
           description: *instruction
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfasttermdivergence'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster | urlquery }}'
-          incident_url: *incident
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfasttermdivergence{{ end }}'
+          dashboard_url: *raft
+          incident: *id
+          incident_url: *page
 
       - alert: HoldfastStateDivergence
         expr: |
@@ -206,9 +260,10 @@ groups:
         annotations:
           summary: *cause
           description: *instruction
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfaststatedivergence'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster | urlquery }}'
-          incident_url: *incident
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfaststatedivergence{{ end }}'
+          dashboard_url: *storage
+          incident: *id
+          incident_url: *page
 
       - alert: HoldfastDeadlock
         expr: |
@@ -222,9 +277,10 @@ groups:
         annotations:
           summary: *cause
           description: *instruction
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastdeadlock'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}'
-          incident_url: *incident
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastdeadlock{{ end }}'
+          dashboard_url: *node
+          incident: *id
+          incident_url: *page
 
       - alert: HoldfastResourceExhaustion
         expr: |
@@ -237,9 +293,10 @@ groups:
         annotations:
           summary: *cause
           description: *instruction
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastresourceexhaustion'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}'
-          incident_url: *incident
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastresourceexhaustion{{ end }}'
+          dashboard_url: *node
+          incident: *id
+          incident_url: *page
 
       - alert: HoldfastSlowFollower
         expr: |
@@ -253,24 +310,29 @@ groups:
         annotations:
           summary: *cause
           description: *instruction
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastslowfollower'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster | urlquery }}'
-          incident_url: *incident
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastslowfollower{{ end }}'
+          dashboard_url: *raft
+          incident: *id
+          incident_url: *page
 
       - alert: HoldfastServiceOutage
+        # Also the outages whose kind has no incident alert of its own.
         expr: |
           cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="service_outage"} > 0
+            or
+          cluster_job_severity:holdfast_monitor_anomalies:last1h{kind=~"not_member|unplaceable_tasks", severity="critical"} > 0
         for: 15s
         keep_firing_for: 1m
         labels:
           severity: '{{ $labels.severity }}'
           wakes: recovery
         annotations:
-          summary: 'The cluster is not serving; the cause is unknown.'
+          summary: *cause
           description: *instruction
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastserviceoutage'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}'
-          incident_url: *incident
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastserviceoutage{{ end }}'
+          dashboard_url: &overview '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
+          incident: *id
+          incident_url: *page
 
       - alert: HoldfastRecoveryDown
         expr: |
@@ -282,9 +344,10 @@ groups:
         annotations:
           summary: 'Nothing repairs this cluster.'
           description: *instruction
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastrecoverydown'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-recovery?var-cluster={{ $labels.cluster | urlquery }}'
-          incident_url: *incident
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastrecoverydown{{ end }}'
+          dashboard_url: *recovery
+          incident: *id
+          incident_url: *page
 
       - alert: HoldfastBadReport
         expr: |
@@ -296,54 +359,64 @@ groups:
         annotations:
           summary: 'The monitor cannot read the report of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }}.'
           description: *instruction
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastbadreport'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}'
-          incident_url: *incident
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastbadreport{{ end }}'
+          dashboard_url: *node
+          incident: *id
+          incident_url: *page
 
-      # The fallback: what the nodes report of themselves.
+  # The fallback: what the nodes report of themselves.
+  - name: holdfast-self-checks
+    interval: 15s
+    rules:
       - alert: HoldfastNodeStuck
         expr: |
           max by (cluster, job, instance, node, check) (
-            last_over_time(holdfast_health_check{check=~"raft|log|apply", state="failing"}[1h])
+            holdfast_health_check{check=~"raft|log|apply", state="failing"}
+              or on (cluster, job, node)
+            (last_over_time(holdfast_health_check{check=~"raft|log|apply", state="failing"}[1h]) unless on (cluster, job, instance, node) instance:holdfast_retired)
           ) == 1
-        for: 15s
+        for: 75s
         labels:
           severity: warning
           wakes: recovery
         annotations:
           summary: 'The {{ $labels.check }} thread of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} stands still.'
           description: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} says itself that its {{ $labels.check }} thread has been in one piece of work for more than 10 seconds. Seen without the monitor.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastnodestuck'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastnodestuck{{ end }}'
+          dashboard_url: *node
           incident_url: *incident
 
       - alert: HoldfastIntegrityDamaged
         expr: |
-          max by (cluster, job, instance, node, part) (last_over_time(holdfast_integrity_damaged[1h])) == 1
-        for: 30s
+          max by (cluster, job, instance, node, part) (
+            holdfast_integrity_damaged
+              or on (cluster, job, node)
+            (last_over_time(holdfast_integrity_damaged[1h]) unless on (cluster, job, instance, node) instance:holdfast_retired)
+          ) == 1
+        for: 75s
         labels:
           severity: critical
           wakes: recovery
         annotations:
           summary: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} has found damage in its {{ $labels.part }}.'
           description: 'The last check of the {{ $labels.part }} of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} found damage. Seen without the monitor.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastintegritydamaged'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastintegritydamaged{{ end }}'
+          dashboard_url: *storage
           incident_url: *incident
 
       - alert: HoldfastPeersCutOff
         expr: |
           count by (cluster, job, instance, node) (holdfast_peer_reachable == 0)
             unless on (cluster, job)
-          count by (cluster, job) (up == 0 and on (cluster, job, instance) last_over_time(holdfast_raft_term[7d]))
-        for: 1m
+          (instance:holdfast_coordinator_up == 0 or ALERTS{alertname="HoldfastNoLeader"})
+        for: 75s
         labels:
           severity: warning
         annotations:
           summary: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} does not reach {{ $value }} of its peers.'
           description: 'For a minute {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} has had no connection to {{ $value }} of its peers, though every coordinator answers Prometheus. Seen without the monitor.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastpeerscutoff'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastpeerscutoff{{ end }}'
+          dashboard_url: *raft
           incident_url: *incident
 
       - alert: HoldfastFollowerLags
@@ -359,22 +432,26 @@ groups:
         annotations:
           summary: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} is {{ $value }} log entries behind.'
           description: 'For 2 minutes {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} has been more than 1,000 entries behind the leader; it is {{ $value }} now. Seen without the monitor.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastfollowerlags'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastfollowerlags{{ end }}'
+          dashboard_url: *raft
           incident_url: *incident
 
       - alert: HoldfastStoreUnhealthy
         expr: |
-          min by (cluster, job, instance, node) (last_over_time(holdfast_store_healthy[1h])) == 0
-        for: 1m
+          min by (cluster, job, instance, node) (
+            holdfast_store_healthy
+              or on (cluster, job, node)
+            (last_over_time(holdfast_store_healthy[1h]) unless on (cluster, job, instance, node) instance:holdfast_retired)
+          ) == 0
+        for: 75s
         labels:
           severity: warning
           wakes: recovery
         annotations:
           summary: 'DuckDB of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} takes no writes.'
           description: 'For a minute the database of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} has taken no writes. Tasks go on; finished tasks can''t be looked up there.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfaststoreunhealthy'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfaststoreunhealthy{{ end }}'
+          dashboard_url: *storage
           incident_url: *incident
 
       - alert: HoldfastStoreLags
@@ -386,19 +463,22 @@ groups:
         annotations:
           summary: 'DuckDB of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} is {{ $value }} entries behind.'
           description: 'For 10 minutes the database of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} has been more than 100,000 entries behind what is applied. The log can''t be shortened before it has caught up.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfaststorelags'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfaststorelags{{ end }}'
+          dashboard_url: *storage
           incident_url: *incident
 
       - alert: HoldfastClockOffset
+        # A node that answers late also seems to have a wrong clock.
         expr: |
           max by (cluster, job, instance, node, peer) (abs(holdfast_peer_clock_offset_seconds)) > 0.25
-        for: 1m
+            unless on (cluster)
+          incident:holdfast_recent{kind=~"deadlock|slow_follower"}
+        for: 75s
         labels:
           severity: warning
         annotations:
           summary: 'The clocks of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} and {{ $labels.peer | reReplaceAll "[]@<]" "$0 " }} are {{ $value | printf "%.2f" }} s apart.'
           description: 'For a minute the wall clocks of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} and {{ $labels.peer | reReplaceAll "[]@<]" "$0 " }} have been {{ $value | printf "%.2f" }} s apart, more than 0.25 s. Leases and elections do not use the wall clock; timestamps, logs and tokens do.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastclockoffset'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastclockoffset{{ end }}'
+          dashboard_url: *node
           incident_url: *incident

@@ -1,6 +1,7 @@
 # What is to be done in time: backups, certificates, open faults, switches somebody forgot.
 groups:
   - name: holdfast-operations
+    interval: 15s
     rules:
       - alert: HoldfastBackupTooOld
         expr: |
@@ -15,9 +16,9 @@ groups:
         annotations:
           summary: 'The last backup is too old.'
           description: 'The last backup of job {{ $labels.job }} was sent {{ $value | printf "%.0f" }} hours ago; one a day is expected.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastbackuptooold'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster | urlquery }}'
-          incident_url: &incident '{{ with $externalLabels.cluster_view }}{{ . }}/incidents{{ $node := "" }}{{ with $labels.node }}{{ $node = printf ", node=%q" . }}{{ end }}{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=~%q%s})" $labels.cluster (or $labels.kind ".*") $node) }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastbackuptooold{{ end }}'
+          dashboard_url: &storage '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-storage?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
+          incident_url: &incident '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ $node := "" }}{{ with $labels.node }}{{ $node = printf ", node=%q" . }}{{ end }}{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q%s})" $labels.cluster $node) }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
 
       - alert: HoldfastBackupMissing
         # It was there 26 hours ago: a new cluster has a day's time.
@@ -31,8 +32,8 @@ groups:
         annotations:
           summary: 'No backup was ever made of this cluster.'
           description: 'The coordinators of job {{ $labels.job }} have been running for more than 26 hours and have sent no backup.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastbackupmissing'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastbackupmissing{{ end }}'
+          dashboard_url: *storage
           incident_url: *incident
 
       - alert: HoldfastCertificateExpires
@@ -44,8 +45,8 @@ groups:
         annotations:
           summary: 'The certificate of {{ or $labels.node $labels.instance | reReplaceAll "[]@<]" "$0 " }} expires soon.'
           description: 'The certificate of {{ or $labels.node $labels.instance | reReplaceAll "[]@<]" "$0 " }} ends in {{ $value | printf "%.1f" }} days. A new one counts without a restart.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastcertificateexpires'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastcertificateexpires{{ end }}'
+          dashboard_url: &node '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
           incident_url: *incident
 
       - alert: HoldfastCertificateExpiresNow
@@ -57,34 +58,34 @@ groups:
         annotations:
           summary: 'The certificate of {{ or $labels.node $labels.instance | reReplaceAll "[]@<]" "$0 " }} is about to expire, or has.'
           description: 'The certificate of {{ or $labels.node $labels.instance | reReplaceAll "[]@<]" "$0 " }} ends in {{ $value | printf "%.1f" }} days; then no client can connect to it.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastcertificateexpiresnow'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastcertificateexpiresnow{{ end }}'
+          dashboard_url: *node
           incident_url: *incident
 
       - alert: HoldfastRecoveryHalted
         expr: |
-          max by (cluster, job, instance) (last_over_time(holdfast_recovery_halted[1h])) == 1
-        for: 1m
+          max by (cluster, job, instance) (holdfast_recovery_halted or on (cluster, job) last_over_time(holdfast_recovery_halted[1h])) == 1
+        for: 75s
         labels:
           severity: critical
         annotations:
           summary: 'The recovery daemon can''t write its audit, and repairs nothing.'
           description: 'Recovery daemon {{ $labels.instance }} acts only on what it could write down first; its audit has refused writes for a minute.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastrecoveryhalted'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-recovery?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastrecoveryhalted{{ end }}'
+          dashboard_url: &recovery '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-recovery?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
           incident_url: *incident
 
       - alert: HoldfastRecoveryBrakeOn
         expr: |
-          max by (cluster, job, instance) (last_over_time(holdfast_recovery_brake[1h])) == 1
+          max by (cluster, job, instance) (holdfast_recovery_brake or on (cluster, job) last_over_time(holdfast_recovery_brake[1h])) == 1
         for: 1h
         labels:
           severity: warning
         annotations:
           summary: 'The brake of the recovery daemon has been on for an hour.'
           description: 'Nothing is repaired while the brake of {{ $labels.instance }} is on. It may have been forgotten.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastrecoverybrakeon'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-recovery?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastrecoverybrakeon{{ end }}'
+          dashboard_url: *recovery
           incident_url: *incident
 
       - alert: HoldfastMaintenanceForgotten
@@ -96,8 +97,8 @@ groups:
         annotations:
           summary: 'The cluster has been in maintenance for 4 hours.'
           description: 'The cluster of job {{ $labels.job }} accepts and assigns no tasks: it has been in maintenance for 4 hours. It may have been forgotten.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastmaintenanceforgotten'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastmaintenanceforgotten{{ end }}'
+          dashboard_url: &overview '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
           incident_url: *incident
 
       - alert: HoldfastSnapshotsFail
@@ -110,8 +111,8 @@ groups:
         annotations:
           summary: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} can''t write snapshots.'
           description: '{{ $value | printf "%.0f" }} snapshots of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} have failed within 30 minutes. Its log grows until one succeeds.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastsnapshotsfail'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastsnapshotsfail{{ end }}'
+          dashboard_url: *storage
           incident_url: *incident
 
       - alert: HoldfastMemberForgotten
@@ -123,8 +124,8 @@ groups:
         annotations:
           summary: 'A voter neither answers nor stands in the configs.'
           description: '{{ $value }} voters of job {{ $labels.job }} neither answer nor are named in a node''s config. Each one weakens the quorum until it is removed.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastmemberforgotten'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastmemberforgotten{{ end }}'
+          dashboard_url: &raft '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-raft?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
           incident_url: *incident
 
       - alert: HoldfastVersionsDiffer
@@ -136,8 +137,8 @@ groups:
         annotations:
           summary: 'Coordinators run different versions.'
           description: '{{ $value }} versions have run in job {{ $labels.job }} for an hour. New behaviour waits until every node runs the newer one.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastversionsdiffer'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastversionsdiffer{{ end }}'
+          dashboard_url: *overview
           incident_url: *incident
 
       - alert: HoldfastLogLinesLost
@@ -150,8 +151,8 @@ groups:
         annotations:
           summary: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} loses log lines.'
           description: '{{ $value | printf "%.0f" }} lines of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} were lost within 15 minutes: its log can''t be written, or not fast enough.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastloglineslost'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastloglineslost{{ end }}'
+          dashboard_url: *node
           incident_url: *incident
 
       - alert: HoldfastNodeLabelOverwritten
@@ -163,8 +164,8 @@ groups:
         annotations:
           summary: 'Prometheus overwrites the label node in job {{ $labels.job }}.'
           description: 'Alerts name the wrong node, and two failures may become one alert. Set honor_labels: true in that job.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastnodelabeloverwritten'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastnodelabeloverwritten{{ end }}'
+          dashboard_url: *overview
           incident_url: *incident
 
       - alert: HoldfastExportFails
@@ -177,6 +178,6 @@ groups:
         annotations:
           summary: '{{ or $labels.node $labels.instance | reReplaceAll "[]@<]" "$0 " }} can''t export its {{ $labels.signal }}.'
           description: '{{ $value | printf "%.0f" }} items ({{ $labels.signal }}) of {{ or $labels.node $labels.instance | reReplaceAll "[]@<]" "$0 " }} did not reach the OpenTelemetry collector in the last 5 minutes, and it has been so for 10 minutes. They are lost; the cluster itself is not concerned.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastexportfails'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastexportfails{{ end }}'
+          dashboard_url: *node
           incident_url: *incident

@@ -3,6 +3,7 @@
 # While a monitor that looks names the resource that a node runs out of, that one alert is enough.
 groups:
   - name: holdfast-resources
+    interval: 15s
     rules:
       - alert: HoldfastLogSyncSlow
         expr: |
@@ -15,9 +16,9 @@ groups:
         annotations:
           summary: 'Log syncs of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} are slow.'
           description: 'The 99th percentile of log syncs of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} has been above 0.5 s for 10 minutes; it is {{ $value | printf "%.2f" }} s. Every write waits for a sync on a majority.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastlogsyncslow'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster | urlquery }}'
-          incident_url: &incident '{{ with $externalLabels.cluster_view }}{{ . }}/incidents{{ $node := "" }}{{ with $labels.node }}{{ $node = printf ", node=%q" . }}{{ end }}{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=~%q%s})" $labels.cluster (or $labels.kind ".*") $node) }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastlogsyncslow{{ end }}'
+          dashboard_url: &storage '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-storage?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
+          incident_url: &incident '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ $node := "" }}{{ with $labels.node }}{{ $node = printf ", node=%q" . }}{{ end }}{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q%s})" $labels.cluster $node) }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
 
       - alert: HoldfastLogSyncVerySlow
         expr: |
@@ -30,21 +31,23 @@ groups:
         annotations:
           summary: 'Log syncs of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} are slow.'
           description: 'The 99th percentile of log syncs of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} has been above 1 s for 10 minutes; it is {{ $value | printf "%.2f" }} s. Every write waits for a sync on a majority.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastlogsyncveryslow'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastlogsyncveryslow{{ end }}'
+          dashboard_url: *storage
           incident_url: *incident
 
       - alert: HoldfastPeerRttHigh
         expr: |
           min_over_time(holdfast_peer_rtt_seconds[5m]) > 0.15
+            unless on (cluster)
+          incident:holdfast_recent{kind=~"deadlock|slow_follower"}
         for: 5m
         labels:
           severity: warning
         annotations:
           summary: 'The round trip from {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} to {{ $labels.peer | reReplaceAll "[]@<]" "$0 " }} is long.'
           description: 'The round trip between {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} and {{ $labels.peer | reReplaceAll "[]@<]" "$0 " }} has not been below {{ $value | printf "%.2f" }} s for 5 minutes. Election time-outs must be ten times that.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastpeerrtthigh'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-raft?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastpeerrtthigh{{ end }}'
+          dashboard_url: &raft '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-raft?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
           incident_url: *incident
 
       - alert: HoldfastDiskFillsUp
@@ -52,6 +55,8 @@ groups:
           predict_linear(holdfast_disk_free_bytes[1h], 4 * 3600) < 0
             and
           holdfast_disk_free_bytes / holdfast_disk_size_bytes < 0.5
+            unless on (cluster, instance)
+          ALERTS{alertname="HoldfastDiskNearlyFull", alertstate="firing"}
             unless on (cluster, node)
           max by (cluster, node) (holdfast_monitor_anomalies{kind="resource_exhaustion"}) > 0
         for: 15m
@@ -60,8 +65,8 @@ groups:
         annotations:
           summary: 'The disk of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} will be full within 4 hours.'
           description: 'As it has gone for the last hour, the disk of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} will be full within 4 hours. Below the limit on free space the node refuses writes.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastdiskfillsup'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastdiskfillsup{{ end }}'
+          dashboard_url: *storage
           incident_url: *incident
 
       - alert: HoldfastDiskNearlyFull
@@ -70,6 +75,12 @@ groups:
             / last_over_time(holdfast_disk_size_bytes[1h]) < 15
             and
           last_over_time(holdfast_disk_free_bytes[1h]) < 5 * 2^30
+            and on (cluster, job, instance, node)
+          (
+            holdfast_disk_free_bytes
+              or on (cluster, job, node)
+            (last_over_time(holdfast_disk_free_bytes[1h]) unless on (cluster, job, instance, node) instance:holdfast_retired)
+          )
             unless on (cluster, node)
           max by (cluster, node) (holdfast_monitor_anomalies{kind="resource_exhaustion"}) > 0
         for: 5m
@@ -78,22 +89,26 @@ groups:
         annotations:
           summary: 'The disk of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} is nearly full.'
           description: '{{ $value | printf "%.1f" }} % of the disk of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} are free, less than 15 %.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastdisknearlyfull'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastdisknearlyfull{{ end }}'
+          dashboard_url: *storage
           incident_url: *incident
 
       - alert: HoldfastDiskAtFloor
         expr: |
-          max by (cluster, job, instance, node) (last_over_time(holdfast_health_check{check="disk", state="failing"}[1h])) == 1
-        for: 30s
+          max by (cluster, job, instance, node) (
+            holdfast_health_check{check="disk", state="failing"}
+              or on (cluster, job, node)
+            (last_over_time(holdfast_health_check{check="disk", state="failing"}[1h]) unless on (cluster, job, instance, node) instance:holdfast_retired)
+          ) == 1
+        for: 75s
         labels:
           severity: critical
           wakes: recovery
         annotations:
           summary: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} refuses writes: free disk space is below the limit.'
           description: 'The disk of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }} has less free than disk_floor_percent or disk_reserve_mb leave. It takes no writes until there is room.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastdiskatfloor'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-storage?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastdiskatfloor{{ end }}'
+          dashboard_url: *storage
           incident_url: *incident
 
       - alert: HoldfastMemoryHigh
@@ -107,8 +122,8 @@ groups:
         annotations:
           summary: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} is near its memory limit.'
           description: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} uses {{ $value | printf "%.0f" }} % of max_memory_mb. At the limit it refuses new tasks.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastmemoryhigh'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastmemoryhigh{{ end }}'
+          dashboard_url: &node '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
           incident_url: *incident
 
       - alert: HoldfastDescriptorsHigh
@@ -124,8 +139,8 @@ groups:
         annotations:
           summary: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} runs out of file descriptors.'
           description: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} has {{ $value | printf "%.0f" }} % of its file descriptors open.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastdescriptorshigh'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastdescriptorshigh{{ end }}'
+          dashboard_url: *node
           incident_url: *incident
 
       - alert: HoldfastConnectionsRefused
@@ -138,6 +153,6 @@ groups:
         annotations:
           summary: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} refuses connections.'
           description: '{{ $labels.node | reReplaceAll "[]@<]" "$0 " }} has refused {{ $value | printf "%.0f" }} connections beyond max_concurrent_connections within 10 minutes.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastconnectionsrefused'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-node?var-cluster={{ $labels.cluster | urlquery }}&var-node={{ $labels.node | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastconnectionsrefused{{ end }}'
+          dashboard_url: *node
           incident_url: *incident

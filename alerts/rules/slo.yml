@@ -129,6 +129,7 @@ groups:
           sum by (cluster, job) (rate(http_server_request_duration_seconds_count{http_request_method="POST", http_route=~"/api/tasks|/api/tasks/batch"}[3d]) and on (cluster, job, instance) last_over_time(holdfast_raft_term[3d]))
 
   - name: holdfast-slo
+    interval: 30s
     rules:
       - alert: HoldfastWriteErrorsBurnFast
         expr: |
@@ -159,9 +160,9 @@ groups:
         annotations:
           summary: 'Writes fail: the error budget of the month is gone in days.'
           description: '{{ $value | humanizePercentage }} of the submissions to job {{ $labels.job }} fail with a server''s error; 0.1 % may. At this pace the month''s budget is gone within days.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastwriteerrorsburnfast'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}'
-          incident_url: &incident '{{ with $externalLabels.cluster_view }}{{ . }}/incidents{{ $node := "" }}{{ with $labels.node }}{{ $node = printf ", node=%q" . }}{{ end }}{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=~%q%s})" $labels.cluster (or $labels.kind ".*") $node) }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastwriteerrorsburnfast{{ end }}'
+          dashboard_url: &overview '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
+          incident_url: &incident '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ $node := "" }}{{ with $labels.node }}{{ $node = printf ", node=%q" . }}{{ end }}{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q%s})" $labels.cluster $node) }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
 
       - alert: HoldfastWriteErrorsBurnSlow
         expr: |
@@ -192,8 +193,8 @@ groups:
         annotations:
           summary: 'Writes fail a little too often.'
           description: '{{ $value | humanizePercentage }} of the submissions to job {{ $labels.job }} fail with a server''s error; 0.1 % may.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastwriteerrorsburnslow'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastwriteerrorsburnslow{{ end }}'
+          dashboard_url: *overview
           incident_url: *incident
 
       - alert: HoldfastWriteLatencyBurnFast
@@ -226,8 +227,8 @@ groups:
         annotations:
           summary: 'Writes are slow: the latency budget of the month is gone in days.'
           description: '{{ $value | humanizePercentage }} of the submissions to job {{ $labels.job }} take longer than 0.25 s; 1 % may. At this pace the month''s budget is gone within days.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastwritelatencyburnfast'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastwritelatencyburnfast{{ end }}'
+          dashboard_url: *overview
           incident_url: *incident
 
       - alert: HoldfastWriteLatencyBurnSlow
@@ -260,6 +261,6 @@ groups:
         annotations:
           summary: 'Writes are a little too often slow.'
           description: '{{ $value | humanizePercentage }} of the submissions to job {{ $labels.job }} take longer than 0.25 s; 1 % may.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastwritelatencyburnslow'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastwritelatencyburnslow{{ end }}'
+          dashboard_url: *overview
           incident_url: *incident

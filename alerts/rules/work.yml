@@ -3,6 +3,7 @@
 # Every node counts every task. So these take the largest figure of any node; a sum would count each task three times.
 groups:
   - name: holdfast-work
+    interval: 15s
     rules:
       - record: cluster_job:holdfast_tasks_submitted:rate5m
         expr: |
@@ -29,9 +30,9 @@ groups:
         annotations:
           summary: 'Tasks wait, and no worker is there.'
           description: '{{ $value }} tasks of job {{ $labels.job }} have waited for 2 minutes, and no worker is running.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastnoworkers'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-waiting?var-cluster={{ $labels.cluster | urlquery }}'
-          incident_url: &incident '{{ with $externalLabels.cluster_view }}{{ . }}/incidents{{ $node := "" }}{{ with $labels.node }}{{ $node = printf ", node=%q" . }}{{ end }}{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=~%q%s})" $labels.cluster (or $labels.kind ".*") $node) }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastnoworkers{{ end }}'
+          dashboard_url: &waiting '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-waiting?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
+          incident_url: &incident '{{ with or $externalLabels.cluster_view (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "cluster_view") }}{{ . }}/incidents{{ $node := "" }}{{ with $labels.node }}{{ $node = printf ", node=%q" . }}{{ end }}{{ with query (printf "topk(1, holdfast_monitor_incident_start_timestamp_seconds{cluster=%q%s})" $labels.cluster $node) }}/{{ first . | label "id" | urlquery }}{{ end }}{{ end }}'
 
       - alert: HoldfastTasksUnplaceable
         # Without any worker all tasks are, and the alert above says it.
@@ -45,8 +46,8 @@ groups:
         annotations:
           summary: 'No worker can take tasks that want {{ $labels.requirement | reReplaceAll "[]@<]|:/" "$0 " }}.'
           description: '{{ $value }} tasks of job {{ $labels.job }} have waited for 2 minutes for a worker with {{ $labels.requirement | reReplaceAll "[]@<]|:/" "$0 " }}. No running worker has that: they wait until one comes.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfasttasksunplaceable'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-waiting?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfasttasksunplaceable{{ end }}'
+          dashboard_url: *waiting
           incident_url: *incident
 
       - alert: HoldfastBacklogGrows
@@ -65,8 +66,8 @@ groups:
         annotations:
           summary: 'Tasks come faster than workers end them.'
           description: '{{ $value }} tasks of job {{ $labels.job }} wait for a free slot, and for 4 minutes there have been more and more. Every worker that could take them is busy: start more workers, or find out what holds them up.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastbackloggrows'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-waiting?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastbackloggrows{{ end }}'
+          dashboard_url: *waiting
           incident_url: *incident
 
       - alert: HoldfastTasksStartLate
@@ -81,8 +82,8 @@ groups:
         annotations:
           summary: 'Tasks wait long for a worker.'
           description: '{{ $value | humanizePercentage }} of the tasks that job {{ $labels.job }} started within the last hour had waited for more than 2 minutes; 5 % may. More slots would shorten the runs.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfasttasksstartlate'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-waiting?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfasttasksstartlate{{ end }}'
+          dashboard_url: *waiting
           incident_url: *incident
 
       - alert: HoldfastWorkerFails
@@ -94,8 +95,8 @@ groups:
         annotations:
           summary: 'Everything fails on worker {{ $labels.worker | reReplaceAll "[]@<]|:/" "$0 " }}.'
           description: 'The last {{ $value }} tasks of worker {{ $labels.worker | reReplaceAll "[]@<]|:/" "$0 " }} have failed, or all of their tests, while other workers had success. Stop it before it fails more runs (SIGTERM lets its tasks end), then look at its host: a variable, a service or a package is not as elsewhere.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastworkerfails'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-waiting?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastworkerfails{{ end }}'
+          dashboard_url: *waiting
           incident_url: *incident
 
       - alert: HoldfastWorkerHeld
@@ -107,6 +108,6 @@ groups:
         annotations:
           summary: 'Worker {{ $labels.worker | reReplaceAll "[]@<]|:/" "$0 " }} can''t run what other workers can.'
           description: 'A program, a directory or disk space is missing on the host of worker {{ $labels.worker | reReplaceAll "[]@<]|:/" "$0 " }}. It gets no tasks; they run elsewhere. `holdfast doctor` says what it could not run.'
-          runbook_url: '{{ or $externalLabels.runbooks "docs/runbooks.md" }}#holdfastworkerheld'
-          dashboard_url: '{{ $externalLabels.grafana }}/d/holdfast-waiting?var-cluster={{ $labels.cluster | urlquery }}'
+          runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastworkerheld{{ end }}'
+          dashboard_url: *waiting
           incident_url: *incident

@@ -45,10 +45,14 @@ tests:
               severity: 'critical'
               wakes: 'recovery'
             exp_annotations:
-              dashboard_url: '/d/holdfast-raft?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
-              description: 'For 30 seconds no coordinator of job coordinator has known a leader, or none has answered. Running tasks go on, their results wait at the workers.'
-              runbook_url: 'docs/runbooks.md#holdfastnoleader'
+              description: |-
+                Impact: No task is accepted or assigned. Running tasks go on, and their results wait at the workers.
+                Cause: For more than a minute no coordinator of job coordinator has known a leader.
+                Repair: No recovery daemon answers Prometheus.
+                Next step: Start the missing nodes with their old data directories. If all are running, run `holdfast doctor`.
+              runbook_url: ''
               summary: 'The cluster has no leader; no task is accepted or assigned.'
 
   - name: 'HoldfastNoLeader: no node answers at all'
@@ -79,10 +83,14 @@ tests:
               severity: 'critical'
               wakes: 'recovery'
             exp_annotations:
-              dashboard_url: '/d/holdfast-raft?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
-              description: 'For 30 seconds no coordinator of job coordinator has known a leader, or none has answered. Running tasks go on, their results wait at the workers. 3 of the coordinators do not answer.'
-              runbook_url: 'docs/runbooks.md#holdfastnoleader'
+              description: |-
+                Impact: No task is accepted or assigned. Running tasks go on, and their results wait at the workers.
+                Cause: For more than a minute no coordinator of job coordinator has known a leader. Coordinators that do not answer: 3.
+                Repair: No recovery daemon answers Prometheus.
+                Next step: Start the missing nodes with their old data directories. If all are running, run `holdfast doctor`.
+              runbook_url: ''
               summary: 'The cluster has no leader; no task is accepted or assigned.'
 
   - name: 'HoldfastNoLeader: one node that lost sight of the leader is not the cluster'
@@ -159,7 +167,7 @@ tests:
       - series: 'up{cluster="c1", job="coordinator", instance="c:9090"}'
         values: '1x4 0x56'
     alert_rule_test:
-      - eval_time: 4m
+      - eval_time: 2m
         alertname: HoldfastInsufficientMembers
         exp_alerts: []
       - eval_time: 5m
@@ -171,10 +179,10 @@ tests:
               severity: 'critical'
               wakes: 'recovery'
             exp_annotations:
-              dashboard_url: '/d/holdfast-overview?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
-              description: 'Only 1 coordinators of job coordinator have answered for 3 minutes, fewer than a majority. The cluster can neither accept nor assign tasks until a majority runs with its old data.'
-              runbook_url: 'docs/runbooks.md#holdfastinsufficientmembers'
+              description: 'Only 1 voters of job coordinator answer, fewer than a majority. The cluster can neither accept nor assign tasks until a majority runs with its old data.'
+              runbook_url: ''
               summary: 'Too few coordinators answer for a quorum.'
 
   - name: 'HoldfastInsufficientMembers: one of three is gone'
@@ -233,10 +241,10 @@ tests:
               severity: 'critical'
               wakes: 'recovery'
             exp_annotations:
-              dashboard_url: '/d/holdfast-overview?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
-              description: 'Only 2 coordinators of job coordinator have answered for 3 minutes, fewer than a majority. The cluster can neither accept nor assign tasks until a majority runs with its old data.'
-              runbook_url: 'docs/runbooks.md#holdfastinsufficientmembers'
+              description: 'Only 2 voters of job coordinator answer, fewer than a majority. The cluster can neither accept nor assign tasks until a majority runs with its old data.'
+              runbook_url: ''
               summary: 'Too few coordinators answer for a quorum.'
 
   - name: 'HoldfastCrashLoop: one dies every 45 s, another is restarted on purpose'
@@ -264,10 +272,10 @@ tests:
               node: 'node-1'
               severity: 'warning'
             exp_annotations:
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-1'
+              dashboard_url: ''
               incident_url: ''
               description: 'node-1 was started 4 times within 10 minutes, and the monitor found its process gone in between. Each time it serves again for a while; the end of its log says why it ended.'
-              runbook_url: 'docs/runbooks.md#holdfastcrashloop'
+              runbook_url: ''
               summary: 'Coordinator node-1 crashes again and again.'
       - eval_time: 16m
         alertname: HoldfastCrashLoop
@@ -298,10 +306,10 @@ tests:
               severity: 'warning'
               wakes: 'recovery'
             exp_annotations:
-              dashboard_url: '/d/holdfast-overview?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: 'b:9090 of job coordinator has not answered for most of the last 5 minutes. A cluster of three survives the loss of one, one of five the loss of two.'
-              runbook_url: 'docs/runbooks.md#holdfastmembersdown'
+              runbook_url: ''
               summary: 'Coordinator b:9090 is down, or comes and goes.'
 
   - name: 'HoldfastMembersDown: not for a restart, but in spite of a dead monitor''s last word'
@@ -336,10 +344,10 @@ tests:
               severity: 'warning'
               wakes: 'recovery'
             exp_annotations:
-              dashboard_url: '/d/holdfast-overview?var-cluster=c2'
+              dashboard_url: ''
               incident_url: ''
               description: 'd:9090 of job coordinator has not answered for most of the last 5 minutes. A cluster of three survives the loss of one, one of five the loss of two.'
-              runbook_url: 'docs/runbooks.md#holdfastmembersdown'
+              runbook_url: ''
               summary: 'Coordinator d:9090 is down, or comes and goes.'
 
   - name: 'HoldfastTargetsMissing: there is no target'
@@ -359,10 +367,10 @@ tests:
           - exp_labels:
               severity: 'critical'
             exp_annotations:
-              dashboard_url: '/d/holdfast-overview?var-cluster='
+              dashboard_url: ''
               incident_url: ''
               description: 'For 5 minutes no target has been a coordinator: the scrape config or the discovery is wrong, and no other alert can fire.'
-              runbook_url: 'docs/runbooks.md#holdfasttargetsmissing'
+              runbook_url: ''
               summary: 'Prometheus watches no coordinator.'
 
   - name: 'HoldfastTargetsMissing: a target that is down is a target'
@@ -398,10 +406,10 @@ tests:
               job: 'coordinator'
               severity: 'warning'
             exp_annotations:
-              dashboard_url: '/d/holdfast-raft?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: 'For 10 minutes every coordinator of job coordinator that answers has been waiting for the others. A cluster is founded once all configured nodes answer with the same list.'
-              runbook_url: 'docs/runbooks.md#holdfastnotfounded'
+              runbook_url: ''
               summary: 'The cluster has not been founded.'
 
   - name: 'HoldfastNotFounded: one that waits is none of the cluster yet'
@@ -437,10 +445,10 @@ tests:
               state: 'failed'
               wakes: 'recovery'
             exp_annotations:
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-1'
+              dashboard_url: ''
               incident_url: ''
-              description: 'node-1 of job coordinator has been in role failed for a minute. The process runs; role_detail in its status says why.'
-              runbook_url: 'docs/runbooks.md#holdfastnodenotserving'
+              description: 'node-1 of job coordinator has been in role failed for more than a minute. The process runs; role_detail in its status says why.'
+              runbook_url: ''
               summary: 'Coordinator node-1 does not take part in the cluster: it is failed.'
 
   - name: 'HoldfastNodeNotServing: a node is suspect'
@@ -464,10 +472,10 @@ tests:
               state: 'suspect'
               wakes: 'recovery'
             exp_annotations:
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-1'
+              dashboard_url: ''
               incident_url: ''
-              description: 'node-1 of job coordinator has been in role suspect for a minute. The process runs; role_detail in its status says why.'
-              runbook_url: 'docs/runbooks.md#holdfastnodenotserving'
+              description: 'node-1 of job coordinator has been in role suspect for more than a minute. The process runs; role_detail in its status says why.'
+              runbook_url: ''
               summary: 'Coordinator node-1 does not take part in the cluster: it is suspect.'
 
   - name: 'HoldfastTooManyLeaderChanges: leadership flaps'
@@ -491,10 +499,10 @@ tests:
               job: 'coordinator'
               severity: 'warning'
             exp_annotations:
-              dashboard_url: '/d/holdfast-raft?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: '15 leader changes were seen by one coordinator of job coordinator within 15 minutes, and as many elections. Each one holds up writes for a moment; late heartbeats, slow disks and timers that are too short are the usual causes.'
-              runbook_url: 'docs/runbooks.md#holdfasttoomanyleaderchanges'
+              runbook_url: ''
               summary: 'The leader changes too often.'
 
   - name: 'HoldfastTooManyLeaderChanges: leadership was handed over as often as somebody asked'
@@ -546,10 +554,10 @@ tests:
               job: 'monitor'
               severity: 'warning'
             exp_annotations:
-              dashboard_url: '/d/holdfast-overview?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: 'No monitor has answered for 2 minutes. The cluster may be healthy, but it is not being watched.'
-              runbook_url: 'docs/runbooks.md#holdfastmonitorgone'
+              runbook_url: ''
               summary: 'The monitor does not answer; anomalies are not seen.'
 
   - name: 'HoldfastMonitorGone: it was never there'
@@ -569,10 +577,10 @@ tests:
           - exp_labels:
               severity: 'warning'
             exp_annotations:
-              dashboard_url: '/d/holdfast-overview?var-cluster='
+              dashboard_url: ''
               incident_url: ''
               description: 'No monitor has answered for 2 minutes. The cluster may be healthy, but it is not being watched.'
-              runbook_url: 'docs/runbooks.md#holdfastmonitorgone'
+              runbook_url: ''
               summary: 'The monitor does not answer; anomalies are not seen.'
 
   - name: 'HoldfastMonitorStalled: its rounds stand still'
@@ -593,10 +601,10 @@ tests:
               job: 'monitor'
               severity: 'warning'
             exp_annotations:
-              dashboard_url: '/d/holdfast-overview?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: 'Monitor m:9090 has ended no round for 3 minutes; what it shows is old.'
-              runbook_url: 'docs/runbooks.md#holdfastmonitorstalled'
+              runbook_url: ''
               summary: 'The monitor answers, but no longer looks at the cluster.'
 
   - name: 'HoldfastRecoveryGone: it stops responding'
@@ -618,10 +626,10 @@ tests:
               job: 'recovery'
               severity: 'warning'
             exp_annotations:
-              dashboard_url: '/d/holdfast-recovery?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: 'No recovery daemon has answered for 2 minutes. The cluster may be healthy, but faults are not repaired automatically.'
-              runbook_url: 'docs/runbooks.md#holdfastrecoverygone'
+              runbook_url: ''
               summary: 'The recovery daemon does not answer; nothing is repaired.'
 
   - name: 'HoldfastRecoveryGone: a cluster can do without one'
@@ -654,10 +662,10 @@ tests:
               job: 'recovery'
               severity: 'warning'
             exp_annotations:
-              dashboard_url: '/d/holdfast-recovery?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: 'Recovery daemon m:9090 has ended no round for 7 minutes; nothing is repaired.'
-              runbook_url: 'docs/runbooks.md#holdfastrecoverystalled'
+              runbook_url: ''
               summary: 'The recovery daemon answers, but no longer looks at the cluster.'
 
   - name: 'HoldfastWatchdog: it always fires'
@@ -674,10 +682,10 @@ tests:
           - exp_labels:
               severity: 'info'
             exp_annotations:
-              dashboard_url: '/d/holdfast-overview?var-cluster='
+              dashboard_url: ''
               incident_url: ''
               description: 'This alert always fires. It goes to an outside service that alerts an operator when it stops arriving: then no other alert would arrive either.'
-              runbook_url: 'docs/runbooks.md#holdfastwatchdog'
+              runbook_url: ''
               summary: 'Prometheus and Alertmanager work.'
       - eval_time: 45s
         alertname: HoldfastWatchdog
@@ -685,10 +693,10 @@ tests:
           - exp_labels:
               severity: 'info'
             exp_annotations:
-              dashboard_url: '/d/holdfast-overview?var-cluster='
+              dashboard_url: ''
               incident_url: ''
               description: 'This alert always fires. It goes to an outside service that alerts an operator when it stops arriving: then no other alert would arrive either.'
-              runbook_url: 'docs/runbooks.md#holdfastwatchdog'
+              runbook_url: ''
               summary: 'Prometheus and Alertmanager work.'
 
   - name: 'HoldfastMonitorGone, HoldfastTargetsMissing: one cluster is well, the other is no longer scraped'
@@ -719,10 +727,10 @@ tests:
               job: 'monitor'
               severity: 'warning'
             exp_annotations:
-              dashboard_url: '/d/holdfast-overview?var-cluster=c2'
+              dashboard_url: ''
               incident_url: ''
               description: 'No monitor has answered for 2 minutes. The cluster may be healthy, but it is not being watched.'
-              runbook_url: 'docs/runbooks.md#holdfastmonitorgone'
+              runbook_url: ''
               summary: 'The monitor does not answer; anomalies are not seen.'
       - eval_time: 10m
         alertname: HoldfastTargetsMissing
@@ -732,10 +740,10 @@ tests:
               job: 'coordinator'
               severity: 'critical'
             exp_annotations:
-              dashboard_url: '/d/holdfast-overview?var-cluster=c2'
+              dashboard_url: ''
               incident_url: ''
               description: 'For 5 minutes no target has been a coordinator: the scrape config or the discovery is wrong, and no other alert can fire.'
-              runbook_url: 'docs/runbooks.md#holdfasttargetsmissing'
+              runbook_url: ''
               summary: 'Prometheus watches no coordinator.'
 
   - name: 'Targets of others in the same job are none of ours'
@@ -759,3 +767,189 @@ tests:
       - eval_time: 10m
         alertname: HoldfastTargetsMissing
         exp_alerts: []
+
+  - name: 'A failed member is removed and stopped, but still scraped; later a real member stops'
+    interval: 15s
+    input_series:
+      - series: 'holdfast_raft_term{cluster="c1", job="coordinator", instance="a:9090", node="node-1"}'
+        values: '1x100'
+      - series: 'up{cluster="c1", job="coordinator", instance="a:9090"}'
+        values: '1x100'
+      - series: 'holdfast_raft_term{cluster="c1", job="coordinator", instance="b:9090", node="node-2"}'
+        values: '1x100'
+      - series: 'up{cluster="c1", job="coordinator", instance="b:9090"}'
+        values: '1x100'
+      - series: 'holdfast_raft_term{cluster="c1", job="coordinator", instance="c:9090", node="node-3"}'
+        values: '1x60 stale'
+      - series: 'up{cluster="c1", job="coordinator", instance="c:9090"}'
+        values: '1x60 0x40'
+      - series: 'holdfast_raft_term{cluster="c1", job="coordinator", instance="d:9090", node="node-4"}'
+        values: '1x8 stale'
+      - series: 'up{cluster="c1", job="coordinator", instance="d:9090"}'
+        values: '1x8 0x92'
+      - series: 'holdfast_raft_role{cluster="c1", job="coordinator", instance="d:9090", node="node-4", state="failed"}'
+        values: '1x8 stale'
+      - series: 'holdfast_members{cluster="c1", job="coordinator", instance="a:9090", node="node-1", state="voter"}'
+        values: '4x7 3x92'
+      - series: 'holdfast_peer_reachable{cluster="c1", job="coordinator", instance="a:9090", node="node-1", peer="node-2"}'
+        values: '1x100'
+      - series: 'holdfast_peer_reachable{cluster="c1", job="coordinator", instance="a:9090", node="node-1", peer="node-3"}'
+        values: '1x60 0x40'
+      - series: 'holdfast_peer_reachable{cluster="c1", job="coordinator", instance="a:9090", node="node-1", peer="node-4"}'
+        values: '1x7 stale'
+    promql_expr_test:
+      - eval_time: 14m
+        expr: 'count by (alertname) (ALERTS{alertname=~"Holdfast(MembersDown|InsufficientMembers|NoLeader|NodeNotServing)", alertstate="firing"})'
+        exp_samples: []
+      - eval_time: 24m
+        expr: 'count by (alertname, instance) (ALERTS{alertname=~"Holdfast(MembersDown|InsufficientMembers|NoLeader|NodeNotServing)", alertstate="firing"})'
+        exp_samples:
+          - {labels: '{alertname="HoldfastMembersDown", instance="c:9090"}', value: 1}
+
+  - name: 'HoldfastInsufficientMembers: Prometheus reaches one node of three, which has a leader'
+    interval: 15s
+    input_series:
+      - series: 'holdfast_raft_term{cluster="c1", job="coordinator", instance="a:9090", node="node-1"}'
+        values: '1x40'
+      - series: 'up{cluster="c1", job="coordinator", instance="a:9090"}'
+        values: '1x40'
+      - series: 'holdfast_members{cluster="c1", job="coordinator", instance="a:9090", node="node-1", state="voter"}'
+        values: '3x40'
+      - series: 'holdfast_raft_has_leader{cluster="c1", job="coordinator", instance="a:9090", node="node-1"}'
+        values: '1x40'
+    promql_expr_test:
+      - eval_time: 9m
+        expr: 'count by (alertname) (ALERTS{alertname=~"Holdfast(MembersDown|InsufficientMembers|NoLeader|NodeNotServing)", alertstate="firing"})'
+        exp_samples: []
+
+  - name: 'HoldfastInsufficientMembers: a learner is no voter, and a voter counts though its target has vanished'
+    interval: 15s
+    input_series:
+      - series: 'holdfast_raft_term{cluster="c1", job="coordinator", instance="a:9090", node="node-1"}'
+        values: '1x40'
+      - series: 'up{cluster="c1", job="coordinator", instance="a:9090"}'
+        values: '1x40'
+      - series: 'holdfast_raft_term{cluster="c1", job="coordinator", instance="d:9090", node="node-4"}'
+        values: '1x40'
+      - series: 'up{cluster="c1", job="coordinator", instance="d:9090"}'
+        values: '1x40'
+      - series: 'holdfast_members{cluster="c1", job="coordinator", instance="a:9090", node="node-1", state="voter"}'
+        values: '3x40'
+      - series: 'holdfast_raft_role{cluster="c1", job="coordinator", instance="d:9090", node="node-4", state="learner"}'
+        values: '1x40'
+    promql_expr_test:
+      - eval_time: 9m
+        expr: 'count by (alertname) (ALERTS{alertname=~"Holdfast(MembersDown|InsufficientMembers|NoLeader|NodeNotServing)", alertstate="firing"})'
+        exp_samples:
+          - {labels: '{alertname="HoldfastInsufficientMembers"}', value: 1}
+
+  - name: 'A failed node returns healthy at a new address, and the old one is still scraped'
+    interval: 15s
+    input_series:
+      - series: 'holdfast_raft_term{cluster="c1", job="coordinator", instance="a:9090", node="node-1"}'
+        values: '1x8 stale'
+      - series: 'up{cluster="c1", job="coordinator", instance="a:9090"}'
+        values: '1x8 0x52'
+      - series: 'holdfast_raft_role{cluster="c1", job="coordinator", instance="a:9090", node="node-1", state="failed"}'
+        values: '1x8 stale'
+      - series: 'holdfast_raft_term{cluster="c1", job="coordinator", instance="z:9090", node="node-1"}'
+        values: '_x10 1x50'
+      - series: 'up{cluster="c1", job="coordinator", instance="z:9090"}'
+        values: '_x10 1x50'
+      - series: 'holdfast_raft_role{cluster="c1", job="coordinator", instance="z:9090", node="node-1", state="failed"}'
+        values: '_x10 0x50'
+    promql_expr_test:
+      - eval_time: 12m
+        expr: 'count by (alertname) (ALERTS{alertname=~"Holdfast(MembersDown|InsufficientMembers|NoLeader|NodeNotServing)", alertstate="firing"})'
+        exp_samples: []
+
+  - name: 'HoldfastMonitorDiscoveryFails: once for a moment, then for good'
+    interval: 1m
+    input_series:
+      - series: 'holdfast_monitor_discovery_failing{cluster="c1", job="monitor", instance="m:8090"}'
+        values: '0 1 0 0 0 0 0 1x8'
+    alert_rule_test:
+      - eval_time: 7m
+        alertname: HoldfastMonitorDiscoveryFails
+        exp_alerts: []
+      - eval_time: 13m
+        alertname: HoldfastMonitorDiscoveryFails
+        exp_alerts:
+          - exp_labels: {cluster: c1, job: monitor, instance: 'm:8090', severity: warning}
+            exp_annotations:
+              summary: 'The monitor can''t read its list of nodes.'
+              description: 'For 5 minutes monitor m:8090 has failed to read its `nodes_file` or to resolve its `dns` name. It watches the nodes that it knew, and will miss new ones. Its log has the error.'
+              runbook_url: ''
+              dashboard_url: ''
+              incident_url: ''
+
+  - name: 'HoldfastMonitorLosesHistory: a few rounds once, then all'
+    interval: 1m
+    input_series:
+      - series: 'holdfast_monitor_history_rounds_lost_total{cluster="c1", job="monitor", instance="m:8090"}'
+        values: '0 3x11 63+60x13'
+    alert_rule_test:
+      - eval_time: 11m
+        alertname: HoldfastMonitorLosesHistory
+        exp_alerts: []
+      - eval_time: 24m
+        alertname: HoldfastMonitorLosesHistory
+        exp_alerts:
+          - exp_labels: {cluster: c1, job: monitor, instance: 'm:8090', severity: warning}
+            exp_annotations:
+              summary: 'The monitor can''t write its history.'
+              description: 'For 10 minutes monitor m:8090 has been losing rounds, so its charts have gaps. Detection still works. Check the free space and the speed of the disk under its `output_dir`.'
+              runbook_url: ''
+              dashboard_url: ''
+              incident_url: ''
+
+  - name: 'HoldfastRecoveryAlertsFail: one retry succeeds; later the daemon retries every 5 minutes'
+    interval: 1m
+    input_series:
+      - series: 'holdfast_recovery_alerts_total{cluster="c1", job="recovery", instance="r:8070", receiver="webhook", outcome="failed"}'
+        values: '0 1x11 9x4 10x4 11x4'
+    alert_rule_test:
+      - eval_time: 11m
+        alertname: HoldfastRecoveryAlertsFail
+        exp_alerts: []
+      - eval_time: 26m
+        alertname: HoldfastRecoveryAlertsFail
+        exp_alerts:
+          - exp_labels: {cluster: c1, job: recovery, instance: 'r:8070', receiver: webhook, severity: warning}
+            exp_annotations:
+              summary: 'The recovery daemon can''t deliver its alerts.'
+              description: 'For 10 minutes recovery daemon r:8070 has failed to send to its webhook. Repairs go on, but an incident that needs an operator may reach no one. `holdfast repair status` shows the receiver and the error.'
+              runbook_url: ''
+              dashboard_url: ''
+              incident_url: ''
+
+  - name: 'HoldfastNoLeader: the links that the monitor exported outlive it'
+    interval: 15s
+    input_series:
+      - series: 'holdfast_raft_term{cluster="c1", job="coordinator", instance="a:9090", node="node-1"}'
+        values: '1 stale'
+      - series: 'up{cluster="c1", job="coordinator", instance="a:9090"}'
+        values: '1 0x40'
+      - series: 'holdfast_monitor_links{cluster="c1", job="monitor", instance="m:8090", runbooks="https://docs.test/r", grafana="https://grafana.test", cluster_view="https://monitor.test"}'
+        values: '1 stale'
+      - series: 'holdfast_monitor_round_late_seconds{cluster="c1", job="monitor", instance="m:8090"}'
+        values: '0 stale'
+      - series: 'up{cluster="c1", job="monitor", instance="m:8090"}'
+        values: '1 0x40'
+      - series: 'holdfast_recovery_brake{cluster="c1", job="recovery", instance="r:8070"}'
+        values: '1x40'
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: HoldfastNoLeader
+        exp_alerts:
+          - exp_labels: {cluster: c1, job: coordinator, severity: critical, wakes: recovery}
+            exp_annotations:
+              summary: 'The cluster has no leader; no task is accepted or assigned.'
+              description: |-
+                Impact: No task is accepted or assigned. Running tasks go on, and their results wait at the workers.
+                Cause: For more than a minute no coordinator of job coordinator has known a leader. Coordinators that do not answer: 1. The monitor does not answer.
+                Repair: Automatic repair is paused.
+                Next step: Start the missing nodes with their old data directories. If all are running, run `holdfast doctor`.
+              runbook_url: 'https://docs.test/r#holdfastnoleader'
+              dashboard_url: 'https://grafana.test/d/holdfast-raft?var-cluster=c1&from=-3000000&to=now'
+              incident_url: 'https://monitor.test/incidents'

@@ -26,10 +26,11 @@ tests:
               severity: 'warning'
               wakes: 'recovery'
             exp_annotations:
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=%40n%28%2B1'
+              dashboard_url: ''
+              incident: ''
               incident_url: 'https://monitor.example.com/incidents/crash-%40n%28%2B1-7'
               description: ''
-              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
+              runbook_url: ''
               summary: 'Process Crash on @ n(+1.'
 
   - name: 'HoldfastProcessCrash: news raises nothing, an incident carries its instruction'
@@ -51,9 +52,10 @@ tests:
           - exp_labels: {cluster: c1, job: monitor, kind: process_crash, node: node-2, severity: warning, wakes: recovery}
             exp_annotations:
               summary: 'Process Crash on node-2: crashed.'
-              description: "Do this.\n"
-              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              description: "Next step: Do this."
+              runbook_url: ''
+              dashboard_url: ''
+              incident: ''
               incident_url: ''
 
   - name: 'HoldfastNetworkPartition: news raises nothing, an incident carries its instruction'
@@ -75,9 +77,10 @@ tests:
           - exp_labels: {cluster: c1, job: monitor, kind: network_partition, node: node-2, severity: warning, wakes: recovery}
             exp_annotations:
               summary: 'Network Partition on node-2: partition.'
-              description: "Do this.\n"
-              runbook_url: 'docs/runbooks.md#holdfastnetworkpartition'
-              dashboard_url: '/d/holdfast-raft?var-cluster=c1'
+              description: "Next step: Do this."
+              runbook_url: ''
+              dashboard_url: ''
+              incident: ''
               incident_url: ''
 
   - name: 'HoldfastDatabaseCorruption: news raises nothing, an incident carries its instruction'
@@ -99,9 +102,10 @@ tests:
           - exp_labels: {cluster: c1, job: monitor, kind: database_corruption, node: node-2, severity: warning, wakes: recovery}
             exp_annotations:
               summary: 'Database Corruption on node-2: database damaged.'
-              description: "Do this.\n"
-              runbook_url: 'docs/runbooks.md#holdfastdatabasecorruption'
-              dashboard_url: '/d/holdfast-storage?var-cluster=c1'
+              description: "Next step: Do this."
+              runbook_url: ''
+              dashboard_url: ''
+              incident: ''
               incident_url: ''
 
   - name: 'HoldfastLogCorruption: news raises nothing, an incident carries its instruction'
@@ -123,9 +127,10 @@ tests:
           - exp_labels: {cluster: c1, job: monitor, kind: log_corruption, node: node-2, severity: warning, wakes: recovery}
             exp_annotations:
               summary: 'Log Corruption on node-2: data removed.'
-              description: "Do this.\n"
-              runbook_url: 'docs/runbooks.md#holdfastlogcorruption'
-              dashboard_url: '/d/holdfast-storage?var-cluster=c1'
+              description: "Next step: Do this."
+              runbook_url: ''
+              dashboard_url: ''
+              incident: ''
               incident_url: ''
 
   - name: 'HoldfastSplitBrain: news raises nothing, an incident carries its instruction'
@@ -147,9 +152,10 @@ tests:
           - exp_labels: {cluster: c1, job: monitor, kind: split_brain, severity: critical, wakes: recovery}
             exp_annotations:
               summary: 'Split Brain: two clusters.'
-              description: "Do this.\n"
-              runbook_url: 'docs/runbooks.md#holdfastsplitbrain'
-              dashboard_url: '/d/holdfast-raft?var-cluster=c1'
+              description: "Next step: Do this."
+              runbook_url: ''
+              dashboard_url: ''
+              incident: ''
               incident_url: ''
 
   - name: 'HoldfastTermDivergence: news raises nothing, an incident carries its instruction'
@@ -171,9 +177,10 @@ tests:
           - exp_labels: {cluster: c1, job: monitor, kind: term_divergence, severity: critical, wakes: recovery}
             exp_annotations:
               summary: 'Term Divergence: no leader.'
-              description: "Do this.\n"
-              runbook_url: 'docs/runbooks.md#holdfasttermdivergence'
-              dashboard_url: '/d/holdfast-raft?var-cluster=c1'
+              description: "Next step: Do this."
+              runbook_url: ''
+              dashboard_url: ''
+              incident: ''
               incident_url: ''
 
   - name: 'HoldfastStateDivergence: news raises nothing, an incident carries its instruction'
@@ -195,9 +202,10 @@ tests:
           - exp_labels: {cluster: c1, job: monitor, kind: state_divergence, node: node-2, severity: warning, wakes: recovery}
             exp_annotations:
               summary: 'State Divergence on node-2: state differs.'
-              description: "Do this.\n"
-              runbook_url: 'docs/runbooks.md#holdfaststatedivergence'
-              dashboard_url: '/d/holdfast-storage?var-cluster=c1'
+              description: "Next step: Do this."
+              runbook_url: ''
+              dashboard_url: ''
+              incident: ''
               incident_url: ''
 
   - name: 'HoldfastDeadlock: news raises nothing, an incident carries its instruction'
@@ -219,9 +227,10 @@ tests:
           - exp_labels: {cluster: c1, job: monitor, kind: deadlock, node: node-2, severity: warning, wakes: recovery}
             exp_annotations:
               summary: 'Deadlock on node-2: hung.'
-              description: "Do this.\n"
-              runbook_url: 'docs/runbooks.md#holdfastdeadlock'
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              description: "Next step: Do this."
+              runbook_url: ''
+              dashboard_url: ''
+              incident: ''
               incident_url: ''
 
   - name: 'HoldfastResourceExhaustion: news raises nothing, an incident carries its instruction'
@@ -243,9 +252,10 @@ tests:
           - exp_labels: {cluster: c1, job: monitor, kind: resource_exhaustion, node: node-2, severity: warning, wakes: recovery}
             exp_annotations:
               summary: 'Resource Exhaustion on node-2: disk full.'
-              description: "Do this.\n"
-              runbook_url: 'docs/runbooks.md#holdfastresourceexhaustion'
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              description: "Next step: Do this."
+              runbook_url: ''
+              dashboard_url: ''
+              incident: ''
               incident_url: ''
 
   - name: 'HoldfastSlowFollower: news raises nothing, an incident carries its instruction'
@@ -267,9 +277,10 @@ tests:
           - exp_labels: {cluster: c1, job: monitor, kind: slow_follower, node: node-2, severity: warning, wakes: recovery}
             exp_annotations:
               summary: 'Slow Follower on node-2: slow link.'
-              description: "Do this.\n"
-              runbook_url: 'docs/runbooks.md#holdfastslowfollower'
-              dashboard_url: '/d/holdfast-raft?var-cluster=c1'
+              description: "Next step: Do this."
+              runbook_url: ''
+              dashboard_url: ''
+              incident: ''
               incident_url: ''
 
   - name: 'HoldfastServiceOutage: news raises nothing, an incident carries its instruction'
@@ -290,10 +301,11 @@ tests:
         exp_alerts:
           - exp_labels: {cluster: c1, job: monitor, kind: service_outage, severity: critical, wakes: recovery}
             exp_annotations:
-              summary: 'The cluster is not serving; the cause is unknown.'
-              description: "Do this.\n"
-              runbook_url: 'docs/runbooks.md#holdfastserviceoutage'
-              dashboard_url: '/d/holdfast-overview?var-cluster=c1'
+              summary: 'Service Outage: unknown.'
+              description: "Next step: Do this."
+              runbook_url: ''
+              dashboard_url: ''
+              incident: ''
               incident_url: ''
 
   - name: 'HoldfastRecoveryDown: news raises nothing, an incident carries its instruction'
@@ -315,9 +327,10 @@ tests:
           - exp_labels: {cluster: c1, job: monitor, kind: recovery_down, severity: warning}
             exp_annotations:
               summary: 'Nothing repairs this cluster.'
-              description: "Do this.\n"
-              runbook_url: 'docs/runbooks.md#holdfastrecoverydown'
-              dashboard_url: '/d/holdfast-recovery?var-cluster=c1'
+              description: "Next step: Do this."
+              runbook_url: ''
+              dashboard_url: ''
+              incident: ''
               incident_url: ''
 
   - name: 'HoldfastBadReport: news raises nothing, an incident carries its instruction'
@@ -339,9 +352,10 @@ tests:
           - exp_labels: {cluster: c1, job: monitor, kind: bad_report, node: node-2, severity: warning}
             exp_annotations:
               summary: 'The monitor cannot read the report of node-2.'
-              description: "Do this.\n"
-              runbook_url: 'docs/runbooks.md#holdfastbadreport'
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              description: "Next step: Do this."
+              runbook_url: ''
+              dashboard_url: ''
+              incident: ''
               incident_url: ''
 
   - name: 'Silent until the daemon gives up; the latest instruction outlives the monitor'
@@ -370,9 +384,10 @@ tests:
           - exp_labels: {cluster: c1, job: monitor, kind: process_crash, node: node-2, severity: warning, wakes: recovery}
             exp_annotations:
               summary: 'Process Crash on node-2: crash loop.'
-              description: "holdfast repair retry node-2\nSeen: invalid config."
-              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              description: "Next step: holdfast repair retry node-2\nSeen: invalid config."
+              runbook_url: ''
+              dashboard_url: ''
+              incident: ''
               incident_url: ''
       - eval_time: 20m
         alertname: HoldfastProcessCrash
@@ -380,9 +395,10 @@ tests:
           - exp_labels: {cluster: c1, job: monitor, kind: process_crash, node: node-2, severity: warning, wakes: recovery}
             exp_annotations:
               summary: 'Process Crash on node-2: crash loop.'
-              description: "holdfast repair retry node-2\nSeen: invalid config."
-              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              description: "Next step: holdfast repair retry node-2\nSeen: invalid config."
+              runbook_url: ''
+              dashboard_url: ''
+              incident: ''
               incident_url: ''
 
   - name: 'The repair of one node does not cover another'
@@ -402,8 +418,9 @@ tests:
             exp_annotations:
               summary: 'Process Crash on node-2.'
               description: ""
-              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              runbook_url: ''
+              dashboard_url: ''
+              incident: ''
               incident_url: ''
 
   - name: 'A monitor that dies during a repair raises nothing'
@@ -436,8 +453,9 @@ tests:
             exp_annotations:
               summary: 'Process Crash on node-2.'
               description: ""
-              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              runbook_url: ''
+              dashboard_url: ''
+              incident: ''
               incident_url: ''
 
   - name: 'An incident that comes and goes fires, unless it is repaired each time'
@@ -460,8 +478,9 @@ tests:
             exp_annotations:
               summary: 'Process Crash on node-2.'
               description: ""
-              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              runbook_url: ''
+              dashboard_url: ''
+              incident: ''
               incident_url: ''
 
   - name: 'HoldfastWakeUp: at once without a monitor, and with news at every evaluation'
@@ -484,8 +503,8 @@ tests:
             exp_annotations: &wake
               summary: 'The recovery daemon should look at the cluster.'
               description: "This alert is for the recovery daemon only. It also fires during a planned restart."
-              runbook_url: 'docs/runbooks.md#holdfastwakeup'
-              dashboard_url: '/d/holdfast-recovery?var-cluster=c1'
+              runbook_url: ''
+              dashboard_url: ''
               incident_url: ''
           - exp_labels: {cluster: c1, sign: reminder, severity: info, wakes: recovery}
             exp_annotations: *wake
@@ -554,32 +573,33 @@ tests:
           - exp_labels: {cluster: c1, sign: reminder, severity: info, wakes: recovery}
             exp_annotations: *wake
 
-  - name: 'HoldfastDiagnosed: also during a repair, and for a minute after it'
+  - name: 'HoldfastDiagnosed: also during a repair, and for two minutes after it'
     interval: 5s
     input_series:
       - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="process_crash", node="node-2", severity="warning"}'
-        values: '1 1 0x20'
+        values: '1 1 0x30'
       - series: 'holdfast_monitor_repairing{cluster="c1", kind="process_crash", node="node-2"}'
         values: '1 1 stale'
       - series: 'holdfast_monitor_round_duration_seconds_count{cluster="c1"}'
-        values: '1+5x22'
+        values: '1+5x32'
     alert_rule_test:
       - eval_time: 0s
         alertname: HoldfastDiagnosed
-        exp_alerts:
+        exp_alerts: &covered
           - exp_labels: {cluster: c1, job: monitor, kind: process_crash, node: node-2, severity: info, incident_severity: warning}
             exp_annotations: &diagnosed
               summary: 'A working monitor has named an incident.'
               description: "This alert is sent to no one. It inhibits the alerts that would report the same incident again."
-              runbook_url: 'docs/runbooks.md#holdfastdiagnosed'
-              dashboard_url: '/d/holdfast-recovery?var-cluster=c1'
+              runbook_url: ''
+              dashboard_url: ''
               incident_url: ''
-      - eval_time: 1m
+          - {exp_labels: {cluster: c1, kind: process_crash, node: node-2, severity: info, covers: incident}, exp_annotations: *diagnosed}
+          - {exp_labels: {cluster: c1, node: node-2, severity: info, covers: node}, exp_annotations: *diagnosed}
+          - {exp_labels: {cluster: c1, severity: info, covers: members}, exp_annotations: *diagnosed}
+      - eval_time: 2m
         alertname: HoldfastDiagnosed
-        exp_alerts:
-          - exp_labels: {cluster: c1, job: monitor, kind: process_crash, node: node-2, severity: info, incident_severity: warning}
-            exp_annotations: *diagnosed
-      - eval_time: 70s
+        exp_alerts: *covered
+      - eval_time: 130s
         alertname: HoldfastDiagnosed
         exp_alerts: []
 
@@ -593,9 +613,7 @@ tests:
     alert_rule_test:
       - eval_time: 5s
         alertname: HoldfastDiagnosed
-        exp_alerts:
-          - exp_labels: {cluster: c1, job: monitor, kind: process_crash, node: node-2, severity: info, incident_severity: warning}
-            exp_annotations: *diagnosed
+        exp_alerts: *covered
       - eval_time: 10s
         alertname: HoldfastDiagnosed
         exp_alerts: []
@@ -610,9 +628,7 @@ tests:
     alert_rule_test:
       - eval_time: 5s
         alertname: HoldfastDiagnosed
-        exp_alerts:
-          - exp_labels: {cluster: c1, job: monitor, kind: process_crash, node: node-2, severity: info, incident_severity: warning}
-            exp_annotations: *diagnosed
+        exp_alerts: *covered
       - eval_time: 130s
         alertname: HoldfastDiagnosed
         exp_alerts: []
@@ -634,10 +650,11 @@ tests:
               severity: 'critical'
               wakes: 'recovery'
             exp_annotations:
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              dashboard_url: ''
+              incident: ''
               incident_url: ''
               description: ''
-              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
+              runbook_url: ''
               summary: 'Process Crash on node-2.'
       - eval_time: 6m
         alertname: HoldfastProcessCrash
@@ -650,10 +667,11 @@ tests:
               severity: 'critical'
               wakes: 'recovery'
             exp_annotations:
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              dashboard_url: ''
+              incident: ''
               incident_url: ''
               description: ''
-              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
+              runbook_url: ''
               summary: 'Process Crash on node-2.'
       - eval_time: 50m
         alertname: HoldfastProcessCrash
@@ -666,10 +684,11 @@ tests:
               severity: 'critical'
               wakes: 'recovery'
             exp_annotations:
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              dashboard_url: ''
+              incident: ''
               incident_url: ''
               description: ''
-              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
+              runbook_url: ''
               summary: 'Process Crash on node-2.'
       - eval_time: 70m
         alertname: HoldfastProcessCrash
@@ -692,10 +711,11 @@ tests:
               severity: 'critical'
               wakes: 'recovery'
             exp_annotations:
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              dashboard_url: ''
+              incident: ''
               incident_url: ''
               description: ''
-              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
+              runbook_url: ''
               summary: 'Process Crash on node-2.'
       - eval_time: 6m15s
         alertname: HoldfastProcessCrash
@@ -718,10 +738,11 @@ tests:
               severity: 'critical'
               wakes: 'recovery'
             exp_annotations:
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              dashboard_url: ''
+              incident: ''
               incident_url: ''
               description: ''
-              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
+              runbook_url: ''
               summary: 'Process Crash on node-2.'
       - eval_time: 12m
         alertname: HoldfastProcessCrash
@@ -746,10 +767,11 @@ tests:
               severity: 'critical'
               wakes: 'recovery'
             exp_annotations:
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              dashboard_url: ''
+              incident: ''
               incident_url: ''
               description: ''
-              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
+              runbook_url: ''
               summary: 'Process Crash on node-2.'
       - eval_time: 11m
         alertname: HoldfastProcessCrash
@@ -774,10 +796,11 @@ tests:
               severity: 'warning'
               wakes: 'recovery'
             exp_annotations:
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              dashboard_url: ''
+              incident: ''
               incident_url: ''
               description: ''
-              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
+              runbook_url: ''
               summary: 'Process Crash on node-2.'
       - eval_time: 9m
         alertname: HoldfastProcessCrash
@@ -790,10 +813,11 @@ tests:
               severity: 'critical'
               wakes: 'recovery'
             exp_annotations:
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              dashboard_url: ''
+              incident: ''
               incident_url: ''
               description: ''
-              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
+              runbook_url: ''
               summary: 'Process Crash on node-2.'
       - eval_time: 11m30s
         alertname: HoldfastProcessCrash
@@ -818,10 +842,11 @@ tests:
               severity: 'critical'
               wakes: 'recovery'
             exp_annotations:
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-2'
+              dashboard_url: ''
+              incident: ''
               incident_url: ''
               description: ''
-              runbook_url: 'docs/runbooks.md#holdfastprocesscrash'
+              runbook_url: ''
               summary: 'Process Crash on node-2.'
 
   - name: 'HoldfastNodeStuck: the log thread hangs'
@@ -833,7 +858,7 @@ tests:
       - eval_time: 60s
         alertname: HoldfastNodeStuck
         exp_alerts: []
-      - eval_time: 2m
+      - eval_time: 3m
         alertname: HoldfastNodeStuck
         exp_alerts:
           - exp_labels:
@@ -845,10 +870,10 @@ tests:
               severity: 'warning'
               wakes: 'recovery'
             exp_annotations:
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-1'
+              dashboard_url: ''
               incident_url: ''
               description: 'node-1 says itself that its log thread has been in one piece of work for more than 10 seconds. Seen without the monitor.'
-              runbook_url: 'docs/runbooks.md#holdfastnodestuck'
+              runbook_url: ''
               summary: 'The log thread of node-1 stands still.'
 
   - name: 'HoldfastNodeStuck: a slow one is not stuck'
@@ -879,7 +904,7 @@ tests:
       - eval_time: 60s
         alertname: HoldfastIntegrityDamaged
         exp_alerts: []
-      - eval_time: 105s
+      - eval_time: 3m
         alertname: HoldfastIntegrityDamaged
         exp_alerts:
           - exp_labels:
@@ -891,12 +916,12 @@ tests:
               severity: 'critical'
               wakes: 'recovery'
             exp_annotations:
-              dashboard_url: '/d/holdfast-storage?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: 'The last check of the db of node-1 found damage. Seen without the monitor.'
-              runbook_url: 'docs/runbooks.md#holdfastintegritydamaged'
+              runbook_url: ''
               summary: 'node-1 has found damage in its db.'
-      - eval_time: 2m
+      - eval_time: 4m
         alertname: HoldfastIntegrityDamaged
         exp_alerts:
           - exp_labels:
@@ -908,10 +933,10 @@ tests:
               severity: 'critical'
               wakes: 'recovery'
             exp_annotations:
-              dashboard_url: '/d/holdfast-storage?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: 'The last check of the db of node-1 found damage. Seen without the monitor.'
-              runbook_url: 'docs/runbooks.md#holdfastintegritydamaged'
+              runbook_url: ''
               summary: 'node-1 has found damage in its db.'
 
   - name: 'HoldfastPeersCutOff: two nodes do not reach each other'
@@ -949,10 +974,10 @@ tests:
               job: 'coordinator'
               severity: 'warning'
             exp_annotations:
-              dashboard_url: '/d/holdfast-raft?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: 'For a minute node-1 has had no connection to 1 of its peers, though every coordinator answers Prometheus. Seen without the monitor.'
-              runbook_url: 'docs/runbooks.md#holdfastpeerscutoff'
+              runbook_url: ''
               summary: 'node-1 does not reach 1 of its peers.'
           - exp_labels:
               cluster: 'c1'
@@ -961,10 +986,10 @@ tests:
               job: 'coordinator'
               severity: 'warning'
             exp_annotations:
-              dashboard_url: '/d/holdfast-raft?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: 'For a minute node-2 has had no connection to 1 of its peers, though every coordinator answers Prometheus. Seen without the monitor.'
-              runbook_url: 'docs/runbooks.md#holdfastpeerscutoff'
+              runbook_url: ''
               summary: 'node-2 does not reach 1 of its peers.'
 
   - name: 'HoldfastPeersCutOff: a node that is down is another alert'
@@ -978,7 +1003,7 @@ tests:
         values: '1x4 0x60'
       - series: 'up{cluster="c1", job="coordinator", instance="a:9090"}'
         values: '1x64'
-      - series: 'up{cluster="c1", job="coordinator", instance="b:9090"}'
+      - series: 'instance:holdfast_coordinator_up{cluster="c1", job="coordinator", instance="b:9090"}'
         values: '1x4 0x60'
     alert_rule_test:
       - eval_time: 3m
@@ -1008,10 +1033,10 @@ tests:
               node: 'node-2'
               severity: 'warning'
             exp_annotations:
-              dashboard_url: '/d/holdfast-raft?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: 'For 2 minutes node-2 has been more than 1,000 entries behind the leader; it is 5000 now. Seen without the monitor.'
-              runbook_url: 'docs/runbooks.md#holdfastfollowerlags'
+              runbook_url: ''
               summary: 'node-2 is 5000 log entries behind.'
 
   - name: 'HoldfastFollowerLags: a node that is gone, and one of which the monitor has said more'
@@ -1068,10 +1093,10 @@ tests:
               severity: 'warning'
               wakes: 'recovery'
             exp_annotations:
-              dashboard_url: '/d/holdfast-storage?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: 'For a minute the database of node-1 has taken no writes. Tasks go on; finished tasks can''t be looked up there.'
-              runbook_url: 'docs/runbooks.md#holdfaststoreunhealthy'
+              runbook_url: ''
               summary: 'DuckDB of node-1 takes no writes.'
 
   - name: 'HoldfastStoreLags: DuckDB does not keep up'
@@ -1093,10 +1118,10 @@ tests:
               job: 'coordinator'
               severity: 'warning'
             exp_annotations:
-              dashboard_url: '/d/holdfast-storage?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: 'For 10 minutes the database of node-1 has been more than 100,000 entries behind what is applied. The log can''t be shortened before it has caught up.'
-              runbook_url: 'docs/runbooks.md#holdfaststorelags'
+              runbook_url: ''
               summary: 'DuckDB of node-1 is 200000 entries behind.'
 
   - name: 'HoldfastClockOffset: a clock is behind'
@@ -1121,10 +1146,10 @@ tests:
               peer: 'node-2'
               severity: 'warning'
             exp_annotations:
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-1'
+              dashboard_url: ''
               incident_url: ''
               description: 'For a minute the wall clocks of node-1 and node-2 have been 0.70 s apart, more than 0.25 s. Leases and elections do not use the wall clock; timestamps, logs and tokens do.'
-              runbook_url: 'docs/runbooks.md#holdfastclockoffset'
+              runbook_url: ''
               summary: 'The clocks of node-1 and node-2 are 0.70 s apart.'
 
   - name: 'HoldfastIntegrityDamaged: a node that died with damage is not well'
@@ -1145,11 +1170,162 @@ tests:
               severity: 'critical'
               wakes: 'recovery'
             exp_annotations:
-              dashboard_url: '/d/holdfast-storage?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: 'The last check of the log of node-1 found damage. Seen without the monitor.'
-              runbook_url: 'docs/runbooks.md#holdfastintegritydamaged'
+              runbook_url: ''
               summary: 'node-1 has found damage in its log.'
       - eval_time: 18m
         alertname: HoldfastIntegrityDamaged
         exp_alerts: []
+
+  - name: 'HoldfastDiagnosed: one alert for each subject, however many incidents and severities it has'
+    interval: 15s
+    input_series:
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:8090", kind="process_crash", node="node-1", severity="warning"}'
+        values: '1 0x8'
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:8090", kind="process_crash", node="node-1", severity="critical"}'
+        values: '0 1x8'
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:8090", kind="resource_exhaustion", node="node-1", severity="warning"}'
+        values: '1x8'
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:8090", kind="process_crash", node="node-2", severity="critical"}'
+        values: '0 1x8'
+      - series: 'holdfast_monitor_round_duration_seconds_count{cluster="c1", job="monitor", instance="m:8090"}'
+        values: '1+15x8'
+      - series: 'holdfast_monitor_service{cluster="c1", job="monitor", instance="m:8090", state="serving"}'
+        values: '1 0x8'
+    promql_expr_test:
+      - eval_time: 1m
+        expr: 'count by (covers, kind, node) (ALERTS{covers!="", alertstate="firing"})'
+        exp_samples:
+          - {labels: '{covers="outage"}', value: 1}
+          - {labels: '{covers="members"}', value: 1}
+          - {labels: '{covers="node", node="node-1"}', value: 1}
+          - {labels: '{covers="node", node="node-2"}', value: 1}
+          - {labels: '{covers="incident", kind="process_crash", node="node-1"}', value: 1}
+          - {labels: '{covers="incident", kind="resource_exhaustion", node="node-1"}', value: 1}
+          - {labels: '{covers="incident", kind="process_crash", node="node-2"}', value: 1}
+
+  - name: 'HoldfastDiagnosed: a critical incident is no outage while tasks are accepted'
+    interval: 15s
+    input_series:
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:8090", kind="log_corruption", node="node-1", severity="critical"}'
+        values: '1x8'
+      - series: 'holdfast_monitor_round_duration_seconds_count{cluster="c1", job="monitor", instance="m:8090"}'
+        values: '1+15x8'
+      - series: 'holdfast_monitor_service{cluster="c1", job="monitor", instance="m:8090", state="serving_without_spare"}'
+        values: '1x8'
+    promql_expr_test:
+      - eval_time: 1m
+        expr: 'count by (covers) (ALERTS{covers="outage", alertstate="firing"})'
+        exp_samples: []
+
+  - name: 'One scrape a minute that catches a moment of trouble raises nothing'
+    interval: 1m
+    input_series:
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:8090", kind="process_crash", node="node-1", severity="critical"}'
+        values: '0 1 0 0'
+      - series: 'holdfast_monitor_unattended_seconds{cluster="c1", job="monitor", instance="m:8090", kind="process_crash", node="node-1"}'
+        values: '_ 2 stale'
+    promql_expr_test:
+      - eval_time: 110s
+        expr: 'count by (alertname) (ALERTS{alertname="HoldfastProcessCrash", alertstate="firing"})'
+        exp_samples: []
+
+  - name: 'An outage says its impact, its cause, why nothing repairs it and the next step, with its id and links'
+    interval: 1m
+    input_series:
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", instance="m:8090", kind="process_crash", node="node-1", severity="critical"}'
+        values: '0x14 1x2'
+      - series: 'holdfast_monitor_unattended_seconds{cluster="c1", job="monitor", instance="m:8090", kind="process_crash", node="node-1"}'
+        values: '_x15 30+60x2'
+      - series: 'holdfast_monitor_incident{cluster="c1", job="monitor", instance="m:8090", kind="process_crash", node="node-1", cause="crashed", instruction="Start it.", id="crash-7", summary="Process crash on all nodes.", impact="Not accepting tasks: no node answers.", repair="Automatic repair is paused.", next_step="Start two nodes."}'
+        values: '_x15 1x2'
+      - series: 'holdfast_monitor_evidence{cluster="c1", job="monitor", instance="m:8090", kind="process_crash", node="node-1", evidence="connection refused"}'
+        values: '_x15 1x2'
+      - series: 'holdfast_monitor_incident_start_timestamp_seconds{cluster="c1", job="monitor", instance="m:8090", kind="process_crash", node="node-1", id="crash-7"}'
+        values: '_x15 870x2'
+      - series: 'cluster:holdfast_links{cluster="c1", runbooks="https://docs.test/r", grafana="https://grafana.test", cluster_view="https://monitor.test"}'
+        values: '1x17'
+    alert_rule_test:
+      - eval_time: 16m
+        alertname: HoldfastProcessCrash
+        exp_alerts:
+          - exp_labels: {cluster: c1, job: monitor, kind: process_crash, node: node-1, severity: critical, wakes: recovery}
+            exp_annotations:
+              summary: 'Not accepting tasks: no node answers. Process crash on all nodes.'
+              description: |-
+                Impact: Not accepting tasks: no node answers.
+                Cause: Process crash on all nodes.
+                Repair: Automatic repair is paused.
+                Next step: Start two nodes.
+                Seen: connection refused.
+              incident: crash-7
+              incident_url: 'https://monitor.test/incidents/crash-7'
+              dashboard_url: 'https://grafana.test/d/holdfast-node?var-cluster=c1&var-node=node-1&from=270000&to=now'
+              runbook_url: 'https://docs.test/r#holdfastprocesscrash'
+
+  - name: 'A node in trouble returns healthy at a new address'
+    interval: 15s
+    input_series:
+      - series: 'holdfast_health_check{cluster="c1", job="coordinator", instance="a:9090", node="node-1", check="log", state="failing"}'
+        values: '1x28 stale'
+      - series: 'holdfast_health_check{cluster="c1", job="coordinator", instance="z:9090", node="node-1", check="log", state="failing"}'
+        values: '_x32 0x20'
+      - series: 'holdfast_integrity_damaged{cluster="c1", job="coordinator", instance="a:9090", node="node-1", part="db"}'
+        values: '1x28 stale'
+      - series: 'holdfast_integrity_damaged{cluster="c1", job="coordinator", instance="z:9090", node="node-1", part="db"}'
+        values: '_x32 0x20'
+      - series: 'holdfast_store_healthy{cluster="c1", job="coordinator", instance="a:9090", node="node-1"}'
+        values: '0x28 stale'
+      - series: 'holdfast_store_healthy{cluster="c1", job="coordinator", instance="z:9090", node="node-1"}'
+        values: '_x32 1x20'
+    promql_expr_test:
+      - eval_time: 7m30s
+        expr: 'count by (alertname) (ALERTS{alertname=~"Holdfast(NodeStuck|IntegrityDamaged|StoreUnhealthy)", alertstate="firing"})'
+        exp_samples:
+          - {labels: '{alertname="HoldfastNodeStuck"}', value: 1}
+          - {labels: '{alertname="HoldfastIntegrityDamaged"}', value: 1}
+          - {labels: '{alertname="HoldfastStoreUnhealthy"}', value: 1}
+      - eval_time: 9m
+        expr: 'count by (alertname) (ALERTS{alertname=~"Holdfast(NodeStuck|IntegrityDamaged|StoreUnhealthy)", alertstate="firing"})'
+        exp_samples: []
+
+  - name: 'Lost workers are an outage; a label that no worker has is not'
+    interval: 15s
+    input_series:
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="unplaceable_tasks", severity="critical"}'
+        values: '1x8'
+      - series: 'holdfast_monitor_anomalies{cluster="c2", job="monitor", kind="unplaceable_tasks", severity="warning"}'
+        values: '1x8'
+      - series: 'holdfast_monitor_round_duration_seconds_count{cluster="c1"}'
+        values: '1+15x8'
+      - series: 'holdfast_monitor_service{cluster="c1", state="serving"}'
+        values: '1x8'
+    promql_expr_test:
+      - eval_time: 1m
+        expr: 'count by (cluster) (ALERTS{alertname="HoldfastServiceOutage", alertstate="firing"} or ALERTS{covers="outage"})'
+        exp_samples:
+          - {labels: '{cluster="c1"}', value: 2}
+
+  - name: 'The causes of an outage fire together, though a daemon has one of them in hand'
+    interval: 15s
+    input_series:
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="process_crash", node="node-1", severity="critical"}'
+        values: '1x8'
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="deadlock", node="node-2", severity="critical"}'
+        values: '1x8'
+      - series: 'holdfast_monitor_repairing{cluster="c1", kind="deadlock", node="node-2"}'
+        values: '1x8'
+      - series: 'holdfast_monitor_unattended_seconds{cluster="c1", kind="process_crash", node="node-1"}'
+        values: '0+15x8'
+      - series: 'holdfast_monitor_service{cluster="c1", state="not_serving"}'
+        values: '1x8'
+    promql_expr_test:
+      - eval_time: 25s
+        expr: 'count(ALERTS{severity="critical", alertstate="firing"})'
+        exp_samples: []
+      - eval_time: 30s
+        expr: 'count(ALERTS{severity="critical", alertstate="firing"})'
+        exp_samples:
+          - {labels: '{}', value: 2}

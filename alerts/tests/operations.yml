@@ -24,10 +24,10 @@ tests:
               job: 'coordinator'
               severity: 'warning'
             exp_annotations:
-              dashboard_url: '/d/holdfast-storage?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: 'The last backup of job coordinator was sent 27 hours ago; one a day is expected.'
-              runbook_url: 'docs/runbooks.md#holdfastbackuptooold'
+              runbook_url: ''
               summary: 'The last backup is too old.'
 
   - name: 'HoldfastBackupTooOld: any node may have sent the last one'
@@ -64,10 +64,10 @@ tests:
               job: 'coordinator'
               severity: 'warning'
             exp_annotations:
-              dashboard_url: '/d/holdfast-storage?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: 'The coordinators of job coordinator have been running for more than 26 hours and have sent no backup.'
-              runbook_url: 'docs/runbooks.md#holdfastbackupmissing'
+              runbook_url: ''
               summary: 'No backup was ever made of this cluster.'
 
   - name: 'HoldfastBackupMissing: the cluster is new'
@@ -104,10 +104,10 @@ tests:
               job: 'coordinator'
               severity: 'warning'
             exp_annotations:
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-1'
+              dashboard_url: ''
               incident_url: ''
               description: 'The certificate of node-1 ends in 10.0 days. A new one counts without a restart.'
-              runbook_url: 'docs/runbooks.md#holdfastcertificateexpires'
+              runbook_url: ''
               summary: 'The certificate of node-1 expires soon.'
 
   - name: 'HoldfastCertificateExpires: the monitor has one, too'
@@ -125,10 +125,10 @@ tests:
               job: 'monitor'
               severity: 'warning'
             exp_annotations:
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node='
+              dashboard_url: ''
               incident_url: ''
               description: 'The certificate of m:8090 ends in 10.0 days. A new one counts without a restart.'
-              runbook_url: 'docs/runbooks.md#holdfastcertificateexpires'
+              runbook_url: ''
               summary: 'The certificate of m:8090 expires soon.'
 
   - name: 'HoldfastCertificateExpires: thirty days are left'
@@ -163,10 +163,10 @@ tests:
               job: 'coordinator'
               severity: 'critical'
             exp_annotations:
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-1'
+              dashboard_url: ''
               incident_url: ''
               description: 'The certificate of node-1 ends in 2.0 days; then no client can connect to it.'
-              runbook_url: 'docs/runbooks.md#holdfastcertificateexpiresnow'
+              runbook_url: ''
               summary: 'The certificate of node-1 is about to expire, or has.'
 
   - name: 'HoldfastCertificateExpiresNow: ten days are left'
@@ -191,7 +191,7 @@ tests:
       - eval_time: 90s
         alertname: HoldfastRecoveryHalted
         exp_alerts: []
-      - eval_time: 3m
+      - eval_time: 4m
         alertname: HoldfastRecoveryHalted
         exp_alerts:
           - exp_labels:
@@ -200,10 +200,10 @@ tests:
               job: 'recovery'
               severity: 'critical'
             exp_annotations:
-              dashboard_url: '/d/holdfast-recovery?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: 'Recovery daemon r:9090 acts only on what it could write down first; its audit has refused writes for a minute.'
-              runbook_url: 'docs/runbooks.md#holdfastrecoveryhalted'
+              runbook_url: ''
               summary: 'The recovery daemon can''t write its audit, and repairs nothing.'
 
   - name: 'HoldfastRecoveryBrakeOn: it stays on'
@@ -224,10 +224,10 @@ tests:
               job: 'recovery'
               severity: 'warning'
             exp_annotations:
-              dashboard_url: '/d/holdfast-recovery?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: 'Nothing is repaired while the brake of r:9090 is on. It may have been forgotten.'
-              runbook_url: 'docs/runbooks.md#holdfastrecoverybrakeon'
+              runbook_url: ''
               summary: 'The brake of the recovery daemon has been on for an hour.'
 
   - name: 'HoldfastMaintenanceForgotten: it goes on and on'
@@ -247,10 +247,10 @@ tests:
               job: 'coordinator'
               severity: 'warning'
             exp_annotations:
-              dashboard_url: '/d/holdfast-overview?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: 'The cluster of job coordinator accepts and assigns no tasks: it has been in maintenance for 4 hours. It may have been forgotten.'
-              runbook_url: 'docs/runbooks.md#holdfastmaintenanceforgotten'
+              runbook_url: ''
               summary: 'The cluster has been in maintenance for 4 hours.'
 
   - name: 'HoldfastSnapshotsFail: one failed'
@@ -272,10 +272,10 @@ tests:
               job: 'coordinator'
               severity: 'warning'
             exp_annotations:
-              dashboard_url: '/d/holdfast-storage?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: '2 snapshots of node-1 have failed within 30 minutes. Its log grows until one succeeds.'
-              runbook_url: 'docs/runbooks.md#holdfastsnapshotsfail'
+              runbook_url: ''
               summary: 'node-1 can''t write snapshots.'
 
   - name: 'HoldfastMemberForgotten: a voter is known to nobody'
@@ -295,10 +295,10 @@ tests:
               job: 'coordinator'
               severity: 'warning'
             exp_annotations:
-              dashboard_url: '/d/holdfast-raft?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: '1 voters of job coordinator neither answer nor are named in a node''s config. Each one weakens the quorum until it is removed.'
-              runbook_url: 'docs/runbooks.md#holdfastmemberforgotten'
+              runbook_url: ''
               summary: 'A voter neither answers nor stands in the configs.'
 
   - name: 'HoldfastVersionsDiffer: an upgrade stands still half-way'
@@ -324,10 +324,10 @@ tests:
               job: 'coordinator'
               severity: 'info'
             exp_annotations:
-              dashboard_url: '/d/holdfast-overview?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: '2 versions have run in job coordinator for an hour. New behaviour waits until every node runs the newer one.'
-              runbook_url: 'docs/runbooks.md#holdfastversionsdiffer'
+              runbook_url: ''
               summary: 'Coordinators run different versions.'
 
   - name: 'HoldfastVersionsDiffer: all run the same'
@@ -365,10 +365,10 @@ tests:
               job: 'coordinator'
               severity: 'info'
             exp_annotations:
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-1'
+              dashboard_url: ''
               incident_url: ''
               description: '12 lines of node-1 were lost within 15 minutes: its log can''t be written, or not fast enough.'
-              runbook_url: 'docs/runbooks.md#holdfastloglineslost'
+              runbook_url: ''
               summary: 'node-1 loses log lines.'
 
   - name: 'HoldfastExportFails: the collector is gone'
@@ -394,10 +394,10 @@ tests:
               severity: 'warning'
               signal: 'traces'
             exp_annotations:
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node='
+              dashboard_url: ''
               incident_url: ''
               description: '80 items (traces) of m:8090 did not reach the OpenTelemetry collector in the last 5 minutes, and it has been so for 10 minutes. They are lost; the cluster itself is not concerned.'
-              runbook_url: 'docs/runbooks.md#holdfastexportfails'
+              runbook_url: ''
               summary: 'm:8090 can''t export its traces.'
 
   - name: 'HoldfastExportFails: the collector was started again, and nothing is exported elsewhere'
@@ -436,8 +436,24 @@ tests:
               job: 'pods'
               severity: 'warning'
             exp_annotations:
-              dashboard_url: '/d/holdfast-overview?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: 'Alerts name the wrong node, and two failures may become one alert. Set honor_labels: true in that job.'
-              runbook_url: 'docs/runbooks.md#holdfastnodelabeloverwritten'
+              runbook_url: ''
               summary: 'Prometheus overwrites the label node in job pods.'
+
+  - name: 'HoldfastRecoveryHalted: the daemon returns healthy at a new address'
+    interval: 1m
+    input_series:
+      - series: 'holdfast_recovery_halted{cluster="c1", job="recovery", instance="r:8070"}'
+        values: '1x4 stale'
+      - series: 'holdfast_recovery_halted{cluster="c1", job="recovery", instance="s:8070"}'
+        values: '_x7 0x4'
+    promql_expr_test:
+      - eval_time: 6m
+        expr: 'count by (alertname) (ALERTS{alertname="HoldfastRecoveryHalted", alertstate="firing"})'
+        exp_samples:
+          - {labels: '{alertname="HoldfastRecoveryHalted"}', value: 1}
+      - eval_time: 8m
+        expr: 'count by (alertname) (ALERTS{alertname="HoldfastRecoveryHalted", alertstate="firing"})'
+        exp_samples: []

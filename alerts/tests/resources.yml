@@ -36,10 +36,10 @@ tests:
               job: 'coordinator'
               severity: 'warning'
             exp_annotations:
-              dashboard_url: '/d/holdfast-storage?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: 'The 99th percentile of log syncs of node-1 has been above 0.5 s for 10 minutes; it is 0.99 s. Every write waits for a sync on a majority.'
-              runbook_url: 'docs/runbooks.md#holdfastlogsyncslow'
+              runbook_url: ''
               summary: 'Log syncs of node-1 are slow.'
 
   - name: 'HoldfastLogSyncSlow: syncs take up to a tenth of a second'
@@ -98,10 +98,10 @@ tests:
               job: 'coordinator'
               severity: 'critical'
             exp_annotations:
-              dashboard_url: '/d/holdfast-storage?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: 'The 99th percentile of log syncs of node-1 has been above 1 s for 10 minutes; it is 2.48 s. Every write waits for a sync on a majority.'
-              runbook_url: 'docs/runbooks.md#holdfastlogsyncveryslow'
+              runbook_url: ''
               summary: 'Log syncs of node-1 are slow.'
 
   - name: 'HoldfastLogSyncVerySlow: syncs take half a second'
@@ -149,10 +149,10 @@ tests:
               peer: 'node-2'
               severity: 'warning'
             exp_annotations:
-              dashboard_url: '/d/holdfast-raft?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: 'The round trip between node-1 and node-2 has not been below 0.30 s for 5 minutes. Election time-outs must be ten times that.'
-              runbook_url: 'docs/runbooks.md#holdfastpeerrtthigh'
+              runbook_url: ''
               summary: 'The round trip from node-1 to node-2 is long.'
 
   - name: 'HoldfastPeerRttHigh: another zone is near enough'
@@ -189,10 +189,10 @@ tests:
               job: 'coordinator'
               severity: 'warning'
             exp_annotations:
-              dashboard_url: '/d/holdfast-storage?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: 'As it has gone for the last hour, the disk of node-1 will be full within 4 hours. Below the limit on free space the node refuses writes.'
-              runbook_url: 'docs/runbooks.md#holdfastdiskfillsup'
+              runbook_url: ''
               summary: 'The disk of node-1 will be full within 4 hours.'
 
   - name: 'HoldfastDiskFillsUp: it loses 1 GB an hour'
@@ -231,10 +231,10 @@ tests:
               job: 'coordinator'
               severity: 'warning'
             exp_annotations:
-              dashboard_url: '/d/holdfast-storage?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: '10.0 % of the disk of node-1 are free, less than 15 %.'
-              runbook_url: 'docs/runbooks.md#holdfastdisknearlyfull'
+              runbook_url: ''
               summary: 'The disk of node-1 is nearly full.'
 
   - name: 'HoldfastDiskAtFloor: the node says so'
@@ -246,7 +246,7 @@ tests:
       - eval_time: 60s
         alertname: HoldfastDiskAtFloor
         exp_alerts: []
-      - eval_time: 2m
+      - eval_time: 3m
         alertname: HoldfastDiskAtFloor
         exp_alerts:
           - exp_labels:
@@ -257,10 +257,10 @@ tests:
               severity: 'critical'
               wakes: 'recovery'
             exp_annotations:
-              dashboard_url: '/d/holdfast-storage?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: 'The disk of node-1 has less free than disk_floor_percent or disk_reserve_mb leave. It takes no writes until there is room.'
-              runbook_url: 'docs/runbooks.md#holdfastdiskatfloor'
+              runbook_url: ''
               summary: 'node-1 refuses writes: free disk space is below the limit.'
 
   - name: 'HoldfastDiskAtFloor: a nearly full disk takes writes'
@@ -299,10 +299,10 @@ tests:
               job: 'coordinator'
               severity: 'warning'
             exp_annotations:
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-1'
+              dashboard_url: ''
               incident_url: ''
               description: 'node-1 uses 95 % of max_memory_mb. At the limit it refuses new tasks.'
-              runbook_url: 'docs/runbooks.md#holdfastmemoryhigh'
+              runbook_url: ''
               summary: 'node-1 is near its memory limit.'
 
   - name: 'HoldfastDescriptorsHigh: 90 of 100 are open'
@@ -333,10 +333,10 @@ tests:
               job: 'coordinator'
               severity: 'warning'
             exp_annotations:
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-1'
+              dashboard_url: ''
               incident_url: ''
               description: 'node-1 has 90 % of its file descriptors open.'
-              runbook_url: 'docs/runbooks.md#holdfastdescriptorshigh'
+              runbook_url: ''
               summary: 'node-1 runs out of file descriptors.'
 
   - name: 'HoldfastConnectionsRefused: clients were turned away'
@@ -358,8 +358,33 @@ tests:
               job: 'coordinator'
               severity: 'warning'
             exp_annotations:
-              dashboard_url: '/d/holdfast-node?var-cluster=c1&var-node=node-1'
+              dashboard_url: ''
               incident_url: ''
               description: 'node-1 has refused 30 connections beyond max_concurrent_connections within 10 minutes.'
-              runbook_url: 'docs/runbooks.md#holdfastconnectionsrefused'
+              runbook_url: ''
               summary: 'node-1 refuses connections.'
+
+  - name: 'A node in trouble returns healthy at a new address'
+    interval: 15s
+    input_series:
+      - series: 'holdfast_health_check{cluster="c1", job="coordinator", instance="a:9090", node="node-1", check="disk", state="failing"}'
+        values: '1x28 stale'
+      - series: 'holdfast_health_check{cluster="c1", job="coordinator", instance="z:9090", node="node-1", check="disk", state="failing"}'
+        values: '_x32 0x20'
+      - series: 'holdfast_disk_free_bytes{cluster="c1", job="coordinator", instance="a:9090", node="node-1"}'
+        values: '1x28 stale'
+      - series: 'holdfast_disk_free_bytes{cluster="c1", job="coordinator", instance="z:9090", node="node-1"}'
+        values: '_x32 90x20'
+      - series: 'holdfast_disk_size_bytes{cluster="c1", job="coordinator", instance="a:9090", node="node-1"}'
+        values: '100x28 stale'
+      - series: 'holdfast_disk_size_bytes{cluster="c1", job="coordinator", instance="z:9090", node="node-1"}'
+        values: '_x32 100x20'
+    promql_expr_test:
+      - eval_time: 7m30s
+        expr: 'count by (alertname) (ALERTS{alertname=~"Holdfast(DiskAtFloor|DiskNearlyFull)", alertstate="firing"})'
+        exp_samples:
+          - {labels: '{alertname="HoldfastDiskAtFloor"}', value: 1}
+          - {labels: '{alertname="HoldfastDiskNearlyFull"}', value: 1}
+      - eval_time: 9m
+        expr: 'count by (alertname) (ALERTS{alertname=~"Holdfast(DiskAtFloor|DiskNearlyFull)", alertstate="firing"})'
+        exp_samples: []

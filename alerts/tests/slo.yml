@@ -26,10 +26,10 @@ tests:
               job: 'coordinator'
               severity: 'critical'
             exp_annotations:
-              dashboard_url: '/d/holdfast-overview?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: '2% of the submissions to job coordinator fail with a server''s error; 0.1 % may. At this pace the month''s budget is gone within days.'
-              runbook_url: 'docs/runbooks.md#holdfastwriteerrorsburnfast'
+              runbook_url: ''
               summary: 'Writes fail: the error budget of the month is gone in days.'
 
   - name: 'HoldfastWriteErrorsBurnFast: one of two thousand fails'
@@ -83,10 +83,10 @@ tests:
               job: 'coordinator'
               severity: 'warning'
             exp_annotations:
-              dashboard_url: '/d/holdfast-overview?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: '0.4% of the submissions to job coordinator fail with a server''s error; 0.1 % may.'
-              runbook_url: 'docs/runbooks.md#holdfastwriteerrorsburnslow'
+              runbook_url: ''
               summary: 'Writes fail a little too often.'
 
   - name: 'HoldfastWriteErrorsBurnSlow: one of two thousand fails'
@@ -124,10 +124,10 @@ tests:
               job: 'coordinator'
               severity: 'critical'
             exp_annotations:
-              dashboard_url: '/d/holdfast-overview?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: '20% of the submissions to job coordinator take longer than 0.25 s; 1 % may. At this pace the month''s budget is gone within days.'
-              runbook_url: 'docs/runbooks.md#holdfastwritelatencyburnfast'
+              runbook_url: ''
               summary: 'Writes are slow: the latency budget of the month is gone in days.'
 
   - name: 'HoldfastWriteLatencyBurnFast: one of a thousand is slow'
@@ -165,10 +165,10 @@ tests:
               job: 'coordinator'
               severity: 'warning'
             exp_annotations:
-              dashboard_url: '/d/holdfast-overview?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: '4% of the submissions to job coordinator take longer than 0.25 s; 1 % may.'
-              runbook_url: 'docs/runbooks.md#holdfastwritelatencyburnslow'
+              runbook_url: ''
               summary: 'Writes are a little too often slow.'
 
   - name: 'HoldfastWriteLatencyBurnSlow: one of a thousand is slow'

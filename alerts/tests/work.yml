@@ -30,10 +30,10 @@ tests:
               job: 'coordinator'
               severity: 'warning'
             exp_annotations:
-              dashboard_url: '/d/holdfast-waiting?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: '5 tasks of job coordinator have waited for 2 minutes, and no worker is running.'
-              runbook_url: 'docs/runbooks.md#holdfastnoworkers'
+              runbook_url: ''
               summary: 'Tasks wait, and no worker is there.'
       - eval_time: 5m
         alertname: HoldfastTasksUnplaceable
@@ -73,10 +73,10 @@ tests:
               requirement: 'gpu=a100'
               severity: 'warning'
             exp_annotations:
-              dashboard_url: '/d/holdfast-waiting?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: '8 tasks of job coordinator have waited for 2 minutes for a worker with gpu=a100. No running worker has that: they wait until one comes.'
-              runbook_url: 'docs/runbooks.md#holdfasttasksunplaceable'
+              runbook_url: ''
               summary: 'No worker can take tasks that want gpu=a100.'
 
   - name: 'HoldfastBacklogGrows: two tasks more each 15 seconds'
@@ -98,10 +98,10 @@ tests:
               job: 'coordinator'
               severity: 'warning'
             exp_annotations:
-              dashboard_url: '/d/holdfast-waiting?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: '38 tasks of job coordinator wait for a free slot, and for 4 minutes there have been more and more. Every worker that could take them is busy: start more workers, or find out what holds them up.'
-              runbook_url: 'docs/runbooks.md#holdfastbackloggrows'
+              runbook_url: ''
               summary: 'Tasks come faster than workers end them.'
 
   - name: 'HoldfastBacklogGrows: a large run is worked off'
@@ -140,10 +140,10 @@ tests:
               severity: 'warning'
               worker: 'anna'
             exp_annotations:
-              dashboard_url: '/d/holdfast-waiting?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: 'A program, a directory or disk space is missing on the host of worker anna. It gets no tasks; they run elsewhere. `holdfast doctor` says what it could not run.'
-              runbook_url: 'docs/runbooks.md#holdfastworkerheld'
+              runbook_url: ''
               summary: 'Worker anna can''t run what other workers can.'
 
   - name: 'HoldfastWorkerHeld: names are no mentions or links, and are escaped in URLs'
@@ -165,10 +165,10 @@ tests:
               severity: 'warning'
               worker: '@All <!here> [a](http://b)'
             exp_annotations:
-              dashboard_url: '/d/holdfast-waiting?var-cluster=a%26b'
+              dashboard_url: ''
               incident_url: 'https://monitor.example.com/incidents/deadlock-n%231-7'
               description: 'A program, a directory or disk space is missing on the host of worker @ All < !here> [a] (http:/ /b). It gets no tasks; they run elsewhere. `holdfast doctor` says what it could not run.'
-              runbook_url: 'docs/runbooks.md#holdfastworkerheld'
+              runbook_url: ''
               summary: 'Worker @ All < !here> [a] (http:/ /b) can''t run what other workers can.'
 
   - name: 'HoldfastWorkerFails: all of its tasks fail'
@@ -189,10 +189,10 @@ tests:
               severity: 'warning'
               worker: 'anna'
             exp_annotations:
-              dashboard_url: '/d/holdfast-waiting?var-cluster=c1'
+              dashboard_url: ''
               incident_url: ''
               description: 'The last 13 tasks of worker anna have failed, or all of their tests, while other workers had success. Stop it before it fails more runs (SIGTERM lets its tasks end), then look at its host: a variable, a service or a package is not as elsewhere.'
-              runbook_url: 'docs/runbooks.md#holdfastworkerfails'
+              runbook_url: ''
               summary: 'Everything fails on worker anna.'
 
   - name: 'HoldfastTasksStartLate: a tenth of the tasks waits too long, as three nodes count them'
@@ -224,7 +224,7 @@ tests:
               job: 'coordinator'
               severity: 'info'
             exp_annotations:
-              dashboard_url: 'https://grafana.example.com/d/holdfast-waiting?var-cluster=c1'
+              dashboard_url: 'https://grafana.example.com/d/holdfast-waiting?var-cluster=c1&from=5400000&to=now'
               incident_url: 'https://monitor.example.com/incidents/deadlock-node-1-7'
               description: '10% of the tasks that job coordinator started within the last hour had waited for more than 2 minutes; 5 % may. More slots would shorten the runs.'
               runbook_url: 'https://docs.example.com/runbooks.md#holdfasttasksstartlate'

@@ -2,17 +2,11 @@
 global:
   scrape_interval: 5s
   evaluation_interval: 5s
-  external_labels:
-    grafana: http://127.0.0.1:3000
-    cluster_view: http://127.0.0.1:8090
 
 rule_files:
   - rules/*.yml
 
 alerting:
-  alert_relabel_configs:
-    - regex: grafana|cluster_view
-      action: labeldrop
   alertmanagers:
     - static_configs:
         - targets: ['alertmanager:9093']

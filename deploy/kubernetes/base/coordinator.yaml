@@ -3,6 +3,8 @@ apiVersion: v1
 kind: Service
 metadata:
   name: coordinator
+  labels:
+    app: coordinator
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -11,6 +13,8 @@ spec:
   ports:
     - port: 8080
       name: coordinator
+    - port: 9090
+      name: metrics
 ---
 # For clients and workers: the coordinators that take requests.
 apiVersion: v1

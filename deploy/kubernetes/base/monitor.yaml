@@ -2,6 +2,8 @@ apiVersion: v1
 kind: Service
 metadata:
   name: monitor
+  labels:
+    app: monitor
 spec:
   # The pages and metrics of a stalled monitor say that it has stalled.
   publishNotReadyAddresses: true

@@ -30,6 +30,8 @@ apiVersion: v1
 kind: Service
 metadata:
   name: recovery
+  labels:
+    app: recovery
 spec:
   # Prometheus, the monitor and operators must reach the daemon most of all when it is in trouble.
   publishNotReadyAddresses: true

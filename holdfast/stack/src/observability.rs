@@ -16,6 +16,7 @@ pub const RULES: [(&str, &str); 6] = [
     ("work.yml", include_str!("../../../alerts/rules/work.yml")),
 ];
 const ALERTMANAGER: &str = include_str!("../../../alerts/alertmanager.yml");
+const TEMPLATE: &str = include_str!("../../../alerts/holdfast.tmpl");
 const PROMETHEUS: &str = include_str!("../../../deploy/prometheus.yml");
 
 #[derive(Debug, Clone)]
@@ -75,7 +76,7 @@ fn folder(layout: &Layout) -> PathBuf {
 /// Writes everything that the two programs, and the recovery daemon, read.
 ///
 /// With a `pager`, what goes to people is sent to that port of this machine, and everything is looked at as often as
-/// it is shipped. Without, people look at Alertmanager's own page, and a second is enough, so that tests need not wait.
+/// it is shipped. Without, people look at Alertmanager's own page, and targets are scraped every second, so that tests need not wait.
 pub fn write_files(layout: &Layout, recovery: bool, pager: Option<u16>) -> Result<(), Error> {
     let folder = folder(layout);
     let rules = folder.join("rules");
@@ -86,6 +87,7 @@ pub fn write_files(layout: &Layout, recovery: bool, pager: Option<u16>) -> Resul
     if !token_file(layout).exists() {
         write(&token_file(layout), &format!("{:032x}\n", rand::random::<u128>()))?;
     }
+    write(&folder.join("holdfast.tmpl"), TEMPLATE)?;
     write(&folder.join("prometheus.yml"), &prometheus_config(layout, recovery, pager)?)?;
     write(&folder.join("alertmanager.yml"), &alertmanager_config(layout, recovery, pager)?)
 }
@@ -111,6 +113,8 @@ pub fn starts(layout: &Layout, tools: &Tools) -> [Start; 2] {
     let folder = folder(layout);
     let file = |flag: &str, name: &str| format!("--{flag}={}", folder.join(name).display());
     let url = |port: u16| format!("http://127.0.0.1:{port}/-/ready");
+    // Their own links would name the host, on whose address they don't listen.
+    let links = |port: u16| format!("--web.external-url=http://127.0.0.1:{port}");
     [
         Start {
             name: "alertmanager",
@@ -119,6 +123,7 @@ pub fn starts(layout: &Layout, tools: &Tools) -> [Start; 2] {
                 file("config.file", "alertmanager.yml"),
                 file("storage.path", "alertmanager"),
                 format!("--web.listen-address=127.0.0.1:{}", layout.alertmanager_port()),
+                links(layout.alertmanager_port()),
                 // A standalone instance: no gossip, no extra port.
                 "--cluster.listen-address=".into(),
                 "--log.level=warn".into(),
@@ -132,6 +137,7 @@ pub fn starts(layout: &Layout, tools: &Tools) -> [Start; 2] {
                 file("config.file", "prometheus.yml"),
                 file("storage.tsdb.path", "prometheus"),
                 format!("--web.listen-address=127.0.0.1:{}", layout.prometheus_port()),
+                links(layout.prometheus_port()),
                 "--storage.tsdb.retention.time=7d".into(),
                 "--log.level=warn".into(),
             ],

@@ -52,12 +52,23 @@ fn every_alert_says_how_bad_it_is_and_what_to_do() {
         // A template takes the finding's own.
         let severities = ["critical", "warning", "info", "{{ $labels.severity }}"];
         assert!(severities.contains(&of("severity")), "{name}: severity");
-        assert!(of("summary").ends_with(['.', '}']) && of("summary").len() > 20, "{name}: summary");
-        assert!(
-            of("description").ends_with(['.', '}']) && of("description").len() > 40,
-            "{name}: description"
-        );
-        assert!(of("runbook_url").ends_with(&format!("}}}}#{}", name.to_lowercase())), "{name}: runbook_url");
+        // `>-` and `|-` begin a text of several lines.
+        for (key, least) in [("summary", 20), ("description", 40)] {
+            let is_sentence = of(key).ends_with(['.', '}']) && of(key).len() > least;
+            assert!(is_sentence || [">-", "|-"].contains(&of(key)), "{name}: {key}");
+        }
+        let section = format!("{{{{ . }}}}#{}{{{{ end }}}}", name.to_lowercase());
+        assert!(of("runbook_url").ends_with(&section), "{name}: runbook_url");
+        assert!(of("dashboard_url").contains("&from="), "{name}: dashboard_url has no time range");
+        for (key, base) in
+            [("runbook_url", "runbooks"), ("dashboard_url", "grafana"), ("incident_url", "cluster_view")]
+        {
+            let is_optional = of(key).starts_with(&format!("{{{{ with or $externalLabels.{base} ("));
+            assert!(
+                is_optional && of(key).ends_with("{{ end }}"),
+                "{name}: {key} is relative without `{base}`"
+            );
+        }
         assert!(runbooks.contains(name), "{name} has no section in docs/runbooks.md");
     }
     let gone: Vec<_> = runbooks.iter().filter(|name| !alerts.contains_key(*name)).collect();
@@ -131,5 +142,50 @@ fn kubernetes_keeps_a_program_in_trouble_within_reach_of_prometheus() {
         let head = format!("kind: Service\nmetadata:\n  name: {program}\n");
         let service = manifest.split("\n---\n").find(|resource| resource.contains(&head)).unwrap();
         assert!(service.contains("\n  publishNotReadyAddresses: true\n"), "{service}");
+    }
+}
+
+/// With Prometheus's default of a minute, `for` and every chain of recorded series would take minutes.
+#[test]
+fn every_group_sets_its_own_interval() {
+    for (file, text) in RULES {
+        for group in text.split("\n  - name: ").skip(1) {
+            let head = group.split("    rules:").next().unwrap();
+            assert!(head.contains("\n    interval: "), "{file}: {head}");
+        }
+    }
+}
+
+/// With UPDATE set, the file is rewritten.
+#[test]
+fn the_rules_for_the_prometheus_operator_are_current() {
+    let path = "deploy/prometheus-operator/rules.yaml";
+    let mut wanted = "# Generated from alerts/rules: UPDATE=1 cargo nextest run current\n".to_owned();
+    for (file, _) in RULES {
+        let name = file.trim_end_matches(".yml");
+        wanted += &format!(
+            "---\napiVersion: monitoring.coreos.com/v1\nkind: PrometheusRule\nmetadata:\n  name: holdfast-{name}\nspec:\n"
+        );
+        let rules = read(&format!("alerts/rules/{file}"));
+        for line in rules.lines().filter(|line| !line.is_empty() && !line.trim_start().starts_with('#')) {
+            wanted += &format!("  {line}\n");
+        }
+    }
+    if std::env::var_os("UPDATE").is_some() {
+        std::fs::write(root().join(path), &wanted).unwrap();
+    }
+    assert!(read(path) == wanted, "{path} is out of date: run this test with UPDATE=1");
+}
+
+#[test]
+fn the_service_monitor_finds_a_port_of_every_program() {
+    let monitor = read("deploy/prometheus-operator/service_monitor.yaml");
+    assert!(monitor.contains("values: [coordinator, monitor, recovery]"), "{monitor}");
+    for (program, port) in [("coordinator", "metrics"), ("monitor", "http"), ("recovery", "http")] {
+        assert!(monitor.contains(&format!("- port: {port}\n      honorLabels: true\n")), "{monitor}");
+        let manifest = read(&format!("deploy/kubernetes/base/{program}.yaml"));
+        let head = format!("kind: Service\nmetadata:\n  name: {program}\n  labels:\n    app: {program}\n");
+        let service = manifest.split("\n---\n").find(|resource| resource.contains(&head)).expect(program);
+        assert!(service.contains(&format!("      name: {port}")), "{service}");
     }
 }

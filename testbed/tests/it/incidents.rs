@@ -39,7 +39,7 @@ fn said(pages: &[String]) -> Vec<&str> {
 }
 
 /// False if Prometheus and Alertmanager are not there; with CI=true that is a failure.
-fn tools_are_here() -> bool {
+pub fn tools_are_here() -> bool {
     match Tools::find() {
         Err(missing @ Error::ToolMissing { .. }) => {
             assert!(std::env::var_os("CI").is_none(), "{missing}");
@@ -73,19 +73,34 @@ const CAUSES: &[&[&str]] = &[
         "PeersCutOff warning c",
         "WriteErrorsBurnFast critical",
     ],
-    // Independent incidents.
+    // One cause on two nodes.
     &[
         "!ResourceExhaustion warning a resource_exhaustion",
-        "!ResourceExhaustion warning b resource_exhaustion",
+        "ResourceExhaustion warning b resource_exhaustion",
     ],
+    // One outage with two causes, which the daemon's death is part of.
+    &[
+        "!Deadlock critical a deadlock",
+        "ProcessCrash critical b process_crash",
+        "ProcessCrash critical c process_crash",
+        "Diagnosed critical a deadlock",
+        "NeedsOperator critical a network_partition",
+        "RecoveryDown warning - recovery_down",
+        "RecoveryGone warning",
+    ],
+    // The whole site is gone.
+    &["!InsufficientMembers critical", "NoLeader critical", "MonitorGone warning", "RecoveryGone warning"],
+    // The worse one says it all, but only of its own node.
+    &["!CertificateExpiresNow critical a", "CertificateExpires warning a", "!LogSyncSlow warning b"],
+    // Independent incidents.
     &["!NetworkPartition warning a network_partition", "!Deadlock warning b deadlock"],
     &["!NeedsOperator critical a log_corruption", "!NeedsOperator warning a resource_exhaustion"],
     // The daemon is repairing it.
-    &["Diagnosed critical a deadlock", "NoLeader critical", "NodeStuck warning a", "ClockOffset warning b"],
+    &["Diagnosed critical a deadlock", "NoLeader critical", "NodeStuck warning a", "PeersCutOff warning b"],
     // An incident explains neither another node's disk nor, as a warning, an outage.
     &["Diagnosed warning a resource_exhaustion", "!DiskAtFloor critical b", "!NoLeader critical"],
     // A dead monitor's last word.
-    &["!ProcessCrash critical a process_crash", "!NoLeader critical", "InsufficientMembers critical"],
+    &["!ProcessCrash critical a process_crash", "!NoLeader critical"],
     &[
         "!ProcessCrash warning a process_crash",
         "NeedsOperator warning a process_crash",
@@ -99,19 +114,33 @@ const CAUSES: &[&[&str]] = &[
     &["!NeedsOperator critical - recovery_halted", "RecoveryHalted critical"],
 ];
 
-fn labels(cause: usize, alert: &str) -> Value {
+/// The labels of an alert, and for `Diagnosed` those of each alert that the rule sends with it.
+fn labels(cause: usize, alert: &str) -> Vec<Value> {
     let mut words = alert.trim_start_matches('!').split(' ').map(|word| word.trim_matches('-'));
     let [name, severity, node, kind] = std::array::from_fn(|_| words.next().unwrap_or_default());
-    let (severity, incident_severity) = if name == "Diagnosed" { ("info", severity) } else { (severity, "") };
     // Alertmanager drops empty labels.
-    json!({"alertname": format!("Holdfast{name}"), "severity": severity, "incident_severity": incident_severity,
-        "node": node, "kind": kind, "cluster": cause.to_string()})
+    let of = |severity: &str, node: &str, kind: &str, (key, value): (&str, &str)| {
+        json!({"alertname": format!("Holdfast{name}"), "severity": severity, "node": node, "kind": kind,
+            "cluster": cause.to_string(), key: value})
+    };
+    if name != "Diagnosed" {
+        return vec![of(severity, node, kind, ("covers", ""))];
+    }
+    let mut all = vec![
+        of("info", node, kind, ("incident_severity", severity)),
+        of("info", node, kind, ("covers", "incident")),
+    ];
+    if kind != "recovery_down" {
+        all.extend([of("info", node, "", ("covers", "node")), of("info", "", "", ("covers", "members"))]);
+        all.extend((severity == "critical").then(|| of("info", "", "", ("covers", "outage"))));
+    }
+    all
 }
 
 /// How many times as fast as shipped a group of alerts gathers.
 const SPEED: u32 = 20;
 /// The longest that one gathers, as shipped, and some.
-const GATHERS: Duration = Duration::from_secs(70);
+const GATHERS: Duration = Duration::from_secs(110);
 
 #[test]
 fn what_fires_together_for_one_cause_is_one_page() {
@@ -146,8 +175,9 @@ async fn told_of_causes() -> Result<BTreeMap<String, Vec<String>>, Error> {
     let http = wait::http();
     wait::until("Alertmanager", Duration::from_secs(60), || wait::answers(&http, &start.ready_url)).await?;
     let alerts = CAUSES.iter().enumerate().flat_map(|(cause, alerts)| {
-        alerts.iter().chain(&["WakeUp info a"]).map(move |alert| json!({"labels": labels(cause, alert)}))
+        alerts.iter().chain(&["WakeUp info a"]).flat_map(move |alert| labels(cause, alert))
     });
+    let alerts = alerts.map(|labels| json!({"labels": labels}));
     let url = format!("http://127.0.0.1:{}/api/v2/alerts", layout.alertmanager_port());
     let sent = http.post(&url).json(&alerts.collect::<Vec<Value>>()).send().await;
     assert!(sent.unwrap().status().is_success());
@@ -292,37 +322,12 @@ mod slow {
     }
 
     #[tokio::test]
-    async fn a_full_disk_is_one_notification() {
-        if !rustix::process::geteuid().is_root() {
-            println!("SKIPPED: mounting a small disk needs root");
-            return;
-        }
-        let Some(drill) = Drill::prepare("disk-full").await else { return };
-        let sent = drill.notifications().await;
-        let summaries: Vec<_> = sent.iter().map(|alert| alert.text("summary")).collect();
-        assert_eq!(summaries, ["Resource Exhaustion on node-2: disk full."]);
-    }
-
-    #[tokio::test]
     async fn a_crash_loop_is_one_notification_with_the_error_and_the_command() {
         let Some(drill) = Drill::prepare("invalid-config").await else { return };
         let sent = drill.notifications().await;
         assert_eq!(sent.len(), 1);
         let text = sent[0].text("description");
         assert!(text.contains("max_memory_mb") && text.contains("holdfast repair retry"), "{text}");
-    }
-
-    #[tokio::test]
-    async fn pausing_repairs_pauses_no_alert() {
-        let Some(drill) = Drill::prepare("all-dead").await else { return };
-        let sent = drill.notifications().await;
-        assert!(sent.len() <= 3, "more notifications than dead nodes");
-        for alert in sent {
-            assert_eq!(
-                (alert.label("alertname"), alert.label("severity")),
-                ("HoldfastProcessCrash", "critical")
-            );
-        }
     }
 
     #[test]

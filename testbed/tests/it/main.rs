@@ -28,6 +28,7 @@ mod nodes;
 mod observability;
 mod operation;
 mod package;
+mod pager;
 mod promises;
 mod queries;
 mod rebuilds;
