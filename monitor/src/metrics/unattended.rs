@@ -4,6 +4,7 @@
 //! round, so it does the counting.
 
 use jiff::Timestamp;
+use monitor_observe::Severity;
 use monitor_observe::report::seconds_between;
 use std::collections::BTreeMap;
 
@@ -16,22 +17,23 @@ pub type Subject = (&'static str, String);
 #[derive(Debug, Default)]
 pub struct Unattended {
     last_round: Option<Timestamp>,
-    /// When each subject last needed an operator, and for how many seconds in all.
-    counts: BTreeMap<Subject, (Timestamp, f64)>,
+    /// When each subject last needed an operator, and for how many seconds in all. Each severity has its own count,
+    /// because a moment's outage must not make a critical alert of an old warning.
+    counts: BTreeMap<(Severity, Subject), (Timestamp, f64)>,
 }
 
 impl Unattended {
     /// Counts a round, and returns the whole seconds of every subject that needs an operator in it.
     ///
     /// The subjects of one group get the same count, so that their alerts fire together.
-    pub fn count(&mut self, groups: &[Vec<Subject>], now: Timestamp) -> BTreeMap<Subject, u64> {
+    pub fn count(&mut self, groups: &[(Severity, Vec<Subject>)], now: Timestamp) -> BTreeMap<Subject, u64> {
         let last_round = self.last_round.replace(now);
         self.counts.retain(|_, (at, _)| Some(*at) == last_round || seconds_between(*at, now) < GAP_SECONDS);
         let mut shown = BTreeMap::new();
-        for group in groups {
+        for (severity, group) in groups {
             let mut longest = 0.0_f64;
             for subject in group {
-                let (at, seconds) = self.counts.entry(subject.clone()).or_insert((now, 0.0));
+                let (at, seconds) = self.counts.entry((*severity, subject.clone())).or_insert((now, 0.0));
                 if Some(*at) == last_round {
                     *seconds += seconds_between(*at, now).max(0.0);
                 }
@@ -50,6 +52,7 @@ impl Unattended {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use Severity::{Critical, Warning};
     use monitor_observe::fixture::reports::after;
 
     fn crash(node: &str) -> Subject {
@@ -60,7 +63,7 @@ mod tests {
     fn an_incident_that_comes_and_goes_adds_up_until_it_stays_away() {
         let mut unattended = Unattended::default();
         let mut round = |second: u32, is_open: bool| {
-            let groups = if is_open { vec![vec![crash("a")]] } else { Vec::new() };
+            let groups = if is_open { vec![(Warning, vec![crash("a")])] } else { Vec::new() };
             unattended.count(&groups, after(second.into())).get(&crash("a")).copied()
         };
         let counts = [true, true, true, false, true, true, false].into_iter().zip(0..);
@@ -70,10 +73,20 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_joins_an_outage_has_its_count_and_another_incident_has_its_own() {
+    fn a_node_that_joins_an_incident_has_its_count_and_another_incident_has_its_own() {
         let mut unattended = Unattended::default();
-        unattended.count(&[vec![crash("a")]], after(0.0));
-        let shown = unattended.count(&[vec![crash("a"), crash("b")], vec![crash("c")]], after(12.0));
+        unattended.count(&[(Warning, vec![crash("a")])], after(0.0));
+        let shown = unattended
+            .count(&[(Warning, vec![crash("a"), crash("b")]), (Warning, vec![crash("c")])], after(12.0));
         assert_eq!(shown.into_values().collect::<Vec<_>>(), [12, 12, 0]);
+    }
+
+    #[test]
+    fn a_warning_that_turns_critical_counts_from_zero() {
+        let mut unattended = Unattended::default();
+        let rounds = [(Warning, 0.0), (Warning, 30.0), (Critical, 31.0), (Warning, 33.0)];
+        let counts = rounds
+            .map(|(severity, at)| unattended.count(&[(severity, vec![crash("a")])], after(at))[&crash("a")]);
+        assert_eq!(counts, [0, 30, 0, 30]);
     }
 }

@@ -68,12 +68,13 @@ fn unattended_rows(model: &PageModel, unattended: &mut Unattended) -> impl Itera
     for incident in model.incidents.iter().filter(|incident| incident.needs_operator) {
         let kind = incident.finding.kind.as_str();
         let subjects = node_labels(&incident.finding, &model.snapshot).map(|node| (kind, node));
-        match incident.stops_service {
+        let severity = incident.finding.severity;
+        match incident.stops_service && severity == Severity::Critical {
             true => outage.extend(subjects),
-            false => groups.push(subjects.collect::<Vec<Subject>>()),
+            false => groups.push((severity, subjects.collect::<Vec<Subject>>())),
         }
     }
-    groups.push(outage);
+    groups.push((Severity::Critical, outage));
     let counts = unattended.count(&groups, model.snapshot.at).into_iter();
     counts.map(|((kind, node), seconds)| (MONITOR_UNATTENDED.name, vec![kind.to_owned(), node], seconds))
 }
