@@ -326,7 +326,7 @@ tests:
         exp_alerts:
           - exp_labels: {cluster: c1, job: monitor, kind: recovery_down, severity: warning}
             exp_annotations:
-              summary: 'Nothing repairs this cluster.'
+              summary: 'Recovery Down: recovery down.'
               description: "Next step: Do this."
               runbook_url: ''
               dashboard_url: ''
@@ -351,7 +351,7 @@ tests:
         exp_alerts:
           - exp_labels: {cluster: c1, job: monitor, kind: bad_report, node: node-2, severity: warning}
             exp_annotations:
-              summary: 'The monitor cannot read the report of node-2.'
+              summary: 'Bad Report on node-2: bad report.'
               description: "Next step: Do this."
               runbook_url: ''
               dashboard_url: ''

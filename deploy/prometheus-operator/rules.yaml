@@ -608,7 +608,7 @@ spec:
           labels:
             severity: '{{ $labels.severity }}'
           annotations:
-            summary: 'Nothing repairs this cluster.'
+            summary: *cause
             description: *instruction
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastrecoverydown{{ end }}'
             dashboard_url: *recovery
@@ -622,7 +622,7 @@ spec:
           labels:
             severity: '{{ $labels.severity }}'
           annotations:
-            summary: 'The monitor cannot read the report of {{ $labels.node | reReplaceAll "[]@<]" "$0 " }}.'
+            summary: *cause
             description: *instruction
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastbadreport{{ end }}'
             dashboard_url: *node
