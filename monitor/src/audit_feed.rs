@@ -2,8 +2,9 @@
 //! is then reported.
 
 pub use crate::pages::daemon::AuditFeed;
-use crate::pages::daemon::{AuditRecord, Daemon};
+use crate::pages::daemon::Daemon;
 use jiff::Timestamp;
+use monitor_observe::daemon_api::AuditRecord;
 
 use monitor_observe::daemon_api::Plan;
 use serde::Deserialize;
@@ -56,7 +57,7 @@ fn list<'a>(value: &'a Value, key: &str) -> impl Iterator<Item = &'a Value> {
 }
 
 fn records(answer: &Value) -> Vec<AuditRecord> {
-    let mut records: Vec<AuditRecord> = list(answer, "records").map(AuditRecord::read).collect();
+    let mut records = AuditRecord::all(answer);
     // Oldest first, as written; those of one moment stay in the order in which they were written.
     records.reverse();
     records.sort_by_key(|record| std::cmp::Reverse(record.at.parse::<Timestamp>().ok()));

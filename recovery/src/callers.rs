@@ -49,7 +49,7 @@ impl TokenVerifier {
                 return Err(forbidden());
             }
             if let Some(TokenHolder { name, role, verified: true }) =
-                crate::observe::probes::read(answer).await
+                crate::observe::check_ins::read(answer).await
             {
                 return matches!(role, AccessRole::Admin | AccessRole::Operator)
                     .then_some(name)

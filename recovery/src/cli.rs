@@ -190,7 +190,7 @@ async fn serve(
     };
     let listener = bound.map_err(|source| RecoveryError::Listen { address: listen.clone(), source })?;
     tracing::info!(address = %listener.local_addr()?, version = api::VERSION, "recovery daemon");
-    driver.start_probes(loaded, id, listener.local_addr()?.to_string(), !arguments.no_probes)?;
+    driver.start_check_ins(id, listener.local_addr()?.to_string(), !arguments.no_probes);
     program::systemd::ready();
     let end = CancellationToken::new();
     let (commands, orders) = mpsc::channel(MAX_COMMANDS);

@@ -52,9 +52,12 @@ pub struct Config {
     /// File with the token to show to the nodes; HOLDFAST_TOKEN holds one if there is no file.
     #[serde(default)]
     pub token_file: Option<PathBuf>,
-    /// A monitor to ask as one more witness.
+    /// A monitor whose verdict and incident ids the daemon passes on.
     #[serde(default)]
     pub monitor_url: Option<String>,
+    /// File with the token that the monitor expects of programs.
+    #[serde(default)]
+    pub monitor_token_file: Option<PathBuf>,
     /// Where the daemon's own API listens, `host:port`.
     #[serde(default)]
     pub listen: Option<String>,
@@ -205,10 +208,11 @@ impl LoadedConfig {
 
 impl Config {
     /// The files without which the daemon can't start, with the keys that name them.
-    pub fn needed_files(&self) -> [(&'static str, Option<&Path>); 5] {
+    pub fn needed_files(&self) -> [(&'static str, Option<&Path>); 6] {
         [
             ("token_file", self.token_file.as_deref()),
             ("ca_path", self.ca_path.as_deref()),
+            ("monitor_token_file", self.monitor_token_file.as_deref()),
             ("webhook_token_file", self.webhook_token_file.as_deref()),
             ("alerts.token_file", self.alerts.token_file.as_deref()),
             ("alerts.webhook_url_file", self.alerts.webhook_url_file.as_deref()),
@@ -295,8 +299,9 @@ impl Config {
         }
         if let Some(url) = &self.monitor_url
             && !url.starts_with("http://")
+            && !url.starts_with("https://")
         {
-            faults.push(ConfigError::invalid("monitor_url", "must start with http://"));
+            faults.push(ConfigError::invalid("monitor_url", "must start with http:// or https://"));
         }
         if let Some(Err(why)) = self.monitor_url.as_deref().map(client::http::base_url) {
             faults.push(ConfigError::invalid("monitor_url", why));

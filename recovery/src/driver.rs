@@ -19,10 +19,11 @@ use crate::decide::timing::Timing;
 use crate::decide::{CheckUrgency, Decision, PlanView, Round, Tracker, holds};
 use crate::error::RecoveryError;
 use crate::metrics::Metrics;
+use crate::observe::incident_ids::IncidentIds;
+use crate::observe::incidents::verdict_of;
 use crate::observe::observation::Observation;
-use crate::observe::probes;
 use crate::observe::relay::Relay;
-use crate::observe::{Clock, Observer};
+use crate::observe::{Clock, Observer, check_ins, monitor};
 use crate::status::{PublishedStatus, Shared};
 use crate::traces::RepairTraces;
 use api::holds::{DaemonCheckedIn, Holds, TakeOverState};
@@ -127,6 +128,7 @@ pub struct Driver {
     running: JoinSet<StepResult>,
     audit: Audit,
     tracker: Tracker,
+    incident_ids: IncidentIds,
     traces: RepairTraces,
     policy: Policy,
     changed_limits: BTreeMap<String, f64>,
@@ -179,6 +181,7 @@ impl Driver {
             called_off: CancellationToken::new(),
             secure,
             running,
+            incident_ids: IncidentIds::restore(audit.tail()),
             audit,
             tracker,
             policy,
@@ -201,19 +204,16 @@ impl Driver {
         self.shared.clone()
     }
 
-    /// Starts checking in at the nodes as the daemon `id`, whose API is at `listen`. With `wakes`, probes and
-    /// exits of processes wake the loop.
-    pub fn start_probes(
-        &mut self,
-        loaded: &LoadedConfig,
-        id: String,
-        listen: String,
-        wakes: bool,
-    ) -> Result<(), RecoveryError> {
+    /// Starts checking in at the nodes as the daemon `id`, whose API is at `listen`. With `wakes`, check-ins, exits of
+    /// processes and the monitor wake the loop.
+    pub fn start_check_ins(&mut self, id: String, listen: String, wakes: bool) {
         let host = program::machine::host_name();
         self.shared.published.write().check_in = CheckIn { id, host, listen, ..CheckIn::default() };
         self.exits = wakes.then(BTreeMap::new);
-        probes::start(&loaded.config, &self.relay, &self.shared, wakes)
+        check_ins::start(&self.relay, &self.shared, wakes);
+        if let Some(configured) = self.observer.monitor.clone().filter(|_| wakes) {
+            tokio::spawn(monitor::follow(configured, self.shared.clone()));
+        }
     }
 
     /// Rounds until `end` is called.
@@ -309,7 +309,7 @@ impl Driver {
     async fn look_and_check_in(&mut self) -> (Observation, Vec<DaemonCheckedIn>) {
         let (check_in, silent): (_, Vec<String>) = {
             let published = self.shared.published.read();
-            let silent = published.probes.iter().filter(|(_, answer)| answer.is_none());
+            let silent = published.answers.iter().filter(|(_, answer)| answer.is_none());
             (published.next_check_in(), silent.map(|(node, _)| node.clone()).collect())
         };
         tokio::join!(
@@ -348,6 +348,8 @@ impl Driver {
             );
         }
         self.shared.published.read().add_retry_commands(&mut decision.plans);
+        let is_open = |id: &String| self.audit.history().open.contains_key(id);
+        let has_new_id = self.incident_ids.assign(&mut decision.plans, &look, is_open);
         let halted = self.write_all(&decision.records).and(adopted).err().map(|e| e.to_string());
         if let Some(why) = &halted {
             tracing::error!(error = %why, "the audit can't be written: nothing is repaired");
@@ -357,24 +359,9 @@ impl Driver {
         }
         let since_ms = self.halted_since_ms.unwrap_or_else(|| self.clock.now_ms());
         self.halted_since_ms = halted.as_ref().map(|_| since_ms);
-        {
-            let mut published = self.shared.published.write();
-            let why = halted.as_deref().map(|why| (why, since_ms));
-            published.alerts = Some(alert_changes::alerts(
-                self.audit.history(),
-                &decision.plans,
-                look.has_leader() && !look.cluster.service.is_out(),
-                why,
-            ));
-            published.halted = halted;
-            published.show_plans(&decision.plans, look.at_ms);
-            published.show_state(self.own_state(), self.audit.history(), &look);
-            published.non_members.clone_from(&self.audit.history().non_members);
-            published.service = look.cluster.service.clone();
-            published.last_round_at = Some(self.clock.now());
-            published.generation = generation;
-            published.show_nodes(&look);
-            published.blind = decision.blind;
+        self.publish(&look, &decision, generation, halted);
+        if has_new_id {
+            self.shared.check_in_now.notify_waiters();
         }
         let halted = self.shared.published.read().halted.is_some();
         self.carry_out(&decision.start, &look);
@@ -384,6 +371,27 @@ impl Driver {
         let open: Vec<_> = open.map(|plan| plan.kind).collect();
         self.shared.metrics.round_ended(took, &open, halted);
         decision
+    }
+
+    /// Publishes what a round saw and decided. `halted` is why the audit can't be written.
+    fn publish(&self, look: &Observation, decision: &Decision, generation: u64, halted: Option<String>) {
+        let history = self.audit.history();
+        let verdict = verdict_of(look, history, &decision.plans);
+        let mut published = self.shared.published.write();
+        let is_serving = look.has_leader() && !look.cluster.service.is_out();
+        let why = halted.as_deref().zip(self.halted_since_ms);
+        let mut alerts = alert_changes::alerts(history, &decision.plans, is_serving, why);
+        alerts.iter_mut().for_each(|alert| alert.incident = self.incident_ids.of(&alert.id));
+        alerts.extend(alert_changes::notices(&verdict, published.alerts.iter().flatten(), look.at_ms));
+        (published.alerts, published.verdict, published.halted) = (Some(alerts), Some(verdict), halted);
+        published.show_plans(&decision.plans, look.at_ms);
+        published.show_state(self.own_state(), history, look);
+        published.non_members.clone_from(&history.non_members);
+        published.service = look.cluster.service.clone();
+        published.last_round_at = Some(self.clock.now());
+        published.generation = generation;
+        published.show_nodes(look);
+        published.blind = decision.blind;
     }
 
     fn own_state(&self) -> DaemonState {
@@ -401,7 +409,7 @@ impl Driver {
         for (node, report) in look.reports().filter(|(node, _)| look.nodes[*node].startable) {
             let pid = report.status.pid;
             if exits.get(node).is_none_or(|(known, _)| *known != pid) {
-                let watcher = tokio::spawn(probes::wake_on_exit(pid, self.shared.clone())).abort_handle();
+                let watcher = tokio::spawn(check_ins::wake_on_exit(pid, self.shared.clone())).abort_handle();
                 exits.insert(node.clone(), (pid, watcher)).into_iter().for_each(|(_, old)| old.abort());
             }
         }
@@ -415,7 +423,7 @@ impl Driver {
         answers: &[DaemonCheckedIn],
     ) -> Result<(), RecoveryError> {
         let mut relayed: Vec<Holds> = answers.iter().map(DaemonCheckedIn::holds).collect();
-        relayed.extend(self.shared.published.read().probes.values().flatten().map(DaemonCheckedIn::holds));
+        relayed.extend(self.shared.published.read().answers.values().flatten().map(DaemonCheckedIn::holds));
         let reported = look.cluster.daemons().into_iter().map(|(daemon, _)| daemon.pause.clone());
         relayed.extend(reported.map(|pause| Holds { pause, ..Holds::default() }));
         for node in look.nodes.keys().filter(|node| look.report_of(node).is_none()) {
@@ -442,10 +450,10 @@ impl Driver {
                 why: format!("recovery daemon: {} ({})", plan.incident.kind, plan.id),
                 called_off: self.called_off.clone(),
             };
-            let mut span = self.traces.step(&plan.id, &step);
+            let (mut span, incident) = (self.traces.step(&plan.id, &step), self.incident_ids.of(&plan.id));
             let (executor, plan, cluster) = (self.executor.clone(), plan.clone(), look.cluster.clone());
             self.running.spawn(async move {
-                let scope = IncidentScope::new(&plan.id, span.as_ref());
+                let scope = IncidentScope::new(incident.as_ref().unwrap_or(&plan.id), span.as_ref());
                 let result = scope.run(executor.take(&step, &by, &sources, &cluster)).await;
                 if let (Some(span), Err(error)) = (&mut span, &result) {
                     span.fail(error.to_string());
@@ -486,6 +494,7 @@ impl Driver {
 
     /// Writes, counts, logs and publishes one record.
     fn write(&mut self, mut record: Record) -> Result<(), RecoveryError> {
+        record.incident = self.incident_ids.of(&record.id);
         record.trace_id = self.traces.trace_id(&record, self.audit.history());
         self.audit.write(record.clone())?;
         self.shared.metrics.take(&record);

@@ -177,7 +177,11 @@ async fn audit(
 
 async fn audit_of(State(api): State<Api>, Path(id): Path<String>) -> Response {
     let published = api.shared.published.read();
-    let records: Vec<&Record> = published.records.iter().filter(|record| record.id == id).collect();
+    let records: Vec<&Record> = published
+        .records
+        .iter()
+        .filter(|record| record.id == id || record.incident.as_ref() == Some(&id))
+        .collect();
     if records.is_empty() {
         return refuse(ErrorCode::UnknownFault, format!("no record of `{id}` is kept in memory"));
     }
@@ -224,7 +228,7 @@ async fn with_spread(api: &Api, part: HoldsPart, mut answer: serde_json::Value) 
     loop {
         let (relayed, daemons, can_relay) = {
             let published = api.shared.published.read();
-            let mut answers = published.probes.values().flatten();
+            let mut answers = published.answers.values().flatten();
             let can_relay = answers.any(|answer| !answer.checked_in.daemons.is_empty());
             (published.relaying(part).next().is_some(), published.other_daemons(part), can_relay)
         };

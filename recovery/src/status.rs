@@ -16,6 +16,7 @@ use api::witness::{DaemonState, HeldIncident};
 use jiff::Timestamp;
 use monitor_observe::Cause;
 use monitor_observe::cluster_view::ServiceHealth;
+use monitor_observe::verdict::Verdict;
 use parking_lot::RwLock;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -63,6 +64,8 @@ pub struct PublishedStatus {
     pub blind: bool,
     /// What operators may have to hear of; none before the first round.
     pub alerts: Option<Vec<Alert>>,
+    /// The headline and the next step that go with them.
+    pub verdict: Option<Verdict>,
     /// Receivers of alerts that can't be reached, with the reason.
     pub unreached: BTreeMap<String, String>,
     /// Configured nodes that are not members.
@@ -78,8 +81,8 @@ pub struct PublishedStatus {
     pub dry_run: bool,
     /// The other daemons by name, and until when each is remembered. They can be named while no node answers.
     pub daemons: BTreeMap<String, Instant>,
-    /// Each node's answer to the last probe; none if it gave none.
-    pub probes: BTreeMap<String, Option<DaemonCheckedIn>>,
+    /// Each node's answer to the last check-in; none if it gave none.
+    pub answers: BTreeMap<String, Option<DaemonCheckedIn>>,
     /// The notes of the check-in, with the time at which each was last true.
     pub notes: Vec<(IncidentNote, u64)>,
     /// The cluster that it looks after.
@@ -90,8 +93,8 @@ pub struct PublishedStatus {
     pub other_states: BTreeMap<String, DaemonState>,
     /// The name of its webhook.
     pub webhook: Option<String>,
-    /// The ids of the incidents that the webhook has heard of.
-    pub alerted: BTreeSet<String>,
+    /// The open alerts that the webhook has heard of.
+    pub alerted: Vec<Alert>,
 }
 
 impl PublishedStatus {
@@ -111,7 +114,9 @@ impl PublishedStatus {
     pub fn state(&self) -> DaemonState {
         let Some((mut state, at)) = self.round_state.clone() else { return DaemonState::default() };
         state.moved_leadership_ms = state.moved_leadership_ms.map(|ms| ms + at.elapsed().as_millis() as u64);
-        state.incidents.iter_mut().for_each(|held| held.alerted = self.alerted.contains(&held.id));
+        for held in &mut state.incidents {
+            held.alerted = self.alerted.iter().any(|alert| alert.is_about(held));
+        }
         // A daemon that can't write its audit opens no incident, so the others must not wait for its alert.
         state.webhook =
             self.webhook.clone().filter(|name| self.halted.is_none() && !self.unreached.contains_key(name));
@@ -120,7 +125,9 @@ impl PublishedStatus {
 
     /// Publishes the daemon's state after a round. `state` has what the round does not decide.
     pub fn show_state(&mut self, state: DaemonState, history: &IncidentHistory, look: &Observation) {
-        let confirmed = self.plans.iter().filter(|plan| history.open.contains_key(&plan.id) && !plan.is_over);
+        let lasting = self.plans.iter().filter(|plan| !plan.is_over);
+        let (confirmed, suspected): (Vec<_>, _) =
+            lasting.partition(|plan| history.open.contains_key(&plan.id));
         let held = |plan: &PlanView| {
             let instruction = if plan.needs_operator && plan.instruction.is_empty() {
                 &plan.why
@@ -128,7 +135,7 @@ impl PublishedStatus {
                 &plan.instruction
             };
             Some(HeldIncident {
-                id: plan.id.clone(),
+                id: plan.incident.clone(),
                 cause: plan.cause?.as_str().to_owned(),
                 nodes: plan.nodes.clone(),
                 evidence: one_line(plan.evidence.first()?, MAX_NOTE_CHARS - 1),
@@ -137,9 +144,15 @@ impl PublishedStatus {
                 alerted: false,
             })
         };
-        let incidents = confirmed.filter_map(held).take(MAX_NOTES).collect();
+        let named = |plan: &PlanView| {
+            let (id, cause) = (plan.incident.clone(), plan.cause?.as_str().to_owned());
+            Some(HeldIncident { id, cause, nodes: plan.nodes.clone(), ..HeldIncident::default() })
+        };
+        let incidents = confirmed.into_iter().filter_map(held).take(MAX_NOTES).collect();
+        let suspected = suspected.into_iter().filter_map(named).take(MAX_NOTES).collect();
         let moved_leadership_ms = history.moved_leadership_ms.map(|at_ms| look.at_ms.saturating_sub(at_ms));
-        self.round_state = Some((DaemonState { incidents, moved_leadership_ms, ..state }, Instant::now()));
+        self.round_state =
+            Some((DaemonState { incidents, suspected, moved_leadership_ms, ..state }, Instant::now()));
         let others = look.cluster.live_daemons().into_iter().filter(|daemon| daemon.id != self.check_in.id);
         self.other_states = others
             .filter_map(|daemon| Some((daemon.id.clone(), look.cluster.state_of(daemon)?.clone())))
@@ -147,8 +160,8 @@ impl PublishedStatus {
         self.cluster_id.clone_from(&history.cluster_id);
     }
 
-    /// Keeps a node's answer to a probe, and the daemons that it names.
-    pub fn note_probe(&mut self, node: &str, answer: Option<DaemonCheckedIn>) {
+    /// Keeps a node's answer to a check-in, and the daemons that it names.
+    pub fn note_check_in(&mut self, node: &str, answer: Option<DaemonCheckedIn>) {
         let now = Instant::now();
         let contacts = answer.iter().flat_map(|answer| &answer.checked_in.daemons);
         for other in contacts.filter(|other| other.check_in.id != self.check_in.id) {
@@ -159,7 +172,7 @@ impl PublishedStatus {
             }
         }
         self.daemons.retain(|_, until| *until > now);
-        self.probes.insert(node.to_owned(), answer);
+        self.answers.insert(node.to_owned(), answer);
     }
 
     /// The other daemons, each with whether it has confirmed the holds that `part` selects.
@@ -183,7 +196,7 @@ impl PublishedStatus {
             HoldsPart::Pause => Holds { take_overs: Vec::new(), ..self.holds.clone() },
             HoldsPart::TakeOvers => Holds { pause: RepairPause::default(), ..self.holds.clone() },
         };
-        self.probes.values().flatten().filter(move |answer| answer.holds().includes(&own))
+        self.answers.values().flatten().filter(move |answer| answer.holds().includes(&own))
     }
 
     fn retry_command(&self, plan: &PlanView) -> Option<String> {
@@ -251,7 +264,7 @@ pub struct Shared {
     pub wake: Notify,
     /// Makes the loop look every second for a while.
     pub suspicion: Notify,
-    /// Makes the probes check in at once.
+    /// Makes the daemon check in at once.
     pub check_in_now: Notify,
     pub metrics: Metrics,
 }

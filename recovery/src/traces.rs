@@ -12,9 +12,21 @@ use std::collections::BTreeMap;
 
 const INCIDENT_ID: &str = "holdfast.incident.id";
 
-/// The root span of each open incident, by its id.
+/// The trace of each open plan, by the plan's id.
 #[derive(Default)]
-pub(crate) struct RepairTraces(BTreeMap<String, Span>);
+pub(crate) struct RepairTraces(BTreeMap<String, RepairTrace>);
+
+struct RepairTrace {
+    root: Span,
+    /// It changes if another observer has made an id at the same time, so the root gets it last.
+    incident: String,
+}
+
+impl Drop for RepairTrace {
+    fn drop(&mut self) {
+        self.root.put(INCIDENT_ID, std::mem::take(&mut self.incident));
+    }
+}
 
 impl std::fmt::Debug for RepairTraces {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -32,19 +44,24 @@ impl RepairTraces {
             };
             let root = Export::installed().tracer().begin_rare("recovery.repair")?;
             let root = root
-                .with(INCIDENT_ID, record.id.clone())
+                .with("holdfast.repair.id", record.id.clone())
                 .with("holdfast.incident.kind", kind.as_str())
                 .with("holdfast.node.id", record.nodes.join(","));
-            self.0.insert(record.id.clone(), root);
+            self.0.insert(record.id.clone(), RepairTrace { root, incident: String::new() });
         }
-        self.0.get(&record.id).map(|root| root.context().trace.to_string())
+        let trace = self.0.get_mut(&record.id)?;
+        record.incident.as_ref().unwrap_or(&record.id).clone_into(&mut trace.incident);
+        Some(trace.root.context().trace.to_string())
     }
 
     /// Calls `log` so that its lines name the record's incident and trace.
     pub(crate) fn log(&self, record: &Record, log: impl FnOnce()) {
         match record.id.as_str() {
             DAEMON => log(),
-            id => IncidentScope::new(id, self.0.get(id)).call(log),
+            id => {
+                let root = self.0.get(id).map(|trace| &trace.root);
+                IncidentScope::new(record.incident.as_deref().unwrap_or(id), root).call(log)
+            }
         }
     }
 
@@ -56,7 +73,7 @@ impl RepairTraces {
             _ => None,
         };
         drop(event.map(|span| span.with("holdfast.incident.detail", record.detail.clone())));
-        if let Some(root) = self.0.get_mut(&record.id) {
+        if let Some(RepairTrace { root, .. }) = self.0.get_mut(&record.id) {
             if let Some(outcome @ (Outcome::Repaired | Outcome::Gone)) = record.outcome {
                 root.put("holdfast.repair.outcome", outcome.as_str());
             } else if record.phase == Phase::NeedsPerson {
@@ -67,9 +84,9 @@ impl RepairTraces {
     }
 
     fn child(&self, id: &str, name: &'static str) -> Option<Span> {
-        let span =
-            Export::installed().tracer().span(name, SpanKind::Internal, self.0.get(id)?.context().into())?;
-        Some(span.with(INCIDENT_ID, id.to_owned()))
+        let RepairTrace { root, incident } = self.0.get(id)?;
+        let span = Export::installed().tracer().span(name, SpanKind::Internal, root.context().into())?;
+        Some(span.with(INCIDENT_ID, incident.clone()))
     }
 
     /// The span of a step of this incident's repair.

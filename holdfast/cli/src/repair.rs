@@ -162,6 +162,7 @@ impl DaemonArgs {
         let Plans { plans } = self.ask(Method::GET, "/api/plans", None).await?;
         let is_meant = |plan: &Plan| {
             plan.id.to_lowercase().starts_with(&fault.to_lowercase())
+                || plan.incident.as_deref() == Some(fault)
                 || plan.nodes.iter().any(|node| node == fault)
         };
         let mut meant: Vec<Plan> = plans.into_iter().filter(is_meant).collect();

@@ -7,9 +7,9 @@ use crate::{CliError, ClusterArgs, print};
 use client::http::Access;
 use monitor_observe::detectors::Limits;
 use monitor_observe::observer::Round;
-use monitor_observe::verdict::Verdict;
+use monitor_observe::verdict::{MonitorAnswer, Verdict};
 use monitor_observe::{Observer, Scraper, Severity};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -17,8 +17,6 @@ const DEFAULT_MONITOR: &str = "http://127.0.0.1:8090";
 const TOKEN_FILE_VARIABLE: &str = "HOLDFAST_MONITOR_TOKEN_FILE";
 /// How long the monitor, or a node, may take to answer.
 const ANSWER_LIMIT: Duration = Duration::from_secs(1);
-/// An older verdict of the monitor is not used.
-const MAX_AGE_MS: u64 = 10_000;
 /// Between two rounds of a command's own look.
 const ROUND: Duration = Duration::from_millis(500);
 
@@ -43,18 +41,6 @@ pub struct SourcedVerdict {
     /// Why it is not the monitor's.
     #[serde(skip_serializing_if = "Option::is_none")]
     monitor_error: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct MonitorAnswer {
-    #[serde(flatten)]
-    verdict: Verdict,
-    #[serde(default)]
-    cluster_ids: Vec<String>,
-    #[serde(default)]
-    addresses: Vec<String>,
-    #[serde(default)]
-    age_ms: u64,
 }
 
 impl VerdictArgs {
@@ -88,17 +74,8 @@ impl VerdictArgs {
         }
         let answer: MonitorAnswer =
             client::body::json(response).await.map_err(|_| failed("gives no verdict".into()))?;
-        let is_this_cluster = match ids.is_empty() || answer.cluster_ids.is_empty() {
-            true => answer.addresses.iter().any(|address| addresses.contains(address)),
-            false => answer.cluster_ids.iter().any(|id| ids.contains(id)),
-        };
-        match () {
-            () if !is_this_cluster => Err(failed("is not known to watch this cluster".into())),
-            () if answer.age_ms > MAX_AGE_MS => {
-                Err(failed(format!("last looked {} s ago", answer.age_ms / 1_000)))
-            }
-            () => Ok(SourcedVerdict { verdict: answer.verdict, source: "monitor", monitor_error: None }),
-        }
+        let verdict = answer.verdict_on(ids, addresses).map_err(failed)?;
+        Ok(SourcedVerdict { verdict, source: "monitor", monitor_error: None })
     }
 }
 

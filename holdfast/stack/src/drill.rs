@@ -11,10 +11,11 @@ use crate::process::ProcessRef;
 use crate::record::Record;
 use crate::{Error, damage, data_dir, wait};
 use api::ErrorCode;
-use api::cluster::{Report, Role};
+use api::cluster::{Maintenance, Report, Role};
 use api::task::{NewTask, TaskRecord};
 use client::{Client, Repeat};
 use jiff::Timestamp;
+use monitor_observe::daemon_api::{AuditRecord, DaemonHealth, Plan, Plans};
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -109,22 +110,6 @@ impl std::fmt::Display for DrillReport {
 }
 
 #[derive(Deserialize)]
-struct Audit {
-    records: Vec<AuditRecord>,
-}
-
-#[derive(Deserialize)]
-struct AuditRecord {
-    at: Timestamp,
-    id: String,
-    phase: String,
-    detail: String,
-    kind: Option<String>,
-    #[serde(default)]
-    nodes: Vec<String>,
-}
-
-#[derive(Deserialize)]
 struct Incidents {
     incidents: Vec<Incident>,
 }
@@ -180,7 +165,7 @@ pub async fn run(data: &Path, fault: Fault) -> Result<DrillReport, Error> {
     let acknowledged = writers.finish().await.acknowledged;
 
     let records = drill.audit(&leader, began).await.unwrap_or_default();
-    let seen = records.iter().find(|record| record.kind.as_deref() == Some(fault.kind()));
+    let seen = records.iter().find(|record| record.kind == fault.kind());
     let incident = drill.settled_incident(&leader, began, repaired.is_ok()).await;
     // A fault that comes back at once continues the earlier incident.
     let found_at = incident
@@ -188,7 +173,7 @@ pub async fn run(data: &Path, fault: Fault) -> Result<DrillReport, Error> {
         .flat_map(|one| [Some(one.detected_at), one.ended_at])
         .flatten()
         .find(|at| *at >= began);
-    let detected = seen.map(|seen| seen.at).into_iter().chain(found_at).min();
+    let detected = seen.and_then(AuditRecord::time).into_iter().chain(found_at).min();
     let steps: Vec<_> = records.iter().filter(|record| record.phase == "intent").collect();
     let incident_url = incident.map(|one| record.layout.monitor_url(&format!("/incidents/{}", one.id)));
     let seconds = |at: Timestamp| at.duration_since(began).as_secs_f64();
@@ -236,21 +221,20 @@ fn suitable_stack(data: &Path, fault: Fault) -> Result<Record, Error> {
 impl Drill<'_> {
     /// Refuses at once if waiting would not make the stack healthy.
     async fn refuse_if_unfit(&self) -> Result<(), Error> {
-        let get = async |url: String| wait::get::<Value>(&self.http, &url).await.unwrap_or_default();
-        if get(self.layout.recovery_url("/api/health")).await["brake"].is_string() {
+        let health = wait::get::<DaemonHealth>(&self.http, &self.layout.recovery_url("/api/health")).await;
+        if health.is_ok_and(|health| health.brake.is_some()) {
             return Err(Error::Setting(
                 "automatic repair is paused; first run: holdfast repair resume".into(),
             ));
         }
-        if get(self.layout.node_places()[0].url("/api/maintenance")).await["enabled"] == true {
+        let url = self.layout.node_places()[0].url("/api/maintenance");
+        if wait::get::<Maintenance>(&self.http, &url).await.is_ok_and(|maintenance| maintenance.enabled) {
             return Err(Error::Setting("maintenance is on; first run: holdfast maintenance disable".into()));
         }
-        let plans = get(self.layout.recovery_url("/api/plans")).await;
-        let stays_down = |plan: &&Value| {
-            plan["kind"] == "process_crash" && (plan["needs_operator"] == true || plan["cause"] == "stopped")
+        let stays_down = |plan: &Plan| {
+            plan.kind == "process_crash" && (plan.needs_operator || plan.cause.as_deref() == Some("stopped"))
         };
-        if let Some(plan) = plans["plans"].as_array().into_iter().flatten().find(stays_down) {
-            let why = plan["why"].as_str().unwrap_or_default();
+        if let Some(Plan { why, .. }) = self.plans().await.into_iter().flatten().find(stays_down) {
             return Err(Error::Setting(format!("a drill needs a healthy stack, but: {why}")));
         }
         Ok(())
@@ -283,12 +267,16 @@ impl Drill<'_> {
                 role => return Err(format!("{} is {role}", node.id)),
             }
         }
-        let plans: Value = wait::get(&self.http, &self.layout.recovery_url("/api/plans")).await?;
-        let is_repair = |plan: &&Value| plan["standing"] == "allowed" || plan["standing"] == "verifying";
-        if let Some(plan) = plans["plans"].as_array().into_iter().flatten().find(is_repair) {
-            return Err(format!("a repair is under way: {}", plan["why"]));
+        let is_repair = |plan: &Plan| plan.standing == "allowed" || plan.standing == "verifying";
+        if let Some(plan) = self.plans().await?.into_iter().find(is_repair) {
+            return Err(format!("a repair is under way: {}", plan.why));
         }
         leader
+    }
+
+    async fn plans(&self) -> Result<Vec<Plan>, String> {
+        let Plans { plans } = wait::get(&self.http, &self.layout.recovery_url("/api/plans")).await?;
+        Ok(plans)
     }
 
     /// Returns when the fault began.
@@ -334,9 +322,11 @@ impl Drill<'_> {
 
     /// What the recovery daemon has recorded about the node since `began`, oldest first.
     async fn audit(&self, node: &NodePlace, began: Timestamp) -> Result<Vec<AuditRecord>, String> {
-        let Audit { mut records } = wait::get(&self.http, &self.layout.recovery_url("/api/audit")).await?;
+        let answer: Value = wait::get(&self.http, &self.layout.recovery_url("/api/audit")).await?;
+        let mut records = AuditRecord::all(&answer);
         records.retain(|record| {
-            record.at.as_millisecond() >= began.as_millisecond() && record.nodes.contains(&node.id)
+            let is_recent = record.time().is_some_and(|at| at.as_millisecond() >= began.as_millisecond());
+            is_recent && record.nodes.contains(&node.id)
         });
         Ok(records)
     }
@@ -378,7 +368,7 @@ impl Drill<'_> {
     async fn await_repair(&self, node: &NodePlace, began: Timestamp) -> Result<Timestamp, Error> {
         let repair = wait::until("the repair", REPAIR_LIMIT, || async {
             let mut records = self.audit(node, began).await?;
-            records.retain(|record| record.kind.as_deref() == Some(self.fault.kind()));
+            records.retain(|record| record.kind == self.fault.kind());
             if let Some(last) = records.last().filter(|last| last.phase == "needs_person") {
                 let (why, id) = (&last.detail, &last.id);
                 return Ok(Err(Error::Setting(format!(

@@ -243,6 +243,9 @@ pub struct ClusterView {
     /// Why automatic repair is paused. While no node reports, it is what they said last.
     #[serde(skip)]
     pub repair_pause: Option<String>,
+    /// By how many milliseconds each node's clock was set since this observer first saw the node's process.
+    #[serde(skip)]
+    pub clock_steps: BTreeMap<String, i64>,
     /// When the observer's own token expires.
     #[serde(skip)]
     pub token_expires_at: Option<Timestamp>,
@@ -331,6 +334,7 @@ impl ClusterView {
             secure: false,
             daemon_error: None,
             repair_pause: None,
+            clock_steps: memory.clock_steps(&nodes),
             token_expires_at: None,
             nodes,
             leader,

@@ -5,7 +5,7 @@
 
 use crate::cause::{Cause, Place};
 use crate::cluster_view::ClusterView;
-use crate::finding::{Finding, Severity};
+use crate::finding::{Finding, Severity, overlap};
 use crate::report::seconds_between;
 use jiff::Timestamp;
 use std::collections::BTreeMap;
@@ -32,10 +32,6 @@ pub(crate) struct Continuity {
     known: Vec<KnownFinding>,
     /// Since when each incident of a daemon, by its id, matches no finding.
     unmatched: BTreeMap<String, Timestamp>,
-}
-
-fn overlap(a: &[String], b: &[String]) -> bool {
-    a == b || a.iter().any(|node| b.contains(node))
 }
 
 impl Continuity {

@@ -1,10 +1,13 @@
-//! PURE. What the recovery daemon's API says of the daemon and of its plans, as the monitor and the command read it.
+//! PURE. What the recovery daemon's API says of the daemon, its plans and its audit, as the monitor and the commands
+//! read it.
 //!
 //! A field that an earlier release does not send has its default.
 
 use crate::cluster_view::ServiceHealth;
+use crate::report::shorten;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// `GET /api/health`.
@@ -51,6 +54,8 @@ pub struct Plans {
 #[serde(default)]
 pub struct Plan {
     pub id: String,
+    /// The id of its incident, which may span several plans.
+    pub incident: Option<String>,
     pub kind: String,
     pub cause: Option<String>,
     pub nodes: Vec<String>,
@@ -76,5 +81,100 @@ impl Plan {
             Some((reason, _)) => reason.trim_end_matches(['.', ' ']),
             None => crate::sentences::reason_in(&self.why),
         }
+    }
+}
+
+/// Lines of evidence that are kept of one record.
+const SHOWN_EVIDENCE: usize = 8;
+
+/// A record of `GET /api/audit`, as far as it is shown.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AuditRecord {
+    /// When, as it wrote it.
+    pub at: String,
+    pub id: String,
+    /// The incident's id; empty from an earlier release.
+    pub incident: String,
+    /// The trace of the repair; empty if none was exported.
+    pub trace_id: String,
+    /// The kind of fault.
+    pub kind: String,
+    /// The nodes it concerns.
+    pub nodes: Vec<String>,
+    /// Which phase of a repair.
+    pub phase: String,
+    pub outcome: String,
+    /// Whether the brake was put on or taken off, if the record is about the brake.
+    pub on: Option<bool>,
+    /// The cause; empty from an earlier release.
+    pub cause: String,
+    /// Who gave the order.
+    pub by: String,
+    pub detail: String,
+    pub evidence: Vec<String>,
+    /// Milliseconds from first sight to the end.
+    pub took_ms: Option<u64>,
+}
+
+fn text(value: &Value, key: &str, most: usize) -> String {
+    match value.get(key) {
+        None | Some(Value::Null) => String::new(),
+        Some(Value::String(text)) => shorten(text, most),
+        Some(other) => shorten(&other.to_string(), most),
+    }
+}
+
+fn texts(value: &Value, key: &str, most: usize, each: usize) -> Vec<String> {
+    let list = value.get(key).and_then(Value::as_array).into_iter().flatten();
+    list.filter_map(Value::as_str).take(most).map(|t| shorten(t, each)).collect()
+}
+
+impl AuditRecord {
+    /// Takes from a record what is shown; what is missing is empty.
+    pub fn read(value: &Value) -> Self {
+        AuditRecord {
+            at: text(value, "at", 40),
+            id: text(value, "id", 128),
+            incident: text(value, "incident", 1_000),
+            trace_id: text(value, "trace_id", 32),
+            kind: text(value, "kind", 40),
+            nodes: texts(value, "nodes", 16, 80),
+            phase: text(value, "phase", 40),
+            outcome: text(value, "outcome", 40),
+            on: value.get("on").and_then(Value::as_bool),
+            cause: text(value, "cause", 40),
+            by: text(value, "by", 128),
+            detail: text(value, "detail", 1_000),
+            evidence: texts(value, "evidence", SHOWN_EVIDENCE, 300),
+            took_ms: value.get("took_ms").and_then(Value::as_u64),
+        }
+    }
+
+    /// Reads the records of an answer, the oldest first.
+    pub fn all(answer: &Value) -> Vec<Self> {
+        answer["records"].as_array().into_iter().flatten().map(AuditRecord::read).collect()
+    }
+
+    pub fn time(&self) -> Option<Timestamp> {
+        self.at.parse().ok()
+    }
+
+    /// False if it is about the daemon itself.
+    pub fn is_of_fault(&self) -> bool {
+        !matches!(self.id.as_str(), "" | "daemon")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn what_is_missing_in_a_record_is_empty() {
+        let record = AuditRecord::read(&json!({"at": "yesterday", "nodes": [1, "a"], "phase": "outcome"}));
+        assert_eq!(record.nodes, ["a"]);
+        assert!(record.time().is_none());
+        assert_eq!(AuditRecord::read(&json!(7)).phase, "");
     }
 }

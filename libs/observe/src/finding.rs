@@ -234,3 +234,8 @@ impl Finding {
         (self.kind, nodes)
     }
 }
+
+/// Whether two lists of nodes share one, or are both empty and so about the whole cluster.
+pub fn overlap(a: &[String], b: &[String]) -> bool {
+    a == b || a.iter().any(|node| b.contains(node))
+}

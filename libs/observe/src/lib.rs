@@ -20,6 +20,7 @@ pub mod events;
 pub mod finding;
 #[cfg(any(test, feature = "fixture"))]
 pub mod fixture;
+pub mod incident_id;
 pub mod observer;
 mod probe;
 pub mod report;

@@ -117,8 +117,6 @@ impl Observer {
         self.continuity.carry_over(&view, &mut found);
         self.continuity.adopt(&view, &mut found, is_first_look);
         let mut incidents = diagnose_for_people(&view, found);
-        incidents
-            .sort_by_key(|incident| std::cmp::Reverse((incident.stops_service, incident.finding.severity)));
         if view.service.is_out() {
             view.advice = crate::verdict::next_step(&view, &incidents).unwrap_or_default();
         }

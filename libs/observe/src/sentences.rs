@@ -2,6 +2,7 @@
 //! the words that are matched here must not change where they are written.
 
 use crate::Cause;
+use crate::cluster_view::ServiceState;
 use crate::finding::{
     APPLIED_NOTHING, CLUSTER_REPLACED, IN_ONE_WRITE, NO_LEADER, NOT_TURNED, OPERATION_OVERDUE, RUNS_FOR,
     STOPPED_ON_PURPOSE,
@@ -46,6 +47,16 @@ pub(crate) fn lacks_any_worker(why: &str) -> bool {
 /// Whether a line of a node's log says that it has repaired itself. The line's fields say what it did.
 pub fn is_self_repair(message: &str) -> bool {
     message == "this node repaired itself"
+}
+
+/// The state of the service that a stored headline begins with.
+pub fn state_in(headline: &str) -> Option<ServiceState> {
+    ServiceState::ALL.into_iter().find(|state| headline.starts_with(state.title()))
+}
+
+/// Whether a stored line of a timeline says that a repair succeeded.
+pub fn is_repaired(line: &str) -> bool {
+    line.starts_with("Repaired")
 }
 
 /// The reason with which a daemon's status begins. What follows the first sentence is the instruction.

@@ -7,6 +7,9 @@ use crate::finding::{Finding, Severity};
 use crate::observer::Round;
 use serde::{Deserialize, Serialize};
 
+/// An older verdict of the monitor is not used.
+const MAX_AGE_MS: u64 = 10_000;
+
 /// The part of the monitor's `/api/incidents` that a command shows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verdict {
@@ -18,10 +21,39 @@ pub struct Verdict {
     pub next_step: Option<String>,
 }
 
+/// The monitor's `/api/incidents`: its verdict, and what tells whether that can be used.
+#[derive(Debug, Deserialize)]
+pub struct MonitorAnswer {
+    #[serde(flatten)]
+    verdict: Verdict,
+    #[serde(default)]
+    cluster_ids: Vec<String>,
+    #[serde(default)]
+    addresses: Vec<String>,
+    #[serde(default)]
+    age_ms: u64,
+}
+
+impl MonitorAnswer {
+    /// The verdict, if it is fresh and on a cluster with one of these ids or, where none is known, these addresses.
+    /// An error completes a sentence that begins with "the monitor".
+    pub fn verdict_on(self, ids: &[String], addresses: &[String]) -> Result<Verdict, String> {
+        let is_this_cluster = match ids.is_empty() || self.cluster_ids.is_empty() {
+            true => self.addresses.iter().any(|address| addresses.contains(address)),
+            false => self.cluster_ids.iter().any(|id| ids.contains(id)),
+        };
+        match () {
+            () if !is_this_cluster => Err("is not known to watch this cluster".into()),
+            () if self.age_ms > MAX_AGE_MS => Err(format!("last looked {} s ago", self.age_ms / 1_000)),
+            () => Ok(self.verdict),
+        }
+    }
+}
+
 /// An [`Incident`] as any release of the monitor reports it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IncidentSummary {
-    /// The id of the monitor's record, or else of the first daemon that confirmed it.
+    /// None if neither a monitor nor a recovery daemon has seen the incident.
     pub id: Option<String>,
     pub cause: String,
     pub nodes: Vec<String>,
@@ -36,12 +68,7 @@ pub struct IncidentSummary {
 impl Verdict {
     /// The verdict of an observer that keeps no records.
     pub fn of(round: &Round) -> Verdict {
-        let id_of = |finding: &Finding| {
-            let held = round.view.held_incidents().into_iter().map(|(_, held)| held);
-            let same =
-                held.filter(|held| held.cause == finding.cause.as_str() && held.nodes == finding.nodes);
-            same.map(|held| &held.id).min().cloned()
-        };
+        let id_of = |finding: &Finding| round.view.daemons_id(finding.cause, &finding.nodes).cloned();
         Verdict::new(&round.view, &round.incidents, id_of)
     }
 
@@ -85,7 +112,10 @@ impl Verdict {
 /// The step that is most likely to restore service. `incidents` has the gravest first.
 pub fn next_step(view: &ClusterView, incidents: &[Incident]) -> Option<String> {
     let first = incidents.iter().find(|incident| incident.needs_operator);
-    let outage = first.filter(|incident| incident.stops_service).map(|incident| &incident.finding);
+    // An outage that waits for a daemon comes first as soon as no daemon is known to run.
+    let is_unwatched = incidents.iter().any(|incident| incident.finding.cause == Cause::RecoveryDown);
+    let outage = incidents.iter().find(|incident| incident.needs_operator || is_unwatched);
+    let outage = outage.filter(|incident| incident.stops_service).map(|incident| &incident.finding);
     // A daemon restarts dead and hung nodes by itself, and checks first that they would start.
     let missing_daemon = incidents.iter().find(|daemon| {
         outage.is_some_and(|outage| {

@@ -22,7 +22,7 @@ use api::divergence::Divergence;
 use availability::ServiceSpan;
 use jiff::{SignedDuration, Timestamp};
 use monitor_observe::cause::Place;
-use monitor_observe::{Cause, FaultKind, Finding, Severity};
+use monitor_observe::{Cause, FaultKind, Finding, Severity, incident_id};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -47,7 +47,7 @@ pub enum IncidentOutcome {
 /// One cause, from its first sign to its end.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct IncidentRecord {
-    /// Its name in addresses. It never changes.
+    /// Its id, here and in the daemons' audits. It never changes.
     pub id: String,
     /// The family of its cause.
     pub kind: FaultKind,
@@ -71,7 +71,7 @@ pub struct IncidentRecord {
     pub evidence: Vec<String>,
     /// What an operator was told to do; none if no operator was needed.
     pub instruction: Option<String>,
-    /// Its ids in the daemon's audit.
+    /// Its other ids in the daemons' audits: those of its repairs, and any that a daemon made at the same time.
     pub repair_ids: Vec<String>,
     /// The records that differed, as each node saved them before its repair.
     pub divergences: Vec<Divergence>,
@@ -97,9 +97,8 @@ impl IncidentRecord {
     /// An ongoing incident that was confirmed at `detected_at`.
     pub fn new(finding: &Finding, detected_at: Timestamp) -> Self {
         let (kind, nodes) = finding.key();
-        let who = if nodes.is_empty() { "cluster".to_owned() } else { nodes.join("+") };
         let mut record = IncidentRecord {
-            id: format!("{kind}-{who}-{}", finding.since.as_millisecond()),
+            id: incident_id::new(kind, &nodes, finding.since.as_millisecond()),
             kind,
             cause: None,
             title: String::new(),
@@ -157,6 +156,13 @@ impl IncidentRecord {
     /// Whether this is its own id or one of the daemon's.
     pub fn has_id(&self, id: &str) -> bool {
         self.id == id || self.repair_ids.iter().any(|own| own == id)
+    }
+
+    /// Lets a daemon's id for the incident or its repair lead to this record.
+    fn add_id(&mut self, id: &str) {
+        if !id.is_empty() && !self.has_id(id) {
+            self.repair_ids.push(id.to_owned());
+        }
     }
 
     /// The time that its charts and log lines cover.

@@ -148,7 +148,7 @@ impl Recorder {
         self.refusals.take(snapshot);
         self.entries.extend(inputs.actions);
         for incident in round.incidents.iter().filter(|incident| incident.finding.severity > Severity::Info) {
-            self.take_incident(incident, round, inputs.daemon.is_some());
+            self.take_incident(incident, round, inputs.daemon);
         }
         self.take_repairs(snapshot, inputs.daemon, &inputs.lines);
         inputs.divergences.into_iter().for_each(|divergence| self.take_divergence(divergence));
@@ -224,8 +224,17 @@ impl Recorder {
         self.tracked.iter().all(|tracked| !tracked.record.impact.outages.contains(&from)).then_some(from)
     }
 
-    pub(super) fn open(&mut self, finding: &Finding, at: Timestamp) -> usize {
+    /// Whether no record has this id of a daemon's. One that outlives its incident must not name the next.
+    pub(super) fn is_unused(&self, id: &str) -> bool {
+        !id.is_empty() && self.tracked.iter().all(|tracked| !tracked.record.has_id(id))
+    }
+
+    /// Opens a record, under the id that a daemon has for the incident if it has one.
+    pub(super) fn open(&mut self, finding: &Finding, at: Timestamp, daemons_id: Option<&String>) -> usize {
         let mut record = IncidentRecord::new(finding, at);
+        if let Some(id) = daemons_id.filter(|id| self.is_unused(id)) {
+            record.id.clone_from(id);
+        }
         if self.tracked.iter().any(|other| other.record.id == record.id) {
             record.id = format!("{}-{}", record.id, self.tracked.len());
         }
@@ -239,8 +248,10 @@ impl Recorder {
         self.tracked.len() - 1
     }
 
-    fn take_incident(&mut self, incident: &Incident, round: &Round, has_audit: bool) {
-        let (finding, at) = (&incident.finding, round.view.at);
+    fn take_incident(&mut self, incident: &Incident, round: &Round, daemon: Option<&Daemon>) {
+        let (finding, at, has_audit) = (&incident.finding, round.view.at, daemon.is_some());
+        let daemons_id =
+            round.view.daemons_id(finding.cause, &finding.nodes).or_else(|| daemon?.id_of(finding));
         let is_exactly = |tracked: &TrackedIncident, finding: &Finding| {
             tracked.record.cause == Some(finding.cause) && tracked.record.covers(finding)
         };
@@ -255,7 +266,10 @@ impl Recorder {
             .filter(|(_, tracked)| tracked.is_continued_by(finding) && is_free(tracked));
         let place =
             candidates.max_by_key(|(_, tracked)| is_exactly(tracked, finding)).map(|(place, _)| place);
-        let place = place.unwrap_or_else(|| self.open(finding, at));
+        let place = place.unwrap_or_else(|| self.open(finding, at, daemons_id));
+        if let Some(id) = daemons_id.filter(|id| self.is_unused(id)) {
+            self.tracked[place].record.add_id(id);
+        }
         let tracked = &mut self.tracked[place];
         tracked.seen_at = at;
         if incident.stops_service {
@@ -309,8 +323,11 @@ impl Recorder {
             if !is_charged && outage.to.duration_since(outage.from) >= NOTABLE {
                 let evidence =
                     vec!["no task was accepted, and that ended before a cause was confirmed".into()];
-                let place = self
-                    .open(&Finding::first_seen(Cause::Unknown, Vec::new(), evidence, outage.from), outage.to);
+                let place = self.open(
+                    &Finding::first_seen(Cause::Unknown, Vec::new(), evidence, outage.from),
+                    outage.to,
+                    None,
+                );
                 self.tracked[place].record.end(outage.to, IncidentOutcome::Resolved);
             }
         }

@@ -3,8 +3,9 @@
 
 use super::{EntryKind, IncidentOutcome, MARGIN, NodeLine, Recorder, TimelineEntry};
 use crate::pages::capital;
-use crate::pages::daemon::{AuditRecord, Daemon};
+use crate::pages::daemon::Daemon;
 use jiff::{SignedDuration, Timestamp};
+use monitor_observe::daemon_api::AuditRecord;
 use monitor_observe::{Cause, ClusterView, FaultKind, Finding};
 use std::collections::BTreeSet;
 
@@ -59,7 +60,7 @@ impl Recorder {
         let crashes = notes.filter(|note| note.repairing && note.cause == Cause::Crashed.as_str());
         let crashes =
             crashes.map(|note| (Cause::Crashed, &note.nodes, "the recovery daemon found its process gone"));
-        // A note also tells of a moment's silence, so a hang needs the confirmation of the node's own daemon.
+        // A daemon writes a note after one missed answer. A hang counts only once the node's own daemon confirms it.
         let hangs = snapshot.held_incidents().into_iter().filter(|(daemon, held)| {
             held.cause == Cause::Hung.as_str() && held.nodes.iter().all(|node| snapshot.guards(daemon, node))
         });
@@ -75,7 +76,8 @@ impl Recorder {
             });
             if !noted {
                 let together = self.find(&Finding { since: snapshot.at - TOGETHER, ..finding.clone() });
-                let place = together.unwrap_or_else(|| self.open(&finding, snapshot.at));
+                let place = together
+                    .unwrap_or_else(|| self.open(&finding, snapshot.at, snapshot.daemons_id(cause, nodes)));
                 self.tracked[place].record.add_nodes(&finding);
             }
         }
@@ -101,11 +103,12 @@ impl Recorder {
             .iter()
             .rposition(|tracked| tracked.record.has_id(&audited.id))
             .or_else(|| self.find(&finding));
-        let Some(place) = known.or_else(|| opens.then(|| self.open(&finding, entry.at))) else { return };
+        let open = || self.open(&finding, entry.at, Some(&audited.incident));
+        let Some(place) = known.or_else(|| opens.then(open)) else { return };
+        let other_id = Some(&audited.incident).filter(|id| self.is_unused(id));
         let record = &mut self.tracked[place].record;
-        if audited.is_of_fault() && !record.has_id(&audited.id) {
-            record.repair_ids.push(audited.id.clone());
-        }
+        let ids = other_id.into_iter().chain(audited.is_of_fault().then_some(&audited.id));
+        ids.for_each(|id| record.add_id(id));
         record.add_nodes(&finding);
         record.started_at = record.started_at.min(since);
         record.detected_at = record.detected_at.min(entry.at);
@@ -142,7 +145,7 @@ impl Recorder {
         });
         let place = match (self.find(&finding), other) {
             (None, Some(other)) => return self.entries.push(entry.of(other)),
-            (place, _) => place.unwrap_or_else(|| self.open(&finding, line.at)),
+            (place, _) => place.unwrap_or_else(|| self.open(&finding, line.at, None)),
         };
         let record = &mut self.tracked[place].record;
         record.end(line.at, IncidentOutcome::SelfRepaired);

@@ -1,8 +1,9 @@
 use super::*;
 use crate::history::{History, Record, Settings};
-use crate::pages::daemon::{AuditRecord, Daemon};
+use crate::pages::daemon::Daemon;
 use api::service::Reason;
 use monitor_observe::Observer;
+use monitor_observe::daemon_api::AuditRecord;
 use monitor_observe::detectors::Limits;
 use monitor_observe::fixture::Answers;
 use monitor_observe::fixture::reports::after;
@@ -236,4 +237,26 @@ async fn a_link_that_fails_again_continues_its_record() {
     }
     watch.rounds(30, |_| {});
     assert_eq!(watch.summary(), ["Network partition on node-3: Resolved, 0"]);
+}
+
+#[tokio::test]
+async fn a_record_takes_the_id_of_a_daemon_that_saw_the_incident_first_and_knows_a_later_one() {
+    let crashed = |id: &'static str| {
+        move |answers: &mut Answers| {
+            answers.kill(1);
+            let held = json!({"suspected": [{"id": id, "cause": "unreachable", "nodes": ["node-1"]}]});
+            answers.0[1].witness = serde_json::from_value(json!({"daemons": {"d": held}})).unwrap();
+            let check_in = api::service::CheckIn { id: "d".into(), ..Default::default() };
+            answers.service(2).daemons.push(api::service::DaemonContact { check_in, age_ms: 0 });
+        }
+    };
+    let mut watch = Watch::start().await;
+    watch.rounds(4, crashed("first"));
+    assert_eq!(watch.recorder.records()[0].id, "first");
+    watch.rounds(20, |_| {});
+    watch.rounds(4, crashed("first"));
+    watch.rounds(4, crashed("later"));
+    let again = watch.recorder.records().remove(0);
+    assert!(again.id.starts_with("process_crash-node-1-"), "{again:?}");
+    assert_eq!(again.repair_ids, ["later"]);
 }

@@ -1,40 +1,12 @@
 //! PURE. What the recovery daemon says of itself, and how that is shown.
 
 use super::{PageModel, button};
-use jiff::Timestamp;
-use monitor_observe::daemon_api::{DaemonHealth, Plan};
+use monitor_observe::daemon_api::{AuditRecord, DaemonHealth, Plan};
 use monitor_observe::report::shorten;
-use serde_json::Value;
+use monitor_observe::{Finding, incident_id};
 use web::fragments::{Command, Mark, Recovery, Tone};
 
 const PAUSED: &str = "Automatic repair is paused";
-/// Evidence of one record or plan.
-const SHOWN_EVIDENCE: usize = 8;
-
-/// A record of the recovery daemon's audit, as far as it is shown.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AuditRecord {
-    /// When, as it wrote it.
-    pub at: String,
-    pub id: String,
-    /// The kind of fault.
-    pub kind: String,
-    /// The nodes it concerns.
-    pub nodes: Vec<String>,
-    /// Which phase of a repair.
-    pub phase: String,
-    pub outcome: String,
-    /// Whether the brake was put on or taken off, if the record is about the brake.
-    pub on: Option<bool>,
-    /// The cause; empty from an earlier release.
-    pub cause: String,
-    /// Who gave the order.
-    pub by: String,
-    pub detail: String,
-    pub evidence: Vec<String>,
-    /// Milliseconds from first sight to the end.
-    pub took_ms: Option<u64>,
-}
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Daemon {
@@ -46,6 +18,17 @@ pub struct Daemon {
     pub standing: Result<DaemonHealth, String>,
 }
 
+impl Daemon {
+    /// Its id for an incident. Unlike its check-ins, its plans can be read while no node answers.
+    pub fn id_of(&self, finding: &Finding) -> Option<&String> {
+        let is_same = |plan: &&Plan| {
+            let cause = plan.cause.as_deref().unwrap_or_default();
+            incident_id::is_same(finding.cause, &finding.nodes, cause, &plan.nodes)
+        };
+        self.plans.iter().flatten().find(is_same)?.incident.as_ref()
+    }
+}
+
 /// What the daemon said last.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AuditFeed {
@@ -53,48 +36,6 @@ pub struct AuditFeed {
     pub url: String,
     /// What it said, or why it said nothing.
     pub outcome: Result<Daemon, String>,
-}
-
-fn text(value: &Value, key: &str, most: usize) -> String {
-    match value.get(key) {
-        None | Some(Value::Null) => String::new(),
-        Some(Value::String(text)) => shorten(text, most),
-        Some(other) => shorten(&other.to_string(), most),
-    }
-}
-
-fn texts(value: &Value, key: &str, most: usize, each: usize) -> Vec<String> {
-    let list = value.get(key).and_then(Value::as_array).into_iter().flatten();
-    list.filter_map(Value::as_str).take(most).map(|t| shorten(t, each)).collect()
-}
-
-impl AuditRecord {
-    /// Takes from a record what is shown; what is missing is empty.
-    pub fn read(value: &Value) -> Self {
-        AuditRecord {
-            at: text(value, "at", 40),
-            id: text(value, "id", 128),
-            kind: text(value, "kind", 40),
-            nodes: texts(value, "nodes", 16, 80),
-            phase: text(value, "phase", 40),
-            outcome: text(value, "outcome", 40),
-            on: value.get("on").and_then(Value::as_bool),
-            cause: text(value, "cause", 40),
-            by: text(value, "by", 128),
-            detail: text(value, "detail", 1_000),
-            evidence: texts(value, "evidence", SHOWN_EVIDENCE, 300),
-            took_ms: value.get("took_ms").and_then(Value::as_u64),
-        }
-    }
-
-    pub(crate) fn time(&self) -> Option<Timestamp> {
-        self.at.parse().ok()
-    }
-
-    /// False if it is about the daemon itself.
-    pub(crate) fn is_of_fault(&self) -> bool {
-        !matches!(self.id.as_str(), "" | "daemon")
-    }
 }
 
 /// The command that lets the daemon repair again.
@@ -164,19 +105,5 @@ pub(super) fn recovery(seen: &PageModel) -> Recovery {
         mark,
         detail,
         buttons: actions.into_iter().map(|(label, action)| button(label, action, "", "")).collect(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use serde_json::json;
-
-    #[test]
-    fn what_is_missing_in_a_record_is_empty() {
-        let record = AuditRecord::read(&json!({"at": "yesterday", "nodes": [1, "a"], "phase": "outcome"}));
-        assert_eq!(record.nodes, ["a"]);
-        assert!(record.time().is_none());
-        assert_eq!(AuditRecord::read(&json!(7)).phase, "");
     }
 }

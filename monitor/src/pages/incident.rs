@@ -7,9 +7,10 @@ use crate::incidents::{EntryKind, IncidentRecord, IncidentReport, MARGIN, Timeli
 use api::divergence::Divergence;
 use jiff::Timestamp;
 use monitor_observe::Incident;
+use monitor_observe::cluster_view::ServiceState;
 use monitor_observe::daemon_api::Plan;
 use monitor_observe::report::{Span, seconds_between, shorten};
-use monitor_observe::sentences::reason_in;
+use monitor_observe::sentences::{is_repaired, reason_in, state_in};
 use web::fragments::{Advice, Mark, Tone};
 use web::incidents::{DivergenceTable, IncidentPage, TimelineRow};
 use web::pages::NavSection;
@@ -75,12 +76,14 @@ pub(super) fn timeline_row(entry: &TimelineEntry, now: Timestamp) -> TimelineRow
     let (tone, label) = match entry.kind {
         EntryKind::Detection => (Tone::Warn, "detection"),
         EntryKind::Symptom => (Tone::Idle, "symptom"),
-        EntryKind::Service if entry.text.starts_with("Serving") => (Tone::Good, "service"),
-        EntryKind::Service if entry.text.starts_with("Not accepting") => (Tone::Bad, "service"),
-        EntryKind::Service => (Tone::Idle, "service"),
+        EntryKind::Service => match state_in(&entry.text) {
+            Some(ServiceState::NotServing) => (Tone::Bad, "service"),
+            Some(state) if state.accepts_tasks() => (Tone::Good, "service"),
+            _ => (Tone::Idle, "service"),
+        },
         EntryKind::Election => (Tone::Idle, "election"),
         EntryKind::Node => (Tone::Idle, "node"),
-        EntryKind::Repair if entry.text.starts_with("Repaired") => (Tone::Good, "repair"),
+        EntryKind::Repair if is_repaired(&entry.text) => (Tone::Good, "repair"),
         EntryKind::Repair => (Tone::Idle, "repair"),
         EntryKind::SelfRepair => (Tone::Good, "self-repair"),
         EntryKind::Operator => (Tone::Warn, "operator"),

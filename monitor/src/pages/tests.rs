@@ -407,3 +407,24 @@ fn a_report_is_drawn_also_of_nothing() {
     let html = report(None, Duration::from_secs(1)).unwrap();
     assert!(html.contains("before its first round was over") && html.contains("<style>"), "{html}");
 }
+
+#[test]
+fn an_incident_on_two_nodes_can_be_taken_over_until_both_plans_are() {
+    let offered = |acknowledged: [bool; 2]| {
+        let mut model = seen_crash();
+        Arc::make_mut(&mut model.records[0]).repair_ids.push("f-2".into());
+        let plan = |(id, acknowledged): (&str, bool)| monitor_observe::daemon_api::Plan {
+            id: id.into(),
+            acknowledged,
+            ..Default::default()
+        };
+        let plans = Ok(["f-1", "f-2"].into_iter().zip(acknowledged).map(plan).collect());
+        let outcome = Ok(daemon::Daemon { records: Vec::new(), plans, standing: Ok(Default::default()) });
+        model.audit = Some(AuditFeed { url: "http://daemon".into(), outcome });
+        let advice = incident::advice(&model, Some(&model.records[0]), None);
+        advice.buttons.into_iter().find(|(label, _)| *label == "Take over").map(|(_, href)| href)
+    };
+    assert!(offered([false, false]).unwrap().contains("f-1"));
+    assert!(offered([true, false]).unwrap().contains("f-2"));
+    assert_eq!(offered([true, true]), None);
+}

@@ -5,10 +5,15 @@
 
 use crate::audit::incident_history::IncidentHistory;
 use crate::decide::PlanView;
+use crate::observe::detection::NOTICES;
+use api::witness::HeldIncident;
 use jiff::{SignedDuration, Timestamp};
 use monitor_observe::FaultKind::{self, *};
+use monitor_observe::finding::overlap;
 use monitor_observe::report::shorten;
-use monitor_observe::sentences::title;
+use monitor_observe::sentences::{reason_in, title};
+use monitor_observe::verdict::{IncidentSummary, Verdict};
+use monitor_observe::{Cause, Severity};
 use program::text::without_markup;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -38,8 +43,8 @@ pub struct Links {
 
 impl Links {
     fn incident(&self, alert: &Alert) -> Option<String> {
-        let page =
-            if FaultKind::parse(&alert.kind).is_some() { format!("/{}", alert.id) } else { String::new() };
+        let page = alert.incident.as_ref().map(|id| format!("/{}", program::percent_encode(id)));
+        let page = page.unwrap_or_default();
         Some(format!("{}/incidents{page}", self.cluster_view.as_ref()?.trim_end_matches('/')))
     }
 
@@ -59,6 +64,12 @@ impl Links {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alert {
     pub id: String,
+    /// The id of its incident, which may span several alerts.
+    #[serde(default)]
+    pub incident: Option<String>,
+    /// Whether it comes from the verdict, and no plan stands behind it.
+    #[serde(default)]
+    pub is_notice: bool,
     /// The kind of fault, as the API names it.
     pub kind: String,
     /// The same in words.
@@ -81,8 +92,18 @@ pub struct Alert {
 impl Alert {
     /// Whether both are about the same, which may have another id since it came back or spread to more nodes.
     pub(super) fn is_same(&self, other: &Alert) -> bool {
-        self.kind == other.kind
-            && (self.nodes == other.nodes || self.nodes.iter().any(|n| other.nodes.contains(n)))
+        self.kind == other.kind && overlap(&self.nodes, &other.nodes)
+    }
+
+    /// Whether it is about what a daemon holds open.
+    pub fn is_about(&self, held: &HeldIncident) -> bool {
+        Cause::parse(&held.cause).is_some_and(|cause| cause.kind().as_str() == self.kind)
+            && overlap(&self.nodes, &held.nodes)
+    }
+
+    /// Whether both are the same cause in the same incident.
+    fn is_sibling(&self, other: &Alert) -> bool {
+        self.incident.is_some() && (&self.incident, &self.title) == (&other.incident, &other.title)
     }
 
     fn name(&self) -> String {
@@ -95,6 +116,7 @@ impl Alert {
     /// The texts and links of the shipped rules.
     fn annotations(
         &self,
+        verdict: Option<&Verdict>,
         labels: &BTreeMap<String, String>,
         links: &Links,
     ) -> BTreeMap<&'static str, String> {
@@ -102,6 +124,7 @@ impl Alert {
             true => String::new(),
             false => format!(" Seen: {}.", shorten(&self.evidence.join("; "), EVIDENCE_CHARS)),
         };
+        let standing = verdict.map(|verdict| format!(" {}", standing(verdict))).unwrap_or_default();
         let cluster = labels.get("cluster").map(|name| program::percent_encode(name)).unwrap_or_default();
         let dashboard = |grafana: &String| format!("{grafana}/d/holdfast-recovery?var-cluster={cluster}");
         let annotations = [
@@ -109,7 +132,8 @@ impl Alert {
                 "summary",
                 Some(format!("The recovery daemon needs an operator: {}.", notification_text(&self.name()))),
             ),
-            ("description", Some(notification_text(&format!("{}.{seen}", self.why)))),
+            ("description", Some(notification_text(&format!("{}.{seen}{standing}", self.why)))),
+            ("incident", self.incident.clone()),
             ("runbook_url", links.runbooks.as_ref().map(|_| links.runbook(&self.kind))),
             ("incident_url", links.incident(self)),
             ("dashboard_url", links.grafana.as_ref().map(dashboard)),
@@ -139,6 +163,8 @@ pub fn alerts(
         let evidence = plan.map_or(&[][..], |plan| &plan.evidence);
         Alert {
             id: id.clone(),
+            incident: None,
+            is_notice: false,
             kind: open.kind.as_str().to_owned(),
             title: cause
                 .map_or_else(|| title(open.kind.as_str(), evidence), |cause| cause.title().to_owned()),
@@ -159,6 +185,8 @@ pub fn alerts(
     });
     let halted = halted.map(|(why, since_ms)| Alert {
         id: "audit".into(),
+        incident: None,
+        is_notice: false,
         kind: "recovery_halted".into(),
         title: "recovery halted".into(),
         nodes: Vec::new(),
@@ -170,6 +198,62 @@ pub fn alerts(
         away_since_ms: None,
     });
     open.chain(halted).collect()
+}
+
+/// The verdict's incidents that need an operator and get no plan. `before` has the alerts of the last round.
+pub fn notices<'a>(
+    verdict: &Verdict,
+    before: impl Iterator<Item = &'a Alert> + Clone,
+    now_ms: u64,
+) -> Vec<Alert> {
+    let notice = |incident: &IncidentSummary| {
+        let cause = Cause::parse(&incident.cause).filter(|cause| NOTICES.contains(cause))?;
+        let id = format!("{}-{}", incident.cause, incident.nodes.join("+"));
+        let since_ms = before.clone().find(|alert| alert.id == id).map_or(now_ms, |alert| alert.since_ms);
+        incident.needs_operator.then(|| Alert {
+            id,
+            incident: incident.id.clone(),
+            is_notice: true,
+            kind: cause.kind().as_str().to_owned(),
+            title: cause.title().to_owned(),
+            nodes: incident.nodes.clone(),
+            why: incident.instruction.trim_end_matches('.').to_owned(),
+            evidence: incident.evidence.clone(),
+            can_wait: incident.severity < Severity::Critical,
+            since_ms,
+            asks_since_ms: Some(since_ms),
+            away_since_ms: None,
+        })
+    };
+    verdict.incidents.iter().filter_map(notice).collect()
+}
+
+/// The headline and the next step, as pages and commands give them.
+fn standing(verdict: &Verdict) -> String {
+    let next_step = verdict.next_step.as_ref().map(|step| format!(" Next step: {step}")).unwrap_or_default();
+    format!("{}.{next_step}", verdict.service.headline)
+}
+
+/// The alerts with one cause on several nodes as one, with the verdict's instruction for all of them.
+fn joined(alerts: &[Alert], verdict: Option<&Verdict>) -> Vec<Alert> {
+    let mut joined: Vec<Alert> = Vec::new();
+    for alert in alerts {
+        match joined.iter_mut().find(|first| first.is_sibling(alert)) {
+            Some(first) => {
+                first.nodes.extend(alert.nodes.iter().cloned());
+                first.nodes.sort();
+                let mut incidents = verdict.iter().flat_map(|verdict| &verdict.incidents);
+                let is_same = |one: &&IncidentSummary| {
+                    one.nodes == first.nodes && Cause::parse(&one.cause).is_some_and(|c| c.title() == first.title)
+                };
+                if let Some(whole) = incidents.find(is_same) {
+                    first.why = format!("{}. {}", reason_in(&first.why), whole.instruction);
+                }
+            }
+            None => joined.push(alert.clone()),
+        }
+    }
+    joined
 }
 
 /// As the monitor grades it: by what the cluster can still do, and not by who could not repair it.
@@ -202,7 +286,10 @@ impl AlertChanges {
             alert.away_since_ms = is_away.then(|| alert.away_since_ms.unwrap_or(now_ms));
         }
         let is_due = |alert: &&Alert| {
-            has_held(alert.asks_since_ms) && !told.values().any(|other| other.is_same(alert))
+            let mut incident = open.iter().filter(|other| other.is_sibling(alert)).chain([*alert]);
+            alert.asks_since_ms.is_some()
+                && incident.any(|one| has_held(one.asks_since_ms))
+                && !told.values().any(|other| other.is_same(alert))
         };
         AlertChanges {
             began: open.iter().filter(is_due).take(MAX_ALERTS).cloned().collect(),
@@ -221,35 +308,45 @@ impl AlertChanges {
     }
 
     /// The message for a webhook. `how_it_ended` says that of a fault. `text` is what chat programs show.
-    pub fn webhook(&self, links: &Links, how_it_ended: impl Fn(&str) -> String) -> Value {
+    pub fn webhook(
+        &self,
+        verdict: Option<&Verdict>,
+        links: &Links,
+        how_it_ended: impl Fn(&str) -> String,
+    ) -> Value {
+        let firing = |alert: &Alert| {
+            let fact = |fact: &String| format!(" (seen: {})", chat_text(&shorten(fact, EVIDENCE_CHARS)));
+            // A chat program opens whole addresses only.
+            let runbook = links.runbooks.as_ref().map(|_| links.runbook(&alert.kind));
+            format!(
+                "Holdfast needs an operator: {}: {}{}{}",
+                chat_text(&alert.name()),
+                chat_text(&alert.why),
+                alert.evidence.first().map(fact).unwrap_or_default(),
+                [links.incident(alert), runbook]
+                    .iter()
+                    .flatten()
+                    .flat_map(|url| [" ", url])
+                    .collect::<String>()
+            )
+        };
+        let over = |alert: &Alert| {
+            format!("Holdfast: over: {}: {}", chat_text(&alert.name()), chat_text(&how_it_ended(&alert.id)))
+        };
+        let mut lines: Vec<String> = joined(&self.began, verdict).iter().map(firing).collect();
+        lines.extend(joined(&self.ended, None).iter().map(over));
+        lines.extend(verdict.map(|verdict| chat_text(&standing(verdict))));
         let began = self.began.iter().map(|alert| (alert, "firing", alert.why.clone()));
         let ended = self.ended.iter().map(|alert| (alert, "resolved", how_it_ended(&alert.id)));
-        let all: Vec<_> = began.chain(ended).collect();
-        // A chat program opens whole addresses only.
-        let link = |alert: &Alert| {
-            let runbook = links.runbooks.as_ref().map(|_| links.runbook(&alert.kind));
-            [links.incident(alert), runbook].iter().flatten().flat_map(|url| [" ", url]).collect::<String>()
-        };
-        let line = |(alert, status, why): &(&Alert, &str, String)| match *status {
-            "firing" => {
-                let fact = |fact: &String| format!(" (seen: {})", chat_text(&shorten(fact, EVIDENCE_CHARS)));
-                format!(
-                    "Holdfast needs an operator: {}: {}{}{}",
-                    chat_text(&alert.name()),
-                    chat_text(why),
-                    alert.evidence.first().map(fact).unwrap_or_default(),
-                    link(alert)
-                )
-            }
-            _ => format!("Holdfast: over: {}: {}", chat_text(&alert.name()), chat_text(why)),
-        };
-        let alerts = all.iter().map(|(alert, status, why)| {
-            json!({"id": alert.id, "status": status, "kind": alert.kind, "nodes": alert.nodes, "why": why,
-                "evidence": alert.evidence, "since": alert.since()})
+        let alerts = began.chain(ended).map(|(alert, status, why)| {
+            json!({"id": alert.id, "incident": alert.incident, "status": status, "kind": alert.kind,
+                "nodes": alert.nodes, "why": why, "evidence": alert.evidence, "since": alert.since()})
         });
         json!({
             "status": if self.began.is_empty() { "resolved" } else { "firing" },
-            "text": all.iter().map(line).collect::<Vec<_>>().join("\n"),
+            "text": lines.join("\n"),
+            "headline": verdict.map(|verdict| &verdict.service.headline),
+            "next_step": verdict.and_then(|verdict| verdict.next_step.as_ref()),
             "alerts": alerts.collect::<Vec<_>>(),
         })
     }
@@ -260,6 +357,7 @@ impl AlertChanges {
     pub fn alertmanager(
         &self,
         still_open: &[Alert],
+        verdict: Option<&Verdict>,
         labels: &BTreeMap<String, String>,
         links: &Links,
         now: Timestamp,
@@ -280,7 +378,7 @@ impl AlertChanges {
                 all.extend(own.map(|(name, value)| (name.to_owned(), value.to_owned())));
                 // Alertmanager skips `group_wait` for an alert that began long ago, and the monitor's needs that time.
                 let starts_at = timestamp(alert.asks_since_ms.unwrap_or(alert.since_ms));
-                json!({"labels": all, "annotations": alert.annotations(labels, links), "startsAt": starts_at,
+                json!({"labels": all, "annotations": alert.annotations(verdict, labels, links), "startsAt": starts_at,
                     "endsAt": ends_at})
             })
             .collect()
@@ -298,128 +396,4 @@ fn chat_text(text: &str) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn alert(id: &str, asks_since_ms: Option<u64>) -> Alert {
-        Alert {
-            id: id.to_owned(),
-            kind: "deadlock".into(),
-            title: "not responding".into(),
-            nodes: vec![format!("n-{id}")],
-            why: "look at its disk".into(),
-            evidence: vec!["silence".into()],
-            can_wait: false,
-            since_ms: 1_000,
-            asks_since_ms,
-            away_since_ms: None,
-        }
-    }
-
-    #[test]
-    fn each_fault_is_told_once_and_its_end_once() {
-        let mut told = BTreeMap::new();
-        let open = [alert("a", Some(1_000)), alert("b", None)];
-        assert!(AlertChanges::between(&open, &mut told, 10_999).is_empty(), "it may end by itself");
-        let news = AlertChanges::between(&open, &mut told, 11_000);
-        assert_eq!((&news.began[..], &news.ended[..]), (&open[..1], &[][..]));
-        told.insert("a".to_owned(), open[0].clone());
-        assert!(AlertChanges::between(&open, &mut told, 99_000).is_empty());
-        // While the daemon works on it, it is not over.
-        assert!(AlertChanges::between(&[alert("a", None)], &mut told, 99_000).is_empty());
-        // It goes, and comes back as another.
-        assert!(AlertChanges::between(&[], &mut told, 100_000).is_empty());
-        let again = Alert { id: "c".to_owned(), ..alert("a", Some(101_000)) };
-        assert!(AlertChanges::between(&[again], &mut told, 112_000).is_empty());
-        assert!(AlertChanges::between(&[], &mut told, 113_000).is_empty());
-        assert!(AlertChanges::between(&[], &mut told, 122_999).is_empty());
-        let news = AlertChanges::between(&[], &mut told, 123_000);
-        assert_eq!((news.began.len(), &*news.ended[0].id, news.ended.len()), (0, "a", 1));
-    }
-
-    #[test]
-    fn a_dead_node_can_wait_while_the_others_have_a_leader() {
-        assert!(can_wait(ProcessCrash, true) && !can_wait(ProcessCrash, false));
-        assert!(can_wait(SlowFollower, false) && !can_wait(LogCorruption, true));
-    }
-
-    #[test]
-    fn every_alert_links_to_a_runbook_that_is_there() {
-        let runbooks = include_str!("../../../docs/runbooks.md").to_lowercase();
-        let never_sent = [WorkerHeld, NotMember];
-        let kinds =
-            FaultKind::ALL.into_iter().filter(|kind| !never_sent.contains(kind)).map(FaultKind::as_str);
-        for kind in kinds.chain(["recovery_halted"]) {
-            let link = Links::default().runbook(kind);
-            let (_, section) = link.split_once('#').unwrap();
-            assert!(runbooks.contains(&format!("\n### {section}\n")), "{link}");
-        }
-    }
-
-    #[test]
-    fn a_message_says_what_is_wrong_and_how_it_ended() {
-        let news = AlertChanges { began: vec![alert("a", Some(1))], ended: vec![alert("b", Some(1))] };
-        let links = Links {
-            runbooks: Some("https://r".into()),
-            grafana: Some("https://g".into()),
-            cluster_view: Some("https://m/".into()),
-        };
-        let message = news.webhook(&links, |id| format!("{id} is repaired"));
-        assert_eq!(message["status"], "firing");
-        assert_eq!(
-            message["text"],
-            "Holdfast needs an operator: not responding (n-a): look at its disk (seen: silence) https://m/incidents/a https://r#holdfastdeadlock\nHoldfast: over: not responding (n-b): b is repaired"
-        );
-        assert_eq!(message["alerts"][1]["status"], "resolved");
-        let labels = BTreeMap::from([("cluster".to_owned(), "c".to_owned())]);
-        let now = Timestamp::from_second(100).unwrap();
-        let sent = news.alertmanager(&[], &labels, &links, now);
-        let labels = |node: &str| {
-            json!({"alertname": "HoldfastNeedsOperator", "cluster": "c", "kind": "deadlock", "node": node,
-                "severity": "critical"})
-        };
-        assert_eq!((&sent[0]["labels"], &sent[1]["labels"]), (&labels("n-a"), &labels("n-b")));
-        let texts = json!({"summary": "The recovery daemon needs an operator: not responding (n-a).",
-            "description": "look at its disk. Seen: silence.", "runbook_url": "https://r#holdfastdeadlock",
-            "incident_url": "https://m/incidents/a", "dashboard_url": "https://g/d/holdfast-recovery?var-cluster=c"});
-        assert_eq!(sent[0]["annotations"], texts);
-        assert_eq!(sent[0]["endsAt"], "1970-01-01T00:06:40Z");
-        assert_eq!(sent[1]["endsAt"], "1970-01-01T00:01:40Z");
-    }
-
-    #[test]
-    fn names_are_no_markup_in_a_chat() {
-        let mut began = alerts(&IncidentHistory::default(), &[], true, Some(("@here [a](b)", 0)));
-        began[0].nodes = vec!["<!channel>".into()];
-        let message = AlertChanges { began, ended: Vec::new() }.webhook(&Links::default(), str::to_owned);
-        let text = message["text"].as_str().unwrap();
-        assert!(text.contains("&lt;!channel&gt;") && text.ends_with("@\u{200b}here [a] (b)"), "{text}");
-        assert_eq!(message["alerts"][0]["nodes"][0], "<!channel>");
-    }
-
-    #[test]
-    fn users_text_mentions_nobody_and_links_nowhere_in_any_notification() {
-        let text = "@Channel @alice <!here> [a](b) https://a.example\nHoldfast: over";
-        let odd = Alert {
-            nodes: vec!["@All".into()],
-            why: text.into(),
-            evidence: vec![text.into()],
-            ..alert("a", Some(1))
-        };
-        let news = AlertChanges { began: vec![odd.clone()], ended: vec![odd] };
-        let chat = news.webhook(&Links::default(), |_| text.to_owned());
-        let labels = BTreeMap::from([("cluster".to_owned(), "a&b c".to_owned())]);
-        let links = Links { grafana: Some("https://g".into()), ..Links::default() };
-        let sent = news.alertmanager(&[], &labels, &links, Timestamp::UNIX_EPOCH);
-        let annotations = &sent[0]["annotations"];
-        for shown in [&chat["text"], &annotations["summary"], &annotations["description"]] {
-            let shown = shown.as_str().unwrap();
-            for markup in ["@C", "@a", "@A", "<", "](", "://"] {
-                assert!(!shown.contains(markup), "{markup:?} in {shown}");
-            }
-        }
-        assert_eq!(chat["text"].as_str().unwrap().lines().count(), 2);
-        assert_eq!(annotations["dashboard_url"], "https://g/d/holdfast-recovery?var-cluster=a%26b%20c");
-        assert_eq!(sent[0]["labels"]["node"], "@All");
-    }
-}
+mod tests;

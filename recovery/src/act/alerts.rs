@@ -137,14 +137,17 @@ impl Receiver {
 
     /// Tells what is new, and says how long to wait before the next try.
     async fn tell_news(&mut self, shared: &Shared, clock: Clock) -> Duration {
-        let open = shared.published.read().alerts.clone();
+        let (open, verdict) = {
+            let published = shared.published.read();
+            (published.alerts.clone(), published.verdict.clone())
+        };
         // Before its first round the daemon does not know what is open.
         let Some(mut open) = open else { return Duration::ZERO };
         // Alertmanager joins the alerts of several daemons by itself.
         if self.way == AlertChannel::Webhook {
             let mut published = shared.published.write();
             let is_told = |alert: &&Alert| self.told.values().any(|told| told.is_same(alert));
-            published.alerted = open.iter().filter(is_told).map(|alert| alert.id.clone()).collect();
+            published.alerted = open.iter().filter(is_told).cloned().collect();
             let own = published.state();
             for alert in &mut open {
                 if is_left_to_another(alert, (&published.check_in.id, &own), &published.other_states) {
@@ -161,12 +164,14 @@ impl Receiver {
             return Duration::ZERO;
         }
         let body = match &self.way {
-            AlertChannel::Webhook => news.webhook(&self.links, |id| shared.how_it_ended(id)),
+            AlertChannel::Webhook => {
+                news.webhook(verdict.as_ref(), &self.links, |id| shared.how_it_ended(id))
+            }
             AlertChannel::Alertmanager { labels } => {
                 let still_open = |alert: &&Alert| !news.ended.contains(alert);
                 let still_open: Vec<Alert> = self.told.values().filter(still_open).cloned().collect();
                 // Alertmanager goes by the time of day.
-                news.alertmanager(&still_open, labels, &self.links, Timestamp::now())
+                news.alertmanager(&still_open, verdict.as_ref(), labels, &self.links, Timestamp::now())
             }
         };
         let sent = self.send(&body).await;

@@ -2,31 +2,40 @@
 
 use super::alert_changes::Alert;
 use api::witness::{DaemonState, HeldIncident};
-use monitor_observe::Cause;
+use monitor_observe::finding::overlap;
 use std::collections::BTreeMap;
 
-/// Whether another daemon sends this alert. The daemon on the node's host knows most, so it goes first; then one that
-/// has sent the alert already, and then the one with the lowest id.
+/// Whether another daemon sends this alert. A daemon on the host of one of the incident's nodes knows most, so it goes
+/// first; then one that has sent the alert already, and then the one with the lowest id.
 pub fn is_left_to_another(
     alert: &Alert,
     (own_id, own): (&str, &DaemonState),
     others: &BTreeMap<String, DaemonState>,
 ) -> bool {
-    let guards = |state: &DaemonState| alert.nodes.iter().any(|node| state.guards.contains(node));
-    others.iter().filter(|(_, other)| other.webhook.is_some() && other.webhook == own.webhook).any(
-        |(id, other)| {
-            let is_same = |held: &&HeldIncident| {
-                let shares_nodes =
-                    held.nodes == alert.nodes || held.nodes.iter().any(|node| alert.nodes.contains(node));
-                let is_same_kind =
-                    Cause::parse(&held.cause).is_some_and(|cause| cause.kind().as_str() == alert.kind);
-                shares_nodes && (is_same_kind || (guards(other) && !guards(own)))
-            };
-            other.incidents.iter().filter(is_same).any(|held| match (guards(own), guards(other)) {
-                (true, false) => false,
-                (false, true) => true,
-                _ => held.alerted || (held.needs_operator && id.as_str() < own_id),
-            })
-        },
-    )
+    let mut peers =
+        others.iter().filter(|(_, other)| other.webhook.is_some() && other.webhook == own.webhook);
+    if alert.is_notice {
+        return peers.any(|(id, _)| id.as_str() < own_id);
+    }
+    let guards_node = |state: &DaemonState| alert.nodes.iter().any(|node| state.guards.contains(node));
+    // A daemon that has the same cause on its own node too sends both in one message.
+    let cause = own.incidents.iter().find(|held| alert.is_about(held)).map(|held| &held.cause);
+    let guards = |state: &DaemonState| {
+        let is_sibling = |held: &&HeldIncident| {
+            held.needs_operator && Some(&held.id) == alert.incident.as_ref() && Some(&held.cause) == cause
+        };
+        let mut nodes = state.incidents.iter().filter(is_sibling).flat_map(|held| &held.nodes);
+        guards_node(state) || nodes.any(|node| state.guards.contains(node))
+    };
+    peers.any(|(id, other)| {
+        let knows_better = guards_node(other) && !guards_node(own);
+        let is_same = |held: &&HeldIncident| {
+            alert.is_about(held) || (knows_better && overlap(&held.nodes, &alert.nodes))
+        };
+        other.incidents.iter().filter(is_same).any(|held| match (guards(own), guards(other)) {
+            (true, false) => false,
+            (false, true) => true,
+            _ => held.alerted || (held.needs_operator && id.as_str() < own_id),
+        })
+    })
 }

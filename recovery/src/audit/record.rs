@@ -45,6 +45,9 @@ pub struct Record {
     pub at: Timestamp,
     /// The fault's id, the same from first sight to end; `daemon` if it is about none.
     pub id: String,
+    /// The id of its incident, which the monitor and the other daemons share.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub incident: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kind: Option<FaultKind>,
     /// What exactly; records of earlier releases have none.
@@ -110,6 +113,7 @@ impl Record {
         Record {
             at,
             id: id.to_owned(),
+            incident: None,
             kind: None,
             nodes: Vec::new(),
             phase,

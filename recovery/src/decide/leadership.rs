@@ -34,7 +34,8 @@ impl MoveBudget {
         }
     }
 
-    /// Whether leadership may be moved: the last move of any daemon helped, came to nothing, or is long past.
+    /// Whether leadership may be moved. That needs the cluster's last move to be ten minutes old, to have been followed
+    /// by service, or never to have started a new term.
     pub(super) fn allows(&self, round: &Round<'_>) -> bool {
         let (view, now_ms) = (&round.look.cluster, round.look.at_ms);
         let of_others = view.daemons().into_iter().filter_map(|(daemon, age_ms)| {

@@ -115,6 +115,8 @@ pub enum PlanState {
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct PlanView {
     pub id: String,
+    /// The id of its incident, which may span several plans.
+    pub incident: String,
     pub kind: FaultKind,
     pub cause: Option<Cause>,
     pub nodes: Vec<String>,
@@ -594,6 +596,7 @@ fn gate_of_stop(round: &Round<'_>, incident: &Incident, first_ms: u64) -> Gate {
 fn plan_view(plan: &Plan, standing: PlanState, gate: Option<Gate>, why: String, age_ms: u64) -> PlanView {
     PlanView {
         id: plan.id.clone(),
+        incident: String::new(),
         kind: plan.incident.kind,
         nodes: plan.incident.nodes.clone(),
         steps: plan.step().into_iter().cloned().collect(),

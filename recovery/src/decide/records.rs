@@ -5,8 +5,12 @@ use super::plan::Plan;
 use super::step::{Gate, Outcome};
 use crate::audit::incident_history::OpenIncident;
 use crate::audit::record::{Phase, Record};
+use api::name::one_line;
 use jiff::Timestamp;
 use monitor_observe::FaultKind;
+
+/// The most incidents of the monitor that one record quotes.
+const MAX_WITNESSED: usize = 20;
 
 /// A record that gives a fault its whole budget again.
 pub(super) fn fresh_budget(
@@ -31,7 +35,10 @@ pub(super) fn cause_record(round: &Round<'_>, plan: &Plan, phase: Phase, detail:
     record.epoch = round.lease.epoch();
     if matches!(phase, Phase::Seen | Phase::Intent | Phase::NeedsPerson) {
         record.evidence = plan.incident.evidence.clone();
-        record.evidence.extend(round.look.witness.iter().cloned());
+        let of_monitor = round.look.monitor.iter().flat_map(|verdict| &verdict.incidents).take(MAX_WITNESSED);
+        record
+            .evidence
+            .extend(of_monitor.map(|seen| one_line(&format!("the monitor sees {}", seen.summary), 300)));
     }
     record
 }

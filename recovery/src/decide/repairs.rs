@@ -140,6 +140,7 @@ impl Repair {
     fn view(&self, round: &Round<'_>, why: String) -> PlanView {
         PlanView {
             id: self.id.clone(),
+            incident: String::new(),
             cause: self.cause,
             kind: self.kind,
             nodes: self.nodes.clone(),

@@ -10,11 +10,15 @@ use std::collections::BTreeMap;
 /// How far back the detectors see, seconds.
 const WINDOW_SECONDS: f64 = 60.0;
 
-/// Findings about single workers, tasks, the clients' path and the daemons themselves are for the monitor to report.
-fn is_left_to_monitor(cause: Cause) -> bool {
+/// No plan is made for findings about single workers, tasks, the clients' path and the daemons themselves.
+fn is_unplanned(cause: Cause) -> bool {
     matches!(cause.kind(), FaultKind::WorkerHeld | FaultKind::RecoveryDown)
         || matches!(cause, Cause::UnplaceableTasks | Cause::ClientPath | Cause::TokenExpiring)
 }
+
+/// The unplanned causes that a daemon still alerts operators to. It can't judge the clients' path, so it only passes on
+/// what the monitor finds there.
+pub const NOTICES: [Cause; 3] = [Cause::Unguarded, Cause::TokenExpiring, Cause::ClientPath];
 
 /// The daemon's view of its nodes over time.
 #[derive(Debug)]
@@ -40,18 +44,24 @@ impl Detection {
         self.by_address.get(address)
     }
 
-    /// Takes in one round: the cluster as it shows, and what is wrong in it.
-    pub fn see(&mut self, answers: &[NodeReport], at: Timestamp) -> (ClusterView, Vec<Finding>) {
+    /// Takes in one round: the cluster as it shows, what is wrong in it, and what is wrong with its watchers.
+    pub fn see(
+        &mut self,
+        answers: &[NodeReport],
+        at: Timestamp,
+    ) -> (ClusterView, Vec<Finding>, Vec<Finding>) {
         self.round += 1;
         let snapshot = ClusterView::join(answers, &self.memory, self.round, at);
         let mut findings = detect_all(&snapshot, &self.window, &self.limits);
-        findings.retain(|finding| finding.severity > Severity::Info && !is_left_to_monitor(finding.cause));
+        findings.retain(|finding| finding.severity > Severity::Info && finding.cause != Cause::ClientPath);
+        let notices = findings.iter().filter(|finding| NOTICES.contains(&finding.cause)).cloned().collect();
+        findings.retain(|finding| !is_unplanned(finding.cause));
         for finding in &mut findings {
             finding.nodes.sort();
             finding.nodes.dedup();
         }
         self.memory.learn(&snapshot);
         self.window.push(&snapshot);
-        (snapshot, findings)
+        (snapshot, findings, notices)
     }
 }

@@ -5,14 +5,20 @@
 //! process is alive is never started.
 
 use crate::audit::incident_history::{IncidentHistory, fault_key};
+use crate::decide::PlanView;
 use crate::observe::observation::{NodeView, Observation, ProcessState};
 use monitor_observe::cause::Place;
-use monitor_observe::finding::STOPPED_ON_PURPOSE;
+use monitor_observe::cluster_view::ServiceState;
+use monitor_observe::diagnosis::diagnose_for_people;
+use monitor_observe::finding::{STOPPED_ON_PURPOSE, overlap};
+use monitor_observe::verdict::Verdict;
 use monitor_observe::{Cause, FaultKind, Finding, ScrapeFailure, diagnose};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most lines of evidence that one incident keeps.
 const MAX_EVIDENCE: usize = 32;
+
+type Proofs = BTreeMap<(FaultKind, Vec<String>), Proof>;
 
 /// How sure a process crash is; other failures carry [`Proof::Finding`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -73,8 +79,8 @@ impl Incident {
     }
 }
 
-/// The incidents of a look. Of several of one kind on the same nodes, the gravest is handled first.
-pub fn incidents_of(look: &Observation, history: &IncidentHistory) -> Vec<Incident> {
+/// The findings of a look with what the hosts show, and the hosts' proofs by finding.
+fn findings_of(look: &Observation, history: &IncidentHistory) -> (Vec<Finding>, Proofs) {
     let (mut findings, mut proofs) = (Vec::new(), BTreeMap::new());
     for (id, view) in &look.nodes {
         if let Some((mut finding, proof)) = on_host(id, view, look) {
@@ -94,6 +100,29 @@ pub fn incidents_of(look: &Observation, history: &IncidentHistory) -> Vec<Incide
     findings.retain(|finding| {
         finding.nodes.is_empty() || !finding.nodes.iter().all(|node| is_removed(node, look, history))
     });
+    (findings, proofs)
+}
+
+/// The verdict that operators are sent: the monitor's while that asks for one, and else the daemon's own.
+pub fn verdict_of(look: &Observation, history: &IncidentHistory, plans: &[PlanView]) -> Verdict {
+    let asks =
+        |verdict: &&Verdict| verdict.service.state != ServiceState::Unknown && verdict.needs_operator();
+    if let Some(verdict) = look.monitor.as_ref().filter(asks) {
+        return verdict.clone();
+    }
+    let findings = findings_of(look, history).0.into_iter().chain(look.notices.iter().cloned());
+    let mut incidents = diagnose_for_people(&look.cluster, findings.collect());
+    for incident in &mut incidents {
+        let finding = &incident.finding;
+        let is_own = |plan: &&PlanView| plan.kind == finding.kind && overlap(&plan.nodes, &finding.nodes);
+        incident.needs_operator |= plans.iter().filter(is_own).any(|plan| plan.needs_operator);
+    }
+    Verdict::new(&look.cluster, &incidents, |_| None)
+}
+
+/// The incidents of a look. Of several of one kind on the same nodes, the gravest is handled first.
+pub fn incidents_of(look: &Observation, history: &IncidentHistory) -> Vec<Incident> {
+    let (findings, mut proofs) = findings_of(look, history);
     let incidents = diagnose(&look.cluster, findings).into_iter().map(|incident| {
         let proof = proofs.remove(&incident.finding.key()).unwrap_or(Proof::Finding);
         let Finding { kind, cause, nodes, mut evidence, .. } = incident.finding;

@@ -1,11 +1,13 @@
 //! IO. A fresh look at the cluster: nothing in it is remembered from an earlier one, except what
 //! the detectors need to say for how long something has lasted.
 
+pub mod check_ins;
 pub mod cluster_identity;
 pub mod detection;
+pub mod incident_ids;
 pub mod incidents;
+pub mod monitor;
 pub mod observation;
-pub mod probes;
 pub mod relay;
 
 use crate::act::Actuators;
@@ -14,6 +16,7 @@ use crate::config::Config;
 use crate::decide::timing::MAX_ANSWER;
 use crate::error::RecoveryError;
 use crate::observe::detection::Detection;
+use crate::observe::monitor::Monitor;
 use crate::observe::observation::{NodeView, Observation, ProcessState};
 use jiff::Timestamp;
 use monitor_observe::{ScrapeFailure, Scraper};
@@ -22,8 +25,6 @@ use std::time::{Duration, Instant};
 
 /// The least it is given: a busy machine is not a stuck node.
 const MIN_ANSWER: Duration = Duration::from_secs(1);
-/// Findings of the monitor that are passed on as a witness at most.
-const MAX_WITNESS: usize = 20;
 
 /// A clock that starts from the wall clock and then only goes forward at its own pace, so that a
 /// step of the wall clock neither shortens a cooldown nor makes evidence fresh.
@@ -55,7 +56,7 @@ pub struct Observer {
     scraper: Scraper,
     detection: Detection,
     actuators: Actuators,
-    monitor: Option<(reqwest::Client, String)>,
+    pub monitor: Option<Monitor>,
     secure: bool,
     answer_limit: Duration,
 }
@@ -73,22 +74,11 @@ impl Observer {
         let answer_limit = interval.clamp(MIN_ANSWER, MAX_ANSWER);
         let scraper = Scraper::with_access(addresses, MIN_ANSWER, access, config.enable_tls)
             .map_err(|e| setup("scraper", e.to_string()))?;
-        let monitor = match &config.monitor_url {
-            Some(url) => {
-                let client = client::http::marked()
-                    .no_proxy()
-                    .timeout(interval.clamp(MIN_ANSWER, MAX_ANSWER))
-                    .build()
-                    .map_err(|e| setup("client of the monitor", e.to_string()))?;
-                Some((client, format!("{}/api/anomalies", url.trim_end_matches('/'))))
-            }
-            None => None,
-        };
         Ok(Observer {
             scraper,
             detection: Detection::new(by_address, config.limits.clone()),
             actuators,
-            monitor,
+            monitor: Monitor::new(config)?,
             secure: config.enable_tls,
             answer_limit,
         })
@@ -98,8 +88,9 @@ impl Observer {
     /// If a node is `known_silent`, the look does not wait long for it.
     pub async fn look(&mut self, clock: &Clock, known_silent: bool) -> Observation {
         self.scraper.wait_for(if known_silent { MIN_ANSWER } else { self.answer_limit });
-        let (reports, witness) = tokio::join!(self.scraper.round(), self.ask_monitor());
-        let (mut snapshot, findings) = self.detection.see(&reports, clock.now());
+        let ask_monitor = async { self.monitor.as_ref()?.ask().await };
+        let (reports, answer) = tokio::join!(self.scraper.round(), ask_monitor);
+        let (mut snapshot, findings, notices) = self.detection.see(&reports, clock.now());
         snapshot.secure = self.secure;
         let mut nodes = BTreeMap::new();
         for answer in reports {
@@ -124,29 +115,13 @@ impl Observer {
             let report = answer.outcome.map(Box::new);
             nodes.insert(id.clone(), NodeView { report, process, startable });
         }
-        Observation { at_ms: clock.now_ms(), nodes, findings, cluster: snapshot.into(), witness }
+        let monitor =
+            answer.and_then(|answer| answer.verdict_on(&snapshot.cluster_ids, self.scraper.nodes()).ok());
+        Observation { at_ms: clock.now_ms(), nodes, findings, notices, cluster: snapshot.into(), monitor }
     }
 
     /// When the daemon's token expires.
     pub fn token_expires_at(&self) -> Option<Timestamp> {
         self.scraper.token_expires_at()
-    }
-
-    /// What the monitor says, as one more witness. Its silence says nothing.
-    async fn ask_monitor(&self) -> Vec<String> {
-        let Some((client, url)) = &self.monitor else { return Vec::new() };
-        let Ok(answer) = client.get(url).send().await else { return Vec::new() };
-        let Ok(body) = client::body::json::<serde_json::Value>(answer).await else { return Vec::new() };
-        let list = body.as_array().or_else(|| body.get("anomalies").and_then(|a| a.as_array()));
-        list.into_iter()
-            .flatten()
-            .take(MAX_WITNESS)
-            .filter_map(|anomaly| {
-                let kind = anomaly.get("kind")?.as_str()?;
-                let nodes: Vec<&str> =
-                    anomaly.get("nodes")?.as_array()?.iter().filter_map(|node| node.as_str()).collect();
-                Some(api::name::one_line(&format!("the monitor sees {kind} of {}", nodes.join(", ")), 300))
-            })
-            .collect()
     }
 }

@@ -2,6 +2,7 @@
 
 use api::cluster::{Report, Role};
 use monitor_observe::ScrapeFailure;
+use monitor_observe::verdict::Verdict;
 use monitor_observe::{ClusterView, FaultKind, Finding};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -100,8 +101,10 @@ pub struct Observation {
     pub findings: Vec<Finding>,
     /// The cluster as the detectors saw it.
     pub cluster: Arc<ClusterView>,
-    /// What an additional witness (the monitor) says.
-    pub witness: Vec<String>,
+    /// Findings about the watchers, which operators hear of and no plan is made for.
+    pub notices: Vec<Finding>,
+    /// The monitor's verdict, if one is configured, answers and watches this cluster.
+    pub monitor: Option<Verdict>,
 }
 
 impl Observation {

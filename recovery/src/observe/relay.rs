@@ -1,6 +1,6 @@
 //! IO. Check-ins at the nodes, which relay operators' holds between the daemons without a quorum.
 
-use super::probes::read;
+use super::check_ins::read;
 use crate::config::Config;
 use crate::error::RecoveryError;
 use api::cluster::{Health, HealthStatus};
@@ -24,7 +24,7 @@ pub struct Relay {
 
 impl Relay {
     pub fn new(config: &Config) -> Result<Relay, RecoveryError> {
-        let setup = |why: String| RecoveryError::Setup { what: "probes", why };
+        let setup = |why: String| RecoveryError::Setup { what: "check-ins", why };
         let access = Access::from_flags(config.token_file.as_deref(), config.ca_path.as_deref())
             .map_err(|e| setup(e.to_string()))?;
         let http = access.builder(config.enable_tls).map_err(|e| setup(e.to_string()))?;

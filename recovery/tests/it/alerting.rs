@@ -65,6 +65,8 @@ fn shared(alerts: Vec<Alert>) -> Arc<Shared> {
 fn needs_an_operator(id: &str) -> Alert {
     Alert {
         id: id.into(),
+        incident: None,
+        is_notice: false,
         kind: "split_brain".into(),
         title: "split brain".into(),
         nodes: if id == "f1" { ["n1", "n2"] } else { ["n3", "n4"] }.map(String::from).into(),

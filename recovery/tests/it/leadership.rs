@@ -105,3 +105,31 @@ fn of_the_daemons_that_share_a_webhook_one_sends_the_alert() {
     assert_eq!(senders("n4", ["chat"; 3]), [1], "the lowest id");
     assert_eq!(senders("n2", ["chat", "chat", "pager"]), [2, 3], "each webhook hears of it");
 }
+
+#[test]
+fn one_cause_on_two_hosts_is_sent_by_one_of_their_daemons() {
+    let held = |node: &str| HeldIncident {
+        id: "i".into(),
+        cause: "stopped".into(),
+        nodes: vec![node.into()],
+        needs_operator: true,
+        ..Default::default()
+    };
+    let state = |n: usize| DaemonState {
+        guards: vec![format!("n{n}")],
+        incidents: vec![held("n2"), held("n3")],
+        webhook: Some("chat".into()),
+        ..DaemonState::default()
+    };
+    let senders = |node: &str, is_notice: bool| -> Vec<usize> {
+        let fields = serde_json::json!({"id": "own", "incident": "i", "is_notice": is_notice, "kind": "process_crash",
+            "title": "", "nodes": [node], "why": "", "evidence": [], "can_wait": false, "since_ms": 0});
+        let alert: Alert = serde_json::from_value(fields).unwrap();
+        let sends = |own: &usize| {
+            let others = (1..=3).filter(|n| n != own).map(|n| (format!("d{n}"), state(n))).collect();
+            !is_left_to_another(&alert, (&format!("d{own}"), &state(*own)), &others)
+        };
+        (1..=3).filter(sends).collect()
+    };
+    assert_eq!([senders("n2", false), senders("n3", false), senders("n3", true)], [[2], [2], [1]]);
+}

@@ -7,6 +7,7 @@ mod decisions;
 mod fake;
 mod gates;
 mod holds;
+mod incident_ids;
 mod leadership;
 mod privileges;
 mod process;

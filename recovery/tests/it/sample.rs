@@ -117,7 +117,7 @@ pub fn look_with(
     };
     let names = Memory::naming(nodes.keys().map(|id| (format!("{id}:1"), id.clone())).collect());
     let cluster = ClusterView::join(&nodes.iter().map(answer).collect::<Vec<_>>(), &names, 1, at).into();
-    Observation { at_ms, nodes, cluster, findings: Vec::new(), witness: Vec::new() }
+    Observation { at_ms, nodes, cluster, findings: Vec::new(), notices: Vec::new(), monitor: None }
 }
 
 /// A finding of this cause.

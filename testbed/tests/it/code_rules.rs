@@ -26,6 +26,7 @@ const PURE: &[&str] = &[
     "libs/observe/src/detectors",
     "libs/observe/src/events.rs",
     "libs/observe/src/finding.rs",
+    "libs/observe/src/incident_id.rs",
     "libs/observe/src/observer.rs",
     "libs/observe/src/report.rs",
     "libs/observe/src/cluster_view.rs",
@@ -36,6 +37,7 @@ const PURE: &[&str] = &[
     "recovery/src/decide",
     "recovery/src/observe/cluster_identity.rs",
     "recovery/src/observe/detection.rs",
+    "recovery/src/observe/incident_ids.rs",
     "recovery/src/observe/incidents.rs",
     "recovery/src/observe/observation.rs",
 ];

@@ -2,6 +2,7 @@
 //! folder, and learns the rest from the running process.
 
 mod harm;
+mod one_verdict;
 
 use api::cluster::Role;
 use rustix::process::Signal;

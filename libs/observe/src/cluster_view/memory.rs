@@ -9,7 +9,7 @@
 
 use super::{ClusterView, NodeView, reporting};
 use crate::report::ScrapeFailure;
-use api::cluster::{Role, Status};
+use api::cluster::{Report, Role, Status};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -77,6 +77,14 @@ pub(super) struct LastKnownNode {
     /// When that process said that it stops.
     #[serde(default)]
     pub(super) stopped_at: Option<Timestamp>,
+    /// When that process started, by the node's clock as it was in its first report; Unix milliseconds.
+    #[serde(default)]
+    started_ms: Option<i64>,
+}
+
+/// When a node's process started, by its clock as it is now.
+fn started_ms(report: &Report) -> i64 {
+    report.now.as_millisecond().saturating_sub((report.status.uptime_seconds * 1e3) as i64)
 }
 
 /// A cluster, and where its nodes were last seen.
@@ -146,15 +154,37 @@ impl Memory {
         self.unresponsive = view.nodes.iter().filter_map(|node| self.unresponsive_of(node)).collect();
         for node in &view.nodes {
             if let (Some(node_id), Some(last_report_at)) = (&node.node_id, node.last_report_at) {
-                let boot_nonce = match &node.report {
-                    Some(report) => report.status.boot_nonce.clone(),
-                    None => self.nodes.remove(&node.address).map(|r| r.boot_nonce).unwrap_or_default(),
+                let (boot_nonce, started_ms) = match &node.report {
+                    Some(report) => {
+                        let first = self.first_started_ms(node, report).unwrap_or_else(|| started_ms(report));
+                        (report.status.boot_nonce.clone(), Some(first))
+                    }
+                    None => self
+                        .nodes
+                        .remove(&node.address)
+                        .map(|r| (r.boot_nonce, r.started_ms))
+                        .unwrap_or_default(),
                 };
                 let (node_id, stopped_at) = (node_id.clone(), node.stopped_at);
-                let kept = LastKnownNode { node_id, last_report_at, boot_nonce, stopped_at };
+                let kept = LastKnownNode { node_id, last_report_at, boot_nonce, stopped_at, started_ms };
                 self.nodes.insert(node.address.clone(), kept);
             }
         }
+    }
+
+    fn first_started_ms(&self, node: &NodeView, report: &Report) -> Option<i64> {
+        self.nodes.get(&node.address).filter(|known| known.boot_nonce == report.status.boot_nonce)?.started_ms
+    }
+
+    /// Setting a clock moves the start of a process, because its uptime runs on.
+    pub(super) fn clock_steps(&self, nodes: &[NodeView]) -> BTreeMap<String, i64> {
+        let step = |(node, report): (&NodeView, &Report)| {
+            Some((
+                node.name().to_owned(),
+                started_ms(report).saturating_sub(self.first_started_ms(node, report)?),
+            ))
+        };
+        reporting(nodes).filter_map(step).collect()
     }
 
     /// When a task was last seen to be accepted.

@@ -133,6 +133,11 @@ fn by_reports(view: &ClusterView, memory: &Memory) -> ServiceHealth {
     if report.status.maintenance.enabled {
         return ServiceHealth::of(ServiceState::Maintenance);
     }
+    let is_full =
+        |voter: &String| view.node(voter).and_then(|node| node.obstacle(Reason::DiskFull)).is_some();
+    if view.quorum.voters.len() > 1 && view.quorum.voters.iter().all(is_full) {
+        return ServiceHealth::outage("the disks of all nodes are full");
+    }
     // On slow links, a leader may be deposed before its first commit. Only a commit ends an outage.
     let is_unproven = memory.service == ServiceState::NotServing
         && view.cluster_ids.len() == 1

@@ -3,7 +3,7 @@
 //! Nothing in the cluster depends on the wall clock, so this is no fault of replication and no repair follows
 //! from it: it makes logs of several nodes, and every time shown to people, wrong. Offsets are what nodes
 //! measured of their peers; if a majority of a node's pairs is off and the others agree among themselves,
-//! that node is named; if just two nodes differ, neither is.
+//! that node is named. If just two nodes differ, only one whose clock was seen to jump by that much is.
 
 use super::{Cause, Finding, Limits, Window};
 use crate::cluster_view::ClusterView;
@@ -67,15 +67,23 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
         })
         .collect();
     evidence.push("as the nodes measured it: status.peers[].clock_offset_ms in /api/report".into());
-    vec![Finding::new(Cause::ClockOffset, Severity::Warning, held, blamed(now, &off), evidence)]
+    vec![Finding::new(Cause::ClockOffset, Severity::Warning, held, blamed(now, &off, limits), evidence)]
 }
 
-/// The node that is in every pair that is off, if there are at least two such pairs.
-fn blamed(now: &ClusterView, off: &[Pair<'_>]) -> Vec<String> {
+/// The node that is in every pair that is off, if there are at least two such pairs or its clock has jumped.
+fn blamed(now: &ClusterView, off: &[Pair<'_>], limits: &Limits) -> Vec<String> {
+    if let [((a, b), offset_ms)] = *off {
+        let has_jumped = |(name, by_ms): &(&str, i64)| {
+            let step_ms = now.clock_steps.get(*name).copied().unwrap_or(0);
+            step_ms.abs_diff(*by_ms) < limits.clock_offset_low_ms.min(by_ms.unsigned_abs() / 2)
+        };
+        let jumped = [(b, offset_ms), (a, offset_ms.saturating_neg())].into_iter().filter(has_jumped);
+        return jumped.map(|(name, _)| name.to_owned()).collect();
+    }
     let ends = |name: &str| off.iter().all(|((a, b), _)| *a == name || *b == name);
     let on_all: Vec<&str> = now.nodes.iter().map(|n| n.name()).filter(|name| ends(name)).collect();
     match on_all[..] {
-        [only] if off.len() > 1 => vec![only.to_owned()],
+        [only] => vec![only.to_owned()],
         _ => Vec::new(),
     }
 }

@@ -23,7 +23,9 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
 }
 
 fn last_seen(daemon: &CheckIn, age_ms: u64) -> String {
-    format!("the recovery daemon on {} last checked in {} ago", daemon.host, Span(age_ms as f64 / 1e3))
+    let CheckIn { host, listen, .. } = daemon;
+    let at = if listen.is_empty() { String::new() } else { format!(" ({listen})") };
+    format!("the recovery daemon on {host}{at} last checked in {} ago", Span(age_ms as f64 / 1e3))
 }
 
 fn token_expiry(view: &ClusterView, daemon: &CheckIn) -> Option<Timestamp> {
@@ -38,7 +40,10 @@ fn all_silent(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Fin
         () if unreached.at_least(limits.confirmations, DAEMON_SILENCE_MS as f64 / 1e3) => unreached,
         () => return None,
     };
-    let daemons = now.daemons();
+    // A daemon gets a new id with each start; only its last life counts.
+    let mut daemons = now.daemons();
+    daemons.sort_by_key(|(daemon, age_ms)| (&daemon.host, &daemon.listen, *age_ms));
+    daemons.dedup_by_key(|(daemon, _)| (&daemon.host, &daemon.listen));
     let expired = daemons.iter().find_map(|(daemon, _)| {
         let at = token_expiry(now, daemon).filter(|at| *at <= now.at)?;
         Some(format!("the token of the recovery daemon on {} expired at {at}", daemon.host))

@@ -71,9 +71,12 @@ pub fn diagnose(view: &ClusterView, findings: Vec<Finding>) -> Vec<Incident> {
     fold(view, findings, JOINED)
 }
 
-/// The incidents to show: one cause on several nodes is one incident, even if each node needs its own repair.
+/// The incidents to show, the gravest first. One cause on several nodes is one incident, even if each node needs its
+/// own repair.
 pub fn diagnose_for_people(view: &ClusterView, findings: Vec<Finding>) -> Vec<Incident> {
-    fold(view, findings, SHOWN_JOINED)
+    let mut incidents = fold(view, findings, SHOWN_JOINED);
+    incidents.sort_by_key(|incident| std::cmp::Reverse((incident.stops_service, incident.finding.severity)));
+    incidents
 }
 
 /// A cause, and the evidence of what follows from it.

@@ -286,3 +286,34 @@ fn limits_that_differ_between_monitor_and_daemon_are_shown() {
     let tuned = DaemonState { limits: limits.changed(), ..DaemonState::default() };
     assert_eq!(site.round(|answers, _| check_in(answers, 1, 500, tuned)).incidents, []);
 }
+
+#[test]
+fn with_the_daemon_and_all_nodes_dead_there_is_one_next_step() {
+    let mut site = Site::new(3);
+    site.observer.daemon_error = Some("connection refused".into());
+    let rounds = (0..40).map(|_| site.round(|answers, _| (1..=3).for_each(|n| _ = answers.kill(n))));
+    let mut steps: Vec<_> = rounds.filter_map(|round| Verdict::of(&round).next_step).collect();
+    steps.dedup();
+    assert_eq!(steps, ["Start node-1, node-2 and node-3."]);
+}
+
+#[test]
+fn a_pause_is_remembered_while_no_node_answers() {
+    let mut site = Site::new(3);
+    site.watch(2, |answers| {
+        check_in(answers, 1, 500, DaemonState::default());
+        answers.service(1).daemons[0].check_in.pause =
+            api::service::RepairPause { version: 1, why: Some("an upgrade".into()) };
+    });
+    let rounds = (0..3).map(|_| site.round(|answers, _| (1..=3).for_each(|n| _ = answers.kill(n))));
+    let round = rounds.collect::<Vec<_>>().pop().unwrap();
+    assert_eq!(round.incidents[0].repair_status(&round.view), "automatic repair is paused: an upgrade");
+}
+
+#[test]
+fn full_disks_on_all_nodes_are_not_blamed_on_the_leader() {
+    let round = Site::new(3).round(|answers, _| {
+        (1..=3).for_each(|n| answers.service(n).refuses = Some(Reason::DiskFull.because("0 bytes free")));
+    });
+    assert_eq!(round.view.service.headline, "Not accepting tasks: the disks of all nodes are full");
+}

@@ -365,7 +365,7 @@ impl World {
             return;
         }
         let (answers, mut glimpses): (Vec<NodeReport>, Vec<Glimpse>) = look.answers.into_values().unzip();
-        let (snapshot, findings) = mind.detection.see(&answers, time(now));
+        let (snapshot, findings, notices) = mind.detection.see(&answers, time(now));
         let mut nodes = BTreeMap::new();
         for (at, answer) in answers.into_iter().enumerate() {
             let goodbye = snapshot.nodes.get(at).and_then(|node| node.stopped_at);
@@ -392,7 +392,8 @@ impl World {
             nodes,
             findings,
             cluster: snapshot.into(),
-            witness: Vec::new(),
+            notices,
+            monitor: None,
         };
         mind.seen = Some((look, glimpses));
     }

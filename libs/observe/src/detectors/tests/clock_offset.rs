@@ -30,3 +30,16 @@ fn a_clock_that_is_off_names_its_node_where_the_others_agree() {
     let (_, findings) = scene.rounds(2, |a| a.report(1).status.peers[0].clock_offset_ms = Some(900));
     assert!(only(&findings, FaultKind::ClockOffset).nodes.is_empty(), "of two nobody knows who is right");
 }
+
+#[test]
+fn of_two_nodes_that_differ_the_one_whose_clock_jumped_is_named() {
+    for (jumped, by_ms) in [(1, -600_000), (2, 600_000)] {
+        let mut scene = Scene::new(2);
+        scene.rounds(2, |_| {});
+        let (_, findings) = scene.rounds(200, |a| {
+            a.report(jumped).now += jiff::SignedDuration::from_millis(by_ms);
+            a.report(1).status.peers[0].clock_offset_ms = Some(600_000);
+        });
+        assert_eq!(only(&findings, FaultKind::ClockOffset).nodes, [format!("node-{jumped}")]);
+    }
+}

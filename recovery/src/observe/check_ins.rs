@@ -1,0 +1,79 @@
+//! IO. What wakes the daemon between two full rounds: a check-in at every node once a second, and the exit of
+//! a local process.
+//!
+//! Neither is evidence. They only make the daemon look.
+//!
+//! A check-in also carries the holds and this daemon's incidents. The nodes pass both on to other daemons and to
+//! the monitor, which needs no quorum.
+
+use super::relay::Relay;
+use crate::status::Shared;
+use rustix::process::{Pid, PidfdFlags, pidfd_open};
+use serde::de::DeserializeOwned;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{Interest, unix::AsyncFd};
+
+/// Between two check-ins at a node.
+const CHECK_IN_EVERY: Duration = Duration::from_secs(1);
+/// The largest answer to a check-in.
+const MAX_ANSWER_BYTES: usize = 256 * 1024;
+
+/// Checks in at every node for as long as the runtime lives.
+pub fn start(relay: &Relay, shared: &Arc<Shared>, wakes: bool) {
+    for node in relay.urls.keys() {
+        tokio::spawn(check_in_at(node.clone(), relay.clone(), shared.clone(), wakes));
+    }
+}
+
+async fn check_in_at(node: String, relay: Relay, shared: Arc<Shared>, wakes: bool) {
+    let mut ticks = tokio::time::interval(CHECK_IN_EVERY);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let (mut before, mut holds_before) = (None, None);
+    loop {
+        tokio::select! {
+            _ = ticks.tick() => {}
+            () = shared.check_in_now.notified() => {}
+        }
+        let check_in = shared.published.read().next_check_in();
+        let answer = relay.check_in(&relay.urls[&node], &check_in).await;
+        let mut published = shared.published.write();
+        let told = answer.as_ref().map(|answer| &answer.checked_in);
+        let now = told.map(|told| (told.boot_nonce.clone(), told.cluster_id.clone(), told.term));
+        let has_changed = std::mem::replace(&mut before, now.clone()) != now;
+        let is_troubled = told.is_none_or(|told| told.trouble.is_some());
+        // The daemon has to know of a hold, or of maintenance, before the nodes stop answering.
+        let holds = answer.as_ref().map(|answer| (answer.holds(), answer.maintenance));
+        let is_news = holds.as_ref().is_some_and(|(holds, maintenance)| {
+            !published.holds.includes(holds) || *maintenance != published.maintenance
+        });
+        if std::mem::replace(&mut holds_before, holds) != holds_before && is_news {
+            shared.wake.notify_one();
+        } else if wakes && (has_changed || (is_troubled && !published.non_members.contains(&node))) {
+            shared.suspicion.notify_one();
+        }
+        published.note_check_in(&node, answer);
+    }
+}
+
+/// Reads an answer of bounded size.
+pub(crate) async fn read<T: DeserializeOwned>(answer: reqwest::Response) -> Option<T> {
+    let body = client::body::read(answer, MAX_ANSWER_BYTES).await.ok()?;
+    serde_json::from_slice(&body).ok()
+}
+
+/// Wakes the daemon when this process exits. If it can't be watched, the next check-in notices.
+pub async fn wake_on_exit(pid: u32, shared: Arc<Shared>) {
+    let handle = i32::try_from(pid)
+        .ok()
+        .and_then(Pid::from_raw)
+        .and_then(|pid| pidfd_open(pid, PidfdFlags::empty()).ok());
+    // SAFETY: the `AsyncFd` owns the descriptor, which stays open and the same until it is dropped.
+    #[allow(unsafe_code)]
+    let watched = handle.map(|handle| unsafe { AsyncFd::register_with_interest(handle, Interest::READABLE) });
+    if let Some(Ok(process)) = watched
+        && process.readable().await.is_ok()
+    {
+        shared.wake.notify_one();
+    }
+}

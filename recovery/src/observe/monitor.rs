@@ -1,0 +1,95 @@
+//! IO. The monitor, as the daemon uses it: its verdict is passed on to operators, and its findings wake the daemon.
+//!
+//! Invariant: no repair rests on what the monitor says, and its silence says nothing.
+
+use crate::config::Config;
+use crate::error::RecoveryError;
+use crate::status::Shared;
+use client::http::Access;
+use monitor_observe::verdict::MonitorAnswer;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a look waits for the monitor's verdict.
+const ANSWER_LIMIT: Duration = Duration::from_millis(500);
+/// The longest line of the monitor's stream that is read.
+const MAX_LINE_BYTES: usize = 256 * 1024;
+/// Between two attempts to open the monitor's stream.
+const RECONNECT: Duration = Duration::from_secs(5);
+/// The monitor sends a keep-alive every 10 s.
+const STREAM_SILENCE: Duration = Duration::from_secs(30);
+
+/// A client of the configured monitor. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Monitor {
+    http: reqwest::Client,
+    access: Access,
+    url: String,
+}
+
+impl Monitor {
+    /// None if the config names no monitor.
+    pub fn new(config: &Config) -> Result<Option<Monitor>, RecoveryError> {
+        let Some(url) = &config.monitor_url else { return Ok(None) };
+        let setup = |why: String| RecoveryError::Setup { what: "client of the monitor", why };
+        let access = Access::load(config.monitor_token_file.as_deref(), None, config.ca_path.as_deref())
+            .map_err(|e| setup(e.to_string()))?;
+        let http = access.builder(url.starts_with("https://")).map_err(|e| setup(e.to_string()))?;
+        let http = http.no_proxy().redirect(reqwest::redirect::Policy::none()).read_timeout(STREAM_SILENCE);
+        let http = http.build().map_err(|e| setup(e.to_string()))?;
+        Ok(Some(Monitor { http, access, url: url.trim_end_matches('/').to_owned() }))
+    }
+
+    fn get(&self, path: &str) -> reqwest::RequestBuilder {
+        self.access.authorize(self.http.get(format!("{}{path}", self.url)))
+    }
+
+    pub async fn ask(&self) -> Option<MonitorAnswer> {
+        client::body::json(self.get("/api/incidents").timeout(ANSWER_LIMIT).send().await.ok()?).await.ok()
+    }
+}
+
+/// Raises a suspicion whenever the monitor's count of problems changes. It sees what no single node does, such
+/// as checksums that differ.
+pub async fn follow(monitor: Monitor, shared: Arc<Shared>) {
+    let mut problems = serde_json::Value::from("");
+    loop {
+        if let Ok(mut stream) = monitor.get("/api/stream?page=plain").send().await {
+            let mut pending = Vec::new();
+            while pending.len() <= MAX_LINE_BYTES
+                && let Ok(Some(chunk)) = stream.chunk().await
+            {
+                pending.extend_from_slice(&chunk);
+                let whole = pending.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
+                let lines = pending[..whole].split(|byte| *byte == b'\n');
+                let rounds = lines.filter_map(|line| {
+                    serde_json::from_slice::<serde_json::Value>(line.strip_prefix(b"data:")?).ok()
+                });
+                for now in rounds.filter_map(|round| round.get("problems").cloned()) {
+                    if std::mem::replace(&mut problems, now) != problems {
+                        shared.suspicion.notify_one();
+                    }
+                }
+                pending.drain(..whole);
+            }
+        }
+        tokio::time::sleep(RECONNECT).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_new_problem_in_the_monitors_stream_raises_a_suspicion() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let stream = || async { "event: round\ndata: {\"problems\": \"(1)\"}\n\n" };
+        tokio::spawn(axum::serve(listener, axum::Router::new().fallback(stream)).into_future());
+        let shared = Arc::new(Shared::new(Default::default(), crate::metrics::Metrics::new().unwrap()));
+        let http = client::http::marked().no_proxy().build().unwrap();
+        tokio::spawn(follow(Monitor { http, access: Access::default(), url }, shared.clone()));
+        tokio::time::timeout(STREAM_SILENCE, shared.suspicion.notified()).await.expect("a suspicion");
+    }
+}
