@@ -46,12 +46,15 @@ pub struct Flags {
     /// The address under which people open this monitor's pages: alerts link to their incident.
     #[arg(long, value_name = "URL")]
     pub cluster_view: Option<String>,
-    /// The address of Grafana: alerts link to a dashboard.
+    /// The address of Grafana: alerts and incidents link to a dashboard.
     #[arg(long, value_name = "URL")]
     pub grafana: Option<String>,
     /// The address of a rendered copy of docs/runbooks.md: alerts link to their section.
     #[arg(long, value_name = "URL")]
     pub runbooks: Option<String>,
+    /// The page of a trace in your trace viewer, with TRACE_ID for its id: incidents link to their repairs' traces.
+    #[arg(long, value_name = "URL")]
+    pub traces: Option<String>,
     /// File with the token to show; HOLDFAST_TOKEN holds one if there is no file.
     #[arg(long, value_name = "FILE")]
     pub token_file: Option<PathBuf>,
@@ -82,6 +85,7 @@ struct InFile {
     cluster_view: Option<String>,
     grafana: Option<String>,
     runbooks: Option<String>,
+    traces: Option<String>,
     token_file: Option<PathBuf>,
     ca_path: Option<PathBuf>,
     limits: Limits,
@@ -106,7 +110,7 @@ pub struct PrometheusConfig {
     pub token_file: Option<PathBuf>,
 }
 
-/// Where the links of alerts lead. Each is a whole URL without a slash at the end.
+/// Where the links of alerts and incidents lead. Each is a whole URL without a slash at the end.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Links {
     /// This monitor's pages.
@@ -114,18 +118,28 @@ pub struct Links {
     pub grafana: Option<String>,
     /// The page with a section for each alert.
     pub runbooks: Option<String>,
+    /// The page of a trace, with [`TRACE_ID`] for its id.
+    pub traces: Option<String>,
 }
+
+/// What stands for a trace's id in [`Links::traces`].
+pub const TRACE_ID: &str = "TRACE_ID";
 
 impl Links {
     fn load(flags: &Flags, in_file: &InFile, faults: &mut Vec<ConfigError>) -> Links {
         let mut check = |key: &str, flag: &Option<String>, in_file: &Option<String>| {
             let text = flag.as_ref().or(in_file.as_ref())?;
-            link(text, key == "runbooks").map_err(|why| faults.push(ConfigError::invalid(key, why))).ok()
+            let url = match key {
+                "traces" if !text.contains(TRACE_ID) => Err("must contain TRACE_ID where a trace's id goes"),
+                _ => link(text, matches!(key, "runbooks" | "traces")),
+            };
+            url.map_err(|why| faults.push(ConfigError::invalid(key, why))).ok()
         };
         Links {
             cluster_view: check("cluster_view", &flags.cluster_view, &in_file.cluster_view),
             grafana: check("grafana", &flags.grafana, &in_file.grafana),
             runbooks: check("runbooks", &flags.runbooks, &in_file.runbooks),
+            traces: check("traces", &flags.traces, &in_file.traces),
         }
     }
 }

@@ -126,7 +126,7 @@ impl Service {
     pub async fn run(self, end: CancellationToken) -> Result<(), ServiceError> {
         let Service { config, listener, scraper, asker, mut journal, history, gate, tls } = self;
         let actions = crate::actions::Actions::new(&config)?;
-        let shared = Shared::new(config.interval, history.clone(), gate, asker, actions, end.clone())?;
+        let shared = Shared::new(&config, history.clone(), gate, asker, actions, end.clone())?;
         shared.metrics.show_links(&config.links);
         if let Some(tls) = &tls {
             shared.metrics.show_certificate(tls.clone());

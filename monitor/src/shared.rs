@@ -2,6 +2,7 @@
 
 use crate::access::Gate;
 use crate::audit_feed::AuditFeed;
+use crate::config::{Links, MonitorConfig};
 use crate::history::History;
 use crate::last_lines::LastLines;
 use crate::metrics::{MetricsError, MonitorMetrics};
@@ -20,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 pub struct Shared {
     /// Between two rounds.
     pub interval: Duration,
+    pub links: Links,
     pub hub: Arc<Hub>,
     /// What was seen before.
     pub history: History,
@@ -45,7 +47,7 @@ pub struct Shared {
 
 impl Shared {
     pub fn new(
-        interval: Duration,
+        config: &MonitorConfig,
         history: History,
         gate: Gate,
         asker: CoordinatorReader,
@@ -54,7 +56,8 @@ impl Shared {
     ) -> Result<Arc<Self>, MetricsError> {
         let boot = format!("{:x}", Timestamp::now().as_nanosecond());
         Ok(Arc::new(Shared {
-            interval,
+            interval: config.interval,
+            links: config.links.clone(),
             hub: Hub::new(boot),
             history,
             gate,

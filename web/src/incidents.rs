@@ -88,6 +88,11 @@ pub struct IncidentsPage {
 pub struct IncidentPage {
     pub frame: Frame,
     pub row: IncidentRow,
+    pub id: String,
+    /// Where Grafana shows its time.
+    pub dashboard: Option<String>,
+    /// The id of each repair's trace, with its page in a trace viewer.
+    pub traces: Vec<(String, Option<String>)>,
     pub ended: Option<Moment>,
     /// What the figures leave open.
     pub remarks: Vec<String>,

@@ -30,6 +30,9 @@ use std::sync::Arc;
 /// How much before and after an incident belongs to its story.
 pub const MARGIN: SignedDuration = SignedDuration::from_secs(15);
 
+/// The most traces that a record keeps.
+const MAX_TRACES: usize = 8;
+
 /// An incident's state, or how it ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -73,6 +76,9 @@ pub struct IncidentRecord {
     pub instruction: Option<String>,
     /// Its other ids in the daemons' audits: those of its repairs, and any that a daemon made at the same time.
     pub repair_ids: Vec<String>,
+    /// The traces of its last repairs, the oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub trace_ids: Vec<String>,
     /// The records that differed, as each node saved them before its repair.
     pub divergences: Vec<Divergence>,
 }
@@ -112,6 +118,7 @@ impl IncidentRecord {
             evidence: Vec::new(),
             instruction: None,
             repair_ids: Vec::new(),
+            trace_ids: Vec::new(),
             divergences: Vec::new(),
         };
         record.describe(finding);
@@ -162,6 +169,13 @@ impl IncidentRecord {
     fn add_id(&mut self, id: &str) {
         if !id.is_empty() && !self.has_id(id) {
             self.repair_ids.push(id.to_owned());
+        }
+    }
+
+    fn add_trace(&mut self, id: &String) {
+        if !id.is_empty() && !self.trace_ids.contains(id) {
+            self.trace_ids.push(id.clone());
+            self.trace_ids.drain(..self.trace_ids.len().saturating_sub(MAX_TRACES));
         }
     }
 

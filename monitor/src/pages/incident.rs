@@ -3,6 +3,7 @@
 use super::format::{capital, grouped, moment};
 use super::incidents::{counted, href, row, seconds};
 use super::{HistoryAnswer, PageModel, Range, Subject, button, charts, logs, node_href, words};
+use crate::config::{Links, TRACE_ID};
 use crate::incidents::{EntryKind, IncidentRecord, IncidentReport, MARGIN, TimelineEntry};
 use api::divergence::Divergence;
 use jiff::Timestamp;
@@ -14,6 +15,9 @@ use monitor_observe::sentences::{is_repaired, reason_in, state_in};
 use web::fragments::{Advice, Mark, Tone};
 use web::incidents::{DivergenceTable, IncidentPage, TimelineRow};
 use web::pages::NavSection;
+
+/// How much before and after an incident its dashboard shows.
+const DASHBOARD_MARGIN_MS: i64 = 600_000;
 
 fn is_taken_over(plan: &Plan) -> bool {
     plan.acknowledged || plan.gate.as_deref() == Some("acknowledged")
@@ -172,7 +176,21 @@ fn shared_outage(seen: &PageModel, record: &IncidentRecord) -> Option<String> {
         .then(|| format!("The time without writes was one outage, together with: {}.", titles.join("; ")))
 }
 
-pub fn page(seen: &PageModel, report: &IncidentReport, range: Range, past: &HistoryAnswer) -> IncidentPage {
+/// Grafana's page of incidents and repairs, for the time around this one.
+fn dashboard(record: &IncidentRecord, links: &Links) -> Option<String> {
+    let from = record.started_at.as_millisecond() - DASHBOARD_MARGIN_MS;
+    let to =
+        record.ended_at.map_or("now".into(), |end| (end.as_millisecond() + DASHBOARD_MARGIN_MS).to_string());
+    Some(format!("{}/d/holdfast-recovery?from={from}&to={to}", links.grafana.as_ref()?))
+}
+
+pub fn page(
+    seen: &PageModel,
+    report: &IncidentReport,
+    range: Range,
+    past: &HistoryAnswer,
+    links: &Links,
+) -> IncidentPage {
     let (record, now) = (&report.record, seen.snapshot.at);
     let diagnosed = seen
         .incidents
@@ -182,8 +200,13 @@ pub fn page(seen: &PageModel, report: &IncidentReport, range: Range, past: &Hist
     if record.ended_at.is_some_and(|end| now > end + MARGIN * 4) {
         frame.poll_seconds = 0;
     }
+    let trace_url =
+        |id: &String| Some(links.traces.as_ref()?.replace(TRACE_ID, &program::percent_encode(id)));
     IncidentPage {
         frame,
+        id: record.id.clone(),
+        dashboard: dashboard(record, links),
+        traces: record.trace_ids.iter().map(|id| (id.clone(), trace_url(id))).collect(),
         row: row(record, now),
         ended: record.ended_at.map(|at| moment(at, now)),
         remarks: remarks(record).into_iter().chain(shared_outage(seen, record)).collect(),

@@ -222,7 +222,7 @@ fn an_incident_says_what_the_daemon_does_and_keeps_hostile_text_as_text() {
         truncated: false,
     };
     let pages = [
-        incident::page(&seen, &report, Range::default(), &Err("busy".into())).render(),
+        incident::page(&seen, &report, Range::default(), &Err("busy".into()), &Default::default()).render(),
         cluster_page(&seen, Range::default(), None).render(),
     ];
     for html in pages.map(Result::unwrap) {
@@ -427,4 +427,24 @@ fn an_incident_on_two_nodes_can_be_taken_over_until_both_plans_are() {
     assert!(offered([false, false]).unwrap().contains("f-1"));
     assert!(offered([true, false]).unwrap().contains("f-2"));
     assert_eq!(offered([true, true]), None);
+}
+
+#[test]
+fn an_incident_links_to_the_dashboard_of_its_time_and_to_its_trace() {
+    let mut record = Arc::unwrap_or_clone(seen_crash().records.remove(0));
+    record.end(record.started_at, crate::incidents::IncidentOutcome::Repaired);
+    record.trace_ids = vec!["4bf9".into()];
+    let start_ms = record.started_at.as_millisecond();
+    let report =
+        crate::incidents::IncidentReport { record, timeline: vec![], logs: vec![], truncated: false };
+    let html = |links| {
+        incident::page(&seen(), &report, Range::default(), &Err("busy".into()), &links).render().unwrap()
+    };
+    let plain = html(crate::config::Links::default());
+    assert!(plain.contains("4bf9") && !plain.contains(">Dashboard<"), "{plain}");
+    let (grafana, traces) = (Some("https://g".into()), Some("https://j/trace/TRACE_ID".into()));
+    let linked = html(crate::config::Links { grafana, traces, ..Default::default() }).replace("&#38;", "&");
+    let (from, to) = (start_ms - 600_000, start_ms + 600_000);
+    assert!(linked.contains(&format!("\"https://g/d/holdfast-recovery?from={from}&to={to}\"")), "{linked}");
+    assert!(linked.contains("\"https://j/trace/4bf9\""), "{linked}");
 }

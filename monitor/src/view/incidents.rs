@@ -75,7 +75,7 @@ async fn show(State(shared): State<Arc<Shared>>, Path(id): Path<String>) -> Resp
     let (from, to) = report.record.window(seen.snapshot.at);
     let range = Range::between(from, to);
     let past = past(&shared, Subject::Incident, range, &seen).await;
-    page(StatusCode::OK, &incident::page(&seen, &report, range, &past))
+    page(StatusCode::OK, &incident::page(&seen, &report, range, &past, &shared.links))
 }
 
 async fn export(shared: &Shared, id: String, write: impl FnOnce(IncidentReport) -> Response) -> Response {

@@ -28,6 +28,8 @@ const MAX_ALERTS: usize = 50;
 const EXPIRY: SignedDuration = SignedDuration::from_mins(5);
 /// How Alertmanager calls it.
 const ALERT_NAME: &str = "HoldfastNeedsOperator";
+/// How long before an incident its dashboard begins.
+const DASHBOARD_LEAD_MS: u64 = 600_000;
 /// Characters of the evidence in an alert.
 const EVIDENCE_CHARS: usize = 200;
 
@@ -126,7 +128,11 @@ impl Alert {
         };
         let standing = verdict.map(|verdict| format!(" {}", standing(verdict))).unwrap_or_default();
         let cluster = labels.get("cluster").map(|name| program::percent_encode(name)).unwrap_or_default();
-        let dashboard = |grafana: &String| format!("{grafana}/d/holdfast-recovery?var-cluster={cluster}");
+        let from_ms = self.since_ms.saturating_sub(DASHBOARD_LEAD_MS);
+        let dashboard = |grafana: &String| {
+            let grafana = grafana.trim_end_matches('/');
+            format!("{grafana}/d/holdfast-recovery?var-cluster={cluster}&from={from_ms}&to=now")
+        };
         let annotations = [
             (
                 "summary",
@@ -244,7 +250,8 @@ fn joined(alerts: &[Alert], verdict: Option<&Verdict>) -> Vec<Alert> {
                 first.nodes.sort();
                 let mut incidents = verdict.iter().flat_map(|verdict| &verdict.incidents);
                 let is_same = |one: &&IncidentSummary| {
-                    one.nodes == first.nodes && Cause::parse(&one.cause).is_some_and(|c| c.title() == first.title)
+                    one.nodes == first.nodes
+                        && Cause::parse(&one.cause).is_some_and(|c| c.title() == first.title)
                 };
                 if let Some(whole) = incidents.find(is_same) {
                     first.why = format!("{}. {}", reason_in(&first.why), whole.instruction);

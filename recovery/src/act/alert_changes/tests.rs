@@ -81,7 +81,7 @@ fn a_message_says_what_is_wrong_and_how_it_ended() {
     assert_eq!((&sent[0]["labels"], &sent[1]["labels"]), (&labels("n-a"), &labels("n-b")));
     let texts = json!({"summary": "The recovery daemon needs an operator: not responding (n-a).",
         "description": "look at its disk. Seen: silence.", "runbook_url": "https://r#holdfastdeadlock",
-        "incident": "a", "incident_url": "https://m/incidents/a", "dashboard_url": "https://g/d/holdfast-recovery?var-cluster=c"});
+        "incident": "a", "incident_url": "https://m/incidents/a", "dashboard_url": "https://g/d/holdfast-recovery?var-cluster=c&from=0&to=now"});
     assert_eq!(sent[0]["annotations"], texts);
     assert_eq!(sent[0]["endsAt"], "1970-01-01T00:06:40Z");
     assert_eq!(sent[1]["endsAt"], "1970-01-01T00:01:40Z");
@@ -155,6 +155,9 @@ fn users_text_mentions_nobody_and_links_nowhere_in_any_notification() {
         }
     }
     assert_eq!(chat["text"].as_str().unwrap().lines().count(), 2);
-    assert_eq!(annotations["dashboard_url"], "https://g/d/holdfast-recovery?var-cluster=a%26b%20c");
+    assert_eq!(
+        annotations["dashboard_url"],
+        "https://g/d/holdfast-recovery?var-cluster=a%26b%20c&from=0&to=now"
+    );
     assert_eq!(sent[0]["labels"]["node"], "@All");
 }
