@@ -181,9 +181,9 @@ tests:
             exp_annotations:
               dashboard_url: ''
               incident_url: ''
-              description: 'Only 1 voters of job coordinator answer, fewer than a majority. The cluster can neither accept nor assign tasks until a majority runs with its old data.'
+              description: 'Voters of job coordinator that answer: 1, fewer than a majority. The cluster can neither accept nor assign tasks until a majority runs with its old data.'
               runbook_url: ''
-              summary: 'Too few coordinators answer for a quorum.'
+              summary: 'No task is accepted: too few coordinators answer for a quorum.'
 
   - name: 'HoldfastInsufficientMembers: one of three is gone'
     interval: 15s
@@ -243,9 +243,9 @@ tests:
             exp_annotations:
               dashboard_url: ''
               incident_url: ''
-              description: 'Only 2 voters of job coordinator answer, fewer than a majority. The cluster can neither accept nor assign tasks until a majority runs with its old data.'
+              description: 'Voters of job coordinator that answer: 2, fewer than a majority. The cluster can neither accept nor assign tasks until a majority runs with its old data.'
               runbook_url: ''
-              summary: 'Too few coordinators answer for a quorum.'
+              summary: 'No task is accepted: too few coordinators answer for a quorum.'
 
   - name: 'HoldfastCrashLoop: one dies every 45 s, another is restarted on purpose'
     interval: 15s
