@@ -96,8 +96,8 @@ spec:
             severity: critical
             wakes: recovery
           annotations:
-            summary: 'Too few coordinators answer for a quorum.'
-            description: 'Only {{ $value }} voters of job {{ $labels.job }} answer, fewer than a majority. The cluster can neither accept nor assign tasks until a majority runs with its old data.'
+            summary: 'No task is accepted: too few coordinators answer for a quorum.'
+            description: 'Voters of job {{ $labels.job }} that answer: {{ $value }}, fewer than a majority. The cluster can neither accept nor assign tasks until a majority runs with its old data.'
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastinsufficientmembers{{ end }}'
             dashboard_url: &overview '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-overview?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
             incident_url: *incident
