@@ -63,7 +63,11 @@ pub struct MonitorMetrics {
 impl MonitorMetrics {
     /// Creates the instruments in their own registry.
     pub fn new() -> Result<Self, MetricsError> {
-        let registry = Registry::new("holdfast.monitor").map_err(MetricsError::Setup)?;
+        let mut registry = Registry::new("holdfast.monitor").map_err(MetricsError::Setup)?;
+        registry.empty.add(&declared::MONITOR_ROUND_DURATION, &[]);
+        for kind in monitor_observe::FaultKind::ALL {
+            registry.empty.add(&declared::MONITOR_DETECTION_DELAY, &[("kind", kind.as_str())]);
+        }
         let meter = &registry.meter;
         let rows = Rows::default();
         for metric in [
@@ -135,9 +139,10 @@ impl MonitorMetrics {
         self.own.lock().clone_from(own);
         for (report, node) in reports.iter().zip(&round.view.nodes) {
             let label = KeyValue::new("node", label(node));
-            if let Err(failure) = &report.outcome {
-                let labels = [label.clone(), KeyValue::new("kind", failure.kind())];
-                self.scrape_failures.add(1, &labels);
+            // Adding 0 exports a series before its first failure, which `rate()` would otherwise miss.
+            for kind in monitor_observe::report::ScrapeFailure::KINDS {
+                let failed = report.outcome.as_ref().is_err_and(|failure| failure.kind() == kind);
+                self.scrape_failures.add(u64::from(failed), &[label.clone(), KeyValue::new("kind", kind)]);
             }
             self.scrape_duration.record(report.took_ms / 1_000.0, &[label]);
         }

@@ -1,6 +1,7 @@
 //! The daemon's metrics, all of them fed by the audit's records.
 
 use crate::audit::record::{Phase, Record};
+use crate::decide::step::{Gate, Outcome};
 use crate::error::RecoveryError;
 use api::metrics as declared;
 use instruments::{Counter, Gauge, Histogram, KeyValue, Registry, counter, gauge, gauge_f64, histogram};
@@ -28,7 +29,7 @@ impl Metrics {
         let registry = Registry::new("holdfast.recovery")
             .map_err(|why| RecoveryError::Setup { what: "metrics", why })?;
         let meter = &registry.meter;
-        let metrics = Metrics {
+        let mut metrics = Metrics {
             attempts: counter(meter, &declared::RECOVERY_ATTEMPTS),
             outcomes: counter(meter, &declared::RECOVERY_OUTCOMES),
             duration: histogram(meter, &declared::RECOVERY_DURATION),
@@ -43,7 +44,28 @@ impl Metrics {
         };
         metrics.show_brake(false);
         metrics.show_last_action(0);
+        metrics.start_at_zero();
         Ok(metrics)
+    }
+
+    /// Exports every series before its first event, which `rate()` would otherwise miss.
+    fn start_at_zero(&mut self) {
+        self.registry.empty.add(&declared::RECOVERY_ROUND_DURATION, &[]);
+        for kind in FaultKind::ALL.map(FaultKind::as_str) {
+            self.registry.empty.add(&declared::RECOVERY_DURATION, &[("kind", kind)]);
+            self.attempts.add(0, &[KeyValue::new("kind", kind)]);
+            for outcome in Outcome::ALL.map(Outcome::as_str) {
+                self.outcomes.add(0, &[KeyValue::new("kind", kind), KeyValue::new("outcome", outcome)]);
+            }
+        }
+        for gate in Gate::ALL {
+            self.denials.add(0, &[KeyValue::new("gate", gate.as_str())]);
+        }
+        for receiver in ["webhook", "alertmanager"] {
+            for outcome in ["sent", "failed"] {
+                self.alerts.add(0, &[KeyValue::new("receiver", receiver), KeyValue::new("outcome", outcome)]);
+            }
+        }
     }
 
     /// The position of the brake.

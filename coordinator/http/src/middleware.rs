@@ -30,7 +30,7 @@ const LONGEST_WAIT: Duration = Duration::from_secs(1);
 pub async fn of_this_node(State(app): State<App>, request: Request, next: Next) -> Response {
     // What a node answers itself is asked for all the time: it is traced if the caller asks.
     let scope = RequestScope::begin(&app, &request, route_of(&request), false);
-    scope.serve(&app, Box::pin(here(&app, request, next))).await
+    scope.serve(Box::pin(here(&app, request, next))).await
 }
 
 /// Round what only the leader answers.
@@ -60,13 +60,15 @@ fn overloaded(app: &App, request: &Request) -> Response {
     if is_submission(request.method(), request.uri()) {
         app.submissions.failed(Reason::Overloaded, &why);
     }
-    ApiError::new(ErrorCode::Overloaded, why).into_response()
+    let refusal = ApiError::new(ErrorCode::Overloaded, why).into_response();
+    timing::Clock::start(&app.telemetry, request, route_of(request)).stop(refusal.status());
+    refusal
 }
 
 async fn lead(app: App, request: Request, next: Next) -> Response {
     let route = route_of(&request);
     let scope = RequestScope::begin(&app, &request, route, route != api::probe::PATH);
-    scope.serve(&app, Box::pin(there(&app, request, next))).await
+    scope.serve(Box::pin(there(&app, request, next))).await
 }
 
 async fn here(app: &App, request: Request, next: Next) -> Response {
@@ -93,31 +95,31 @@ fn route_of(request: &Request) -> &'static str {
 }
 
 /// What goes with a request from its beginning to its answer.
-pub(crate) struct RequestScope {
-    clock: timing::Clock,
+pub(crate) struct RequestScope<'a> {
+    clock: timing::Clock<'a>,
     followed: Option<TaggedRequest>,
     span: Option<otlp::Span>,
 }
 
-impl RequestScope {
+impl<'a> RequestScope<'a> {
     /// `may_begin`: a trace may begin here.
-    pub(crate) fn begin(app: &App, request: &Request, route: &'static str, may_begin: bool) -> RequestScope {
+    pub(crate) fn begin(app: &'a App, request: &Request, route: &'static str, may_begin: bool) -> Self {
         let scheme = || if app.access.tls().is_some() { "https" } else { "http" };
         let span = app.telemetry.traces().request(request, route, may_begin);
         RequestScope {
-            clock: timing::Clock::start(request, route),
+            clock: timing::Clock::start(&app.telemetry, request, route),
             followed: TaggedRequest::begin(request),
             span: span.map(|span| span.with("url.scheme", scheme())),
         }
     }
 
-    pub(crate) async fn serve(self, app: &App, served: impl Future<Output = Response>) -> Response {
+    pub(crate) async fn serve(self, served: impl Future<Output = Response>) -> Response {
         let response = match (self.span, self.followed) {
             (None, Some(followed)) => followed.serve(served).await,
             (None, None) => served.await,
             (Some(span), followed) => Box::pin(traced::serve(span, followed, served)).await,
         };
-        self.clock.stop(&app.telemetry, response.status());
+        self.clock.stop(response.status());
         response
     }
 }

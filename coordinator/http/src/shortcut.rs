@@ -37,7 +37,7 @@ pub(crate) fn for_submissions(app: App) -> Option<Shortcut> {
             let answer = pin!(async {
                 submit(&app, row, &mut request).await.unwrap_or_else(IntoResponse::into_response)
             });
-            scope.serve(&app, answer).await
+            scope.serve(answer).await
         }))
     }))
 }

@@ -76,7 +76,7 @@ impl Overflow for Submissions {
 }
 
 pub(crate) fn is_submission(method: &Method, uri: &Uri) -> bool {
-    method == Method::POST && matches!(uri.path(), "/api/tasks" | "/api/tasks/batch" | "/api/runs")
+    method == Method::POST && coordinator_telemetry::SUBMISSION_ROUTES.contains(&uri.path())
 }
 
 pub(crate) fn submits(command: &Command) -> bool {

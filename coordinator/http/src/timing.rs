@@ -1,27 +1,58 @@
 //! How long each request took, by route template, method and status.
+//!
+//! Invariant: the sum over all nodes is what the clients saw. A forwarded request counts only on the node that its
+//! client asked, and a submission counts even if its client gave up waiting.
 
+use crate::submissions::is_submission;
 use axum::extract::Request;
 use axum::http::StatusCode;
-use coordinator_telemetry::{Telemetry, method_label};
-use std::time::Instant;
+use coordinator_telemetry::{CLIENT_GAVE_UP, Telemetry, method_label};
+use std::time::{Duration, Instant};
+
+/// The latency objective. A client that leaves sooner was not kept waiting.
+const PATIENCE: Duration = Duration::from_millis(250);
 
 /// Runs from a request to its answer.
-pub struct Clock {
+pub struct Clock<'a> {
+    /// None if the request is not counted, or has been.
+    telemetry: Option<&'a Telemetry>,
     begun: Instant,
     method: &'static str,
     route: &'static str,
+    is_submission: bool,
 }
 
-impl Clock {
-    /// Starts with a request.
-    pub fn start(request: &Request, route: &'static str) -> Clock {
-        Clock { begun: Instant::now(), method: method_label(request.method()), route }
+impl<'a> Clock<'a> {
+    /// Starts with a request. Probes stay out of the clients' figures.
+    pub fn start(telemetry: &'a Telemetry, request: &Request, route: &'static str) -> Self {
+        let counts =
+            !route.starts_with(api::probe::PATH) && !request.headers().contains_key(api::FORWARDED_BY);
+        Clock {
+            telemetry: counts.then_some(telemetry),
+            begun: Instant::now(),
+            method: method_label(request.method()),
+            route,
+            is_submission: is_submission(request.method(), request.uri()),
+        }
     }
 
-    /// Ends with its answer. Probes stay out of the clients' figures.
-    pub fn stop(&self, telemetry: &Telemetry, status: StatusCode) {
-        if !self.route.starts_with(api::probe::PATH) {
-            telemetry.http_request(self.route, self.method, status.as_u16(), self.begun.elapsed());
+    /// Ends with the request's answer.
+    pub fn stop(mut self, status: StatusCode) {
+        self.record(status.as_u16());
+    }
+
+    fn record(&mut self, status: u16) {
+        if let Some(telemetry) = self.telemetry.take() {
+            telemetry.http_request(self.route, self.method, status, self.begun.elapsed());
+        }
+    }
+}
+
+/// A request is dropped without an answer when its connection closes.
+impl Drop for Clock<'_> {
+    fn drop(&mut self) {
+        if self.telemetry.is_some() && self.is_submission && self.begun.elapsed() >= PATIENCE {
+            self.record(CLIENT_GAVE_UP);
         }
     }
 }

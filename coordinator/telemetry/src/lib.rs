@@ -36,6 +36,12 @@ use worker_results::WorkerResults;
 
 /// What the program is called in its resource.
 pub const SERVICE: &str = "holdfast-coordinator";
+/// The routes at which a POST submits work.
+pub const SUBMISSION_ROUTES: [&str; 3] = ["/api/tasks", "/api/tasks/batch", "/api/runs"];
+/// The status under which a submission counts if its client closed the connection first, as in nginx's log.
+pub const CLIENT_GAVE_UP: u16 = 499;
+/// The task types that have their own label. Workers may name others as they like, so those share the last label.
+const TYPE_LABELS: [&str; 4] = ["command", "noop", api::run::TESTS, "other"];
 /// Peers whose traffic is counted by name; a cluster has at most a few.
 const MAX_PEERS: usize = 32;
 
@@ -494,6 +500,7 @@ impl Telemetry {
             labels.retain(|label| label.name() != "url_scheme");
             series.set_label(labels);
         }
+        metrics::empty_histograms(&self.node_id).fill(&mut own);
         prometheus::TextEncoder::new()
             .encode_utf8(&own, &mut text)
             .map_err(|e| format!("can't write the node's metrics: {e}"))?;
@@ -513,9 +520,8 @@ impl Telemetry {
     }
 }
 
-/// A task's type as a label: bounded, since others may be called as their workers like.
 fn type_label(spec: &Spec) -> KeyValue {
-    let known = ["command", "noop", api::run::TESTS].into_iter().find(|known| *spec.demand.kind == **known);
+    let known = TYPE_LABELS.into_iter().find(|known| *spec.demand.kind == **known);
     KeyValue::new("type", known.unwrap_or("other"))
 }
 

@@ -3,7 +3,7 @@
 use super::Counters;
 use api::metrics::{self, Metric};
 use instruments::observed::{Series, counter, gauge, gauge_f64, plain};
-use instruments::{histogram, histogram_u64};
+use instruments::{EmptyHistograms, histogram, histogram_u64};
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{Histogram, Meter};
 use std::sync::Arc;
@@ -41,6 +41,37 @@ impl Histograms {
             snapshot: histogram(meter, &metrics::SNAPSHOT_DURATION),
         }
     }
+}
+
+/// The histogram series that a node exports from its start. Of the requests these are the submissions only: each
+/// combination of route and status costs 20 series.
+pub(crate) fn empty_histograms(node_id: &str) -> EmptyHistograms {
+    let (mut empty, node) = (EmptyHistograms::default(), ("node", node_id));
+    for metric in [
+        &metrics::RAFT_PROPOSAL_DURATION,
+        &metrics::RAFT_COMMIT_DURATION,
+        &metrics::RAFT_ENTRY_COMMANDS,
+        &metrics::APPLY_DURATION,
+        &metrics::LOG_SYNC_DURATION,
+        &metrics::LOG_SYNC_ENTRIES,
+        &metrics::STORE_BATCH,
+        &metrics::STORE_DURATION,
+        &metrics::SNAPSHOT_DURATION,
+    ] {
+        empty.add(metric, &[node]);
+    }
+    for kind in super::TYPE_LABELS {
+        empty.add(&metrics::TASK_QUEUE_WAIT, &[node, ("type", kind)]);
+        empty.add(&metrics::TASK_RUN_TIME, &[node, ("type", kind)]);
+    }
+    for route in super::SUBMISSION_ROUTES {
+        for status in [201, super::CLIENT_GAVE_UP, 500, 503, 504].map(|status| status.to_string()) {
+            let status = ("http_response_status_code", status.as_str());
+            let labels = [("http_request_method", "POST"), status, ("http_route", route), node];
+            empty.add(&metrics::HTTP_REQUEST_DURATION, &labels);
+        }
+    }
+    empty
 }
 
 /// Exports counters that differ by one label.

@@ -9,12 +9,14 @@ macro_rules! declared {
     };
 }
 
+mod empty;
 pub mod observed;
 
 use api::metrics::{BUILD_INFO, Metric};
 use opentelemetry::metrics::MeterProvider;
 use opentelemetry_sdk::metrics::SdkMeterProvider;
 
+pub use empty::EmptyHistograms;
 pub use opentelemetry::KeyValue;
 pub use opentelemetry::metrics::{Counter, Gauge, Histogram, Meter};
 
@@ -42,6 +44,8 @@ pub fn histogram_u64(meter: &Meter, metric: &Metric) -> Histogram<u64> {
 #[derive(Debug)]
 pub struct Registry {
     pub meter: Meter,
+    /// The histogram series that the text has before their first observation.
+    pub empty: EmptyHistograms,
     prometheus: prometheus::Registry,
     /// Instruments stop when their provider is dropped.
     _provider: SdkMeterProvider,
@@ -63,11 +67,13 @@ impl Registry {
         let meter = provider.meter(scope);
         export.counts().observe(&meter);
         gauge(&meter, &BUILD_INFO).record(1, &[KeyValue::new("version", api::VERSION)]);
-        Ok(Registry { meter, prometheus, _provider: provider })
+        Ok(Registry { meter, empty: EmptyHistograms::default(), prometheus, _provider: provider })
     }
 
     /// The body of `/metrics`.
     pub fn text(&self) -> Result<String, String> {
-        prometheus::TextEncoder::new().encode_to_string(&self.prometheus.gather()).map_err(|e| e.to_string())
+        let mut families = self.prometheus.gather();
+        self.empty.fill(&mut families);
+        prometheus::TextEncoder::new().encode_to_string(&families).map_err(|e| e.to_string())
     }
 }

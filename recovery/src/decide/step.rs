@@ -237,6 +237,15 @@ pub enum Outcome {
 }
 
 impl Outcome {
+    pub const ALL: [Outcome; 6] = [
+        Outcome::Repaired,
+        Outcome::Done,
+        Outcome::Interrupted,
+        Outcome::Failed,
+        Outcome::Gone,
+        Outcome::DryRun,
+    ];
+
     /// The name on the wire.
     pub const fn as_str(self) -> &'static str {
         match self {

@@ -1,7 +1,7 @@
 //! Every declared metric is there in a running cluster, and says what was.
 
 use api::cluster::Role;
-use api::metrics::{ALL, Kind, RECOVERY_ALERTS, TLS_CERTIFICATE_END, WORKERS_FAILING, WORKERS_HELD};
+use api::metrics::{ALL, Kind, TLS_CERTIFICATE_END, WORKERS_FAILING, WORKERS_HELD};
 use api::task::{NewTask, TaskRecord};
 use client::Repeat;
 use serde_json::{Value, json};
@@ -18,7 +18,7 @@ use testbed::{Cluster, runtime, wait};
 const LIMIT: Duration = Duration::from_secs(90);
 
 /// What a cluster as `testbed up` lays it out does not show, and why.
-const NOT_HERE: [(&str, &str); 5] = [
+const NOT_HERE: [(&str, &str); 4] = [
     (
         "holdfast.monitor.repairing",
         "a crash may be repaired between two rounds; the drills of tests/incidents.rs rely on it",
@@ -26,7 +26,6 @@ const NOT_HERE: [(&str, &str); 5] = [
     (TLS_CERTIFICATE_END.name, "this cluster has no TLS; tests/access.rs looks at it"),
     (WORKERS_FAILING.name, "no worker is broken; the incident `failing-worker` has one"),
     (WORKERS_HELD.name, "no worker is held back for what it could not run"),
-    (RECOVERY_ALERTS.name, "the daemon has no receivers here"),
 ];
 
 fn task(id: &str, kind: &str, config: Value) -> NewTask {
@@ -42,13 +41,16 @@ async fn post(http: &reqwest::Client, url: &str, body: Value) -> Value {
 }
 
 /// Scrapes every program of a cluster and adds what it finds.
-async fn collect(whole: &FullProduct, http: &reqwest::Client, seen: &mut BTreeSet<String>) {
+async fn collect(whole: &FullProduct, http: &reqwest::Client, seen: &mut BTreeSet<String>) -> Vec<Samples> {
+    let mut scrapes = Vec::new();
     for url in whole.metrics_urls() {
         // A node that was killed for the test does not answer.
         if let Ok(samples) = Samples::of(http, &url).await {
             seen.extend(samples.names().into_iter().map(str::to_owned));
+            scrapes.push(samples);
         }
     }
+    scrapes
 }
 
 #[test]
@@ -108,13 +110,13 @@ fn every_declared_metric_is_produced() {
     });
 }
 
-/// Scrapes until all of `wanted` were seen.
+/// Scrapes until each of `wanted` has a series above 0.
 async fn see(whole: &FullProduct, http: &reqwest::Client, seen: &mut BTreeSet<String>, wanted: &[&str]) {
     let shared = tokio::sync::Mutex::new(seen);
     wait::until("metrics of a fault", LIMIT, || async {
-        let mut seen = shared.lock().await;
-        collect(whole, http, &mut seen).await;
-        let missing: Vec<_> = wanted.iter().filter(|name| !seen.contains(**name)).collect();
+        let scrapes = collect(whole, http, &mut **shared.lock().await).await;
+        let has_risen = |name: &str| scrapes.iter().any(|samples| samples.sum(name, &[]) > Some(0.0));
+        let missing: Vec<_> = wanted.iter().filter(|name| !has_risen(name)).collect();
         if missing.is_empty() { Ok(()) } else { Err(format!("not seen: {missing:?}")) }
     })
     .await

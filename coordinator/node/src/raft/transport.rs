@@ -637,6 +637,8 @@ impl Transport {
         let mut buffer = BytesMut::with_capacity(64 * 1024);
         let detour = self.directory.detour(peer.raft_id);
         let mut said_goodbye = false;
+        // Followers exchange no messages until an election. Their counters must exist by then.
+        self.telemetry.peer_message(&peer.member.node_id, Direction::Sent, 0, 0);
         loop {
             tokio::select! {
                 () = self.leaving.cancelled(), if !said_goodbye => {

@@ -68,9 +68,10 @@ Each program serves Prometheus metrics at `GET /metrics`: a coordinator on `prom
 daemon on their API port. A histogram has the series `_bucket`, `_sum` and `_count`.
 
 Every coordinator counts all tasks, so take the `max` over the nodes, not the sum. Requests and proposals are counted on
-the node that receives them, so add those up.
+the node that receives them, so add those up. A forwarded request counts only on the node that the client asked.
 
-A labelled series, such as one for a peer or a kind of failure, appears when it first has a value. Only the leader reports
+Counters and histograms start at 0. Only the series of a peer or a node, and of a request that is no submission, appear on
+first use. Only the leader reports
 `holdfast_peer_lag`, and `holdfast_tls_certificate_end_timestamp_seconds` needs TLS.
 ";
 
