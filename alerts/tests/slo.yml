@@ -216,3 +216,103 @@ tests:
       - eval_time: 90m
         alertname: HoldfastWriteErrorsBurnFast
         exp_alerts: []
+
+  - name: 'dead nodes count for 12 minutes of an hour, also where their targets vanish'
+    interval: 1m
+    input_series:
+      - series: 'holdfast_raft_term{cluster="c1", job="coordinator", instance="a:9090", node="node-1"}'
+        values: '1x30 stale _x11 1x30'
+      - series: 'holdfast_monitor_service{cluster="c1", job="monitor", instance="m:8090", state="serving"}'
+        values: '1x30 0x11 1x30'
+      - series: 'holdfast_monitor_service_seconds_total{cluster="c1", job="monitor", instance="m:8090", state="serving"}'
+        values: '0+60x30 1800x11 1860+60x30'
+      - series: 'holdfast_monitor_service_seconds_total{cluster="c1", job="monitor", instance="m:8090", state="not_serving"}'
+        values: '0x30 60+60x11 720x30'
+    promql_expr_test:
+      - expr: round(100 * cluster_job:holdfast_write_errors:ratio_rate1h)
+        eval_time: 70m
+        exp_samples:
+          - labels: '{cluster="c1", job="coordinator"}'
+            value: 20
+
+  - name: 'dead nodes count without a monitor'
+    interval: 1m
+    input_series:
+      - series: 'holdfast_raft_term{cluster="c1", job="coordinator", instance="a:9090", node="node-1"}'
+        values: '1x30 stale _x11 1x30'
+      - series: 'up{cluster="c1", job="coordinator", instance="a:9090"}'
+        values: '1x30 0x11 1x30'
+    promql_expr_test:
+      - expr: round(100 * cluster_job:holdfast_write_errors:ratio_rate1h)
+        eval_time: 70m
+        exp_samples:
+          - labels: '{cluster="c1", job="coordinator"}'
+            value: 20
+
+  - name: 'nodes without a leader count without a monitor'
+    interval: 1m
+    input_series:
+      - series: 'holdfast_raft_term{cluster="c1", job="coordinator", instance="a:9090", node="node-1"}'
+        values: '1x80'
+      - series: 'holdfast_raft_has_leader{cluster="c1", job="coordinator", instance="a:9090", node="node-1"}'
+        values: '1x30 0x11 1x30'
+    promql_expr_test:
+      - expr: round(100 * cluster_job:holdfast_write_errors:ratio_rate1h)
+        eval_time: 70m
+        exp_samples:
+          - labels: '{cluster="c1", job="coordinator"}'
+            value: 20
+
+  - name: 'what fails in an outage counts once, and a tenth fails at other times'
+    interval: 1m
+    input_series:
+      - series: 'holdfast_raft_term{cluster="c1", job="coordinator", instance="a:9090", node="node-1"}'
+        values: '1x80'
+      - series: 'http_server_request_duration_seconds_count{cluster="c1", job="coordinator", instance="a:9090", node="node-1", http_request_method="POST", http_route="/api/tasks", http_response_status_code="201"}'
+        values: '0+90x30 2700x11 2790+90x30'
+      - series: 'http_server_request_duration_seconds_count{cluster="c1", job="coordinator", instance="a:9090", node="node-1", http_request_method="POST", http_route="/api/tasks", http_response_status_code="503"}'
+        values: '0+10x30 400+100x11 1510+10x30'
+      - series: 'holdfast_monitor_service_seconds_total{cluster="c1", job="monitor", instance="m:8090", state="serving"}'
+        values: '0+60x30 1800x11 1860+60x30'
+      - series: 'holdfast_monitor_service_seconds_total{cluster="c1", job="monitor", instance="m:8090", state="not_serving"}'
+        values: '0x30 60+60x11 720x30'
+    promql_expr_test:
+      - expr: round(100 * cluster_job:holdfast_write_errors:ratio_rate1h)
+        eval_time: 70m
+        exp_samples:
+          - labels: '{cluster="c1", job="coordinator"}'
+            value: 28
+
+  - name: 'a monitor that is cut off is no outage while submissions succeed'
+    interval: 1m
+    input_series:
+      - series: 'holdfast_raft_term{cluster="c1", job="coordinator", instance="a:9090", node="node-1"}'
+        values: '1x80'
+      - series: 'http_server_request_duration_seconds_count{cluster="c1", job="coordinator", instance="a:9090", node="node-1", http_request_method="POST", http_route="/api/tasks", http_response_status_code="201"}'
+        values: '0+100x80'
+      - series: 'holdfast_monitor_service_seconds_total{cluster="c1", job="monitor", instance="m:8090", state="not_serving"}'
+        values: '0+60x80'
+    promql_expr_test:
+      - expr: round(100 * cluster_job:holdfast_write_errors:ratio_rate1h)
+        eval_time: 70m
+        exp_samples:
+          - labels: '{cluster="c1", job="coordinator"}'
+            value: 0
+
+  - name: 'clients that give up or meet the connection limit have failed'
+    interval: 1m
+    input_series:
+      - series: 'holdfast_raft_term{cluster="c1", job="coordinator", instance="a:9090", node="node-1"}'
+        values: '1x80'
+      - series: 'http_server_request_duration_seconds_count{cluster="c1", job="coordinator", instance="a:9090", node="node-1", http_request_method="POST", http_route="/api/tasks", http_response_status_code="201"}'
+        values: '0+70x80'
+      - series: 'http_server_request_duration_seconds_count{cluster="c1", job="coordinator", instance="a:9090", node="node-1", http_request_method="POST", http_route="/api/tasks", http_response_status_code="499"}'
+        values: '0+20x80'
+      - series: 'holdfast_submissions_refused_total{cluster="c1", job="coordinator", instance="a:9090", node="node-1", reason="connections"}'
+        values: '0+10x80'
+    promql_expr_test:
+      - expr: round(100 * cluster_job:holdfast_write_errors:ratio_rate1h)
+        eval_time: 70m
+        exp_samples:
+          - labels: '{cluster="c1", job="coordinator"}'
+            value: 30

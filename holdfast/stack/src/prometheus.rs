@@ -3,6 +3,9 @@
 use serde_json::Value;
 use std::collections::BTreeMap;
 
+/// A rule group with a longer interval may still await its first evaluation without counting as a fault.
+const AWAITED_INTERVAL_SECONDS: f64 = 15.0;
+
 #[derive(Debug, Clone)]
 pub struct Prometheus {
     base: String,
@@ -75,10 +78,12 @@ impl Prometheus {
             }
         }
         for group in list(&self.api("rules", &[]).await?["groups"]) {
+            let is_infrequent =
+                group["interval"].as_f64().is_some_and(|seconds| seconds > AWAITED_INTERVAL_SECONDS);
             for rule in list(&group["rules"]) {
                 if rule["health"] == "ok" {
                     working.rules_ok += 1;
-                } else {
+                } else if rule["health"] != "unknown" || !is_infrequent {
                     let (name, health) = (text(&rule["name"]), text(&rule["health"]));
                     working.faults.push(format!("rule {name} is {health}: {}", text(&rule["lastError"])));
                 }

@@ -21,8 +21,7 @@ use tokio::signal::unix::{SignalKind, signal};
 const READY_LIMIT: Duration = Duration::from_secs(60);
 /// How long each other program may take until it answers.
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
-/// How long Prometheus may take until it has scraped and evaluated everything; some rules are
-/// evaluated twice a minute.
+/// How long Prometheus may take until it has scraped and evaluated everything.
 const OBSERVED_LIMIT: Duration = Duration::from_secs(90);
 /// Tasks that each worker runs at once, at least.
 const MIN_SLOTS: usize = 2;
