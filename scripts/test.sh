@@ -19,7 +19,7 @@ browser_tests() {
     npm_packages web/tests && (cd web/tests && timeout -k 10 900 npm test --silent)
 }
 
-# The dashboards against Grafana's own types.
+# The dashboards against Grafana's own types. Also installs what the test of their display needs.
 dashboard_types() {
     npm_packages testbed/dashboard-schema && (cd testbed/dashboard-schema && npm test --silent)
 }

@@ -11,7 +11,7 @@ const out = `${here}node_modules/.check`;
 
 const panelcfg = (folder, name) =>
   `@grafana/schema/dist/esm/raw/composable/${folder}/panelcfg/x/${name}PanelCfg_types.gen`;
-const plugins = { stat: "Stat", timeseries: "TimeSeries", "state-timeline": "StateTimeline" };
+const plugins = { stat: "Stat", table: "Table", timeseries: "TimeSeries", "state-timeline": "StateTimeline" };
 
 const lines = [
   `import type { Dashboard, Panel, AnnotationQuery } from "@grafana/schema";`,
@@ -26,8 +26,8 @@ const lines = [
   `type Mark = Omit<AnnotationQuery, "target"> & { target: Target; titleFormat?: string; textFormat?: string;`,
   `  tagKeys?: string; useValueForTime?: boolean };`,
   `type Board = Omit<Dashboard, "annotations"> & { annotations: { list: Mark[] } };`,
-  `type Shown = { stat: Stat.Options; timeseries: TimeSeries.Options; "state-timeline": StateTimeline.Options };`,
-  `type Drawn = { stat: never; timeseries: TimeSeries.FieldConfig; "state-timeline": StateTimeline.FieldConfig };`,
+  `type Shown = { stat: Stat.Options; table: Table.Options; timeseries: TimeSeries.Options; "state-timeline": StateTimeline.Options };`,
+  `type Drawn = { stat: never; table: Table.FieldConfig; timeseries: TimeSeries.FieldConfig; "state-timeline": StateTimeline.FieldConfig };`,
 ];
 let panels = 0;
 const files = readdirSync(boards).filter((name) => name.endsWith(".json"));

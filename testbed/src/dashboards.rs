@@ -31,3 +31,39 @@ pub fn panels(board: &Value) -> Vec<&Value> {
     let inner = outer.clone().flat_map(|panel| panel["panels"].as_array().into_iter().flatten());
     outer.chain(inner).collect()
 }
+
+/// Every query of every panel and annotation, after the place where it stands.
+pub fn queries() -> Vec<(String, String)> {
+    let mut queries = Vec::new();
+    for (name, board) in all() {
+        let mut add = |title: &Value, target: &Value| {
+            queries
+                .push((format!("{name}: {title}"), target["expr"].as_str().unwrap_or_default().to_owned()));
+        };
+        for annotation in board["annotations"]["list"].as_array().into_iter().flatten() {
+            add(&annotation["name"], &annotation["target"]);
+        }
+        for panel in panels(&board) {
+            panel["targets"].as_array().into_iter().flatten().for_each(|target| add(&panel["title"], target));
+        }
+    }
+    queries
+}
+
+/// Each series of Holdfast's that a PromQL text selects: its name, and the text between its braces.
+pub fn selectors(query: &str) -> impl Iterator<Item = (&str, &str)> {
+    let is_name = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == ':';
+    let is_ours = |name: &str| {
+        name.contains("holdfast_") || name.starts_with("http_server_") || name.starts_with("process_")
+    };
+    let starts = query
+        .char_indices()
+        .filter(move |(at, c)| is_name(*c) && !query[..*at].ends_with(|c| is_name(c) || c == '"'));
+    starts.filter_map(move |(at, _)| {
+        let (name, rest) =
+            query[at..].split_at(query[at..].find(|c| !is_name(c)).unwrap_or(query.len() - at));
+        let matchers =
+            rest.strip_prefix('{').and_then(|rest| rest.split_once('}')).map_or("", |(inner, _)| inner);
+        is_ours(name).then_some((name, matchers))
+    })
+}

@@ -15,6 +15,7 @@ pub mod cluster;
 pub mod containers;
 pub mod dashboards;
 pub mod full_product;
+pub mod grafana;
 pub mod incidents;
 pub mod judge;
 pub mod links;

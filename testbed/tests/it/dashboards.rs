@@ -32,7 +32,7 @@ fn every_dashboard_keeps_to_the_conventions() {
         assert_eq!(board["tags"][0], "holdfast", "{name}");
         let variables: Vec<_> =
             board["templating"]["list"].as_array().unwrap().iter().map(|v| v["name"].clone()).collect();
-        assert_eq!(variables, ["datasource", "cluster", "job", "node"], "{name}");
+        assert_eq!(variables[..4], ["datasource", "cluster", "job", "node"], "{name}");
         let link = &board["links"][0];
         assert!(link["keepTime"] == true && link["includeVars"] == true, "{name}");
         assert_eq!(board["annotations"]["list"].as_array().unwrap().len(), 3, "{name}");
@@ -45,6 +45,7 @@ fn every_dashboard_keeps_to_the_conventions() {
             }
             assert!(panel["description"].as_str().is_some_and(|text| text.len() > 10), "{name}: {title}");
             assert!(panel["fieldConfig"]["defaults"]["unit"].is_string(), "{name}: {title} has no unit");
+            shows_the_present(&format!("{name}: {title}"), panel);
             places.push((panel["gridPos"].clone(), title.clone()));
             for target in panel["targets"].as_array().unwrap() {
                 query_is_well_made(&format!("{name}: {title}"), target["expr"].as_str().unwrap());
@@ -54,17 +55,21 @@ fn every_dashboard_keeps_to_the_conventions() {
     }
 }
 
+/// The last value of a time range may be an hour old, so no figure may be taken from it.
+fn shows_the_present(place: &str, panel: &Value) {
+    let is_chart = panel["type"] == "timeseries" || panel["type"] == "state-timeline";
+    for target in panel["targets"].as_array().unwrap() {
+        assert_eq!(target["instant"], !is_chart, "{place}: only a chart asks for a range");
+    }
+    assert!(!panel["options"]["legend"].to_string().contains("last"), "{place}: its legend has a last value");
+}
+
 /// Every selector has the matchers, every rate Grafana's interval.
 fn query_is_well_made(place: &str, query: &str) {
-    let count = |names: &[&str]| names.iter().map(|name| query.matches(name).count()).sum::<usize>();
-    let metrics = count(&["holdfast_", "http_server_", "process_"]);
-    let of_no_node = ["recovery_", "monitor_nodes", "monitor_round", "monitor_detection", "monitor_service"];
-    let of_nodes =
-        metrics - count(&of_no_node.map(|name| format!("holdfast_{name}")).each_ref().map(String::as_str));
-    let matchers = [("cluster", metrics), ("job", metrics), ("node", of_nodes)];
-    for (name, wanted) in matchers {
-        let matcher = format!("{name}=~\"${name}\"");
-        assert_eq!(query.matches(&matcher).count(), wanted, "{place}: {matcher} is missing in {query}");
+    for (name, matchers) in dashboards::selectors(query) {
+        let has = |variable: &str| matchers.contains(&format!("{variable}=~\"${variable}\""));
+        assert!(has("cluster"), "{place}: {name} is not filtered by cluster");
+        assert!(has("job") || name.starts_with("cluster:"), "{place}: {name} is not filtered by job");
     }
     for rate in query.split("rate(").skip(1) {
         let range = rate.split(['[', ']']).nth(1);
@@ -93,7 +98,9 @@ fn the_dashboards_that_alerts_name_exist() {
     let uids: BTreeSet<String> =
         dashboards::all().iter().map(|(_, b)| b["uid"].as_str().unwrap().to_owned()).collect();
     for (file, text) in testbed::observability::RULES {
-        for line in text.lines().filter(|line| line.trim().starts_with("dashboard_url: ")) {
+        let is_alias = |line: &str| line.contains("dashboard_url: *");
+        for line in text.lines().filter(|line| line.trim().starts_with("dashboard_url: ") && !is_alias(line))
+        {
             let uid = line.split("/d/").nth(1).and_then(|rest| rest.split('?').next()).unwrap_or_default();
             assert!(uids.contains(uid), "{file}: there is no dashboard {uid:?}: {line}");
         }

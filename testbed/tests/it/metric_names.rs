@@ -77,6 +77,19 @@ fn every_named_metric_exists() {
 }
 
 #[test]
+fn every_recorded_series_in_a_dashboard_is_recorded() {
+    for (place, query) in testbed::dashboards::queries() {
+        for (name, _) in testbed::dashboards::selectors(&query).filter(|(name, _)| name.contains(':')) {
+            let rule = format!("- record: {name}\n");
+            assert!(
+                testbed::observability::RULES.iter().any(|(_, text)| text.contains(&rule)),
+                "{place}: {name}"
+            );
+        }
+    }
+}
+
+#[test]
 fn a_misspelt_metric_is_seen() {
     let names = named("rate(holdfast_raft_terms[5m]) + holdfast_raft_term{job=\"x\"}");
     assert_eq!(names.difference(&known()).collect::<Vec<_>>(), ["holdfast_raft_terms"]);

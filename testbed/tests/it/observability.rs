@@ -19,7 +19,7 @@ use testbed::{judge, wait};
 const LIMIT: Duration = Duration::from_secs(120);
 
 /// False if the two programs are not there; with CI=true that is a failure.
-fn tools_are_here() -> bool {
+pub fn tools_are_here() -> bool {
     match Tools::find() {
         Ok(_) => true,
         Err(Error::ToolMissing { name, package }) => {
