@@ -94,33 +94,33 @@ impl ClusterHistory {
         self.take_silent(&round.view);
     }
 
-    fn take_leader(&mut self, snapshot: &ClusterView) {
-        let who = match &snapshot.leader {
-            Some(node) => LeaderIdentity::Leads { node: node.clone(), term: snapshot.highest_term },
-            None if snapshot.reporting().next().is_some() => LeaderIdentity::Nobody,
+    fn take_leader(&mut self, view: &ClusterView) {
+        let who = match &view.leader {
+            Some(node) => LeaderIdentity::Leads { node: node.clone(), term: view.highest_term },
+            None if view.reporting().next().is_some() => LeaderIdentity::Nobody,
             None => LeaderIdentity::Unseen,
         };
         let reigns = Arc::make_mut(&mut self.reigns);
         let is_new_run = std::mem::take(&mut self.recalled);
         if let Some(last) = reigns.back_mut() {
             if last.who == who {
-                last.until = last.until.max(snapshot.at);
+                last.until = last.until.max(view.at);
                 return;
             }
             match is_new_run {
-                true => end_unseen(reigns, None, snapshot.at),
-                false => last.until = last.until.max(snapshot.at),
+                true => end_unseen(reigns, None, view.at),
+                false => last.until = last.until.max(view.at),
             }
         }
         while reigns.len() >= MAX_REIGNS {
             reigns.pop_front();
         }
-        reigns.push_back(Reign { who, from: snapshot.at, until: snapshot.at });
+        reigns.push_back(Reign { who, from: view.at, until: view.at });
     }
 
-    fn take_silent(&mut self, snapshot: &Arc<ClusterView>) {
-        let before = self.before.replace(Arc::clone(snapshot));
-        let is_silent = |address: &str| snapshot.node_at(address).is_some_and(|node| node.report.is_none());
+    fn take_silent(&mut self, view: &Arc<ClusterView>) {
+        let before = self.before.replace(Arc::clone(view));
+        let is_silent = |address: &str| view.node_at(address).is_some_and(|node| node.report.is_none());
         let fell_silent = before.iter().flat_map(|before| &before.nodes);
         let fell_silent: Vec<&NodeView> =
             fell_silent.filter(|node| node.report.is_some() && is_silent(&node.address)).collect();

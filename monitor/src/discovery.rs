@@ -126,9 +126,9 @@ impl Roster {
 
     /// Addresses of members that are not asked yet, though a silent configured address may be
     /// theirs: [`Roster::learn`] wants to know which lead to one place.
-    pub fn doubtful(&self, snapshot: &ClusterView) -> Vec<String> {
-        let candidates = self.candidates(snapshot);
-        let nameless = snapshot.nodes.iter().filter(|n| n.node_id.is_none()).map(|n| n.address.clone());
+    pub fn doubtful(&self, view: &ClusterView) -> Vec<String> {
+        let candidates = self.candidates(view);
+        let nameless = view.nodes.iter().filter(|n| n.node_id.is_none()).map(|n| n.address.clone());
         match candidates.is_empty() {
             true => Vec::new(),
             false => candidates.into_iter().map(|(address, _)| address).chain(nameless).collect(),
@@ -136,31 +136,31 @@ impl Roster {
     }
 
     /// Members that no asked address leads to, with their addresses.
-    fn candidates(&self, snapshot: &ClusterView) -> Vec<(String, String)> {
-        let Some(report) = self.spokesman(snapshot) else { return Vec::new() };
+    fn candidates(&self, view: &ClusterView) -> Vec<(String, String)> {
+        let Some(report) = self.spokesman(view) else { return Vec::new() };
         let status = &report.status;
         let asked = self.addresses();
         status
             .peers
             .iter()
             .filter(|p| status.voters.contains(&p.node_id) || status.learners.contains(&p.node_id))
-            .filter(|p| !snapshot.nodes.iter().any(|n| n.node_id.as_deref() == Some(&p.node_id)))
+            .filter(|p| !view.nodes.iter().any(|n| n.node_id.as_deref() == Some(&p.node_id)))
             .filter(|p| !p.address.is_empty() && !asked.contains(&p.address))
             .map(|p| (p.address.clone(), p.node_id.clone()))
             .collect()
     }
 
-    fn spokesman<'a>(&self, snapshot: &'a ClusterView) -> Option<&'a api::cluster::Report> {
-        let leader = snapshot.leader.as_deref().filter(|_| self.follows_members)?;
-        snapshot.report_of(leader)
+    fn spokesman<'a>(&self, view: &'a ClusterView) -> Option<&'a api::cluster::Report> {
+        let leader = view.leader.as_deref().filter(|_| self.follows_members)?;
+        view.report_of(leader)
     }
 
     /// Learns from a round who is a member. `is_same` says whether two addresses lead to one place.
-    pub fn learn(&mut self, snapshot: &ClusterView, is_same: impl Fn(&str, &str) -> bool) -> Vec<Change> {
-        let mut changes = self.drop_gone(snapshot);
+    pub fn learn(&mut self, view: &ClusterView, is_same: impl Fn(&str, &str) -> bool) -> Vec<Change> {
+        let mut changes = self.drop_gone(view);
         let nameless: Vec<&str> =
-            snapshot.nodes.iter().filter(|n| n.node_id.is_none()).map(|n| n.address.as_str()).collect();
-        for (address, node_id) in self.candidates(snapshot) {
+            view.nodes.iter().filter(|n| n.node_id.is_none()).map(|n| n.address.as_str()).collect();
+        for (address, node_id) in self.candidates(view) {
             let is_taken = nameless.iter().any(|known| is_same(known, &address));
             if is_taken || self.addresses().len() >= MAX_NODES {
                 continue;
@@ -172,8 +172,8 @@ impl Roster {
         changes
     }
 
-    fn drop_gone(&mut self, snapshot: &ClusterView) -> Vec<Change> {
-        let members = self.spokesman(snapshot).map(|report| {
+    fn drop_gone(&mut self, view: &ClusterView) -> Vec<Change> {
+        let members = self.spokesman(view).map(|report| {
             let status = &report.status;
             let is_member = |id: &String| status.voters.contains(id) || status.learners.contains(id);
             let moved = |id: &String, from: &String| {
@@ -183,10 +183,10 @@ impl Roster {
         });
         let mut changes = Vec::new();
         self.joined.retain(|address, joined| {
-            let node = snapshot.nodes.iter().find(|n| n.address == *address);
+            let node = view.nodes.iter().find(|n| n.address == *address);
             let report = node.and_then(|n| n.report.as_ref());
             let elsewhere = report.is_some_and(|own| {
-                snapshot.nodes.iter().any(|n| {
+                view.nodes.iter().any(|n| {
                     n.address != *address
                         && n.report.as_ref().is_some_and(|r| r.status.boot_nonce == own.status.boot_nonce)
                 })
@@ -198,9 +198,9 @@ impl Roster {
                 }
                 _ => false,
             };
-            joined.gone_since = if is_gone { joined.gone_since.or(Some(snapshot.at)) } else { None };
+            joined.gone_since = if is_gone { joined.gone_since.or(Some(view.at)) } else { None };
             let silent = joined.gone_since.is_some_and(|since| {
-                monitor_observe::report::seconds_between(since, snapshot.at) >= FORGET_SECONDS
+                monitor_observe::report::seconds_between(since, view.at) >= FORGET_SECONDS
             });
             let why = match (elsewhere, removed, silent) {
                 (true, _, _) => format!("{} is asked at another address", joined.node_id),

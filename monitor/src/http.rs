@@ -81,13 +81,13 @@ fn not_yet() -> Problem {
 #[derive(Serialize)]
 struct ClusterAnswer<'a> {
     #[serde(flatten)]
-    snapshot: &'a ClusterView,
+    view: &'a ClusterView,
     monitor: &'a OwnState,
 }
 
 async fn cluster(State(shared): State<Arc<Shared>>) -> Response {
     match shared.seen() {
-        Some(seen) => Json(ClusterAnswer { snapshot: &seen.snapshot, monitor: &seen.own }).into_response(),
+        Some(model) => Json(ClusterAnswer { view: &model.view, monitor: &model.own }).into_response(),
         None => refuse(&not_yet()),
     }
 }
@@ -95,7 +95,7 @@ async fn cluster(State(shared): State<Arc<Shared>>) -> Response {
 /// For probes, which have no login: does this monitor work? Of the cluster it says nothing.
 async fn health(State(shared): State<Arc<Shared>>) -> Response {
     let silence = shared.silence();
-    let troubled = shared.seen().is_some_and(|seen| !seen.own.troubles.is_empty());
+    let troubled = shared.seen().is_some_and(|model| !model.own.troubles.is_empty());
     let (code, status) = if silence > LONGEST_ROUND + shared.interval {
         (StatusCode::SERVICE_UNAVAILABLE, HealthStatus::Failing)
     } else if troubled {
@@ -112,22 +112,22 @@ async fn health(State(shared): State<Arc<Shared>>) -> Response {
 }
 
 async fn anomalies(State(shared): State<Arc<Shared>>) -> Response {
-    let Some(seen) = shared.seen() else { return refuse(&not_yet()) };
-    let PageModel { snapshot, findings, .. } = seen.as_ref();
-    let answer = serde_json::json!({ "round": snapshot.round, "at": snapshot.at, "anomalies": findings });
+    let Some(model) = shared.seen() else { return refuse(&not_yet()) };
+    let PageModel { view, findings, .. } = model.as_ref();
+    let answer = serde_json::json!({ "round": view.round, "at": view.at, "anomalies": findings });
     Json(answer).into_response()
 }
 
 async fn incidents(State(shared): State<Arc<Shared>>) -> Response {
-    let Some(seen) = shared.seen() else { return refuse(&not_yet()) };
-    let ClusterView { round, at, service, cluster_ids, nodes, .. } = seen.snapshot.as_ref();
+    let Some(model) = shared.seen() else { return refuse(&not_yet()) };
+    let ClusterView { round, at, service, cluster_ids, nodes, .. } = model.view.as_ref();
     let with_id = |incident: &monitor_observe::Incident| {
         let mut fields = serde_json::json!(incident);
-        fields["id"] = seen.record_of(&incident.finding).map(|record| record.id.as_str()).into();
+        fields["id"] = model.record_of(&incident.finding).map(|record| record.id.as_str()).into();
         fields
     };
-    let incidents: Vec<_> = seen.incidents.iter().map(with_id).collect();
-    let seconds = seen.availability.seconds(*at - crate::incidents::availability::DAY, *at);
+    let incidents: Vec<_> = model.incidents.iter().map(with_id).collect();
+    let seconds = model.availability.seconds(*at - crate::incidents::availability::DAY, *at);
     Json(serde_json::json!({
         "round": round,
         "at": at,
@@ -136,9 +136,9 @@ async fn incidents(State(shared): State<Arc<Shared>>) -> Response {
         "addresses": nodes.iter().map(|node| &node.address).collect::<Vec<_>>(),
         "service": service,
         "incidents": incidents,
-        "next_step": monitor_observe::verdict::next_step(&seen.snapshot, &seen.incidents),
+        "next_step": monitor_observe::verdict::next_step(&model.view, &model.incidents),
         "last_24h_seconds": seconds,
-        "outages": crate::incidents::outages::outages(&seen.availability, &seen.records),
+        "outages": crate::incidents::outages::outages(&model.availability, &model.records),
     }))
     .into_response()
 }
@@ -177,8 +177,8 @@ async fn stream(
             () = stopping.cancelled() => {}
         }
     };
-    if let (WatchedPage::Node(name), Some(seen)) = (&watched, shared.seen()) {
-        shared.hub.offer_node(name, || pages::draw_node(&seen, name));
+    if let (WatchedPage::Node(name), Some(model)) = (&watched, shared.seen()) {
+        shared.hub.offer_node(name, || pages::draw_node(&model, name));
     }
     let events = shared.hub.watch(place, watched, last_id, end);
     let keep_alive = KeepAlive::new().interval(Duration::from_secs(10));

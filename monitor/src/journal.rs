@@ -33,7 +33,7 @@ pub struct JournalError {
 }
 
 struct Entry {
-    snapshot: std::sync::Arc<ClusterView>,
+    view: std::sync::Arc<ClusterView>,
     events: Vec<Event>,
     cluster: Option<KnownCluster>,
 }
@@ -77,11 +77,11 @@ impl Journal {
     /// Hands over a round. Never waits.
     pub fn record(
         &mut self,
-        snapshot: &std::sync::Arc<ClusterView>,
+        view: &std::sync::Arc<ClusterView>,
         events: &[Event],
         cluster: Option<&KnownCluster>,
     ) {
-        let entry = Entry { snapshot: snapshot.clone(), events: events.to_vec(), cluster: cluster.cloned() };
+        let entry = Entry { view: view.clone(), events: events.to_vec(), cluster: cluster.cloned() };
         match self.sender.try_send(entry) {
             Ok(()) => {}
             Err(TrySendError::Full(_)) => {
@@ -153,7 +153,7 @@ impl Files {
         for event in &entry.events {
             self.events.write_line(&line(event)?)?;
         }
-        self.snapshots.write_line(&line(&entry.snapshot.compact())?)
+        self.snapshots.write_line(&line(&entry.view.compact())?)
     }
 }
 

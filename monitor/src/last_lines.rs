@@ -46,10 +46,10 @@ impl LastLines {
     }
 
     /// The lines that have come since the last call.
-    pub fn take_fresh(&self, snapshot: &monitor_observe::ClusterView) -> Vec<NodeLine> {
+    pub fn take_fresh(&self, view: &monitor_observe::ClusterView) -> Vec<NodeLine> {
         let mut fresh = Vec::new();
         for (address, kept) in self.0.lock().iter_mut() {
-            let node = snapshot.node_at(address).map_or(address.as_str(), |node| node.name());
+            let node = view.node_at(address).map_or(address.as_str(), |node| node.name());
             let old = kept.lines.len().saturating_sub(std::mem::take(&mut kept.fresh));
             fresh.extend(
                 kept.lines.iter().skip(old).map(|line| NodeLine { node: node.into(), line: line.clone() }),
@@ -87,9 +87,9 @@ pub(crate) async fn follow(shared: Arc<Shared>) {
             () = shared.end.cancelled() => return,
             _ = ticks.tick() => {}
         }
-        let Some(seen) = shared.seen() else { continue };
-        shared.last_lines.retain(|address| seen.snapshot.node_at(address).is_some());
-        let asked = seen.snapshot.reporting().take(MAX_NODES).map(|(node, report)| {
+        let Some(model) = shared.seen() else { continue };
+        shared.last_lines.retain(|address| model.view.node_at(address).is_some());
+        let asked = model.view.reporting().take(MAX_NODES).map(|(node, report)| {
             let boot_nonce = report.status.boot_nonce.as_str();
             let shared = &shared;
             async move {

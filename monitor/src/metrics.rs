@@ -159,7 +159,7 @@ impl MonitorMetrics {
 
     /// Exports the verdict of a round.
     pub fn show_verdict(&self, model: &PageModel) {
-        self.service_time.lock().take(model.snapshot.service.state, model.snapshot.at, model.interval);
+        self.service_time.lock().take(model.view.service.state, model.view.at, model.interval);
         *self.verdict.lock() = verdict::rows(model, &mut self.unattended.lock());
     }
 

@@ -70,7 +70,7 @@ pub type HistoryAnswer = Result<Answer, String>;
 /// Everything a page can show.
 #[derive(Debug, Clone)]
 pub struct PageModel {
-    pub snapshot: Arc<ClusterView>,
+    pub view: Arc<ClusterView>,
     pub findings: Vec<Finding>,
     /// The same, with symptoms, impact and instruction.
     pub incidents: Vec<monitor_observe::Incident>,
@@ -101,7 +101,7 @@ impl PageModel {
 
     /// The verdict, with the ids of the records.
     pub fn verdict(&self) -> Verdict {
-        Verdict::new(&self.snapshot, &self.incidents, |finding| Some(self.record_of(finding)?.id.clone()))
+        Verdict::new(&self.view, &self.incidents, |finding| Some(self.record_of(finding)?.id.clone()))
     }
 
     /// Why nothing repairs an incident. The configured daemon can say that even while no node answers.
@@ -111,7 +111,7 @@ impl PageModel {
         let plan = plans.find(|plan| plan.needs_operator && record.is_some_and(|own| own.has_id(&plan.id)));
         match plan.filter(|_| incident.repair.is_none() && incident.finding.cause.is(HAS_STEPS)) {
             Some(plan) => plan.reason().to_owned(),
-            None => incident.repair_status(&self.snapshot),
+            None => incident.repair_status(&self.view),
         }
     }
 
@@ -149,57 +149,57 @@ pub struct ClusterPageExtras {
 }
 
 /// The cluster view; without `asides`, as in a standalone file.
-pub fn cluster_page(seen: &PageModel, range: Range, asides: Option<&ClusterPageExtras>) -> ClusterPage {
-    let mut frame = frame(seen, "Overview", NavSection::Cluster, CLUSTER_STREAM.into());
+pub fn cluster_page(model: &PageModel, range: Range, asides: Option<&ClusterPageExtras>) -> ClusterPage {
+    let mut frame = frame(model, "Overview", NavSection::Cluster, CLUSTER_STREAM.into());
     frame.poll_seconds = poll_seconds(range);
     ClusterPage {
         frame,
-        runs: asides.map(|asides| runs::newest(seen, asides.runs.as_deref())),
-        charts: asides.map(|asides| charts::charts(seen, Subject::Cluster, range, &asides.past)),
-        nodes: table::nodes(seen),
-        findings: findings::now(seen),
-        events: events(seen),
-        topology: topology::topology(seen),
-        recovery: daemon::recovery(seen),
-        day: incidents::day(seen),
-        connections: asides.is_none().then(|| connections(seen, range)),
+        runs: asides.map(|asides| runs::newest(model, asides.runs.as_deref())),
+        charts: asides.map(|asides| charts::charts(model, Subject::Cluster, range, &asides.past)),
+        nodes: table::nodes(model),
+        findings: findings::now(model),
+        events: events(model),
+        topology: topology::topology(model),
+        recovery: daemon::recovery(model),
+        day: incidents::day(model),
+        connections: asides.is_none().then(|| connections(model, range)),
     }
 }
 
-fn connections(seen: &PageModel, range: Range) -> Connections {
-    let leadership = leadership::leadership(seen, range.duration(), range.end(seen.snapshot.at));
-    Connections { leadership, links: links::links(&seen.snapshot) }
+fn connections(model: &PageModel, range: Range) -> Connections {
+    let leadership = leadership::leadership(model, range.duration(), range.end(model.view.at));
+    Connections { leadership, links: links::links(&model.view) }
 }
 
 /// The page of all nodes.
-pub fn nodes_page(seen: &PageModel, range: Range, past: &HistoryAnswer) -> NodesPage {
-    let mut frame = frame(seen, "Nodes", NavSection::Nodes, NODES_STREAM.into());
+pub fn nodes_page(model: &PageModel, range: Range, past: &HistoryAnswer) -> NodesPage {
+    let mut frame = frame(model, "Nodes", NavSection::Nodes, NODES_STREAM.into());
     frame.poll_seconds = poll_seconds(range);
     NodesPage {
         frame,
-        nodes: table::nodes(seen),
-        connections: connections(seen, range),
-        charts: charts::charts(seen, Subject::Nodes, range, past),
+        nodes: table::nodes(model),
+        connections: connections(model, range),
+        charts: charts::charts(model, Subject::Nodes, range, past),
     }
 }
 
 /// The page of one node, if it is watched.
-pub fn node_page(seen: &PageModel, name: &str, range: Range, past: &HistoryAnswer) -> Option<NodePage> {
-    let node = seen.snapshot.node(name)?;
+pub fn node_page(model: &PageModel, name: &str, range: Range, past: &HistoryAnswer) -> Option<NodePage> {
+    let node = model.view.node(name)?;
     let stream = format!("/api/stream?node={}", percent_encode(node.name()));
-    let mut frame = frame(seen, node.name(), NavSection::Nodes, stream);
+    let mut frame = frame(model, node.name(), NavSection::Nodes, stream);
     frame.poll_seconds = poll_seconds(range);
     Some(NodePage {
         frame,
-        node: node::page(seen, node),
-        charts: charts::charts(seen, Subject::Node(node.name()), range, past),
+        node: node::page(model, node),
+        charts: charts::charts(model, Subject::Node(node.name()), range, past),
     })
 }
 
 /// A page that has only a message, also before anything was seen.
-pub fn message_page(seen: Option<&PageModel>, interval: Duration, heading: &str, text: &str) -> MessagePage {
-    let frame = match seen {
-        Some(seen) => frame(seen, heading, NavSection::Nowhere, PLAIN_STREAM.into()),
+pub fn message_page(model: Option<&PageModel>, interval: Duration, heading: &str, text: &str) -> MessagePage {
+    let frame = match model {
+        Some(model) => frame(model, heading, NavSection::Nowhere, PLAIN_STREAM.into()),
         None => Frame {
             title: heading.to_owned(),
             here: NavSection::Nowhere,
@@ -221,53 +221,53 @@ pub fn message_page(seen: Option<&PageModel>, interval: Duration, heading: &str,
 }
 
 /// The cluster view as a self-contained file, even if nothing was seen.
-pub fn report(seen: Option<&PageModel>, interval: Duration) -> askama::Result<String> {
+pub fn report(model: Option<&PageModel>, interval: Duration) -> askama::Result<String> {
     let alone = |frame: &mut Frame| {
         frame.stream = String::new();
         frame.poll_seconds = 0;
         frame.inline_style = web::asset("style.css").map(|asset| asset.text);
     };
-    let Some(seen) = seen else {
+    let Some(model) = model else {
         let text = "The monitor was stopped before its first round was over.";
         let mut page = message_page(None, interval, "Nothing was seen", text);
         alone(&mut page.frame);
         return page.render();
     };
-    let mut page = cluster_page(seen, Range::default(), None);
+    let mut page = cluster_page(model, Range::default(), None);
     alone(&mut page.frame);
     page.render()
 }
 
 /// Every part that changes, for the event stream; of nodes' pages those that are watched.
-pub fn draw(seen: &PageModel, watched: &BTreeSet<String>) -> RenderedParts {
-    let snapshot = &seen.snapshot;
+pub fn draw(model: &PageModel, watched: &BTreeSet<String>) -> RenderedParts {
+    let view = &model.view;
     let parts: [(&'static str, askama::Result<String>); 8] = [
-        ("topology", topology::topology(seen).render()),
-        ("repair", daemon::recovery(seen).render()),
-        ("day", incidents::day(seen).render()),
-        ("verdict", verdict(seen).render()),
-        ("nodes", table::nodes(seen).render()),
-        ("findings", findings::now(seen).render()),
-        ("links", links::links(snapshot).render()),
-        ("events", events(seen).render()),
+        ("topology", topology::topology(model).render()),
+        ("repair", daemon::recovery(model).render()),
+        ("day", incidents::day(model).render()),
+        ("verdict", verdict(model).render()),
+        ("nodes", table::nodes(model).render()),
+        ("findings", findings::now(model).render()),
+        ("links", links::links(view).render()),
+        ("events", events(model).render()),
     ];
     let cluster = parts.into_iter().filter_map(|(id, text)| Some((id, text.ok()?))).collect();
-    let nodes = snapshot
+    let nodes = view
         .nodes
         .iter()
         .filter(|node| watched.contains(node.name()))
-        .filter_map(|node| Some((node.name().to_owned(), draw_node(seen, node.name())?)))
+        .filter_map(|node| Some((node.name().to_owned(), draw_node(model, node.name())?)))
         .collect();
-    let at = moment(snapshot.at, snapshot.at);
-    let problems = findings::count(seen);
+    let at = moment(view.at, view.at);
+    let problems = findings::count(model);
     let round =
-        serde_json::json!({ "round": snapshot.round, "at": at.iso, "text": at.text, "problems": problems });
+        serde_json::json!({ "round": view.round, "at": at.iso, "text": at.text, "problems": problems });
     RenderedParts { cluster, nodes, round: round.as_object().cloned().unwrap_or_default() }
 }
 
 /// What changes of a node's page.
-pub fn draw_node(seen: &PageModel, name: &str) -> Option<String> {
-    node::page(seen, seen.snapshot.node(name)?).render().ok()
+pub fn draw_node(model: &PageModel, name: &str) -> Option<String> {
+    node::page(model, model.view.node(name)?).render().ok()
 }
 
 /// A long range changes slowly, and costs more.
@@ -279,18 +279,18 @@ fn refresh_seconds(interval: Duration) -> u64 {
     interval.as_secs().max(2)
 }
 
-fn frame(seen: &PageModel, title: &str, here: NavSection, stream: String) -> Frame {
+fn frame(model: &PageModel, title: &str, here: NavSection, stream: String) -> Frame {
     Frame {
         title: title.to_owned(),
         here,
         search: String::new(),
-        verdict: Some(verdict(seen)),
-        problems: findings::count(seen),
-        cluster: seen.snapshot.cluster_ids.join(", "),
-        at: moment(seen.snapshot.at, seen.snapshot.at),
-        round: seen.snapshot.round,
-        interval_ms: seen.interval.as_millis() as u64,
-        refresh_seconds: Some(refresh_seconds(seen.interval)),
+        verdict: Some(verdict(model)),
+        problems: findings::count(model),
+        cluster: model.view.cluster_ids.join(", "),
+        at: moment(model.view.at, model.view.at),
+        round: model.view.round,
+        interval_ms: model.interval.as_millis() as u64,
+        refresh_seconds: Some(refresh_seconds(model.interval)),
         stream,
         poll_seconds: 0,
         version: api::VERSION,
@@ -299,15 +299,15 @@ fn frame(seen: &PageModel, title: &str, here: NavSection, stream: String) -> Fra
 }
 
 /// The frame of a page that is asked for again and again.
-fn polled(seen: &PageModel, title: &str, here: NavSection) -> Frame {
-    let mut frame = frame(seen, title, here, PLAIN_STREAM.into());
+fn polled(model: &PageModel, title: &str, here: NavSection) -> Frame {
+    let mut frame = frame(model, title, here, PLAIN_STREAM.into());
     frame.poll_seconds = POLL_SECONDS;
     frame
 }
 
 /// The frame of a page with a form, which must not reload itself.
-pub fn still_frame(seen: &PageModel, title: &str) -> Frame {
-    Frame { refresh_seconds: None, ..frame(seen, title, NavSection::Nowhere, PLAIN_STREAM.into()) }
+pub fn still_frame(model: &PageModel, title: &str) -> Frame {
+    Frame { refresh_seconds: None, ..frame(model, title, NavSection::Nowhere, PLAIN_STREAM.into()) }
 }
 
 /// The label and the address of a button that leads to the confirmation of an action.
@@ -333,38 +333,38 @@ fn tone(severity: Severity) -> Tone {
     }
 }
 
-fn verdict(seen: &PageModel) -> SummaryLine {
-    let snapshot = &seen.snapshot;
-    let tone = match snapshot.severity {
+fn verdict(model: &PageModel) -> SummaryLine {
+    let view = &model.view;
+    let tone = match view.severity {
         Severity::Info => Tone::Good,
         Severity::Warning => Tone::Warn,
         Severity::Critical => Tone::Bad,
     };
-    let state = snapshot.service.title();
-    let paused_repair = daemon::paused_repair(seen);
+    let state = view.service.title();
+    let paused_repair = daemon::paused_repair(model);
     SummaryLine {
         mark: Mark::new(tone, state),
-        sentence: snapshot.verdict.trim_start_matches(&format!("{state}: ")).to_owned(),
-        advice: snapshot.advice.clone(),
-        since: seen
+        sentence: view.verdict.trim_start_matches(&format!("{state}: ")).to_owned(),
+        advice: view.advice.clone(),
+        since: model
             .availability
             .present()
-            .filter(|_| snapshot.service.is_out())
-            .map(|span| moment(span.from, snapshot.at)),
-        resume: paused_repair.as_ref().and_then(|_| daemon::resume(seen)),
+            .filter(|_| view.service.is_out())
+            .map(|span| moment(span.from, view.at)),
+        resume: paused_repair.as_ref().and_then(|_| daemon::resume(model)),
         paused_repair: paused_repair.unwrap_or_default(),
     }
 }
 
 /// Which node reported the tasks and workers, and when, while there is no leader: what has continued or ended
 /// since is unknown.
-fn last_known(snapshot: &ClusterView, node: &str) -> String {
-    let at = moment(snapshot.known_at, snapshot.at).text;
+fn last_known(view: &ClusterView, node: &str) -> String {
+    let at = moment(view.known_at, view.at).text;
     format!("Last known state at {at} UTC, from {node}: there is no leader.")
 }
 
-fn events(seen: &PageModel) -> web::fragments::Events {
-    let rows = seen
+fn events(model: &PageModel) -> web::fragments::Events {
+    let rows = model
         .events
         .iter()
         .take(SHOWN_EVENTS)
@@ -375,22 +375,22 @@ fn events(seen: &PageModel) -> web::fragments::Events {
                 (_, severity) => tone(severity),
             };
             EventRow {
-                at: moment(event.at, seen.snapshot.at),
+                at: moment(event.at, model.view.at),
                 mark: Mark::new(tone, event.kind.title()),
                 text: event.text.clone(),
             }
         })
         .collect();
-    web::fragments::Events { rows, older: seen.events.len().saturating_sub(SHOWN_EVENTS) }
+    web::fragments::Events { rows, older: model.events.len().saturating_sub(SHOWN_EVENTS) }
 }
 
 /// For how long nothing was heard of a node that does not report.
-fn stale(snapshot: &ClusterView, node: &monitor_observe::NodeView) -> Option<String> {
+fn stale(view: &ClusterView, node: &monitor_observe::NodeView) -> Option<String> {
     if node.report.is_some() {
         return None;
     }
     Some(match node.last_report_at {
-        Some(at) => format!("for {}", Span(seconds_between(at, snapshot.at).round())),
+        Some(at) => format!("for {}", Span(seconds_between(at, view.at).round())),
         None => "never reported".to_owned(),
     })
 }

@@ -65,10 +65,10 @@ impl Discovery {
     }
 
     /// Learns members from a round.
-    async fn learn(&mut self, snapshot: &ClusterView) -> Vec<Change> {
-        let doubtful = self.roster.doubtful(snapshot);
+    async fn learn(&mut self, view: &ClusterView) -> Vec<Change> {
+        let doubtful = self.roster.doubtful(view);
         let places = if doubtful.is_empty() { Default::default() } else { resolve(&doubtful).await };
-        self.roster.learn(snapshot, |a, b| {
+        self.roster.learn(view, |a, b| {
             let (Some(a), Some(b)) = (places.get(a), places.get(b)) else { return false };
             a.iter().any(|place| b.contains(place))
         })
@@ -136,7 +136,7 @@ pub(crate) async fn run(
         cluster_history.take(&round);
         log.extend(round.events);
         shared.show(PageModel {
-            snapshot: round.view,
+            view: round.view,
             findings: round.findings,
             incidents: round.incidents,
             records,

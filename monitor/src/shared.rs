@@ -94,10 +94,10 @@ impl Shared {
     }
 
     /// Takes in a round: for requests, and for who watches.
-    pub fn show(&self, seen: PageModel) {
-        self.metrics.show_verdict(&seen);
-        self.hub.publish(pages::draw(&seen, &self.hub.watched_nodes()));
-        *self.seen.write() = Some(Arc::new(seen));
+    pub fn show(&self, model: PageModel) {
+        self.metrics.show_verdict(&model);
+        self.hub.publish(pages::draw(&model, &self.hub.watched_nodes()));
+        *self.seen.write() = Some(Arc::new(model));
         *self.last_round.write() = Instant::now();
     }
 }

@@ -68,8 +68,8 @@ fn page(status: StatusCode, page: &impl Template) -> Response {
 
 /// A page that has only a message.
 pub(crate) fn message(shared: &Shared, status: StatusCode, heading: &str, text: &str) -> Response {
-    let seen = shared.seen();
-    let mut answer = page(status, &pages::message_page(seen.as_deref(), shared.interval, heading, text));
+    let model = shared.seen();
+    let mut answer = page(status, &pages::message_page(model.as_deref(), shared.interval, heading, text));
     if status == StatusCode::SERVICE_UNAVAILABLE {
         // The browser asks again by itself: what is missing now may be there in a moment.
         answer.headers_mut().insert(header::REFRESH, HeaderValue::from_static("3"));
@@ -135,27 +135,27 @@ impl RangeAddress {
 }
 
 /// What history says of a range.
-async fn past(shared: &Shared, subject: Subject<'_>, range: Range, seen: &PageModel) -> HistoryAnswer {
+async fn past(shared: &Shared, subject: Subject<'_>, range: Range, model: &PageModel) -> HistoryAnswer {
     let metrics = pages::charts::metrics(subject);
     let mut query =
-        history::Query::last(metrics, range.seconds(), pages::charts::POINTS, range.end(seen.snapshot.at))?;
+        history::Query::last(metrics, range.seconds(), pages::charts::POINTS, range.end(model.view.at))?;
     query.node = subject.node().map(str::to_owned);
     shared.history.query(query).await.map_err(|error| error.to_string())
 }
 
 async fn cluster_page(State(shared): State<Arc<Shared>>, Query(address): Query<RangeAddress>) -> Response {
-    let seen = or_answer!(seen(&shared));
+    let model = or_answer!(seen(&shared));
     let range = or_answer!(address.read(&shared));
-    let past = past(&shared, Subject::Cluster, range, &seen);
-    let (past, runs) = tokio::join!(past, runs::newest(&shared, &seen));
-    page(StatusCode::OK, &pages::cluster_page(&seen, range, Some(&ClusterPageExtras { past, runs })))
+    let past = past(&shared, Subject::Cluster, range, &model);
+    let (past, runs) = tokio::join!(past, runs::newest(&shared, &model));
+    page(StatusCode::OK, &pages::cluster_page(&model, range, Some(&ClusterPageExtras { past, runs })))
 }
 
 async fn nodes_page(State(shared): State<Arc<Shared>>, Query(address): Query<RangeAddress>) -> Response {
-    let seen = or_answer!(seen(&shared));
+    let model = or_answer!(seen(&shared));
     let range = or_answer!(address.read(&shared));
-    let past = past(&shared, Subject::Nodes, range, &seen).await;
-    page(StatusCode::OK, &pages::nodes_page(&seen, range, &past))
+    let past = past(&shared, Subject::Nodes, range, &model).await;
+    page(StatusCode::OK, &pages::nodes_page(&model, range, &past))
 }
 
 async fn node_page(
@@ -163,14 +163,14 @@ async fn node_page(
     Path(id): Path<String>,
     Query(address): Query<RangeAddress>,
 ) -> Response {
-    let seen = or_answer!(seen(&shared));
+    let model = or_answer!(seen(&shared));
     let range = or_answer!(address.read(&shared));
-    let Some(node) = seen.snapshot.node(&id) else {
+    let Some(node) = model.view.node(&id) else {
         let text = format!("This monitor watches no node named {}.", shorten(&id, 80));
         return not_found(&shared, "No such node", &text);
     };
-    let past = past(&shared, Subject::Node(node.name()), range, &seen).await;
-    match pages::node_page(&seen, &id, range, &past) {
+    let past = past(&shared, Subject::Node(node.name()), range, &model).await;
+    match pages::node_page(&model, &id, range, &past) {
         Some(found) => page(StatusCode::OK, &found),
         None => not_found(&shared, "No such node", "This monitor watches no node of that name."),
     }
@@ -189,7 +189,7 @@ struct TasksAddress {
 }
 
 async fn tasks_page(State(shared): State<Arc<Shared>>, Query(address): Query<TasksAddress>) -> Response {
-    let seen = or_answer!(seen(&shared));
+    let model = or_answer!(seen(&shared));
     let state = match address.status.as_str() {
         "" => None,
         name => match TaskState::parse(name) {
@@ -208,8 +208,8 @@ async fn tasks_page(State(shared): State<Arc<Shared>>, Query(address): Query<Tas
         limit: limit.unwrap_or(tasks::DEFAULT_LIMIT),
         record: address.from == "record",
     };
-    let asked = shared.asker.ask_any(&seen, &wanted.path(), LIST_BYTES).await;
-    page(StatusCode::OK, &tasks::tasks_page(&seen, &wanted, &asked))
+    let asked = shared.asker.ask_any(&model, &wanted.path(), LIST_BYTES).await;
+    page(StatusCode::OK, &tasks::tasks_page(&model, &wanted, &asked))
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -223,10 +223,10 @@ async fn task_page(
     Path(id): Path<String>,
     Query(address): Query<TaskAddress>,
 ) -> Response {
-    let seen = or_answer!(seen(&shared));
+    let model = or_answer!(seen(&shared));
     let path = format!("/api/tasks/{}?consistency=local", percent_encode(&id));
-    let asked = shared.asker.ask_any(&seen, &path, TASK_BYTES).await;
-    match tasks::task_page(&seen, &id, &asked, address.output == "all") {
+    let asked = shared.asker.ask_any(&model, &path, TASK_BYTES).await;
+    match tasks::task_page(&model, &id, &asked, address.output == "all") {
         Ok(found) => page(StatusCode::OK, &found),
         Err(why) => not_found(&shared, "No such task", &why),
     }
@@ -239,7 +239,7 @@ struct WorkersAddress {
 }
 
 async fn workers_page(State(shared): State<Arc<Shared>>, Query(address): Query<WorkersAddress>) -> Response {
-    let seen = or_answer!(seen(&shared));
+    let model = or_answer!(seen(&shared));
     let state = match address.state.as_str() {
         "" => None,
         name => match WorkerState::ALL.into_iter().find(|state| state.as_str() == name) {
@@ -252,8 +252,8 @@ async fn workers_page(State(shared): State<Arc<Shared>>, Query(address): Query<W
             }
         },
     };
-    let asked = shared.asker.ask_any(&seen, "/api/workers?consistency=local", LIST_BYTES).await;
-    page(StatusCode::OK, &workers::workers_page(&seen, state, &asked))
+    let asked = shared.asker.ask_any(&model, "/api/workers?consistency=local", LIST_BYTES).await;
+    page(StatusCode::OK, &workers::workers_page(&model, state, &asked))
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -267,7 +267,7 @@ struct LogsAddress {
 }
 
 async fn logs_page(State(shared): State<Arc<Shared>>, Query(address): Query<LogsAddress>) -> Response {
-    let seen = or_answer!(seen(&shared));
+    let model = or_answer!(seen(&shared));
     let level = match address.level.to_ascii_uppercase().as_str() {
         "" => logs::DEFAULT_LEVEL.to_owned(),
         level if logs::LEVELS.contains(&level) => level.to_owned(),
@@ -275,7 +275,7 @@ async fn logs_page(State(shared): State<Arc<Shared>>, Query(address): Query<Logs
             return bad_address(&shared, &format!("No level of lines is called {}.", shorten(other, 60)));
         }
     };
-    if !address.node.is_empty() && seen.snapshot.node(&address.node).is_none() {
+    if !address.node.is_empty() && model.view.node(&address.node).is_none() {
         let text = format!("This monitor watches no node named {}.", shorten(&address.node, 80));
         return bad_address(&shared, &text);
     }
@@ -287,15 +287,15 @@ async fn logs_page(State(shared): State<Arc<Shared>>, Query(address): Query<Logs
         limit: limit.unwrap_or(logs::DEFAULT_LIMIT),
         follow: address.follow != "off",
     };
-    let from = lines(&shared, &seen, &wanted).await;
-    page(StatusCode::OK, &logs::logs_page(&seen, &wanted, &from))
+    let from = lines(&shared, &model, &wanted).await;
+    page(StatusCode::OK, &logs::logs_page(&model, &wanted, &from))
 }
 
 /// Asks every wanted node at once, also those that gave no report: their lines may say why.
-async fn lines(shared: &Shared, seen: &PageModel, wanted: &LogQuery) -> Vec<NodeLines> {
+async fn lines(shared: &Shared, model: &PageModel, wanted: &LogQuery) -> Vec<NodeLines> {
     let limit = if wanted.text.is_empty() { wanted.limit } else { SEARCHED_LINES };
     let path = format!("/api/logs?level={}&limit={limit}", wanted.level);
-    let nodes = seen.snapshot.nodes.iter().filter(|n| wanted.node.is_empty() || n.name() == wanted.node);
+    let nodes = model.view.nodes.iter().filter(|n| wanted.node.is_empty() || n.name() == wanted.node);
     let ask = |node: &NodeView| {
         let (node, path, address) = (node.clone(), path.clone(), node.address.clone());
         async move {

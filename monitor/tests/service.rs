@@ -187,10 +187,10 @@ async fn the_snapshot_is_served_as_it_was_taken() {
     let nodes = cluster().await;
     let monitor = Running::start(config(&nodes)).await;
     monitor.wait_for_text("/api/cluster", "\"leader\":\"node-2\"").await;
-    let snapshot: monitor_observe::ClusterView =
+    let view: monitor_observe::ClusterView =
         serde_json::from_str(&monitor.text("/api/cluster").await).unwrap();
-    assert_eq!(snapshot.nodes.len(), 3);
-    assert_eq!(snapshot.work.unwrap().tasks[&api::task::TaskState::Completed], 10_377);
+    assert_eq!(view.nodes.len(), 3);
+    assert_eq!(view.work.unwrap().tasks[&api::task::TaskState::Completed], 10_377);
     monitor.stop().await.unwrap();
 }
 

@@ -323,12 +323,12 @@ impl Driver {
         while let Some(ended) = self.running.try_join_next() {
             self.take_end(ended);
         }
-        let (look, answers) = self.look_and_check_in().await;
-        self.watch_exits(&look);
-        let adopted = self.adopt_holds(&look, &answers).await;
+        let (observation, answers) = self.look_and_check_in().await;
+        self.watch_exits(&observation);
+        let adopted = self.adopt_holds(&observation, &answers).await;
         let timing = self.timing();
         let round = Round {
-            look: &look,
+            observation: &observation,
             policy: &self.policy,
             history: self.audit.history(),
             at: self.clock.now(),
@@ -344,12 +344,12 @@ impl Driver {
         if let Some(lease) = &self.lease {
             lease.want(
                 decision.wants_lease(),
-                look.cluster.acting_leader().map(|(node, _)| node.address.clone()),
+                observation.cluster.acting_leader().map(|(node, _)| node.address.clone()),
             );
         }
         self.shared.published.read().add_retry_commands(&mut decision.plans);
         let is_open = |id: &String| self.audit.history().open.contains_key(id);
-        let has_new_id = self.incident_ids.assign(&mut decision.plans, &look, is_open);
+        let has_new_id = self.incident_ids.assign(&mut decision.plans, &observation, is_open);
         let halted = self.write_all(&decision.records).and(adopted).err().map(|e| e.to_string());
         if let Some(why) = &halted {
             tracing::error!(error = %why, "the audit can't be written: nothing is repaired");
@@ -359,12 +359,12 @@ impl Driver {
         }
         let since_ms = self.halted_since_ms.unwrap_or_else(|| self.clock.now_ms());
         self.halted_since_ms = halted.as_ref().map(|_| since_ms);
-        self.publish(&look, &decision, generation, halted);
+        self.publish(&observation, &decision, generation, halted);
         if has_new_id {
             self.shared.check_in_now.notify_waiters();
         }
         let halted = self.shared.published.read().halted.is_some();
-        self.carry_out(&decision.start, &look);
+        self.carry_out(&decision.start, &observation);
         let took = self.clock.now().duration_since(began).unsigned_abs();
         // A node that was just stopped on purpose is no fault.
         let open = decision.plans.iter().filter(|plan| plan.gate != Some(Gate::Stopped));
@@ -374,23 +374,29 @@ impl Driver {
     }
 
     /// Publishes what a round saw and decided. `halted` is why the audit can't be written.
-    fn publish(&self, look: &Observation, decision: &Decision, generation: u64, halted: Option<String>) {
+    fn publish(
+        &self,
+        observation: &Observation,
+        decision: &Decision,
+        generation: u64,
+        halted: Option<String>,
+    ) {
         let history = self.audit.history();
-        let verdict = verdict_of(look, history, &decision.plans);
+        let verdict = verdict_of(observation, history, &decision.plans);
         let mut published = self.shared.published.write();
-        let is_serving = look.has_leader() && !look.cluster.service.is_out();
+        let is_serving = observation.has_leader() && !observation.cluster.service.is_out();
         let why = halted.as_deref().zip(self.halted_since_ms);
         let mut alerts = alert_changes::alerts(history, &decision.plans, is_serving, why);
         alerts.iter_mut().for_each(|alert| alert.incident = self.incident_ids.of(&alert.id));
-        alerts.extend(alert_changes::notices(&verdict, published.alerts.iter().flatten(), look.at_ms));
+        alerts.extend(alert_changes::notices(&verdict, published.alerts.iter().flatten(), observation.at_ms));
         (published.alerts, published.verdict, published.halted) = (Some(alerts), Some(verdict), halted);
-        published.show_plans(&decision.plans, look.at_ms);
-        published.show_state(self.own_state(), history, look);
+        published.show_plans(&decision.plans, observation.at_ms);
+        published.show_state(self.own_state(), history, observation);
         published.non_members.clone_from(&history.non_members);
-        published.service = look.cluster.service.clone();
+        published.service = observation.cluster.service.clone();
         published.last_round_at = Some(self.clock.now());
         published.generation = generation;
-        published.show_nodes(look);
+        published.show_nodes(observation);
         published.blind = decision.blind;
     }
 
@@ -404,9 +410,9 @@ impl Driver {
     }
 
     /// The pid of a node on another host means another process or none, which costs a needless look at most.
-    fn watch_exits(&mut self, look: &Observation) {
+    fn watch_exits(&mut self, observation: &Observation) {
         let Some(exits) = &mut self.exits else { return };
-        for (node, report) in look.reports().filter(|(node, _)| look.nodes[*node].startable) {
+        for (node, report) in observation.reports().filter(|(node, _)| observation.nodes[*node].startable) {
             let pid = report.status.pid;
             if exits.get(node).is_none_or(|(known, _)| *known != pid) {
                 let watcher = tokio::spawn(check_ins::wake_on_exit(pid, self.shared.clone())).abort_handle();
@@ -419,14 +425,14 @@ impl Driver {
     /// this host that does not answer has them on its disk.
     async fn adopt_holds(
         &mut self,
-        look: &Observation,
+        observation: &Observation,
         answers: &[DaemonCheckedIn],
     ) -> Result<(), RecoveryError> {
         let mut relayed: Vec<Holds> = answers.iter().map(DaemonCheckedIn::holds).collect();
         relayed.extend(self.shared.published.read().answers.values().flatten().map(DaemonCheckedIn::holds));
-        let reported = look.cluster.daemons().into_iter().map(|(daemon, _)| daemon.pause.clone());
+        let reported = observation.cluster.daemons().into_iter().map(|(daemon, _)| daemon.pause.clone());
         relayed.extend(reported.map(|pause| Holds { pause, ..Holds::default() }));
-        for node in look.nodes.keys().filter(|node| look.report_of(node).is_none()) {
+        for node in observation.nodes.keys().filter(|node| observation.report_of(node).is_none()) {
             relayed.extend(self.actuators.stored_holds(node).await);
         }
         let mut newest = Holds::default();
@@ -436,10 +442,10 @@ impl Driver {
 
     /// Begins the steps of all plans at once: they concern different nodes, and after a power loss
     /// no node becomes ready without the others.
-    fn carry_out(&mut self, plans: &[Plan], look: &Observation) {
+    fn carry_out(&mut self, plans: &[Plan], observation: &Observation) {
         for plan in plans {
             let Some(step) = plan.step().cloned() else { continue };
-            let mut sound = look.healthy_voters();
+            let mut sound = observation.healthy_voters();
             sound.retain(|node| {
                 !plan.incident.nodes.contains(node) && *node != step.node && !self.tracker.doubts(node)
             });
@@ -451,7 +457,8 @@ impl Driver {
                 called_off: self.called_off.clone(),
             };
             let (mut span, incident) = (self.traces.step(&plan.id, &step), self.incident_ids.of(&plan.id));
-            let (executor, plan, cluster) = (self.executor.clone(), plan.clone(), look.cluster.clone());
+            let (executor, plan, cluster) =
+                (self.executor.clone(), plan.clone(), observation.cluster.clone());
             self.running.spawn(async move {
                 let scope = IncidentScope::new(incident.as_ref().unwrap_or(&plan.id), span.as_ref());
                 let result = scope.run(executor.take(&step, &by, &sources, &cluster)).await;

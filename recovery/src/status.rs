@@ -124,7 +124,7 @@ impl PublishedStatus {
     }
 
     /// Publishes the daemon's state after a round. `state` has what the round does not decide.
-    pub fn show_state(&mut self, state: DaemonState, history: &IncidentHistory, look: &Observation) {
+    pub fn show_state(&mut self, state: DaemonState, history: &IncidentHistory, observation: &Observation) {
         let lasting = self.plans.iter().filter(|plan| !plan.is_over);
         let (confirmed, suspected): (Vec<_>, _) =
             lasting.partition(|plan| history.open.contains_key(&plan.id));
@@ -150,12 +150,14 @@ impl PublishedStatus {
         };
         let incidents = confirmed.into_iter().filter_map(held).take(MAX_NOTES).collect();
         let suspected = suspected.into_iter().filter_map(named).take(MAX_NOTES).collect();
-        let moved_leadership_ms = history.moved_leadership_ms.map(|at_ms| look.at_ms.saturating_sub(at_ms));
+        let moved_leadership_ms =
+            history.moved_leadership_ms.map(|at_ms| observation.at_ms.saturating_sub(at_ms));
         self.round_state =
             Some((DaemonState { incidents, suspected, moved_leadership_ms, ..state }, Instant::now()));
-        let others = look.cluster.live_daemons().into_iter().filter(|daemon| daemon.id != self.check_in.id);
+        let others =
+            observation.cluster.live_daemons().into_iter().filter(|daemon| daemon.id != self.check_in.id);
         self.other_states = others
-            .filter_map(|daemon| Some((daemon.id.clone(), look.cluster.state_of(daemon)?.clone())))
+            .filter_map(|daemon| Some((daemon.id.clone(), observation.cluster.state_of(daemon)?.clone())))
             .collect();
         self.cluster_id.clone_from(&history.cluster_id);
     }
@@ -215,11 +217,11 @@ impl PublishedStatus {
     }
 
     /// Publishes what a look shows of the nodes.
-    pub fn show_nodes(&mut self, look: &Observation) {
-        self.nodes_reporting = look.reports().count();
-        self.nodes_startable = Some(look.nodes.values().filter(|view| view.startable).count());
-        let voters = look.reports().flat_map(|(_, report)| &report.status.voters);
-        self.unwatched = voters.filter(|voter| !look.nodes.contains_key(*voter)).cloned().collect();
+    pub fn show_nodes(&mut self, observation: &Observation) {
+        self.nodes_reporting = observation.reports().count();
+        self.nodes_startable = Some(observation.nodes.values().filter(|view| view.startable).count());
+        let voters = observation.reports().flat_map(|(_, report)| &report.status.voters);
+        self.unwatched = voters.filter(|voter| !observation.nodes.contains_key(*voter)).cloned().collect();
     }
 
     /// Publishes the plans of a round.

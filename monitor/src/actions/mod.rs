@@ -90,14 +90,14 @@ impl Actions {
     }
 
     /// Who sends this request, if they may act.
-    pub(crate) fn operator(&self, headers: &HeaderMap, seen: &PageModel) -> Option<Operator> {
+    pub(crate) fn operator(&self, headers: &HeaderMap, model: &PageModel) -> Option<Operator> {
         let (mut sessions, key) = (self.sessions.lock(), session_key(headers));
         sessions.retain(|(_, operator)| {
             operator.login.as_ref().is_some_and(|login| login.expires_at > Timestamp::now())
         });
         let known = sessions.iter().find(|(own, _)| Some(*own) == key).map(|(_, operator)| operator.clone());
         known.or_else(|| {
-            (self.is_private && is_local(headers) && !asks_for_tokens(seen))
+            (self.is_private && is_local(headers) && !asks_for_tokens(model))
                 .then(|| Operator { name: "a local user".into(), login: None })
         })
     }
@@ -105,14 +105,14 @@ impl Actions {
     /// Logs in at the cluster. Returns the operator, and the secret of the new session.
     pub(crate) async fn log_in(
         &self,
-        seen: &PageModel,
+        model: &PageModel,
         name: &str,
         password: &str,
     ) -> Result<(Operator, String), String> {
-        let (node, _) = seen
-            .snapshot
+        let (node, _) = model
+            .view
             .acting_leader()
-            .or(seen.snapshot.reporting().next())
+            .or(model.view.reporting().next())
             .ok_or("No node answers, so the login can't be checked. Use the command below.")?;
         let url = format!("{}://{}/api/auth/login", scheme(self.secure), node.address);
         let answer = self
@@ -221,12 +221,12 @@ fn is_local(headers: &HeaderMap) -> bool {
         && !["forwarded", "x-forwarded-for", "x-real-ip"].iter().any(|name| headers.contains_key(*name))
 }
 
-fn asks_for_tokens(seen: &PageModel) -> bool {
+fn asks_for_tokens(model: &PageModel) -> bool {
     let refuses = |node: &monitor_observe::NodeView| {
         matches!(node.failure, Some(ScrapeFailure::HttpStatus { status: 401 | 403, .. }))
     };
-    seen.snapshot.nodes.iter().any(refuses)
-        || seen
+    model.view.nodes.iter().any(refuses)
+        || model
             .daemon()
             .is_some_and(|daemon| daemon.standing.as_ref().is_ok_and(|standing| standing.requires_token))
 }

@@ -43,12 +43,18 @@ pub(crate) struct Order {
 impl Action {
     /// `target` is a node or a daemon's incident, and must be one that the monitor knows. `note` is the reason for a
     /// pause, and `by` the operator's name.
-    pub(crate) fn order(self, seen: &PageModel, target: &str, note: &str, by: &str) -> Result<Order, String> {
+    pub(crate) fn order(
+        self,
+        model: &PageModel,
+        target: &str,
+        note: &str,
+        by: &str,
+    ) -> Result<Order, String> {
         match self {
             Action::Pause | Action::Resume | Action::TakeOver | Action::Retry => {
-                self.for_daemon(seen, target, note)
+                self.for_daemon(model, target, note)
             }
-            _ => self.for_nodes(seen, target, by),
+            _ => self.for_nodes(model, target, by),
         }
     }
 
@@ -79,12 +85,13 @@ impl Action {
         }
     }
 
-    fn for_daemon(self, seen: &PageModel, target: &str, note: &str) -> Result<Order, String> {
-        let url = &seen.audit.as_ref().ok_or("This monitor knows no recovery daemon. Start it with --recovery URL, or use `holdfast repair`.")?.url;
-        let mut plans = seen.daemon().into_iter().flat_map(|daemon| daemon.plans.iter().flatten());
+    fn for_daemon(self, model: &PageModel, target: &str, note: &str) -> Result<Order, String> {
+        let url = &model.audit.as_ref().ok_or("This monitor knows no recovery daemon. Start it with --recovery URL, or use `holdfast repair`.")?.url;
+        let mut plans = model.daemon().into_iter().flat_map(|daemon| daemon.plans.iter().flatten());
         let plan = plans.find(|plan| plan.id == target && !plan.nodes.is_empty());
         let incident = || {
-            seen.records
+            model
+                .records
                 .iter()
                 .find(|record| record.ended_at.is_none() && record.has_id(target))
                 .map(|record| match plan.filter(|plan| plan.nodes.len() < record.nodes.len()) {
@@ -127,9 +134,9 @@ impl Action {
         })
     }
 
-    fn for_nodes(self, seen: &PageModel, target: &str, by: &str) -> Result<Order, String> {
-        let snapshot = &seen.snapshot;
-        let chosen: Vec<_> = snapshot
+    fn for_nodes(self, model: &PageModel, target: &str, by: &str) -> Result<Order, String> {
+        let view = &model.view;
+        let chosen: Vec<_> = view
             .reporting()
             .map(|(node, _)| node)
             .filter(|node| target.is_empty() || node.name() == target)
@@ -137,7 +144,7 @@ impl Action {
         if chosen.is_empty() {
             return Err("No such node answers the monitor.".into());
         }
-        let scheme = if snapshot.secure { "https://" } else { "" };
+        let scheme = if view.secure { "https://" } else { "" };
         let url = |address: &str| shell_word(&format!("{scheme}{address}"));
         let order = |title, command, addresses, path: &str, body| {
             Ok(Order {
@@ -161,7 +168,7 @@ impl Action {
                 json!({}),
             );
         }
-        let (leader, _) = snapshot.acting_leader().ok_or("The cluster has no leader that could do this.")?;
+        let (leader, _) = view.acting_leader().ok_or("The cluster has no leader that could do this.")?;
         let (title, verb, path, body) = match self {
             Action::Transfer if target.is_empty() => (
                 format!("Transfer leadership away from {}", leader.name()),

@@ -49,14 +49,13 @@ impl Availability {
     }
 
     /// Takes in a round, and returns whether a span began.
-    pub(super) fn take(&mut self, snapshot: &ClusterView, interval: SignedDuration) -> bool {
+    pub(super) fn take(&mut self, view: &ClusterView, interval: SignedDuration) -> bool {
         // A round ends only when the silent nodes have timed out. The others answered earlier.
-        let at =
-            snapshot.reporting().filter_map(|(node, _)| node.last_report_at).min().unwrap_or(snapshot.at);
-        let state = match snapshot.service.state {
+        let at = view.reporting().filter_map(|(node, _)| node.last_report_at).min().unwrap_or(view.at);
+        let state = match view.service.state {
             ServiceState::ServingWithoutSpare => ServiceState::Serving,
             // A cluster that is started together with its first monitor has had no outage.
-            ServiceState::NotServing if snapshot.quorum.voters.is_empty() || snapshot.highest_commit == 0 => {
+            ServiceState::NotServing if view.quorum.voters.is_empty() || view.highest_commit == 0 => {
                 if self.spans.iter().all(|span| span.state == ServiceState::Unknown) {
                     ServiceState::Unknown
                 } else {
@@ -79,7 +78,7 @@ impl Availability {
             }
             from = at.min(last.to + at.duration_since(last.to) / 2);
             if state == ServiceState::NotServing {
-                from = from.min(at - failing_for(snapshot));
+                from = from.min(at - failing_for(view));
             }
             from = from.max(last.from + SignedDuration::from_millis(1));
             last.to = from;
@@ -108,8 +107,8 @@ impl Availability {
 }
 
 /// For how long the leader's writes have waited or failed, by its own count.
-fn failing_for(snapshot: &ClusterView) -> SignedDuration {
-    let service = snapshot.acting_leader().and_then(|(node, _)| node.service.as_ref());
+fn failing_for(view: &ClusterView) -> SignedDuration {
+    let service = view.acting_leader().and_then(|(node, _)| node.service.as_ref());
     SignedDuration::from_millis(
         service.map_or(0, |service| service.failing_ms.max(service.commit_wait_ms)).min(60_000) as i64,
     )

@@ -19,15 +19,15 @@ pub(super) fn is_missing(record: &IncidentRecord, node: &str) -> bool {
 
 pub(crate) async fn follow(shared: Arc<Shared>) {
     while shared.end.run_until_cancelled(tokio::time::sleep(ASK_EVERY.max(shared.interval))).await.is_some() {
-        let Some(seen) = shared.seen() else { continue };
+        let Some(model) = shared.seen() else { continue };
         let is_recent = |record: &IncidentRecord| {
-            record.ended_at.is_none_or(|end| {
-                seen.snapshot.at <= end + MARGIN * 4 || record.impact.unobserved_seconds > 0.0
-            })
+            record
+                .ended_at
+                .is_none_or(|end| model.view.at <= end + MARGIN * 4 || record.impact.unobserved_seconds > 0.0)
         };
-        for (node, _) in seen.snapshot.reporting() {
+        for (node, _) in model.view.reporting() {
             let Some(record) =
-                seen.records.iter().find(|record| is_recent(record) && is_missing(record, node.name()))
+                model.records.iter().find(|record| is_recent(record) && is_missing(record, node.name()))
             else {
                 continue;
             };

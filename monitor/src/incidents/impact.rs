@@ -36,10 +36,10 @@ pub(super) struct Refusals {
 }
 
 impl Refusals {
-    pub(super) fn take(&mut self, snapshot: &ClusterView) {
-        self.recent.retain(|refusal| refusal.at > snapshot.at - UNCLAIMED);
-        self.totals.retain(|node, _| snapshot.node(node).is_some());
-        for (node, report) in snapshot.reporting() {
+    pub(super) fn take(&mut self, view: &ClusterView) {
+        self.recent.retain(|refusal| refusal.at > view.at - UNCLAIMED);
+        self.totals.retain(|node, _| view.node(node).is_some());
+        for (node, report) in view.reporting() {
             let Some(service) = &node.service else { continue };
             let now = (report.status.boot_nonce.clone(), service.refusals.clone());
             let Some((boot_nonce, before)) = self.totals.insert(node.name().into(), now) else { continue };
@@ -52,7 +52,7 @@ impl Refusals {
                     before.get(reason).filter(|_| boot_nonce == report.status.boot_nonce).unwrap_or(&0);
                 let count = service.refusals.get(reason).map_or(0, |total| total.saturating_sub(*before));
                 self.recent.extend((count > 0).then(|| Refusal {
-                    at: snapshot.at,
+                    at: view.at,
                     node: node.name().into(),
                     reason: reason.into(),
                     count,

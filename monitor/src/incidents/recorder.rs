@@ -143,14 +143,14 @@ impl Recorder {
 
     /// Takes in a round, and returns what history has to store.
     pub fn take(&mut self, round: &Round, inputs: Inputs<'_>) -> Changes {
-        let (snapshot, at) = (&*round.view, round.view.at);
-        let span_began = self.take_service(snapshot);
-        self.refusals.take(snapshot);
+        let (view, at) = (&*round.view, round.view.at);
+        let span_began = self.take_service(view);
+        self.refusals.take(view);
         self.entries.extend(inputs.actions);
         for incident in round.incidents.iter().filter(|incident| incident.finding.severity > Severity::Info) {
             self.take_incident(incident, round, inputs.daemon);
         }
-        self.take_repairs(snapshot, inputs.daemon, &inputs.lines);
+        self.take_repairs(view, inputs.daemon, &inputs.lines);
         inputs.divergences.into_iter().for_each(|divergence| self.take_divergence(divergence));
         self.take_unexplained_outages(at);
         let is_due = span_began || at.duration_since(self.saved_at).abs() >= SAVE_EVERY;
@@ -159,7 +159,7 @@ impl Recorder {
             let record = &mut tracked.record;
             if record.ended_at.is_none()
                 && tracked.seen_at != at
-                && !may_continue(record, snapshot, inputs.daemon)
+                && !may_continue(record, view, inputs.daemon)
             {
                 record.end(at, IncidentOutcome::Resolved);
             }
@@ -199,9 +199,9 @@ impl Recorder {
         });
     }
 
-    fn take_service(&mut self, snapshot: &ClusterView) -> bool {
+    fn take_service(&mut self, view: &ClusterView) -> bool {
         let before = self.availability.present();
-        let began = self.availability.take(snapshot, self.interval);
+        let began = self.availability.take(view, self.interval);
         if let Some((before, span)) = before.zip(self.availability.present()).filter(|_| began) {
             if self.availability.seconds(before.to, span.from).unknown >= 1.0
                 && before.state != ServiceState::Unknown
@@ -212,7 +212,7 @@ impl Recorder {
                     "Not observed: the monitor was not running",
                 ));
             }
-            self.entries.push(TimelineEntry::new(span.from, EntryKind::Service, &snapshot.service.headline));
+            self.entries.push(TimelineEntry::new(span.from, EntryKind::Service, &view.service.headline));
         }
         began
     }
@@ -335,15 +335,15 @@ impl Recorder {
 }
 
 /// Whether an incident that the diagnosis does not have is still being repaired, or merely can't be seen.
-fn may_continue(record: &IncidentRecord, snapshot: &ClusterView, daemon: Option<&Daemon>) -> bool {
+fn may_continue(record: &IncidentRecord, view: &ClusterView, daemon: Option<&Daemon>) -> bool {
     let is_hidden = |name: &String| {
         let is_away = |node: &monitor_observe::NodeView| {
             node.report.is_none() || (record.kind == FaultKind::LogCorruption && !node.takes_part())
         };
-        snapshot.node(name).is_some_and(is_away) && !snapshot.non_members.contains(name)
+        view.node(name).is_some_and(is_away) && !view.non_members.contains(name)
     };
     let mut plans = daemon.into_iter().flat_map(|daemon| daemon.plans.iter().flatten());
-    snapshot.reporting().next().is_none()
+    view.reporting().next().is_none()
         || record.nodes.iter().any(is_hidden)
         || plans.any(|plan| record.has_id(&plan.id))
 }

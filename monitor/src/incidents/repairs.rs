@@ -30,15 +30,10 @@ impl KnownEntries {
 }
 
 impl Recorder {
-    pub(super) fn take_repairs(
-        &mut self,
-        snapshot: &ClusterView,
-        daemon: Option<&Daemon>,
-        lines: &[NodeLine],
-    ) {
+    pub(super) fn take_repairs(&mut self, view: &ClusterView, daemon: Option<&Daemon>, lines: &[NodeLine]) {
         match daemon {
             Some(daemon) => daemon.records.iter().rev().for_each(|audited| self.take_audited(audited)),
-            None => self.take_check_ins(snapshot),
+            None => self.take_check_ins(view),
         }
         lines
             .iter()
@@ -55,29 +50,29 @@ impl Recorder {
     }
 
     /// Without the audit, a quick restart shows only in what the daemon tells the nodes.
-    fn take_check_ins(&mut self, snapshot: &ClusterView) {
-        let notes = snapshot.live_daemons().into_iter().flat_map(|daemon| &daemon.notes);
+    fn take_check_ins(&mut self, view: &ClusterView) {
+        let notes = view.live_daemons().into_iter().flat_map(|daemon| &daemon.notes);
         let crashes = notes.filter(|note| note.repairing && note.cause == Cause::Crashed.as_str());
         let crashes =
             crashes.map(|note| (Cause::Crashed, &note.nodes, "the recovery daemon found its process gone"));
         // A daemon writes a note after one missed answer. A hang counts only once the node's own daemon confirms it.
-        let hangs = snapshot.held_incidents().into_iter().filter(|(daemon, held)| {
-            held.cause == Cause::Hung.as_str() && held.nodes.iter().all(|node| snapshot.guards(daemon, node))
+        let hangs = view.held_incidents().into_iter().filter(|(daemon, held)| {
+            held.cause == Cause::Hung.as_str() && held.nodes.iter().all(|node| view.guards(daemon, node))
         });
         let hangs = hangs.map(|(_, held)| (Cause::Hung, &held.nodes, held.evidence.as_str()));
         for (cause, nodes, evidence) in crashes.chain(hangs) {
-            let since = self.start_of_last_outage(snapshot.at - MARGIN).unwrap_or(snapshot.at);
+            let since = self.start_of_last_outage(view.at - MARGIN).unwrap_or(view.at);
             let finding = Finding::first_seen(cause, nodes.clone(), vec![evidence.to_owned()], since);
             // A note outlives its incident by some seconds.
             let noted = self.tracked.iter().map(|tracked| &tracked.record).any(|record| {
                 record.kind == finding.kind
                     && record.covers(&finding)
-                    && record.ended_at.is_none_or(|end| snapshot.at <= end + MARGIN)
+                    && record.ended_at.is_none_or(|end| view.at <= end + MARGIN)
             });
             if !noted {
-                let together = self.find(&Finding { since: snapshot.at - TOGETHER, ..finding.clone() });
-                let place = together
-                    .unwrap_or_else(|| self.open(&finding, snapshot.at, snapshot.daemons_id(cause, nodes)));
+                let together = self.find(&Finding { since: view.at - TOGETHER, ..finding.clone() });
+                let place =
+                    together.unwrap_or_else(|| self.open(&finding, view.at, view.daemons_id(cause, nodes)));
                 self.tracked[place].record.add_nodes(&finding);
             }
         }

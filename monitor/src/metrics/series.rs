@@ -36,8 +36,8 @@ pub fn label(node: &NodeView) -> String {
 }
 
 /// The label of each node of a finding; one empty label if it names none.
-pub fn node_labels(finding: &Finding, snapshot: &ClusterView) -> impl Iterator<Item = String> {
-    let names = finding.nodes.iter().map(|name| snapshot.node(name).map_or_else(|| name.clone(), label));
+pub fn node_labels(finding: &Finding, view: &ClusterView) -> impl Iterator<Item = String> {
+    let names = finding.nodes.iter().map(|name| view.node(name).map_or_else(|| name.clone(), label));
     names.chain(finding.nodes.is_empty().then(String::new))
 }
 
@@ -46,7 +46,7 @@ pub type Evidence = BTreeMap<(&'static str, String), String>;
 const EVIDENCE_CHARS: usize = 500;
 
 /// What the findings show. It keeps its first words while a finding lasts: each change would be a new series.
-pub fn evidence(findings: &[Finding], snapshot: &ClusterView, before: &Evidence) -> Evidence {
+pub fn evidence(findings: &[Finding], view: &ClusterView, before: &Evidence) -> Evidence {
     let of = |finding: &Finding, node: String| {
         let key = (finding.kind.as_str(), node);
         let text = before
@@ -57,7 +57,7 @@ pub fn evidence(findings: &[Finding], snapshot: &ClusterView, before: &Evidence)
     };
     let mut shown = Evidence::new();
     for finding in findings {
-        shown.extend(node_labels(finding, snapshot).map(|node| of(finding, node)));
+        shown.extend(node_labels(finding, view).map(|node| of(finding, node)));
     }
     shown
 }
@@ -72,16 +72,16 @@ pub struct Series {
 
 impl Series {
     /// What to export after a round.
-    pub fn take(&mut self, findings: &[Finding], snapshot: &ClusterView) -> FindingCounts {
-        let now = snapshot.at;
+    pub fn take(&mut self, findings: &[Finding], view: &ClusterView) -> FindingCounts {
+        let now = view.at;
         let began_at = *self.began_at.get_or_insert(now);
         let looked_seconds = seconds_between(began_at, now);
         if (SETTLED_SECONDS..REMEMBERED_SECONDS).contains(&looked_seconds) {
-            for labels in possible(snapshot) {
+            for labels in possible(view) {
                 self.found_at.entry(labels).or_insert(began_at);
             }
         }
-        let mut exported = active(findings, snapshot);
+        let mut exported = active(findings, view);
         self.found_at.extend(exported.keys().map(|labels| (labels.clone(), now)));
         self.found_at.retain(|_, at| seconds_between(*at, now) < REMEMBERED_SECONDS);
         let is_found = |kind: &str, node: &str| exported.keys().any(|(k, n, _)| *k == kind && n == node);
@@ -95,7 +95,7 @@ impl Series {
         let over = self.found_at.keys().filter(|labels| !exported.contains_key(labels));
         let over: Vec<Labels> = over
             .filter(|(kind, node, _)| {
-                is_found(kind, node) || is_renamed(kind, node) || is_looked_at(snapshot, node)
+                is_found(kind, node) || is_renamed(kind, node) || is_looked_at(view, node)
             })
             .cloned()
             .collect();
@@ -105,19 +105,18 @@ impl Series {
 }
 
 /// Whether a finding on that node would be seen, or the node is no longer of interest.
-fn is_looked_at(snapshot: &ClusterView, node: &str) -> bool {
+fn is_looked_at(view: &ClusterView, node: &str) -> bool {
     if node.is_empty() {
-        return snapshot.reporting().next().is_some();
+        return view.reporting().next().is_some();
     }
-    snapshot
-        .nodes
+    view.nodes
         .iter()
         .filter(|n| label(n) == node)
-        .all(|n| n.report.is_some() || snapshot.non_members.iter().any(|name| name == n.name()))
+        .all(|n| n.report.is_some() || view.non_members.iter().any(|name| name == n.name()))
 }
 
-fn possible(snapshot: &ClusterView) -> impl Iterator<Item = Labels> {
-    let nodes = snapshot.nodes.iter().take(MAX_NODES).map(label).chain([String::new()]);
+fn possible(view: &ClusterView) -> impl Iterator<Item = Labels> {
+    let nodes = view.nodes.iter().take(MAX_NODES).map(label).chain([String::new()]);
     nodes.flat_map(|node| {
         FaultKind::ALL.into_iter().flat_map(move |kind| {
             let node = node.clone();
@@ -126,11 +125,11 @@ fn possible(snapshot: &ClusterView) -> impl Iterator<Item = Labels> {
     })
 }
 
-fn active(findings: &[Finding], snapshot: &ClusterView) -> FindingCounts {
+fn active(findings: &[Finding], view: &ClusterView) -> FindingCounts {
     let mut active = BTreeMap::new();
     for finding in findings {
         let (kind, severity) = (finding.kind.as_str(), finding.severity.as_str());
-        for node in node_labels(finding, snapshot) {
+        for node in node_labels(finding, view) {
             *active.entry((kind, node, severity)).or_default() += 1;
         }
     }

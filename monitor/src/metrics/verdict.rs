@@ -32,7 +32,7 @@ pub fn rows(model: &PageModel, unattended: &mut Unattended) -> Vec<Row> {
 /// The texts of an incident's alerts, one row for each node. An outage has the verdict's headline and next step.
 fn alert_texts(model: &PageModel, incident: &Incident, verdict_step: &str) -> Vec<Row> {
     let finding = &incident.finding;
-    let impact = if incident.stops_service { &model.snapshot.service.headline } else { &incident.impact };
+    let impact = if incident.stops_service { &model.view.service.headline } else { &incident.impact };
     let has_verdict_step = incident.stops_service && !verdict_step.is_empty();
     let next_step = if has_verdict_step { verdict_step } else { &incident.instruction };
     let texts = [
@@ -48,7 +48,7 @@ fn alert_texts(model: &PageModel, incident: &Incident, verdict_step: &str) -> Ve
         let labels = [finding.kind.as_str().to_owned(), node].into_iter().chain(texts.clone());
         (MONITOR_INCIDENT.name, labels.collect(), 1)
     };
-    node_labels(finding, &model.snapshot).map(row).collect()
+    node_labels(finding, &model.view).map(row).collect()
 }
 
 /// A phrase with a capital and a full stop.
@@ -67,7 +67,7 @@ fn unattended_rows(model: &PageModel, unattended: &mut Unattended) -> impl Itera
     let (mut groups, mut outage) = (Vec::new(), Vec::new());
     for incident in model.incidents.iter().filter(|incident| incident.needs_operator) {
         let kind = incident.finding.kind.as_str();
-        let subjects = node_labels(&incident.finding, &model.snapshot).map(|node| (kind, node));
+        let subjects = node_labels(&incident.finding, &model.view).map(|node| (kind, node));
         let severity = incident.finding.severity;
         match incident.stops_service && severity == Severity::Critical {
             true => outage.extend(subjects),
@@ -75,7 +75,7 @@ fn unattended_rows(model: &PageModel, unattended: &mut Unattended) -> impl Itera
         }
     }
     groups.push((Severity::Critical, outage));
-    let counts = unattended.count(&groups, model.snapshot.at).into_iter();
+    let counts = unattended.count(&groups, model.view.at).into_iter();
     counts.map(|((kind, node), seconds)| (MONITOR_UNATTENDED.name, vec![kind.to_owned(), node], seconds))
 }
 

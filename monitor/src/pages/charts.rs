@@ -190,7 +190,7 @@ pub fn metrics(subject: Subject<'_>) -> Vec<&'static Metric> {
 
 /// The charts of a page, from what history answered.
 pub fn charts(
-    seen: &PageModel,
+    model: &PageModel,
     subject: Subject<'_>,
     range: Range,
     answer: &Result<Answer, String>,
@@ -223,7 +223,7 @@ pub fn charts(
                 }
                 false => format!("{} average.{source}", Span(answer.step_seconds as f64)),
             };
-            let takeovers = takeovers(seen, &steps.axis());
+            let takeovers = takeovers(model, &steps.axis());
             let marked = if takeovers.is_empty() { "" } else { " Dotted: another node took over." };
             Charts { ranges, window, charts, takeovers, note: format!("{note}{marked}") }
         }
@@ -362,15 +362,15 @@ mod tests {
 
     #[test]
     fn a_failover_is_marked_in_every_chart() {
-        let mut seen = seen();
+        let mut model = seen();
         let reign = |node: &str, from: i64, until: i64| Reign {
             who: LeaderIdentity::Leads { node: node.into(), term: from as u64 },
             from: at(from),
             until: at(until),
         };
         let reigns = [reign("node-1", -50, -5), reign("node-2", -5, 30), reign("node-3", 30, 60)];
-        seen.cluster_history.reigns = std::sync::Arc::new(reigns.into());
-        let drawn = charts(&seen, Subject::Cluster, Range::default(), &Ok(answer(vec![])));
+        model.cluster_history.reigns = std::sync::Arc::new(reigns.into());
+        let drawn = charts(&model, Subject::Cluster, Range::default(), &Ok(answer(vec![])));
         let [mark] = &drawn.takeovers[..] else { panic!("{:?}", drawn.takeovers) };
         assert!(mark.at == "50.00" && mark.text.starts_with("node-3 took over at"), "{mark:?}");
     }

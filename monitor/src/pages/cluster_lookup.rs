@@ -36,10 +36,10 @@ impl<T> ClusterLookup<T> {
     }
 
     /// Which node the answer is from, when that matters: between elections, and when no node answers.
-    pub(super) fn troubles(&self, seen: &PageModel) -> Source {
+    pub(super) fn troubles(&self, model: &PageModel) -> Source {
         let text = match &self.outcome {
-            Ok(_) if seen.snapshot.leader.is_some() => return Source::default(),
-            Ok(answered) => last_known(&seen.snapshot, &answered.node),
+            Ok(_) if model.view.leader.is_some() => return Source::default(),
+            Ok(answered) => last_known(&model.view, &answered.node),
             Err(LookupFailure::Unknown) => "No node that answers knows it.".to_owned(),
             Err(LookupFailure::Nobody) => "No coordinator answered.".to_owned(),
         };

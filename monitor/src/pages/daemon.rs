@@ -39,8 +39,8 @@ pub struct AuditFeed {
 }
 
 /// The command that lets the daemon repair again.
-pub(super) fn resume(seen: &PageModel) -> Option<Command> {
-    let url = &seen.audit.as_ref()?.url;
+pub(super) fn resume(model: &PageModel) -> Option<Command> {
+    let url = &model.audit.as_ref()?.url;
     let address = url.split_once("://").map_or(url.as_str(), |(_, address)| address);
     let text =
         format!("holdfast repair resume --recovery {}", program::shell_word(address.trim_end_matches('/')));
@@ -48,21 +48,20 @@ pub(super) fn resume(seen: &PageModel) -> Option<Command> {
 }
 
 /// That an operator has paused automatic repair, and why.
-pub(super) fn paused_repair(seen: &PageModel) -> Option<String> {
-    let why = match seen.daemon().and_then(|daemon| daemon.standing.as_ref().ok()) {
+pub(super) fn paused_repair(model: &PageModel) -> Option<String> {
+    let why = match model.daemon().and_then(|daemon| daemon.standing.as_ref().ok()) {
         Some(standing) => standing.brake.as_ref(),
-        None => seen.snapshot.live_daemons().into_iter().map(|daemon| &daemon.pause).max()?.why.as_ref(),
+        None => model.view.live_daemons().into_iter().map(|daemon| &daemon.pause).max()?.why.as_ref(),
     };
     why.map(|why| format!("{PAUSED}: {}", shorten(why, 200)))
 }
 
 /// Whether anything repairs the cluster, and what an operator can do to the cluster as a whole.
-pub(super) fn recovery(seen: &PageModel) -> Recovery {
-    let standing = seen.daemon().and_then(|daemon| daemon.standing.as_ref().ok());
-    let hosts: Vec<&str> =
-        seen.snapshot.live_daemons().into_iter().map(|daemon| daemon.host.as_str()).collect();
-    let is_paused = paused_repair(seen).is_some();
-    let unguarded = seen.findings.iter().find(|finding| finding.cause == monitor_observe::Cause::Unguarded);
+pub(super) fn recovery(model: &PageModel) -> Recovery {
+    let standing = model.daemon().and_then(|daemon| daemon.standing.as_ref().ok());
+    let hosts: Vec<&str> = model.view.live_daemons().into_iter().map(|daemon| daemon.host.as_str()).collect();
+    let is_paused = paused_repair(model).is_some();
+    let unguarded = model.findings.iter().find(|finding| finding.cause == monitor_observe::Cause::Unguarded);
     let mark = match standing {
         Some(DaemonHealth { halted: Some(why), .. }) => {
             Mark::new(Tone::Bad, format!("The recovery daemon repairs nothing: {}", shorten(why, 200)))
@@ -81,18 +80,18 @@ pub(super) fn recovery(seen: &PageModel) -> Recovery {
         None if hosts.is_empty() => Mark::new(Tone::Warn, "No recovery daemon is in sight"),
         _ => Mark::new(Tone::Good, "The recovery daemon is watching"),
     };
-    let detail = match (&seen.audit, standing) {
+    let detail = match (&model.audit, standing) {
         (Some(AuditFeed { url, outcome: Err(why) }), _) => format!("{url} does not answer: {why}"),
         (_, Some(DaemonHealth { nodes_reporting: reporting, nodes: all, .. })) => {
             format!("it hears {reporting} of {all} nodes")
         }
-        _ if seen.has_recovery => String::new(),
+        _ if model.has_recovery => String::new(),
         _ => "no recovery daemon was named (--recovery), so its audit is not shown".into(),
     };
     let mut actions = Vec::from_iter(
         standing.map(|_| if is_paused { ("Resume repairs", "resume") } else { ("Pause repairs", "pause") }),
     );
-    if let Some((_, leader)) = seen.snapshot.acting_leader() {
+    if let Some((_, leader)) = model.view.acting_leader() {
         actions.extend((leader.status.voters.len() > 1).then_some(("Transfer leadership", "transfer")));
         actions.push(("Verify", "verify"));
         actions.push(if leader.status.maintenance.enabled {

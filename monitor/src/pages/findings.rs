@@ -10,68 +10,68 @@ use monitor_observe::cluster_view::Standing;
 use monitor_observe::{ClusterView, Finding, NodeState, NodeView, Severity};
 use web::fragments::{FindingRow, Findings, Mark, Tone};
 
-fn row(seen: &PageModel, finding: &Finding) -> FindingRow {
-    let record = seen.record_of(finding);
-    let diagnosed = seen.incidents.iter().find(|incident| incident.finding == *finding);
+fn row(model: &PageModel, finding: &Finding) -> FindingRow {
+    let record = model.record_of(finding);
+    let diagnosed = model.incidents.iter().find(|incident| incident.finding == *finding);
     FindingRow {
         title: capital(&finding.title()),
         href: record.map_or("/nodes".into(), incidents::href),
         mark: Mark::new(tone(finding.severity), finding.severity.as_str()),
         nodes: finding.nodes.iter().map(|node| (node.clone(), node_href(node))).collect(),
-        since: moment(record.map_or(finding.since, |record| record.started_at), seen.snapshot.at),
+        since: moment(record.map_or(finding.since, |record| record.started_at), model.view.at),
         evidence: finding.evidence.iter().take(1).cloned().chain(record.and_then(incidents::harm)).collect(),
-        advice: incident::advice(seen, record, diagnosed),
+        advice: incident::advice(model, record, diagnosed),
     }
 }
 
 /// Findings of this round, as rows.
 pub(super) fn findings<'a>(
-    seen: &PageModel,
+    model: &PageModel,
     found: impl Iterator<Item = &'a Finding>,
     empty: &str,
 ) -> Findings {
-    let rows = found.map(|finding| row(seen, finding));
+    let rows = found.map(|finding| row(model, finding));
     Findings { rows: rows.collect(), own_faults: Vec::new(), empty: empty.to_owned() }
 }
 
 /// What is wrong now, for the cluster view.
-pub(super) fn now(seen: &PageModel) -> Findings {
-    let mut now = findings(seen, seen.findings.iter(), &calm(&seen.snapshot));
-    now.own_faults = seen.own.faults();
-    if is_without_majority(&seen.snapshot) {
-        now.rows.insert(0, no_majority(seen));
+pub(super) fn now(model: &PageModel) -> Findings {
+    let mut now = findings(model, model.findings.iter(), &calm(&model.view));
+    now.own_faults = model.own.faults();
+    if is_without_majority(&model.view) {
+        now.rows.insert(0, no_majority(model));
     }
     now
 }
 
 /// How many problems there are, as the navigation shows it.
-pub(super) fn count(seen: &PageModel) -> String {
-    let found = seen.findings.iter().filter(|finding| finding.severity > Severity::Info).count();
-    match found.max(usize::from(is_without_majority(&seen.snapshot))) {
+pub(super) fn count(model: &PageModel) -> String {
+    let found = model.findings.iter().filter(|finding| finding.severity > Severity::Info).count();
+    match found.max(usize::from(is_without_majority(&model.view))) {
         0 => String::new(),
         problems => format!("({problems})"),
     }
 }
 
 /// Too few voters are running to elect a leader. If no node answers, only refused connections show that.
-fn is_without_majority(snapshot: &ClusterView) -> bool {
+fn is_without_majority(view: &ClusterView) -> bool {
     let is_down = |node: &NodeView| matches!(node.state, NodeState::Down { .. });
-    let is_known = snapshot.reporting().next().map_or(snapshot.nodes.iter().all(is_down), |_| {
-        !snapshot.quorum.voters.is_empty() && snapshot.lost_cluster.is_none()
+    let is_known = view.reporting().next().map_or(view.nodes.iter().all(is_down), |_| {
+        !view.quorum.voters.is_empty() && view.lost_cluster.is_none()
     });
-    !snapshot.nodes.is_empty() && is_known && snapshot.leader.is_none() && !snapshot.has_majority()
+    !view.nodes.is_empty() && is_known && view.leader.is_none() && !view.has_majority()
 }
 
 /// Whom it hurts that there is no majority, and what ends it.
-fn no_majority(seen: &PageModel) -> FindingRow {
-    let (snapshot, quorum) = (&seen.snapshot, &seen.snapshot.quorum);
+fn no_majority(model: &PageModel) -> FindingRow {
+    let (view, quorum) = (&model.view, &model.view.quorum);
     let mut evidence = Vec::new();
     if !quorum.voters.is_empty() {
         let (up, all) = (quorum.reporting.len(), quorum.voters.len());
         evidence.push(format!("{up} of {all} voters up; it takes {} to elect a leader", quorum.majority));
     }
-    let runs: Vec<&RunRecord> = seen.runs.iter().flat_map(|page| &page.runs).collect();
-    evidence.push(match paused(snapshot, &runs) {
+    let runs: Vec<&RunRecord> = model.runs.iter().flat_map(|page| &page.runs).collect();
+    evidence.push(match paused(view, &runs) {
         text if text.is_empty() => {
             "No task is accepted or assigned; what was acknowledged is kept.".to_owned()
         }
@@ -82,7 +82,7 @@ fn no_majority(seen: &PageModel) -> FindingRow {
         href: "/nodes".to_owned(),
         mark: Mark::new(Tone::Bad, Severity::Critical.as_str()),
         nodes: Vec::new(),
-        since: moment(snapshot.known_at, snapshot.at),
+        since: moment(view.known_at, view.at),
 
         evidence,
         advice: Default::default(),
@@ -91,22 +91,22 @@ fn no_majority(seen: &PageModel) -> FindingRow {
 
 /// The text shown if nothing is found. A finding takes some rounds, and until then the page must not say that
 /// all is well.
-fn calm(snapshot: &ClusterView) -> String {
-    if snapshot.reporting().next().is_none() {
+fn calm(view: &ClusterView) -> String {
+    if view.reporting().next().is_none() {
         return "No node is reporting, so nothing can be checked.".to_owned();
     }
     let is_checked = |node: &&NodeView| {
-        let standing = snapshot.standing(node);
+        let standing = view.standing(node);
         !standing.is_sound() && !matches!(standing, Standing::Apart(_) | Standing::Stopped)
     };
-    let checked: Vec<&str> = snapshot.nodes.iter().filter(is_checked).map(NodeView::name).collect();
-    let is_stopped = |node: &&NodeView| snapshot.standing(node) == Standing::Stopped;
-    let stopped: Vec<&str> = snapshot.nodes.iter().filter(is_stopped).map(NodeView::name).collect();
-    match (snapshot.severity, checked.is_empty()) {
-        (Severity::Info, _) if snapshot.nodes.len() == 1 => "No problems. The node is reporting.".to_owned(),
-        (Severity::Info, _) => format!("No problems. All {} nodes are reporting.", snapshot.nodes.len()),
+    let checked: Vec<&str> = view.nodes.iter().filter(is_checked).map(NodeView::name).collect();
+    let is_stopped = |node: &&NodeView| view.standing(node) == Standing::Stopped;
+    let stopped: Vec<&str> = view.nodes.iter().filter(is_stopped).map(NodeView::name).collect();
+    match (view.severity, checked.is_empty()) {
+        (Severity::Info, _) if view.nodes.len() == 1 => "No problems. The node is reporting.".to_owned(),
+        (Severity::Info, _) => format!("No problems. All {} nodes are reporting.", view.nodes.len()),
         (_, false) => format!("Checking {} …", checked.join(", ")),
-        _ if snapshot.leader.is_none() => "Checking the cluster …".to_owned(),
+        _ if view.leader.is_none() => "Checking the cluster …".to_owned(),
         _ if !stopped.is_empty() => {
             format!("Stopped on purpose: {}. Start it again when you are done.", stopped.join(", "))
         }
@@ -115,8 +115,8 @@ fn calm(snapshot: &ClusterView) -> String {
 }
 
 /// The same for one node.
-pub(super) fn calm_at(snapshot: &ClusterView, node: &NodeView) -> String {
-    match snapshot.standing(node) {
+pub(super) fn calm_at(view: &ClusterView, node: &NodeView) -> String {
+    match view.standing(node) {
         Standing::Well => "No problems with this node.".to_owned(),
         Standing::Stopped | Standing::Apart(_) | Standing::WaitsForLeader | Standing::WaitsForMajority => {
             "No problems with this node itself.".to_owned()

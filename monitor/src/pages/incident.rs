@@ -25,11 +25,11 @@ fn is_taken_over(plan: &Plan) -> bool {
 
 /// What the daemon does about an ongoing incident, and what is left for an operator.
 pub(super) fn advice(
-    seen: &PageModel,
+    model: &PageModel,
     record: Option<&IncidentRecord>,
     diagnosed: Option<&Incident>,
 ) -> Advice {
-    let plans = seen.daemon().into_iter().flat_map(|daemon| daemon.plans.iter().flatten());
+    let plans = model.daemon().into_iter().flat_map(|daemon| daemon.plans.iter().flatten());
     // A record of several nodes has a plan for each, and is taken over only once all are.
     let plan = plans
         .filter(|plan| record.is_some_and(|record| record.has_id(&plan.id)))
@@ -168,8 +168,8 @@ pub(super) fn remarks(record: &IncidentRecord) -> Vec<String> {
 }
 
 /// Names the other incidents that had a part in the same outage, so that its time is not counted twice.
-fn shared_outage(seen: &PageModel, record: &IncidentRecord) -> Option<String> {
-    let others = seen.records.iter().filter(|other| other.id != record.id);
+fn shared_outage(model: &PageModel, record: &IncidentRecord) -> Option<String> {
+    let others = model.records.iter().filter(|other| other.id != record.id);
     let sharing = others.filter(|other| !other.impact.outages.is_disjoint(&record.impact.outages));
     let titles: Vec<&str> = sharing.map(|other| other.title.as_str()).collect();
     (!titles.is_empty())
@@ -185,18 +185,18 @@ fn dashboard(record: &IncidentRecord, links: &Links) -> Option<String> {
 }
 
 pub fn page(
-    seen: &PageModel,
+    model: &PageModel,
     report: &IncidentReport,
     range: Range,
     past: &HistoryAnswer,
     links: &Links,
 ) -> IncidentPage {
-    let (record, now) = (&report.record, seen.snapshot.at);
-    let diagnosed = seen
+    let (record, now) = (&report.record, model.view.at);
+    let diagnosed = model
         .incidents
         .iter()
-        .find(|incident| seen.record_of(&incident.finding).is_some_and(|own| own.id == record.id));
-    let mut frame = super::polled(seen, &record.title, NavSection::Findings);
+        .find(|incident| model.record_of(&incident.finding).is_some_and(|own| own.id == record.id));
+    let mut frame = super::polled(model, &record.title, NavSection::Findings);
     if record.ended_at.is_some_and(|end| now > end + MARGIN * 4) {
         frame.poll_seconds = 0;
     }
@@ -209,14 +209,14 @@ pub fn page(
         traces: record.trace_ids.iter().map(|id| (id.clone(), trace_url(id))).collect(),
         row: row(record, now),
         ended: record.ended_at.map(|at| moment(at, now)),
-        remarks: remarks(record).into_iter().chain(shared_outage(seen, record)).collect(),
+        remarks: remarks(record).into_iter().chain(shared_outage(model, record)).collect(),
         nodes: record.nodes.iter().map(|node| (node.clone(), node_href(node))).collect(),
         runs: record.impact.runs_delayed.iter().copied().collect(),
-        advice: record.ended_at.is_none().then(|| advice(seen, Some(record), diagnosed)),
+        advice: record.ended_at.is_none().then(|| advice(model, Some(record), diagnosed)),
         divergences: record.divergences.iter().map(divergence_table).collect(),
         timeline: report.timeline.iter().map(|entry| timeline_row(entry, record.started_at)).collect(),
-        charts: charts::charts(seen, Subject::Incident, range, past),
-        logs: report.logs.iter().map(|kept| logs::row(seen, &kept.node, &kept.line)).collect(),
+        charts: charts::charts(model, Subject::Incident, range, past),
+        logs: report.logs.iter().map(|kept| logs::row(model, &kept.node, &kept.line)).collect(),
         truncated: report.truncated,
         evidence: record.evidence.clone(),
     }

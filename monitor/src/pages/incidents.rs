@@ -95,23 +95,23 @@ pub(super) fn row(record: &IncidentRecord, now: Timestamp) -> IncidentRow {
 
 /// One page of `records`. It ends only where the start time changes, which is where the next page begins.
 pub fn page(
-    seen: &PageModel,
+    model: &PageModel,
     records: &[IncidentRecord],
     actions: &[TimelineEntry],
     is_first: bool,
 ) -> IncidentsPage {
-    let now = seen.snapshot.at;
+    let now = model.view.at;
     let last = records.get(PAGE_ROWS - 1).map_or(Timestamp::MIN, |record| record.started_at);
     let shown = records.partition_point(|record| record.started_at.as_millisecond() >= last.as_millisecond());
     IncidentsPage {
-        frame: super::polled(seen, "Incidents", NavSection::Findings),
-        findings: findings::now(seen),
+        frame: super::polled(model, "Incidents", NavSection::Findings),
+        findings: findings::now(model),
         rows: records[..shown].iter().map(|record| row(record, now)).collect(),
         first: (!is_first).then(|| "/incidents".into()),
         next: (shown < records.len())
             .then(|| format!("/incidents{}", query(&[("before", &last.to_string())]))),
-        is_kept: seen.own.history.file.is_some(),
-        recovery: daemon::recovery(seen),
+        is_kept: model.own.history.file.is_some(),
+        recovery: daemon::recovery(model),
         actions: actions.iter().map(|entry| incident::timeline_row(entry, now)).collect(),
     }
 }
@@ -130,11 +130,11 @@ fn losses(spent: ServiceSeconds) -> Vec<String> {
         .collect()
 }
 
-pub(super) fn day(seen: &PageModel) -> Day {
-    let now = seen.availability.present().map_or(seen.snapshot.at, |span| span.to);
+pub(super) fn day(model: &PageModel) -> Day {
+    let now = model.availability.present().map_or(model.view.at, |span| span.to);
     let slot = |number: i32| {
         let from = now - DAY + DAY / DAY_SLOTS * number;
-        let spent = seen.availability.seconds(from, from + DAY / DAY_SLOTS);
+        let spent = model.availability.seconds(from, from + DAY / DAY_SLOTS);
         let class = if spent.not_serving >= 0.5 {
             "bad"
         } else if spent.maintenance >= 0.5 {
@@ -156,17 +156,17 @@ pub(super) fn day(seen: &PageModel) -> Day {
             ),
         }
     };
-    let spent = seen.availability.seconds(now - DAY, now);
+    let spent = model.availability.seconds(now - DAY, now);
     let observed = spent.serving + spent.not_serving;
     let count = |is_meant: fn(IncidentOutcome) -> bool| {
-        seen.records.iter().filter(|record| is_meant(record.outcome)).count()
+        model.records.iter().filter(|record| is_meant(record.outcome)).count()
     };
     let (repaired, open) = (
         count(|outcome| matches!(outcome, IncidentOutcome::Repaired | IncidentOutcome::SelfRepaired)),
         count(|outcome| outcome == IncidentOutcome::Ongoing),
     );
     let mut facts = losses(spent);
-    facts.push(match seen.records.len() {
+    facts.push(match model.records.len() {
         0 => "no incidents".into(),
         all => format!(
             "{}{}, {repaired} repaired, {open} open",
@@ -180,6 +180,6 @@ pub(super) fn day(seen: &PageModel) -> Day {
             .then(|| (format!("{} %", (spent.serving / observed * 1e4).floor() / 1e2), seconds(observed))),
         facts,
         slots: (0..DAY_SLOTS).map(slot).collect(),
-        rows: seen.records.iter().take(DAY_ROWS).map(|record| row(record, now)).collect(),
+        rows: model.records.iter().take(DAY_ROWS).map(|record| row(record, now)).collect(),
     }
 }

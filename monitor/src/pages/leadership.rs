@@ -20,18 +20,22 @@ const SHOWN_REIGNS: usize = 50;
 const NOBODY: &str = "nobody";
 
 /// The drawing of the `range` up to `now`.
-pub(super) fn leadership(seen: &PageModel, range: SignedDuration, now: Timestamp) -> Leadership {
+pub(super) fn leadership(model: &PageModel, range: SignedDuration, now: Timestamp) -> Leadership {
     let from = now.checked_sub(range).unwrap_or(now);
-    let reigns: Vec<&Reign> =
-        seen.cluster_history.reigns.iter().filter(|reign| reign.until >= from && reign.from <= now).collect();
+    let reigns: Vec<&Reign> = model
+        .cluster_history
+        .reigns
+        .iter()
+        .filter(|reign| reign.until >= from && reign.from <= now)
+        .collect();
     let axis = Axis { from, until: now };
-    let lanes = lanes(seen, &reigns, &axis);
+    let lanes = lanes(model, &reigns, &axis);
     Leadership {
-        summary: summary(seen, &reigns, range),
+        summary: summary(model, &reigns, range),
         height: LANE * lanes.len() as u32,
         lanes,
         ticks: axis.ticks(),
-        reigns: table(seen, &reigns),
+        reigns: table(model, &reigns),
     }
 }
 
@@ -74,26 +78,26 @@ impl Axis {
 }
 
 /// When another node began to lead than before, as far as the axis reaches.
-pub(super) fn takeovers(seen: &PageModel, axis: &Axis) -> Vec<Tick> {
+pub(super) fn takeovers(model: &PageModel, axis: &Axis) -> Vec<Tick> {
     let mut last: Option<&str> = None;
     let mut marks = Vec::new();
-    for reign in seen.cluster_history.reigns.iter() {
+    for reign in model.cluster_history.reigns.iter() {
         let LeaderIdentity::Leads { node, .. } = &reign.who else { continue };
         let is_other = last.replace(node).is_some_and(|last| last != node);
         if is_other && (axis.from..=axis.until).contains(&reign.from) {
-            let text = format!("{node} took over at {}", moment(reign.from, seen.snapshot.at).text);
+            let text = format!("{node} took over at {}", moment(reign.from, model.view.at).text);
             marks.push(Tick { at: format!("{:.2}", axis.percent(reign.from)), text });
         }
     }
     marks
 }
 
-fn lanes(seen: &PageModel, reigns: &[&Reign], axis: &Axis) -> Vec<Lane> {
+fn lanes(model: &PageModel, reigns: &[&Reign], axis: &Axis) -> Vec<Lane> {
     let led = reigns.iter().filter_map(|reign| match &reign.who {
         LeaderIdentity::Leads { node, .. } => Some(node.as_str()),
         _ => None,
     });
-    let watched = seen.snapshot.nodes.iter().map(|node| node.name());
+    let watched = model.view.nodes.iter().map(|node| node.name());
     let mut names: Vec<&str> = watched.collect();
     let known: BTreeSet<&str> = names.iter().copied().collect();
     let gone: BTreeSet<&str> = led.filter(|name| !known.contains(name)).collect();
@@ -103,12 +107,12 @@ fn lanes(seen: &PageModel, reigns: &[&Reign], axis: &Axis) -> Vec<Lane> {
     let lane = |(n, name): (usize, &str)| Lane {
         name: name.to_owned(),
         y: LANE * n as u32,
-        spans: reigns.iter().filter_map(|reign| span(seen, reign, name, axis)).collect(),
+        spans: reigns.iter().filter_map(|reign| span(model, reign, name, axis)).collect(),
     };
     names.into_iter().enumerate().map(lane).collect()
 }
 
-fn span(seen: &PageModel, reign: &Reign, lane: &str, axis: &Axis) -> Option<timeline::Span> {
+fn span(model: &PageModel, reign: &Reign, lane: &str, axis: &Axis) -> Option<timeline::Span> {
     let (class, what, label) = match &reign.who {
         LeaderIdentity::Leads { node, term } if node == lane => {
             ("leads", format!("{node} led term {}", grouped(*term)), format!("term {}", grouped(*term)))
@@ -117,7 +121,7 @@ fn span(seen: &PageModel, reign: &Reign, lane: &str, axis: &Axis) -> Option<time
         LeaderIdentity::Unseen if lane == NOBODY => ("unseen", "no node reported".to_owned(), String::new()),
         _ => return None,
     };
-    let now = seen.snapshot.at;
+    let now = model.view.at;
     let (x, end) = (axis.percent(reign.from), axis.percent(reign.until));
     let width = (end - x).max(LEAST_PERCENT);
     let times = format!("{} to {}", moment(reign.from, now).text, moment(reign.until, now).text);
@@ -130,10 +134,10 @@ fn span(seen: &PageModel, reign: &Reign, lane: &str, axis: &Axis) -> Option<time
     })
 }
 
-fn summary(seen: &PageModel, reigns: &[&Reign], range: SignedDuration) -> String {
+fn summary(model: &PageModel, reigns: &[&Reign], range: SignedDuration) -> String {
     let led = reigns.iter().filter(|reign| matches!(reign.who, LeaderIdentity::Leads { .. })).count();
     let changes = led.saturating_sub(1);
-    let known = seen.cluster_history.led_since.map_or(0.0, |since| seconds_between(since, seen.snapshot.at));
+    let known = model.cluster_history.led_since.map_or(0.0, |since| seconds_between(since, model.view.at));
     let asked = range.as_secs_f64();
     let over = if known < asked {
         format!("in the {} that are known", Span(known.round()))
@@ -154,8 +158,8 @@ fn summary(seen: &PageModel, reigns: &[&Reign], range: SignedDuration) -> String
     format!("{times} {over}{gap}.")
 }
 
-fn table(seen: &PageModel, reigns: &[&Reign]) -> Vec<timeline::Reign> {
-    let now = seen.snapshot.at;
+fn table(model: &PageModel, reigns: &[&Reign]) -> Vec<timeline::Reign> {
+    let now = model.view.at;
     let last = reigns.len().saturating_sub(1);
     let rows = reigns.iter().enumerate().rev().take(SHOWN_REIGNS).map(|(n, reign)| {
         let (who, term) = match &reign.who {

@@ -17,33 +17,33 @@ const NAMED_SILENT: usize = 3;
 /// Nodes that the matrix shows; of more, it shows voters.
 const MAX_SHOWN: usize = 16;
 
-pub(super) fn links(snapshot: &ClusterView) -> Links {
-    let shown = shown(snapshot);
+pub(super) fn links(view: &ClusterView) -> Links {
+    let shown = shown(view);
     let rows = shown.iter().map(|from| LinkRow {
         from: from.name().to_owned(),
-        cells: shown.iter().map(|to| cell(snapshot, from, to)).collect(),
+        cells: shown.iter().map(|to| cell(view, from, to)).collect(),
     });
     Links {
-        summary: summary(snapshot),
+        summary: summary(view),
         rows: rows.collect(),
         columns: shown.iter().map(|n| n.name().to_owned()).collect(),
     }
 }
 
 /// The nodes whose links are shown.
-pub(super) fn shown(snapshot: &ClusterView) -> Vec<&NodeView> {
-    match snapshot.nodes.len() > MAX_SHOWN {
+pub(super) fn shown(view: &ClusterView) -> Vec<&NodeView> {
+    match view.nodes.len() > MAX_SHOWN {
         true => {
-            let voters = snapshot.nodes.iter().filter(|node| snapshot.is_voter(node.name()));
+            let voters = view.nodes.iter().filter(|node| view.is_voter(node.name()));
             voters.take(MAX_SHOWN).collect()
         }
-        false => snapshot.nodes.iter().collect(),
+        false => view.nodes.iter().collect(),
     }
 }
 
-pub(super) fn summary(snapshot: &ClusterView) -> Mark {
-    let silent: Vec<&Link> = snapshot.links.iter().filter(|l| l.hearing == Hearing::Silent).collect();
-    let unknown = snapshot.links.iter().filter(|l| l.hearing == Hearing::Unknown).count();
+pub(super) fn summary(view: &ClusterView) -> Mark {
+    let silent: Vec<&Link> = view.links.iter().filter(|l| l.hearing == Hearing::Silent).collect();
+    let unknown = view.links.iter().filter(|l| l.hearing == Hearing::Unknown).count();
     if !silent.is_empty() {
         let named: Vec<String> =
             silent.iter().take(NAMED_SILENT).map(|l| format!("{} can't reach {}", l.from, l.to)).collect();
@@ -52,10 +52,10 @@ pub(super) fn summary(snapshot: &ClusterView) -> Mark {
         return Mark::new(Tone::Bad, format!("{}{more}", named.join(", ")));
     }
     if unknown > 0 {
-        let text = format!("no data on {unknown} of {} connections", snapshot.links.len());
+        let text = format!("no data on {unknown} of {} connections", view.links.len());
         return Mark::new(Tone::Warn, text);
     }
-    let longest = snapshot.links.iter().filter_map(|l| Some((l.rtt_ms?, l)));
+    let longest = view.links.iter().filter_map(|l| Some((l.rtt_ms?, l)));
     match longest.max_by(|a, b| a.0.total_cmp(&b.0)) {
         Some((rtt, link)) => {
             let rtt = format::milliseconds(rtt);
@@ -65,7 +65,7 @@ pub(super) fn summary(snapshot: &ClusterView) -> Mark {
             );
             Mark::new(Tone::Good, text)
         }
-        None if snapshot.links.is_empty() => Mark::new(Tone::Idle, "a single node has no connections"),
+        None if view.links.is_empty() => Mark::new(Tone::Idle, "a single node has no connections"),
         None => Mark::new(Tone::Good, "all nodes are connected"),
     }
 }
@@ -77,14 +77,14 @@ fn heat(rtt_ms: f64) -> u8 {
 }
 
 /// What one node hears of another.
-pub(super) fn cell(snapshot: &ClusterView, from: &NodeView, to: &NodeView) -> LinkCell {
+pub(super) fn cell(view: &ClusterView, from: &NodeView, to: &NodeView) -> LinkCell {
     let name = to.name().to_owned();
     let cell = |mark, detail, heat| LinkCell { to: name.clone(), mark, detail, heat };
     if from.address == to.address {
         return cell(None, String::new(), 0);
     }
     let unsaid = || cell(Some(Mark::new(Tone::Idle, "no data")), String::new(), 0);
-    let Some(link) = snapshot.link(from.name(), to.name()) else { return unsaid() };
+    let Some(link) = view.link(from.name(), to.name()) else { return unsaid() };
     match link.hearing {
         Hearing::Hears => {
             let rtt = link.rtt_ms.map_or("connected".to_owned(), format::milliseconds);
@@ -114,31 +114,31 @@ mod tests {
 
     #[test]
     fn the_matrix_speaks_of_the_longest_way_or_of_silence() {
-        let (snapshot, _) = Scene::new(3).round(|_| {});
-        let whole = links(&snapshot);
+        let (view, _) = Scene::new(3).round(|_| {});
+        let whole = links(&view);
         assert_eq!(whole.summary.tone, Tone::Good);
         assert!(
             whole.summary.text.starts_with("all nodes are connected, the longest"),
             "{}",
             whole.summary.text
         );
-        let (snapshot, _) = Scene::new(3).round(|a| {
+        let (view, _) = Scene::new(3).round(|a| {
             a.kill(3);
         });
-        let cut = links(&snapshot);
+        let cut = links(&view);
         assert_ne!(cut.summary.tone, Tone::Good);
     }
 
     #[test]
     fn of_many_nodes_the_voters_are_shown() {
-        let (snapshot, _) = Scene::new(40).round(|a| {
+        let (view, _) = Scene::new(40).round(|a| {
             for n in 1..=40 {
                 a.report(n).status.voters.truncate(5);
             }
         });
-        let shown = links(&snapshot);
+        let shown = links(&view);
         assert_eq!((shown.columns.len(), shown.rows.len(), shown.rows[0].cells.len()), (5, 5, 5));
-        assert_eq!(snapshot.links.len(), 40 * 39, "what nodes say of one another is all there");
+        assert_eq!(view.links.len(), 40 * 39, "what nodes say of one another is all there");
     }
 
     #[test]

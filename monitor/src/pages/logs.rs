@@ -72,7 +72,7 @@ impl NodeLines {
     }
 }
 
-pub fn logs_page(seen: &PageModel, wanted: &LogQuery, from: &[NodeLines]) -> LogsPage {
+pub fn logs_page(model: &PageModel, wanted: &LogQuery, from: &[NodeLines]) -> LogsPage {
     let needle = wanted.text.to_lowercase();
     let fits = |line: &LogLine| {
         let contains = |text: &str| text.to_lowercase().contains(&needle);
@@ -91,14 +91,14 @@ pub fn logs_page(seen: &PageModel, wanted: &LogQuery, from: &[NodeLines]) -> Log
     let names: Vec<&str> = told().map(|node| node.node.as_str()).collect();
     let unread = |node: &NodeLines| {
         let (why, kept) = node.outcome.as_ref().err()?;
-        let standing = seen.snapshot.node(&node.node).map(|n| seen.snapshot.standing(n));
+        let standing = model.view.node(&node.node).map(|n| model.view.standing(n));
         let why = match standing.filter(|standing| !standing.is_sound()) {
             Some(standing) => format!("{} is {}, so its log can't be read", node.node, standing.as_str()),
             None => why.clone(),
         };
         Some(match kept.last() {
             Some(last) => {
-                format!("{why}; below are its last lines until {}", moment(last.at, seen.snapshot.at).text)
+                format!("{why}; below are its last lines until {}", moment(last.at, model.view.at).text)
             }
             None => why,
         })
@@ -121,16 +121,16 @@ pub fn logs_page(seen: &PageModel, wanted: &LogQuery, from: &[NodeLines]) -> Log
     };
     let logs = Logs {
         levels: LEVELS.map(|l| entry(l, l, &wanted.level)).into(),
-        nodes: nodes(seen, wanted),
+        nodes: nodes(model, wanted),
         limits: LIMITS.map(|n| entry(&n.to_string(), &n.to_string(), &wanted.limit.to_string())).into(),
         text: wanted.text.clone(),
         following: wanted.follow,
         toggle: LogQuery { follow: !wanted.follow, ..wanted.clone() }.href(),
         source: Source { text, missing },
-        rows: lines.into_iter().map(|(node, line)| row(seen, node, line)).collect(),
+        rows: lines.into_iter().map(|(node, line)| row(model, node, line)).collect(),
         empty,
     };
-    let mut frame = super::polled(seen, "Logs", NavSection::Logs);
+    let mut frame = super::polled(model, "Logs", NavSection::Logs);
     if !wanted.follow {
         (frame.poll_seconds, frame.refresh_seconds) = (0, None);
     }
@@ -141,12 +141,12 @@ fn entry(value: &str, name: &str, present: &str) -> Entry {
     Entry { value: value.to_owned(), name: name.to_owned(), chosen: value == present }
 }
 
-fn nodes(seen: &PageModel, wanted: &LogQuery) -> Vec<Entry> {
+fn nodes(model: &PageModel, wanted: &LogQuery) -> Vec<Entry> {
     let all = std::iter::once(entry("", "all", &wanted.node));
-    all.chain(seen.snapshot.nodes.iter().map(|n| entry(n.name(), n.name(), &wanted.node))).collect()
+    all.chain(model.view.nodes.iter().map(|n| entry(n.name(), n.name(), &wanted.node))).collect()
 }
 
-pub(super) fn row(seen: &PageModel, node: &str, line: &LogLine) -> LogRow {
+pub(super) fn row(model: &PageModel, node: &str, line: &LogLine) -> LogRow {
     let tone = match line.level.as_str() {
         "ERROR" => Tone::Bad,
         "WARN" => Tone::Warn,
@@ -154,7 +154,7 @@ pub(super) fn row(seen: &PageModel, node: &str, line: &LogLine) -> LogRow {
     };
     let href = |name: &str, value: &str| match name {
         "task_id" => task_href(value),
-        "node" | "peer" | "leader" if seen.snapshot.node(value).is_some() => node_href(value),
+        "node" | "peer" | "leader" if model.view.node(value).is_some() => node_href(value),
         "worker_id" => format!("/tasks{}", query(&[("worker", value)])),
         _ => String::new(),
     };
@@ -162,7 +162,7 @@ pub(super) fn row(seen: &PageModel, node: &str, line: &LogLine) -> LogRow {
     LogRow {
         // After a restart a node numbers its lines from the start.
         key: format!("{}-{}-{}", percent_encode(node), line.at.as_millisecond(), line.seq),
-        at: exact_moment(line.at, seen.snapshot.at),
+        at: exact_moment(line.at, model.view.at),
         level: Mark::new(tone, line.level.to_lowercase()),
         node: node.to_owned(),
         href: node_href(node),

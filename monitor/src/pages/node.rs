@@ -14,15 +14,15 @@ const SHOWN_CHECKPOINTS: usize = 8;
 /// Facts of a free-form group, and operations.
 const SHOWN_FACTS: usize = 24;
 
-pub(super) fn page(seen: &PageModel, node: &NodeView) -> Node {
-    let snapshot = &seen.snapshot;
-    let last = seen.cluster_history.last_of(node);
+pub(super) fn page(model: &PageModel, node: &NodeView) -> Node {
+    let view = &model.view;
+    let last = model.cluster_history.last_of(node);
     let shown = last.unwrap_or(node);
-    let concerned = seen.findings.iter().filter(|f| f.nodes.iter().any(|n| n == node.name()));
-    let others = links::shown(snapshot).into_iter().filter(|to| to.address != node.address);
+    let concerned = model.findings.iter().filter(|f| f.nodes.iter().any(|n| n == node.name()));
+    let others = links::shown(view).into_iter().filter(|to| to.address != node.address);
     let report = shown.report.as_ref();
     Node {
-        row: table::row(seen, node),
+        row: table::row(model, node),
         buttons: {
             let offers = [
                 (node.report.is_some(), "Verify", "verify"),
@@ -37,15 +37,15 @@ pub(super) fn page(seen: &PageModel, node: &NodeView) -> Node {
                 .collect()
         },
         checks: report.map(checks).unwrap_or_default(),
-        groups: report.map(|r| groups(snapshot, shown, r)).unwrap_or_default(),
-        links: others.map(|to| links::cell(snapshot, node, to)).collect(),
-        checkpoints: report.map(|r| checkpoints(snapshot, shown, r)).unwrap_or_default(),
-        findings: findings::findings(seen, concerned, &findings::calm_at(snapshot, node)),
+        groups: report.map(|r| groups(view, shown, r)).unwrap_or_default(),
+        links: others.map(|to| links::cell(view, node, to)).collect(),
+        checkpoints: report.map(|r| checkpoints(view, shown, r)).unwrap_or_default(),
+        findings: findings::findings(model, concerned, &findings::calm_at(view, node)),
         warnings: report
             .map(|r| r.status.warnings.iter().take(SHOWN_FACTS).map(|w| shorten(w, 400)).collect())
             .unwrap_or_default(),
         elsewhere: vec![("Log lines".into(), format!("/logs?node={}", percent_encode(node.name())))],
-        as_of: last.and_then(|last| Some(moment(last.last_report_at?, snapshot.at))),
+        as_of: last.and_then(|last| Some(moment(last.last_report_at?, view.at))),
     }
 }
 
@@ -73,10 +73,10 @@ fn fact(name: &str, value: impl ToString) -> Fact {
     Fact { name: name.to_owned(), value: value.to_string() }
 }
 
-fn groups(snapshot: &ClusterView, node: &NodeView, report: &Report) -> Vec<FactGroup> {
+fn groups(view: &ClusterView, node: &NodeView, report: &Report) -> Vec<FactGroup> {
     let mut groups = vec![
-        raft(snapshot, report),
-        process(snapshot, node, report),
+        raft(view, report),
+        process(view, node, report),
         resources(report),
         progress(report),
         part("Database", &report.db),
@@ -97,11 +97,11 @@ fn groups(snapshot: &ClusterView, node: &NodeView, report: &Report) -> Vec<FactG
     groups
 }
 
-fn raft(snapshot: &ClusterView, report: &Report) -> FactGroup {
+fn raft(view: &ClusterView, report: &Report) -> FactGroup {
     let status = &report.status;
     // Of a node that is down, it is known how far behind it was.
-    let newest = match snapshot.reporting().any(|(node, _)| node.name() == status.node_id) {
-        true => snapshot.highest_commit,
+    let newest = match view.reporting().any(|(node, _)| node.name() == status.node_id) {
+        true => view.highest_commit,
         false => status.commit_index,
     };
     let mut facts = vec![fact("Role", status.role)];
@@ -123,9 +123,9 @@ fn raft(snapshot: &ClusterView, report: &Report) -> FactGroup {
     FactGroup { title: "Raft".into(), facts }
 }
 
-fn process(snapshot: &ClusterView, node: &NodeView, report: &Report) -> FactGroup {
+fn process(view: &ClusterView, node: &NodeView, report: &Report) -> FactGroup {
     let status = &report.status;
-    let reported_at = node.last_report_at.unwrap_or(snapshot.at);
+    let reported_at = node.last_report_at.unwrap_or(view.at);
     let skew_seconds = report.now.duration_since(reported_at).as_secs_f64();
     let facts = vec![
         fact("Cluster", status.cluster_id.as_deref().unwrap_or("not founded")),
@@ -203,10 +203,10 @@ fn detail(key: &str, value: &Value) -> Fact {
 }
 
 /// The newest checkpoints, each against the other nodes that hold one at the same index.
-fn checkpoints(snapshot: &ClusterView, node: &NodeView, report: &Report) -> Vec<CheckpointRow> {
+fn checkpoints(view: &ClusterView, node: &NodeView, report: &Report) -> Vec<CheckpointRow> {
     let own = report.state_checksum.checkpoints.iter().rev().take(SHOWN_CHECKPOINTS);
     own.map(|checkpoint| {
-        let others = snapshot
+        let others = view
             .reporting()
             .filter(|(other, r)| {
                 other.address != node.address && r.status.cluster_id == report.status.cluster_id

@@ -177,23 +177,23 @@ pub fn path_of_former(run: &RunRecord) -> String {
 }
 
 pub fn run_page(
-    seen: &PageModel,
+    model: &PageModel,
     run: &RunRecord,
     former: Option<&RunPage>,
     wanted: &ListQuery,
     answer: &Answer,
 ) -> web::runs::RunPage {
     let former: &[RunRecord] = former.map_or(&[], |page| &page.runs);
-    let shown = row(seen, run, former);
-    let has_leader = seen.snapshot.leader.is_some();
+    let shown = row(model, run, former);
+    let has_leader = model.view.leader.is_some();
     let tab = wanted.shown(run, has_leader);
-    let list = list(seen, run, wanted, tab, answer);
+    let list = list(model, run, wanted, tab, answer);
     let (done, all) = progress(run);
     let title = match run.state {
         RunState::Running => format!("{} %, {} #{}", done * 100 / all.max(1), shown.name, run.run),
         _ => format!("{} #{}: {}", shown.name, run.run, shown.state.text),
     };
-    let mut frame = super::polled(seen, &title, NavSection::Runs);
+    let mut frame = super::polled(model, &title, NavSection::Runs);
     frame.refresh_seconds = Some(REFRESH_SECONDS);
     if run.state != RunState::Running {
         // It does not change any more.
@@ -203,7 +203,7 @@ pub fn run_page(
     web::runs::RunPage {
         frame,
         summary: summary(run, &shown),
-        paused: paused(&seen.snapshot, &[run]),
+        paused: paused(&model.view, &[run]),
         tally: tally(run),
         not_collected: not_collected
             .map(|lost| (shorten(&lost.place, 300), shorten(&lost.message, 600)))
@@ -225,7 +225,7 @@ pub fn run_page(
             .then(|| ListQuery { after: String::new(), ..wanted.clone() }.href(run.run)),
         next: list.next.map(|after| ListQuery { after, tab: Some(tab), ..wanted.clone() }.href(run.run)),
         commands: commands(run),
-        before: before(run, former).map(|before| row(seen, before, &[])),
+        before: before(run, former).map(|before| row(model, before, &[])),
         run: shown,
     }
 }
@@ -309,34 +309,34 @@ struct List {
     next: Option<String>,
 }
 
-fn list(seen: &PageModel, run: &RunRecord, wanted: &ListQuery, tab: Tab, answer: &Answer) -> List {
+fn list(model: &PageModel, run: &RunRecord, wanted: &ListQuery, tab: Tab, answer: &Answer) -> List {
     let (source, listed, next, total) = match answer {
         Answer::Tests(asked) => {
-            let context = Context { seen, of_many: false };
+            let context = Context { model, of_many: false };
             let tests = asked.value().map_or(&[][..], |page| &page.tests);
             let listed = match tab {
                 Tab::Failed => RunListing::Failures(failures(&context, tests)),
                 _ => RunListing::Tests(test_rows(&context, tests)),
             };
             let next = asked.value().and_then(|page| page.next).map(|after| after.to_string());
-            (asked.troubles(seen), listed, next, asked.value().map(|page| page.total))
+            (asked.troubles(model), listed, next, asked.value().map(|page| page.total))
         }
         Answer::Running(asked) => {
             let batches = asked.value().map_or(&[][..], |answer| &answer.batches);
-            let rows: Vec<BatchRow> = batches.iter().map(|batch| batch_row(seen, batch)).collect();
+            let rows: Vec<BatchRow> = batches.iter().map(|batch| batch_row(model, batch)).collect();
             let total = asked.value().map(|_| rows.len() as u64);
-            (asked.troubles(seen), RunListing::Batches(rows), None, total)
+            (asked.troubles(model), RunListing::Batches(rows), None, total)
         }
         Answer::Workers(asked) => {
             let rows = worker_rows(run, asked.value().map_or(&[], |answer| &answer.workers));
             let total = asked.value().map(|_| rows.len() as u64);
-            (asked.troubles(seen), RunListing::Workers(rows), None, total)
+            (asked.troubles(model), RunListing::Workers(rows), None, total)
         }
         Answer::Tasks(asked) => {
-            let rows = asked.value().map(|page| task_rows(seen, page)).unwrap_or_default();
+            let rows = asked.value().map(|page| task_rows(model, page)).unwrap_or_default();
             let next = asked.value().and_then(|page| page.next.clone());
             let total = asked.value().map(|_| rows.len() as u64);
-            (asked.troubles(seen), RunListing::Tasks(rows), next, total)
+            (asked.troubles(model), RunListing::Tasks(rows), next, total)
         }
     };
     let note = match total {
@@ -390,7 +390,7 @@ fn worker_rows(run: &RunRecord, workers: &[RunWorker]) -> Vec<RunWorkerRow> {
     workers.iter().map(row).collect()
 }
 
-fn batch_row(seen: &PageModel, batch: &RunningBatch) -> BatchRow {
+fn batch_row(model: &PageModel, batch: &RunningBatch) -> BatchRow {
     let what = match (&batch.test, batch.tests) {
         (Some(test), _) => test,
         (None, 0) => &batch.task_id,
@@ -406,7 +406,7 @@ fn batch_row(seen: &PageModel, batch: &RunningBatch) -> BatchRow {
             tests => format!("{} tests", grouped(u64::from(tests))),
         },
         worker: shorten(&batch.worker_id, 60),
-        lasts: Span(seconds_between(batch.since, seen.snapshot.known_at).round()).to_string(),
+        lasts: Span(seconds_between(batch.since, model.view.known_at).round()).to_string(),
     }
 }
 

@@ -133,9 +133,9 @@ fn troubles(run: &RunRecord) -> Vec<Mark> {
 }
 
 /// A run in a list; `others` are runs of which one may be the one before it.
-pub(super) fn row(seen: &PageModel, run: &RunRecord, others: &[RunRecord]) -> RunRow {
+pub(super) fn row(model: &PageModel, run: &RunRecord, others: &[RunRecord]) -> RunRow {
     let (done, all) = progress(run);
-    let known_at = seen.snapshot.known_at;
+    let known_at = model.view.known_at;
     let noun = if run.spec.tests == 0 { "task" } else { "test" };
     let noun = if all == 1 { noun.to_owned() } else { format!("{noun}s") };
     let text = match run.state {
@@ -145,7 +145,7 @@ pub(super) fn row(seen: &PageModel, run: &RunRecord, others: &[RunRecord]) -> Ru
     let spec = &run.spec;
     let project = spec.project.as_ref().map(|project| format!("Project {}", shorten(project, 80)));
     let commit = spec.commit.as_ref().map(|commit| format!("commit {}", shorten(commit, 16)));
-    let left = seconds_left(run, before(run, others), known_at).filter(|_| goes_on(&seen.snapshot));
+    let left = seconds_left(run, before(run, others), known_at).filter(|_| goes_on(&model.view));
     RunRow {
         href: run_href(run.run),
         name: shorten(&spec.name, 120),
@@ -155,7 +155,7 @@ pub(super) fn row(seen: &PageModel, run: &RunRecord, others: &[RunRecord]) -> Ru
         troubles: troubles(run),
         subject: project.into_iter().chain(commit).collect::<Vec<_>>().join(", "),
         by: shorten(spec.started_by.as_deref().unwrap_or_default(), 60),
-        started: moment(run.started_at, seen.snapshot.at),
+        started: moment(run.started_at, model.view.at),
         took: match run.finished_at {
             Some(at) => Span(seconds_between(run.started_at, at)).to_string(),
             None => format!("{} so far", Span(seconds_between(run.started_at, known_at).round())),
@@ -189,31 +189,31 @@ fn waiting(run: &RunRecord, has_leader: bool) -> u64 {
 }
 
 /// Whether waiting tests are given to workers.
-fn goes_on(snapshot: &ClusterView) -> bool {
-    snapshot.leader.is_some() && snapshot.work.as_ref().is_none_or(|work| !work.maintenance.enabled)
+fn goes_on(view: &ClusterView) -> bool {
+    view.leader.is_some() && view.work.as_ref().is_none_or(|work| !work.maintenance.enabled)
 }
 
 /// Why tests are paused, and that none is lost; empty if they are running.
-pub(super) fn paused(snapshot: &ClusterView, runs: &[&RunRecord]) -> String {
+pub(super) fn paused(view: &ClusterView, runs: &[&RunRecord]) -> String {
     let open: u64 = runs.iter().map(|run| waiting(run, false)).sum();
-    let is_paused = snapshot.leaderless_seconds.is_some_and(|seconds| seconds >= LEADERLESS_SECONDS);
-    let work = snapshot.work.as_ref().filter(|work| work.maintenance.enabled && snapshot.leader.is_some());
-    if open == 0 || !(is_paused || work.is_some()) || snapshot.lost_cluster.is_some() {
+    let is_paused = view.leaderless_seconds.is_some_and(|seconds| seconds >= LEADERLESS_SECONDS);
+    let work = view.work.as_ref().filter(|work| work.maintenance.enabled && view.leader.is_some());
+    if open == 0 || !(is_paused || work.is_some()) || view.lost_cluster.is_some() {
         return String::new();
     }
-    let why = match snapshot.has_majority() {
+    let why = match view.has_majority() {
         _ if work.is_some() => "maintenance is on",
         true => "no leader",
         false => "no majority",
     };
-    let since = work.and_then(|work| work.maintenance.since).unwrap_or(snapshot.known_at);
-    let since = moment(since, snapshot.at).text;
+    let since = work.and_then(|work| work.maintenance.since).unwrap_or(view.known_at);
+    let since = moment(since, view.at).text;
     let noun = if open == 1 { "test waits, it is not lost" } else { "tests wait, none is lost" };
     format!("Paused since {since}: {why}. {} {noun}.", grouped(open))
 }
 
 /// A page of runs.
-pub fn runs_page(seen: &PageModel, wanted: &RunQuery, asked: &ClusterLookup<RunPage>) -> RunsPage {
+pub fn runs_page(model: &PageModel, wanted: &RunQuery, asked: &ClusterLookup<RunPage>) -> RunsPage {
     let runs: &[RunRecord] = asked.value().map_or(&[], |page| &page.runs);
     let with_state = |state| RunQuery { state, before: None, ..wanted.clone() };
     let choice = |state: Option<RunState>| Choice {
@@ -231,14 +231,14 @@ pub fn runs_page(seen: &PageModel, wanted: &RunQuery, asked: &ClusterLookup<RunP
     };
     let next = asked.value().and_then(|page| page.next);
     RunsPage {
-        frame: super::polled(seen, "Runs", NavSection::Runs),
+        frame: super::polled(model, "Runs", NavSection::Runs),
         states: std::iter::once(None).chain(STATES.map(Some)).map(choice).collect(),
         state: wanted.state.map_or("", RunState::as_str).to_owned(),
         name: wanted.name.clone(),
         project: wanted.project.clone(),
-        source: asked.troubles(seen),
-        paused: paused(&seen.snapshot, &runs.iter().collect::<Vec<_>>()),
-        rows: runs.iter().map(|run| row(seen, run, runs)).collect(),
+        source: asked.troubles(model),
+        paused: paused(&model.view, &runs.iter().collect::<Vec<_>>()),
+        rows: runs.iter().map(|run| row(model, run, runs)).collect(),
         empty: empty.to_owned(),
         first: wanted.before.map(|_| with_state(wanted.state).href()),
         next: next.map(|before| RunQuery { before: Some(before), ..wanted.clone() }.href()),
@@ -248,25 +248,25 @@ pub fn runs_page(seen: &PageModel, wanted: &RunQuery, asked: &ClusterLookup<RunP
 const NO_RUNS: &str = "No run yet. To start one, run this in a project's folder: holdfast test pytest";
 
 /// The newest runs and the first figures, for the cluster view; none if no coordinator ever gave a list.
-pub(super) fn newest(seen: &PageModel, page: Option<&RunPage>) -> NewestRuns {
+pub(super) fn newest(model: &PageModel, page: Option<&RunPage>) -> NewestRuns {
     let runs: &[RunRecord] = page.map_or(&[], |page| &page.runs);
     let is_shown = |(nth, run): &(usize, &RunRecord)| *nth < SHOWN_NEWEST || run.state == RunState::Running;
     let shown = runs.iter().enumerate().filter(is_shown).map(|(_, run)| run).take(SHOWN_RUNNING);
-    let work = seen.snapshot.work.as_ref().filter(|_| seen.snapshot.leader.is_none());
+    let work = model.view.work.as_ref().filter(|_| model.view.leader.is_none());
     NewestRuns {
-        figures: figures(seen, runs),
-        source: work.map(|work| last_known(&seen.snapshot, &work.from)).unwrap_or_default(),
-        paused: paused(&seen.snapshot, &runs.iter().collect::<Vec<_>>()),
-        rows: shown.map(|run| row(seen, run, runs)).collect(),
+        figures: figures(model, runs),
+        source: work.map(|work| last_known(&model.view, &work.from)).unwrap_or_default(),
+        paused: paused(&model.view, &runs.iter().collect::<Vec<_>>()),
+        rows: shown.map(|run| row(model, run, runs)).collect(),
         empty: page.map_or("No coordinator has listed its runs yet.", |_| NO_RUNS).to_owned(),
     }
 }
 
-fn figures(seen: &PageModel, runs: &[RunRecord]) -> Vec<Figure> {
-    let snapshot = &seen.snapshot;
+fn figures(model: &PageModel, runs: &[RunRecord]) -> Vec<Figure> {
+    let view = &model.view;
     let figure = |value: String, name: &str, detail: String| Figure { value, name: name.to_owned(), detail };
     let mut figures = Vec::new();
-    if let Some(work) = snapshot.work.as_ref().filter(|_| snapshot.leader.is_some()) {
+    if let Some(work) = view.work.as_ref().filter(|_| view.leader.is_some()) {
         let there = [WorkerState::Active, WorkerState::Busy, WorkerState::Draining, WorkerState::Held];
         let workers: u64 = there.iter().filter_map(|state| work.workers.get(state)).sum();
         let on =
@@ -274,10 +274,10 @@ fn figures(seen: &PageModel, runs: &[RunRecord]) -> Vec<Figure> {
         let Slots { busy, total } = work.slots;
         figures.push(figure(format!("{} of {}", grouped(busy), grouped(total)), "slots busy", on));
     }
-    let waits: u64 = runs.iter().map(|run| waiting(run, snapshot.leader.is_some())).sum();
+    let waits: u64 = runs.iter().map(|run| waiting(run, view.leader.is_some())).sum();
     if runs.iter().any(|run| run.state == RunState::Running) {
-        let left = runs.iter().filter_map(|run| seconds_left(run, before(run, runs), snapshot.known_at));
-        let left = left.max_by(f64::total_cmp).filter(|_| goes_on(snapshot));
+        let left = runs.iter().filter_map(|run| seconds_left(run, before(run, runs), view.known_at));
+        let left = left.max_by(f64::total_cmp).filter(|_| goes_on(view));
         figures.push(figure(grouped(waits), "tests waiting", left.map(about).unwrap_or_default()));
     }
     figures

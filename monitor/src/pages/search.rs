@@ -52,8 +52,8 @@ pub struct SearchResults {
 }
 
 /// What was found; none if nothing was searched for.
-pub fn find_page(seen: &PageModel, text: &str, found: Option<&SearchResults>) -> FindPage {
-    let mut frame = super::frame(seen, "Find", NavSection::Nowhere, PLAIN_STREAM.into());
+pub fn find_page(model: &PageModel, text: &str, found: Option<&SearchResults>) -> FindPage {
+    let mut frame = super::frame(model, "Find", NavSection::Nowhere, PLAIN_STREAM.into());
     frame.search = text.to_owned();
     frame.refresh_seconds = None;
     let mut page = FindPage {
@@ -71,18 +71,18 @@ pub fn find_page(seen: &PageModel, text: &str, found: Option<&SearchResults>) ->
             "Type a part of a test's or run's name, a run's number, a task's id or a node's name.".into();
         return page;
     };
-    page.things = nodes(seen, text);
+    page.things = nodes(model, text);
     if let Some(task) = &found.task {
         page.things.push(("Task", task.task_id.clone(), task_href(&task.task_id)));
     }
     let named = found.runs.value().map_or(&[][..], |page| &page.runs);
     let numbered = found.run.iter().filter(|run| named.iter().all(|other| other.run != run.run));
-    page.runs = numbered.chain(named).map(|run| row(seen, run, named)).collect();
+    page.runs = numbered.chain(named).map(|run| row(model, run, named)).collect();
     if let Some(tests) = found.tests.value() {
         page.more_tests = tests.total.saturating_sub(tests.tests.len() as u64);
-        page.tests = test_rows(&Context { seen, of_many: true }, &tests.tests);
+        page.tests = test_rows(&Context { model, of_many: true }, &tests.tests);
     }
-    page.source = found.tests.troubles(seen);
+    page.source = found.tests.troubles(model);
     let is_empty = page.things.is_empty() && page.runs.is_empty() && page.tests.is_empty();
     page.empty = match &found.tests.outcome {
         Err(LookupFailure::Nobody) if is_empty => "Only names of nodes could be searched.".into(),
@@ -103,9 +103,9 @@ pub fn only_hit(page: &FindPage) -> Option<&str> {
     all.next().filter(|_| all.next().is_none())
 }
 
-fn nodes(seen: &PageModel, text: &str) -> Vec<(&'static str, String, String)> {
+fn nodes(model: &PageModel, text: &str) -> Vec<(&'static str, String, String)> {
     let wanted = text.to_lowercase();
-    let names = seen.snapshot.nodes.iter().map(|node| node.name());
+    let names = model.view.nodes.iter().map(|node| node.name());
     let fits = names.filter(|name| name.to_lowercase().contains(&wanted));
     fits.take(SHOWN_NODES).map(|name| ("Node", name.to_owned(), node_href(name))).collect()
 }

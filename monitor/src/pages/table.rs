@@ -16,12 +16,12 @@ const SHARE_BAD_PERCENT: f64 = 95.0;
 const LAG_SHOWN_ENTRIES: u64 = 1_000;
 const COMPARED_CHECKPOINTS: usize = 8;
 
-pub(super) fn nodes(seen: &PageModel) -> Nodes {
-    Nodes { rows: seen.snapshot.nodes.iter().map(|node| row(seen, node)).collect() }
+pub(super) fn nodes(model: &PageModel) -> Nodes {
+    Nodes { rows: model.view.nodes.iter().map(|node| row(model, node)).collect() }
 }
 
-pub(super) fn row(seen: &PageModel, node: &NodeView) -> NodeRow {
-    let snapshot = &*seen.snapshot;
+pub(super) fn row(model: &PageModel, node: &NodeView) -> NodeRow {
+    let view = &*model.view;
     let why = match &node.state {
         NodeState::Reporting => None,
         NodeState::Unknown { why } | NodeState::Down { why } => Some(why.clone()),
@@ -30,11 +30,11 @@ pub(super) fn row(seen: &PageModel, node: &NodeView) -> NodeRow {
         name: node.name().to_owned(),
         href: format!("/nodes/{}", percent_encode(node.name())),
         address: node.address.clone(),
-        state: state(snapshot.standing(node)),
+        state: state(view.standing(node)),
         why,
-        stale: stale(snapshot, node),
-        last: seen.cluster_history.last_of(node).map(last_known).unwrap_or_default(),
-        figures: node.report.as_ref().map(|report| figures(snapshot, node, report)),
+        stale: stale(view, node),
+        last: model.cluster_history.last_of(node).map(last_known).unwrap_or_default(),
+        figures: node.report.as_ref().map(|report| figures(view, node, report)),
     }
 }
 
@@ -64,35 +64,35 @@ fn state(standing: Standing) -> Mark {
     Mark::new(tone, standing.as_str())
 }
 
-fn figures(snapshot: &ClusterView, node: &NodeView, report: &Report) -> NodeFigures {
+fn figures(view: &ClusterView, node: &NodeView, report: &Report) -> NodeFigures {
     let status = &report.status;
-    let behind = snapshot.highest_commit.saturating_sub(status.applied_index);
+    let behind = view.highest_commit.saturating_sub(status.applied_index);
     // Seconds of an old process would only make the table change all the time.
     let uptime_seconds = match status.uptime_seconds {
         seconds if seconds < 60.0 => seconds.round(),
         seconds => (seconds / 60.0).floor() * 60.0,
     };
     NodeFigures {
-        role: role(snapshot, node, status.role),
-        agreement: agreement(snapshot, node.name()),
+        role: role(view, node, status.role),
+        agreement: agreement(view, node.name()),
         behind: match behind > LAG_SHOWN_ENTRIES {
             true => format!("{} entries behind", grouped(behind)),
             false => String::new(),
         },
         disk: share(report.resources.disk_usage, report.resources.disk_free_bytes >= DISK_PLENTY_BYTES),
         term: Mark::new(
-            if status.term == snapshot.highest_term { Tone::Idle } else { Tone::Warn },
+            if status.term == view.highest_term { Tone::Idle } else { Tone::Warn },
             grouped(status.term),
         ),
         applied: grouped(status.applied_index),
-        checksum: checksum(snapshot, report),
+        checksum: checksum(view, report),
         memory: memory(node, &report.resources),
         uptime: Span(uptime_seconds).to_string(),
     }
 }
 
-fn role(snapshot: &ClusterView, node: &NodeView, role: Role) -> Mark {
-    let is_leader = snapshot.leader.as_deref() == Some(node.name());
+fn role(view: &ClusterView, node: &NodeView, role: Role) -> Mark {
+    let is_leader = view.leader.as_deref() == Some(node.name());
     let tone = match role {
         Role::Leader if is_leader => Tone::Good,
         Role::Leader | Role::Failed => Tone::Bad,
@@ -114,8 +114,8 @@ fn share(value: f64, has_plenty: bool) -> Share {
 }
 
 /// What a node's checksum is worth against the others', in words and a sign.
-fn agreement(snapshot: &ClusterView, name: &str) -> Mark {
-    let mine = || snapshot.checksums.iter().filter(|pair| pair.a == name || pair.b == name);
+fn agreement(view: &ClusterView, name: &str) -> Mark {
+    let mine = || view.checksums.iter().filter(|pair| pair.a == name || pair.b == name);
     let unequal = mine().find_map(|pair| match pair.agreement {
         Agreement::StateUnequal { index } => Some((DissentIn::State, index)),
         Agreement::LogUnequal { index } => Some((DissentIn::Log, index)),
@@ -123,7 +123,7 @@ fn agreement(snapshot: &ClusterView, name: &str) -> Mark {
     });
     if let Some((kind, met_at)) = unequal {
         let is_in = |nodes: &[String]| nodes.iter().any(|n| n == name);
-        let judged = dissents(snapshot, kind);
+        let judged = dissents(view, kind);
         let against = judged.iter().find(|d| d.minority.as_deref().is_none_or(is_in));
         let Some(against) = against else { return Mark::new(Tone::Good, "agrees with the majority") };
         // The index at which that was decided, if this node was at that index too.
@@ -132,19 +132,15 @@ fn agreement(snapshot: &ClusterView, name: &str) -> Mark {
         return Mark::new(Tone::Bad, format!("≠ unequal at {at}"));
     }
     match mine().any(|pair| matches!(pair.agreement, Agreement::Equal { .. })) {
-        true if !snapshot.node(name).is_some_and(NodeView::persists) => {
-            Mark::new(Tone::Warn, "can't persist")
-        }
-        true if snapshot.lag_entries(name) > Some(LAG_SHOWN_ENTRIES) => {
-            Mark::new(Tone::Idle, "agrees so far")
-        }
+        true if !view.node(name).is_some_and(NodeView::persists) => Mark::new(Tone::Warn, "can't persist"),
+        true if view.lag_entries(name) > Some(LAG_SHOWN_ENTRIES) => Mark::new(Tone::Idle, "agrees so far"),
         true => Mark::new(Tone::Good, "agrees"),
         false => Mark::new(Tone::Idle, "not compared"),
     }
 }
 
 /// A node's checksum at the newest index that most nodes remember, so that the column can be compared by eye.
-fn checksum(snapshot: &ClusterView, report: &Report) -> String {
+fn checksum(view: &ClusterView, report: &Report) -> String {
     fn marks(report: &Report) -> impl Iterator<Item = (u64, &str)> {
         let sums = &report.state_checksum;
         sums.checkpoints
@@ -155,7 +151,7 @@ fn checksum(snapshot: &ClusterView, report: &Report) -> String {
             .chain([(sums.applied_index, sums.checksum.as_str())])
     }
     let holders = |index| {
-        snapshot.reporting().take(7).filter(|(_, other)| marks(other).any(|mark| mark.0 == index)).count()
+        view.reporting().take(7).filter(|(_, other)| marks(other).any(|mark| mark.0 == index)).count()
     };
     marks(report)
         .max_by_key(|(index, _)| (holders(*index), *index))

@@ -93,8 +93,8 @@ pub(super) fn state_mark(state: TaskState) -> Mark {
 }
 
 /// A page of tasks.
-pub fn tasks_page(seen: &PageModel, wanted: &TaskQuery, asked: &ClusterLookup<TaskPage>) -> TasksPage {
-    let rows: Vec<TaskRow> = asked.value().map(|page| task_rows(seen, page)).unwrap_or_default();
+pub fn tasks_page(model: &PageModel, wanted: &TaskQuery, asked: &ClusterLookup<TaskPage>) -> TasksPage {
+    let rows: Vec<TaskRow> = asked.value().map(|page| task_rows(model, page)).unwrap_or_default();
     let next = asked.value().and_then(|page| page.next.clone());
     let other = if wanted.record {
         let href = TaskQuery { record: false, after: String::new(), ..wanted.clone() }.href();
@@ -112,7 +112,7 @@ pub fn tasks_page(seen: &PageModel, wanted: &TaskQuery, asked: &ClusterLookup<Ta
         Choice { name: "Finished tasks from the database".into(), count, href: query.href(), chosen: false }
     };
     let tasks = Tasks {
-        states: states(seen, wanted),
+        states: states(model, wanted),
         state: wanted.state.map_or(String::new(), |state| state.as_str().to_owned()),
         record: wanted.record,
         kind: wanted.kind.clone(),
@@ -121,18 +121,18 @@ pub fn tasks_page(seen: &PageModel, wanted: &TaskQuery, asked: &ClusterLookup<Ta
             .into_iter()
             .map(|n| Entry { value: n.to_string(), name: n.to_string(), chosen: n == wanted.limit })
             .collect(),
-        source: asked.troubles(seen),
-        empty: empty(seen, wanted, asked),
+        source: asked.troubles(model),
+        empty: empty(model, wanted, asked),
         rows,
         first: (!wanted.after.is_empty()).then(|| wanted.with_state(wanted.state).href()),
         next: next.map(|after| TaskQuery { after, ..wanted.clone() }.href()),
         other,
     };
-    TasksPage { frame: super::polled(seen, "Tasks", NavSection::Runs), tasks }
+    TasksPage { frame: super::polled(model, "Tasks", NavSection::Runs), tasks }
 }
 
-fn states(seen: &PageModel, wanted: &TaskQuery) -> Vec<Choice> {
-    let counts = seen.snapshot.work.as_ref().map(|work| &work.tasks).filter(|_| !wanted.record);
+fn states(model: &PageModel, wanted: &TaskQuery) -> Vec<Choice> {
+    let counts = model.view.work.as_ref().map(|work| &work.tasks).filter(|_| !wanted.record);
     let choice = |state: Option<TaskState>| Choice {
         name: state.map_or("all", TaskState::as_str).to_owned(),
         count: match (counts, state) {
@@ -148,11 +148,11 @@ fn states(seen: &PageModel, wanted: &TaskQuery) -> Vec<Choice> {
 }
 
 /// Why a list is empty.
-fn empty(seen: &PageModel, wanted: &TaskQuery, asked: &ClusterLookup<TaskPage>) -> String {
+fn empty(model: &PageModel, wanted: &TaskQuery, asked: &ClusterLookup<TaskPage>) -> String {
     if asked.value().is_none() {
         return NO_LIST.into();
     }
-    let total: u64 = seen.snapshot.work.as_ref().map_or(0, |work| work.tasks.values().sum());
+    let total: u64 = model.view.work.as_ref().map_or(0, |work| work.tasks.values().sum());
     let filtered = wanted.state.is_some() || !wanted.kind.is_empty() || !wanted.worker.is_empty();
     match (wanted.record, filtered, wanted.after.is_empty()) {
         (_, _, false) => "There is nothing behind the page before.".into(),
@@ -170,8 +170,8 @@ fn empty(seen: &PageModel, wanted: &TaskQuery, asked: &ClusterLookup<TaskPage>) 
 }
 
 /// Tasks as a list shows them.
-pub(super) fn task_rows(seen: &PageModel, page: &TaskPage) -> Vec<TaskRow> {
-    let (now, known_at) = (seen.snapshot.at, seen.snapshot.known_at);
+pub(super) fn task_rows(model: &PageModel, page: &TaskPage) -> Vec<TaskRow> {
+    let (now, known_at) = (model.view.at, model.view.known_at);
     let row = |task: &TaskRecord| TaskRow {
         id: shorten(&task.task_id, 120),
         href: task_href(&task.task_id),
@@ -240,7 +240,7 @@ fn command_line(config: &CommandConfig) -> String {
 
 /// One task, or why there is none.
 pub fn task_page(
-    seen: &PageModel,
+    model: &PageModel,
     id: &str,
     asked: &ClusterLookup<TaskRecord>,
     whole: bool,
@@ -271,18 +271,18 @@ pub fn task_page(
     let task = Task {
         id: shorten(&record.task_id, 256),
         state: state_mark(record.state),
-        summary: summary(seen, record),
-        source: asked.troubles(seen),
+        summary: summary(model, record),
+        source: asked.troubles(model),
         facts: facts(record),
-        spans: spans(record, seen.snapshot.known_at),
-        life: life(record, seen.snapshot.at),
+        spans: spans(record, model.view.known_at),
+        life: life(record, model.view.at),
         error: record.error.clone().unwrap_or_default().chars().take(4_000).collect(),
         config: config(record, all),
         outputs,
         outputs_empty,
         elsewhere,
     };
-    let mut frame = super::polled(seen, &format!("Task {}", task.id), NavSection::Runs);
+    let mut frame = super::polled(model, &format!("Task {}", task.id), NavSection::Runs);
     if record.state.is_final() || whole {
         // It does not change any more by itself.
         (frame.poll_seconds, frame.refresh_seconds) = (0, None);
@@ -290,8 +290,8 @@ pub fn task_page(
     Ok(web::pages::TaskPage { frame, task })
 }
 
-fn summary(seen: &PageModel, task: &TaskRecord) -> String {
-    let now = seen.snapshot.known_at;
+fn summary(model: &PageModel, task: &TaskRecord) -> String {
+    let now = model.view.known_at;
     let waited = |until| Span(seconds_between(task.created_at, until)).to_string();
     match (task.state, &task.worker_id, task.finished_at) {
         (state, _, Some(at)) if state.is_final() => {

@@ -33,7 +33,7 @@ const CANDIDATES: &str = "200";
 
 /// Where tests are listed.
 pub(super) struct Context<'a> {
-    pub seen: &'a PageModel,
+    pub model: &'a PageModel,
     /// Whether the tests are of many runs.
     pub of_many: bool,
 }
@@ -122,7 +122,7 @@ fn test_row(context: &Context<'_>, test: &RunTest, longest_seconds: f64) -> Test
         percent: (result.seconds / longest_seconds.max(0.001) * 100.0).clamp(0.0, 100.0) as u8,
         worker: shorten(&test.worker_id, 60),
         run: context.of_many.then(|| (test.run, run_href(test.run))),
-        at: moment(test.finished_at, context.seen.snapshot.at),
+        at: moment(test.finished_at, context.model.view.at),
     }
 }
 
@@ -205,12 +205,12 @@ pub fn path_of_failures(run: u64) -> String {
 }
 
 /// A test's own page.
-pub fn test_page(seen: &PageModel, run: &RunRecord, test: &RunTest, around: &TestBackground) -> TestPage {
+pub fn test_page(model: &PageModel, run: &RunRecord, test: &RunTest, around: &TestBackground) -> TestPage {
     let name = &test.result.test;
-    let context = Context { seen, of_many: true };
+    let context = Context { model, of_many: true };
     let known = around.history.value().and_then(|page| page.tests.iter().find(|known| known.test == *name));
     let text = test.result.output.as_deref().filter(|text| !text.trim().is_empty());
-    let mut frame = super::frame(seen, &shorten(name, 120), NavSection::Runs, super::PLAIN_STREAM.into());
+    let mut frame = super::frame(model, &shorten(name, 120), NavSection::Runs, super::PLAIN_STREAM.into());
     frame.refresh_seconds = None;
     let failed = around.failed.as_ref().map_or(&[][..], |page| &page.tests);
     let place = failed.iter().position(|other| other.result.test == *name);

@@ -15,9 +15,9 @@ use serde_json::json;
 pub(super) const HOSTILE: &str = "<script>alert(1)</script>\"'&\u{202e}\u{1b}[31m\0";
 
 pub(super) fn seen() -> PageModel {
-    let (snapshot, _) = Scene::new(3).round(|_| {});
+    let (view, _) = Scene::new(3).round(|_| {});
     PageModel {
-        snapshot: Arc::new(snapshot),
+        view: Arc::new(view),
         findings: vec![],
         records: Vec::new(),
         availability: Default::default(),
@@ -32,7 +32,7 @@ pub(super) fn seen() -> PageModel {
     }
 }
 
-fn crash(seen: &PageModel) -> Finding {
+fn crash(model: &PageModel) -> Finding {
     Finding {
         kind: FaultKind::ProcessCrash,
         cause: monitor_observe::Cause::Crashed,
@@ -41,30 +41,30 @@ fn crash(seen: &PageModel) -> Finding {
         severity: Severity::Critical,
         evidence: vec![HOSTILE.into()],
         look_at: vec![],
-        since: seen.snapshot.at,
+        since: model.view.at,
         rounds: 2,
     }
 }
 
 /// The same with a crash of node-3, found by the observer.
 fn seen_crash() -> PageModel {
-    let mut seen = seen();
-    let finding = crash(&seen);
+    let mut model = seen();
+    let finding = crash(&model);
     let round = Round {
         incidents: Vec::new(),
-        view: seen.snapshot.clone(),
+        view: model.view.clone(),
         findings: vec![finding.clone()],
         begun: vec![],
         ended: vec![],
         events: vec![],
     };
-    seen.cluster_history.take(&round);
-    seen.records = vec![Arc::new(IncidentRecord {
+    model.cluster_history.take(&round);
+    model.records = vec![Arc::new(IncidentRecord {
         repair_ids: vec!["f-1".into()],
         ..IncidentRecord::new(&finding, finding.since)
     })];
-    seen.findings = vec![finding];
-    seen
+    model.findings = vec![finding];
+    model
 }
 
 pub(super) fn answered<T>(value: T) -> ClusterLookup<T> {
@@ -202,7 +202,7 @@ fn log_lines_are_merged_by_time_and_filtered() {
 
 #[test]
 fn an_incident_says_what_the_daemon_does_and_keeps_hostile_text_as_text() {
-    let mut seen = seen_crash();
+    let mut model = seen_crash();
     let plan = json!({"id": "f-1", "gate": "budget", "why": HOSTILE, "can_retry": true});
     let standing = json!({"brake": HOSTILE, "nodes": 3, "nodes_reporting": 2});
     let daemon = Daemon {
@@ -210,20 +210,20 @@ fn an_incident_says_what_the_daemon_does_and_keeps_hostile_text_as_text() {
         plans: Ok(vec![serde_json::from_value(plan).unwrap()]),
         standing: Ok(serde_json::from_value(standing).unwrap()),
     };
-    seen.audit = Some(AuditFeed { url: "http://127.0.0.1:1".into(), outcome: Ok(daemon) });
+    model.audit = Some(AuditFeed { url: "http://127.0.0.1:1".into(), outcome: Ok(daemon) });
     let entry = TimelineEntry {
         by: Some("a|b\n# [c](d)".into()),
-        ..TimelineEntry::new(seen.snapshot.at, EntryKind::Operator, HOSTILE)
+        ..TimelineEntry::new(model.view.at, EntryKind::Operator, HOSTILE)
     };
     let report = IncidentReport {
-        record: (*seen.records[0]).clone(),
+        record: (*model.records[0]).clone(),
         timeline: vec![entry],
         logs: vec![],
         truncated: false,
     };
     let pages = [
-        incident::page(&seen, &report, Range::default(), &Err("busy".into()), &Default::default()).render(),
-        cluster_page(&seen, Range::default(), None).render(),
+        incident::page(&model, &report, Range::default(), &Err("busy".into()), &Default::default()).render(),
+        cluster_page(&model, Range::default(), None).render(),
     ];
     for html in pages.map(Result::unwrap) {
         assert_harmless(&html);
@@ -236,23 +236,23 @@ fn an_incident_says_what_the_daemon_does_and_keeps_hostile_text_as_text() {
             assert!(html.contains(part), "{part} is missing in {html}");
         }
     }
-    let draft = postmortem::draft(&report, seen.snapshot.at);
+    let draft = postmortem::draft(&report, model.view.at);
     assert_harmless(&draft);
     assert!(draft.contains(r"a\|b") && draft.contains(r"\# \[c\](d) |"), "{draft}");
 }
 
 #[test]
 fn a_postmortem_mentions_nobody_links_nowhere_and_keeps_its_command() {
-    let seen = seen_crash();
+    let model = seen_crash();
     let record = IncidentRecord {
         evidence: ["@Channel https://a.example WWW.a.example", "1. is down", "--- x", "1.5 s"]
             .map(String::from)
             .into(),
         instruction: Some("If @all stays away: `holdfast members remove 'a`b'`".into()),
-        ..(*seen.records[0]).clone()
+        ..(*model.records[0]).clone()
     };
     let report = IncidentReport { record, timeline: vec![], logs: vec![], truncated: false };
-    let draft = postmortem::draft(&report, seen.snapshot.at);
+    let draft = postmortem::draft(&report, model.view.at);
     for line in [
         r"- @&#8203;Channel https\://a.example WWW\.a.example",
         r"- 1\. is down",
@@ -267,8 +267,8 @@ fn a_postmortem_mentions_nobody_links_nowhere_and_keeps_its_command() {
 #[test]
 fn the_command_of_an_action_names_its_node_as_a_shell_word() {
     for (id, word) in [("node+2", "node+2"), ("nöde-2", "nöde-2"), ("a;b'c", r"'a;b'\''c'")] {
-        let (snapshot, _) = Scene::new(3).round(|answers| answers.report(2).status.node_id = id.into());
-        let seen = PageModel { snapshot: Arc::new(snapshot), ..seen() };
+        let (view, _) = Scene::new(3).round(|answers| answers.report(2).status.node_id = id.into());
+        let seen = PageModel { view: Arc::new(view), ..seen() };
         let command = crate::actions::Action::Transfer.order(&seen, id, "", "").unwrap().command;
         assert!(command.starts_with(&format!("holdfast transfer --to {word} --coordinators ")), "{command}");
     }
@@ -276,12 +276,12 @@ fn the_command_of_an_action_names_its_node_as_a_shell_word() {
 
 #[test]
 fn a_page_of_the_list_does_not_end_among_incidents_that_started_together() {
-    let seen = seen_crash();
+    let model = seen_crash();
     let record = |n: i64| IncidentRecord {
         started_at: jiff::Timestamp::from_second(1_000 - n / 3).unwrap(),
-        ..(*seen.records[0]).clone()
+        ..(*model.records[0]).clone()
     };
-    let page = incidents::page(&seen, &(0..100).map(record).collect::<Vec<_>>(), &[], true);
+    let page = incidents::page(&model, &(0..100).map(record).collect::<Vec<_>>(), &[], true);
     assert_eq!(
         (page.rows.len(), page.next.unwrap().as_str()),
         (51, "/incidents?before=1970-01-01T00%3A16%3A24Z")
@@ -290,15 +290,15 @@ fn a_page_of_the_list_does_not_end_among_incidents_that_started_together() {
 
 #[test]
 fn the_pages_of_findings_and_nodes_are_drawn_with_and_without_history() {
-    let seen = seen_crash();
-    let html = incidents::page(&seen, &[], &[], true).render().unwrap();
+    let model = seen_crash();
+    let html = incidents::page(&model, &[], &[], true).render().unwrap();
     assert!(html.contains("No incident is on record") && html.contains("id=\"problems\">(1)<"), "{html}");
     let past: HistoryAnswer = Err("it is busy".into());
-    let html = node_page(&seen, "node-3", Range::default(), &past).unwrap().render().unwrap();
+    let html = node_page(&model, "node-3", Range::default(), &past).unwrap().render().unwrap();
     assert!(html.contains("it is busy") && html.contains("/logs?node=node-3"), "{html}");
-    let html = nodes_page(&seen, Range::default(), &past).render().unwrap();
+    let html = nodes_page(&model, Range::default(), &past).render().unwrap();
     assert!(html.contains("No change of leader") && html.contains("all nodes are connected"), "{html}");
-    let html = cluster_page(&seen, Range::default(), Some(&ClusterPageExtras { past, runs: None }))
+    let html = cluster_page(&model, Range::default(), Some(&ClusterPageExtras { past, runs: None }))
         .render()
         .unwrap();
     assert!(!html.contains("No change of leader") && html.contains("it is busy"), "{html}");
@@ -308,7 +308,7 @@ fn the_pages_of_findings_and_nodes_are_drawn_with_and_without_history() {
 fn without_a_majority_a_problem_says_whom_it_hurts_and_what_to_do() {
     let mut scene = Scene::new(3);
     scene.calm(2);
-    let (snapshot, _) = scene.rounds(4, |a| {
+    let (view, _) = scene.rounds(4, |a| {
         a.kill(1).kill(2);
         let health = &mut a.report(3).health;
         let leader = health.checks.iter_mut().find(|check| check.name == "leader").unwrap();
@@ -317,7 +317,7 @@ fn without_a_majority_a_problem_says_whom_it_hurts_and_what_to_do() {
     let mut run = runs::tests::run(418, 300);
     run.outcomes.passed = 83;
     let runs = Some(Arc::new(RunPage { runs: vec![run], next: None }));
-    let seen = PageModel { snapshot: Arc::new(snapshot), runs, ..seen() };
+    let seen = PageModel { view: Arc::new(view), runs, ..seen() };
     let html = incidents::page(&seen, &[], &[], true).render().unwrap();
     for part in [
         "<strong>Not accepting tasks</strong>",
@@ -339,24 +339,24 @@ fn a_dead_node_is_shown_as_it_was_last() {
     let mut cluster_history = ClusterHistory::default();
     let mut last = None;
     for round in 0..4 {
-        let (snapshot, findings) = scene.round(|a| {
+        let (view, findings) = scene.round(|a| {
             if round >= 2 {
                 a.kill(1);
             }
         });
-        let snapshot = Arc::new(snapshot);
+        let view = Arc::new(view);
         let round = Round {
             incidents: Vec::new(),
-            view: snapshot.clone(),
+            view: view.clone(),
             findings,
             begun: vec![],
             ended: vec![],
             events: vec![],
         };
         cluster_history.take(&round);
-        last = Some(snapshot);
+        last = Some(view);
     }
-    let seen = PageModel { snapshot: last.unwrap(), cluster_history, ..seen() };
+    let seen = PageModel { view: last.unwrap(), cluster_history, ..seen() };
     let row = table::nodes(&seen).rows.remove(0);
     assert!(row.figures.is_none() && row.last.starts_with("Last known: follower, in step, disk"), "{row:?}");
     let past: HistoryAnswer = Err("it is busy".into());
@@ -366,15 +366,15 @@ fn a_dead_node_is_shown_as_it_was_last() {
 
 #[test]
 fn nothing_is_called_well_before_it_was_checked() {
-    let text = |seen: &PageModel| incidents::page(seen, &[], &[], true).render().unwrap();
+    let text = |model: &PageModel| incidents::page(model, &[], &[], true).render().unwrap();
     assert!(text(&seen()).contains("No problems. All 3 nodes are reporting."));
-    let mut seen = seen();
-    let (snapshot, findings) = Scene::new(3).round(|a| {
+    let mut model = seen();
+    let (view, findings) = Scene::new(3).round(|a| {
         a.kill(1);
     });
     assert!(findings.is_empty(), "one round proves nothing");
-    seen.snapshot = Arc::new(snapshot);
-    let html = text(&seen);
+    model.view = Arc::new(view);
+    let html = text(&model);
     assert!(html.contains("Checking node-1 …") && !html.contains("No problems"), "{html}");
 }
 
@@ -384,10 +384,10 @@ fn without_a_leader_tasks_and_workers_are_a_memory_and_no_clock_runs() {
     scene.calm(2);
     let mut pages = Vec::new();
     for _ in 0..3 {
-        let (snapshot, _) = scene.round(|a| {
+        let (view, _) = scene.round(|a| {
             a.kill(1).kill(2);
         });
-        let seen = PageModel { snapshot: Arc::new(snapshot), ..seen() };
+        let seen = PageModel { view: Arc::new(view), ..seen() };
         let html = runs::newest(&seen, None).render().unwrap();
         assert!(html.contains("Last known state at 14:13:22 UTC, from node-3"), "{html}");
         let task =

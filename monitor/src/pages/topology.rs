@@ -12,8 +12,8 @@ use web::topology::{Edge, Topology, Vertex};
 const CENTRE: (f64, f64) = (150.0, 95.0);
 const RADII: (f64, f64) = (100.0, 58.0);
 
-pub(super) fn topology(seen: &PageModel) -> Topology {
-    let (snapshot, nodes) = (&seen.snapshot, links::shown(&seen.snapshot));
+pub(super) fn topology(model: &PageModel) -> Topology {
+    let (view, nodes) = (&model.view, links::shown(&model.view));
     let place = |number: usize| {
         let (sin, cos) = (TAU * number as f64 / nodes.len() as f64).sin_cos();
         // A triangle leaves room below it.
@@ -21,7 +21,7 @@ pub(super) fn topology(seen: &PageModel) -> Topology {
         ((CENTRE.0 + RADII.0 * sin).round() as i32, (CENTRE.1 - RADII.1 * cos * stretch).round() as i32)
     };
     let hearing = |from: &NodeView, to: &NodeView| {
-        snapshot.link(from.name(), to.name()).map_or(Hearing::Unknown, |link| link.hearing)
+        view.link(from.name(), to.name()).map_or(Hearing::Unknown, |link| link.hearing)
     };
     let pairs = (0..nodes.len()).flat_map(|b| (0..b).map(move |a| (a, b)));
     let edges = pairs.map(|(a, b)| {
@@ -42,12 +42,12 @@ pub(super) fn topology(seen: &PageModel) -> Topology {
         Edge { from: place(a), to: place(b), tone, label }
     });
     let vertices = nodes.iter().enumerate().map(|(number, node)| {
-        let is_named = seen
+        let is_named = model
             .findings
             .iter()
             .any(|finding| finding.severity > Severity::Info && finding.names(node.name()));
-        let is_leader = snapshot.leaders.iter().any(|claim| claim.address == node.address);
-        let (tone, sign) = match (&node.report, is_named || !snapshot.standing(node).is_sound()) {
+        let is_leader = view.leaders.iter().any(|claim| claim.address == node.address);
+        let (tone, sign) = match (&node.report, is_named || !view.standing(node).is_sound()) {
             (None, _) => (Tone::Bad, "✕"),
             (_, true) => (Tone::Warn, "!"),
             (_, false) => (Tone::Good, ""),
@@ -62,5 +62,5 @@ pub(super) fn topology(seen: &PageModel) -> Topology {
             sign: if is_leader { "★" } else { sign },
         }
     });
-    Topology { edges: edges.collect(), vertices: vertices.collect(), summary: links::summary(snapshot) }
+    Topology { edges: edges.collect(), vertices: vertices.collect(), summary: links::summary(view) }
 }

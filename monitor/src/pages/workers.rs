@@ -32,7 +32,7 @@ fn mark(state: WorkerState, has_leader: bool) -> Mark {
 
 /// The workers, all or those in one state.
 pub fn workers_page(
-    seen: &PageModel,
+    model: &PageModel,
     state: Option<WorkerState>,
     asked: &ClusterLookup<WorkerList>,
 ) -> WorkersPage {
@@ -55,31 +55,31 @@ pub fn workers_page(
     };
     let workers = Workers {
         states: std::iter::once(None).chain(WorkerState::ALL.map(Some)).map(choice).collect(),
-        source: asked.troubles(seen),
-        rows: fitting.iter().take(SHOWN_WORKERS).map(|worker| row(seen, worker)).collect(),
+        source: asked.troubles(model),
+        rows: fitting.iter().take(SHOWN_WORKERS).map(|worker| row(model, worker)).collect(),
         empty,
         more: fitting.len().saturating_sub(SHOWN_WORKERS),
     };
-    WorkersPage { frame: super::polled(seen, "Workers", NavSection::Workers), workers }
+    WorkersPage { frame: super::polled(model, "Workers", NavSection::Workers), workers }
 }
 
-fn row(seen: &PageModel, worker: &WorkerRecord) -> WorkerRow {
+fn row(model: &PageModel, worker: &WorkerRecord) -> WorkerRow {
     let labels = worker.labels.iter().take(SHOWN_LABELS).map(|(k, v)| shorten(&format!("{k}={v}"), 80));
     let resources: Vec<String> =
         worker.resources.iter().take(SHOWN_LABELS).map(|(k, n)| format!("{} {k}", grouped(*n))).collect();
     WorkerRow {
         id: shorten(&worker.worker_id, 120),
         href: format!("/tasks{}", query(&[("worker", &worker.worker_id)])),
-        state: mark(worker.state, seen.snapshot.leader.is_some()),
+        state: mark(worker.state, model.view.leader.is_some()),
         slots: format!("{} of {}", worker.running, worker.slots),
         percent: percent_of(u64::from(worker.running), u64::from(worker.slots)),
         types: shorten(&worker.types.join(", "), 160),
         labels: labels.collect(),
         resources: if resources.is_empty() { "–".into() } else { shorten(&resources.join(", "), 160) },
         host: shorten(worker.host.as_deref().unwrap_or_default(), 80),
-        registered: moment(worker.registered_at, seen.snapshot.at),
+        registered: moment(worker.registered_at, model.view.at),
         seen: match worker.last_seen_ms {
-            _ if seen.snapshot.leader.is_none() => "–".into(),
+            _ if model.view.leader.is_none() => "–".into(),
             Some(ms) => format!("{} ago", Span(ms as f64 / 1_000.0)),
             None => "no data".into(),
         },

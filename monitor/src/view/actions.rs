@@ -36,25 +36,25 @@ struct Fields {
 
 fn order(
     shared: &Shared,
-    seen: &PageModel,
+    model: &PageModel,
     action: Action,
     fields: &Fields,
     by: &str,
 ) -> Result<Order, Box<Response>> {
     action
-        .order(seen, &fields.target, &fields.note, by)
+        .order(model, &fields.target, &fields.note, by)
         .map_err(|why| Box::new(message(shared, StatusCode::CONFLICT, "That can't be done now", &why)))
 }
 
 fn form(
-    seen: &PageModel,
+    model: &PageModel,
     action: Action,
     order: &Order,
     fields: &Fields,
     operator: Option<&Operator>,
 ) -> ActionPage {
     ActionPage {
-        frame: pages::still_frame(seen, &order.title),
+        frame: pages::still_frame(model, &order.title),
         effect: order.effect,
         command: order.command.clone(),
         target: fields.target.clone(),
@@ -73,11 +73,11 @@ async fn confirm(
     headers: HeaderMap,
     Query(fields): Query<Fields>,
 ) -> Response {
-    let seen = or_answer!(seen(&shared));
-    let order = or_answer!(order(&shared, &seen, action, &fields, ""));
+    let model = or_answer!(seen(&shared));
+    let order = or_answer!(order(&shared, &model, action, &fields, ""));
     page(
         StatusCode::OK,
-        &form(&seen, action, &order, &fields, shared.actions.operator(&headers, &seen).as_ref()),
+        &form(&model, action, &order, &fields, shared.actions.operator(&headers, &model).as_ref()),
     )
 }
 
@@ -96,19 +96,19 @@ async fn act(
             "An action must come from a page of this monitor. In a script, use the holdfast command.",
         );
     }
-    let seen = or_answer!(seen(&shared));
-    let admitted = match shared.actions.operator(&headers, &seen) {
+    let model = or_answer!(seen(&shared));
+    let admitted = match shared.actions.operator(&headers, &model) {
         Some(operator) => Ok((operator, None)),
         None if fields.username.is_empty() => Err("Log in to act.".to_owned()),
         None => shared
             .actions
-            .log_in(&seen, &fields.username, &fields.password)
+            .log_in(&model, &fields.username, &fields.password)
             .await
             .map(|(operator, secret)| (operator, Some(secret))),
     };
     let order = or_answer!(order(
         &shared,
-        &seen,
+        &model,
         action,
         &fields,
         admitted.as_ref().map_or("", |(operator, _)| &operator.name)
@@ -119,11 +119,11 @@ async fn act(
             tracing::warn!(action = order.title, why, "an action was refused");
             return page(
                 StatusCode::FORBIDDEN,
-                &ActionPage { failure: Some(why), ..form(&seen, action, &order, &fields, None) },
+                &ActionPage { failure: Some(why), ..form(&model, action, &order, &fields, None) },
             );
         }
     };
-    let form = form(&seen, action, &order, &fields, Some(&operator));
+    let form = form(&model, action, &order, &fields, Some(&operator));
     let cookie =
         secret.map(|secret| (header::SET_COOKIE, shared.gate.cookie(COOKIE, &secret, COOKIE_SECONDS)));
     // In a task, so that it is recorded even if the browser goes away.

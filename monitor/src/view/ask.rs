@@ -130,13 +130,13 @@ impl CoordinatorReader {
     /// furthest ahead. Nodes that do not report are not asked.
     pub async fn ask_any<T: DeserializeOwned>(
         &self,
-        seen: &PageModel,
+        model: &PageModel,
         path: &str,
         most_bytes: usize,
     ) -> ClusterLookup<T> {
         let mut missing = Vec::new();
         let mut unknown = false;
-        for node in by_freshness(seen) {
+        for node in by_freshness(model) {
             match self.ask(node, path, most_bytes).await {
                 Ok(value) => {
                     let answered = LookupAnswer { node: node.name().to_owned(), value };
@@ -146,7 +146,7 @@ impl CoordinatorReader {
                 Err(error) => missing.push(error.to_string()),
             }
         }
-        missing.extend(silent(seen));
+        missing.extend(silent(model));
         ClusterLookup {
             outcome: Err(if unknown { LookupFailure::Unknown } else { LookupFailure::Nobody }),
             missing,
@@ -155,9 +155,9 @@ impl CoordinatorReader {
 }
 
 /// Reporting nodes, the leader first, then by what they have applied.
-fn by_freshness(seen: &PageModel) -> Vec<&NodeView> {
-    let leader = seen.snapshot.leader.as_deref();
-    let mut nodes: Vec<&NodeView> = seen.snapshot.nodes.iter().filter(|n| n.report.is_some()).collect();
+fn by_freshness(model: &PageModel) -> Vec<&NodeView> {
+    let leader = model.view.leader.as_deref();
+    let mut nodes: Vec<&NodeView> = model.view.nodes.iter().filter(|n| n.report.is_some()).collect();
     nodes.sort_by_key(|node| {
         let applied = node.report.as_ref().map_or(0, |r| r.status.applied_index);
         (leader != Some(node.name()), std::cmp::Reverse(applied))
@@ -166,8 +166,8 @@ fn by_freshness(seen: &PageModel) -> Vec<&NodeView> {
 }
 
 /// A sentence for each node that does not report and so is not asked.
-pub(super) fn silent(seen: &PageModel) -> impl Iterator<Item = String> {
-    seen.snapshot.nodes.iter().filter_map(|node| match &node.state {
+pub(super) fn silent(model: &PageModel) -> impl Iterator<Item = String> {
+    model.view.nodes.iter().filter_map(|node| match &node.state {
         NodeState::Reporting => None,
         NodeState::Unknown { why } => Some(format!("{} does not report: {why}", node.name())),
         NodeState::Down { why } => Some(format!("{} is down: {why}", node.name())),

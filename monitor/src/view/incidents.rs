@@ -35,7 +35,7 @@ struct ListAddress {
 }
 
 async fn list(State(shared): State<Arc<Shared>>, Query(address): Query<ListAddress>) -> Response {
-    let seen = or_answer!(seen(&shared));
+    let model = or_answer!(seen(&shared));
     let Ok(before) = address.before.map(|text| listener::time::parse(&text).ok_or(())).transpose() else {
         return bad_address(&shared, "`before` must be a time such as 2026-01-31T12:00:00Z.");
     };
@@ -44,7 +44,7 @@ async fn list(State(shared): State<Arc<Shared>>, Query(address): Query<ListAddre
     let actions = shared.history.actions(Timestamp::MIN, to, SHOWN_ACTIONS).await;
     match records.and_then(|records| Ok((records, actions?))) {
         Ok((records, actions)) => {
-            page(StatusCode::OK, &incidents::page(&seen, &records, &actions, before.is_none()))
+            page(StatusCode::OK, &incidents::page(&model, &records, &actions, before.is_none()))
         }
         Err(error) => unreadable(&shared, &error),
     }
@@ -61,21 +61,21 @@ fn unreadable(shared: &Shared, error: &HistoryError) -> Response {
 
 async fn report(shared: &Shared, id: String) -> Result<Option<IncidentReport>, HistoryError> {
     let recent =
-        shared.seen().and_then(|seen| seen.records.iter().find(|record| record.has_id(&id)).cloned());
+        shared.seen().and_then(|model| model.records.iter().find(|record| record.has_id(&id)).cloned());
     shared.history.incident(id, recent.map(Arc::unwrap_or_clone)).await
 }
 
 async fn show(State(shared): State<Arc<Shared>>, Path(id): Path<String>) -> Response {
-    let seen = or_answer!(seen(&shared));
+    let model = or_answer!(seen(&shared));
     let report = match report(&shared, id).await {
         Ok(Some(report)) => report,
         Ok(None) => return not_found(&shared, "No such incident", UNKNOWN),
         Err(error) => return unreadable(&shared, &error),
     };
-    let (from, to) = report.record.window(seen.snapshot.at);
+    let (from, to) = report.record.window(model.view.at);
     let range = Range::between(from, to);
-    let past = past(&shared, Subject::Incident, range, &seen).await;
-    page(StatusCode::OK, &incident::page(&seen, &report, range, &past, &shared.links))
+    let past = past(&shared, Subject::Incident, range, &model).await;
+    page(StatusCode::OK, &incident::page(&model, &report, range, &past, &shared.links))
 }
 
 async fn export(shared: &Shared, id: String, write: impl FnOnce(IncidentReport) -> Response) -> Response {

@@ -40,8 +40,8 @@ const LEAST_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) async fn follow_newest(shared: Arc<Shared>) {
     loop {
         let mut pause = shared.interval;
-        if let Some(seen) = shared.seen() {
-            newest(&shared, &seen).await;
+        if let Some(model) = shared.seen() {
+            newest(&shared, &model).await;
             pause = pause.max(LEAST_INTERVAL);
         }
         tokio::select! {
@@ -52,8 +52,8 @@ pub(crate) async fn follow_newest(shared: Arc<Shared>) {
 }
 
 /// The newest runs, or what was known of them last.
-pub(super) async fn newest(shared: &Shared, seen: &PageModel) -> Option<Arc<RunPage>> {
-    let question = shared.asker.ask_any::<RunPage>(seen, runs::NEWEST_PATH, LIST_BYTES);
+pub(super) async fn newest(shared: &Shared, model: &PageModel) -> Option<Arc<RunPage>> {
+    let question = shared.asker.ask_any::<RunPage>(model, runs::NEWEST_PATH, LIST_BYTES);
     let asked = tokio::time::timeout(NEWEST_TIMEOUT, question).await;
     if let Some(answered) = asked.ok().and_then(|asked| asked.outcome.ok()) {
         *shared.newest_runs.write() = Some(Arc::new(answered.value));
@@ -76,7 +76,7 @@ fn typed(text: &str) -> String {
 }
 
 async fn runs_page(State(shared): State<Arc<Shared>>, Query(address): Query<RunsAddress>) -> Response {
-    let seen = or_answer!(seen(&shared));
+    let model = or_answer!(seen(&shared));
     let state = RunQuery::state_named(&address.state);
     if state.is_none() && !address.state.is_empty() {
         let text = format!("No state of a run is called {}.", shorten(&address.state, 60));
@@ -88,8 +88,8 @@ async fn runs_page(State(shared): State<Arc<Shared>>, Query(address): Query<Runs
         project: typed(&address.project),
         before: address.before.parse().ok(),
     };
-    let asked = shared.asker.ask_any(&seen, &wanted.path(), LIST_BYTES).await;
-    page(StatusCode::OK, &runs::runs_page(&seen, &wanted, &asked))
+    let asked = shared.asker.ask_any(&model, &wanted.path(), LIST_BYTES).await;
+    page(StatusCode::OK, &runs::runs_page(&model, &wanted, &asked))
 }
 
 /// The answer, or the page that says why there is none.
@@ -109,13 +109,13 @@ fn found<T>(shared: &Shared, asked: ClusterLookup<T>, what: &str) -> Result<T, B
     }
 }
 
-async fn record(shared: &Shared, seen: &PageModel, number: &str) -> Result<RunRecord, Box<Response>> {
+async fn record(shared: &Shared, model: &PageModel, number: &str) -> Result<RunRecord, Box<Response>> {
     let Ok(number) = number.parse::<u64>() else {
         let text = format!("Runs have numbers, and {} is none.", shorten(number, 60));
         return Err(Box::new(not_found(shared, "No such run", &text)));
     };
     let asked =
-        shared.asker.ask_any(seen, &format!("/api/runs/{number}?consistency=local"), TASK_BYTES).await;
+        shared.asker.ask_any(model, &format!("/api/runs/{number}?consistency=local"), TASK_BYTES).await;
     found(shared, asked, &format!("run {number}"))
 }
 
@@ -133,29 +133,29 @@ async fn run_page(
     Path(number): Path<String>,
     Query(address): Query<RunAddress>,
 ) -> Response {
-    let seen = or_answer!(seen(&shared));
+    let model = or_answer!(seen(&shared));
     let tab = Tab::named(&address.show);
     if tab.is_none() && !address.show.is_empty() {
         let text = format!("No list of a run is called {}.", shorten(&address.show, 60));
         return bad_address(&shared, &text);
     }
-    let run = or_answer!(record(&shared, &seen, &number).await);
+    let run = or_answer!(record(&shared, &model, &number).await);
     let wanted =
         ListQuery { tab, find: typed(&address.find), worker: typed(&address.worker), after: address.after };
     let former_path = run::path_of_former(&run);
-    let former = shared.asker.ask_any::<RunPage>(&seen, &former_path, LIST_BYTES);
-    let question = wanted.question(&run, seen.snapshot.leader.is_some());
-    let (former, answer) = tokio::join!(former, answer(&shared, &seen, question));
-    page(StatusCode::OK, &run::run_page(&seen, &run, former.value(), &wanted, &answer))
+    let former = shared.asker.ask_any::<RunPage>(&model, &former_path, LIST_BYTES);
+    let question = wanted.question(&run, model.view.leader.is_some());
+    let (former, answer) = tokio::join!(former, answer(&shared, &model, question));
+    page(StatusCode::OK, &run::run_page(&model, &run, former.value(), &wanted, &answer))
 }
 
-async fn answer(shared: &Shared, seen: &PageModel, question: Question) -> Answer {
+async fn answer(shared: &Shared, model: &PageModel, question: Question) -> Answer {
     let asker = &shared.asker;
     match question {
-        Question::Tests(path) => Answer::Tests(asker.ask_any(seen, &path, LIST_BYTES).await),
-        Question::Running(path) => Answer::Running(asker.ask_any(seen, &path, LIST_BYTES).await),
-        Question::Workers(path) => Answer::Workers(asker.ask_any(seen, &path, LIST_BYTES).await),
-        Question::Tasks(path) => Answer::Tasks(asker.ask_any(seen, &path, LIST_BYTES).await),
+        Question::Tests(path) => Answer::Tests(asker.ask_any(model, &path, LIST_BYTES).await),
+        Question::Running(path) => Answer::Running(asker.ask_any(model, &path, LIST_BYTES).await),
+        Question::Workers(path) => Answer::Workers(asker.ask_any(model, &path, LIST_BYTES).await),
+        Question::Tasks(path) => Answer::Tasks(asker.ask_any(model, &path, LIST_BYTES).await),
     }
 }
 
@@ -164,9 +164,9 @@ async fn test_page(
     Path(number): Path<String>,
     Query(wanted): Query<TestQuery>,
 ) -> Response {
-    let seen = or_answer!(seen(&shared));
-    let run = or_answer!(record(&shared, &seen, &number).await);
-    let asked = page_with(&shared, &seen, run.run, &wanted).await;
+    let model = or_answer!(seen(&shared));
+    let run = or_answer!(record(&shared, &model, &number).await);
+    let asked = page_with(&shared, &model, run.run, &wanted).await;
     let tests = or_answer!(found(&shared, asked, &format!("the tests of run {}", run.run)));
     let Some(test) = wanted.pick(&tests) else {
         let text = format!("Run {} has no verdict of {}.", run.run, shorten(&wanted.name, 200));
@@ -176,39 +176,39 @@ async fn test_page(
     let history_path = wanted.path_of_history(project);
     let is_bad = test.result.outcome.is_bad();
     let (past, history, failed, task) = tokio::join!(
-        past(&shared, &seen, &run, &wanted),
-        shared.asker.ask_any::<TestHistoryPage>(&seen, &history_path, LIST_BYTES),
-        maybe::<RunTestPage>(&shared, &seen, is_bad.then(|| test_results::path_of_failures(run.run))),
-        maybe::<TaskRecord>(&shared, &seen, search::path_of_task(&test.task_id)),
+        past(&shared, &model, &run, &wanted),
+        shared.asker.ask_any::<TestHistoryPage>(&model, &history_path, LIST_BYTES),
+        maybe::<RunTestPage>(&shared, &model, is_bad.then(|| test_results::path_of_failures(run.run))),
+        maybe::<TaskRecord>(&shared, &model, search::path_of_task(&test.task_id)),
     );
     let around = TestBackground { past, history, failed, task };
-    page(StatusCode::OK, &test_results::test_page(&seen, &run, test, &around))
+    page(StatusCode::OK, &test_results::test_page(&model, &run, test, &around))
 }
 
 /// The page of a run's tests that has this one, if any has.
 async fn page_with(
     shared: &Shared,
-    seen: &PageModel,
+    model: &PageModel,
     run: u64,
     wanted: &TestQuery,
 ) -> ClusterLookup<RunTestPage> {
     const MAX_PAGES: usize = 50;
-    let mut asked = shared.asker.ask_any(seen, &wanted.path_in(run), LIST_BYTES).await;
+    let mut asked = shared.asker.ask_any(model, &wanted.path_in(run), LIST_BYTES).await;
     for _ in 1..MAX_PAGES {
         let Some(path) = asked.value().and_then(|page| wanted.path_after(run, page)) else { break };
-        asked = shared.asker.ask_any(seen, &path, LIST_BYTES).await;
+        asked = shared.asker.ask_any(model, &path, LIST_BYTES).await;
     }
     asked
 }
 
 /// How a test ended in the runs of that name before `run`.
-async fn past(shared: &Shared, seen: &PageModel, run: &RunRecord, wanted: &TestQuery) -> Vec<RunTest> {
-    let asked = shared.asker.ask_any::<RunPage>(seen, &run::path_of_former(run), LIST_BYTES).await;
+async fn past(shared: &Shared, model: &PageModel, run: &RunRecord, wanted: &TestQuery) -> Vec<RunTest> {
+    let asked = shared.asker.ask_any::<RunPage>(model, &run::path_of_former(run), LIST_BYTES).await;
     let former = asked.value().map_or(&[][..], |page| &page.runs);
     let verdict = |former: &RunRecord| {
         let run = former.run;
         async move {
-            let asked = page_with(shared, seen, run, wanted).await;
+            let asked = page_with(shared, model, run, wanted).await;
             asked.value().and_then(|page| wanted.pick(page)).cloned()
         }
     };
@@ -223,26 +223,26 @@ struct FindAddress {
 }
 
 /// What is found under that path, if there is one.
-async fn maybe<T: DeserializeOwned>(shared: &Shared, seen: &PageModel, path: Option<String>) -> Option<T> {
-    let asked = shared.asker.ask_any::<T>(seen, &path?, TASK_BYTES).await;
+async fn maybe<T: DeserializeOwned>(shared: &Shared, model: &PageModel, path: Option<String>) -> Option<T> {
+    let asked = shared.asker.ask_any::<T>(model, &path?, TASK_BYTES).await;
     asked.outcome.ok().map(|answered| answered.value)
 }
 
 /// Scripts are not needed for the search.
 async fn find_page(State(shared): State<Arc<Shared>>, Query(address): Query<FindAddress>) -> Response {
-    let seen = or_answer!(seen(&shared));
+    let model = or_answer!(seen(&shared));
     let text = typed(&address.q);
     if text.is_empty() {
-        return page(StatusCode::OK, &search::find_page(&seen, "", None));
+        return page(StatusCode::OK, &search::find_page(&model, "", None));
     }
     let (tests_path, runs_path) = (search::path_of_tests(&text), search::path_of_runs(&text));
     let (tests, runs, run, task) = tokio::join!(
-        shared.asker.ask_any(&seen, &tests_path, LIST_BYTES),
-        shared.asker.ask_any(&seen, &runs_path, LIST_BYTES),
-        maybe::<RunRecord>(&shared, &seen, search::path_of_run(&text)),
-        maybe::<TaskRecord>(&shared, &seen, search::path_of_task(&text)),
+        shared.asker.ask_any(&model, &tests_path, LIST_BYTES),
+        shared.asker.ask_any(&model, &runs_path, LIST_BYTES),
+        maybe::<RunRecord>(&shared, &model, search::path_of_run(&text)),
+        maybe::<TaskRecord>(&shared, &model, search::path_of_task(&text)),
     );
-    let found = search::find_page(&seen, &text, Some(&SearchResults { tests, runs, run, task }));
+    let found = search::find_page(&model, &text, Some(&SearchResults { tests, runs, run, task }));
     match search::only_hit(&found) {
         Some(href) => Redirect::to(href).into_response(),
         None => page(StatusCode::OK, &found),

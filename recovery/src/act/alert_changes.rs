@@ -33,7 +33,7 @@ const DASHBOARD_LEAD_MS: u64 = 600_000;
 /// Characters of the evidence in an alert.
 const EVIDENCE_CHARS: usize = 200;
 
-/// Where the links of alerts lead, as `external_labels` of the shipped scrape config name it.
+/// Where the links of alerts lead.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Links {
     /// Address of the runbooks.

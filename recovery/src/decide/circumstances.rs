@@ -22,13 +22,13 @@ const CAUGHT_UP_ENTRIES: u64 = 1_000;
 
 impl Tracker {
     /// Keeps what a later look may be unable to see.
-    pub(super) fn remember(&mut self, look: &Observation) {
-        self.doubts.learn(look);
-        self.moves.learn(look);
-        let since = |is_so: bool, before: Option<u64>| is_so.then(|| before.unwrap_or(look.at_ms));
-        self.leaderless_since_ms = since(!look.has_leader(), self.leaderless_since_ms);
-        self.outage_since_ms = since(look.cluster.service.is_out(), self.outage_since_ms);
-        for (node, _) in look.cluster.reporting() {
+    pub(super) fn remember(&mut self, observation: &Observation) {
+        self.doubts.learn(observation);
+        self.moves.learn(observation);
+        let since = |is_so: bool, before: Option<u64>| is_so.then(|| before.unwrap_or(observation.at_ms));
+        self.leaderless_since_ms = since(!observation.has_leader(), self.leaderless_since_ms);
+        self.outage_since_ms = since(observation.cluster.service.is_out(), self.outage_since_ms);
+        for (node, _) in observation.cluster.reporting() {
             match node.persists() {
                 true => self.fragile.remove(node.name()),
                 false => self.fragile.insert(node.name().to_owned()),
@@ -38,14 +38,15 @@ impl Tracker {
 
     /// Whether the node of this incident may be restarted though it works.
     pub(super) fn may_restart(&self, round: &Round<'_>, incident: &Incident, all: &[Incident]) -> bool {
-        let look = round.look;
-        let is_older = |since_ms: u64, ms| look.at_ms.saturating_sub(since_ms) >= ms;
+        let observation = round.observation;
+        let is_older = |since_ms: u64, ms| observation.at_ms.saturating_sub(since_ms) >= ms;
         let is_steady = |voter: &String| {
             self.healthy_since_ms.get(voter).is_some_and(|since_ms| is_older(*since_ms, STEADY_MS))
-                && look.cluster.lag_entries(voter).is_some_and(|lag| lag <= CAUGHT_UP_ENTRIES)
+                && observation.cluster.lag_entries(voter).is_some_and(|lag| lag <= CAUGHT_UP_ENTRIES)
                 && all.iter().all(|other| !other.nodes.contains(voter))
         };
-        let (voters, last_ms) = (look.voters(), round.history.fault(&incident.key()).orderly_restart_ms);
+        let (voters, last_ms) =
+            (observation.voters(), round.history.fault(&incident.key()).orderly_restart_ms);
         voters.len() > 2
             && last_ms.is_none_or(|at_ms| is_older(at_ms, ORDERLY_RESTART_EVERY_MS))
             && voters.iter().all(|voter| incident.nodes.contains(voter) || is_steady(voter))
@@ -53,7 +54,7 @@ impl Tracker {
 
     /// Why this step could cost a vote or data for good.
     pub(super) fn hazard(&self, round: &Round<'_>, plan: &Plan, first_ms: u64) -> Option<String> {
-        let (cluster, step) = (&round.look.cluster, plan.step()?);
+        let (cluster, step) = (&round.observation.cluster, plan.step()?);
         let node = &step.node;
         match Preconditions::of(step).certainty {
             Certainty::NoHarmYet if self.fragile.contains(node) => Some(format!(
@@ -79,9 +80,9 @@ impl Tracker {
     /// A node that was restarted after `since_ms`, and is worse off: it came back failed, whoever restarted it, or
     /// this daemon killed it and it did not come back.
     fn harmed<'a>(&self, round: &Round<'a>, since_ms: u64) -> Option<&'a String> {
-        let (look, history) = (round.look, round.history);
-        let since_seconds = look.at_ms.saturating_sub(since_ms) as f64 / 1000.0;
-        let failed = look.reports().find(|(_, report)| {
+        let (observation, history) = (round.observation, round.history);
+        let since_seconds = observation.at_ms.saturating_sub(since_ms) as f64 / 1000.0;
+        let failed = observation.reports().find(|(_, report)| {
             report.status.role == Role::Failed && report.status.uptime_seconds <= since_seconds
         });
         let is_down = |node: &&String| {
@@ -89,7 +90,7 @@ impl Tracker {
             let starts = history.fault(&fault_key(FaultKind::ProcessCrash, std::slice::from_ref(node)));
             let is_restarting = self.under_way.get(*node).is_some_and(Repair::is_exclusive);
             starts.unrepaired_failures > 0
-                || (!is_restarting && look.nodes.get(*node).is_some_and(is_refused))
+                || (!is_restarting && observation.nodes.get(*node).is_some_and(is_refused))
         };
         let steps = history.open.values().flat_map(|open| &open.taken);
         let killed =
@@ -105,13 +106,14 @@ impl Tracker {
         incidents: &[Incident],
     ) -> PolicyDecision {
         let hazard = self.hazard(round, plan, tracked.first_ms);
-        let voters = round.look.voters();
+        let voters = round.observation.voters();
         let healthy = self.sound_nodes(round, incidents, plan.patient());
         let history: AttemptHistory = round.history.fault(&plan.incident.key());
         let open = round.history.open.get(&tracked.id);
-        let startable = |step: &Step| round.look.nodes.get(&step.node).is_some_and(|view| view.startable);
-        let busy_with = self.busy_with(plan, round.look);
-        let ambiguity = ambiguity(plan, incidents, round.look, &self.doubts);
+        let startable =
+            |step: &Step| round.observation.nodes.get(&step.node).is_some_and(|view| view.startable);
+        let busy_with = self.busy_with(plan, round.observation);
+        let ambiguity = ambiguity(plan, incidents, round.observation, &self.doubts);
         let tried = open.is_some_and(|open| !open.taken.is_empty());
         let circumstances = Circumstances {
             now_ms: round.now_ms(),
@@ -119,9 +121,9 @@ impl Tracker {
             maintenance: round.history.maintenance,
             acknowledged: open.is_some_and(|open| open.acknowledged)
                 || holds::taken_over(round.history, &plan.incident).is_some(),
-            observed_at_ms: round.look.at_ms,
+            observed_at_ms: round.observation.at_ms,
             max_evidence_age_ms: round.max_evidence_age_ms,
-            blind: round.look.reports().next().is_none(),
+            blind: round.observation.reports().next().is_none(),
             rounds_seen: tracked.rounds,
             busy_with: busy_with.as_deref(),
             hazard: hazard.as_deref(),
@@ -154,18 +156,24 @@ impl Tracker {
                 || self.under_way.get(node).is_some_and(Repair::is_exclusive)
         };
         let is_foreign = |node: &String| {
-            let cluster = round.look.report_of(node).and_then(|report| report.status.cluster_id.as_ref());
+            let cluster =
+                round.observation.report_of(node).and_then(|report| report.status.cluster_id.as_ref());
             cluster.zip(round.history.cluster_id.as_ref()).is_some_and(|(its, ours)| its != ours)
         };
-        round.look.healthy_voters().into_iter().filter(|node| !in_doubt(node) && !is_foreign(node)).collect()
+        round
+            .observation
+            .healthy_voters()
+            .into_iter()
+            .filter(|node| !in_doubt(node) && !is_foreign(node))
+            .collect()
     }
 
     /// The repair that has to end before this one may begin.
-    fn busy_with(&self, plan: &Plan, look: &Observation) -> Option<String> {
+    fn busy_with(&self, plan: &Plan, observation: &Observation) -> Option<String> {
         // Without a quorum no restart can be verified, so the next one follows when the node answers.
         let is_urgent = plan.step()?.restart == Some(Restart::WithoutQuorum);
         let is_over = |repair: &Repair| {
-            is_urgent && repair.step.action == Action::RestartProcess && repair.is_back(look)
+            is_urgent && repair.step.action == Action::RestartProcess && repair.is_back(observation)
         };
         let alone = Preconditions::of(plan.step()?).alone;
         let in_the_way = |(node, repair): &(&String, &Repair)| {
@@ -182,7 +190,7 @@ impl Tracker {
 fn ambiguity(
     plan: &Plan,
     incidents: &[Incident],
-    look: &Observation,
+    observation: &Observation,
     doubts: &DisputedNodes,
 ) -> Option<String> {
     let replaces = match Preconditions::of(plan.step()?).certainty {
@@ -190,8 +198,8 @@ fn ambiguity(
         Certainty::NoDispute | Certainty::NoHarmYet => false,
         Certainty::Host | Certainty::Contact | Certainty::HomeLeads => return None,
     };
-    let voters = look.voters();
-    let answer = voters.iter().filter(|voter| look.report_of(voter).is_some()).count();
+    let voters = observation.voters();
+    let answer = voters.iter().filter(|voter| observation.report_of(voter).is_some()).count();
     if replaces && answer < voters.len() / 2 + 1 {
         return Some("no majority that answers".to_owned());
     }
@@ -205,7 +213,9 @@ fn ambiguity(
         Some(other) if other.nodes.is_empty() => Some(of_nobody(other.kind)),
         Some(other) => Some(format!("{} of {}", other.kind, other.nodes.join(", "))),
         // A slow link may explain a clock offset, and so hide a real one.
-        None if replaces && look.findings.iter().any(|finding| finding.kind == FaultKind::ClockOffset) => {
+        None if replaces
+            && observation.findings.iter().any(|finding| finding.kind == FaultKind::ClockOffset) =>
+        {
             Some(FaultKind::ClockOffset.to_string())
         }
         None => doubts.undecided().map(of_nobody),

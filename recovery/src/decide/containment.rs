@@ -19,51 +19,56 @@ const SNAPSHOT_LAG_ENTRIES: u64 = 1_000;
 const TIMER_MARGIN: u32 = 4;
 
 /// Whether the node takes a containment, and has none that `suffices` and lasts.
-fn lacks(look: &Observation, node: &str, suffices: impl Fn(Containment) -> bool) -> bool {
+fn lacks(observation: &Observation, node: &str, suffices: impl Fn(Containment) -> bool) -> bool {
     let holds = |found: Containment| found.ttl_ms > MAX_CONTAINMENT_MS / 2 && suffices(found);
-    look.cluster.service_of(node).is_some_and(|service| !service.containment.is_some_and(holds))
+    observation.cluster.service_of(node).is_some_and(|service| !service.containment.is_some_and(holds))
 }
 
 /// The healthy voter that hears most others, both ways; of equals the one that has stalled least.
-fn best_voter(look: &Observation, may_lead: impl Fn(&str) -> bool) -> Option<String> {
-    let unrest =
-        |voter: &str| look.cluster.service_of(voter).map_or(0, |service| service.stalls + service.isolations);
-    let accepts =
-        |voter: &String| look.cluster.service_of(voter).is_none_or(|service| service.refuses.is_none());
-    let voters = look.healthy_voters().into_iter().filter(|voter| may_lead(voter)).filter(accepts);
-    voters.max_by_key(|voter| (links(look, voter), std::cmp::Reverse(unrest(voter))))
+fn best_voter(observation: &Observation, may_lead: impl Fn(&str) -> bool) -> Option<String> {
+    let unrest = |voter: &str| {
+        observation.cluster.service_of(voter).map_or(0, |service| service.stalls + service.isolations)
+    };
+    let accepts = |voter: &String| {
+        observation.cluster.service_of(voter).is_none_or(|service| service.refuses.is_none())
+    };
+    let voters = observation.healthy_voters().into_iter().filter(|voter| may_lead(voter)).filter(accepts);
+    voters.max_by_key(|voter| (links(observation, voter), std::cmp::Reverse(unrest(voter))))
 }
 
 /// The best voter, if no finding names it and it hears a majority.
-pub(super) fn successor(look: &Observation, leader: &str) -> Option<String> {
+pub(super) fn successor(observation: &Observation, leader: &str) -> Option<String> {
     let is_spared =
-        |voter: &str| voter != leader && look.findings.iter().all(|finding| !finding.names(voter));
-    best_voter(look, is_spared).filter(|voter| links(look, voter) + 1 >= look.cluster.quorum.majority)
+        |voter: &str| voter != leader && observation.findings.iter().all(|finding| !finding.names(voter));
+    best_voter(observation, is_spared)
+        .filter(|voter| links(observation, voter) + 1 >= observation.cluster.quorum.majority)
 }
 
-fn links(look: &Observation, voter: &str) -> usize {
-    let hears =
-        |from: &str, to: &str| look.cluster.link(from, to).is_some_and(|link| link.hearing == Hearing::Hears);
-    look.voters().iter().filter(|other| hears(voter, other) && hears(other, voter)).count()
+fn links(observation: &Observation, voter: &str) -> usize {
+    let hears = |from: &str, to: &str| {
+        observation.cluster.link(from, to).is_some_and(|link| link.hearing == Hearing::Hears)
+    };
+    observation.voters().iter().filter(|other| hears(voter, other) && hears(other, voter)).count()
 }
 
 /// Leadership and reads away from a node, if another voter can take them.
-pub(super) fn sideline(node: &str, look: &Observation) -> Vec<Step> {
-    let is_troubled = |voter: &String| look.findings.iter().any(|finding| finding.names(voter));
-    if look.voters().iter().all(|voter| voter == node || is_troubled(voter)) {
+pub(super) fn sideline(node: &str, observation: &Observation) -> Vec<Step> {
+    let is_troubled = |voter: &String| observation.findings.iter().any(|finding| finding.names(voter));
+    if observation.voters().iter().all(|voter| voter == node || is_troubled(voter)) {
         return Vec::new();
     }
-    let contain = lacks(look, node, |found| found.avoid_leadership).then(|| Step::new(Action::Contain, node));
-    let successor =
-        successor(look, node).filter(|_| look.leader().or(look.cluster.leader.as_deref()) == Some(node));
+    let contain =
+        lacks(observation, node, |found| found.avoid_leadership).then(|| Step::new(Action::Contain, node));
+    let successor = successor(observation, node)
+        .filter(|_| observation.leader().or(observation.cluster.leader.as_deref()) == Some(node));
     contain.into_iter().chain(successor.map(|to| Step::new(Action::TransferLeadership, &to))).collect()
 }
 
 pub(super) fn partition(incident: &Incident, input: &PlanInput<'_>) -> Remedy {
-    let (look, mut steps) = (input.look, Vec::new());
-    let Some(leader) = look.leader() else { return Remedy::contain(steps) };
-    let better =
-        best_voter(look, |voter| voter != leader).filter(|best| links(look, best) > links(look, leader));
+    let (observation, mut steps) = (input.observation, Vec::new());
+    let Some(leader) = observation.leader() else { return Remedy::contain(steps) };
+    let better = best_voter(observation, |voter| voter != leader)
+        .filter(|best| links(observation, best) > links(observation, leader));
     steps.extend(better.map(|to| Step::new(Action::TransferLeadership, &to)));
     steps.extend(replacement(incident, input));
     Remedy::contain(steps)
@@ -75,59 +80,59 @@ pub(super) fn replacement(incident: &Incident, input: &PlanInput<'_>) -> Option<
 }
 
 fn replacement_of(node: &str, input: &PlanInput<'_>) -> Option<Step> {
-    let look = input.look;
+    let observation = input.observation;
     let is_ready = |spare: &&String| {
-        let follows = look.report_of(spare).is_some_and(|report| report.status.role == Role::Learner);
-        follows && look.healthy().contains(spare) && !look.cluster.is_voter(spare)
+        let follows = observation.report_of(spare).is_some_and(|report| report.status.role == Role::Learner);
+        follows && observation.healthy().contains(spare) && !observation.cluster.is_voter(spare)
     };
     let spare = input.spares.iter().find(is_ready)?;
     let step = Step { others: vec![spare.clone()], ..Step::new(Action::ReplaceMember, node) };
-    let is_lost = look.leader().is_some()
-        && look.cluster.is_voter(node)
-        && look.cluster.heard_by(node).next().is_none();
+    let is_lost = observation.leader().is_some()
+        && observation.cluster.is_voter(node)
+        && observation.cluster.heard_by(node).next().is_none();
     (is_lost && !super::plan::is_spent(&step, input)).then_some(step)
 }
 
-pub(super) fn faulty_link(incident: &Incident, look: &Observation) -> Remedy {
+pub(super) fn faulty_link(incident: &Incident, observation: &Observation) -> Remedy {
     // If most nodes seem to be affected, the link of this daemon's own host may be the faulty one.
-    let nodes = incident.nodes.iter().filter(|_| incident.nodes.len() < look.cluster.quorum.majority);
-    Remedy::contain(nodes.flat_map(|node| sideline(node, look)).collect())
+    let nodes = incident.nodes.iter().filter(|_| incident.nodes.len() < observation.cluster.quorum.majority);
+    Remedy::contain(nodes.flat_map(|node| sideline(node, observation)).collect())
 }
 
-pub(super) fn elections(incident: &Incident, look: &Observation) -> Remedy {
+pub(super) fn elections(incident: &Incident, observation: &Observation) -> Remedy {
     if let Some(disturber) = incident.nodes.first() {
-        return Remedy::contain(sideline(disturber, look));
+        return Remedy::contain(sideline(disturber, observation));
     }
-    stretch_timers(look)
+    stretch_timers(observation)
 }
 
-pub(super) fn stretch_timers(look: &Observation) -> Remedy {
-    let factors = look.reports().filter_map(|(node, report)| {
+pub(super) fn stretch_timers(observation: &Observation) -> Remedy {
+    let factors = observation.reports().filter_map(|(node, report)| {
         let rtt_ms = report.status.peers.iter().filter_map(|peer| peer.rtt_ms).fold(0.0, f64::max);
         let sync_ms = report.performance.log_sync.quantile(0.99).unwrap_or(0.0) * 1e3;
-        let timeout_ms = look.cluster.service_of(node)?.election_timeout_ms.max(1);
+        let timeout_ms = observation.cluster.service_of(node)?.election_timeout_ms.max(1);
         Some(((rtt_ms + sync_ms) / timeout_ms as f64).ceil() as u32)
     });
     let factor =
         factors.max().unwrap_or(1).saturating_mul(TIMER_MARGIN).clamp(TIMER_MARGIN, MAX_TIMER_FACTOR);
-    let nodes = look
+    let nodes = observation
         .nodes
         .keys()
         .map(String::as_str)
-        .filter(|node| lacks(look, node, |found| found.timer_factor >= factor));
+        .filter(|node| lacks(observation, node, |found| found.timer_factor >= factor));
     let stretch =
         Step::at_all(Action::StretchTimers, nodes).map(|step| Step { timer_factor: Some(factor), ..step });
     Remedy::contain(Vec::from_iter(stretch))
 }
 
 pub(super) fn slow_node(node: &str, cause: Cause, input: &PlanInput<'_>) -> Remedy {
-    let look = input.look;
-    let mut steps = sideline(node, look);
+    let observation = input.observation;
+    let mut steps = sideline(node, observation);
     if let (Some(report), Some(leader)) =
-        (look.report_of(node), look.leader().filter(|leader| *leader != node))
+        (observation.report_of(node), observation.leader().filter(|leader| *leader != node))
     {
         let status = &report.status;
-        if look.commit_index().saturating_sub(status.applied_index) >= SNAPSHOT_LAG_ENTRIES {
+        if observation.commit_index().saturating_sub(status.applied_index) >= SNAPSHOT_LAG_ENTRIES {
             steps.push(Step::new(Action::Snapshot, leader));
         }
         // It has the entries, and neither its link, its disk nor its CPU keeps it from applying them.
@@ -140,33 +145,34 @@ pub(super) fn slow_node(node: &str, cause: Cause, input: &PlanInput<'_>) -> Reme
 
 /// The one restart of a node that still works, once that is safe.
 pub(super) fn orderly_restart(node: &str, input: &PlanInput<'_>) -> Option<Step> {
-    let follows = input.look.leader().is_some_and(|leader| leader != node);
+    let follows = input.observation.leader().is_some_and(|leader| leader != node);
     (input.may_restart && follows)
         .then(|| Step { restart: Some(Restart::Orderly), ..Step::new(Action::RestartProcess, node) })
 }
 
 /// The step that undoes what is still in force of an incident's containment.
-pub(super) fn release(taken: &[PastStep], look: &Observation) -> Option<Step> {
+pub(super) fn release(taken: &[PastStep], observation: &Observation) -> Option<Step> {
     let was_contained = |node: &&str| {
         taken.iter().any(|past| past.step.action.is_containment() && past.step.nodes().contains(node))
     };
-    let is_contained =
-        |node: &&str| look.cluster.service_of(node).is_some_and(|service| service.containment.is_some());
+    let is_contained = |node: &&str| {
+        observation.cluster.service_of(node).is_some_and(|service| service.containment.is_some())
+    };
     Step::at_all(
         Action::Release,
-        look.nodes.keys().map(String::as_str).filter(was_contained).filter(is_contained),
+        observation.nodes.keys().map(String::as_str).filter(was_contained).filter(is_contained),
     )
 }
 
 /// Incidents whose cause is gone, and whose containment has yet to be undone.
 pub(super) fn lingering(
-    look: &Observation,
+    observation: &Observation,
     history: &IncidentHistory,
     present: &[Incident],
 ) -> Vec<Incident> {
     let over = |open: &OpenIncident| {
         let is_present = present.iter().any(|incident| incident.key() == open.key());
-        release(&open.taken, look).filter(|_| !is_present && open.intent_ms.is_none())?;
+        release(&open.taken, observation).filter(|_| !is_present && open.intent_ms.is_none())?;
         Some(Incident::remembered(
             open.cause?,
             open.nodes.clone(),

@@ -36,29 +36,30 @@ impl DisputedNodes {
     }
 
     /// Clears what has come to agree, and doubts what this look shows to differ.
-    pub fn learn(&mut self, look: &Observation) {
-        if look.reports().next().is_none() {
+    pub fn learn(&mut self, observation: &Observation) {
+        if observation.reports().next().is_none() {
             return;
         }
         if !self.nodes.is_empty() {
-            let agreed = agreements(look);
+            let agreed = agreements(observation);
             self.nodes.retain(|node, since| {
-                look.nodes.contains_key(node) && agreed.get(node.as_str()).is_none_or(|index| index < since)
+                observation.nodes.contains_key(node)
+                    && agreed.get(node.as_str()).is_none_or(|index| index < since)
             });
             self.undecided.take_if(|(_, since)| agreed.values().any(|index| index >= since));
         }
         let inherited = std::mem::take(&mut self.inherited);
-        for (kind, nodes) in look
+        for (kind, nodes) in observation
             .findings
             .iter()
             .map(|finding| finding.key())
             .chain(inherited)
             .filter(|(kind, _)| is_disagreement(*kind))
         {
-            let since = look.commit_index();
+            let since = observation.commit_index();
             if nodes.is_empty() {
                 self.undecided = Some((kind, since));
-                self.nodes.extend(look.nodes.keys().map(|node| (node.clone(), since)));
+                self.nodes.extend(observation.nodes.keys().map(|node| (node.clone(), since)));
             }
             self.nodes.extend(nodes.iter().map(|node| (node.clone(), since)));
         }
@@ -76,10 +77,10 @@ impl DisputedNodes {
 }
 
 /// The highest index at which each node holds what a majority of the voters holds.
-fn agreements(look: &Observation) -> BTreeMap<&str, u64> {
-    let voters = look.voters();
+fn agreements(observation: &Observation) -> BTreeMap<&str, u64> {
+    let voters = observation.voters();
     let mut camps: BTreeMap<_, Vec<&str>> = BTreeMap::new();
-    for (node, report) in look.reports() {
+    for (node, report) in observation.reports() {
         for (index, mark) in marks(&report.state_checksum) {
             camps.entry((index, mark)).or_default().push(node);
         }

@@ -32,7 +32,7 @@ impl Tracker {
             }
             _ => return None,
         };
-        let advice = match round.look.lacks_quorum() {
+        let advice = match round.observation.lacks_quorum() {
             true => {
                 "Do not kill it: its memory may hold the only good copy of the state. Get it running again (SIGCONT, or repair its disk if that hangs), take a backup, then fix the cause"
             }
@@ -50,8 +50,9 @@ impl Tracker {
         why: String,
         age_ms: u64,
     ) -> (String, bool) {
-        let lasts =
-            |since: Option<u64>, ms| since.is_some_and(|since| round.look.at_ms.saturating_sub(since) >= ms);
+        let lasts = |since: Option<u64>, ms| {
+            since.is_some_and(|since| round.observation.at_ms.saturating_sub(since) >= ms)
+        };
         let incident = &plan.incident;
         let last_error = round.history.fault(&incident.key()).last_error;
         match (gate, last_error) {
@@ -66,7 +67,7 @@ impl Tracker {
                     true,
                 )
             }
-            (Gate::Maintenance, _) if age_ms >= LEADERLESS_MS && round.look.has_stuck_leader() => (
+            (Gate::Maintenance, _) if age_ms >= LEADERLESS_MS && round.observation.has_stuck_leader() => (
                 format!("{why}, which only a leader can end, and the leader is stuck: restart its process"),
                 true,
             ),
@@ -85,7 +86,7 @@ impl Tracker {
                 (format!("{why}. That has lasted for 10 minutes: check that daemon"), true)
             }
             // An election that is under way ends by itself.
-            (Gate::Quorum, _) if self.leaderless_since_ms.is_some() && !round.look.lacks_quorum() => {
+            (Gate::Quorum, _) if self.leaderless_since_ms.is_some() && !round.observation.lacks_quorum() => {
                 (why, lasts(self.leaderless_since_ms, OUTAGE_MS))
             }
             (Gate::Policy | Gate::Actuator, _) if plan.step().is_some() => {

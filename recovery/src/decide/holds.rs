@@ -119,13 +119,13 @@ pub(super) fn follow_take_over(round: &Round<'_>, plan: &Plan) -> Option<Record>
 impl Tracker {
     /// Ends the take-overs whose incident is over.
     pub(super) fn end_take_overs(&mut self, round: &Round<'_>, decision: &mut Decision) {
-        let (look, history) = (round.look, round.history);
+        let (observation, history) = (round.observation, round.history);
         let before = std::mem::take(&mut self.unseen_since_ms);
         for held in history.held() {
             let mut tracked = self.faults.keys().filter_map(|key| parse_key(key));
             let is_back = |node: &String| {
-                look.report_of(node).is_some()
-                    || !look.nodes.contains_key(node)
+                observation.report_of(node).is_some()
+                    || !observation.nodes.contains_key(node)
                     || history.non_members.contains(node)
             };
             if tracked.any(|(kind, nodes)| covers(held, kind, &nodes)) {
@@ -134,10 +134,10 @@ impl Tracker {
                 continue;
             }
             let was_open = history.open.values().any(|open| covers(held, open.kind, &open.nodes));
-            let since_ms = if was_open { 0 } else { before.get(held).copied().unwrap_or(look.at_ms) };
-            if !held.nodes.iter().all(is_back) || look.reports().next().is_none() {
+            let since_ms = if was_open { 0 } else { before.get(held).copied().unwrap_or(observation.at_ms) };
+            if !held.nodes.iter().all(is_back) || observation.reports().next().is_none() {
                 self.unseen_since_ms.extend((since_ms == 0).then(|| (held.clone(), 0)));
-            } else if since_ms == 0 || look.at_ms.saturating_sub(since_ms) >= UNSEEN_MS {
+            } else if since_ms == 0 || observation.at_ms.saturating_sub(since_ms) >= UNSEEN_MS {
                 let over = TakeOver { version: held.version + 1, state: TakeOverState::Over, ..held.clone() };
                 decision.records.push(change(history, round.at, over));
             } else {

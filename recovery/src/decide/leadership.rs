@@ -25,19 +25,19 @@ pub(super) struct MoveBudget {
 }
 
 impl MoveBudget {
-    pub(super) fn learn(&mut self, look: &Observation) {
-        if look.cluster.highest_term > self.term.0 {
-            self.term = (look.cluster.highest_term, look.at_ms);
+    pub(super) fn learn(&mut self, observation: &Observation) {
+        if observation.cluster.highest_term > self.term.0 {
+            self.term = (observation.cluster.highest_term, observation.at_ms);
         }
-        if look.cluster.service.state.accepts_tasks() {
-            self.served_at_ms = look.at_ms;
+        if observation.cluster.service.state.accepts_tasks() {
+            self.served_at_ms = observation.at_ms;
         }
     }
 
     /// Whether leadership may be moved. That needs the cluster's last move to be ten minutes old, to have been followed
     /// by service, or never to have started a new term.
     pub(super) fn allows(&self, round: &Round<'_>) -> bool {
-        let (view, now_ms) = (&round.look.cluster, round.look.at_ms);
+        let (view, now_ms) = (&round.observation.cluster, round.observation.at_ms);
         let of_others = view.daemons().into_iter().filter_map(|(daemon, age_ms)| {
             now_ms.checked_sub(view.state_of(daemon)?.moved_leadership_ms?.saturating_add(age_ms))
         });
@@ -51,8 +51,8 @@ impl MoveBudget {
 
 /// The transfer that may end an outage of unknown cause: two witnesses see service fail at the leader, and another
 /// voter is healthy and hears a majority.
-pub(super) fn by_symptom(look: &Observation) -> Option<Step> {
-    let view = &look.cluster;
+pub(super) fn by_symptom(observation: &Observation) -> Option<Step> {
+    let view = &observation.cluster;
     let leader = view.leader.as_deref().filter(|_| view.service.is_out() && !view.passes_probe())?;
     let is_witness = |node: &&NodeView| {
         let fails_at_leader = node.lasting_probe_failure().is_some_and(|failure| match failure.phase {
@@ -68,5 +68,5 @@ pub(super) fn by_symptom(look: &Observation) -> Option<Step> {
         view.is_voter(node.name()) && (fails_at_leader || fails_clients)
     };
     view.nodes.iter().filter(is_witness).nth(1)?;
-    Some(Step::new(Action::TransferLeadership, &successor(look, leader)?))
+    Some(Step::new(Action::TransferLeadership, &successor(observation, leader)?))
 }

@@ -58,7 +58,7 @@ const BINDING_MS: u64 = 5_000;
 /// What a round works with.
 #[derive(Debug)]
 pub struct Round<'a> {
-    pub look: &'a Observation,
+    pub observation: &'a Observation,
     pub policy: &'a Policy,
     pub history: &'a IncidentHistory,
     pub at: Timestamp,
@@ -253,7 +253,7 @@ impl Tracker {
 
     /// Decides one round. `new_id` gives ids to faults that were not there before.
     pub fn round(&mut self, round: &Round<'_>, new_id: &mut dyn FnMut() -> String) -> Decision {
-        let blind = round.look.is_blind();
+        let blind = round.observation.is_blind();
         let mut decision = Decision {
             records: std::mem::take(&mut self.unwritten),
             start: Vec::new(),
@@ -264,7 +264,7 @@ impl Tracker {
         };
         self.examine_unfinished(round, &mut decision);
         self.judge_repairs(round, &mut decision);
-        if let Some(nodes) = cluster_identity::changed_non_members(round.look, round.history) {
+        if let Some(nodes) = cluster_identity::changed_non_members(round.observation, round.history) {
             let detail = match nodes {
                 [] => "every configured node is a member".to_owned(),
                 _ => format!("not a member, so never started: {}", nodes.join(", ")),
@@ -276,7 +276,7 @@ impl Tracker {
                 ..record
             });
         }
-        let maintenance = round.look.reports().next().map(|_| round.look.maintenance());
+        let maintenance = round.observation.reports().next().map(|_| round.observation.maintenance());
         if let Some(enabled) = maintenance.filter(|enabled| *enabled != round.history.maintenance) {
             let detail = if enabled { "the cluster is in maintenance" } else { "maintenance has ended" };
             let record = Record::new(round.at, DAEMON, Phase::Config, round.generation, detail);
@@ -286,7 +286,7 @@ impl Tracker {
         let mut history = round.history.clone();
         decision.records.iter().for_each(|record| history.take(record));
         let round = &Round { history: &history, ..*round };
-        let incidents = match cluster_identity::compare(round.look, round.history) {
+        let incidents = match cluster_identity::compare(round.observation, round.history) {
             Comparison::Replaced(incident) => vec![incident],
             comparison => {
                 if let Comparison::Adopt { id, why } = comparison {
@@ -296,12 +296,12 @@ impl Tracker {
                     record.cluster_id = Some(id);
                     decision.records.push(record);
                 }
-                let mut incidents = incidents_of(round.look, round.history);
-                incidents.extend(containment::lingering(round.look, round.history, &incidents));
+                let mut incidents = incidents_of(round.observation, round.history);
+                incidents.extend(containment::lingering(round.observation, round.history, &incidents));
                 incidents
             }
         };
-        self.remember(round.look);
+        self.remember(round.observation);
         let mut seen = BTreeSet::new();
         // A symptom of a repair under way is not a separate fault. It still shows which node may be wrong.
         let new: Vec<&Incident> = incidents.iter().filter(|incident| !self.is_busy_with(incident)).collect();
@@ -343,7 +343,7 @@ impl Tracker {
     }
 
     fn track(&mut self, round: &Round<'_>, incident: &Incident, new_id: &mut dyn FnMut() -> String) {
-        let seen_ms = round.look.at_ms;
+        let seen_ms = round.observation.at_ms;
         let tracked = self.faults.entry(incident.key()).or_insert_with(|| TrackedIncident {
             id: new_id(),
             first_ms: seen_ms,
@@ -357,7 +357,7 @@ impl Tracker {
         let hung = incident
             .nodes
             .first()
-            .and_then(|node| round.look.nodes.get(node))
+            .and_then(|node| round.observation.nodes.get(node))
             .filter(|_| incident.cause == Cause::Hung);
         if let Some(ProcessState::Paused { pid } | ProcessState::Running { pid: Some(pid) }) =
             hung.map(|view| &view.process)
@@ -477,7 +477,7 @@ impl Tracker {
         let attempts = round.history.fault(&incident.key());
         let lately = attempts.starts_since(tracked.first_ms.saturating_sub(START_WINDOW_MS));
         PlanInput {
-            look: round.look,
+            observation: round.observation,
             taken: open.map_or(&[], |open| &open.taken),
             was_stopped: open.is_some_and(|open| open.was_stopped),
             age_ms,
@@ -506,7 +506,8 @@ impl Tracker {
                 return true;
             }
             if !is_removed
-                && (!could_be_seen(round.look, open) || is_healing(round.look, open, tracked.last_ms))
+                && (!could_be_seen(round.observation, open)
+                    || is_healing(round.observation, open, tracked.last_ms))
             {
                 return true;
             }
@@ -531,9 +532,9 @@ impl Tracker {
 
     /// A fault whose nodes were healthy long enough has its whole budget again.
     fn renew_budgets(&mut self, round: &Round<'_>, decision: &mut Decision) {
-        for (node, view) in &round.look.nodes {
+        for (node, view) in &round.observation.nodes {
             if view.is_healthy() {
-                self.healthy_since_ms.entry(node.clone()).or_insert(round.look.at_ms);
+                self.healthy_since_ms.entry(node.clone()).or_insert(round.observation.at_ms);
             } else {
                 self.healthy_since_ms.remove(node);
             }
@@ -546,7 +547,7 @@ impl Tracker {
             let is_well = |node: &String| {
                 self.healthy_since_ms
                     .get(node)
-                    .is_some_and(|since| round.look.at_ms.saturating_sub(*since) >= hold_ms)
+                    .is_some_and(|since| round.observation.at_ms.saturating_sub(*since) >= hold_ms)
             };
             if nodes.iter().all(is_well) {
                 let detail = format!("healthy for {} s: the count of attempts is reset", hold_ms / 1000);
@@ -557,9 +558,9 @@ impl Tracker {
 }
 
 /// Whether a partition, last seen at `last_ms`, has left a node that is not yet caught up with equal checksums.
-fn is_healing(look: &Observation, open: &OpenIncident, last_ms: u64) -> bool {
+fn is_healing(observation: &Observation, open: &OpenIncident, last_ms: u64) -> bool {
     let waits = |node: &String| {
-        let commit_index = look.report_of(node).map_or(0, |report| report.status.commit_index);
+        let commit_index = observation.report_of(node).map_or(0, |report| report.status.commit_index);
         let target = verify::Target {
             node: node.clone(),
             action: Action::Release,
@@ -567,17 +568,17 @@ fn is_healing(look: &Observation, open: &OpenIncident, last_ms: u64) -> bool {
             commit_index,
             deadline_ms: last_ms + HEALING_MS,
         };
-        matches!(verify::judge(&target, look), verify::Judgement::Wait(_))
+        matches!(verify::judge(&target, observation), verify::Judgement::Wait(_))
     };
     open.kind == FaultKind::NetworkPartition && open.nodes.iter().any(waits)
 }
 
 /// Could this look have shown the fault, if it were still there?
-fn could_be_seen(look: &Observation, open: &OpenIncident) -> bool {
+fn could_be_seen(observation: &Observation, open: &OpenIncident) -> bool {
     match open.kind {
-        FaultKind::SplitBrain | FaultKind::NetworkPartition => look.reports().next().is_some(),
-        _ if open.nodes.is_empty() => look.reports().next().is_some(),
-        _ => open.nodes.iter().all(|node| look.nodes.get(node).is_none_or(|view| view.report.is_ok())),
+        FaultKind::SplitBrain | FaultKind::NetworkPartition => observation.reports().next().is_some(),
+        _ if open.nodes.is_empty() => observation.reports().next().is_some(),
+        _ => open.nodes.iter().all(|node| observation.nodes.get(node).is_none_or(|view| view.report.is_ok())),
     }
 }
 
@@ -587,7 +588,7 @@ fn gate_of_stop(round: &Round<'_>, incident: &Incident, first_ms: u64) -> Gate {
     let at_ms = if let Proof::Stopped { at_ms } = incident.proof { at_ms } else { None };
     let since_ms = at_ms.map_or(first_ms, |at_ms| at_ms.min(first_ms));
     let overdue = round.now_ms().saturating_sub(since_ms) >= round.policy.stop_grace_ms;
-    let cluster = &round.look.cluster;
+    let cluster = &round.observation.cluster;
     let stops_service =
         cluster.service.is_out() && (1..cluster.quorum.majority).contains(&cluster.quorum.reporting.len());
     if overdue || stops_service { Gate::Policy } else { Gate::Stopped }

@@ -92,7 +92,9 @@ pub(super) fn is_spent(step: &Step, input: &PlanInput<'_>) -> bool {
         return true;
     }
     if step.action.is_repeatable() {
-        return past.last().is_some_and(|last| input.look.at_ms.saturating_sub(last.at_ms) < REPEAT_AFTER_MS);
+        return past
+            .last()
+            .is_some_and(|last| input.observation.at_ms.saturating_sub(last.at_ms) < REPEAT_AFTER_MS);
     }
     step.action != Action::StartProcess
         && (past.iter().any(|past| !interrupted(past)) || past.len() >= MAX_INTERRUPTIONS)

@@ -35,7 +35,8 @@ pub(super) fn cause_record(round: &Round<'_>, plan: &Plan, phase: Phase, detail:
     record.epoch = round.lease.epoch();
     if matches!(phase, Phase::Seen | Phase::Intent | Phase::NeedsPerson) {
         record.evidence = plan.incident.evidence.clone();
-        let of_monitor = round.look.monitor.iter().flat_map(|verdict| &verdict.incidents).take(MAX_WITNESSED);
+        let of_monitor =
+            round.observation.monitor.iter().flat_map(|verdict| &verdict.incidents).take(MAX_WITNESSED);
         record
             .evidence
             .extend(of_monitor.map(|seen| one_line(&format!("the monitor sees {}", seen.summary), 300)));

@@ -6,7 +6,7 @@ use crate::observe::observation::Observation;
 /// What a plan rests on, beside the cause.
 #[derive(Debug, Clone, Copy)]
 pub struct PlanInput<'a> {
-    pub look: &'a Observation,
+    pub observation: &'a Observation,
     /// The steps that were taken for this fault, oldest first.
     pub taken: &'a [PastStep],
     /// The node was stopped on purpose, and has not been seen since.

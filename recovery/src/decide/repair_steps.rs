@@ -60,7 +60,7 @@ fn blocked(why: impl Into<String>) -> Remedy {
 
 /// The remedy for the incident `id` on one look.
 pub fn remedy(id: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
-    let look = input.look;
+    let observation = input.observation;
     if let Proof::Replaced { known, found } = &incident.proof {
         return blocked(format!(
             "cluster replaced: {known} is gone and {found} stands in its place; nothing is started or repaired; if the data of {known} still exists (a disk that is not mounted, a moved folder), stop the nodes, put it back and start them, otherwise restore a backup; to keep {found}: holdfast repair ack {id}"
@@ -74,7 +74,7 @@ pub fn remedy(id: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
     match (incident.cause, incident.nodes.first()) {
         _ if incident.proof == Proof::Over => {
             let is_due = input.age_ms >= input.earlier_steps.min(4) * RELAPSE_HOLD_MS;
-            Remedy::contain(Vec::from_iter(containment::release(input.taken, look).filter(|_| is_due)))
+            Remedy::contain(Vec::from_iter(containment::release(input.taken, observation).filter(|_| is_due)))
         }
         (Crashed | CrashLoop | Stopped, Some(node)) => crash(node, incident, input),
         (DatabaseDamaged, Some(node)) => database(node, input),
@@ -84,7 +84,7 @@ pub fn remedy(id: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
         (DataRemoved | LogDamaged | LogDiffers, Some(_)) => log(incident, input),
         (StateDiffers, Some(node)) => Remedy::one(Action::ForceSync, node),
         (Hung, Some(node)) => hung(node, input),
-        (ThreadStuck | DiskStalled | OperationOverdue, Some(node)) => deadlock(node, incident, look),
+        (ThreadStuck | DiskStalled | OperationOverdue, Some(node)) => deadlock(node, incident, observation),
         (DiskFull | DiskLow | DiskFailing | Memory | Descriptors | Connections | LogGrowth, Some(node)) => {
             exhaustion(node, incident, input)
         }
@@ -92,12 +92,12 @@ pub fn remedy(id: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
             containment::slow_node(node, incident.cause, input)
         }
         (Partition | Unreachable, _) => containment::partition(incident, input),
-        (FaultyLink, _) => containment::faulty_link(incident, look),
-        (SlowDisks | SlowNetwork, _) => containment::stretch_timers(look),
-        (RepeatedElections, _) => containment::elections(incident, look),
+        (FaultyLink, _) => containment::faulty_link(incident, observation),
+        (SlowDisks | SlowNetwork, _) => containment::stretch_timers(observation),
+        (RepeatedElections, _) => containment::elections(incident, observation),
         (StrayCluster, Some(node)) => stray(node, input),
-        (StaleLeader | TwoLeaders | TwoClusters, _) => split_brain(incident, look),
-        (Unknown, _) => Remedy::repair(Vec::from_iter(leadership::by_symptom(look))),
+        (StaleLeader | TwoLeaders | TwoClusters, _) => split_brain(incident, observation),
+        (Unknown, _) => Remedy::repair(Vec::from_iter(leadership::by_symptom(observation))),
         // No wildcard: a new cause does not compile until it is decided what a daemon does about it.
         (
             Crashed | CrashLoop | Stopped | DatabaseDamaged | DataRemoved | LogDamaged | Hung | ThreadStuck
@@ -116,10 +116,10 @@ pub fn remedy(id: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
 
 /// Whether a dead or hung node is beyond a restart. One that was stopped on purpose is expected back.
 fn stays_down(node: &str, incident: &Incident, input: &PlanInput<'_>) -> bool {
-    let is_startable = input.look.nodes.get(node).is_some_and(|view| view.startable)
+    let is_startable = input.observation.nodes.get(node).is_some_and(|view| view.startable)
         && matches!(incident.proof, Proof::Dead | Proof::Emptied | Proof::Finding);
-    let was_stopped =
-        input.was_stopped || input.look.cluster.node(node).is_some_and(|view| view.stopped_at.is_some());
+    let was_stopped = input.was_stopped
+        || input.observation.cluster.node(node).is_some_and(|view| view.stopped_at.is_some());
     matches!(incident.cause, Crashed | CrashLoop | Hung)
         && !was_stopped
         && (!is_startable || !input.taken.is_empty())
@@ -132,7 +132,7 @@ fn crash(node: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
         Proof::Emptied if input.was_stopped => blocked(format!(
             "{node} was stopped on purpose, and its data directory is empty now; it stays down until you start it"
         )),
-        Proof::Emptied => emptied(node, input.look),
+        Proof::Emptied => emptied(node, input.observation),
         Proof::Alive { .. } if input.age_ms < STARTING_GRACE_MS => {
             Remedy::Wait("the process is alive and may be starting".into())
         }
@@ -153,8 +153,8 @@ fn crash(node: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
 
 /// A node without data joins its cluster as a new member, if the cluster exists. If not, a new, empty one
 /// would take its place.
-fn emptied(node: &str, look: &Observation) -> Remedy {
-    let (voters, healthy) = (look.voters(), look.healthy_voters());
+fn emptied(node: &str, observation: &Observation) -> Remedy {
+    let (voters, healthy) = (observation.voters(), observation.healthy_voters());
     let others = voters.iter().filter(|voter| *voter != node && healthy.contains(voter)).count();
     if others < voters.len() / 2 + 1 {
         return blocked(format!(
@@ -166,7 +166,9 @@ fn emptied(node: &str, look: &Observation) -> Remedy {
 
 /// The node keeps serving; it rebuilds the file by itself, with backoff and a limit.
 fn database(node: &str, input: &PlanInput<'_>) -> Remedy {
-    let Some(report) = input.look.report_of(node) else { return operator(format!("{node} gives no report")) };
+    let Some(report) = input.observation.report_of(node) else {
+        return operator(format!("{node} gives no report"));
+    };
     let given_up = report.db.details.get("mending_given_up").and_then(serde_json::Value::as_bool);
     let is_proven = report.db.details.get("integrity").is_some_and(|check| check["sound"] == false)
         || report.db.details.get("needs_rebuild").is_some_and(|needs| needs == true);
@@ -178,7 +180,8 @@ fn database(node: &str, input: &PlanInput<'_>) -> Remedy {
 }
 
 fn log(incident: &Incident, input: &PlanInput<'_>) -> Remedy {
-    let reports = || incident.nodes.iter().filter_map(|node| Some((node, input.look.report_of(node)?)));
+    let reports =
+        || incident.nodes.iter().filter_map(|node| Some((node, input.observation.report_of(node)?)));
     if let Some((node, _)) = reports().find(|(_, report)| report.status.role == Role::Failed) {
         return Remedy::one(Action::Rejoin, node);
     }
@@ -212,8 +215,8 @@ fn overdue(report: &Report, limit: f64) -> Option<&Operation> {
     over.max_by(|a, b| a.duration_seconds.total_cmp(&b.duration_seconds))
 }
 
-fn deadlock(node: &str, incident: &Incident, look: &Observation) -> Remedy {
-    let report = look.report_of(node);
+fn deadlock(node: &str, incident: &Incident, observation: &Observation) -> Remedy {
+    let report = observation.report_of(node);
     let only_slow = incident.cause == OperationOverdue;
     let mut steps = Vec::new();
     // If the finding is an overdue operation, the longest one is beyond whatever limit is set.
@@ -230,7 +233,7 @@ fn deadlock(node: &str, incident: &Incident, look: &Observation) -> Remedy {
     }
     if !only_slow {
         // One that others have replaced may still claim to lead, and has nothing to hand over.
-        if look.leader() == Some(node) {
+        if observation.leader() == Some(node) {
             steps.push(Step::new(Action::StepDown, node));
         }
         steps.push(Step::new(Action::RestartProcess, node));
@@ -240,13 +243,13 @@ fn deadlock(node: &str, incident: &Incident, look: &Observation) -> Remedy {
 
 /// A process that answers nothing. Without a quorum there is no lease, so only its own host may restart it.
 fn hung(node: &str, input: &PlanInput<'_>) -> Remedy {
-    let look = input.look;
-    let process = look.nodes.get(node).map(|view| &view.process);
-    let is_reached = look
+    let observation = input.observation;
+    let process = observation.nodes.get(node).map(|view| &view.process);
+    let is_reached = observation
         .nodes
         .get(node)
         .is_some_and(|view| matches!(view.report, Err(ScrapeFailure::TimedOut { connected: true, .. })));
-    let is_heard = look.cluster.heard_by(node).next().is_some();
+    let is_heard = observation.cluster.heard_by(node).next().is_some();
     let (grace_ms, is_proven) = match process {
         Some(ProcessState::Paused { .. }) => (PAUSED_GRACE_MS, true),
         _ if is_heard => (BUSY_GRACE_MS, false),
@@ -256,7 +259,8 @@ fn hung(node: &str, input: &PlanInput<'_>) -> Remedy {
         return Remedy::Wait("it may answer again in a moment".into());
     }
     // Voters that a cut-off leader does not hear may be about to elect another, which grants the lease.
-    let are_too_few = look.lacks_quorum() && look.healthy_voters().len() <= look.voters().len() / 2;
+    let are_too_few =
+        observation.lacks_quorum() && observation.healthy_voters().len() <= observation.voters().len() / 2;
     let restart = (is_proven && are_too_few).then_some(Restart::WithoutQuorum);
     Remedy::repair(vec![Step { restart, ..Step::new(Action::RestartProcess, node) }])
 }
@@ -264,20 +268,22 @@ fn hung(node: &str, input: &PlanInput<'_>) -> Remedy {
 /// Leadership moves first, because that ends the outage. A new process begins with few descriptors and little
 /// memory, on a disk that is as full as before.
 fn exhaustion(node: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
-    let look = input.look;
-    let has_room = |other: &String| !look.shows(FaultKind::ResourceExhaustion, other);
-    let others_have_room = look.healthy_voters().iter().any(has_room);
+    let observation = input.observation;
+    let has_room = |other: &String| !observation.shows(FaultKind::ResourceExhaustion, other);
+    let others_have_room = observation.healthy_voters().iter().any(has_room);
     let mut steps = Vec::new();
     // Clients that crowd several nodes would crowd any leader.
     if incident.cause == Connections && incident.nodes.len() > 1 {
         return Remedy::contain(steps);
     }
-    let leader = look.leader().filter(|leader| incident.nodes.iter().any(|node| node == leader));
+    let leader = observation.leader().filter(|leader| incident.nodes.iter().any(|node| node == leader));
     steps.extend(leader.filter(|_| others_have_room).map(|leader| Step::new(Action::StepDown, leader)));
     if incident.cause == Connections {
         // At its limit a node takes admin calls only, which a transfer is not.
         steps.extend(
-            containment::sideline(node, look).into_iter().filter(|step| step.action == Action::Contain),
+            containment::sideline(node, observation)
+                .into_iter()
+                .filter(|step| step.action == Action::Contain),
         );
         return Remedy::contain(steps);
     }
@@ -291,7 +297,7 @@ fn exhaustion(node: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy 
     let is_failing = |report: &Report| {
         report.status.current_leader.is_some() && report.health.status == HealthStatus::Failing
     };
-    match incident.cause == Descriptors && look.report_of(node).is_some_and(is_failing) {
+    match incident.cause == Descriptors && observation.report_of(node).is_some_and(is_failing) {
         true => steps.push(Step::new(Action::RestartProcess, node)),
         false => steps.extend(orderly_restart(node, input)),
     }
@@ -309,23 +315,25 @@ fn stray(node: &str, input: &PlanInput<'_>) -> Remedy {
 
 /// One case is clear: one cluster, and a leader that should have stepped down. In every other, whatever is
 /// done may destroy what was acknowledged.
-fn split_brain(incident: &Incident, look: &Observation) -> Remedy {
+fn split_brain(incident: &Incident, observation: &Observation) -> Remedy {
     let nothing = || operator("nothing is touched and nothing merged");
-    let clusters: BTreeSet<_> = look.reports().filter_map(|(_, r)| r.status.cluster_id.as_deref()).collect();
-    let ids: BTreeSet<_> = look.reports().map(|(_, report)| report.status.node_id.as_str()).collect();
-    let terms: Vec<u64> = look
+    let clusters: BTreeSet<_> =
+        observation.reports().filter_map(|(_, r)| r.status.cluster_id.as_deref()).collect();
+    let ids: BTreeSet<_> = observation.reports().map(|(_, report)| report.status.node_id.as_str()).collect();
+    let terms: Vec<u64> = observation
         .reports()
         .filter(|(_, report)| report.status.role == Role::Leader)
         .map(|(_, report)| report.status.term)
         .collect();
     let distinct: BTreeSet<u64> = terms.iter().copied().collect();
     let [node] = &incident.nodes[..] else { return nothing() };
-    let Some(report) = look.report_of(node) else { return nothing() };
+    let Some(report) = observation.report_of(node) else { return nothing() };
     let replaced = terms.iter().any(|term| *term > report.status.term);
     let heard = report.status.peers.iter().filter(|peer| peer.reachable).map(|peer| &peer.node_id);
     let heard = heard.filter(|peer| report.status.voters.contains(peer)).count() + 1;
     let alone = heard < report.status.voters.len() / 2 + 1;
-    let sound = clusters.len() == 1 && ids.len() == look.reports().count() && distinct.len() == terms.len();
+    let sound =
+        clusters.len() == 1 && ids.len() == observation.reports().count() && distinct.len() == terms.len();
     if !sound || report.status.role != Role::Leader || !(replaced || alone) {
         return nothing();
     }

@@ -46,12 +46,12 @@ pub(crate) struct Repair {
 
 impl Repair {
     fn new(round: &Round<'_>, id: &str, open: (FaultKind, &[String]), patient: &str, step: Step) -> Self {
-        let votes = round.look.voters().iter().any(|voter| voter == patient);
+        let votes = round.observation.voters().iter().any(|voter| voter == patient);
         let target = Target {
             node: patient.to_owned(),
             action: step.action,
             votes,
-            commit_index: round.look.commit_index(),
+            commit_index: round.observation.commit_index(),
             deadline_ms: round.now_ms() + verify::limit_ms(step.action),
         };
         Repair {
@@ -71,8 +71,8 @@ impl Repair {
     }
 
     /// Whether its step is over, and its node answers again.
-    pub(crate) fn is_back(&self, look: &Observation) -> bool {
-        !self.acts && look.report_of(&self.target.node).is_some()
+    pub(crate) fn is_back(&self, observation: &Observation) -> bool {
+        !self.acts && observation.report_of(&self.target.node).is_some()
     }
 
     pub(crate) fn key(&self) -> String {
@@ -88,10 +88,10 @@ impl Repair {
         if self.acts {
             return Judgement::Wait(format!("being done: {}", self.step));
         }
-        if let Some(why) = self.other_failure(round.look) {
+        if let Some(why) = self.other_failure(round.observation) {
             return Judgement::Interrupted(why);
         }
-        let judgement = verify::judge(&self.target, round.look);
+        let judgement = verify::judge(&self.target, round.observation);
         let Judgement::Repaired(why) = judgement else {
             self.well_since_ms = None;
             return judgement;
@@ -99,23 +99,23 @@ impl Repair {
         if self.kind == FaultKind::ProcessCrash {
             return Judgement::Repaired(why);
         }
-        if round.look.shows(self.kind, &self.target.node) {
+        if round.observation.shows(self.kind, &self.target.node) {
             self.well_since_ms = None;
-            return match round.look.at_ms >= self.target.deadline_ms {
+            return match round.observation.at_ms >= self.target.deadline_ms {
                 true => Judgement::Failed(format!("{} is still seen", self.kind)),
                 false => Judgement::Wait(format!("{} is still seen", self.kind)),
             };
         }
-        let since_ms = *self.well_since_ms.get_or_insert(round.look.at_ms);
-        match round.look.at_ms.saturating_sub(since_ms) >= HOLD_MS {
+        let since_ms = *self.well_since_ms.get_or_insert(round.observation.at_ms);
+        match round.observation.at_ms.saturating_sub(since_ms) >= HOLD_MS {
             true => Judgement::Repaired(why),
             false => Judgement::Wait("it is well; waiting whether that lasts".into()),
         }
     }
 
     /// What the node met since the step, if it is nothing that waiting ends.
-    fn other_failure(&mut self, look: &Observation) -> Option<String> {
-        let view = look.nodes.get(&self.target.node)?;
+    fn other_failure(&mut self, observation: &Observation) -> Option<String> {
+        let view = observation.nodes.get(&self.target.node)?;
         let Ok(report) = &view.report else {
             return match &view.process {
                 // The start of a process that ends again has failed, and that counts.
@@ -269,7 +269,8 @@ impl Tracker {
             };
             let step = step.unwrap_or_else(|| Step::new(Action::StartProcess, &node));
             let patient = if open.nodes.contains(&step.node) { step.node.clone() } else { node };
-            let process = round.look.nodes.get(&patient).map(|view| (&view.process, view.report.is_ok()));
+            let process =
+                round.observation.nodes.get(&patient).map(|view| (&view.process, view.report.is_ok()));
             let (outcome, detail) = match process {
                 Some((ProcessState::Unclear { .. } | ProcessState::Pending { .. }, false)) => {
                     self.unfinished.insert(id, open);

@@ -53,12 +53,12 @@ pub enum Judgement {
 /// Behind the start of a process, checksums that differ are a failure at once; what a repair replaces
 /// differs until it is replaced. Ones that can't be compared yet are waited for, and at the deadline being caught
 /// up is enough, since nothing speaks against it.
-pub fn judge(target: &Target, look: &Observation) -> Judgement {
-    let Some(view) = look.nodes.get(&target.node) else {
+pub fn judge(target: &Target, observation: &Observation) -> Judgement {
+    let Some(view) = observation.nodes.get(&target.node) else {
         return Judgement::Failed("it is no longer in the config".into());
     };
     let more_ms = if view.reported().is_some_and(|r| is_at_work(target, r)) { WORK_LIMIT_MS } else { 0 };
-    let expired = look.at_ms >= target.deadline_ms + more_ms;
+    let expired = observation.at_ms >= target.deadline_ms + more_ms;
     let wait = |why: String| {
         if expired { Judgement::Failed(format!("not verified in time: {why}")) } else { Judgement::Wait(why) }
     };
@@ -83,7 +83,7 @@ pub fn judge(target: &Target, look: &Observation) -> Judgement {
     if applied < target.commit_index {
         return wait(format!("applied {applied} of {}", target.commit_index));
     }
-    match compare(&target.node, report, look) {
+    match compare(&target.node, report, observation) {
         Comparison::Equal { index, with } => Judgement::Repaired(format!(
             "{} at {applied}, checksum equal to {with}'s at {index}",
             report.status.role
@@ -134,14 +134,14 @@ enum Comparison {
 }
 
 /// Compares the node with every other of its cluster at the newest index they share.
-fn compare(node: &str, report: &Report, look: &Observation) -> Comparison {
+fn compare(node: &str, report: &Report, observation: &Observation) -> Comparison {
     let mine = marks(&report.state_checksum);
     let mut result = Comparison::Alone;
     // One that is damaged itself is no witness.
     let suspect = |id: &String| {
-        [FaultKind::StateDivergence, FaultKind::LogCorruption].iter().any(|kind| look.shows(*kind, id))
+        [FaultKind::StateDivergence, FaultKind::LogCorruption].iter().any(|kind| observation.shows(*kind, id))
     };
-    let others = look.reports().filter(|(id, other)| {
+    let others = observation.reports().filter(|(id, other)| {
         *id != node
             && !suspect(id)
             && not_ready(other).is_none()

@@ -23,18 +23,19 @@ pub enum Comparison {
 }
 
 /// Compares what the nodes report with what is remembered.
-pub fn compare(look: &Observation, history: &IncidentHistory) -> Comparison {
-    let reported =
-        || look.reports().filter_map(|(node, report)| Some((node, report.status.cluster_id.as_ref()?)));
+pub fn compare(observation: &Observation, history: &IncidentHistory) -> Comparison {
+    let reported = || {
+        observation.reports().filter_map(|(node, report)| Some((node, report.status.cluster_id.as_ref()?)))
+    };
     let ids: BTreeSet<&String> = reported().map(|(_, id)| id).collect();
     let Some(found) = ids.first().map(|id| (*id).clone()) else { return Comparison::Known };
     let Some(known) = &history.cluster_id else {
         // With several clusters, none is adopted; that is a separate fault.
         let why = format!("looks after cluster {found}");
         // Nor is one that lists few of the configured nodes: it may be a stray, while the others are down.
-        let is_plausible = look
+        let is_plausible = observation
             .reports()
-            .any(|(_, r)| 2 * (r.status.voters.len() + r.status.learners.len()) >= look.nodes.len());
+            .any(|(_, r)| 2 * (r.status.voters.len() + r.status.learners.len()) >= observation.nodes.len());
         return if ids.len() == 1 && is_plausible {
             Comparison::Adopt { id: found, why }
         } else {
@@ -44,18 +45,24 @@ pub fn compare(look: &Observation, history: &IncidentHistory) -> Comparison {
     if ids.contains(known) {
         return Comparison::Known;
     }
-    let restored = look.reports().find(|(_, report)| report.status.restored_from.as_ref() == Some(known));
+    let restored =
+        observation.reports().find(|(_, report)| report.status.restored_from.as_ref() == Some(known));
     if let Some(id) = restored.and_then(|(_, report)| report.status.cluster_id.clone()) {
         let why = format!("looks after cluster {id}, which was restored from {known}");
         return Comparison::Adopt { id, why };
     }
-    let tasks: u64 = look.reports().map(|(_, report)| report.status.tasks.values().sum()).max().unwrap_or(0);
+    let tasks: u64 =
+        observation.reports().map(|(_, report)| report.status.tasks.values().sum()).max().unwrap_or(0);
     let holds = if tasks == 0 { "is empty".to_owned() } else { format!("holds {tasks} tasks") };
     let mut evidence = vec![format!("cluster replaced: {known} is gone, {found} {holds}")];
     evidence.extend(reported().map(|(node, id)| format!("{node} reports cluster {id}")));
     let proof = Proof::Replaced { known: known.clone(), found: found.clone() };
-    let incident =
-        Incident::remembered(Cause::ClusterReplaced, look.nodes.keys().cloned().collect(), evidence, proof);
+    let incident = Incident::remembered(
+        Cause::ClusterReplaced,
+        observation.nodes.keys().cloned().collect(),
+        evidence,
+        proof,
+    );
     if history.open.values().any(|open| {
         open.acknowledged
             && open.cause.is_none_or(|cause| cause == Cause::ClusterReplaced)
@@ -68,9 +75,13 @@ pub fn compare(look: &Observation, history: &IncidentHistory) -> Comparison {
 }
 
 /// The configured nodes that are not members, if the leader of the known cluster says something new about that.
-pub fn changed_non_members<'a>(look: &'a Observation, history: &IncidentHistory) -> Option<&'a [String]> {
-    let (leader, report) = look.cluster.acting_leader()?;
+pub fn changed_non_members<'a>(
+    observation: &'a Observation,
+    history: &IncidentHistory,
+) -> Option<&'a [String]> {
+    let (leader, report) = observation.cluster.acting_leader()?;
     let is_authority =
-        report.status.cluster_id == history.cluster_id && look.nodes.get(leader.name())?.is_healthy();
-    (is_authority && look.cluster.non_members != history.non_members).then_some(&look.cluster.non_members)
+        report.status.cluster_id == history.cluster_id && observation.nodes.get(leader.name())?.is_healthy();
+    (is_authority && observation.cluster.non_members != history.non_members)
+        .then_some(&observation.cluster.non_members)
 }

@@ -51,8 +51,8 @@ impl Detection {
         at: Timestamp,
     ) -> (ClusterView, Vec<Finding>, Vec<Finding>) {
         self.round += 1;
-        let snapshot = ClusterView::join(answers, &self.memory, self.round, at);
-        let mut findings = detect_all(&snapshot, &self.window, &self.limits);
+        let view = ClusterView::join(answers, &self.memory, self.round, at);
+        let mut findings = detect_all(&view, &self.window, &self.limits);
         findings.retain(|finding| finding.severity > Severity::Info && finding.cause != Cause::ClientPath);
         let notices = findings.iter().filter(|finding| NOTICES.contains(&finding.cause)).cloned().collect();
         findings.retain(|finding| !is_unplanned(finding.cause));
@@ -60,8 +60,8 @@ impl Detection {
             finding.nodes.sort();
             finding.nodes.dedup();
         }
-        self.memory.learn(&snapshot);
-        self.window.push(&snapshot);
-        (snapshot, findings, notices)
+        self.memory.learn(&view);
+        self.window.push(&view);
+        (view, findings, notices)
     }
 }

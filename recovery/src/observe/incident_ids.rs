@@ -23,12 +23,12 @@ impl IncidentIds {
     pub fn assign(
         &mut self,
         plans: &mut [PlanView],
-        look: &Observation,
+        observation: &Observation,
         is_open: impl Fn(&String) -> bool,
     ) -> bool {
         let before = std::mem::take(&mut self.0);
         for at in 0..plans.len() {
-            let id = choose(&plans[at], plans, &before, look);
+            let id = choose(&plans[at], plans, &before, observation);
             self.0.insert(plans[at].id.clone(), id.clone());
             plans[at].incident = id;
         }
@@ -48,12 +48,12 @@ fn choose(
     plan: &PlanView,
     plans: &[PlanView],
     before: &BTreeMap<String, String>,
-    look: &Observation,
+    observation: &Observation,
 ) -> String {
     let is_same = |cause: &str, nodes: &[String]| {
         plan.cause.is_some_and(|own| incident_id::is_same(own, &plan.nodes, cause, nodes))
     };
-    let of_monitor = look.monitor.iter().flat_map(|verdict| &verdict.incidents);
+    let of_monitor = observation.monitor.iter().flat_map(|verdict| &verdict.incidents);
     let of_monitor = of_monitor.filter(|seen| is_same(&seen.cause, &seen.nodes));
     let siblings =
         plans.iter().filter(|other| other.cause.is_some_and(|c| is_same(c.as_str(), &other.nodes)));
@@ -61,11 +61,11 @@ fn choose(
         .flat_map(|other| [Some(&other.incident).filter(|id| !id.is_empty()), before.get(&other.id)])
         .chain([
             before.get(&plan.id),
-            plan.cause.and_then(|cause| look.cluster.daemons_id(cause, &plan.nodes)),
+            plan.cause.and_then(|cause| observation.cluster.daemons_id(cause, &plan.nodes)),
         ]);
     let known = incident_id::oldest(of_monitor.filter_map(|seen| seen.id.as_ref()))
         .or_else(|| incident_id::oldest(of_daemons.flatten()));
     known.cloned().unwrap_or_else(|| {
-        incident_id::new(plan.kind, &plan.nodes, look.at_ms.saturating_sub(plan.age_ms).cast_signed())
+        incident_id::new(plan.kind, &plan.nodes, observation.at_ms.saturating_sub(plan.age_ms).cast_signed())
     })
 }

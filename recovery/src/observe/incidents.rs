@@ -80,10 +80,10 @@ impl Incident {
 }
 
 /// The findings of a look with what the hosts show, and the hosts' proofs by finding.
-fn findings_of(look: &Observation, history: &IncidentHistory) -> (Vec<Finding>, Proofs) {
+fn findings_of(observation: &Observation, history: &IncidentHistory) -> (Vec<Finding>, Proofs) {
     let (mut findings, mut proofs) = (Vec::new(), BTreeMap::new());
-    for (id, view) in &look.nodes {
-        if let Some((mut finding, proof)) = on_host(id, view, look) {
+    for (id, view) in &observation.nodes {
+        if let Some((mut finding, proof)) = on_host(id, view, observation) {
             if let Some(error) = history
                 .fault(&fault_key(finding.kind, &finding.nodes))
                 .start_error()
@@ -96,41 +96,43 @@ fn findings_of(look: &Observation, history: &IncidentHistory) -> (Vec<Finding>, 
             findings.push(finding);
         }
     }
-    findings.extend(look.findings.iter().filter(|finding| finding.kind != FaultKind::ProcessCrash).cloned());
+    findings.extend(
+        observation.findings.iter().filter(|finding| finding.kind != FaultKind::ProcessCrash).cloned(),
+    );
     findings.retain(|finding| {
-        finding.nodes.is_empty() || !finding.nodes.iter().all(|node| is_removed(node, look, history))
+        finding.nodes.is_empty() || !finding.nodes.iter().all(|node| is_removed(node, observation, history))
     });
     (findings, proofs)
 }
 
 /// The verdict that operators are sent: the monitor's while that asks for one, and else the daemon's own.
-pub fn verdict_of(look: &Observation, history: &IncidentHistory, plans: &[PlanView]) -> Verdict {
+pub fn verdict_of(observation: &Observation, history: &IncidentHistory, plans: &[PlanView]) -> Verdict {
     let asks =
         |verdict: &&Verdict| verdict.service.state != ServiceState::Unknown && verdict.needs_operator();
-    if let Some(verdict) = look.monitor.as_ref().filter(asks) {
+    if let Some(verdict) = observation.monitor.as_ref().filter(asks) {
         return verdict.clone();
     }
-    let findings = findings_of(look, history).0.into_iter().chain(look.notices.iter().cloned());
-    let mut incidents = diagnose_for_people(&look.cluster, findings.collect());
+    let findings = findings_of(observation, history).0.into_iter().chain(observation.notices.iter().cloned());
+    let mut incidents = diagnose_for_people(&observation.cluster, findings.collect());
     for incident in &mut incidents {
         let finding = &incident.finding;
         let is_own = |plan: &&PlanView| plan.kind == finding.kind && overlap(&plan.nodes, &finding.nodes);
         incident.needs_operator |= plans.iter().filter(is_own).any(|plan| plan.needs_operator);
     }
-    Verdict::new(&look.cluster, &incidents, |_| None)
+    Verdict::new(&observation.cluster, &incidents, |_| None)
 }
 
 /// The incidents of a look. Of several of one kind on the same nodes, the gravest is handled first.
-pub fn incidents_of(look: &Observation, history: &IncidentHistory) -> Vec<Incident> {
-    let (findings, mut proofs) = findings_of(look, history);
-    let incidents = diagnose(&look.cluster, findings).into_iter().map(|incident| {
+pub fn incidents_of(observation: &Observation, history: &IncidentHistory) -> Vec<Incident> {
+    let (findings, mut proofs) = findings_of(observation, history);
+    let incidents = diagnose(&observation.cluster, findings).into_iter().map(|incident| {
         let proof = proofs.remove(&incident.finding.key()).unwrap_or(Proof::Finding);
         let Finding { kind, cause, nodes, mut evidence, .. } = incident.finding;
         evidence.dedup();
         evidence.extend(incident.symptoms.iter().map(|symptom| format!("as a result: {symptom}")));
         evidence.truncate(MAX_EVIDENCE);
         let mut instruction = incident.instruction;
-        let mut spared = look.nodes.iter().filter(|(id, _)| !nodes.contains(id));
+        let mut spared = observation.nodes.iter().filter(|(id, _)| !nodes.contains(id));
         if let (Some((own, view)), None) = (spared.next(), spared.next())
             && cause.place() == Place::Network
             && view.startable
@@ -145,10 +147,12 @@ pub fn incidents_of(look: &Observation, history: &IncidentHistory) -> Vec<Incide
 }
 
 /// Why a node is silent, as far as its host can tell.
-fn on_host(id: &str, view: &NodeView, look: &Observation) -> Option<(Finding, Proof)> {
+fn on_host(id: &str, view: &NodeView, observation: &Observation) -> Option<(Finding, Proof)> {
     let failure = view.report.as_ref().err()?;
-    let named =
-        look.findings.iter().find(|finding| finding.kind == FaultKind::ProcessCrash && finding.names(id));
+    let named = observation
+        .findings
+        .iter()
+        .find(|finding| finding.kind == FaultKind::ProcessCrash && finding.names(id));
     let looks_dead = *failure == ScrapeFailure::Refused || named.is_some();
     let (cause, proof, mut evidence) = match &view.process {
         ProcessState::Dead { proof } => (Cause::Crashed, Proof::Dead, proof.clone()),
@@ -170,7 +174,7 @@ fn on_host(id: &str, view: &NodeView, look: &Observation) -> Option<(Finding, Pr
         ),
         // Only from its host is it certain that nothing on the way swallows the requests.
         ProcessState::Running { .. }
-            if look.cluster.node(id).is_some_and(|n| n.is_heard && n.answers_nothing()) =>
+            if observation.cluster.node(id).is_some_and(|n| n.is_heard && n.answers_nothing()) =>
         {
             (
                 Cause::Hung,
@@ -193,14 +197,15 @@ fn on_host(id: &str, view: &NodeView, look: &Observation) -> Option<(Finding, Pr
     };
     evidence.push(format!("asked for its report: {failure}"));
     evidence.extend(named.into_iter().flat_map(|finding| finding.evidence.clone()));
-    Some((Finding::first_seen(cause, vec![id.to_owned()], evidence, look.cluster.at), proof))
+    Some((Finding::first_seen(cause, vec![id.to_owned()], evidence, observation.cluster.at), proof))
 }
 
 /// A node may have joined again while this daemon saw no leader. Then those that have applied most list it.
-fn is_removed(node: &String, look: &Observation, history: &IncidentHistory) -> bool {
-    let furthest = look.reports().map(|(_, report)| &report.status).max_by_key(|status| status.applied_index);
+fn is_removed(node: &String, observation: &Observation, history: &IncidentHistory) -> bool {
+    let furthest =
+        observation.reports().map(|(_, report)| &report.status).max_by_key(|status| status.applied_index);
     history.non_members.contains(node)
-        && look.report_of(node).is_none_or(|report| report.status.role == api::cluster::Role::Removed)
-        && !look.cluster.is_voter(node)
+        && observation.report_of(node).is_none_or(|report| report.status.role == api::cluster::Role::Removed)
+        && !observation.cluster.is_voter(node)
         && furthest.is_none_or(|status| !status.learners.contains(node))
 }

@@ -90,12 +90,12 @@ impl Observer {
         self.scraper.wait_for(if known_silent { MIN_ANSWER } else { self.answer_limit });
         let ask_monitor = async { self.monitor.as_ref()?.ask().await };
         let (reports, answer) = tokio::join!(self.scraper.round(), ask_monitor);
-        let (mut snapshot, findings, notices) = self.detection.see(&reports, clock.now());
-        snapshot.secure = self.secure;
+        let (mut view, findings, notices) = self.detection.see(&reports, clock.now());
+        view.secure = self.secure;
         let mut nodes = BTreeMap::new();
         for answer in reports {
             let Some(id) = self.detection.node_at(&answer.address) else { continue };
-            let goodbye = snapshot.nodes.iter().find(|n| n.address == answer.address);
+            let goodbye = view.nodes.iter().find(|n| n.address == answer.address);
             let goodbye = goodbye.and_then(|node| node.stopped_at);
             let process = match &answer.outcome {
                 Ok(report) => {
@@ -116,8 +116,8 @@ impl Observer {
             nodes.insert(id.clone(), NodeView { report, process, startable });
         }
         let monitor =
-            answer.and_then(|answer| answer.verdict_on(&snapshot.cluster_ids, self.scraper.nodes()).ok());
-        Observation { at_ms: clock.now_ms(), nodes, findings, notices, cluster: snapshot.into(), monitor }
+            answer.and_then(|answer| answer.verdict_on(&view.cluster_ids, self.scraper.nodes()).ok());
+        Observation { at_ms: clock.now_ms(), nodes, findings, notices, cluster: view.into(), monitor }
     }
 
     /// When the daemon's token expires.

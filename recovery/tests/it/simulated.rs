@@ -66,7 +66,7 @@ impl Daemon {
 
     pub fn sees(&mut self, look: &Observation) -> Decision {
         let round = Round {
-            look,
+            observation: look,
             policy: &self.policy,
             history: &self.history,
             at: Timestamp::from_millisecond(look.at_ms as i64).unwrap(),

@@ -30,10 +30,10 @@ pub(in crate::pages) fn run(number: u64, tests: u32) -> RunRecord {
 }
 
 fn seen_at(seconds: f64) -> PageModel {
-    let mut seen = seen();
-    let snapshot = Arc::make_mut(&mut seen.snapshot);
-    (snapshot.at, snapshot.known_at) = (at(seconds), at(seconds));
-    seen
+    let mut model = seen();
+    let view = Arc::make_mut(&mut model.view);
+    (view.at, view.known_at) = (at(seconds), at(seconds));
+    model
 }
 
 fn test(name: &str, outcome: &str, message: &str) -> RunTest {
@@ -49,8 +49,8 @@ fn tests_page(tests: Vec<RunTest>) -> ClusterLookup<RunTestPage> {
     answered(RunTestPage { tests, total, next: None })
 }
 
-fn page_of(seen: &PageModel, run: &RunRecord, tests: Vec<RunTest>) -> web::runs::RunPage {
-    run::run_page(seen, run, None, &ListQuery::default(), &Answer::Tests(tests_page(tests)))
+fn page_of(model: &PageModel, run: &RunRecord, tests: Vec<RunTest>) -> web::runs::RunPage {
+    run::run_page(model, run, None, &ListQuery::default(), &Answer::Tests(tests_page(tests)))
 }
 
 #[test]
@@ -96,14 +96,14 @@ fn one_failed_test_of_many_thousand_is_seen() {
 #[test]
 fn in_maintenance_a_run_is_paused_and_has_no_end() {
     let mut scene = Scene::new(3);
-    let (snapshot, _) = scene.rounds(2, |a| {
+    let (view, _) = scene.rounds(2, |a| {
         (1..=3).for_each(|n| a.report(n).status.maintenance.enabled = true);
     });
     let mut run = run(418, 300);
     run.outcomes.passed = 83;
-    let text = paused(&snapshot, &[&run]);
+    let text = paused(&view, &[&run]);
     assert!(text.ends_with(": maintenance is on. 217 tests wait, none is lost."), "{text}");
-    let seen = PageModel { snapshot: Arc::new(snapshot), ..seen() };
+    let seen = PageModel { view: Arc::new(view), ..seen() };
     assert!(row(&seen, &run, &[]).left.is_empty());
 }
 
@@ -111,18 +111,18 @@ fn in_maintenance_a_run_is_paused_and_has_no_end() {
 fn without_a_majority_a_run_is_paused_and_nothing_is_lost() {
     let mut scene = Scene::new(3);
     scene.calm(2);
-    let (snapshot, _) = scene.rounds(4, |a| {
+    let (view, _) = scene.rounds(4, |a| {
         a.kill(1).kill(2);
     });
     let mut run = run(418, 300);
     run.outcomes.passed = 83;
-    let text = paused(&snapshot, &[&run]);
+    let text = paused(&view, &[&run]);
     assert_eq!(text, "Paused since 14:13:22: no majority. 217 tests wait, none is lost.");
-    let seen = PageModel { snapshot: Arc::new(snapshot), ..seen() };
+    let seen = PageModel { view: Arc::new(view), ..seen() };
     let html = page_of(&seen, &run, vec![]).render().unwrap();
     assert!(html.contains(&text) && !html.contains(" left</strong>"), "{html}");
     run.state = RunState::Finished;
-    assert_eq!(paused(&seen.snapshot, &[&run]), "");
+    assert_eq!(paused(&seen.view, &[&run]), "");
     assert_eq!(paused(&scene.round(|_| {}).0, &[&run]), "");
 }
 

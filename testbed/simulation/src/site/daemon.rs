@@ -410,7 +410,7 @@ impl World {
         let lease = mind.lease.lease(now * STEP_MS);
         let forever = omission == Omission::Freshness;
         let round = Round {
-            look,
+            observation: look,
             policy: &mind.policy,
             history: &mind.history,
             at,
