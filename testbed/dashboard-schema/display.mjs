@@ -34,7 +34,7 @@ async function open(address) {
   const url = new URL(address, "http://localhost");
   const board = boards.find(({ uid }) => url.pathname === `/d/${uid}`);
   if (!board) throw new Error(`there is no dashboard at ${address}`);
-  const prometheus = new Prometheus(flags.prometheus, timeRange(board, url));
+  const prometheus = await new Prometheus(flags.prometheus, timeRange(board, url)).connect();
   const variables = await Variables.load(board, url, prometheus);
   const ask = (target) => prometheus.frames(target, variables.inQuery);
   const shown = [];

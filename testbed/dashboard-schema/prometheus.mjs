@@ -1,8 +1,6 @@
 // Asks Prometheus as Grafana's data source does, and turns the answers into data frames.
 import { grafana } from "./grafana.mjs";
 
-/** The data source's `timeInterval`, as in dashboards/provisioning. */
-const SCRAPE_SECONDS = 5;
 /** About the width of a panel in pixels, which Grafana takes as the number of points. */
 const POINTS = 800;
 
@@ -11,6 +9,14 @@ export class Prometheus {
   constructor(address, range) {
     this.address = address;
     this.range = range;
+  }
+
+  /** Sets the data source's `timeInterval` to the scrape interval, as its owner should. */
+  async connect() {
+    const { activeTargets } = await this.#get("targets", { state: "active" });
+    const intervals = activeTargets.map(({ scrapeInterval }) => grafana.rangeUtil.intervalToSeconds(scrapeInterval));
+    this.scrapeSeconds = Math.max(1, ...intervals);
+    return this;
   }
 
   async #get(path, parameters) {
@@ -29,10 +35,10 @@ export class Prometheus {
   /** The frames of one query of a panel. `interpolate` replaces the dashboard's variables. */
   async frames(target, interpolate) {
     const { from, to } = this.range;
-    const least = target.interval ? grafana.rangeUtil.intervalToSeconds(target.interval) : SCRAPE_SECONDS;
+    const least = target.interval ? grafana.rangeUtil.intervalToSeconds(target.interval) : this.scrapeSeconds;
     const step = Math.max(least, grafana.rangeUtil.roundInterval(((to - from) * 1000) / POINTS) / 1000);
     const query = interpolate(target.expr)
-      .replaceAll("$__rate_interval", `${Math.max(4 * SCRAPE_SECONDS, step + SCRAPE_SECONDS)}s`)
+      .replaceAll("$__rate_interval", `${Math.max(4 * this.scrapeSeconds, step + this.scrapeSeconds)}s`)
       .replaceAll("$__range", `${Math.round(to - from)}s`);
     const aligned = (seconds) => Math.floor(seconds / step) * step;
     const { result } = target.instant

@@ -227,7 +227,14 @@ async fn links_lead_on(cluster: &ObservedCluster, panels: &[Panel]) {
     assert!(page.ends_with(&format!("/incidents/{id}")), "{page}");
     wait::answers(&cluster.http, page).await.unwrap();
     let is_marked = |cell: &grafana::Cell| cell.name == format!("Incident {id}") && cell.text.contains(page);
-    assert!(panel("Incidents").cells().any(is_marked), "{:?}", panel("Incidents"));
+    // An annotation's query has a step of 10 s, so its mark follows the table's row.
+    wait::until("the incident to be marked on the charts", LIMIT, || async {
+        let panels = open(cluster, &["/d/holdfast-tasks".to_owned()]);
+        let marks = panels.iter().find(|panel| panel.title == "Incidents").unwrap();
+        if marks.cells().any(is_marked) { Ok(()) } else { Err(format!("{marks:?}")) }
+    })
+    .await
+    .unwrap();
 
     let trace = reqwest::Url::parse(&format!("http://grafana{}", column("Trace").unwrap().links[0])).unwrap();
     let (_, panes) = trace.query_pairs().find(|(name, _)| name == "panes").unwrap();
