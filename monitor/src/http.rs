@@ -123,7 +123,12 @@ async fn incidents(State(shared): State<Arc<Shared>>) -> Response {
     let ClusterView { round, at, service, cluster_ids, nodes, .. } = model.view.as_ref();
     let with_id = |incident: &monitor_observe::Incident| {
         let mut fields = serde_json::json!(incident);
-        fields["id"] = model.record_of(&incident.finding).map(|record| record.id.as_str()).into();
+        let record = model.record_of(&incident.finding);
+        fields["id"] = record.map(|record| record.id.as_str()).into();
+        if let Some(record) = record {
+            // The record also knows of the time before this monitor started.
+            fields["since"] = serde_json::json!(record.started_at.min(incident.finding.since));
+        }
         fields
     };
     let incidents: Vec<_> = model.incidents.iter().map(with_id).collect();

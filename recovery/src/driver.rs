@@ -6,9 +6,9 @@
 
 use crate::act::Actuators;
 use crate::act::admin::Authority;
-use crate::act::alert_changes;
 use crate::act::executor::Executor;
 use crate::act::lease::LeaseKeeper;
+use crate::act::{alert_changes, sender};
 use crate::audit::Audit;
 use crate::audit::record::{DAEMON, Phase, Record};
 use crate::config::LoadedConfig;
@@ -348,8 +348,7 @@ impl Driver {
             );
         }
         self.shared.published.read().add_retry_commands(&mut decision.plans);
-        let is_open = |id: &String| self.audit.history().open.contains_key(id);
-        let has_new_id = self.incident_ids.assign(&mut decision.plans, &observation, is_open);
+        let has_new_id = self.assign_incident_ids(&mut decision, &observation);
         let halted = self.write_all(&decision.records).and(adopted).err().map(|e| e.to_string());
         if let Some(why) = &halted {
             tracing::error!(error = %why, "the audit can't be written: nothing is repaired");
@@ -373,6 +372,17 @@ impl Driver {
         decision
     }
 
+    /// Returns whether any id is new. If the audit has an incident under another id, it gets a record with the new one.
+    fn assign_incident_ids(&mut self, decision: &mut Decision, observation: &Observation) -> bool {
+        let is_open = |id: &String| self.audit.history().open.contains_key(id);
+        let changed = self.incident_ids.assign(&mut decision.plans, observation, is_open);
+        for plan in decision.plans.iter().filter(|plan| changed.contains(&plan.id) && is_open(&plan.id)) {
+            let detail = format!("the incident's id is {} from now on", plan.incident);
+            decision.records.insert(0, self.record(&plan.id, Phase::Config, detail));
+        }
+        !changed.is_empty()
+    }
+
     /// Publishes what a round saw and decided. `halted` is why the audit can't be written.
     fn publish(
         &self,
@@ -388,6 +398,9 @@ impl Driver {
         let why = halted.as_deref().zip(self.halted_since_ms);
         let mut alerts = alert_changes::alerts(history, &decision.plans, is_serving, why);
         alerts.iter_mut().for_each(|alert| alert.incident = self.incident_ids.of(&alert.id));
+        if observation.reports().next().is_none() {
+            sender::keep_to_own_host(&mut alerts, &self.actuators.guarded());
+        }
         alerts.extend(alert_changes::notices(&verdict, published.alerts.iter().flatten(), observation.at_ms));
         (published.alerts, published.verdict, published.halted) = (Some(alerts), Some(verdict), halted);
         published.show_plans(&decision.plans, observation.at_ms);

@@ -306,6 +306,7 @@ async fn health(State(api): State<Api>) -> Response {
         nodes_startable: published.nodes_startable,
         last_round_at: published.last_round_at,
         service: published.service.clone(),
+        next_step: published.verdict.as_ref().and_then(|verdict| verdict.next_step.clone()),
         cluster_id: published.cluster_id.clone(),
         non_members: published.non_members.clone(),
         unwatched: published.unwatched.iter().cloned().collect(),

@@ -141,6 +141,13 @@ pub fn with_its_addresses(command: clap::Command) -> clap::Command {
     with_defaults(command, &defaults.map(|(variable, value)| (variable, &*value.leak())))
 }
 
+/// The token file of the local stack whose recovery daemon listens at `address`, if it has one.
+pub fn recovery_token_file(address: &str) -> Option<PathBuf> {
+    let listens = |record: &Record| address == format!("127.0.0.1:{}", record.layout.recovery_port());
+    let Record { layout, .. } = registry::all_running().find(listens)?;
+    Some(stack::observability::token_file(&layout)).filter(|file| file.is_file())
+}
+
 /// Sets the defaults of the options that read these variables.
 fn with_defaults(command: clap::Command, defaults: &[(&str, &'static str)]) -> clap::Command {
     command.mut_subcommands(|below| with_defaults(below, defaults)).mut_args(|arg| {

@@ -199,7 +199,8 @@ impl DaemonArgs {
             .strip_prefix("http://")
             .ok_or_else(|| usage("the daemon serves plain HTTP; give host:port".into()))?;
         let silent = |why: String| CliError::CouldNotTell(format!("the recovery daemon at {address}: {why}"));
-        let access = Access::from_flags(self.token_file.as_deref(), None);
+        let token_file = self.token_file.clone().or_else(|| crate::local_stack::recovery_token_file(address));
+        let access = Access::from_flags(token_file.as_deref(), None);
         let access = access.map_err(|e| CliError::Usage(format!("--token-file: {e}")))?;
         let http = client::http::marked().timeout(ANSWER_LIMIT).build();
         let http = http.map_err(|e| silent(program::error_chain(&e)))?;
@@ -259,7 +260,10 @@ fn say(health: &DaemonHealth, verdict: Option<&SourcedVerdict>, plans: &[Plan], 
     match verdict {
         Some(found) => found.lines().into_iter().for_each(line),
         None if health.service.headline.is_empty() => {}
-        None => line(health.service.headline.clone()),
+        None => {
+            line(health.service.headline.clone());
+            health.next_step.iter().for_each(|step| line(format!("Next step: {step}")));
+        }
     }
     for node in &health.non_members {
         line(format!("{node} is not a member any more; take it out of `nodes`"));

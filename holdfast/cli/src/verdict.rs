@@ -123,6 +123,7 @@ impl SourcedVerdict {
             lines.push(format!("  {} {}{fact}", incident.severity, incident.summary));
             let repair = incident.repair.as_ref().filter(|_| !incident.needs_operator);
             lines.extend(repair.map(|status| format!("    recovery daemon: {status}")));
+            lines.extend(incident.why_unrepaired().map(|why| format!("    not repaired: {why}")));
         }
         lines.extend(self.next_step());
         lines.extend(self.origin());

@@ -35,11 +35,16 @@ pub fn resolve(data: &Path) -> Result<PathBuf, Error> {
 
 /// The running stack that this user started last.
 pub fn running() -> Option<Record> {
+    all_running().next()
+}
+
+/// This user's running stacks, the newest first.
+pub fn all_running() -> impl Iterator<Item = Record> {
     let links = links_dir().and_then(|folder| folder.read_dir().ok()).into_iter().flatten().flatten();
     let mut links: Vec<_> = links.collect();
     links.sort_by_cached_key(|link| link.metadata().and_then(|link| link.modified()).ok());
-    let folders = links.iter().rev().map(std::fs::DirEntry::path).chain([default_data()]);
-    folders.filter_map(|data| Record::read(&data).ok()?).find(|record| !record.running().is_empty())
+    let folders = links.into_iter().rev().map(|link| link.path()).chain([default_data()]);
+    folders.filter_map(|data| Record::read(&data).ok()?).filter(|record| !record.running().is_empty())
 }
 
 /// The caller has checked that the ports are free, so an existing link is stale.

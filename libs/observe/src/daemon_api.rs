@@ -31,6 +31,8 @@ pub struct DaemonHealth {
     /// What clients experienced then.
     #[serde(default)]
     pub service: ServiceHealth,
+    /// What is most likely to restore service; none if no operator is needed.
+    pub next_step: Option<String>,
     pub cluster_id: Option<String>,
     /// Configured nodes that are not members.
     #[serde(default)]

@@ -1,6 +1,6 @@
 //! PURE. The one verdict that pages and commands show: the headline, the incidents and the next step.
 
-use crate::cause::Cause;
+use crate::cause::{Cause, HAS_STEPS};
 use crate::cluster_view::{ClusterView, ServiceHealth, ServiceState};
 use crate::diagnosis::Incident;
 use crate::finding::{Finding, Severity};
@@ -63,6 +63,14 @@ pub struct IncidentSummary {
     pub instruction: String,
     pub needs_operator: bool,
     pub repair: Option<String>,
+}
+
+impl IncidentSummary {
+    /// Why a recovery daemon does not repair an incident for which it has steps.
+    pub fn why_unrepaired(&self) -> Option<&str> {
+        let has_steps = Cause::parse(&self.cause).is_some_and(|cause| cause.is(HAS_STEPS));
+        self.repair.as_deref().filter(|_| self.needs_operator && has_steps).map(crate::sentences::reason_in)
+    }
 }
 
 impl Verdict {
@@ -132,5 +140,23 @@ pub fn next_step(view: &ClusterView, incidents: &[Incident]) -> Option<String> {
         _ if is_about_starts && !view.advice.is_empty() => Some(view.advice.clone()),
         (Some(incident), _) | (None, Some(incident)) => Some(incident.instruction.clone()),
         (None, None) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_incident_that_waits_for_an_operator_says_why_no_daemon_repairs_it() {
+        let incident = |cause: &str, needs_operator: bool| -> IncidentSummary {
+            let fields = serde_json::json!({"cause": cause, "nodes": [], "severity": "warning", "summary": "",
+                "evidence": [], "instruction": "", "needs_operator": needs_operator,
+                "repair": "automatic repair is paused: disk swap. Start it"});
+            serde_json::from_value(fields).unwrap()
+        };
+        assert_eq!(incident("crashed", true).why_unrepaired(), Some("automatic repair is paused: disk swap"));
+        assert_eq!(incident("crashed", false).why_unrepaired(), None);
+        assert_eq!(incident("clock_offset", true).why_unrepaired(), None);
     }
 }

@@ -1,9 +1,19 @@
-//! PURE. Which of the daemons that hear each other sends an incident to the webhook that they share.
+//! PURE. Which of several daemons sends an alert.
 
 use super::alert_changes::Alert;
 use api::witness::{DaemonState, HeldIncident};
 use monitor_observe::finding::overlap;
 use std::collections::BTreeMap;
+
+/// While no node answers, daemons can't hear each other, and only guess at other hosts. So one that has an incident
+/// on its own host leaves the other hosts to theirs.
+pub fn keep_to_own_host(alerts: &mut [Alert], guards: &[String]) {
+    let is_own = |alert: &Alert| alert.nodes.iter().any(|node| guards.contains(node));
+    if alerts.iter().any(is_own) {
+        let elsewhere = alerts.iter_mut().filter(|alert| !alert.nodes.is_empty() && !is_own(alert));
+        elsewhere.for_each(|alert| alert.asks_since_ms = None);
+    }
+}
 
 /// Whether another daemon sends this alert. A daemon on the host of one of the incident's nodes knows most, so it goes
 /// first; then one that has sent the alert already, and then the one with the lowest id.

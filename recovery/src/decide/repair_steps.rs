@@ -147,7 +147,9 @@ fn crash(node: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
             let at = at.map(|at| at.strftime(" at %Y-%m-%d %H:%M UTC").to_string()).unwrap_or_default();
             blocked(format!("{node} was stopped on purpose{at}; it stays down until you start it"))
         }
-        _ => blocked("no actuator: start it on its host"),
+        _ => blocked(format!(
+            "this daemon can't start {node}, for which it has no actuator: start it on its host"
+        )),
     }
 }
 

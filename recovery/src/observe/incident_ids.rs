@@ -18,25 +18,26 @@ impl IncidentIds {
         )
     }
 
-    /// Gives each plan the id of its incident, and returns whether any id is new. Plans that are not listed keep
+    /// Gives each plan the id of its incident, and returns the plans whose id is new. Plans that are not listed keep
     /// theirs for as long as they are `open`.
     pub fn assign(
         &mut self,
         plans: &mut [PlanView],
         observation: &Observation,
         is_open: impl Fn(&String) -> bool,
-    ) -> bool {
+    ) -> Vec<String> {
         let before = std::mem::take(&mut self.0);
         for at in 0..plans.len() {
             let id = choose(&plans[at], plans, &before, observation);
             self.0.insert(plans[at].id.clone(), id.clone());
             plans[at].incident = id;
         }
-        let is_news = self.0.iter().any(|(plan, id)| before.get(plan) != Some(id));
+        let changed = self.0.iter().filter(|(plan, id)| before.get(*plan) != Some(id));
+        let changed = changed.map(|(plan, _)| plan.clone()).collect();
         for (plan, id) in before.into_iter().filter(|(plan, _)| is_open(plan)) {
             self.0.entry(plan).or_insert(id);
         }
-        is_news
+        changed
     }
 
     pub fn of(&self, plan_id: &str) -> Option<String> {

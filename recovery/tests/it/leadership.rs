@@ -9,7 +9,7 @@ use monitor_observe::Cause;
 use monitor_observe::cluster_view::ServiceState;
 use monitor_observe::report::Probe;
 use recovery::act::alert_changes::Alert;
-use recovery::act::sender::is_left_to_another;
+use recovery::act::sender::{is_left_to_another, keep_to_own_host};
 use recovery::observe::observation::Observation;
 use std::sync::Arc;
 
@@ -132,4 +132,20 @@ fn one_cause_on_two_hosts_is_sent_by_one_of_their_daemons() {
         (1..=3).filter(sends).collect()
     };
     assert_eq!([senders("n2", false), senders("n3", false), senders("n3", true)], [[2], [2], [1]]);
+}
+
+#[test]
+fn while_no_node_answers_a_daemon_speaks_for_its_own_host_if_that_has_an_incident() {
+    let asking = |guards: &[&str]| -> Vec<bool> {
+        let alert = |nodes: &[&str]| -> Alert {
+            let fields = serde_json::json!({"id": "", "kind": "process_crash", "title": "", "nodes": nodes, "why": "",
+                "evidence": [], "can_wait": false, "since_ms": 0, "asks_since_ms": 0});
+            serde_json::from_value(fields).unwrap()
+        };
+        let mut alerts = [alert(&["n1"]), alert(&["n2"]), alert(&[])];
+        keep_to_own_host(&mut alerts, &guards.iter().map(|node| node.to_string()).collect::<Vec<_>>());
+        alerts.iter().map(|alert| alert.asks_since_ms.is_some()).collect()
+    };
+    assert_eq!(asking(&["n1"]), [true, false, true]);
+    assert_eq!([asking(&["n3"]), asking(&[])], [[true; 3]; 2]);
 }

@@ -61,6 +61,17 @@ fn every_link_of_a_local_cluster_opens_and_the_alert_names_its_incident() {
         for part in ["Impact: ", "Cause: Process crash on node-2", "paused", "Next step: "] {
             assert!(description.contains(part), "{description}");
         }
+
+        // The advice in alerts names no token, though this daemon takes no order without one.
+        let state = tempfile::tempdir().unwrap();
+        std::fs::create_dir(state.path().join("holdfast")).unwrap();
+        std::os::unix::fs::symlink(&layout.data, state.path().join("holdfast/stack")).unwrap();
+        let mut resume = std::process::Command::new(
+            testbed::binaries::Binaries::find().unwrap().path("holdfast").unwrap(),
+        );
+        resume.args(["repair", "resume", "--recovery", &format!("127.0.0.1:{}", layout.recovery_port())]);
+        let said = resume.env("XDG_STATE_HOME", state.path()).output().unwrap();
+        assert!(said.status.success(), "{said:?}");
     });
 }
 

@@ -93,7 +93,9 @@ fn of_incident(incident: &IncidentSummary, view: &ClusterView) -> Complaint {
         _ => incident.instruction.clone(),
     };
     let title = cause.map_or(incident.summary.as_str(), |cause| cause.title());
-    let what = format!("{title}: {}", incident.evidence.join("; "));
+    let unrepaired =
+        incident.why_unrepaired().map(|why| format!("; not repaired: {why}")).unwrap_or_default();
+    let what = format!("{title}: {}{unrepaired}", incident.evidence.join("; "));
     Complaint { severity, nodes: incident.nodes.clone(), what, advice }
 }
 

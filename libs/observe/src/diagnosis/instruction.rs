@@ -188,9 +188,7 @@ fn about_the_cluster(finding: &Finding, cluster: &str) -> Option<(String, String
 /// What no command of ours can do.
 fn by_hand(finding: &Finding) -> &'static str {
     match finding.cause {
-        Stopped if finding.severity == Severity::Critical => {
-            "Start NODE: the cluster has no majority without it."
-        }
+        Stopped if finding.severity == Severity::Critical => "Start NODE: the cluster has no majority.",
         DiskFull if finding.evidence.iter().any(|line| sentences::is_quota(line)) => {
             "Raise the disk quota of the user that runs NODE, or delete other files of that user. No restart is needed."
         }

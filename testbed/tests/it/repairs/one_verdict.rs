@@ -23,6 +23,20 @@ fn start_monitor(cluster: &Cluster, address: &str, token_file: &std::path::Path)
     ChildProcess::spawn("monitor", &program, &arguments, &log, Lifetime::WithParent).unwrap()
 }
 
+/// What `holdfast status --json` prints.
+fn status(cluster: &Cluster, monitor: &str) -> String {
+    let mut command = Command::new(Binaries::find().unwrap().path("holdfast").unwrap());
+    command.args([
+        "status",
+        "--json",
+        "--monitor",
+        monitor,
+        "--coordinators",
+        &cluster.addresses().join(","),
+    ]);
+    String::from_utf8(command.output().unwrap().stdout).unwrap()
+}
+
 #[tokio::test]
 async fn an_outage_is_one_message_with_the_monitors_id_which_outlasts_the_monitor() {
     let mut cluster = Cluster::start(3).await.unwrap();
@@ -84,16 +98,9 @@ async fn an_outage_is_one_message_with_the_monitors_id_which_outlasts_the_monito
         let last = records.iter().rfind(|record| record["kind"] == "process_crash").unwrap();
         assert_eq!(last["incident"], id, "{last}");
     }
-    let mut status = Command::new(Binaries::find().unwrap().path("holdfast").unwrap());
-    status.args([
-        "status",
-        "--json",
-        "--monitor",
-        &address,
-        "--coordinators",
-        &cluster.addresses().join(","),
-    ]);
-    let printed = String::from_utf8(status.output().unwrap().stdout).unwrap();
+    let printed = status(&cluster, &address);
     assert!(printed.contains(&id.to_string()), "{id} in {printed}");
+    let (_, said) = daemons[0].shell(&["status", "--monitor", &address]);
+    assert!(said.contains(&format!("\nNext step: {next_step}\n")), "{said}");
     assert!(messages.try_recv().is_err(), "the other daemon sent a message too");
 }
