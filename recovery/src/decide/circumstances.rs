@@ -179,8 +179,19 @@ impl Tracker {
         let in_the_way = |(node, repair): &(&String, &Repair)| {
             *node == plan.patient() || (alone && repair.is_exclusive() && !is_over(repair))
         };
-        self.under_way.iter().find(in_the_way).map(|(_, repair)| repair.step.to_string())
+        let own = self.under_way.iter().find(in_the_way).map(|(_, repair)| repair.step.to_string());
+        own.or_else(|| replacing_data(observation, plan.patient()).filter(|_| alone && !is_urgent))
     }
+}
+
+/// Another node that is replacing its data, on the order of an operator or of a daemon that held the lease before.
+fn replacing_data(observation: &Observation, patient: &str) -> Option<String> {
+    let replaces =
+        |kind: &str| [Action::Rejoin, Action::ForceSync].iter().any(|action| action.as_str() == kind);
+    observation.reports().filter(|(node, _)| *node != patient).find_map(|(node, report)| {
+        let operation = report.operations.operations.iter().find(|operation| replaces(&operation.kind))?;
+        Some(format!("{} of {node}", operation.kind))
+    })
 }
 
 /// Something else that is wrong, and leaves open who is right.

@@ -267,6 +267,9 @@ fn hung(node: &str, input: &PlanInput<'_>) -> Remedy {
     Remedy::repair(vec![Step { restart, ..Step::new(Action::RestartProcess, node) }])
 }
 
+/// How often leadership moves for one shortage: it may land on another node that has the same.
+const MAX_STEP_DOWNS: usize = 2;
+
 /// Leadership moves first, because that ends the outage. A new process begins with few descriptors and little
 /// memory, on a disk that is as full as before.
 fn exhaustion(node: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
@@ -279,7 +282,9 @@ fn exhaustion(node: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy 
         return Remedy::contain(steps);
     }
     let leader = observation.leader().filter(|leader| incident.nodes.iter().any(|node| node == leader));
-    steps.extend(leader.filter(|_| others_have_room).map(|leader| Step::new(Action::StepDown, leader)));
+    let moves = input.taken.iter().filter(|past| past.step.action == Action::StepDown).count();
+    let may_move = others_have_room && moves < MAX_STEP_DOWNS;
+    steps.extend(leader.filter(|_| may_move).map(|leader| Step::new(Action::StepDown, leader)));
     if incident.cause == Connections {
         // At its limit a node takes admin calls only, which a transfer is not.
         steps.extend(

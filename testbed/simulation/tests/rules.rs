@@ -45,6 +45,8 @@ fn rare_combinations_of_faults_break_no_rule() {
     for (seed, what) in [
         (1021, "a slow link explains the offset of a clock that is really off"),
         (3221, "the spare freezes before it hears that it is a member"),
+        (4815, "leadership passes from one full disk to the next"),
+        (4993, "an earlier daemon's order to rejoin arrives late, and another log is damaged"),
     ] {
         assert!(attend_seeds(seed..seed + 1, false).2.is_empty(), "seed {seed}: {what}");
     }

@@ -259,7 +259,11 @@ impl World {
             let most = deed.daemon.rules.max_attempts;
             return (failures >= most).then(|| format!("{failures} starts in a row failed"));
         }
-        let for_this = taken().filter(|taken| taken.fault == deed.fault).count();
+        // One incident may be the full disks of several nodes, and each has its own to clean up.
+        let is_same_step =
+            |patient: usize| deed.action != Action::CleanUpResources || patient == deed.patient;
+        let for_this =
+            taken().filter(|taken| taken.fault == deed.fault && is_same_step(taken.patient)).count();
         let lately = |at: u64| self.now - at < BUDGET_STEPS;
         let alike = taken()
             .filter(|taken| taken.patient == deed.patient && taken.kind == deed.kind && lately(taken.at));
