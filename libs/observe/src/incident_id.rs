@@ -3,7 +3,7 @@
 //! The first observer of an incident makes its id, and the others adopt it: daemons tell their ids to the nodes, and
 //! ask the monitor for its own. Of ids that were made at the same time, the monitor's wins, and else the oldest.
 
-use crate::cause::{Cause, SHOWN_JOINED};
+use crate::cause::{Cause, Place, SHOWN_JOINED};
 use crate::cluster_view::ClusterView;
 use crate::finding::FaultKind::{self, Deadlock, NetworkPartition, ProcessCrash};
 use crate::finding::overlap;
@@ -24,7 +24,9 @@ pub fn oldest<'a>(ids: impl IntoIterator<Item = &'a String>) -> Option<&'a Strin
 /// Whether two observers mean the same incident. The other one may give a wider reason for a node's silence.
 pub fn is_same(cause: Cause, nodes: &[String], other_cause: &str, other_nodes: &[String]) -> bool {
     let Some(other) = Cause::parse(other_cause) else { return false };
-    let is_silence = |cause: Cause| matches!(cause.kind(), ProcessCrash | Deadlock | NetworkPartition);
+    let is_silence = |cause: Cause| {
+        cause.place() == Place::Network || matches!(cause.kind(), ProcessCrash | Deadlock | NetworkPartition)
+    };
     let is_alike = cause.kind() == other.kind() || (is_silence(cause) && is_silence(other));
     (is_alike && overlap(nodes, other_nodes)) || (cause == other && cause.is(SHOWN_JOINED))
 }
