@@ -95,7 +95,7 @@ async fn an_outage_is_one_message_with_the_monitors_id_which_outlasts_the_monito
     monitor.kill9();
     for daemon in &daemons {
         let records = daemon.audit();
-        let last = records.iter().rfind(|record| record["kind"] == "process_crash").unwrap();
+        let last = records.iter().rfind(|record| record["incident"].is_string()).unwrap();
         assert_eq!(last["incident"], id, "{last}");
     }
     let printed = status(&cluster, &address);
