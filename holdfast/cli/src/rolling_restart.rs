@@ -112,7 +112,7 @@ impl RollingRestartCommand {
             let members = of_leader(client).await.map_err(|e| e.to_string())?;
             let seen = members.members.into_iter().find(|m| m.node_id == node.node_id);
             match seen.and_then(|m| m.lag_entries) {
-                Some(lag) if lag <= coordinator_core::members::checks::CAUGHT_UP_ENTRIES => Ok(()),
+                Some(lag) if lag <= api::cluster::CAUGHT_UP_ENTRIES => Ok(()),
                 Some(lag) => Err(format!("{lag} entries behind")),
                 None => Err("the end of its log is unknown to the leader".into()),
             }

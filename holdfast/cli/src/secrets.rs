@@ -2,13 +2,12 @@
 
 use super::{CliError, print};
 use api::access::Role;
-use coordinator_config::access::settings::secret_file;
-use coordinator_config::access::token::{self, Tokens};
-use coordinator_config::access::{Caller, login};
+use node_config::access::{jwt_secret, secret_file};
 use serde_json::json;
 use std::io::{IsTerminal, Read, Write};
 use std::path::PathBuf;
 use std::time::Duration;
+use tokens::{Caller, Tokens};
 
 /// The largest input that is read for a password.
 const MAX_INPUT_BYTES: u64 = 64 * 1024;
@@ -20,7 +19,7 @@ pub struct HashPasswordCommand {}
 impl HashPasswordCommand {
     pub fn run(self) -> Result<u8, CliError> {
         let password = read_password()?;
-        let hash = login::hash(&password).map_err(CliError::Usage)?;
+        let hash = listener::passwords::hash(&password).map_err(CliError::Usage)?;
         print::out(&hash);
         Ok(0)
     }
@@ -116,7 +115,7 @@ impl TokenCommand {
         let caller = Caller { subject, role: self.role, worker_id: self.worker_id };
         let life = Duration::from_secs(self.days * 24 * 3600);
         let (token, until_s) = tokens
-            .issue(&caller, life, token::now_s(), ulid::Ulid::generate().to_string())
+            .issue(&caller, life, tokens::now_s(), ulid::Ulid::generate().to_string())
             .map_err(|e| CliError::Usage(e.to_string()))?;
         if self.json {
             let expires_at = jiff::Timestamp::from_second(until_s.cast_signed()).ok();
@@ -136,9 +135,8 @@ impl TokenCommand {
             return secret_file("jwt_secret_file", path).map_err(|e| usage(e.to_string()));
         }
         let path = self.config.as_deref();
-        let environment = coordinator_config::environment::of_this_process();
-        let (config, _) =
-            coordinator_config::Config::load(path, &environment).map_err(|e| usage(e.to_string()))?;
-        coordinator_config::access::settings::jwt_secret(&config).map_err(|e| usage(e.to_string()))
+        let environment = node_config::environment::of_this_process();
+        let (config, _) = node_config::Config::load(path, &environment).map_err(|e| usage(e.to_string()))?;
+        jwt_secret(&config).map_err(|e| usage(e.to_string()))
     }
 }

@@ -16,79 +16,21 @@
 //!   verified again by the leader.
 //! - If no login is required, everything is allowed, and start-up says so.
 
-mod hs256;
 pub mod login;
 pub mod outbound;
 pub mod peers;
-pub mod settings;
 pub mod tls;
-pub mod token;
+
+pub use node_config::access::{self as settings, AccessError};
+pub use tokens::{self as token, Caller};
 
 use crate::Config;
-use api::access::Role;
 use login::Logins;
 use outbound::Outbound;
 use peers::PeerSecret;
 use std::sync::Arc;
 use tls::Tls;
 use token::Tokens;
-
-/// Who a request comes from.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Caller {
-    /// The user, the token's subject, or the peer.
-    pub subject: String,
-    /// What it may do.
-    pub role: Role,
-    /// The one worker it may be; none if it may be any.
-    pub worker_id: Option<String>,
-}
-
-impl Caller {
-    /// Any caller, on a node that requires no login.
-    pub fn anybody() -> Caller {
-        Caller { subject: "anybody".into(), role: Role::Admin, worker_id: None }
-    }
-
-    /// Another node.
-    pub fn peer() -> Caller {
-        Caller { subject: "a peer".into(), role: Role::Node, worker_id: None }
-    }
-
-    /// May it speak for that worker?
-    pub fn may_be(&self, worker_id: &str) -> bool {
-        self.worker_id.as_deref().is_none_or(|own| own == worker_id)
-    }
-}
-
-/// Why access can't be set up.
-#[derive(Debug, thiserror::Error)]
-pub enum AccessError {
-    /// A secret can't be read.
-    #[error("`{key}` {path}: {why}")]
-    Secret {
-        /// The key that names the file.
-        key: &'static str,
-        /// The file.
-        path: std::path::PathBuf,
-        /// What is wrong with it.
-        why: String,
-    },
-    /// The config asks for something that can't be.
-    #[error("`{key}`: {why}")]
-    Setting {
-        /// The key.
-        key: &'static str,
-        /// What is wrong with it.
-        why: String,
-    },
-    /// The client to other nodes can't be made.
-    #[error("can't create the client for other nodes: {0}")]
-    Client(String),
-    /// The system gave no random bytes.
-    #[error("can't get random bytes from the system: {0}")]
-    Random(String),
-}
 
 /// What a node asks of those who speak to it. Cheap to clone.
 #[derive(Clone, Default)]

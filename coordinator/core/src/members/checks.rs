@@ -6,15 +6,13 @@
 //! operator can see what to repair first.
 
 use super::MemberStatus;
-use api::cluster::CanLose;
+use api::cluster::{CAUGHT_UP_ENTRIES, CanLose};
 use api::name;
 
 /// A voter whose log is further behind is not counted on.
 pub const MAX_LAG_ENTRIES: u64 = 1000;
 /// A voter that was silent for longer is not counted on.
 pub const MAX_SILENCE_MS: u64 = 3000;
-/// A learner this near to the leader's log gets its vote.
-pub const CAUGHT_UP_ENTRIES: u64 = 100;
 /// How long the old incarnation of a node must have been silent before a new one may join.
 pub const OLD_VOTER_SILENCE_MS: u64 = 10_000;
 pub const MAX_VOTERS: usize = 7;

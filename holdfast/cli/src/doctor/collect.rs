@@ -2,8 +2,8 @@
 
 use api::cluster::Report;
 use client::Client;
-use coordinator_config::effective::remove_secrets;
 use futures_util::future::join_all;
+use node_config::effective::remove_secrets;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -113,7 +113,7 @@ fn clean(file: &str, document: &mut Value) {
     if file == "raft_log.json" {
         let entries = document["entries"].as_array_mut().into_iter().flatten();
         for command in entries.flat_map(|entry| entry["commands"].as_array_mut().into_iter().flatten()) {
-            command["body"] = Value::from(coordinator_config::effective::REMOVED);
+            command["body"] = Value::from(node_config::effective::REMOVED);
         }
     }
 }

@@ -6,6 +6,9 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// The lag up to which a member counts as caught up: a learner gets its vote, and a rolling restart goes on.
+pub const CAUGHT_UP_ENTRIES: u64 = 100;
+
 /// A node's role. The last five do not serve tasks, but answer status, health, logs and admin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]

@@ -3,7 +3,8 @@
 //! The algorithm is pinned to HS256: what a token's own header asks for is not asked. A clock
 //! that differs from the signer's by [`LEEWAY_SECONDS`] does no harm.
 
-use super::Caller;
+mod hs256;
+
 use api::access::Role;
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
 use serde::{Deserialize, Serialize};
@@ -18,6 +19,34 @@ pub const MAX_LIFE: Duration = Duration::from_secs(10 * 366 * 24 * 3600);
 /// The longest token that is looked at.
 const MAX_TOKEN_BYTES: usize = 4096;
 const ISSUER: &str = "holdfast";
+
+/// Who a request comes from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Caller {
+    /// The user, the token's subject, or the peer.
+    pub subject: String,
+    /// What it may do.
+    pub role: Role,
+    /// The one worker it may be; none if it may be any.
+    pub worker_id: Option<String>,
+}
+
+impl Caller {
+    /// Any caller, on a node that requires no login.
+    pub fn anybody() -> Caller {
+        Caller { subject: "anybody".into(), role: Role::Admin, worker_id: None }
+    }
+
+    /// Another node.
+    pub fn peer() -> Caller {
+        Caller { subject: "a peer".into(), role: Role::Node, worker_id: None }
+    }
+
+    /// May it speak for that worker?
+    pub fn may_be(&self, worker_id: &str) -> bool {
+        self.worker_id.as_deref().is_none_or(|own| own == worker_id)
+    }
+}
 
 /// What a token says.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,7 +85,7 @@ pub struct Tokens {
 impl Tokens {
     /// With a secret.
     pub fn new(secret: &[u8]) -> Tokens {
-        super::hs256::install();
+        hs256::install();
         let mut rules = Validation::new(Algorithm::HS256);
         rules.leeway = LEEWAY_SECONDS;
         rules.set_issuer(&[ISSUER]);

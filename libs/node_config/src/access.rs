@@ -4,7 +4,6 @@
 //! recommended. [`check`] needs no file and belongs to the config's own check; [`Settings::read`] opens the
 //! files and runs when the node starts.
 
-use super::AccessError;
 use crate::findings::Findings;
 use crate::{AuthUser, Config};
 use api::access::Role;
@@ -19,6 +18,35 @@ pub const GOOD_SECRET_BYTES: usize = 32;
 pub const MAX_USERS: usize = 1000;
 /// The guide's placeholder for a secret. It is public.
 const EXAMPLE_SECRET: &str = "your-strong-secret-here";
+
+/// Why access can't be set up.
+#[derive(Debug, thiserror::Error)]
+pub enum AccessError {
+    /// A secret can't be read.
+    #[error("`{key}` {path}: {why}")]
+    Secret {
+        /// The key that names the file.
+        key: &'static str,
+        /// The file.
+        path: std::path::PathBuf,
+        /// What is wrong with it.
+        why: String,
+    },
+    /// The config asks for something that can't be.
+    #[error("`{key}`: {why}")]
+    Setting {
+        /// The key.
+        key: &'static str,
+        /// What is wrong with it.
+        why: String,
+    },
+    /// The client to other nodes can't be made.
+    #[error("can't create the client for other nodes: {0}")]
+    Client(String),
+    /// The system gave no random bytes.
+    #[error("can't get random bytes from the system: {0}")]
+    Random(String),
+}
 
 /// A user, ready for logins.
 #[derive(Debug, Clone)]

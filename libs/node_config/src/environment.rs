@@ -28,7 +28,7 @@ pub fn of_this_process() -> Environment {
 ///
 /// A value that reads as a JSON number, boolean, list or object is taken as that, unless the key's value is text
 /// (a node id of `7` stays text). An empty variable sets nothing.
-pub(super) fn overlay(
+pub fn overlay(
     object: &mut Map<String, Value>,
     environment: &Environment,
     has_file: bool,

@@ -365,7 +365,7 @@ fn logs(config: &Config, found: &mut Findings) {
 }
 
 fn access(config: &Config, found: &mut Findings) {
-    crate::access::settings::check(config, found);
+    crate::access::check(config, found);
 }
 
 fn database(config: &Config, found: &mut Findings) {

@@ -1,0 +1,328 @@
+//! A node's config: the guide's keys with the guide's names and defaults.
+//!
+//! `keys` declares them; every one may also come from the [`environment`]. [`check`]
+//! judges the values and reports every fault at once, [`reload`] what a changed file changes in a
+//! node that runs, [`effective`] shows the whole with its secrets removed.
+
+pub mod access;
+pub mod check;
+mod declare;
+pub mod effective;
+pub mod environment;
+mod findings;
+mod keys;
+mod memory;
+mod peer;
+pub mod reload;
+
+pub use declare::{Key, Reload};
+pub use keys::{Config, KEYS};
+pub use peer::{AuthUser, Peer, join_host_port};
+
+use api::name::is_loopback;
+use environment::Environment;
+use program::config::{ConfigError, misplaced, nearest, read_with_warnings};
+use serde_json::{Map, Value};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+/// How much a remark matters.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Grade {
+    /// It can cost availability or safety.
+    Warning,
+    /// It is only unusual.
+    Note,
+}
+
+/// Something the config's reader should know.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Remark {
+    /// How much it matters.
+    pub grade: Grade,
+    /// The key or variable it is about.
+    pub key: String,
+    /// What it says, to be read after the key's name.
+    pub text: String,
+}
+
+impl std::fmt::Display for Remark {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let grade = match self.grade {
+            Grade::Warning => "warning",
+            Grade::Note => "note",
+        };
+        write!(f, "{grade}: `{}` {}", self.key, self.text)
+    }
+}
+
+/// What came of reading a config.
+#[derive(Debug)]
+pub struct Reading {
+    /// The config, if every key could be read; it may still have faults.
+    pub config: Option<Config>,
+    /// What keeps a node from starting with it.
+    pub faults: Vec<ConfigError>,
+    /// What its reader should know.
+    pub remarks: Vec<Remark>,
+}
+
+impl Config {
+    /// Reads the file, lays the environment over it and checks the whole; everything that is
+    /// found at once. Relative paths are completed with the working directory.
+    pub fn read(path: Option<&Path>, environment: &Environment) -> Reading {
+        let mut reading = Config::read_as_written(path, environment);
+        reading.config.iter_mut().for_each(Config::complete_paths);
+        reading
+    }
+
+    /// Fails if the node would begin empty in the working directory, although its data lies beside the config file.
+    pub fn check_working_directory(
+        path: Option<&Path>,
+        environment: &Environment,
+    ) -> Result<(), ConfigError> {
+        // A pipe can be read only once, and nothing lies beside it.
+        let Some(path) = path.filter(|path| path.is_file()) else { return Ok(()) };
+        let Some(config) = Config::read_as_written(Some(path), environment).config else { return Ok(()) };
+        // Several nodes may share one config, each in its own working directory.
+        let is_own = |folder: &Path| match std::fs::read(folder.join("identity.json")) {
+            Ok(text) => serde_json::from_slice::<Value>(&text)
+                .ok()
+                .is_none_or(|found| found["node_id"] == config.node_id),
+            Err(_) => folder.join("identity.json").exists() || folder.join("raft").exists(),
+        };
+        let is_new = !is_own(&config.data_dir);
+        let of_database = || {
+            let database = config.db_path.as_ref().filter(|_| !is_new)?;
+            misplaced("db_path", database, path, Path::exists)
+        };
+        misplaced("data_dir", &config.data_dir, path, is_own).or_else(of_database).map_or(Ok(()), Err)
+    }
+
+    fn complete_paths(&mut self) {
+        let optional = [
+            &mut self.db_path,
+            &mut self.log_file,
+            &mut self.otlp_headers_file,
+            &mut self.otlp_ca_path,
+            &mut self.jwt_secret_file,
+            &mut self.cert_path,
+            &mut self.key_path,
+            &mut self.ca_path,
+            &mut self.cluster_secret_file,
+        ];
+        let named = optional.into_iter().flatten().filter(|path| path.as_os_str() != "-");
+        for path in named.chain([&mut self.data_dir]) {
+            *path = program::input::full_path(path);
+        }
+    }
+
+    fn read_as_written(path: Option<&Path>, environment: &Environment) -> Reading {
+        let mut warnings = Vec::new();
+        let object = match path.map(|path| read_with_warnings(path, &mut warnings)).transpose() {
+            Ok(object) => object.unwrap_or_default(),
+            Err(fault) => return Reading { config: None, faults: vec![fault], remarks: Vec::new() },
+        };
+        let mut reading = read_over(object, environment, path.is_some(), &mut warnings);
+        reading.remarks.extend(warnings.into_iter().map(|(key, text)| Remark {
+            grade: Grade::Warning,
+            key,
+            text,
+        }));
+        if let Some(config) = &reading.config {
+            reading.remarks.extend(exposed_files(config, path));
+            reading.remarks.extend(memory::remark(config));
+        }
+        reading
+    }
+
+    /// As [`Config::read`]; faults are an error.
+    pub fn load(
+        path: Option<&Path>,
+        environment: &Environment,
+    ) -> Result<(Config, Vec<Remark>), ConfigError> {
+        match Config::read(path, environment) {
+            Reading { config: Some(config), faults, remarks } if faults.is_empty() => Ok((config, remarks)),
+            Reading { mut faults, .. } if faults.len() == 1 => Err(faults.remove(0)),
+            Reading { faults, .. } => Err(ConfigError::Many(faults)),
+        }
+    }
+
+    /// The path of the DuckDB file.
+    pub fn db_path(&self) -> PathBuf {
+        self.db_path.clone().unwrap_or_else(|| self.data_dir.join("coordinator.duckdb"))
+    }
+
+    /// What is exported by OTLP; none if nothing is.
+    pub fn export(&self, environment: &Environment) -> Result<Option<otlp::Settings>, otlp::SettingsError> {
+        let preset = otlp::Preset {
+            endpoint: self.otlp_endpoint.clone(),
+            ratio: Some(self.trace_sample_ratio),
+            interval_seconds: Some(self.otlp_metrics_interval_seconds),
+            default_ratio: 0.0,
+        };
+        let Some(mut settings) = otlp::Environment::read(environment, &preset).settings else {
+            return Ok(None);
+        };
+        let headers = self.otlp_headers_file.as_deref().map(otlp::settings::read_headers).transpose()?;
+        (settings.headers, settings.ca) = (headers.unwrap_or_default(), self.otlp_ca_path.clone());
+        settings.limit_to(otlp::Signals::parse(&self.otlp_signals)?);
+        Ok(Some(settings))
+    }
+
+    /// The host to bind; none for all addresses of the machine.
+    ///
+    /// `host` is for others, and what it resolves to here says nothing: Debian's hosts file gives a machine's own
+    /// name a loopback address. Only a `host` that is written as one is meant for this machine alone.
+    pub fn bind_host(&self) -> Option<&str> {
+        self.listen.as_deref().or_else(|| is_loopback(&self.host).then_some(&self.host))
+    }
+
+    /// The files without which a node can't start, with the keys that name them.
+    pub fn needed_files(&self) -> [(&'static str, Option<&Path>); 5] {
+        [
+            ("cluster_secret_file", self.cluster_secret_file.as_deref()),
+            ("jwt_secret_file", self.jwt_secret_file.as_deref().filter(|_| self.enable_auth)),
+            ("cert_path", self.cert_path.as_deref().filter(|_| self.enable_tls)),
+            ("key_path", self.key_path.as_deref().filter(|_| self.enable_tls)),
+            ("ca_path", self.ca_path.as_deref().filter(|_| self.enable_tls)),
+        ]
+    }
+
+    /// The address that is advertised to peers and clients: `host:port`.
+    ///
+    /// In a StatefulSet a pod knows only its short name, which is its node id and which other pods can't
+    /// resolve; the list of peers then has its full name.
+    pub fn address(&self) -> String {
+        let mut whole = self.peers.iter().filter(|peer| self.is_whole_name(peer));
+        match (whole.next(), whole.next()) {
+            (Some(peer), None) => peer.address(),
+            _ => join_host_port(&self.host, self.port),
+        }
+    }
+
+    /// The host of that address: a name, or an IP address without brackets.
+    pub fn advertised_host(&self) -> String {
+        let address = self.address();
+        let host = address.rsplit_once(':').map_or(address.as_str(), |(host, _)| host);
+        host.trim_start_matches('[').trim_end_matches(']').to_owned()
+    }
+
+    fn is_whole_name(&self, peer: &Peer) -> bool {
+        let beyond = peer.host.strip_prefix(self.host.as_str());
+        self.host == self.node_id
+            && !self.host.contains('.')
+            && peer.port == self.port
+            && peer.id.as_ref().is_none_or(|id| *id == self.node_id)
+            && beyond.is_some_and(|rest| rest.len() > 1 && rest.starts_with('.'))
+    }
+}
+
+impl TryFrom<Map<String, Value>> for Config {
+    type Error = ConfigError;
+
+    /// The keys' types are checked, their values are not.
+    fn try_from(mut object: Map<String, Value>) -> Result<Config, ConfigError> {
+        let mut faults = Vec::new();
+        let config = Config::take_from(&mut object, &mut faults);
+        faults.extend(unknown(&object));
+        match config {
+            Some(config) if faults.is_empty() => Ok(config),
+            _ => Err(ConfigError::Many(faults)),
+        }
+    }
+}
+
+/// A warning for every file with secrets, or with what tasks were given, that other users can read.
+fn exposed_files<'a>(config: &'a Config, own: Option<&'a Path>) -> impl Iterator<Item = Remark> + use<'a> {
+    let files = [
+        ("jwt_secret", own.filter(|_| config.jwt_secret.is_some())),
+        ("auth_users", own.filter(|_| !config.auth_users.is_empty())),
+        ("jwt_secret_file", config.jwt_secret_file.as_deref()),
+        ("cluster_secret_file", config.cluster_secret_file.as_deref()),
+        ("key_path", config.key_path.as_deref()),
+        ("otlp_headers_file", config.otlp_headers_file.as_deref()),
+        ("db_path", config.db_path.as_deref().filter(|path| !path.starts_with(&config.data_dir))),
+    ];
+    files.into_iter().filter_map(|(key, file)| {
+        let text = program::private::exposed(file?)?;
+        Some(Remark { grade: Grade::Warning, key: key.to_owned(), text })
+    })
+}
+
+/// A fault for every key that is left, with the known one that is most like it.
+fn unknown(left: &Map<String, Value>) -> Vec<ConfigError> {
+    let known: Vec<String> = KEYS.iter().map(|key| key.name.to_owned()).collect();
+    let fault = |key: &String| ConfigError::UnknownKey { key: key.clone(), nearest: nearest(key, &known) };
+    left.keys().take(KEYS.len()).map(fault).collect()
+}
+
+fn read_over(
+    mut object: Map<String, Value>,
+    environment: &Environment,
+    has_file: bool,
+    warnings: &mut Vec<(String, String)>,
+) -> Reading {
+    let mut sources = environment::overlay(&mut object, environment, has_file, warnings);
+    let mut faults = Vec::new();
+    peer::expand(&mut object, &mut faults);
+    let given = |key: &str| object.get(key).unwrap_or(&Value::Null);
+    let preset = otlp::Preset {
+        endpoint: given("otlp_endpoint").as_str().map(str::to_owned),
+        ratio: given("trace_sample_ratio").as_f64(),
+        interval_seconds: given("otlp_metrics_interval_seconds").as_u64(),
+        default_ratio: 0.0,
+    };
+    let mut config = Config::take_from(&mut object, &mut faults);
+    let standard = otlp::Environment::read(environment, &preset);
+    warnings.extend(standard.ignored);
+    if let (Some(config), Some(settings)) = (&mut config, standard.settings) {
+        sources.extend(adopt_standard_variables(config, settings));
+    }
+    faults.extend(unknown(&object));
+    let mut remarks = environment::ignored(environment, has_file);
+    remarks.extend(sources.iter().map(|(key, variable)| {
+        let text = format!("is set by {variable} in the environment");
+        Remark { grade: Grade::Note, key: (*key).to_owned(), text }
+    }));
+    if let Some(config) = &config {
+        let found = check::check(config);
+        faults.extend(found.faults);
+        remarks.extend(found.remarks);
+    }
+    for fault in &mut faults {
+        name_the_source(fault, &sources);
+    }
+    Reading { config, faults, remarks }
+}
+
+/// Sets the keys that a standard variable of OpenTelemetry decides; returns each with that variable.
+fn adopt_standard_variables(config: &mut Config, settings: otlp::Settings) -> Vec<(&'static str, String)> {
+    use otlp::settings::{ENDPOINT_VARIABLE, INTERVAL_VARIABLE, RATIO_VARIABLE, SAMPLER_VARIABLE};
+    let mut sources = Vec::new();
+    if config.otlp_endpoint != settings.endpoint {
+        config.otlp_endpoint = settings.endpoint;
+        sources.push(("otlp_endpoint", ENDPOINT_VARIABLE.to_owned()));
+    }
+    if config.trace_sample_ratio != settings.sampler.ratio {
+        config.trace_sample_ratio = settings.sampler.ratio;
+        sources.push(("trace_sample_ratio", format!("{SAMPLER_VARIABLE} or {RATIO_VARIABLE}")));
+    }
+    let seconds = settings.metrics_interval.as_secs_f64().ceil() as u64;
+    if config.otlp_metrics_interval_seconds != seconds {
+        config.otlp_metrics_interval_seconds = seconds;
+        sources.push(("otlp_metrics_interval_seconds", INTERVAL_VARIABLE.to_owned()));
+    }
+    sources
+}
+
+/// A value of the environment is not in the file, where one would look for it first.
+fn name_the_source(fault: &mut ConfigError, sources: &BTreeMap<&'static str, String>) {
+    let ConfigError::Invalid { key, message } = fault else { return };
+    if let Some(variable) = sources.get(key.split(['.', '[']).next().unwrap_or_default()) {
+        message.push_str(&format!(" ({variable} in the environment sets it)"));
+    }
+}
+
+#[cfg(test)]
+mod tests;
