@@ -1,8 +1,7 @@
 //! IO: asks the recovery daemon what it did last, what it would do, and its status. It may be absent, which
 //! is then reported.
 
-pub use crate::pages::daemon::AuditFeed;
-use crate::pages::daemon::Daemon;
+use crate::daemon::{AuditFeed, Daemon};
 use monitor_observe::daemon_api::AuditRecord;
 
 use monitor_observe::daemon_api::Plan;

@@ -5,13 +5,13 @@
 pub(crate) mod history;
 mod login;
 mod proxy;
+pub(crate) mod view;
 
 use crate::access::session_of;
 use crate::pages::{self, PageModel};
 use crate::self_check::OwnState;
 use crate::shared::Shared;
 use crate::stream::WatchedPage;
-use crate::view;
 use api::cluster::HealthStatus;
 use api::{ErrorCode, Problem};
 use axum::extract::{Path, Query, Request, State};

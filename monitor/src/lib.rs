@@ -10,6 +10,7 @@ pub mod audit_feed;
 pub mod cli;
 pub mod cluster_history;
 pub mod config;
+pub mod daemon;
 pub mod discovery;
 pub mod history;
 pub mod http;
@@ -23,7 +24,6 @@ pub mod self_check;
 pub mod service;
 pub mod shared;
 pub mod stream;
-mod view;
 
 pub use config::MonitorConfig;
 pub use service::{Service, ServiceError};

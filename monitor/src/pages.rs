@@ -6,7 +6,7 @@
 
 pub mod charts;
 pub mod cluster_lookup;
-pub mod daemon;
+mod daemon;
 pub mod findings;
 mod format;
 pub mod incident;
@@ -30,11 +30,10 @@ mod topology;
 pub mod workers;
 
 pub use charts::{Range, Subject};
-pub use daemon::AuditFeed;
-pub(crate) use format::capital;
 pub use login::{login_page, refusal_page};
 
 use crate::cluster_history::ClusterHistory;
+use crate::daemon::{AuditFeed, Daemon};
 use crate::history::Answer;
 use crate::incidents::IncidentRecord;
 use crate::incidents::availability::Availability;
@@ -91,7 +90,7 @@ pub struct PageModel {
 
 impl PageModel {
     /// What the recovery daemon said last, if it answers.
-    pub fn daemon(&self) -> Option<&daemon::Daemon> {
+    pub fn daemon(&self) -> Option<&Daemon> {
         self.audit.as_ref()?.outcome.as_ref().ok()
     }
 

@@ -1,14 +1,14 @@
 //! What the rounds write and the handlers read.
 
 use crate::access::Gate;
-use crate::audit_feed::AuditFeed;
 use crate::config::{Links, MonitorConfig};
+use crate::daemon::AuditFeed;
 use crate::history::History;
+use crate::http::view::CoordinatorReader;
 use crate::last_lines::LastLines;
 use crate::metrics::{MetricsError, MonitorMetrics};
 use crate::pages::{self, PageModel};
 use crate::stream::Hub;
-use crate::view::CoordinatorReader;
 use api::run::RunPage;
 use jiff::Timestamp;
 use parking_lot::RwLock;

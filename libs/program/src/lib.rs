@@ -171,6 +171,12 @@ pub fn last_link(chain: &str) -> &str {
     &chain[from..]
 }
 
+/// Copies the text with its first letter in upper case.
+pub fn capital(text: &str) -> String {
+    let mut letters = text.chars();
+    letters.next().map(|first| first.to_uppercase().chain(letters).collect()).unwrap_or_default()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -144,7 +144,7 @@ impl IncidentRecord {
         self.kind = finding.kind;
         self.cause = Some(finding.cause).filter(|cause| cause.kind() == finding.kind);
         let on = if self.nodes.is_empty() { "" } else { " on " };
-        self.title = format!("{}{on}{}", crate::pages::capital(&finding.title()), self.nodes.join(", "));
+        self.title = format!("{}{on}{}", program::capital(&finding.title()), self.nodes.join(", "));
         self.severity = self.severity.max(finding.severity);
         self.evidence.clone_from(&finding.evidence);
     }

@@ -7,7 +7,7 @@ use super::impact::{ImpactMeter, Refusals};
 use super::log_capture::LogCapture;
 use super::repairs::KnownEntries;
 use super::{Changes, EntryKind, IncidentOutcome, IncidentRecord, MARGIN, NodeLine, TimelineEntry};
-use crate::pages::daemon::Daemon;
+use crate::daemon::Daemon;
 use api::divergence::Divergence;
 use api::run::RunRecord;
 use jiff::{SignedDuration, Timestamp};

@@ -2,11 +2,11 @@
 //! confirmed anything, so both can open a record.
 
 use super::{EntryKind, IncidentOutcome, MARGIN, NodeLine, Recorder, TimelineEntry};
-use crate::pages::capital;
-use crate::pages::daemon::Daemon;
+use crate::daemon::Daemon;
 use jiff::{SignedDuration, Timestamp};
 use monitor_observe::daemon_api::AuditRecord;
 use monitor_observe::{Cause, ClusterView, FaultKind, Finding};
+use program::capital;
 use std::collections::BTreeSet;
 
 /// Daemons that report crashes this close together have seen one event.

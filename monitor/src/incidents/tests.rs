@@ -1,6 +1,6 @@
 use super::*;
+use crate::daemon::Daemon;
 use crate::history::{History, Record, Settings};
-use crate::pages::daemon::Daemon;
 use api::service::Reason;
 use monitor_observe::Observer;
 use monitor_observe::daemon_api::AuditRecord;

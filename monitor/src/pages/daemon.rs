@@ -1,44 +1,12 @@
-//! PURE. What the recovery daemon says of itself, and how that is shown.
+//! PURE. Shows the recovery daemon's status, its pauses and the buttons that control it.
 
 use super::{PageModel, button};
-use monitor_observe::daemon_api::{AuditRecord, DaemonHealth, Plan};
+use crate::daemon::AuditFeed;
+use monitor_observe::daemon_api::DaemonHealth;
 use monitor_observe::report::shorten;
-use monitor_observe::{Finding, incident_id};
 use web::fragments::{Command, Mark, Recovery, Tone};
 
 const PAUSED: &str = "Automatic repair is paused";
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Daemon {
-    /// Its last records, the latest first.
-    pub records: Vec<AuditRecord>,
-    /// What it would do now, or why that is not known.
-    pub plans: Result<Vec<Plan>, String>,
-    /// Its status, or why that is unknown.
-    pub standing: Result<DaemonHealth, String>,
-}
-
-impl Daemon {
-    /// Its id for an incident. Unlike its check-ins, its plans can be read while no node answers.
-    pub fn id_of(&self, finding: &Finding) -> Option<&String> {
-        let is_same = |plan: &&Plan| {
-            let cause = plan.cause.as_deref().unwrap_or_default();
-            incident_id::is_same(finding.cause, &finding.nodes, cause, &plan.nodes)
-        };
-        self.plans.iter().flatten().find(is_same)?.incident.as_ref()
-    }
-}
-
-/// What the daemon said last.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AuditFeed {
-    /// Where the daemon is.
-    pub url: String,
-    /// What it said, or why it said nothing.
-    pub outcome: Result<Daemon, String>,
-    /// The other daemons that did not answer, each with the reason.
-    pub unread: Vec<String>,
-}
 
 /// The command that lets the daemon repair again.
 pub(super) fn resume(model: &PageModel) -> Option<Command> {

@@ -1,8 +1,9 @@
 //! PURE. What is wrong now, with its evidence and what is done about it.
 
-use super::format::{capital, moment};
+use super::format::moment;
 use super::runs::paused;
 use super::{PageModel, incident, incidents, node_href, tone};
+use program::capital;
 
 use api::run::RunRecord;
 

@@ -66,12 +66,6 @@ pub fn without_middle(name: &str, most: usize) -> String {
     name.chars().take(head).chain(['…']).chain(tail).collect()
 }
 
-/// The same with a capital.
-pub fn capital(words: &str) -> String {
-    let mut letters = words.chars();
-    letters.next().map(|first| first.to_uppercase().chain(letters).collect()).unwrap_or_default()
-}
-
 /// A coordinator answers from what it has, also without a leader.
 pub const LOCAL: (&str, &str) = ("consistency", "local");
 

@@ -66,7 +66,7 @@ fn checks(report: &Report) -> Vec<CheckRow> {
         .iter()
         .take(SHOWN_FACTS)
         .map(|check| CheckRow {
-            name: super::capital(&super::words(&check.name)),
+            name: program::capital(&super::words(&check.name)),
             mark: match check.status {
                 HealthStatus::Ok => Mark::new(Tone::Good, "ok"),
                 HealthStatus::Degraded => Mark::new(Tone::Warn, "degraded"),
@@ -203,7 +203,7 @@ fn detail(key: &str, value: &Value) -> Option<Fact> {
         (Some(text), _) if !text.is_empty() => (key, text.to_owned()),
         _ => return None,
     };
-    Some(fact(&super::format::capital(&shorten(&name.replace('_', " "), 60)), shorten(&text, 200)))
+    Some(fact(&program::capital(&shorten(&name.replace('_', " "), 60)), shorten(&text, 200)))
 }
 
 /// The newest checkpoints, each against the other nodes that hold one at the same index.

@@ -296,7 +296,7 @@ fn tabs(run: &RunRecord, wanted: &ListQuery, shown: Tab, has_leader: bool) -> Ve
         _ => run.spec.tests > 0,
     };
     let choice = |tab: Tab| Choice {
-        name: super::format::capital(tab.as_str()),
+        name: program::capital(tab.as_str()),
         count: count(tab).map(grouped).unwrap_or_default(),
         href: ListQuery { tab: Some(tab), after: String::new(), ..wanted.clone() }.href(run.run),
         chosen: tab == shown,

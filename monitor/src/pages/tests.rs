@@ -1,5 +1,4 @@
 use super::cluster_lookup::{ClusterLookup, LookupAnswer, LookupFailure};
-use super::daemon::Daemon;
 use super::logs::{LogQuery, NodeLines};
 use super::tasks::TaskQuery;
 use super::*;
@@ -425,7 +424,7 @@ fn an_incident_on_two_nodes_can_be_taken_over_until_both_plans_are() {
             ..Default::default()
         };
         let plans = Ok(["f-1", "f-2"].into_iter().zip(acknowledged).map(plan).collect());
-        let outcome = Ok(daemon::Daemon { records: Vec::new(), plans, standing: Ok(Default::default()) });
+        let outcome = Ok(Daemon { records: Vec::new(), plans, standing: Ok(Default::default()) });
         model.audit = Some(AuditFeed { url: "http://daemon".into(), outcome, unread: vec![] });
         let advice = incident::advice(&model, Some(&model.records[0]), None);
         advice.buttons.into_iter().find(|(label, _)| *label == "Take over").map(|(_, href)| href)
