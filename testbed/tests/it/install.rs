@@ -14,13 +14,13 @@ fn the_install_package_is_current_and_alone_in_compiling_duckdb() {
     let features = |folder: &str, option: &str| {
         let mut tree = Command::new(env!("CARGO"));
         tree.args(["tree", option, "--invert", "libduckdb-sys", "--depth", "0", "--format", "{f}"]);
-        process::run(tree.current_dir(root.join(folder))).expect("UPDATE=1 rewrites install/Cargo.lock")
+        process::run(tree.current_dir(root.join(folder))).expect("UPDATE=1 rewrites deploy/cargo/Cargo.lock")
     };
     if std::env::var_os("UPDATE").is_some() {
-        std::fs::copy(root.join("Cargo.lock"), root.join("install/Cargo.lock")).unwrap();
-        features("install", "--quiet");
+        std::fs::copy(root.join("Cargo.lock"), root.join("deploy/cargo/Cargo.lock")).unwrap();
+        features("deploy/cargo", "--quiet");
     }
-    let installed = features("install", "--locked");
+    let installed = features("deploy/cargo", "--locked");
     assert!(
         installed.contains("bundled") && installed.contains("parquet"),
         "backups need Parquet: {installed}"
@@ -29,13 +29,14 @@ fn the_install_package_is_current_and_alone_in_compiling_duckdb() {
 
     let read = |file| std::fs::read_to_string(root.join(file)).unwrap();
     let tested = read("Cargo.lock");
-    for package in read("install/Cargo.lock").split("[[package]]\n").filter(|text| text.contains("checksum"))
+    for package in
+        read("deploy/cargo/Cargo.lock").split("[[package]]\n").filter(|text| text.contains("checksum"))
     {
         let (name, _) = package.split_once("version").unwrap();
         let (with_version, _) = package.split_once("source").unwrap();
         assert!(tested.contains(with_version) || !tested.contains(name), "run with UPDATE=1: {with_version}");
     }
-    assert!(read("install/Cargo.toml").contains(&format!("version = \"{}\"", api::VERSION)));
+    assert!(read("deploy/cargo/Cargo.toml").contains(&format!("version = \"{}\"", api::VERSION)));
 }
 
 /// A user with an empty home; whatever was started is stopped with it.
