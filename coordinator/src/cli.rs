@@ -3,7 +3,7 @@
 use crate::commands::{self, Arguments, Command};
 use crate::server::{self, ServeOptions, ServerExit};
 use anyhow::Context;
-use coordinator_cli::process;
+use cli::process;
 use coordinator_config::live::Live;
 use coordinator_config::{Config, Grade};
 use std::os::unix::process::CommandExt;
@@ -64,7 +64,7 @@ async fn run_node(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let placed = Config::check_working_directory(arguments.config.as_deref(), &environment);
     if arguments.check_config {
         // Only a warning: the service may start in another directory than this check.
-        placed.unwrap_or_else(|fault| coordinator_cli::print::say(&format!("warning: {fault}")));
+        placed.unwrap_or_else(|fault| cli::print::say(&format!("warning: {fault}")));
         return Ok(commands::check_config(Config::read(arguments.config.as_deref(), &environment)).await);
     }
     let (config, remarks) = Config::load(arguments.config.as_deref(), &environment)?;

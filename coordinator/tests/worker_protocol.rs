@@ -5,13 +5,13 @@ mod fake;
 use api::ErrorCode;
 use api::task::{CommandOutput, ReportedStatus};
 use api::worker::FinishedAttempt;
-use coordinator_worker::{Shutdown, WorkerConfig, WorkerError};
 use fake::{Fake, PATIENCE};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
+use worker::{Shutdown, WorkerConfig, WorkerError};
 
 /// A command that only a kill ends.
 const STUBBORN: &str = "trap '' TERM; echo $$ > pid; while :; do sleep 0.1; done";
@@ -35,10 +35,7 @@ impl Worker {
             meter: otlp::Export::off().meter().unwrap(),
         };
         let shutdown = Shutdown::default();
-        Worker {
-            running: tokio::spawn(coordinator_worker::run(config, fake.client(), shutdown.clone())),
-            shutdown,
-        }
+        Worker { running: tokio::spawn(worker::run(config, fake.client(), shutdown.clone())), shutdown }
     }
 
     async fn ended(&mut self) -> Result<(), WorkerError> {

@@ -2,9 +2,9 @@
 //! is then reported.
 
 use crate::daemon::{AuditFeed, Daemon};
-use monitor_observe::daemon_api::AuditRecord;
+use observe::daemon_api::AuditRecord;
 
-use monitor_observe::daemon_api::Plan;
+use observe::daemon_api::Plan;
 use serde::Deserialize;
 use serde_json::Value;
 use std::time::Duration;

@@ -6,9 +6,9 @@
 
 use crate::history::PastEvent;
 use jiff::Timestamp;
-use monitor_observe::events;
-use monitor_observe::observer::Round;
-use monitor_observe::{ClusterView, NodeView};
+use observe::events;
+use observe::observer::Round;
+use observe::{ClusterView, NodeView};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -152,8 +152,8 @@ fn end_unseen(reigns: &mut VecDeque<Reign>, seen: Option<Timestamp>, at: Timesta
 mod tests {
     use super::*;
 
-    use monitor_observe::detectors::Limits;
-    use monitor_observe::{NodeReport, Observer, ScrapeFailure};
+    use observe::detectors::Limits;
+    use observe::{NodeReport, Observer, ScrapeFailure};
 
     fn refused(second: i64) -> (Vec<NodeReport>, Timestamp) {
         let at = Timestamp::from_second(1_790_000_000 + second).unwrap();

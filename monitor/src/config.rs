@@ -3,7 +3,7 @@
 use crate::access::{AccessConfig, AuthUser, PublicUrl};
 use crate::discovery::MAX_NODES;
 use crate::history;
-use monitor_observe::detectors::Limits;
+use observe::detectors::Limits;
 use program::config::{self, ConfigError};
 use program::input::full_path;
 use serde::Deserialize;

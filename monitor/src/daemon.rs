@@ -1,7 +1,7 @@
 //! PURE. The recovery daemon's answers, which incident records and pages both read.
 
-use monitor_observe::daemon_api::{AuditRecord, DaemonHealth, Plan};
-use monitor_observe::{Finding, incident_id};
+use observe::daemon_api::{AuditRecord, DaemonHealth, Plan};
+use observe::{Finding, incident_id};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Daemon {

@@ -14,7 +14,7 @@ pub mod sources;
 
 use api::cluster::Role;
 use jiff::Timestamp;
-use monitor_observe::ClusterView;
+use observe::ClusterView;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -211,9 +211,9 @@ impl Roster {
                 _ => false,
             };
             joined.gone_since = if is_gone { joined.gone_since.or(Some(view.at)) } else { None };
-            let silent = joined.gone_since.is_some_and(|since| {
-                monitor_observe::report::seconds_between(since, view.at) >= FORGET_SECONDS
-            });
+            let silent = joined
+                .gone_since
+                .is_some_and(|since| observe::report::seconds_between(since, view.at) >= FORGET_SECONDS);
             let why = match (elsewhere, removed, silent) {
                 (true, _, _) => format!("{} is asked at another address", joined.node_id),
                 (_, true, _) => format!("{} says that it was removed", joined.node_id),
@@ -232,8 +232,8 @@ impl Roster {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use monitor_observe::fixture::{Answers, address, reports};
-    use monitor_observe::{Memory, NodeReport, ScrapeFailure};
+    use observe::fixture::{Answers, address, reports};
+    use observe::{Memory, NodeReport, ScrapeFailure};
 
     /// A round of three in which only the given ones are asked.
     fn round(asked: &[String], seconds: f64, bend: impl FnOnce(&mut Answers)) -> ClusterView {

@@ -22,7 +22,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use listener::answer::refuse;
-use monitor_observe::ClusterView;
+use observe::ClusterView;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -126,7 +126,7 @@ async fn anomalies(State(shared): State<Arc<Shared>>) -> Response {
 async fn incidents(State(shared): State<Arc<Shared>>) -> Response {
     let Some(model) = shared.seen() else { return refuse(&not_yet()) };
     let ClusterView { round, at, service, cluster_ids, nodes, .. } = model.view.as_ref();
-    let with_id = |incident: &monitor_observe::Incident| {
+    let with_id = |incident: &observe::Incident| {
         let mut fields = serde_json::json!(incident);
         let record = model.record_of(&incident.finding);
         fields["id"] = record.map(|record| record.id.as_str()).into();
@@ -147,7 +147,7 @@ async fn incidents(State(shared): State<Arc<Shared>>) -> Response {
         "service": service,
         "paused": model.verdict().paused,
         "incidents": incidents,
-        "next_step": monitor_observe::verdict::next_step(&model.view, &model.incidents),
+        "next_step": observe::verdict::next_step(&model.view, &model.incidents),
         "last_24h_seconds": seconds,
         "outages": crate::incidents::outages::outages(&model.availability, &model.records),
     }))
@@ -226,7 +226,7 @@ async fn asset(State(shared): State<Arc<Shared>>, Path(name): Path<String>, head
 }
 
 async fn unknown(State(shared): State<Arc<Shared>>, request: Request) -> Response {
-    let path = monitor_observe::report::shorten(request.uri().path(), 120);
+    let path = observe::report::shorten(request.uri().path(), 120);
     if path.starts_with("/api/") {
         return refuse(&Problem::new(
             ErrorCode::UnknownEndpoint,
@@ -245,5 +245,5 @@ async fn wrong_method(request: Request) -> Response {
         request.method(),
         request.uri().path()
     );
-    refuse(&Problem::new(ErrorCode::MethodNotAllowed, monitor_observe::report::shorten(&detail, 160)))
+    refuse(&Problem::new(ErrorCode::MethodNotAllowed, observe::report::shorten(&detail, 160)))
 }

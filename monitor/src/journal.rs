@@ -5,9 +5,9 @@
 //! A dedicated thread writes, behind a bounded queue: a full or slow disk loses lines, which are counted and
 //! reported, and never holds up observation.
 
-use monitor_observe::ClusterView;
-use monitor_observe::cluster_view::KnownCluster;
-use monitor_observe::events::Event;
+use observe::ClusterView;
+use observe::cluster_view::KnownCluster;
+use observe::events::Event;
 use program::rotating_file::{FileLimits, RotatingFile};
 use std::io;
 use std::path::{Path, PathBuf};

@@ -13,10 +13,10 @@ use crate::self_check::OwnState;
 use api::metrics as declared;
 use instruments::observed::{self, plain};
 use instruments::{Counter, Gauge, Histogram, KeyValue, Meter, Registry, counter, gauge, histogram};
-use monitor_observe::NodeReport;
-use monitor_observe::cluster_view::ServiceState;
-use monitor_observe::observer::Round;
-use monitor_observe::report::seconds_between;
+use observe::NodeReport;
+use observe::cluster_view::ServiceState;
+use observe::observer::Round;
+use observe::report::seconds_between;
 use parking_lot::Mutex;
 use program::text::without_markup;
 use series::{Evidence, Series, label};
@@ -65,7 +65,7 @@ impl MonitorMetrics {
     pub fn new() -> Result<Self, MetricsError> {
         let mut registry = Registry::new("holdfast.monitor").map_err(MetricsError::Setup)?;
         registry.empty.add(&declared::MONITOR_ROUND_DURATION, &[]);
-        for kind in monitor_observe::FaultKind::ALL {
+        for kind in observe::FaultKind::ALL {
             registry.empty.add(&declared::MONITOR_DETECTION_DELAY, &[("kind", kind.as_str())]);
         }
         let meter = &registry.meter;
@@ -140,7 +140,7 @@ impl MonitorMetrics {
         for (report, node) in reports.iter().zip(&round.view.nodes) {
             let label = KeyValue::new("node", label(node));
             // Adding 0 exports a series before its first failure, which `rate()` would otherwise miss.
-            for kind in monitor_observe::report::ScrapeFailure::KINDS {
+            for kind in observe::report::ScrapeFailure::KINDS {
                 let failed = report.outcome.as_ref().is_err_and(|failure| failure.kind() == kind);
                 self.scrape_failures.add(u64::from(failed), &[label.clone(), KeyValue::new("kind", kind)]);
             }
@@ -173,8 +173,7 @@ impl MonitorMetrics {
         }
         let mut shown = self.evidence.lock();
         // The first words of a crash don't say why it became a crash loop.
-        let loops =
-            || round.findings.iter().filter(|finding| finding.cause == monitor_observe::Cause::CrashLoop);
+        let loops = || round.findings.iter().filter(|finding| finding.cause == observe::Cause::CrashLoop);
         shown.retain(|(_, node), _| !loops().any(|finding| finding.names(node)));
         *shown = series::evidence(&round.findings, &round.view, &shown);
         // The alert rules copy the evidence into notifications.
@@ -186,7 +185,7 @@ impl MonitorMetrics {
         }
         for incident in round.incidents.iter().filter(|incident| !incident.needs_operator) {
             let finding = &incident.finding;
-            if finding.severity > monitor_observe::Severity::Info {
+            if finding.severity > observe::Severity::Info {
                 for node in series::node_labels(finding, &round.view) {
                     add(&declared::MONITOR_REPAIRING, &[finding.kind.as_str(), &node], 1);
                 }
@@ -256,9 +255,9 @@ fn observe_own(meter: &Meter, own: &Arc<Mutex<OwnState>>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use monitor_observe::Observer;
-    use monitor_observe::detectors::Limits;
-    use monitor_observe::fixture::{Answers, reports};
+    use observe::Observer;
+    use observe::detectors::Limits;
+    use observe::fixture::{Answers, reports};
 
     #[test]
     fn the_texts_for_notifications_mention_nobody() {

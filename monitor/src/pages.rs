@@ -41,10 +41,10 @@ use crate::self_check::OwnState;
 use api::run::RunPage;
 use askama::Template;
 use format::moment;
-use monitor_observe::cause::HAS_STEPS;
-use monitor_observe::report::{Span, seconds_between};
-use monitor_observe::verdict::Verdict;
-use monitor_observe::{ClusterView, Finding, Severity};
+use observe::cause::HAS_STEPS;
+use observe::report::{Span, seconds_between};
+use observe::verdict::Verdict;
+use observe::{ClusterView, Finding, Severity};
 use program::percent_encode;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -70,7 +70,7 @@ pub struct PageModel {
     pub view: Arc<ClusterView>,
     pub findings: Vec<Finding>,
     /// The same, with symptoms, impact and instruction.
-    pub incidents: Vec<monitor_observe::Incident>,
+    pub incidents: Vec<observe::Incident>,
     /// The incidents of the last 24 hours, the newest first.
     pub records: Vec<Arc<IncidentRecord>>,
     /// What clients experienced in that time.
@@ -102,7 +102,7 @@ impl PageModel {
     }
 
     /// Why nothing repairs an incident. The configured daemon can say that even while no node answers.
-    pub fn repair_status(&self, incident: &monitor_observe::Incident) -> String {
+    pub fn repair_status(&self, incident: &observe::Incident) -> String {
         let record = self.record_of(&incident.finding).filter(|_| incident.needs_operator);
         let mut plans = self.daemon().into_iter().flat_map(|daemon| daemon.plans.iter().flatten());
         let plan = plans.find(|plan| plan.needs_operator && record.is_some_and(|own| own.has_id(&plan.id)));
@@ -341,7 +341,7 @@ fn last_known(view: &ClusterView, node: &str) -> String {
 }
 
 /// For how long nothing was heard of a node that does not report.
-fn stale(view: &ClusterView, node: &monitor_observe::NodeView) -> Option<String> {
+fn stale(view: &ClusterView, node: &observe::NodeView) -> Option<String> {
     if node.report.is_some() {
         return None;
     }

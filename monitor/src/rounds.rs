@@ -12,9 +12,9 @@ use crate::pages::PageModel;
 use crate::self_check::{OwnProcess, OwnState, RoundTiming};
 use crate::shared::Shared;
 use jiff::{SignedDuration, Timestamp};
-use monitor_observe::events::{Event, EventKind, is_first_sight};
-use monitor_observe::observer::Round;
-use monitor_observe::{ClusterView, Observer, Scraper, Severity};
+use observe::events::{Event, EventKind, is_first_sight};
+use observe::observer::Round;
+use observe::{ClusterView, Observer, Scraper, Severity};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -207,7 +207,7 @@ fn of_change(change: &Change, at: Timestamp) -> Event {
 fn past(sampling: &mut Sampler, round: &Round, took: Duration, late: Duration, incidents: Changes) -> Record {
     let at = round.view.at;
     let own = OwnFigures { round_ms: milliseconds(took), late_ms: milliseconds(late) };
-    let ended = |f: &monitor_observe::Finding| FindingEnd { kind: f.kind, nodes: f.nodes.clone(), at };
+    let ended = |f: &observe::Finding| FindingEnd { kind: f.kind, nodes: f.nodes.clone(), at };
     Record {
         at,
         samples: sampling.take(&round.view, above_info(&round.findings), own),

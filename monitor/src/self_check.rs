@@ -6,7 +6,7 @@
 
 use crate::discovery::SourceState;
 use crate::history::HistoryStatus;
-use monitor_observe::report::Span;
+use observe::report::Span;
 use procfs::WithCurrentSystemInfo;
 use serde::Serialize;
 use std::time::{Duration, Instant};

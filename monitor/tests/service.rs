@@ -4,7 +4,7 @@ mod support;
 
 use futures_util::StreamExt;
 use monitor::{MonitorConfig, Service, ServiceError};
-use monitor_observe::detectors::Limits;
+use observe::detectors::Limits;
 use std::path::PathBuf;
 use std::time::Duration;
 use support::reports::{after, healthy};
@@ -188,8 +188,7 @@ async fn the_snapshot_is_served_as_it_was_taken() {
     let nodes = cluster().await;
     let monitor = Running::start(config(&nodes)).await;
     monitor.wait_for_text("/api/cluster", "\"leader\":\"node-2\"").await;
-    let view: monitor_observe::ClusterView =
-        serde_json::from_str(&monitor.text("/api/cluster").await).unwrap();
+    let view: observe::ClusterView = serde_json::from_str(&monitor.text("/api/cluster").await).unwrap();
     assert_eq!(view.nodes.len(), 3);
     assert_eq!(view.work.unwrap().tasks[&api::task::TaskState::Completed], 10_377);
     monitor.stop().await.unwrap();
@@ -433,10 +432,10 @@ async fn the_output_directory_holds_what_happened() {
     monitor.wait_for_text("/api/anomalies", "resource_exhaustion").await;
     monitor.stop().await.unwrap();
     let read = |name: &str| std::fs::read_to_string(output_dir.join(name)).unwrap();
-    let events: Vec<monitor_observe::events::Event> =
+    let events: Vec<observe::events::Event> =
         read("events.jsonl").lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert!(events.iter().any(|e| e.text.starts_with("disk full on node-1: disk 97.0 %")), "{events:?}");
-    let snapshots: Vec<monitor_observe::ClusterView> =
+    let snapshots: Vec<observe::ClusterView> =
         read("snapshots.jsonl").lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert!(snapshots.len() >= 2);
     let report = read("report.html");

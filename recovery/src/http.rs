@@ -22,7 +22,7 @@ use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use client::http::Access;
 use listener::names::Names;
-use monitor_observe::daemon_api::{DaemonHealth, OPERATOR_HEADER};
+use observe::daemon_api::{DaemonHealth, OPERATOR_HEADER};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;

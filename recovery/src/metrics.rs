@@ -5,7 +5,7 @@ use crate::decide::step::{Gate, Outcome};
 use crate::error::RecoveryError;
 use api::metrics as declared;
 use instruments::{Counter, Gauge, Histogram, KeyValue, Registry, counter, gauge, gauge_f64, histogram};
-use monitor_observe::FaultKind;
+use observe::FaultKind;
 
 /// The instruments and the registry they show in.
 #[derive(Debug)]

@@ -14,9 +14,9 @@ use api::service::{
 };
 use api::witness::{DaemonState, HeldIncident};
 use jiff::Timestamp;
-use monitor_observe::Cause;
-use monitor_observe::cluster_view::ServiceHealth;
-use monitor_observe::verdict::Verdict;
+use observe::Cause;
+use observe::cluster_view::ServiceHealth;
+use observe::verdict::Verdict;
 use parking_lot::RwLock;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};

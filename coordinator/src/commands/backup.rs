@@ -3,9 +3,9 @@
 use super::verify_backup::VerifyBackupCommand;
 use api::ErrorCode;
 use api::cluster::Status;
+use cli::submit::target::Target;
+use cli::{CliError, ClusterArgs, print};
 use client::Client;
-use coordinator_cli::submit::target::Target;
-use coordinator_cli::{CliError, ClusterArgs, print};
 use coordinator_http::backup::{Manifest, verify};
 use futures_util::future::join_all;
 use serde_json::json;

@@ -1,7 +1,7 @@
 //! `coordinator --check-config`.
 
 use crate::boot;
-use coordinator_cli::{EXIT_NOT_SO, print};
+use cli::{EXIT_NOT_SO, print};
 use coordinator_config::access::Access;
 use coordinator_config::effective::effective;
 use coordinator_config::{Grade, Reading, Remark};

@@ -1,6 +1,6 @@
 //! `coordinator check-log`: would this data directory's node vote after a restart?
 
-use coordinator_cli::CliError;
+use cli::CliError;
 use coordinator_node::repair::restart_check;
 use std::path::PathBuf;
 
@@ -17,7 +17,7 @@ impl CheckLogCommand {
     pub fn run(self) -> Result<u8, CliError> {
         let index = restart_check::check(&self.data_dir).map_err(CliError::NotSo)?;
         let folder = self.data_dir.join("raft");
-        coordinator_cli::print::out(&format!(
+        cli::print::out(&format!(
             "the log in {} is whole, and the node would load its state up to index {index}",
             folder.display()
         ));

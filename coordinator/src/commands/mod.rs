@@ -1,4 +1,4 @@
-//! The whole command line: that of [`coordinator_cli`], and what works on a node's own config and files.
+//! The whole command line: that of [`cli`], and what works on a node's own config and files.
 
 mod arguments;
 mod backup;
@@ -23,7 +23,7 @@ use std::process::ExitCode;
 pub enum Command {
     /// What asks a running cluster.
     #[command(flatten)]
-    Client(coordinator_cli::Command),
+    Client(cli::Command),
     /// Fetch and verify a backup of the serving cluster.
     Backup(backup::BackupCommand),
     /// Create a new cluster's data directories from a backup.
@@ -46,7 +46,7 @@ impl Command {
 
     /// Does it, and says what went wrong on standard error.
     pub async fn run(self) -> ExitCode {
-        coordinator_cli::exit(match self {
+        cli::exit(match self {
             Command::Client(command) => return command.run().await,
             Command::Backup(command) => command.run().await,
             Command::CheckLog(command) => command.run(),

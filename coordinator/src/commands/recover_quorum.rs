@@ -1,6 +1,6 @@
 //! `coordinator recover-quorum`: offline, for an operator, when a quorum is gone for good.
 
-use coordinator_cli::{CliError, print};
+use cli::{CliError, print};
 use coordinator_core::machine::restore::how_to_go_on;
 use coordinator_node::raft::bootstrap::{IDENTITY_PATH, IdentityCard};
 use coordinator_node::repair::quorum_recovery::{ExaminedSurvivor, RecoverError, best, examine, found};

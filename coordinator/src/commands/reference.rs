@@ -21,13 +21,12 @@ Commands that talk to a cluster take these options.
 
 /// The page for the command line of `coordinator`, which includes that of `holdfast`.
 pub fn page(command: &Command) -> String {
-    let mut common = coordinator_cli::ClusterArgs::augment_args(Command::new("common"));
+    let mut common = cli::ClusterArgs::augment_args(Command::new("common"));
     common.build();
     let common = rows(&common);
     let mut page = format!("{INTRODUCTION}{HEAD}{}", common.concat());
-    let (client, node): (Vec<&Command>, Vec<&Command>) = subcommands(command)
-        .into_iter()
-        .partition(|below| coordinator_cli::Command::has_subcommand(below.get_name()));
+    let (client, node): (Vec<&Command>, Vec<&Command>) =
+        subcommands(command).into_iter().partition(|below| cli::Command::has_subcommand(below.get_name()));
     for below in client {
         tree(&mut page, below, "holdfast", &common, &[]);
     }

@@ -1,7 +1,7 @@
 //! `coordinator restore`.
 
 use super::backup::warn_if_unconfirmed;
-use coordinator_cli::{CliError, print};
+use cli::{CliError, print};
 use coordinator_config::Config;
 use coordinator_config::environment::{Environment, of_this_process};
 use coordinator_core::machine::restore::how_to_go_on;

@@ -2,9 +2,9 @@
 
 use api::access::Role;
 use api::admin::Verified;
+use cli::{CliError, EXIT_NOT_SO, print};
 use client::http::Access;
 use client::{Client, ClientError, Repeat};
-use coordinator_cli::{CliError, EXIT_NOT_SO, print};
 use coordinator_config::Config;
 use coordinator_config::access::{Caller, token};
 use coordinator_config::environment::{Environment, PREFIX};

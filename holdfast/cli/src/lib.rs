@@ -254,7 +254,7 @@ pub enum CliError {
     },
     /// The worker ended otherwise than by a drain.
     #[error("{0}")]
-    Worker(#[from] coordinator_worker::WorkerError),
+    Worker(#[from] ::worker::WorkerError),
 }
 
 impl CliError {
@@ -271,7 +271,7 @@ impl CliError {
                 Some(_) => EXIT_NOT_SO,
                 None => EXIT_UNKNOWN,
             },
-            CliError::Worker(coordinator_worker::WorkerError::NeverRegistered { .. }) => EXIT_UNKNOWN,
+            CliError::Worker(::worker::WorkerError::NeverRegistered { .. }) => EXIT_UNKNOWN,
             CliError::Worker(_) => EXIT_NOT_SO,
         }
     }

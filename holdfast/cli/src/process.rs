@@ -92,7 +92,7 @@ impl Command {
     pub fn run_as_process(self) -> ExitCode {
         // If a worker is the first process of a container, it runs as a child of this one.
         if matches!(self, Command::Worker(_))
-            && let Some(code) = coordinator_worker::first_process::stand_in()
+            && let Some(code) = worker::first_process::stand_in()
         {
             return ExitCode::from(code);
         }

@@ -4,8 +4,8 @@ use super::verdict::{SourcedVerdict, VerdictArgs};
 use super::{CliError, EXIT_NOT_SO, print};
 use api::Problem;
 use client::http::Access;
-use monitor_observe::daemon_api::{DaemonHealth, OPERATOR_HEADER, Plan, Plans};
-use monitor_observe::sentences::title;
+use observe::daemon_api::{DaemonHealth, OPERATOR_HEADER, Plan, Plans};
+use observe::sentences::title;
 use reqwest::{Method, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -103,7 +103,7 @@ pub(crate) fn seconds(text: &str) -> Result<u32, String> {
 fn headline(plan: &Plan) -> String {
     let nodes = if plan.nodes.is_empty() { String::new() } else { format!(" on {}", plan.nodes.join(", ")) };
     let age = print::duration(Duration::from_millis(plan.age_ms));
-    let cause = plan.cause.as_deref().and_then(monitor_observe::Cause::parse);
+    let cause = plan.cause.as_deref().and_then(observe::Cause::parse);
     let title = cause.map_or_else(|| title(&plan.kind, &plan.evidence), |cause| cause.title().to_owned());
     format!("{title}{nodes}, for {age}  [{}]", plan.id)
 }
@@ -136,7 +136,7 @@ impl RepairCommand {
             RepairCommand::Ack { daemon, fault } => {
                 let plan = daemon.find(&fault).await?;
                 let mut done = format!("you have taken over: {}", headline(&plan));
-                if plan.cause.as_deref() != Some(monitor_observe::Cause::ClusterReplaced.as_str()) {
+                if plan.cause.as_deref() != Some(observe::Cause::ClusterReplaced.as_str()) {
                     done.push_str(&format!(
                         "\nto hand it back: holdfast repair hand-back {} --recovery {}",
                         plan.id,

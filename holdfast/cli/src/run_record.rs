@@ -5,7 +5,7 @@ use super::submit::screen::Screen;
 use super::submit::send::until_taken;
 use api::run::{EndRun, NewRun, RunRecord, RunStanding, RunStarted, RunState};
 use client::{Client, ClientError, Repeat};
-use coordinator_runners::checkout;
+use runners::checkout;
 use serde_json::json;
 use std::path::Path;
 use std::time::Duration;

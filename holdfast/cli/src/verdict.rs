@@ -5,10 +5,10 @@
 
 use crate::{CliError, ClusterArgs, print};
 use client::http::Access;
-use monitor_observe::detectors::Limits;
-use monitor_observe::observer::Round;
-use monitor_observe::verdict::{MonitorAnswer, Verdict};
-use monitor_observe::{Observer, Scraper, Severity};
+use observe::detectors::Limits;
+use observe::observer::Round;
+use observe::verdict::{MonitorAnswer, Verdict};
+use observe::{Observer, Scraper, Severity};
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};

@@ -2,9 +2,9 @@
 
 use super::{CliError, ClusterArgs, amount, pair};
 use api::worker::MAX_SLOTS;
-use coordinator_worker::{KNOWN_TYPES, Shutdown, WorkerConfig};
 use otlp::{Export, Origin};
 use std::time::Duration;
+use worker::{KNOWN_TYPES, Shutdown, WorkerConfig};
 
 /// What it is called in its lines, figures and spans.
 const SERVICE: &str = "holdfast-worker";
@@ -62,13 +62,13 @@ fn slots(text: &str) -> Result<u32, String> {
 
 impl WorkerCommand {
     pub async fn run(self) -> Result<u8, CliError> {
-        let worker_id = self.id.clone().unwrap_or_else(coordinator_worker::default_id);
+        let worker_id = self.id.clone().unwrap_or_else(worker::default_id);
         // A second process with this id may be waiting beside the first.
         let place = std::process::id().to_string();
         let origin = Origin { service: SERVICE, name: worker_id.clone(), place, node_id: None };
         let export = Export::from_environment(&origin, 0.0);
         otlp::log_format::init(&export, SERVICE, false).map_err(CliError::Usage)?;
-        coordinator_worker::secrets::close_memory();
+        worker::secrets::close_memory();
         let outcome = self.work(worker_id, &export).await;
         export.shutdown(FLUSH).await;
         outcome
@@ -91,7 +91,7 @@ impl WorkerCommand {
             tracer: export.tracer().clone(),
             meter: export.meter().map_err(|e| CliError::Usage(e.to_string()))?,
         };
-        coordinator_worker::run(config, client, shutdown).await?;
+        worker::run(config, client, shutdown).await?;
         Ok(0)
     }
 }

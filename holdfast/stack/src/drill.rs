@@ -15,7 +15,7 @@ use api::cluster::{Maintenance, Report, Role};
 use api::task::{NewTask, TaskRecord};
 use client::{Client, Repeat};
 use jiff::Timestamp;
-use monitor_observe::daemon_api::{AuditRecord, DaemonHealth, Plan, Plans};
+use observe::daemon_api::{AuditRecord, DaemonHealth, Plan, Plans};
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

@@ -6,8 +6,8 @@
 
 use super::guard::Guard;
 use super::process::{self, Spec, Stop};
-use coordinator_runners::Runner;
 use parking_lot::Mutex;
+use runners::Runner;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;

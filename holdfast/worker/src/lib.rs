@@ -162,7 +162,7 @@ pub async fn run(
 ) -> Result<(), WorkerError> {
     program::descriptors::raise_limit();
     if config.types.iter().any(|kind| kind == api::run::TESTS) {
-        let found = coordinator_runners::Runner::installed(std::env::var_os("PATH").as_deref());
+        let found = runners::Runner::installed(std::env::var_os("PATH").as_deref());
         let found: Vec<String> = found
             .iter()
             .map(|(runner, program)| format!("{} ({})", runner.name(), program.display()))

@@ -8,9 +8,9 @@
 
 use super::leftovers::Leftovers;
 use super::runner_process::RunnerProcess;
-use coordinator_runners::BatchReport;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use runners::BatchReport;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

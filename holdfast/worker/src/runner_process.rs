@@ -9,7 +9,7 @@ use super::leftovers::Leftovers;
 use super::process::{self, ProcessOutcome, Spec, Stop};
 use super::state::WorkerState;
 use api::run::{DEFAULT_STUCK_AFTER_SECONDS, TestBatch};
-use coordinator_runners::{BatchReport, PAUSED, RESUME, Runner, RunnerExit, project_files};
+use runners::{BatchReport, PAUSED, RESUME, Runner, RunnerExit, project_files};
 use rustix::fs::{FileType, Mode};
 use std::collections::BTreeMap;
 use std::io;

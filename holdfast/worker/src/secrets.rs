@@ -7,7 +7,7 @@
 
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 
-pub use coordinator_runners::secrets::withhold;
+pub use runners::secrets::withhold;
 
 /// Closes this process's memory, environment and open files to other processes of its user. Its children are
 /// normal processes: the flag ends where another program begins.

@@ -2,8 +2,8 @@
 //!
 //! Two batches that run at the same time never share a number, and later batches use the same numbers again.
 
-use coordinator_runners::BatchContext;
 use parking_lot::Mutex;
+use runners::BatchContext;
 use std::sync::Arc;
 
 /// For each slot that was used, the fencing token of its first batch. A running batch holds a clone.

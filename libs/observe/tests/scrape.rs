@@ -1,5 +1,8 @@
 //! The scraper against nodes that answer well, badly, late and not at all.
 
+// The monitor's test support imports this crate under that name.
+extern crate monitor_observe as observe;
+
 #[path = "../../../monitor/tests/support/mod.rs"]
 mod support;
 

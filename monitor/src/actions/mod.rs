@@ -18,9 +18,9 @@ use api::{AccessRole, Problem};
 use axum::http::{HeaderMap, HeaderValue, Uri, header};
 use client::http::{Access, scheme};
 use jiff::Timestamp;
-use monitor_observe::ScrapeFailure;
-use monitor_observe::report::shorten;
-use monitor_observe::scrape::ScraperError;
+use observe::ScrapeFailure;
+use observe::report::shorten;
+use observe::scrape::ScraperError;
 use order::Recipient;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -224,7 +224,7 @@ fn is_local(headers: &HeaderMap) -> bool {
 }
 
 fn asks_for_tokens(model: &PageModel) -> bool {
-    let refuses = |node: &monitor_observe::NodeView| {
+    let refuses = |node: &observe::NodeView| {
         matches!(node.failure, Some(ScrapeFailure::HttpStatus { status: 401 | 403, .. }))
     };
     model.view.nodes.iter().any(refuses)

@@ -12,8 +12,8 @@ use crate::incidents::{
 };
 use duckdb::{Connection, Params, params};
 use jiff::{SignedDuration, Timestamp};
-use monitor_observe::report::seconds_between;
-use monitor_observe::{Cause, FaultKind, Finding, Severity};
+use observe::report::seconds_between;
+use observe::{Cause, FaultKind, Finding, Severity};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;

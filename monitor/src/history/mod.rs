@@ -36,8 +36,8 @@ pub use settings::Settings;
 
 use duckdb::Connection;
 use jiff::Timestamp;
-use monitor_observe::events::Event;
-use monitor_observe::{FaultKind, Finding};
+use observe::events::Event;
+use observe::{FaultKind, Finding};
 use parking_lot::Mutex;
 use sample::Sample;
 use serde::Serialize;

@@ -175,7 +175,7 @@ impl Server {
         })?;
         match answer.data {
             Some(data) if answer.status == "success" => Ok(data.result),
-            _ => Err(failed(monitor_observe::report::shorten(
+            _ => Err(failed(observe::report::shorten(
                 answer.error.as_deref().unwrap_or("it gave no data"),
                 300,
             ))),

@@ -1,8 +1,8 @@
 use super::sample::Value;
 use super::*;
 use jiff::SignedDuration;
-use monitor_observe::events::EventKind;
-use monitor_observe::{Finding, Severity};
+use observe::events::EventKind;
+use observe::{Finding, Severity};
 
 fn start() -> Timestamp {
     "2026-11-23T12:00:00Z".parse().unwrap()
@@ -23,7 +23,7 @@ fn record(at: Timestamp, samples: Vec<Sample>) -> Record {
 fn finding() -> Finding {
     Finding {
         kind: FaultKind::ProcessCrash,
-        cause: monitor_observe::Cause::Crashed,
+        cause: observe::Cause::Crashed,
         daemon_instruction: None,
         nodes: vec!["node-2".into()],
         severity: Severity::Warning,

@@ -13,7 +13,7 @@ use super::tier::{self, TierRange};
 use super::unsaved::UnsavedRounds;
 use super::{FindingEnd, FindingStart, Record, Shared};
 use duckdb::{Connection, params};
-use monitor_observe::events::Event;
+use observe::events::Event;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};

@@ -28,7 +28,7 @@ use axum::http::header::{self, HeaderValue};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
 use listener::answer::refuse;
-use monitor_observe::report::shorten;
+use observe::report::shorten;
 use program::percent_encode;
 use serde::Deserialize;
 use std::sync::Arc;

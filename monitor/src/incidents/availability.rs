@@ -1,9 +1,9 @@
 //! PURE. What clients experienced in the last 24 hours. A gap between two spans was not observed.
 
 use jiff::{SignedDuration, Timestamp};
-use monitor_observe::ClusterView;
-use monitor_observe::cluster_view::ServiceState;
-use monitor_observe::report::seconds_between;
+use observe::ClusterView;
+use observe::cluster_view::ServiceState;
+use observe::report::seconds_between;
 use serde::{Deserialize, Serialize};
 
 /// How far back it reaches.

@@ -3,7 +3,7 @@
 use super::{IncidentRecord, MARGIN};
 use crate::shared::Shared;
 use api::divergence::DivergenceReport;
-use monitor_observe::{Cause, FaultKind};
+use observe::{Cause, FaultKind};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -4,7 +4,7 @@ use super::{DAEMON_LOG, NodeLine};
 use api::cluster::LogLine;
 use api::name::one_line;
 use jiff::{SignedDuration, Timestamp};
-use monitor_observe::daemon_api::AuditRecord;
+use observe::daemon_api::AuditRecord;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 /// Lines that may be stored in one period. The last part is kept for warnings and errors.

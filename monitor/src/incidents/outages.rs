@@ -3,7 +3,7 @@
 use super::IncidentRecord;
 use super::availability::Availability;
 use jiff::Timestamp;
-use monitor_observe::cluster_view::ServiceState;
+use observe::cluster_view::ServiceState;
 use serde::Serialize;
 use std::sync::Arc;
 

@@ -11,10 +11,10 @@ use crate::daemon::Daemon;
 use api::divergence::Divergence;
 use api::run::RunRecord;
 use jiff::{SignedDuration, Timestamp};
-use monitor_observe::cause::{Place, SHOWN_JOINED, STOPS, VAGUE};
-use monitor_observe::cluster_view::ServiceState;
-use monitor_observe::observer::Round;
-use monitor_observe::{Cause, ClusterView, FaultKind, Finding, Incident, RELAPSE_SECONDS, Severity};
+use observe::cause::{Place, SHOWN_JOINED, STOPS, VAGUE};
+use observe::cluster_view::ServiceState;
+use observe::observer::Round;
+use observe::{Cause, ClusterView, FaultKind, Finding, Incident, RELAPSE_SECONDS, Severity};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -339,7 +339,7 @@ impl Recorder {
 /// Whether an incident that the diagnosis does not have is still being repaired, or merely can't be seen.
 fn may_continue(record: &IncidentRecord, view: &ClusterView, daemon: Option<&Daemon>) -> bool {
     let is_hidden = |name: &String| {
-        let is_away = |node: &monitor_observe::NodeView| {
+        let is_away = |node: &observe::NodeView| {
             node.report.is_none() || (record.kind == FaultKind::LogCorruption && !node.takes_part())
         };
         view.node(name).is_some_and(is_away) && !view.non_members.contains(name)

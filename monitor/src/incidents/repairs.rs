@@ -4,8 +4,8 @@
 use super::{EntryKind, IncidentOutcome, MARGIN, NodeLine, Recorder, TimelineEntry};
 use crate::daemon::Daemon;
 use jiff::{SignedDuration, Timestamp};
-use monitor_observe::daemon_api::AuditRecord;
-use monitor_observe::{Cause, ClusterView, FaultKind, Finding};
+use observe::daemon_api::AuditRecord;
+use observe::{Cause, ClusterView, FaultKind, Finding};
 use program::capital;
 use std::collections::BTreeSet;
 
@@ -40,7 +40,7 @@ impl Recorder {
         }
         lines
             .iter()
-            .filter(|kept| monitor_observe::sentences::is_self_repair(&kept.line.message))
+            .filter(|kept| observe::sentences::is_self_repair(&kept.line.message))
             .for_each(|kept| self.take_self_repair(kept));
     }
 

@@ -2,11 +2,11 @@ use super::*;
 use crate::daemon::Daemon;
 use crate::history::{History, Record, Settings};
 use api::service::Reason;
-use monitor_observe::Observer;
-use monitor_observe::daemon_api::AuditRecord;
-use monitor_observe::detectors::Limits;
-use monitor_observe::fixture::Answers;
-use monitor_observe::fixture::reports::after;
+use observe::Observer;
+use observe::daemon_api::AuditRecord;
+use observe::detectors::Limits;
+use observe::fixture::Answers;
+use observe::fixture::reports::after;
 use serde_json::{Value, json};
 
 /// A monitor without its network. node-2 leads.
@@ -244,7 +244,7 @@ async fn one_cause_on_two_nodes_is_one_record_and_two_causes_share_one_outage() 
     watch.rounds(30, |_| {});
     assert_eq!(watch.summary(), ["Process crash on node-1, node-3: Resolved, 10"]);
 
-    let silent = monitor_observe::ScrapeFailure::TimedOut { connected: true, waited_ms: 800 };
+    let silent = observe::ScrapeFailure::TimedOut { connected: true, waited_ms: 800 };
     watch.rounds(10, |a| {
         leave_alone(a);
         a.fail(3, silent.clone());

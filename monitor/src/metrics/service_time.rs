@@ -2,8 +2,8 @@
 
 use crate::incidents::availability::LATE;
 use jiff::Timestamp;
-use monitor_observe::cluster_view::ServiceState;
-use monitor_observe::report::seconds_between;
+use observe::cluster_view::ServiceState;
+use observe::report::seconds_between;
 use std::time::Duration;
 
 #[derive(Debug, Default)]
@@ -28,7 +28,7 @@ impl ServiceTime {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use monitor_observe::fixture::reports::after;
+    use observe::fixture::reports::after;
 
     #[test]
     fn a_change_is_split_and_a_stall_is_unknown() {

@@ -4,8 +4,8 @@
 //! round, so it does the counting.
 
 use jiff::Timestamp;
-use monitor_observe::Severity;
-use monitor_observe::report::seconds_between;
+use observe::Severity;
+use observe::report::seconds_between;
 use std::collections::BTreeMap;
 
 /// An incident that is back within this time keeps its count, so that one that comes and goes is reported too.
@@ -53,7 +53,7 @@ impl Unattended {
 mod tests {
     use super::*;
     use Severity::{Critical, Warning};
-    use monitor_observe::fixture::reports::after;
+    use observe::fixture::reports::after;
 
     fn crash(node: &str) -> Subject {
         ("process_crash", node.to_owned())

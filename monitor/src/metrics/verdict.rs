@@ -5,8 +5,8 @@ use super::series::node_labels;
 use super::unattended::{Subject, Unattended};
 use crate::pages::PageModel;
 use api::metrics::{MONITOR_INCIDENT, MONITOR_OPEN_INCIDENT, MONITOR_UNATTENDED, MONITOR_VERDICT};
-use monitor_observe::report::shorten;
-use monitor_observe::{Incident, Severity};
+use observe::report::shorten;
+use observe::{Incident, Severity};
 use program::text::without_markup;
 
 /// The most characters of a label that holds a sentence.

@@ -7,10 +7,10 @@ use program::capital;
 
 use api::run::RunRecord;
 
-use monitor_observe::cluster_view::Standing;
-use monitor_observe::report::shorten;
-use monitor_observe::sentences::start_obstacle;
-use monitor_observe::{ClusterView, Finding, NodeState, NodeView, Severity};
+use observe::cluster_view::Standing;
+use observe::report::shorten;
+use observe::sentences::start_obstacle;
+use observe::{ClusterView, Finding, NodeState, NodeView, Severity};
 use web::fragments::{FindingRow, Findings, Mark, Tone};
 
 fn row(model: &PageModel, finding: &Finding) -> FindingRow {

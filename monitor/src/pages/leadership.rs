@@ -4,7 +4,7 @@ use super::PageModel;
 use super::format::{grouped, moment};
 use crate::cluster_history::{LeaderIdentity, Reign};
 use jiff::{SignedDuration, Timestamp};
-use monitor_observe::report::{Span, seconds_between};
+use observe::report::{Span, seconds_between};
 use std::collections::BTreeSet;
 use web::timeline::{self, LANE, Lane, Leadership, Tick};
 

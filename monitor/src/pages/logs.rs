@@ -5,7 +5,7 @@ use super::tasks::task_href;
 use super::{PageModel, Range, node_href};
 use crate::incidents::{DAEMON_LOG, MONITOR_LOG, NodeLine};
 use api::cluster::{LogLine, LogLines};
-use monitor_observe::report::shorten;
+use observe::report::shorten;
 use program::percent_encode;
 use web::fragments::{Mark, Tone};
 use web::listings::{Entry, LogRow, Logs, Source};

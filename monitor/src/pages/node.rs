@@ -3,9 +3,9 @@
 use super::format::{grouped, milliseconds, moment, percent};
 use super::{PageModel, findings, links, table};
 use api::cluster::{HealthStatus, PartHealth, Report, Role};
-use monitor_observe::cluster_view::Standing;
-use monitor_observe::report::{Span, bytes, shorten};
-use monitor_observe::{ClusterView, NodeView, Severity};
+use observe::cluster_view::Standing;
+use observe::report::{Span, bytes, shorten};
+use observe::{ClusterView, NodeView, Severity};
 use program::percent_encode;
 use serde_json::Value;
 use web::fragments::{Button, CheckRow, CheckpointRow, Fact, FactGroup, Mark, Node, Tone};

@@ -7,7 +7,7 @@ use crate::incidents::TimelineEntry;
 use crate::incidents::availability::Availability;
 use askama::Template;
 use jiff::Timestamp;
-use monitor_observe::events::EventKind;
+use observe::events::EventKind;
 use std::sync::Arc;
 use std::time::Duration;
 use web::fragments::{Mark, Tone};

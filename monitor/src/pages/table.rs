@@ -3,9 +3,9 @@
 use super::format::{grouped, percent};
 use super::{PageModel, stale};
 use api::cluster::{DISK_PLENTY_BYTES, Report, Resources, Role};
-use monitor_observe::cluster_view::{Agreement, DissentIn, Standing, dissents};
-use monitor_observe::report::Span;
-use monitor_observe::{ClusterView, NodeState, NodeView};
+use observe::cluster_view::{Agreement, DissentIn, Standing, dissents};
+use observe::report::Span;
+use observe::{ClusterView, NodeState, NodeView};
 use program::percent_encode;
 use web::fragments::{Mark, NodeFigures, NodeRow, Nodes, Share, Tone};
 

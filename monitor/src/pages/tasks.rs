@@ -10,7 +10,7 @@ use api::task::{
     Attempt, AttemptOutcome, CommandConfig, CommandLine, CommandOutput, TaskPage, TaskRecord, TaskState,
 };
 use jiff::Timestamp;
-use monitor_observe::report::{Span, seconds_between, shorten};
+use observe::report::{Span, seconds_between, shorten};
 use program::percent_encode;
 use web::fragments::{Fact, Mark, Tone};
 use web::listings::{Choice, Entry, LifeRow, LifeSpan, Output, Task, TaskRow, Tasks};
@@ -527,7 +527,7 @@ fn outputs(task: &TaskRecord, all: Option<&str>) -> (Vec<Output>, String) {
     };
     how.push_str(&format!(" after {}. ", Span(command.duration_seconds)));
     if command.dropped_bytes > 0 {
-        let dropped = monitor_observe::report::bytes(command.dropped_bytes);
+        let dropped = observe::report::bytes(command.dropped_bytes);
         how.push_str(&format!("The worker dropped {dropped} between head and tail. "));
     }
     stdout.note.insert_str(0, &how);

@@ -8,7 +8,7 @@ use super::runs::run_href;
 use super::tasks::task_href;
 use api::run::{RunRecord, RunTest, RunTestPage, TestBatch, TestHistory, TestHistoryPage, TestOutcome};
 use api::task::TaskRecord;
-use monitor_observe::report::{Span, shorten};
+use observe::report::{Span, shorten};
 use serde::Deserialize;
 use std::collections::HashMap;
 use web::fingerprint;

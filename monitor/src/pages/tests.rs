@@ -6,9 +6,9 @@ use crate::cluster_history::ClusterHistory;
 use crate::incidents::{EntryKind, IncidentReport, TimelineEntry};
 use api::cluster::{HealthStatus, LogLine};
 use api::task::{TaskPage, TaskRecord};
-use monitor_observe::FaultKind;
-use monitor_observe::fixture::Scene;
-use monitor_observe::observer::Round;
+use observe::FaultKind;
+use observe::fixture::Scene;
+use observe::observer::Round;
 use serde_json::json;
 
 pub(super) const HOSTILE: &str = "<script>alert(1)</script>\"'&\u{202e}\u{1b}[31m\0";
@@ -33,7 +33,7 @@ pub(super) fn seen() -> PageModel {
 fn crash(model: &PageModel) -> Finding {
     Finding {
         kind: FaultKind::ProcessCrash,
-        cause: monitor_observe::Cause::Crashed,
+        cause: observe::Cause::Crashed,
         daemon_instruction: None,
         nodes: vec!["node-3".into()],
         severity: Severity::Critical,
@@ -418,7 +418,7 @@ fn an_incident_on_two_nodes_can_be_taken_over_until_both_plans_are() {
     let offered = |acknowledged: [bool; 2]| {
         let mut model = seen_crash();
         Arc::make_mut(&mut model.records[0]).repair_ids.push("f-2".into());
-        let plan = |(id, acknowledged): (&str, bool)| monitor_observe::daemon_api::Plan {
+        let plan = |(id, acknowledged): (&str, bool)| observe::daemon_api::Plan {
             id: id.into(),
             acknowledged,
             ..Default::default()

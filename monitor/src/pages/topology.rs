@@ -2,8 +2,8 @@
 
 use super::format::without_middle;
 use super::{PageModel, links, node_href};
-use monitor_observe::cluster_view::Hearing;
-use monitor_observe::{NodeState, NodeView, Severity};
+use observe::cluster_view::Hearing;
+use observe::{NodeState, NodeView, Severity};
 use std::f64::consts::TAU;
 use web::fragments::Tone;
 use web::topology::{Edge, Topology, Vertex};

@@ -4,7 +4,7 @@
 
 pub mod runs;
 
-pub use monitor_observe::fixture::reports;
+pub use observe::fixture::reports;
 
 use api::cluster::Report;
 use axum::Router;

@@ -9,7 +9,7 @@ use api::admin::AdminCall;
 use api::service::{Contain, StrayCall};
 use api::{ErrorCode, Problem};
 use client::http::{Access, scheme};
-use monitor_observe::ClusterView;
+use observe::ClusterView;
 use program::error_chain;
 use serde_json::{Value, json};
 use std::time::Duration;

@@ -7,11 +7,11 @@ use crate::audit::incident_history::IncidentHistory;
 use crate::decide::PlanView;
 use crate::observe::detection::NOTICES;
 use api::witness::HeldIncident;
-use monitor_observe::FaultKind::{self, *};
-use monitor_observe::finding::overlap;
-use monitor_observe::sentences::title;
-use monitor_observe::verdict::{IncidentSummary, Verdict};
-use monitor_observe::{Cause, Severity};
+use observe::FaultKind::{self, *};
+use observe::finding::overlap;
+use observe::sentences::title;
+use observe::verdict::{IncidentSummary, Verdict};
+use observe::{Cause, Severity};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -2,11 +2,11 @@
 
 use super::alert_changes::{Alert, AlertChanges};
 use jiff::{SignedDuration, Timestamp};
-use monitor_observe::FaultKind::{self, ForgottenVoter, UnplaceableTasks};
-use monitor_observe::report::shorten;
-use monitor_observe::sentences::reason_in;
-use monitor_observe::verdict::{IncidentSummary, Verdict};
-use monitor_observe::{Cause, dashboard};
+use observe::FaultKind::{self, ForgottenVoter, UnplaceableTasks};
+use observe::report::shorten;
+use observe::sentences::reason_in;
+use observe::verdict::{IncidentSummary, Verdict};
+use observe::{Cause, dashboard};
 use program::text::without_markup;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

@@ -7,7 +7,7 @@ use crate::config::Config;
 use crate::decide::preconditions::Preconditions;
 use crate::decide::step::{Action, Step};
 use crate::error::RecoveryError;
-use monitor_observe::ClusterView;
+use observe::ClusterView;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 

@@ -2,7 +2,7 @@
 
 use super::alert_changes::Alert;
 use api::witness::{DaemonState, HeldIncident};
-use monitor_observe::finding::overlap;
+use observe::finding::overlap;
 use std::collections::BTreeMap;
 
 /// While no node answers, daemons can't hear each other, and only guess at other hosts. So one that has an incident

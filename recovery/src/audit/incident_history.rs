@@ -9,7 +9,7 @@ use crate::decide::step::{Action, Gate, Outcome, PastStep, Restart};
 use api::holds::{Holds, TakeOver, TakeOverState, max_version};
 use api::service::RepairPause;
 use jiff::Timestamp;
-use monitor_observe::{Cause, FaultKind};
+use observe::{Cause, FaultKind};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

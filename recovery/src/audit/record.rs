@@ -4,7 +4,7 @@ use crate::audit::incident_history::IncidentHistory;
 use crate::decide::step::{Gate, Outcome, Step};
 use api::holds::TakeOver;
 use jiff::Timestamp;
-use monitor_observe::{Cause, FaultKind};
+use observe::{Cause, FaultKind};
 use serde::{Deserialize, Serialize};
 
 /// What a record tells.

@@ -8,7 +8,7 @@
 use crate::audit::incident_history::IncidentHistory;
 use crate::decide::verify::marks;
 use crate::observe::observation::Observation;
-use monitor_observe::FaultKind;
+use observe::FaultKind;
 use std::collections::BTreeMap;
 
 /// What earlier looks showed to differ, and no later one to agree.

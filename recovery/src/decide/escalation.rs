@@ -4,7 +4,7 @@ use super::plan::Plan;
 use super::step::{Action, Gate, Lease};
 use super::{Round, Tracker};
 use crate::observe::incidents::Proof;
-use monitor_observe::Cause;
+use observe::Cause;
 
 /// Only a leader can end maintenance. After this long without one, it lasts until an operator helps.
 const LEADERLESS_MS: u64 = 30_000;

@@ -12,7 +12,7 @@ use crate::observe::incidents::Incident;
 use api::holds::{Holds, TakeOver, TakeOverState};
 use api::name::{MAX_NODE_ID_BYTES, MAX_REASON_CHARS, one_line};
 use jiff::{SignedDuration, Timestamp};
-use monitor_observe::{Cause, FaultKind};
+use observe::{Cause, FaultKind};
 
 /// How long a daemon that never saw a taken-over incident waits before it calls it over. Detectors need a while.
 const UNSEEN_MS: u64 = 120_000;

@@ -39,7 +39,7 @@ use crate::observe::incidents::{Incident, Proof, incidents_of};
 use crate::observe::observation::{Observation, ProcessState};
 use api::holds::TakeOver;
 use jiff::Timestamp;
-use monitor_observe::{Cause, FaultKind};
+use observe::{Cause, FaultKind};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::Discriminant;

@@ -7,7 +7,7 @@ use crate::audit::incident_history::{AttemptHistory, START_WINDOW_MS};
 use crate::decide::plan::{Next, Plan, Risk, risk};
 use crate::decide::preconditions::{Certainty, Preconditions};
 use crate::decide::step::{Action, Gate, Lease, Step};
-use monitor_observe::FaultKind;
+use observe::FaultKind;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Starts of one node within [`START_WINDOW_MS`] at most: above it the node is in a crash loop,

@@ -11,9 +11,9 @@ use crate::observe::incidents::{Incident, Proof};
 use crate::observe::observation::{Observation, ProcessState};
 use api::cluster::{HealthStatus, Operation, Report, Role};
 use jiff::Timestamp;
-use monitor_observe::Cause::*;
-use monitor_observe::detectors::Limits;
-use monitor_observe::{FaultKind, ScrapeFailure};
+use observe::Cause::*;
+use observe::detectors::Limits;
+use observe::{FaultKind, ScrapeFailure};
 use std::collections::BTreeSet;
 
 /// How long a process may stay paused after a look has found it so.

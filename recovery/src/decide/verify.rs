@@ -3,7 +3,7 @@
 use crate::decide::step::Action;
 use crate::observe::observation::{Observation, ProcessState, not_ready};
 use api::cluster::{Report, Role, StateChecksum};
-use monitor_observe::FaultKind;
+use observe::FaultKind;
 use std::collections::BTreeMap;
 
 /// How much longer a node may take that says that it works on it.

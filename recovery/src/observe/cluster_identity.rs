@@ -9,7 +9,7 @@
 use crate::audit::incident_history::IncidentHistory;
 use crate::observe::incidents::{Incident, Proof};
 use crate::observe::observation::Observation;
-use monitor_observe::Cause;
+use observe::Cause;
 use std::collections::BTreeSet;
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -3,8 +3,8 @@
 //! Of earlier rounds it remembers only enough to say how long something has lasted.
 
 use jiff::Timestamp;
-use monitor_observe::detectors::{Limits, Window, detect_all};
-use monitor_observe::{Cause, ClusterView, FaultKind, Finding, Memory, NodeReport, Severity};
+use observe::detectors::{Limits, Window, detect_all};
+use observe::{Cause, ClusterView, FaultKind, Finding, Memory, NodeReport, Severity};
 use std::collections::BTreeMap;
 
 /// How far back the detectors see, seconds.

@@ -1,9 +1,9 @@
-//! PURE. The incident that each of the daemon's plans belongs to ([`monitor_observe::incident_id`]).
+//! PURE. The incident that each of the daemon's plans belongs to ([`observe::incident_id`]).
 
 use crate::audit::record::Record;
 use crate::decide::PlanView;
 use crate::observe::observation::Observation;
-use monitor_observe::incident_id;
+use observe::incident_id;
 use std::collections::BTreeMap;
 
 /// Incident ids by plan id.

@@ -1,5 +1,5 @@
 //! PURE. The incidents of one look: what the hosts show is added to the findings, and the shared
-//! [`monitor_observe::diagnose`] does the rest.
+//! [`observe::diagnose`] does the rest.
 //!
 //! Only its host can prove that a process is dead: a refused connection is just a hint, and a node whose
 //! process is alive is never started.
@@ -7,12 +7,12 @@
 use crate::audit::incident_history::{IncidentHistory, fault_key};
 use crate::decide::PlanView;
 use crate::observe::observation::{NodeView, Observation, ProcessState};
-use monitor_observe::cause::Place;
-use monitor_observe::cluster_view::ServiceState;
-use monitor_observe::diagnosis::diagnose_for_people;
-use monitor_observe::finding::{STOPPED_ON_PURPOSE, overlap};
-use monitor_observe::verdict::Verdict;
-use monitor_observe::{Cause, FaultKind, Finding, ScrapeFailure, diagnose};
+use observe::cause::Place;
+use observe::cluster_view::ServiceState;
+use observe::diagnosis::diagnose_for_people;
+use observe::finding::{STOPPED_ON_PURPOSE, overlap};
+use observe::verdict::Verdict;
+use observe::{Cause, FaultKind, Finding, ScrapeFailure, diagnose};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most lines of evidence that one incident keeps.

@@ -19,7 +19,7 @@ use crate::observe::detection::Detection;
 use crate::observe::monitor::Monitor;
 use crate::observe::observation::{NodeView, Observation, ProcessState};
 use jiff::Timestamp;
-use monitor_observe::{ScrapeFailure, Scraper};
+use observe::{ScrapeFailure, Scraper};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

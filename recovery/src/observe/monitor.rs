@@ -6,7 +6,7 @@ use crate::config::Config;
 use crate::error::RecoveryError;
 use crate::status::Shared;
 use client::http::Access;
-use monitor_observe::verdict::MonitorAnswer;
+use observe::verdict::MonitorAnswer;
 use std::sync::Arc;
 use std::time::Duration;
 

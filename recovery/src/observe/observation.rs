@@ -1,9 +1,9 @@
 //! PURE. What one look at the cluster brought: every node's report, its process, and the findings.
 
 use api::cluster::{Report, Role};
-use monitor_observe::ScrapeFailure;
-use monitor_observe::verdict::Verdict;
-use monitor_observe::{ClusterView, FaultKind, Finding};
+use observe::ScrapeFailure;
+use observe::verdict::Verdict;
+use observe::{ClusterView, FaultKind, Finding};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -194,7 +194,7 @@ impl Observation {
         self.cluster.leader.as_ref().is_some_and(|leader| {
             self.findings
                 .iter()
-                .any(|finding| finding.cause == monitor_observe::Cause::ThreadStuck && finding.names(leader))
+                .any(|finding| finding.cause == observe::Cause::ThreadStuck && finding.names(leader))
         })
     }
 

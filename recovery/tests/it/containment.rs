@@ -4,7 +4,7 @@ use crate::sample::{dead, found, look, look_with, reporting, silent, stopped, we
 use crate::simulated::Daemon;
 use api::cluster::{HealthStatus, Report, Role};
 use api::service::{Containment, MAX_CONTAINMENT_MS};
-use monitor_observe::Cause::{self, *};
+use observe::Cause::{self, *};
 use recovery::decide::PlanState;
 use recovery::decide::step::Lease;
 use recovery::observe::observation::{NodeView, Observation, ProcessState};

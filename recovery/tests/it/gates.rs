@@ -3,8 +3,8 @@
 use crate::sample::diagnose;
 use crate::sample::found;
 use crate::sample::{case, dead, look, refusing, report, sighting, silent, target, well};
-use monitor_observe::FaultKind::{self, *};
-use monitor_observe::{Cause, Finding};
+use observe::FaultKind::{self, *};
+use observe::{Cause, Finding};
 use recovery::audit::incident_history::AttemptHistory;
 use recovery::decide::plan::{Next, Plan, Risk, plan};
 use recovery::decide::policy::{

@@ -4,7 +4,7 @@ use crate::sample::{found, look, reporting, silent, well};
 use crate::simulated::Daemon;
 use api::holds::TakeOverState;
 use jiff::Timestamp;
-use monitor_observe::{Cause, FaultKind};
+use observe::{Cause, FaultKind};
 use recovery::audit::record::{DAEMON, Phase, Record};
 use recovery::decide::holds;
 use recovery::decide::step::Lease;

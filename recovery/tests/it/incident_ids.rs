@@ -2,7 +2,7 @@
 
 use crate::sample::{look, well};
 use api::service::{CheckIn, DaemonContact};
-use monitor_observe::{Cause, FaultKind};
+use observe::{Cause, FaultKind};
 use recovery::decide::{PlanState, PlanView};
 use recovery::observe::incident_ids::IncidentIds;
 use recovery::observe::observation::Observation;

@@ -3,7 +3,7 @@
 use api::cluster::Report;
 use api::service::Service;
 use jiff::Timestamp;
-use monitor_observe::{Cause, ClusterView, FaultKind, Finding, Memory, NodeReport, ScrapeFailure};
+use observe::{Cause, ClusterView, FaultKind, Finding, Memory, NodeReport, ScrapeFailure};
 use recovery::decide::remedy::PlanInput;
 use recovery::decide::step::Action;
 use recovery::decide::verify::Target;

@@ -2,7 +2,7 @@
 
 use crate::sample::look;
 use jiff::Timestamp;
-use monitor_observe::FaultKind;
+use observe::FaultKind;
 use recovery::audit::incident_history::IncidentHistory;
 use recovery::audit::record::{Phase, Record};
 use recovery::decide::policy::{Policy, Rule};

@@ -8,7 +8,7 @@ mod judge;
 mod membership;
 mod probe;
 
-use coordinator_cli::{EXIT_NOT_SO, EXIT_UNKNOWN, print};
+use cli::{EXIT_NOT_SO, EXIT_UNKNOWN, print};
 use coordinator_config::Config;
 use serde::Serialize;
 use std::process::ExitCode;

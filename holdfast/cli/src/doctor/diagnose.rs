@@ -4,10 +4,10 @@ use super::collect::NodeObservation;
 use api::cluster::{HealthStatus, Report};
 use api::task::TaskState;
 use api::worker::WorkerState;
-use monitor_observe::detectors::Limits;
-use monitor_observe::observer::Round;
-use monitor_observe::verdict::{IncidentSummary, Verdict};
-use monitor_observe::{Cause, ClusterView, NodeView};
+use observe::detectors::Limits;
+use observe::observer::Round;
+use observe::verdict::{IncidentSummary, Verdict};
+use observe::{Cause, ClusterView, NodeView};
 use serde::Serialize;
 use std::collections::BTreeSet;
 
@@ -82,9 +82,9 @@ fn of_incident(incident: &IncidentSummary, view: &ClusterView) -> Complaint {
     let is_silent = incident.nodes.iter().any(|node| view.report_of(node).is_none());
     let severity = match incident.severity {
         _ if is_silent && !matches!(cause, Some(Cause::Stopped | Cause::NotMember)) => Severity::Fault,
-        monitor_observe::Severity::Critical => Severity::Fault,
-        monitor_observe::Severity::Warning => Severity::Warning,
-        monitor_observe::Severity::Info => Severity::Note,
+        observe::Severity::Critical => Severity::Fault,
+        observe::Severity::Warning => Severity::Warning,
+        observe::Severity::Info => Severity::Note,
     };
     let advice = match &incident.repair {
         Some(status) if !incident.needs_operator => {
@@ -165,7 +165,7 @@ fn of_config(report: &Report) -> Vec<Complaint> {
             "add or remove members with `coordinator members`, or fix `peers` and send SIGHUP",
         ));
     }
-    if let Some(why) = monitor_observe::sentences::start_obstacle(&report.status) {
+    if let Some(why) = observe::sentences::start_obstacle(&report.status) {
         let what = format!("it would not start again: {why}");
         found.push(complain(Severity::Warning, &[node], what, "fix this before the node restarts"));
     } else if let Some(reload) = &report.config.last_reload {

@@ -2,7 +2,7 @@
 
 use crate::incidents::MonitorArgs;
 use crate::repair::DaemonArgs;
-use monitor_observe::daemon_api::DaemonHealth;
+use observe::daemon_api::DaemonHealth;
 use reqwest::Method;
 use serde_json::Value;
 

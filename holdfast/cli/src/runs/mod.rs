@@ -11,8 +11,8 @@ use api::run::{
 };
 use api::task::{PAGE_MAX, TaskPage, TaskRecord, TaskStanding, TaskState};
 use client::{Client, Repeat};
-use coordinator_runners::{BatchContext, blames_runner};
 use program::percent_encode;
+use runners::{BatchContext, blames_runner};
 use serde_json::json;
 use std::collections::{BTreeSet, HashSet};
 use std::path::Path;

@@ -10,15 +10,15 @@
 use super::target::Target;
 use super::task_outcome::{Kind, TaskOutcome};
 use api::name::without_escapes;
-use coordinator_runners::text::{CUT, fair_share};
-use coordinator_runners::{Properties, TestDetails};
-use coordinator_worker::output;
+use runners::text::{CUT, fair_share};
+use runners::{Properties, TestDetails};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufWriter, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use worker::output;
 
 /// Bytes of each output stream that a case carries, head and tail; the task's own record has more.
 pub const MAX_OUTPUT_BYTES: usize = 64 * 1024;

@@ -5,8 +5,8 @@
 use api::run::{BatchResult, RunPage, TestBatch, TestHistoryPage};
 use api::task::{TaskPage, TaskRecord};
 use client::{Client, ClientError};
-use coordinator_runners::{ListedTest, Runner};
 use program::percent_encode;
+use runners::{ListedTest, Runner};
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
 

@@ -5,7 +5,7 @@ use super::history::listed_name;
 use crate::run_record::PagesArgs;
 use crate::{CliError, ClusterArgs};
 use api::run::MAX_ORIGIN_BYTES;
-use coordinator_runners::{ListedTest, Listing, Runner};
+use runners::{ListedTest, Listing, Runner};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 use std::collections::{BTreeSet, HashMap, HashSet};

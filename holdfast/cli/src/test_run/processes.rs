@@ -8,7 +8,7 @@ use super::plan::{MAX_TESTS, fits_one_batch};
 use super::report::Report;
 use super::unfinished_batches::Batch;
 use api::run::TestOutcome;
-use coordinator_runners::{ListedTest, Listing};
+use runners::{ListedTest, Listing};
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 

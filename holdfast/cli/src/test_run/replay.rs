@@ -4,7 +4,7 @@ use super::report::Report;
 use super::run::RunOutcome;
 use crate::print;
 use api::name::without_escapes;
-use coordinator_runners::{CollectionError, Conclusion, Controller};
+use runners::{CollectionError, Conclusion, Controller};
 use std::io::IsTerminal;
 
 /// Words by which pytest and its plugins say why a run fails although its tests passed.

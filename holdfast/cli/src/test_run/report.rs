@@ -6,7 +6,7 @@ use super::run::RunOutcome;
 use crate::submit::screen::Counts;
 use crate::{EXIT_NOT_SO, EXIT_UNKNOWN, print};
 use api::run::{TestOutcome, TestResult};
-use coordinator_runners::{
+use runners::{
     CollectionError, Conclusion, ListedTest, Listing, Properties, Runner, Supplement, TestDetails,
 };
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};

@@ -22,10 +22,8 @@ use api::task::{MAX_PRIORITY, NewTask, Requirements, TaskRecord, TaskStanding, T
 use api::worker::{ID_LABEL, WorkerList, WorkerState, satisfies};
 use batch_queue::BatchQueue;
 use client::{Client, Repeat};
-use coordinator_runners::{
-    ALONE, BatchContext, BatchReport, Controller, Errand, ListedTest, Listing, Runner, checkout,
-};
 use futures_util::StreamExt;
+use runners::{ALONE, BatchContext, BatchReport, Controller, Errand, ListedTest, Listing, Runner, checkout};
 use serde_json::json;
 use serde_json::value::to_raw_value;
 use std::cell::RefCell;

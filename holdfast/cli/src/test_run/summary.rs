@@ -100,7 +100,7 @@ pub fn append(path: &Path, text: &str) -> std::io::Result<()> {
 mod tests {
     use super::*;
     use api::run::TestOutcome;
-    use coordinator_runners::{ListedTest, Listing};
+    use runners::{ListedTest, Listing};
 
     #[test]
     fn names_and_outputs_can_not_become_markup() {

@@ -5,7 +5,7 @@
 //! may have done that: halves find it.
 
 use api::run::TestOutcome;
-use coordinator_runners::{ListedTest, Listing, Runner};
+use runners::{ListedTest, Listing, Runner};
 use std::collections::HashMap;
 
 /// How often tests are sent in vain.

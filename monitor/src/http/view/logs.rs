@@ -10,8 +10,8 @@ use api::cluster::LogLines;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::Response;
-use monitor_observe::NodeView;
-use monitor_observe::report::shorten;
+use observe::NodeView;
+use observe::report::shorten;
 use serde::Deserialize;
 use std::sync::Arc;
 

@@ -16,7 +16,7 @@ use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
-use monitor_observe::report::shorten;
+use observe::report::shorten;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;

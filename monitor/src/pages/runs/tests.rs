@@ -7,8 +7,8 @@ use crate::pages::tests::{HOSTILE, answered, assert_harmless, seen};
 use api::run::{NotCollected, RunTest, RunTestPage, RunningBatches, TestCounts, TestHistoryPage};
 use askama::Template;
 use jiff::Timestamp;
-use monitor_observe::fixture::Scene;
-use monitor_observe::fixture::reports::after;
+use observe::fixture::Scene;
+use observe::fixture::reports::after;
 use serde_json::json;
 use std::sync::Arc;
 

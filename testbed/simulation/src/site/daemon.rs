@@ -15,7 +15,7 @@ use crate::world::World;
 use api::holds::Holds;
 use coordinator_core::command::{Command, Reply};
 use coordinator_core::fence::LEASE;
-use monitor_observe::{FaultKind, NodeReport, ScrapeFailure};
+use observe::{FaultKind, NodeReport, ScrapeFailure};
 use recovery::RecoveryError;
 use recovery::act::lease::{REQUEST_LIMIT, RETRY, Requests, TTL};
 use recovery::audit::incident_history::IncidentHistory;
@@ -232,7 +232,7 @@ impl Daemon {
     /// The open incidents that an operator may take over. None would accept a stray in place of the cluster.
     pub fn open_faults(&self) -> Vec<String> {
         let open = self.mind.iter().flat_map(|mind| &mind.history.open);
-        open.filter(|(_, open)| open.cause != Some(monitor_observe::Cause::ClusterReplaced))
+        open.filter(|(_, open)| open.cause != Some(observe::Cause::ClusterReplaced))
             .map(|(id, _)| id.clone())
             .collect()
     }

@@ -11,7 +11,7 @@ use super::{STEP_MS, name, place_of};
 use crate::world::World;
 use api::holds::{TakeOver, TakeOverState};
 use coordinator_core::fence::LEASE;
-use monitor_observe::FaultKind;
+use observe::FaultKind;
 use recovery::decide::PlanView;
 use recovery::decide::policy::{MAX_STEPS_IN_WINDOW, backoff_ms};
 use recovery::decide::step::{Action, Gate};

@@ -7,7 +7,7 @@ use crate::clients::SITE_TAGS;
 use crate::disk::ProcessEnd;
 use crate::world::World;
 use coordinator_core::command::Command;
-use monitor_observe::FaultKind;
+use observe::FaultKind;
 use recovery::config::Config;
 use recovery::decide::holds;
 use recovery::decide::policy::{Policy, Rule};

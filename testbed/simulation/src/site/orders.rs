@@ -14,7 +14,7 @@ use api::ErrorCode;
 use api::admin::AdminCall;
 use api::service::Containment;
 use coordinator_core::fence::{self, Knowledge, LEASE};
-use monitor_observe::FaultKind;
+use observe::FaultKind;
 use raft::StateRole;
 use raft::eraftpb::Snapshot;
 use recovery::RecoveryError;

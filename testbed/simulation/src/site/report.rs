@@ -9,7 +9,7 @@ use api::cluster::*;
 use api::performance::{Latency, Performance};
 use api::service::{Containment, Service};
 use coordinator_core::replica::Place;
-use monitor_observe::ScrapeFailure;
+use observe::ScrapeFailure;
 use raft::StateRole;
 use std::collections::{BTreeMap, BTreeSet};
 

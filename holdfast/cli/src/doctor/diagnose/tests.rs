@@ -1,6 +1,6 @@
 use super::*;
 use api::cluster::Role;
-use monitor_observe::{NodeReport, Observer, ScrapeFailure};
+use observe::{NodeReport, Observer, ScrapeFailure};
 use serde_json::json;
 
 /// A node of a sound cluster of three, of which node-1 leads.

@@ -3,7 +3,7 @@
 use super::{Report, ReportedTest, RunOutcome};
 use crate::submit::junit::{Junit, Outcome, Test};
 use api::run::TestOutcome;
-use coordinator_runners::{Listing, Runner, TestDetails};
+use runners::{Listing, Runner, TestDetails};
 
 impl Report {
     /// Writes every test into a JUnit report, under the runner's own names.

@@ -9,7 +9,7 @@ use crate::test_run::report::Report;
 use crate::test_run::unfinished_batches::Batch;
 use api::run::TestResult;
 use api::task::{AttemptOutcome, TaskRecord, TaskState};
-use coordinator_runners::{ALONE, BatchReport, Controller, Listing, RUNNER_ENDED, Runner, Supplement};
+use runners::{ALONE, BatchReport, Controller, Listing, RUNNER_ENDED, Runner, Supplement};
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashSet};
 use std::rc::Rc;
@@ -243,7 +243,7 @@ impl<'a> BatchQueue<'a> {
             }
             // A test that failed keeps its first verdict.
             None if batch.repeats.is_some() => {}
-            None => self.screen.say_all(self.report.give_up(&missing, coordinator_runners::cause(&error))),
+            None => self.screen.say_all(self.report.give_up(&missing, runners::cause(&error))),
         }
     }
 }

@@ -7,7 +7,7 @@ use super::batch_queue::BatchQueue;
 use crate::print;
 use crate::test_run::processes::{Processes, Rerun};
 use crate::test_run::unfinished_batches::Batch;
-use coordinator_runners::{BatchReport, ListedTest, Runner, Supplement, project_files};
+use runners::{BatchReport, ListedTest, Runner, Supplement, project_files};
 use std::collections::{BTreeSet, HashSet};
 use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
