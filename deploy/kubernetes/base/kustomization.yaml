@@ -14,7 +14,7 @@ labels:
 images:
   - name: holdfast
     newName: registry.example/holdfast
-    newTag: 0.1.0
+    newTag: 0.1.1
 configMapGenerator:
   - name: recovery
     files:

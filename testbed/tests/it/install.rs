@@ -36,7 +36,20 @@ fn the_install_package_is_current_and_alone_in_compiling_duckdb() {
         let (with_version, _) = package.split_once("source").unwrap();
         assert!(tested.contains(with_version) || !tested.contains(name), "run with UPDATE=1: {with_version}");
     }
-    assert!(read("deploy/cargo/Cargo.toml").contains(&format!("version = \"{}\"", api::VERSION)));
+}
+
+#[test]
+fn packages_images_and_the_manual_name_this_version() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+    let version = api::VERSION;
+    for (file, text) in [
+        ("deploy/cargo/Cargo.toml", format!("version = \"{version}\"")),
+        ("deploy/kubernetes/base/kustomization.yaml", format!("newTag: {version}\n")),
+        ("docs/install.md", format!("holdfast_{version}-")),
+        ("CHANGELOG.md", format!("\n## {version}\n")),
+    ] {
+        assert!(std::fs::read_to_string(root.join(file)).unwrap().contains(&text), "{file} lacks {text:?}");
+    }
 }
 
 /// A user with an empty home; whatever was started is stopped with it.
