@@ -3,6 +3,7 @@
 //! A `clippy.toml` applies to a whole crate, so it can only guard one that is pure throughout, as `coordinator/core` is.
 //! The pure modules listed here share their crates with code that reads the clock and does I/O.
 
+use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -141,6 +142,29 @@ fn the_purity_rule_sees_uses_and_no_comments() {
     assert!(!uses("let strand::x = 1;", "rand::"));
     assert!(is_pure("libs/observe/src/detectors/mod.rs") && is_pure("recovery/src/decide/plan.rs"));
     assert!(!is_pure("recovery/src/driver.rs"));
+}
+
+#[test]
+fn dependencies_point_down_the_layout() {
+    // The node contains the command, for `coordinator worker` and its siblings. Nothing points back.
+    let allowed = [("holdfast", &["holdfast", "libs"][..]), ("libs", &["libs"])];
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.args(["metadata", "--no-deps", "--format-version", "1"]).current_dir(root());
+    let workspace: Value = serde_json::from_str(&testbed::process::run(&mut cargo).unwrap()).unwrap();
+    let lies_in = |path: &Value, folder: &str| {
+        path.as_str().is_some_and(|path| Path::new(path).starts_with(root().join(folder)))
+    };
+    for (folder, below) in allowed {
+        let mut packages = workspace["packages"].as_array().unwrap().clone();
+        packages.retain(|package| lies_in(&package["manifest_path"], folder));
+        assert!(!packages.is_empty(), "{folder}/ has no crate");
+        for package in packages {
+            for path in package["dependencies"].as_array().unwrap().iter().filter_map(|d| d.get("path")) {
+                let name = &package["name"];
+                assert!(below.iter().any(|to| lies_in(path, to)), "{name} in {folder}/ depends on {path}");
+            }
+        }
+    }
 }
 
 #[test]
