@@ -1,4 +1,4 @@
-//! PURE. The leases in this worker's hands.
+//! The leases that this worker holds.
 //!
 //! A token is *held* from the moment it was received until the coordinator has accepted (or
 //! refused) its result. While it is held it is named in every lease call and heartbeat, so the

@@ -1,7 +1,8 @@
 //! Rules for the code that the compiler does not check.
 //!
 //! A `clippy.toml` applies to a whole crate, so it can only guard one that is pure throughout, as `coordinator/core` is.
-//! The pure modules listed here share their crates with code that reads the clock and does I/O.
+//! Other pure modules share their crates with code that reads the clock and does I/O. Each has `PURE` in its module
+//! comment; the marker of a `mod.rs` covers its folder.
 
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -10,42 +11,8 @@ use std::process::Command;
 /// Lines of code a Rust file may have, its tests not counted.
 const MAX_LINES: usize = 700;
 
-/// Modules that are pure: values in, values out. A name may be a file or a folder.
-const PURE: &[&str] = &[
-    "libs/api/types/src/holds.rs",
-    "libs/api/types/src/name.rs",
-    "coordinator/telemetry/src/traces/entry.rs",
-    "coordinator/telemetry/src/traces/tasks.rs",
-    "libs/listener/src/guard.rs",
-    "monitor/src/access/guard.rs",
-    "monitor/src/discovery.rs",
-    "monitor/src/history/metric.rs",
-    "monitor/src/history/query.rs",
-    "monitor/src/history/sample.rs",
-    "monitor/src/history/settings.rs",
-    "monitor/src/history/tier.rs",
-    "libs/observe/src/detectors",
-    "libs/observe/src/events.rs",
-    "libs/observe/src/finding.rs",
-    "libs/observe/src/incident_id.rs",
-    "libs/observe/src/observer.rs",
-    "libs/observe/src/report.rs",
-    "libs/observe/src/cluster_view.rs",
-    "libs/observe/src/cluster_view",
-    "recovery/src/act/alert_changes.rs",
-    "recovery/src/act/alert_messages.rs",
-    "recovery/src/audit/incident_history.rs",
-    "recovery/src/audit/record.rs",
-    "recovery/src/decide",
-    "recovery/src/observe/cluster_identity.rs",
-    "recovery/src/observe/detection.rs",
-    "recovery/src/observe/incident_ids.rs",
-    "recovery/src/observe/incidents.rs",
-    "recovery/src/observe/observation.rs",
-];
-
 /// What a pure module must not touch, with the reason.
-const FORBIDDEN: [(&str, &str); 9] = [
+const FORBIDDEN: &[(&str, &str)] = &[
     ("tokio", "its caller decides on which thread and when"),
     ("axum", "it knows nothing of HTTP"),
     ("reqwest", "it asks nobody"),
@@ -54,7 +21,11 @@ const FORBIDDEN: [(&str, &str); 9] = [
     ("Instant::now", "time is an argument, or the simulation could not replay it"),
     ("Timestamp::now", "time is an argument, or two nodes would decide differently"),
     ("rand::", "randomness is an argument, or the simulation could not replay it"),
+    ("getrandom", "randomness is an argument, or the simulation could not replay it"),
     ("std::fs", "what it needs is an argument"),
+    ("std::env", "what it needs is an argument"),
+    ("std::process", "its effects are values; its caller carries them out"),
+    ("std::thread", "its caller decides on which thread and when"),
 ];
 
 fn root() -> PathBuf {
@@ -90,28 +61,35 @@ fn files() -> Vec<String> {
     found
 }
 
-/// A Rust file's lines with their numbers, up to where its unit tests begin.
+/// A Rust file's lines with their numbers, up to its inline unit tests.
 fn code(file: &str) -> Vec<(usize, String)> {
     let text = std::fs::read_to_string(root().join(file)).expect("a listed file can be read");
     let lines: Vec<&str> = text.lines().collect();
     let end = lines
         .windows(2)
-        .position(|pair| pair[0].trim() == "#[cfg(test)]" && pair[1].trim_start().starts_with("mod "))
+        .position(|pair| pair[0] == "#[cfg(test)]" && pair[1].starts_with("mod ") && pair[1].ends_with('{'))
         .unwrap_or(lines.len());
     lines[..end].iter().enumerate().map(|(i, line)| (i + 1, (*line).to_owned())).collect()
 }
 
 fn is_test_file(file: &str) -> bool {
-    file.contains("/tests/") || file.ends_with("/tests.rs") || file.ends_with("_test.rs")
+    file.contains("/tests/") || file.ends_with("tests.rs") || file.ends_with("_test.rs")
 }
 
-fn is_pure(file: &str) -> bool {
-    PURE.iter().any(|pure| file == *pure || file.starts_with(&format!("{pure}/")))
+/// The files that are marked `PURE`, or lie below a `mod.rs` that is.
+fn pure_files() -> Vec<String> {
+    let mut sources = files();
+    sources.retain(|file| file.ends_with(".rs") && !is_test_file(file));
+    let is_marked =
+        |file: &&String| code(file).iter().any(|(_, line)| line.starts_with("//!") && line.contains("PURE"));
+    let marked: Vec<&str> = sources.iter().filter(is_marked).map(String::as_str).collect();
+    let covers = |file: &str, marked: &str| file.starts_with(marked.strip_suffix("mod.rs").unwrap_or(marked));
+    sources.iter().filter(|file| marked.iter().any(|marked| covers(file, marked))).cloned().collect()
 }
 
-/// Does the line use it? Comments may speak of it.
+/// Whether the line's code has this word. Comments don't count, nor does `reqwest::Url`, which only parses.
 fn uses(line: &str, word: &str) -> bool {
-    let code = line.split("//").next().unwrap_or_default();
+    let code = line.split("//").next().unwrap_or_default().replace("reqwest::Url", "");
     code.match_indices(word).any(|(at, _)| {
         let before = code[..at].chars().next_back();
         !before.is_some_and(|c| c.is_alphanumeric() || c == '_')
@@ -120,11 +98,8 @@ fn uses(line: &str, word: &str) -> bool {
 
 #[test]
 fn pure_modules_touch_nothing_outside() {
-    let pure: Vec<String> =
-        files().into_iter().filter(|f| f.ends_with(".rs") && is_pure(f) && !is_test_file(f)).collect();
-    assert!(!pure.is_empty(), "no pure module was found: does the list still fit the tree?");
     let mut faults = Vec::new();
-    for file in pure {
+    for file in pure_files() {
         for (number, line) in code(&file) {
             for (word, why) in FORBIDDEN.iter().filter(|(word, _)| uses(&line, word)) {
                 faults.push(format!("{file}:{number}: uses {word}: {why}"));
@@ -140,7 +115,9 @@ fn the_purity_rule_sees_uses_and_no_comments() {
     assert!(uses("use tokio::sync::mpsc;", "tokio"));
     assert!(!uses("// tokio is not used here", "tokio"));
     assert!(!uses("let strand::x = 1;", "rand::"));
-    assert!(is_pure("libs/observe/src/detectors/mod.rs") && is_pure("recovery/src/decide/plan.rs"));
+    let pure = pure_files();
+    let is_pure = |file: &str| pure.iter().any(|pure| pure == file);
+    assert!(is_pure("libs/observe/src/cause.rs") && is_pure("libs/observe/src/detectors/deadlock.rs"));
     assert!(!is_pure("recovery/src/driver.rs"));
 }
 
