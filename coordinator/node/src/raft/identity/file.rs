@@ -1,0 +1,94 @@
+//! The format of `identity.json`, and reading that file without the directory's lock.
+
+use super::renewal::Renewing;
+use super::{Claim, Founding, KnownMembers, Member};
+use crate::raft::{DataError, is_shortage};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::Path;
+
+/// What `identity.json` holds.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct IdentityFile {
+    pub version: u32,
+    pub node_id: String,
+    pub incarnation: String,
+    pub boot_counter: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub founding: Option<Founding>,
+    /// True once every member has accepted the founding record.
+    #[serde(default)]
+    pub founded: bool,
+    /// The members as they were seen last.
+    #[serde(default)]
+    pub known: KnownMembers,
+    /// The highest start number seen of each peer, by Raft id.
+    #[serde(default)]
+    pub boots: BTreeMap<u64, u64>,
+    /// The process that had it: an older copy begins with the same number.
+    #[serde(default)]
+    pub nonces: BTreeMap<u64, u64>,
+    /// The cluster an earlier incarnation was in: this one joins it and founds no other.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rejoins: Option<String>,
+    /// A change of incarnation that has not come to its end; nothing starts before it has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub renewing: Option<Renewing>,
+}
+
+impl IdentityFile {
+    pub fn home(&self) -> Option<(String, Vec<Member>)> {
+        let known = self.known.members.clone();
+        match &self.founding {
+            Some(founding) if known.is_empty() => {
+                Some((founding.cluster_id.clone(), founding.members.clone()))
+            }
+            Some(founding) => Some((founding.cluster_id.clone(), known)),
+            None => Some((self.rejoins.clone()?, known)),
+        }
+    }
+}
+
+/// As [`super::Identity::home`], for a data directory on which a node may be running.
+pub fn home_of(folder: &Path) -> Option<(String, Vec<Member>)> {
+    peek(folder)?.home()
+}
+
+/// Reads the identity of a member, on whose data directory a node may be running.
+pub fn read_member(folder: &Path) -> Result<(Founding, Claim), DataError> {
+    let path = folder.join("identity.json");
+    let bytes =
+        std::fs::read(&path).map_err(|source| DataError::Directory { path: folder.into(), source })?;
+    let stored = parse(&path, &bytes)?;
+    let claim = Claim::of(&stored);
+    match stored.founding.filter(|_| stored.founded && stored.renewing.is_none()) {
+        Some(founding) => Ok((founding, claim)),
+        None => Err(DataError::Damaged { path, why: "the node has not finished joining a cluster".into() }),
+    }
+}
+
+/// Whether a start would not find `written` in the file. A lack of descriptors says nothing about that.
+pub fn differs(file: &Path, written: &[u8]) -> bool {
+    std::fs::read(file).map_or_else(|error| !is_shortage(&error), |found| found != written)
+}
+
+pub(super) fn peek(folder: &Path) -> Option<IdentityFile> {
+    let path = folder.join("identity.json");
+    parse(&path, &std::fs::read(&path).ok()?).ok()
+}
+
+pub(super) fn parse(path: &Path, bytes: &[u8]) -> Result<IdentityFile, DataError> {
+    let damaged = |why: String| DataError::Damaged { path: path.into(), why };
+    let unread = |e: serde_json::Error| damaged(format!("can't be read: {e}"));
+    // The version first: what a newer program wrote may have another shape.
+    let Version { version } = serde_json::from_slice(bytes).map_err(unread)?;
+    if version != 1 {
+        return Err(damaged(format!("has version {version}, this program supports 1: update the program")));
+    }
+    serde_json::from_slice(bytes).map_err(unread)
+}
+
+#[derive(Deserialize)]
+struct Version {
+    version: u32,
+}

@@ -1,0 +1,145 @@
+//! Changes a node's incarnation, in steps that the next start finishes after a crash.
+
+use super::{Founding, Identity, KnownMembers, random_hex};
+use crate::raft::DataError;
+use crate::raft::data_dir::{VOLUMES, create_volume, duplicate, own_files};
+use coordinator_store::quarantine::quarantine;
+use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
+
+/// Where a repair writes the new log and snapshot before they take the old ones' place.
+pub const STAGE: &str = "recovered";
+
+/// How far a change of incarnation is.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Renewing {
+    /// The old log and snapshots still have to go into quarantine, for this reason.
+    Quarantine(String),
+    /// What was recovered still has to be put in their place.
+    Place,
+}
+
+impl Identity {
+    /// Begins a new incarnation, which joins the old one's cluster as a new member. Log and
+    /// snapshots of the old one go into quarantine; the database stays. Raft must not run.
+    ///
+    /// The new incarnation is durable first: a crash in between finds `renewing` set and moves
+    /// the rest at the next start. The other way round, an empty log could vote under the old one.
+    pub fn renew(&mut self, why: &str) -> Result<(), DataError> {
+        if let Some((_, members)) = self.home() {
+            self.stored.known.members = members;
+        }
+        let cluster = self.stored.founding.take().map(|f| f.cluster_id);
+        self.stored.rejoins = cluster.or_else(|| self.stored.rejoins.take());
+        self.stored.founded = false;
+        (self.stored.boots, self.stored.nonces) = Default::default();
+        self.stored.incarnation = random_hex()?;
+        self.stored.renewing = Some(Renewing::Quarantine(why.to_owned()));
+        self.save()?;
+        self.finish_renewal()
+    }
+
+    /// Takes the place of a recovered node: a new cluster whose log and snapshot are ready in [`STAGE`].
+    pub fn begin_recovered(
+        &mut self,
+        incarnation: &str,
+        founding: Founding,
+        why: &str,
+    ) -> Result<(), DataError> {
+        self.stored.incarnation = incarnation.to_owned();
+        self.stored.founding = Some(founding);
+        (self.stored.founded, self.stored.rejoins) = (true, None);
+        self.stored.known = KnownMembers::default();
+        self.stored.renewing = Some(Renewing::Quarantine(why.to_owned()));
+        self.save()?;
+        self.finish_renewal()
+    }
+
+    pub(super) fn finish_renewal(&mut self) -> Result<(), DataError> {
+        let stage = self.folder.join(STAGE);
+        if let Some(Renewing::Quarantine(why)) = self.stored.renewing.clone() {
+            coordinator_store::failpoint!("renewal_before_quarantine");
+            let directory = |source| DataError::Directory { path: self.folder.clone(), source };
+            let [log, snapshots] = VOLUMES.map(|name| own_files(&self.folder.join(name)).map_err(directory));
+            quarantine(&[log?, snapshots?].concat(), &self.folder.join("quarantine"), "raft", &why)
+                .map_err(directory)?;
+            point_after_quarantine();
+            self.stored.renewing = Some(Renewing::Place);
+            self.save()?;
+        }
+        if self.stored.renewing == Some(Renewing::Place) {
+            // A node that rejoins has no cluster yet. Its stage is left over from an aborted recover-quorum.
+            for name in VOLUMES.into_iter().filter(|_| self.stored.founded) {
+                let volume = self.folder.join(name);
+                let place = |file: &PathBuf| {
+                    create_volume(&volume)?;
+                    duplicate(file, &volume.join(file.file_name().unwrap_or_default()))
+                };
+                let placed = own_files(&stage.join(name)).and_then(|files| files.iter().try_for_each(place));
+                placed.map_err(|source| DataError::Directory { path: volume, source })?;
+            }
+            point_before_end();
+            self.stored.renewing = None;
+            self.save()?;
+            // The next start removes what this leaves.
+            let _ = std::fs::remove_dir_all(&stage);
+        }
+        Ok(())
+    }
+}
+
+/// The failpoint after the old state is in quarantine, in a rejoin or a start over.
+pub fn point_after_quarantine() {
+    coordinator_store::failpoint!("renewal_after_quarantine");
+}
+
+/// The failpoint just before a rejoin or a start over is marked as done.
+pub fn point_before_end() {
+    coordinator_store::failpoint!("renewal_before_end");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_incarnation_leaves_the_old_log_in_quarantine() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut identity = Identity::open(folder.path(), "node-1").unwrap();
+        let old = identity.incarnation().to_owned();
+        let founding =
+            Founding { cluster_id: "c".into(), members: vec![], machine_version: 2, restored_from: None };
+        identity.accept(&founding).unwrap();
+        identity.set_founded().unwrap();
+        std::fs::create_dir(folder.path().join("raft")).unwrap();
+        std::fs::write(folder.path().join("raft/1.raftlog"), b"log").unwrap();
+        // A crash after the new incarnation was written: the next start moves the log.
+        identity.stored.renewing = Some(Renewing::Quarantine("rolled back".into()));
+        identity.save().unwrap();
+        drop(identity);
+        let mut identity = Identity::open(folder.path(), "node-1").unwrap();
+        assert_eq!(folder.path().join("raft").read_dir().unwrap().count(), 0);
+        identity.renew("again").unwrap();
+        assert_ne!(identity.incarnation(), old);
+        assert_eq!((identity.rejoins(), identity.founding(), identity.founded()), (Some("c"), None, false));
+        identity.renew("and again").unwrap();
+        assert_eq!(identity.rejoins(), Some("c"));
+        let kept =
+            std::fs::read_dir(folder.path().join("quarantine")).unwrap().next().unwrap().unwrap().path();
+        assert_eq!(std::fs::read(kept.join("raft/1.raftlog")).unwrap(), b"log");
+        let manifest = std::fs::read_to_string(kept.join("manifest.json")).unwrap();
+        assert!(manifest.contains("rolled back") && manifest.contains("1.raftlog"), "{manifest}");
+    }
+
+    #[test]
+    fn a_rejoin_does_not_take_the_log_of_an_aborted_recovery() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut identity = Identity::open(folder.path(), "node-1").unwrap();
+        let stage = folder.path().join(STAGE).join("raft");
+        std::fs::create_dir_all(&stage).unwrap();
+        std::fs::write(stage.join("1.raftlog"), b"of a cluster that was never created").unwrap();
+        identity.renew("a test").unwrap();
+        assert!(!folder.path().join("raft/1.raftlog").exists() && !stage.exists());
+    }
+}
