@@ -3,18 +3,19 @@
 use observe::daemon_api::{AuditRecord, DaemonHealth, Plan};
 use observe::{Finding, incident_id};
 
+/// A recovery daemon's audit, plans and status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Daemon {
-    /// Its last records, the latest first.
+    /// The daemon's last audit records, the latest first.
     pub records: Vec<AuditRecord>,
-    /// What it would do now, or why that is not known.
+    /// What the daemon would do now, or why that is unknown.
     pub plans: Result<Vec<Plan>, String>,
-    /// Its status, or why that is unknown.
+    /// The daemon's status, or why that is unknown.
     pub standing: Result<DaemonHealth, String>,
 }
 
 impl Daemon {
-    /// Its id for an incident. Unlike its check-ins, its plans can be read while no node answers.
+    /// The daemon's id for an incident. Unlike its check-ins, its plans can be read while no node answers.
     pub fn id_of(&self, finding: &Finding) -> Option<&String> {
         let is_same = |plan: &&Plan| {
             let cause = plan.cause.as_deref().unwrap_or_default();
@@ -29,7 +30,7 @@ impl Daemon {
 pub struct AuditFeed {
     /// Where the daemon is.
     pub url: String,
-    /// What it said, or why it said nothing.
+    /// The daemon's answers, or why it gave none.
     pub outcome: Result<Daemon, String>,
     /// The other daemons that did not answer, each with the reason.
     pub unread: Vec<String>,

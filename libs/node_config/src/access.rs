@@ -1,4 +1,4 @@
-//! What the config says about access, checked, and its secrets read.
+//! Checks the config's access keys, and reads the secrets that they name.
 //!
 //! A secret may be in the config, in the environment or in a file; files take no precedence but are
 //! recommended. [`check`] needs no file and belongs to the config's own check; [`Settings::read`] opens the
@@ -10,11 +10,11 @@ use api::access::Role;
 use listener::passwords::is_hash;
 use std::path::Path;
 
-/// The shortest secret that is taken.
+/// A shorter secret is refused.
 pub const MIN_SECRET_BYTES: usize = 16;
-/// A shorter secret is warned of.
+/// A shorter secret causes a warning.
 pub const GOOD_SECRET_BYTES: usize = 32;
-/// The most users.
+/// The maximum length of `auth_users`.
 pub const MAX_USERS: usize = 1000;
 /// The guide's placeholder for a secret. It is public.
 const EXAMPLE_SECRET: &str = "your-strong-secret-here";
@@ -29,15 +29,15 @@ pub enum AccessError {
         key: &'static str,
         /// The file.
         path: std::path::PathBuf,
-        /// What is wrong with it.
+        /// What is wrong with the file.
         why: String,
     },
-    /// The config asks for something that can't be.
+    /// A key has an invalid value.
     #[error("`{key}`: {why}")]
     Setting {
         /// The key.
         key: &'static str,
-        /// What is wrong with it.
+        /// What is wrong with the value.
         why: String,
     },
     /// The client to other nodes can't be made.
@@ -59,7 +59,7 @@ pub struct User {
     pub role: Role,
 }
 
-/// What was asked for.
+/// The config's access keys, with the secrets read from their files.
 pub struct Settings {
     /// Signs tokens; none without `enable_auth`.
     pub jwt_secret: Option<String>,
@@ -127,8 +127,7 @@ fn fault_of_secret(secret: &str) -> Option<String> {
     })
 }
 
-/// PURE. The role of a user: the one that is named; else the one the user is called after; else
-/// `viewer`, which changes nothing.
+/// The user's `role`, or else the role that has the user's name, or else `viewer`.
 pub fn role_of(user: &AuthUser) -> Role {
     user.role
         .or_else(|| Role::named(&user.username).filter(|role| *role != Role::Node))
@@ -142,7 +141,7 @@ fn too_short(secret: &str) -> String {
     )
 }
 
-/// Everything that can be said of the config before its files are needed.
+/// Checks the access keys, without requiring that their files exist.
 pub fn check(config: &Config, found: &mut Findings) {
     check_tls(config, found);
     if config.enable_redundancy

@@ -1,4 +1,4 @@
-//! What the environment sets: each key as `HOLDFAST_` and its name in upper case.
+//! Config keys from the environment: each key as `HOLDFAST_` and its name in upper case.
 //!
 //! Shells and platforms have their own variables (`HOST`, `PORT`). So a bare name counts only if no config
 //! file is given, as in a container that is configured by its environment alone.

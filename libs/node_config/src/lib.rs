@@ -1,8 +1,8 @@
 //! A node's config: the guide's keys with the guide's names and defaults.
 //!
-//! `keys` declares them; every one may also come from the [`environment`]. [`check`]
-//! judges the values and reports every fault at once, [`reload`] what a changed file changes in a
-//! node that runs, [`effective`] shows the whole with its secrets removed.
+//! `keys` declares the keys, each of which may also come from the [`environment`]. [`check`] reports every
+//! invalid value at once, and [`access`] reads the secrets. [`reload`] works out what a changed file changes in a
+//! running node. [`effective`] shows the config without its secrets.
 
 pub mod access;
 pub mod check;
@@ -29,20 +29,20 @@ use std::path::{Path, PathBuf};
 /// How much a remark matters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Grade {
-    /// It can cost availability or safety.
+    /// The setting can cost availability or safety.
     Warning,
-    /// It is only unusual.
+    /// The setting is only unusual.
     Note,
 }
 
 /// Something the config's reader should know.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Remark {
-    /// How much it matters.
+    /// How much the remark matters.
     pub grade: Grade,
-    /// The key or variable it is about.
+    /// The key or variable that the remark is about.
     pub key: String,
-    /// What it says, to be read after the key's name.
+    /// The remark, to be read after the key's name.
     pub text: String,
 }
 
@@ -56,14 +56,14 @@ impl std::fmt::Display for Remark {
     }
 }
 
-/// What came of reading a config.
+/// The result of reading a config.
 #[derive(Debug)]
 pub struct Reading {
     /// The config, if every key could be read; it may still have faults.
     pub config: Option<Config>,
-    /// What keeps a node from starting with it.
+    /// The errors that keep a node from starting.
     pub faults: Vec<ConfigError>,
-    /// What its reader should know.
+    /// Warnings and notes.
     pub remarks: Vec<Remark>,
 }
 
@@ -136,7 +136,7 @@ impl Config {
         reading
     }
 
-    /// As [`Config::read`]; faults are an error.
+    /// Reads a config like [`Config::read`], and fails if it has a fault.
     pub fn load(
         path: Option<&Path>,
         environment: &Environment,
@@ -201,7 +201,7 @@ impl Config {
         }
     }
 
-    /// The host of that address: a name, or an IP address without brackets.
+    /// The host of [`Config::address`]: a name, or an IP address without brackets.
     pub fn advertised_host(&self) -> String {
         let address = self.address();
         let host = address.rsplit_once(':').map_or(address.as_str(), |(host, _)| host);

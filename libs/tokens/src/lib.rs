@@ -1,6 +1,6 @@
-//! Tokens: who, as what, until when; signed with the secret that all nodes share.
+//! Access tokens: a subject, a role and an expiry, signed with the secret that all nodes share.
 //!
-//! The algorithm is pinned to HS256: what a token's own header asks for is not asked. A clock
+//! The algorithm is always HS256, whatever a token's own header asks for. A clock
 //! that differs from the signer's by [`LEEWAY_SECONDS`] does no harm.
 
 mod hs256;
@@ -16,7 +16,7 @@ pub const LEEWAY_SECONDS: u64 = 60;
 pub const LOGIN_LIFE: Duration = Duration::from_secs(12 * 3600);
 /// The longest life of a token.
 pub const MAX_LIFE: Duration = Duration::from_secs(10 * 366 * 24 * 3600);
-/// The longest token that is looked at.
+/// A longer token is refused unread.
 const MAX_TOKEN_BYTES: usize = 4096;
 const ISSUER: &str = "holdfast";
 
@@ -25,9 +25,9 @@ const ISSUER: &str = "holdfast";
 pub struct Caller {
     /// The user, the token's subject, or the peer.
     pub subject: String,
-    /// What it may do.
+    /// What the caller may do.
     pub role: Role,
-    /// The one worker it may be; none if it may be any.
+    /// The only worker that the caller may act as; none if it may act as any.
     pub worker_id: Option<String>,
 }
 
@@ -42,7 +42,7 @@ impl Caller {
         Caller { subject: "a peer".into(), role: Role::Node, worker_id: None }
     }
 
-    /// May it speak for that worker?
+    /// Whether the caller may act as the worker `worker_id`.
     pub fn may_be(&self, worker_id: &str) -> bool {
         self.worker_id.as_deref().is_none_or(|own| own == worker_id)
     }
@@ -61,16 +61,16 @@ struct Claims {
     jti: String,
 }
 
-/// Why a token is not taken.
+/// Why a token is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// Its time is over.
+    /// The token has expired.
     #[error("the token has expired; log in again or create a new one with `coordinator token`")]
     Expired,
-    /// It is not signed with this cluster's secret.
+    /// The token is not signed with this cluster's secret.
     #[error("the token is not signed with this cluster's secret (jwt_secret must be the same on all nodes)")]
     Signature,
-    /// It is something else.
+    /// The text is no token that this program issues.
     #[error("the token can't be read: {0}")]
     Malformed(String),
 }
@@ -83,7 +83,7 @@ pub struct Tokens {
 }
 
 impl Tokens {
-    /// With a secret.
+    /// Signs and verifies with `secret`.
     pub fn new(secret: &[u8]) -> Tokens {
         hs256::install();
         let mut rules = Validation::new(Algorithm::HS256);
@@ -94,7 +94,7 @@ impl Tokens {
         Tokens { signing: EncodingKey::from_secret(secret), reading: DecodingKey::from_secret(secret), rules }
     }
 
-    /// A token of `caller` for `life`, and the second (Unix time) at which it ends.
+    /// Signs a token for `caller` that lasts for `life`. Returns the token and its expiry in Unix seconds.
     pub fn issue(
         &self,
         caller: &Caller,
@@ -117,7 +117,7 @@ impl Tokens {
         Ok((text, exp))
     }
 
-    /// Who shows this token.
+    /// Verifies a token and returns its owner.
     pub fn read(&self, token: &str) -> Result<Caller, TokenError> {
         use jsonwebtoken::errors::ErrorKind;
         if token.len() > MAX_TOKEN_BYTES {

@@ -1,7 +1,7 @@
-//! IO: the pages. What they show is decided in [`pages`]; here is which address wants what, and
-//! whom the monitor asks for it.
+//! The route handlers of the pages. Each gathers what its page needs from the last round, the history or a
+//! coordinator; [`pages`] decides what is shown.
 //!
-//! Invariant: a page is answered whatever the coordinators do. What could not be had is said on it.
+//! Invariant: a page is answered whatever the coordinators do. The page says what is missing.
 
 mod actions;
 mod ask;

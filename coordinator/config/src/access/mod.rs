@@ -7,8 +7,7 @@
 //! - [`outbound`]: how this node asks others.
 //! - [`peers`]: nodes prove to each other that they know the cluster secret.
 //!
-//! What each role may do is declared in one place, [`crate::http::table`], and is enforced in one place,
-//! [`crate::http::access`].
+//! The route table in `coordinator/http` declares what each role may do.
 //!
 //! Invariants:
 //! - A secret never shows in a log line, an error or an answer.

@@ -1,8 +1,8 @@
-//! Who this node is: the files that say so, and the lock on them.
+//! A node's identity, which it keeps in its locked data directory.
 //!
 //! `identity.json` holds node id, incarnation (random, made at first start), boot counter and,
-//! once the cluster is founded, the founding record. It is replaced whole: written beside,
-//! synced, renamed, directory synced.
+//! once the cluster is founded, the founding record. Each change replaces the file atomically
+//! and durably.
 //!
 //! Invariant: an incarnation is never used again once its log is lost; the Raft id is derived
 //! from it, so a wiped node can't vote under its old name.
@@ -26,7 +26,6 @@ use super::data_dir::own_files;
 use coordinator_store::quarantine::{put_back, quarantine};
 use file::{IdentityFile, parse, peek};
 use program::stop_mark::StopMark;
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -56,14 +55,14 @@ impl Identity {
         }
     }
 
-    /// Takes the data directory for this process, making it at first start.
+    /// Locks the data directory and counts a start. Creates the directory and the identity at the first start.
     pub fn open(folder: &Path, node_id: &str) -> Result<Identity, DataError> {
         let directory = |source| DataError::Directory { path: folder.into(), source };
         program::private::folder(folder).map_err(directory)?;
         Identity::open_locked(folder, node_id, lock(folder)?)
     }
 
-    /// As [`Identity::open`], for a caller that holds the directory's lock.
+    /// Works like [`Identity::open`], for a caller that holds the directory's lock.
     pub(super) fn open_locked(folder: &Path, node_id: &str, lock: File) -> Result<Identity, DataError> {
         let directory = |source| DataError::Directory { path: folder.into(), source };
         if put_back(&folder.join("quarantine")).map_err(directory)? > 0 {
@@ -79,19 +78,7 @@ impl Identity {
                         why: "is missing, but there is a log: the node's identity is lost; move the directory away and start the node with an empty one".into(),
                     });
                 }
-                IdentityFile {
-                    version: 1,
-                    node_id: node_id.into(),
-                    incarnation: random_hex()?,
-                    boot_counter: 0,
-                    founding: None,
-                    founded: false,
-                    known: KnownMembers::default(),
-                    boots: BTreeMap::new(),
-                    nonces: BTreeMap::new(),
-                    rejoins: None,
-                    renewing: None,
-                }
+                IdentityFile::new(node_id.into(), random_hex()?)
             }
             Err(source) => return Err(directory(source)),
         };
@@ -121,23 +108,15 @@ impl Identity {
     ) -> Result<(), DataError> {
         let lock = lock.try_clone().map_err(|source| DataError::Directory { path: folder.into(), source })?;
         let stored = IdentityFile {
-            version: 1,
-            node_id: own.node_id.clone(),
-            incarnation: own.incarnation.clone(),
-            boot_counter: 0,
             founding: Some(founding.clone()),
             founded: true,
-            known: KnownMembers::default(),
-            boots: BTreeMap::new(),
-            nonces: BTreeMap::new(),
-            rejoins: None,
-            renewing: None,
+            ..IdentityFile::new(own.node_id.clone(), own.incarnation.clone())
         };
         Identity::new(folder, stored, 0, lock).save()
     }
 
-    /// Takes a directory that is there, without starting a node on it: nothing is counted up.
-    pub fn take(folder: &Path) -> Result<Identity, DataError> {
+    /// Locks an existing data directory for a repair, without counting a start.
+    pub fn open_for_repair(folder: &Path) -> Result<Identity, DataError> {
         let path = folder.join("identity.json");
         if let Some(why) = program::owner::refusal_on_the_way(&path) {
             return Err(DataError::Closed { why });
@@ -165,7 +144,7 @@ impl Identity {
         &self.stored.incarnation
     }
 
-    /// How often it was started.
+    /// How often the node was started on this directory.
     pub fn boot_counter(&self) -> u64 {
         self.stored.boot_counter
     }
@@ -175,12 +154,12 @@ impl Identity {
         self.stored.founding.as_ref()
     }
 
-    /// True once every member has accepted that record.
+    /// True once every member has accepted the founding record.
     pub fn founded(&self) -> bool {
         self.stored.founded
     }
 
-    /// Durably accepts a founding record. Another one than was accepted before is refused.
+    /// Durably accepts a founding record. Refuses one that differs from the record accepted before.
     pub fn accept(&mut self, founding: &Founding) -> Result<(), String> {
         match &self.stored.founding {
             Some(had) if had == founding => Ok(()),
@@ -206,7 +185,7 @@ impl Identity {
         self.stored.rejoins.as_deref()
     }
 
-    /// Makes a node without a cluster join this one, through these members, and found no other.
+    /// Binds a node without a cluster to `cluster_id`: it joins through `members`, and founds no cluster.
     pub fn belongs_to(&mut self, cluster_id: &str, members: Vec<Member>) -> Result<(), DataError> {
         self.stored.rejoins = Some(cluster_id.into());
         self.stored.known = KnownMembers { index: 0, members };
@@ -239,7 +218,7 @@ impl Identity {
         self.stored.home()
     }
 
-    /// The members as they were seen last.
+    /// The latest members that this node has seen.
     pub fn known(&self) -> &KnownMembers {
         &self.stored.known
     }
@@ -249,14 +228,14 @@ impl Identity {
         if self.stored.known == known {
             return Ok(());
         }
-        // What was seen of those that are gone is of no use; their Raft ids never come back.
+        // The Raft id of a removed member never comes back, so its boots can be forgotten.
         self.stored.boots.retain(|id, _| known.members.iter().any(|m| m.raft_id() == *id));
         self.stored.nonces.retain(|id, _| self.stored.boots.contains_key(id));
         self.stored.known = known;
         self.save()
     }
 
-    /// The highest start number seen of a peer, also before this process began, and the nonce of that process.
+    /// The highest boot counter seen of a peer, also before this process began, and the nonce of that process.
     pub fn boot_of(&self, raft_id: u64) -> Option<(u64, Option<u64>)> {
         let counter = self.stored.boots.get(&raft_id).copied()?;
         Some((counter, self.stored.nonces.get(&raft_id).copied()))
@@ -264,11 +243,11 @@ impl Identity {
 
     /// Durably notes a peer's process.
     pub fn note_boot(&mut self, raft_id: u64, (counter, nonce): (u64, u64)) -> Result<(), DataError> {
-        let seen = self.stored.boots.entry(raft_id).or_default();
-        if *seen >= counter {
+        let highest = self.stored.boots.entry(raft_id).or_default();
+        if *highest >= counter {
             return Ok(());
         }
-        *seen = counter;
+        *highest = counter;
         self.stored.nonces.insert(raft_id, nonce);
         self.save()
     }

@@ -78,7 +78,7 @@ pub struct ExaminedSurvivor {
 pub fn examine(data_dir: &Path) -> Result<ExaminedSurvivor, RecoverError> {
     let unusable = |why: String| RecoverError::Unusable { path: data_dir.into(), why };
     program::owner::create_for_owner_of(|| Some(data_dir.to_owned()));
-    let identity = Identity::take(data_dir)?;
+    let identity = Identity::open_for_repair(data_dir)?;
     let founding =
         identity.founding().filter(|_| identity.founded()).cloned().ok_or_else(|| {
             unusable("does not belong to a cluster member: there is nothing to recover".into())

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 /// What `identity.json` holds.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct IdentityFile {
     pub version: u32,
     pub node_id: String,
@@ -19,24 +19,29 @@ pub(super) struct IdentityFile {
     /// True once every member has accepted the founding record.
     #[serde(default)]
     pub founded: bool,
-    /// The members as they were seen last.
+    /// The latest members that this node has seen.
     #[serde(default)]
     pub known: KnownMembers,
-    /// The highest start number seen of each peer, by Raft id.
+    /// The highest boot counter seen of each peer, by Raft id.
     #[serde(default)]
     pub boots: BTreeMap<u64, u64>,
-    /// The process that had it: an older copy begins with the same number.
+    /// The nonce of each peer's process in `boots`. A process on an older copy of the data repeats the counter.
     #[serde(default)]
     pub nonces: BTreeMap<u64, u64>,
-    /// The cluster an earlier incarnation was in: this one joins it and founds no other.
+    /// The cluster of an earlier incarnation. The node joins that cluster and founds no other.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rejoins: Option<String>,
-    /// A change of incarnation that has not come to its end; nothing starts before it has.
+    /// An unfinished change of incarnation, which the next start finishes first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub renewing: Option<Renewing>,
 }
 
 impl IdentityFile {
+    /// The identity of a node that has never started and belongs to no cluster.
+    pub fn new(node_id: String, incarnation: String) -> IdentityFile {
+        IdentityFile { version: 1, node_id, incarnation, ..IdentityFile::default() }
+    }
+
     pub fn home(&self) -> Option<(String, Vec<Member>)> {
         let known = self.known.members.clone();
         match &self.founding {
@@ -49,7 +54,7 @@ impl IdentityFile {
     }
 }
 
-/// As [`super::Identity::home`], for a data directory on which a node may be running.
+/// Reads the cluster id and the latest members from a data directory on which a node may be running.
 pub fn home_of(folder: &Path) -> Option<(String, Vec<Member>)> {
     peek(folder)?.home()
 }
@@ -80,7 +85,7 @@ pub(super) fn peek(folder: &Path) -> Option<IdentityFile> {
 pub(super) fn parse(path: &Path, bytes: &[u8]) -> Result<IdentityFile, DataError> {
     let damaged = |why: String| DataError::Damaged { path: path.into(), why };
     let unread = |e: serde_json::Error| damaged(format!("can't be read: {e}"));
-    // The version first: what a newer program wrote may have another shape.
+    // The version is read first, because a newer program's file may have another shape.
     let Version { version } = serde_json::from_slice(bytes).map_err(unread)?;
     if version != 1 {
         return Err(damaged(format!("has version {version}, this program supports 1: update the program")));

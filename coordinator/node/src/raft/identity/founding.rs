@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 pub struct Member {
     pub node_id: String,
     pub incarnation: String,
-    /// `host:port`, as it told.
+    /// The `host:port` that the member advertised.
     pub address: String,
 }
 
@@ -28,7 +28,7 @@ pub struct Founding {
     /// The machine version that every founder knew.
     #[serde(default = "first_version", skip_serializing_if = "is_first_version")]
     pub machine_version: u32,
-    /// The cluster whose tasks it took over; none if it began empty.
+    /// The cluster whose tasks were restored into the new one; none if the new one began empty.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_from: Option<String>,
 }
@@ -42,7 +42,7 @@ const fn is_first_version(version: &u32) -> bool {
 }
 
 impl Founding {
-    /// The founders as the machine begins with them.
+    /// The state machine's first membership: all founders, as voters.
     pub fn membership(&self) -> Membership {
         let record = |m: &Member| MemberRecord {
             node_id: m.node_id.clone(),
@@ -55,11 +55,11 @@ impl Founding {
     }
 }
 
-/// The members as this node saw them last: whom to ask after a restart, before the log is
-/// replayed. A hint, never the truth.
+/// The latest members that this node has seen. It contacts them after a restart, before the log is
+/// replayed. They may be out of date.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownMembers {
-    /// Log index of the change that made them.
+    /// The log index of the change that produced `members`.
     pub index: u64,
     pub members: Vec<Member>,
 }

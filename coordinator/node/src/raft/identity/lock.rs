@@ -12,7 +12,7 @@ pub fn lock(folder: &Path) -> Result<File, DataError> {
     let path = folder.join("LOCK");
     let mut file =
         OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path).map_err(error)?;
-    if !take_lock(&file) {
+    if !lock_exclusively(&file) {
         let mut pid = String::new();
         let _ = file.read_to_string(&mut pid);
         let pid = if pid.trim().is_empty() { "unknown".into() } else { pid.trim().to_owned() };
@@ -24,7 +24,7 @@ pub fn lock(folder: &Path) -> Result<File, DataError> {
 }
 
 /// A recovery daemon tests the lock by sharing it for an instant. Only an exclusive holder is another node.
-fn take_lock(file: &File) -> bool {
+fn lock_exclusively(file: &File) -> bool {
     for _ in 0..1_000 {
         if flock(file, FlockOperation::NonBlockingLockExclusive).is_ok() {
             return true;

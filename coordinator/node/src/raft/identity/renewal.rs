@@ -16,7 +16,7 @@ pub const STAGE: &str = "recovered";
 pub(super) enum Renewing {
     /// The old log and snapshots still have to go into quarantine, for this reason.
     Quarantine(String),
-    /// What was recovered still has to be put in their place.
+    /// The recovered log and snapshot still have to be moved in from [`STAGE`].
     Place,
 }
 
@@ -40,7 +40,7 @@ impl Identity {
         self.finish_renewal()
     }
 
-    /// Takes the place of a recovered node: a new cluster whose log and snapshot are ready in [`STAGE`].
+    /// Begins an incarnation as the founder of a recovered cluster, whose log and snapshot are ready in [`STAGE`].
     pub fn begin_recovered(
         &mut self,
         incarnation: &str,
