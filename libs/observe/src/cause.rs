@@ -1,7 +1,7 @@
 //! PURE. The table of causes. A [`FaultKind`] is a family of causes, and is what policies and alerts name.
 //!
 //! A cause stands above every cause that it explains; the compiler checks that. The order means nothing else.
-//! The daemon's `repair_steps.rs` has the steps for each cause, and does not compile until a new cause has its arm.
+//! A cause with [`HAS_STEPS`] gets the steps of its kind, unless the daemon's `repair_steps.rs` lists an exception.
 
 use crate::finding::FaultKind;
 use Cause::*;

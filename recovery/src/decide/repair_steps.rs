@@ -12,6 +12,7 @@ use crate::observe::observation::{Observation, ProcessState};
 use api::cluster::{HealthStatus, Operation, Report, Role};
 use jiff::Timestamp;
 use observe::Cause::*;
+use observe::cause::HAS_STEPS;
 use observe::detectors::Limits;
 use observe::{FaultKind, ScrapeFailure};
 use std::collections::BTreeSet;
@@ -71,46 +72,42 @@ pub fn remedy(id: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
     {
         return Remedy::repair(vec![step]);
     }
+    // The causes that are not repaired like the others of their kind.
     match (incident.cause, incident.nodes.first()) {
         _ if incident.proof == Proof::Over => {
             let is_due = input.age_ms >= input.earlier_steps.min(4) * RELAPSE_HOLD_MS;
             Remedy::contain(Vec::from_iter(containment::release(input.taken, observation).filter(|_| is_due)))
         }
-        (Crashed | CrashLoop | Stopped, Some(node)) => crash(node, incident, input),
-        (DatabaseDamaged, Some(node)) => database(node, input),
         (LogDiffers | StateDiffers, None) => {
             operator("no majority agrees, so nobody can say which node is wrong")
         }
-        (DataRemoved | LogDamaged | LogDiffers, Some(_)) => log(incident, input),
-        (StateDiffers, Some(node)) => Remedy::one(Action::ForceSync, node),
         (Hung, Some(node)) => hung(node, input),
-        (ThreadStuck | DiskStalled | OperationOverdue, Some(node)) => deadlock(node, incident, observation),
-        (DiskFull | DiskLow | DiskFailing | Memory | Descriptors | Connections | LogGrowth, Some(node)) => {
-            exhaustion(node, incident, input)
-        }
-        (Cpu | SlowDisk | SlowLink | Lagging, Some(node)) => {
-            containment::slow_node(node, incident.cause, input)
-        }
-        (Partition | Unreachable, _) => containment::partition(incident, input),
+        (Cpu, Some(node)) => containment::slow_node(node, Cpu, input),
         (FaultyLink, _) => containment::faulty_link(incident, observation),
         (SlowDisks | SlowNetwork, _) => containment::stretch_timers(observation),
-        (RepeatedElections, _) => containment::elections(incident, observation),
         (StrayCluster, Some(node)) => stray(node, input),
-        (StaleLeader | TwoLeaders | TwoClusters, _) => split_brain(incident, observation),
         (Unknown, _) => Remedy::repair(Vec::from_iter(leadership::by_symptom(observation))),
-        // No wildcard: a new cause does not compile until it is decided what a daemon does about it.
-        (
-            Crashed | CrashLoop | Stopped | DatabaseDamaged | DataRemoved | LogDamaged | Hung | ThreadStuck
-            | DiskStalled | OperationOverdue | DiskFull | DiskLow | DiskFailing | Memory | Descriptors
-            | Connections | LogGrowth | Cpu | SlowDisk | SlowLink | Lagging | StrayCluster,
-            None,
-        )
-        | (
-            ClusterReplaced | NotMember | TaskLimit | Certificate | SecretDiffers | Names | ClientPath
-            | NoLeader | TokenRefused | TokenExpiring | BadReport | NoMetrics | LimitsDiffer | ClockOffset
-            | NoWorkers | WorkerHeld | UnplaceableTasks | ForgottenVoter | RecoveryDown | Unguarded,
-            _,
-        ) => Remedy::repair(Vec::new()),
+        (StrayCluster | ClusterReplaced | TaskLimit | NoLeader, _) => Remedy::repair(Vec::new()),
+        (cause, _) if cause.is(HAS_STEPS) => remedy_of_kind(incident, input),
+        _ => Remedy::repair(Vec::new()),
+    }
+}
+
+/// The remedy that the causes of one kind share.
+fn remedy_of_kind(incident: &Incident, input: &PlanInput<'_>) -> Remedy {
+    let observation = input.observation;
+    match (incident.cause.kind(), incident.nodes.first()) {
+        (FaultKind::ProcessCrash, Some(node)) => crash(node, incident, input),
+        (FaultKind::DatabaseCorruption, Some(node)) => database(node, input),
+        (FaultKind::LogCorruption, Some(_)) => log(incident, input),
+        (FaultKind::StateDivergence, Some(node)) => Remedy::one(Action::ForceSync, node),
+        (FaultKind::Deadlock, Some(node)) => deadlock(node, incident, observation),
+        (FaultKind::ResourceExhaustion, Some(node)) => exhaustion(node, incident, input),
+        (FaultKind::SlowFollower, Some(node)) => containment::slow_node(node, incident.cause, input),
+        (FaultKind::NetworkPartition, _) => containment::partition(incident, input),
+        (FaultKind::TermDivergence, _) => containment::elections(incident, observation),
+        (FaultKind::SplitBrain, _) => split_brain(incident, observation),
+        _ => Remedy::repair(Vec::new()),
     }
 }
 
