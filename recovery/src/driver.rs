@@ -615,16 +615,6 @@ impl Driver {
             tracing::error!(error = %e, "the audit can't be written");
         }
     }
-
-    /// The policy that holds.
-    pub fn policy(&self) -> &Policy {
-        &self.policy
-    }
-
-    /// Everything that was written, oldest first, as far as it is kept.
-    pub fn records(&self) -> Vec<Record> {
-        self.audit.tail().cloned().collect()
-    }
 }
 
 /// A page is an error in the log, a step a warning, the rest goes by.

@@ -22,7 +22,7 @@ use crate::error::NodeError;
 use crate::events::Events;
 use crate::operations::OperationBook;
 use crate::raft::applier::ApplierProgress;
-use crate::raft::bootstrap::{Bootstrap, IdentityCard, Stage};
+use crate::raft::bootstrap::{Bootstrap, IdentityCard};
 use crate::raft::identity::{Founding, Identity};
 use crate::raft::limits::RaftLimits;
 use crate::raft::log::WriterProgress;
@@ -382,10 +382,5 @@ impl Node {
     fn not_participating(&self) -> NodeError {
         let view = self.view();
         NodeError::Unavailable { role: view.role, why: view.role_detail.unwrap_or_default() }
-    }
-
-    /// True once the cluster is founded.
-    pub fn founded(&self) -> bool {
-        self.identity_card().stage == Stage::Founded
     }
 }
