@@ -4,13 +4,15 @@ use crate::boot;
 use axum::middleware::from_fn_with_state;
 use coordinator_config::Config;
 use coordinator_config::live::Live;
-use coordinator_http::dispatch::Dispatch;
-use coordinator_http::health::Sampler;
-use coordinator_http::{App, WeakApp, guard, node_health};
+use coordinator_http::layers::{access, guard};
+use coordinator_http::routes::{metrics, status};
+use coordinator_http::{App, WeakApp};
 use coordinator_node::Node;
 use coordinator_node::raft::identity::Identity;
 use coordinator_node::raft::{data_dir, start_over};
 use coordinator_node::repair::{force_sync, state_recovery};
+use coordinator_services::dispatch::Dispatch;
+use coordinator_services::health::Sampler;
 use coordinator_store::{OnWritten, Store, StoreOptions};
 use coordinator_telemetry::Telemetry;
 use coordinator_telemetry::ring::LogRing;
@@ -184,8 +186,7 @@ fn follow_config(live: &Live, node: &Node, app: &App, limit: Arc<connections::Li
 async fn feed_watchdog(node: Arc<OnceLock<WeakApp>>) {
     let Some(interval) = program::systemd::watchdog_interval() else { return };
     loop {
-        let is_stuck =
-            node.get().and_then(WeakApp::get).is_some_and(|app| !node_health::makes_progress(&app));
+        let is_stuck = node.get().and_then(WeakApp::get).is_some_and(|app| !status::makes_progress(&app));
         if !is_stuck {
             program::systemd::feed_watchdog();
         }
@@ -247,8 +248,8 @@ impl Sockets {
         let routes = coordinator_http::served(app);
         let api = tokio::spawn(connections::serve(self.api, routes, limit, tls.clone(), drained.clone()));
         let metrics = self.metrics.map(|listener| {
-            let checked = from_fn_with_state(access.clone(), coordinator_http::access::check_scrape);
-            let router = coordinator_http::metrics::router(telemetry.clone()).layer(checked).layer(guarded);
+            let checked = from_fn_with_state(access.clone(), access::check_scrape);
+            let router = metrics::router(telemetry.clone()).layer(checked).layer(guarded);
             let limit = connections::Limit::new(SCRAPE_CONNECTIONS);
             tokio::spawn(connections::serve(listener, router.into(), limit, tls, drained.clone()))
         });

@@ -4,9 +4,8 @@
 //! for new tasks the snapshot gets a few seconds at most, and a disk that takes no writes at all gets neither.
 
 use crate::App;
-use crate::admin::{SNAPSHOT_LIMIT, blocking};
-use crate::health::disk_is_short;
 use crate::problem::ApiResult;
+use crate::routes::admin::{SNAPSHOT_LIMIT, blocking};
 use api::admin::CleanedUp;
 use api::service::Reason;
 use axum::Json;
@@ -15,6 +14,7 @@ use coordinator_node::operations::Operation;
 use coordinator_node::raft::data_dir::quarantines;
 use coordinator_node::raft::log::FILE_BYTES;
 use coordinator_node::raft::snapshots::SnapshotName;
+use coordinator_services::health::disk_is_short;
 use coordinator_store::quarantine::{bytes_in, prune};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::os::unix::fs::MetadataExt;

@@ -5,11 +5,11 @@
 //! checks) twice a second. What came and went between two looks is not told.
 
 use crate::App;
-use crate::integrity::Part;
 use api::cluster::{PeerStatus, Role};
 use coordinator_node::RaftView;
 use coordinator_node::capacity::DiskLevel;
 use coordinator_node::events::NewEvent;
+use coordinator_services::integrity::Part;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;

@@ -6,7 +6,7 @@
 //! - [`Params`]: the query; an unknown or ill-typed parameter is 422.
 //! - [`Id`]: the one parameter of a path, which must be a [`api::name`].
 //!
-//! The content type is checked before, by [`super::guard`], also for requests that are forwarded.
+//! The content type is checked before, by [`crate::layers::guard`], also for requests that are forwarded.
 
 use super::problem::ApiError;
 use api::ErrorCode;

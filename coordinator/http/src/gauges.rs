@@ -1,15 +1,15 @@
 //! Gauges of values that exist anyway: read when `/metrics` is scraped, never before.
 
 use crate::App;
-use crate::dispatch::Dispatch;
-use crate::health::{self, Sampler};
-use crate::node_health::vitals;
+use crate::routes::status::vitals;
 use api::cluster::{Check, HealthStatus, PeerStatus, Role};
 use api::metrics::{self, Metric};
 use api::service::Reason;
 use coordinator_config::live::Live;
 use coordinator_node::members::member_reconciler::forgotten;
 use coordinator_node::{Node, RaftView};
+use coordinator_services::dispatch::Dispatch;
+use coordinator_services::health::{self, Sampler};
 use coordinator_store::Store;
 use instruments::observed::{counter, counter_f64, gauge, gauge_f64, plain};
 use opentelemetry::KeyValue;
@@ -34,7 +34,7 @@ pub fn register(app: &App) {
     process(meter, &app.sampler);
     verdicts(meter, app);
     service(meter, app);
-    crate::backup::last::recall(&app.config.data_dir, &app.telemetry);
+    coordinator_services::backup::last::recall(&app.config.data_dir, &app.telemetry);
 }
 
 /// What the node reports about its own health, and what it has been told.

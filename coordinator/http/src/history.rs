@@ -9,7 +9,6 @@
 
 use crate::App;
 use crate::extract::{Id, Params};
-use crate::integrity::{Integrity, Part};
 use crate::problem::ApiError;
 use api::ErrorCode;
 use api::cluster::PartHealth;
@@ -19,6 +18,7 @@ use axum::http::{HeaderMap, HeaderValue, Response};
 use axum::response::IntoResponse;
 use coordinator_node::Node;
 use coordinator_node::raft::peer_http::{HASH_HEADER, PeerHttp};
+use coordinator_services::integrity::{Integrity, Part};
 use coordinator_store::Store;
 use serde::Deserialize;
 use std::path::{Path, PathBuf};

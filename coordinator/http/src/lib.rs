@@ -1,6 +1,6 @@
 //! The HTTP API: a router, one file per resource, and the layers around the handlers.
 //!
-//! A request passes, in this order and in one layer ([`middleware`]): the clock of [`timing`], the
+//! A request passes, in this order and in one layer ([`layers`]): the clock of [`layers::timing`], the
 //! [`guard`] (host, origin, content type), the check of the caller ([`access`]), for writes and worker calls the [`forward`]ing to the leader,
 //! then its handler; `shortcut` takes a small submission through the same steps without the router. Whatever goes
 //! wrong anywhere leaves as a [`problem`] document.
@@ -8,60 +8,27 @@
 //! Invariant: status, health, report, logs and metrics are answered from what this node knows, and
 //! never wait for consensus. They have to answer when it is stuck.
 
-pub mod access;
-pub mod admin;
-pub mod auth;
-pub mod backup;
 mod check_in;
 mod clean_up;
-pub mod cluster;
-pub mod config;
-mod containment;
-pub mod dispatch;
 mod divergence;
 pub mod event_watch;
-pub mod events;
 pub mod extract;
 pub mod fence;
-pub mod forward;
 pub mod gauges;
-pub mod guard;
-pub mod health;
 pub mod history;
-pub mod idempotency;
-pub mod integrity;
-pub mod maintenance;
-pub mod metrics;
-pub mod middleware;
-pub mod named_leases;
-pub mod node_health;
-pub mod observe;
-pub mod peers;
+pub mod layers;
 mod probe;
 pub mod problem;
 pub mod read;
-pub mod request_id;
-pub mod results;
 pub mod route_table;
-pub mod runs;
-pub mod self_repair;
+pub mod routes;
 mod service;
-pub mod settings;
 mod shortcut;
-mod spare;
 mod start_watch;
 pub mod store_queries;
 mod submissions;
-pub mod tasks;
-pub mod timing;
-pub mod traced;
 pub mod validate;
-pub mod workers;
 
-use crate::dispatch::Dispatch;
-use crate::health::Sampler;
-use crate::integrity::Integrity;
-use crate::self_repair::SelfRepair;
 use api::ErrorCode;
 use axum::Router;
 use axum::extract::{FromRef, Request};
@@ -74,12 +41,17 @@ use coordinator_config::access::outbound::NodeClient;
 use coordinator_config::live::Live;
 use coordinator_core::command::{Command, Reply};
 use coordinator_node::{AppliedCommand, Node, RaftView};
+use coordinator_services::dispatch::Dispatch;
+use coordinator_services::health::Sampler;
+use coordinator_services::integrity::Integrity;
+use coordinator_services::self_repair::SelfRepair;
 use coordinator_store::Store;
 use coordinator_telemetry::Telemetry;
 use coordinator_telemetry::ring::LogRing;
 use coordinator_telemetry::task_log;
 use fence::Fence;
 use history::HistorySource;
+use layers::{access, forward, guard, request_id};
 use listener::connections::Limit;
 use listener::names::Names;
 use listener::routes::Routes;
@@ -291,8 +263,8 @@ fn routes(fits: impl Fn(&Endpoint) -> bool) -> Router<App> {
 /// The API and the peers' paths, as one port serves them.
 pub fn served(app: App) -> Routes {
     let for_peers = |row: &Endpoint| row.allowed == RouteAccess::Peers;
-    let around = from_fn_with_state(app.clone(), middleware::of_this_node);
-    let led = routes(|row| row.led).layer(from_fn_with_state(app.clone(), middleware::of_the_leader));
+    let around = from_fn_with_state(app.clone(), layers::of_this_node);
+    let led = routes(|row| row.led).layer(from_fn_with_state(app.clone(), layers::of_the_leader));
     let own = routes(|row| !row.led && !for_peers(row)).layer(around.clone());
     let peers = routes(for_peers)
         .layer(from_fn_with_state(app.access.clone(), access::check))
@@ -321,7 +293,5 @@ pub(crate) fn fresh_id() -> String {
     ulid::Ulid::generate().to_string()
 }
 
-#[cfg(test)]
-mod access_tests;
 #[cfg(test)]
 mod tests;

@@ -2,10 +2,11 @@
 //!
 //! Invariant: nothing here waits for the disk, the state machine's lock or another node.
 
-use crate::node_health::vitals;
-use crate::{App, health};
+use crate::App;
+use crate::routes::status::vitals;
 use api::cluster::{HealthStatus, PeerStatus};
 use api::service::{Obstacle, Reason, Service};
+use coordinator_services::health;
 
 /// A limit that only some submissions hit is an obstacle once all have failed for this long.
 const LASTING_MS: u64 = 1_000;

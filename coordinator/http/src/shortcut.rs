@@ -1,14 +1,16 @@
 //! A small submission to the leader skips the router, whose layers and extensions cost more than its handler.
 //!
-//! Invariant: it passes the same checks and gets the same answer as through [`crate::middleware`]. Whatever needs
+//! Invariant: it passes the same checks and gets the same answer as through [`crate::layers`]. Whatever needs
 //! more (forwarding, a large body, a peer's proof) is left to the router.
 
+use crate::App;
 use crate::extract::take_body;
-use crate::idempotency::KeyedBody;
-use crate::middleware::{LARGE_BYTES, RequestScope};
+use crate::layers::idempotency::KeyedBody;
+use crate::layers::{LARGE_BYTES, RequestScope};
+use crate::layers::{access, forward, guard};
 use crate::problem::ApiResult;
 use crate::route_table::{Endpoint, RouteMatch, table};
-use crate::{App, access, forward, guard, tasks};
+use crate::routes::tasks;
 use axum::body::HttpBody;
 use axum::extract::{Request, State};
 use axum::http::Method;

@@ -1,8 +1,8 @@
 //! Watches what the next start needs outside the data directory: the config, the files that it names, and the program.
 
 use crate::App;
-use crate::admin::blocking;
 use crate::problem::{ApiError, ApiResult};
+use crate::routes::admin::blocking;
 use api::ErrorCode;
 use std::path::Path;
 use std::time::Duration;

@@ -11,6 +11,7 @@ use std::future::Future;
 use std::time::Duration;
 use tower::ServiceExt;
 
+mod access;
 mod admin;
 mod backup;
 mod cluster;
@@ -27,17 +28,17 @@ mod workers;
 const DEADLINE: Duration = Duration::from_secs(30);
 
 /// A dedicated node that ends with the test.
-pub(super) struct Live {
-    pub(super) app: App,
-    pub(super) routes: Routes,
+struct Live {
+    app: App,
+    routes: Routes,
     dispatch: tokio::task::JoinHandle<()>,
     _folder: tempfile::TempDir,
 }
 
-pub(super) struct Answer {
-    pub(super) status: StatusCode,
-    pub(super) headers: HeaderMap,
-    pub(super) body: Value,
+struct Answer {
+    status: StatusCode,
+    headers: HeaderMap,
+    body: Value,
 }
 
 impl Live {
@@ -47,7 +48,7 @@ impl Live {
     }
 
     /// The same with other keys in its config.
-    pub(super) fn with_config(more: Value) -> Live {
+    fn with_config(more: Value) -> Live {
         Live::configured(tempfile::tempdir().unwrap(), more)
     }
 
@@ -89,7 +90,7 @@ impl Live {
     }
 
     /// Founds its cluster of one and leads it.
-    pub(super) async fn lead(self) -> Live {
+    async fn lead(self) -> Live {
         self.started().await
     }
 
@@ -104,7 +105,7 @@ impl Live {
         live
     }
 
-    pub(super) async fn send(&self, request: axum::http::Request<Body>) -> Answer {
+    async fn send(&self, request: axum::http::Request<Body>) -> Answer {
         let response = tokio::time::timeout(DEADLINE, self.routes.answer(request, &|_| ()))
             .await
             .expect("an answer within the deadline");
@@ -161,7 +162,7 @@ impl Live {
         self.get(&format!("/api/tasks/{id}")).await.body["state"].as_str().unwrap_or("none").to_owned()
     }
 
-    pub(super) async fn end(self) {
+    async fn end(self) {
         self.dispatch.abort();
         self.app.node.stop().await;
     }

@@ -6,7 +6,7 @@ use api::cluster::Status;
 use cli::submit::target::Target;
 use cli::{CliError, ClusterArgs, print};
 use client::Client;
-use coordinator_http::backup::{Manifest, verify};
+use coordinator_services::backup::{Manifest, verify};
 use futures_util::future::join_all;
 use serde_json::json;
 use std::path::{Path, PathBuf};

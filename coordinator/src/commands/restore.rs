@@ -5,7 +5,7 @@ use cli::{CliError, print};
 use coordinator_config::Config;
 use coordinator_config::environment::{Environment, of_this_process};
 use coordinator_core::machine::restore::how_to_go_on;
-use coordinator_http::backup::{RestoreOptions, restore};
+use coordinator_services::backup::{RestoreOptions, restore};
 use std::path::PathBuf;
 
 /// Create the data directories of a new cluster from a backup. Nothing is changed before the backup is

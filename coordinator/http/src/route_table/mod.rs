@@ -1,6 +1,6 @@
 //! Every route of this node with its handler, who may call it, and what it takes and gives: the one table.
 //!
-//! Four things are derived from it: the router, the check before every handler ([`super::access`]), the
+//! Four things are derived from it: the router, the check before every handler ([`crate::layers::access`]), the
 //! API's description ([`openapi`]), and the answer to a method that a path does not take.
 
 pub mod openapi;

@@ -3,8 +3,8 @@
 
 use super::{Content, Endpoint, RouteAccess, schema_of, table};
 use crate::read::Consistency;
-use crate::results::Format;
-use crate::{runs, tasks};
+use crate::routes::results::Format;
+use crate::routes::{runs, tasks};
 use api::run::RunState;
 use api::task::TaskState;
 use api::{ErrorCode, Problem};

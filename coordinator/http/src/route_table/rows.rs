@@ -7,11 +7,12 @@ use super::{
 use crate::divergence;
 use crate::fence::Fencing;
 use crate::read::Freshness;
-use crate::tasks::{ListQuery, Nothing, Repeated};
-use crate::{
-    admin, auth, backup, check_in, cluster, config, containment, events, history, maintenance, named_leases,
-    node_health, observe, peers, probe, results, runs, settings, spare, tasks, workers,
+use crate::routes::tasks::{ListQuery, Nothing, Repeated};
+use crate::routes::{
+    admin, auth, backup, cluster, config, containment, events, logs, maintenance, named_leases, peers,
+    results, runs, settings, spare, status, tasks, workers,
 };
+use crate::{check_in, history, probe};
 use api::ErrorCode::{
     BodyTooLarge, ChangePending, DiskFull, IdempotencyKeyReused, InvalidState, LeaseHeld,
     Maintenance as InMaintenance, RateLimited, StaleEpoch, StaleToken, TaskIdTaken, Unauthorized,
@@ -39,13 +40,13 @@ pub(super) fn all() -> Vec<Endpoint> {
 
 fn node() -> Vec<Endpoint> {
     vec![
-        get("/api/status", VIEW, "Role, term, log and peers of this node.", node_health::show_status)
+        get("/api/status", VIEW, "Role, term, log and peers of this node.", status::show_status)
             .gives::<wire::Status>(200, "The node's status."),
         get(
             "/api/report",
             VIEW,
             "The node's full report about itself, in one document.",
-            node_health::show_report,
+            status::show_report,
         )
         .gives::<api::witness::WitnessReport>(200, "The report."),
         post(api::probe::PATH, VIEW, "Would a submission succeed? It writes nothing.", probe::probe)
@@ -55,29 +56,29 @@ fn node() -> Vec<Endpoint> {
         post(api::probe::ECHO_PATH, VIEW, "Exchanges several packets with this node.", probe::echo)
             .takes::<api::probe::Padded>()
             .gives::<api::probe::Padded>(200, "Padding."),
-        get("/", ANYBODY, "The same as `/api/health`, for probes that name no path.", node_health::overall)
+        get("/", ANYBODY, "The same as `/api/health`, for probes that name no path.", status::overall)
             .gives::<wire::Health>(200, "It serves.")
             .gives::<wire::Health>(503, "It does not serve."),
-        get("/api/health", ANYBODY, "Each check of the node's health.", node_health::overall)
+        get("/api/health", ANYBODY, "Each check of the node's health.", status::overall)
             .gives::<wire::Health>(200, "It serves.")
             .gives::<wire::Health>(503, "It does not serve."),
-        get("/api/health/live", ANYBODY, "Do the node's threads make progress?", node_health::live)
+        get("/api/health/live", ANYBODY, "Do the node's threads make progress?", status::live)
             .gives::<wire::Health>(200, "They do.")
             .gives::<wire::Health>(503, "One is stuck."),
-        get("/api/health/ready", ANYBODY, "Are reads and writes served?", node_health::ready)
+        get("/api/health/ready", ANYBODY, "Are reads and writes served?", status::ready)
             .gives::<wire::Health>(200, "They are.")
             .gives::<wire::Health>(503, "They are not."),
-        get("/api/health/db", VIEW, "Health of the DuckDB database.", node_health::db)
+        get("/api/health/db", VIEW, "Health of the DuckDB database.", status::db)
             .gives::<wire::PartHealth>(200, "Its status."),
-        get("/api/health/log", VIEW, "Health of the Raft log.", node_health::log)
+        get("/api/health/log", VIEW, "Health of the Raft log.", status::log)
             .gives::<wire::PartHealth>(200, "Its status."),
         get(
             "/api/health/state_checksum",
             VIEW,
             "Checksums of the state, for comparing nodes.",
-            node_health::state_checksum,
+            status::state_checksum,
         )
-        .query::<node_health::ChecksumQuery>()
+        .query::<status::ChecksumQuery>()
         .gives::<wire::StateChecksum>(200, "The checksums."),
         get(
             "/api/health/divergence",
@@ -87,16 +88,16 @@ fn node() -> Vec<Endpoint> {
         )
         .query::<divergence::DivergenceQuery>()
         .gives::<api::divergence::DivergenceReport>(200, "The last comparison."),
-        get("/api/health/resources", VIEW, "Resource usage of the process.", node_health::resources)
+        get("/api/health/resources", VIEW, "Resource usage of the process.", status::resources)
             .gives::<wire::Resources>(200, "CPU, memory, disk."),
-        get("/api/health/operations", VIEW, "Long-running operations.", node_health::operations)
+        get("/api/health/operations", VIEW, "Long-running operations.", status::operations)
             .gives::<wire::Operations>(200, "The operations."),
-        get("/api/debug/raft_log", OPERATE, "Entries of the log, decoded.", observe::raft_log)
-            .query::<observe::LogQuery>()
+        get("/api/debug/raft_log", OPERATE, "Entries of the log, decoded.", logs::raft_log)
+            .query::<logs::LogQuery>()
             .gives::<wire::LogPage>(200, "A page of entries.")
             .refuses(&[Unavailable]),
-        get("/api/logs", VIEW, "The last log lines.", observe::logs)
-            .query::<observe::LinesQuery>()
+        get("/api/logs", VIEW, "The last log lines.", logs::logs)
+            .query::<logs::LinesQuery>()
             .gives::<wire::LogLines>(200, "Log lines, oldest first."),
         get(
             "/api/events",
@@ -443,7 +444,7 @@ fn of_admin() -> Vec<Endpoint> {
         .may_take::<repairs::AdminCall>()
         .gives::<repairs::ForceSyncStarted>(202, "The operation has started.")
         .refuses(REPAIR_REFUSALS),
-        get("/api/backup", OPERATE, "A consistent archive, streamed.", backup::routes::backup)
+        get("/api/backup", OPERATE, "A consistent archive, streamed.", backup::backup)
             .query::<Freshness>()
             .answers(200, "The archive.", Content::Other("application/x-tar"))
             .refuses(&[InvalidState, Unavailable, DiskFull]),

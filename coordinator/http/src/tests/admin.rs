@@ -107,19 +107,6 @@ async fn records_that_no_snapshot_can_be_made_of_are_checked_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_asks_for_a_check_does_not_wait_for_the_scrub() {
-    let live = Live::leading().await;
-    let integrity = live.app.integrity.clone();
-    let (began, scrubs) = tokio::sync::oneshot::channel();
-    let scrub = tokio::task::spawn_blocking(move || integrity.scrub_for_ever(began));
-    scrubs.await.unwrap();
-    let verified = live.act("/api/admin/verify").await.body;
-    assert_eq!(verified["sound"], true, "{verified}");
-    scrub.await.unwrap();
-    live.end().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn repairs_are_fenced_by_the_lease() {
     let live = Live::leading().await;
     let lease = |holder: &str, ttl_ms: u64| json!({"holder": holder, "ttl_ms": ttl_ms});

@@ -1,7 +1,7 @@
 //! A backup of a live node, its damages, and its way back.
 
 use super::*;
-use crate::backup::{BACKUP_VERSION, BackupError, RestoreOptions, restore, verify};
+use coordinator_services::backup::{BACKUP_VERSION, BackupError, RestoreOptions, restore, verify};
 use std::path::{Path, PathBuf};
 
 async fn bytes_of(live: &Live, path: &str) -> Vec<u8> {

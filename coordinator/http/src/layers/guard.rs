@@ -1,0 +1,41 @@
+//! What is looked at before a request reaches any path of this node: [`listener::guard`], and that no
+//! page calls a path of the peers.
+
+use crate::App;
+use crate::problem::{ApiError, ApiResult};
+use api::ErrorCode;
+use axum::extract::{Request, State};
+use axum::http::header;
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use coordinator_config::Config;
+
+/// Refuses what no route may take.
+pub fn check(app: &App, request: &Request) -> ApiResult<()> {
+    let (by_page, path) = (request.headers().contains_key(header::ORIGIN), request.uri().path());
+    if by_page && path.starts_with("/raft/") {
+        let why = "only nodes call this path; the request comes from a page";
+        return Err(ApiError::new(ErrorCode::ForbiddenOrigin, why));
+    }
+    // A probe that names no path may use any name, as those of health may.
+    let is_probe = path == "/" && !by_page;
+    listener::guard::check_source(request, |name| is_probe || app.own_names.has(name))?;
+    Ok(listener::guard::check_content_type(request)?)
+}
+
+/// The check as a middleware, before everything that [`crate::layers`] is not round.
+pub async fn stand_before(State(app): State<App>, request: Request, next: Next) -> Response {
+    match check(&app, &request) {
+        Ok(()) => next.run(request).await,
+        Err(refusal) => refusal.into_response(),
+    }
+}
+
+/// The names that the config has for this node, and for those that serve the same cluster.
+pub fn own_names(config: &Config) -> impl Iterator<Item = &str> {
+    let peers = config.peers.iter().map(|peer| peer.host.as_str());
+    peers
+        .chain([config.host.as_str()])
+        .chain(config.listen.as_deref())
+        .chain(config.host_names.iter().map(String::as_str))
+}

@@ -1,0 +1,136 @@
+//! Writes with an `Idempotency-Key`: sent twice, done once.
+//!
+//! The key is remembered in the replicated state with a hash of the request (its path and body as
+//! sent) and what the request was answered, so it holds across a change of leader. Ids that are
+//! made for tasks without one are made from a salt; a repetition is told the salt of the first, and
+//! so answers with the first one's ids.
+
+use crate::extract::{parse_json, take_body};
+use crate::problem::{ApiError, ApiResult};
+use crate::{App, fresh_id};
+use api::{ErrorCode, IDEMPOTENCY_KEY, IDEMPOTENCY_REPLAYED};
+use axum::extract::{FromRequest, Request};
+use axum::http::{HeaderName, HeaderValue};
+use axum::response::Response;
+use coordinator_core::command::{Command, KeyedWrite, Reply, RequestKey};
+use coordinator_node::AppliedCommand;
+use serde::de::DeserializeOwned;
+use xxhash_rust::xxh3::{Xxh3, xxh3_128};
+
+/// The longest key, in bytes.
+pub const MAX_KEY_BYTES: usize = 256;
+
+/// A JSON body, with the request's key if it has one.
+pub struct KeyedBody<T> {
+    pub key: Option<RequestKey>,
+    pub body: T,
+}
+
+/// Like [`KeyedBody`], but an empty body means the default.
+pub struct KeyedOptional<T> {
+    pub key: Option<RequestKey>,
+    pub body: T,
+}
+
+impl<T: DeserializeOwned> KeyedBody<T> {
+    /// Of a request whose body has been read.
+    pub(crate) fn parse(request: &Request, bytes: &[u8]) -> ApiResult<Self> {
+        let key = key_of(request, bytes)?;
+        if bytes.is_empty() {
+            return Err(ApiError::new(
+                ErrorCode::MalformedJson,
+                "the body is empty; a JSON object is expected (line 1, column 0)",
+            ));
+        }
+        Ok(KeyedBody { key, body: parse_json(bytes)? })
+    }
+}
+
+impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for KeyedBody<T> {
+    type Rejection = ApiError;
+
+    async fn from_request(mut request: Request, _state: &S) -> Result<Self, ApiError> {
+        let bytes = take_body(&mut request).await?;
+        KeyedBody::parse(&request, &bytes)
+    }
+}
+
+impl<T: DeserializeOwned + Default, S: Send + Sync> FromRequest<S> for KeyedOptional<T> {
+    type Rejection = ApiError;
+
+    async fn from_request(mut request: Request, _state: &S) -> Result<Self, ApiError> {
+        let bytes = take_body(&mut request).await?;
+        let key = key_of(&request, &bytes)?;
+        let body = if bytes.is_empty() { T::default() } else { parse_json(&bytes)? };
+        Ok(KeyedOptional { key, body })
+    }
+}
+
+fn key_of(request: &Request, body: &[u8]) -> ApiResult<Option<RequestKey>> {
+    let Some(value) = request.headers().get(IDEMPOTENCY_KEY) else { return Ok(None) };
+    let key = value.to_str().unwrap_or("").trim().to_owned();
+    if key.is_empty() || key.len() > MAX_KEY_BYTES {
+        let why = format!(
+            "the Idempotency-Key must have 1 to {MAX_KEY_BYTES} visible ASCII characters; a UUID will do"
+        );
+        return Err(ApiError::new(ErrorCode::Validation, why));
+    }
+    let mut hasher = Xxh3::new();
+    hasher.update(request.uri().path().as_bytes());
+    hasher.update(&[0]);
+    hasher.update(body);
+    Ok(Some(RequestKey { key, request_hash: hasher.digest128(), salt: xxh3_128(fresh_id().as_bytes()) }))
+}
+
+/// The ids for tasks that have none: any, or those of the salt.
+pub fn ids(salt: Option<u128>) -> impl FnMut() -> String {
+    let mut place: u32 = 0;
+    move || {
+        let Some(salt) = salt else { return fresh_id() };
+        place += 1;
+        let bytes = [&salt.to_le_bytes()[..], &place.to_le_bytes()].concat();
+        format!("{:032x}", xxh3_128(&bytes))
+    }
+}
+
+/// A write that was done, now or before.
+pub struct IdempotentWrite {
+    /// Index and reply, those of the first if it was done before.
+    pub applied: AppliedCommand,
+    /// The salt of the first, if it was done before.
+    pub replayed: Option<u128>,
+}
+
+impl IdempotentWrite {
+    /// The answer, marked if the request had been done before.
+    pub fn mark(&self, mut response: Response) -> Response {
+        if self.replayed.is_some() {
+            let name = HeaderName::from_static(IDEMPOTENCY_REPLAYED);
+            response.headers_mut().insert(name, HeaderValue::from_static("true"));
+        }
+        response
+    }
+}
+
+impl App {
+    /// Proposes a write, once for all who send it with this key.
+    pub async fn write(&self, key: Option<RequestKey>, write: KeyedWrite) -> ApiResult<IdempotentWrite> {
+        let command = match key {
+            Some(key) => Command::Keyed { key, write },
+            None => match write {
+                KeyedWrite::Submit { tasks } => Command::Submit { tasks },
+                KeyedWrite::Retry { task_id } => Command::Retry { task_id },
+                KeyedWrite::RetryMany { filter } => Command::RetryMany { filter },
+            },
+        };
+        let applied = self.propose(command).await?;
+        Ok(match applied.reply {
+            Reply::Repeated { salt, index, reply } => {
+                IdempotentWrite { applied: AppliedCommand { index, reply: *reply }, replayed: Some(salt) }
+            }
+            reply => {
+                IdempotentWrite { applied: AppliedCommand { index: applied.index, reply }, replayed: None }
+            }
+        })
+    }
+}

@@ -1,0 +1,134 @@
+//! The one layer round every route: its clock, its id, its guard, the check of the caller, and the way to the leader.
+//!
+//! It is one layer and not four because of what a layer costs: for every request, axum copies the whole stack
+//! of boxed services below it and boxes its future. The inner work is boxed separately: a future that is
+//! handed from one function to the next is copied whole each time, with the room for everything it may ever
+//! have to wait for.
+//!
+//! A request with a large body runs on dedicated threads, since those that serve connections serve peers,
+//! too. One that has waited too long for such a thread is refused: its client may ask again.
+
+pub mod access;
+pub mod forward;
+pub mod guard;
+pub mod idempotency;
+pub mod request_id;
+pub mod timing;
+pub mod traced;
+
+use crate::App;
+use crate::problem::ApiError;
+use crate::route_table::table;
+use crate::submissions::is_submission;
+use api::ErrorCode;
+use api::service::Reason;
+use axum::body::HttpBody;
+use axum::extract::{MatchedPath, Request, State};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use request_id::TaggedRequest;
+use std::time::{Duration, Instant};
+use tokio_util::task::AbortOnDropHandle;
+
+/// A larger body is worked on apart: a few tasks fit into it.
+pub(crate) const LARGE_BYTES: u64 = 16 * 1024;
+/// How long a request may wait for a thread.
+const LONGEST_WAIT: Duration = Duration::from_secs(1);
+
+/// Round what any node answers itself.
+pub async fn of_this_node(State(app): State<App>, request: Request, next: Next) -> Response {
+    // What a node answers itself is asked for all the time: it is traced if the caller asks.
+    let scope = RequestScope::begin(&app, &request, route_of(&request), false);
+    scope.serve(Box::pin(here(&app, request, next))).await
+}
+
+/// Round what only the leader answers.
+pub async fn of_the_leader(State(app): State<App>, request: Request, next: Next) -> Response {
+    // A body without an announced length may have any.
+    let bytes = request.body().size_hint().upper().unwrap_or(u64::MAX);
+    let threads = if bytes > LARGE_BYTES { coordinator_node::threads::large_requests().ok() } else { None };
+    let Some(threads) = threads else { return lead(app, request, next).await };
+    let came = Instant::now();
+    let work = threads.spawn(async move {
+        match came.elapsed() < LONGEST_WAIT {
+            true => lead(app, request, next).await,
+            false => overloaded(&app, &request),
+        }
+    });
+    // It ends with the connection, as it would here.
+    AbortOnDropHandle::new(work).await.unwrap_or_else(|error| {
+        ApiError::new(ErrorCode::UnknownOutcome, format!("the request was aborted: {error}")).into_response()
+    })
+}
+
+fn overloaded(app: &App, request: &Request) -> Response {
+    let why = format!(
+        "too many large requests: this one was not read within {} s; nothing was done",
+        LONGEST_WAIT.as_secs()
+    );
+    if is_submission(request.method(), request.uri()) {
+        app.submissions.failed(Reason::Overloaded, &why);
+    }
+    let refusal = ApiError::new(ErrorCode::Overloaded, why).into_response();
+    timing::Clock::start(&app.telemetry, request, route_of(request)).stop(refusal.status());
+    refusal
+}
+
+async fn lead(app: App, request: Request, next: Next) -> Response {
+    let route = route_of(&request);
+    let scope = RequestScope::begin(&app, &request, route, route != api::probe::PATH);
+    scope.serve(Box::pin(there(&app, request, next))).await
+}
+
+async fn here(app: &App, request: Request, next: Next) -> Response {
+    match guard::check(app, &request) {
+        Ok(()) => access::then(&app.access, request, |request| next.run(request)).await,
+        Err(refusal) => refusal.into_response(),
+    }
+}
+
+async fn there(app: &App, request: Request, next: Next) -> Response {
+    let lead = async |request| {
+        forward::to_leader(app, request, next).await.unwrap_or_else(IntoResponse::into_response)
+    };
+    match guard::check(app, &request) {
+        Ok(()) => access::then(&app.access, request, lead).await,
+        Err(refusal) => refusal.into_response(),
+    }
+}
+
+/// The route's template. Paths that match none share one label, or a scanner would fill the registry.
+fn route_of(request: &Request) -> &'static str {
+    let matched = request.extensions().get::<MatchedPath>();
+    matched.and_then(|path| table().template(path.as_str())).unwrap_or("unmatched")
+}
+
+/// What goes with a request from its beginning to its answer.
+pub(crate) struct RequestScope<'a> {
+    clock: timing::Clock<'a>,
+    followed: Option<TaggedRequest>,
+    span: Option<otlp::Span>,
+}
+
+impl<'a> RequestScope<'a> {
+    /// `may_begin`: a trace may begin here.
+    pub(crate) fn begin(app: &'a App, request: &Request, route: &'static str, may_begin: bool) -> Self {
+        let scheme = || if app.access.tls().is_some() { "https" } else { "http" };
+        let span = app.telemetry.traces().request(request, route, may_begin);
+        RequestScope {
+            clock: timing::Clock::start(&app.telemetry, request, route),
+            followed: TaggedRequest::begin(request),
+            span: span.map(|span| span.with("url.scheme", scheme())),
+        }
+    }
+
+    pub(crate) async fn serve(self, served: impl Future<Output = Response>) -> Response {
+        let response = match (self.span, self.followed) {
+            (None, Some(followed)) => followed.serve(served).await,
+            (None, None) => served.await,
+            (Some(span), followed) => Box::pin(traced::serve(span, followed, served)).await,
+        };
+        self.clock.stop(response.status());
+        response
+    }
+}

@@ -1,0 +1,206 @@
+//! The repair calls: about the node asked, never forwarded, answered in every role.
+//!
+//! Long work runs as a separate operation, whatever happens to the connection. The call waits for it for at
+//! most 300 s; then it answers that the operation is still running, and where to find its outcome.
+
+use crate::App;
+use crate::clean_up::{clean_up, raise_descriptor_limit, snapshot_and_truncate};
+use crate::extract::OptionalJson;
+use crate::fence::{Knowledge, LEASE};
+use crate::problem::{ApiError, ApiResult};
+use api::ErrorCode;
+use api::admin::{AdminCall, Cancelled, CleanedUp, ForceSyncStarted, Rebuilt, SnapshotTaken, Verified};
+use api::cluster::{Leadership, Role};
+use api::name::{MAX_REASON_CHARS, one_line};
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use coordinator_node::operations::Operation;
+use coordinator_node::repair::force_sync::{Request, sync_state};
+use coordinator_store::Rebuild;
+use std::time::Duration;
+
+/// How long a call waits for what it began.
+const WAIT_LIMIT: Duration = Duration::from_secs(300);
+/// How long a snapshot may take.
+pub(crate) const SNAPSHOT_LIMIT: Duration = Duration::from_secs(300);
+
+impl App {
+    /// Lets an admin call pass the fence, or refuses it.
+    pub(crate) async fn admit(&self, call: &AdminCall, destructive: bool) -> ApiResult<()> {
+        let serves = matches!(self.node.view().role, Role::Leader | Role::Follower | Role::Learner);
+        let current = || {
+            let (lease_epoch, last) = self.node.machine().lease_epoch(LEASE);
+            Knowledge { cluster_id: self.node.cluster_id(), lease_epoch, last_epoch: serves.then_some(last) }
+        };
+        let mut known = current();
+        // The lease may be newer than what this node has applied.
+        let highest = self.fence.highest();
+        if call.epoch.is_some_and(|epoch| known.last_epoch.is_some_and(|last| epoch.max(highest) > last)) {
+            match self.node.read_barrier().await {
+                Ok(_) => known = current(),
+                Err(_) => known.last_epoch = None,
+            }
+            if known.last_epoch.is_some_and(|last| highest > last) {
+                self.fence.forget(highest);
+            }
+        }
+        self.fence.admit(call, &known, destructive).map_err(|(code, why)| ApiError::new(code, why))
+    }
+}
+
+/// One of a kind at a time.
+fn begun(begun: Result<Operation, String>) -> ApiResult<Operation> {
+    begun.map_err(|goes_on| {
+        let why = format!("`{goes_on}` is already running; see /api/health/operations");
+        ApiError::new(ErrorCode::InvalidState, why)
+    })
+}
+
+/// Does work that may take long, and waits for it within the limit. The work continues even if the caller
+/// goes away. `outcome` says where to find the result later.
+async fn wait_or_go_on<T: Send + 'static>(
+    id: String,
+    outcome: &str,
+    work: impl Future<Output = ApiResult<T>> + Send + 'static,
+) -> ApiResult<T> {
+    match tokio::time::timeout(WAIT_LIMIT, tokio::spawn(work)).await {
+        Ok(Ok(done)) => done,
+        Ok(Err(e)) => Err(ApiError::new(ErrorCode::Internal, format!("the operation was aborted: {e}"))),
+        Err(_) => {
+            let waited_s = WAIT_LIMIT.as_secs();
+            let why =
+                format!("`{id}` is still running after {waited_s} s, see /api/health/operations; {outcome}");
+            Err(ApiError::new(ErrorCode::Unavailable, why))
+        }
+    }
+}
+
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> ApiResult<T> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(|e| ApiError::new(ErrorCode::Internal, format!("the operation was aborted: {e}")))
+}
+
+pub(crate) async fn verify(
+    State(app): State<App>,
+    OptionalJson(call): OptionalJson<AdminCall>,
+) -> ApiResult<Json<Verified>> {
+    app.admit(&call, false).await?;
+    let book = app.node.operation_book();
+    let operation = begun(book.begin_alone_cancellable("verify", "waiting for its turn"))?;
+    let id = operation.id();
+    if app.node.view().role == Role::Leader {
+        // Adds one more index at which all nodes can compare checksums. Verifying does not depend on it.
+        let _ = app.node.propose(coordinator_core::command::Command::Checkpoint).await;
+    }
+    let integrity = app.integrity.clone();
+    let work = async move {
+        let checked = blocking(move || (integrity.verify(&operation), operation.token().is_cancelled()));
+        let (parts, cancelled) = checked.await?;
+        if cancelled {
+            return Err(ApiError::new(ErrorCode::InvalidState, "the verification was cancelled"));
+        }
+        Ok(Json(Verified { sound: parts.iter().all(|part| part.sound), parts }))
+    };
+    let outcome = "its findings will be in /api/health/log, /api/health/state_checksum and /api/health/db";
+    wait_or_go_on(id, outcome, work).await
+}
+
+pub(crate) async fn snapshot(
+    State(app): State<App>,
+    OptionalJson(call): OptionalJson<AdminCall>,
+) -> ApiResult<Json<SnapshotTaken>> {
+    app.admit(&call, false).await?;
+    let name = snapshot_and_truncate(&app, SNAPSHOT_LIMIT).await;
+    let name = name.map_err(|why| ApiError::new(ErrorCode::Unavailable, why))?;
+    Ok(Json(SnapshotTaken { index: name.index, term: name.term, bytes: name.bytes, hash: name.hash }))
+}
+
+/// Why it is done, as log and manifest may hold it.
+fn reason(call: AdminCall, otherwise: &str) -> String {
+    call.why.map_or_else(|| otherwise.to_owned(), |why| one_line(&why, MAX_REASON_CHARS))
+}
+
+pub(crate) async fn rebuild_db(
+    State(app): State<App>,
+    OptionalJson(call): OptionalJson<AdminCall>,
+) -> ApiResult<Json<Rebuilt>> {
+    app.admit(&call, true).await?;
+    if app.node.applied_index() == 0 {
+        let why = "this node has no state to rebuild the database from";
+        return Err(ApiError::new(ErrorCode::InvalidState, why));
+    }
+    let operation = begun(app.self_repair.begin_rebuild())?;
+    let why = reason(call, "a rebuild was requested");
+    let (id, self_repair) = (operation.id(), app.self_repair.clone());
+    let work = async move {
+        let rebuilt = blocking(move || self_repair.rebuild(Rebuild::Fresh { why }, &operation)).await?;
+        rebuilt.map(Json).map_err(|why| ApiError::new(ErrorCode::Unavailable, why))
+    };
+    wait_or_go_on(id, "its outcome will be in /api/health/db", work).await
+}
+
+/// Answers at once. In the background, the node fetches and verifies the state of the majority, then restarts
+/// with it.
+pub(crate) async fn force_sync(
+    State(app): State<App>,
+    OptionalJson(call): OptionalJson<AdminCall>,
+) -> ApiResult<(StatusCode, Json<ForceSyncStarted>)> {
+    app.admit(&call, true).await?;
+    if app.node.is_alone() {
+        let why = "this is a single-node cluster (`enable_redundancy` is false): there is no majority to fetch the state from";
+        return Err(ApiError::new(ErrorCode::InvalidState, why));
+    }
+    app.admit_restart().await?;
+    let why = reason(call, "requested");
+    let operation = begun(app.node.operation_book().begin_alone_cancellable("force_sync", "beginning"))?;
+    let started = ForceSyncStarted { operation: operation.id() };
+    let request = Request { why, keep_database: false };
+    tokio::spawn(async move {
+        if app.node.self_check().divergence().is_some() {
+            operation.says("saving which records differ");
+            crate::divergence::explain(&app).await;
+        }
+        drop(sync_state(&app.node, &app.config, &request, operation).await);
+    });
+    Ok((StatusCode::ACCEPTED, Json(started)))
+}
+
+pub(crate) async fn cleanup_resources(
+    State(app): State<App>,
+    OptionalJson(call): OptionalJson<AdminCall>,
+) -> ApiResult<Json<CleanedUp>> {
+    app.admit(&call, false).await?;
+    // First, and also while an earlier clean-up still runs: every other step opens files.
+    let steps = raise_descriptor_limit().into_iter().collect();
+    let operation = begun(app.node.operation_book().begin_alone("cleanup_resources", "taking a snapshot"))?;
+    let id = operation.id();
+    wait_or_go_on(id, "the node's log will say what was done", clean_up(app, operation, steps)).await
+}
+
+pub(crate) async fn cancel_operations(
+    State(app): State<App>,
+    OptionalJson(call): OptionalJson<AdminCall>,
+) -> ApiResult<Json<Cancelled>> {
+    app.admit(&call, false).await?;
+    let (cancelled, left) = app.node.operation_book().cancel(call.id.as_deref());
+    if let Some(id) = call.id.filter(|_| cancelled.is_empty() && left.is_empty()) {
+        let why = format!("no operation `{id}` is running; /api/health/operations lists them");
+        return Err(ApiError::new(ErrorCode::InvalidState, why));
+    }
+    Ok(Json(Cancelled { cancelled, left }))
+}
+
+/// Another leader has done nothing to deserve it: this is about the node asked.
+pub(crate) async fn step_down(
+    State(app): State<App>,
+    OptionalJson(call): OptionalJson<AdminCall>,
+) -> ApiResult<Json<Leadership>> {
+    app.admit(&call, false).await?;
+    let view = app.node.view();
+    if view.role != Role::Leader {
+        let why = format!("{} is {}, so it has no leadership to transfer", app.node.node_id(), view.role);
+        return Err(ApiError::new(ErrorCode::InvalidState, why).with_leader(app.leader_address()));
+    }
+    crate::routes::cluster::give_up(&app, None).await
+}

@@ -1,0 +1,65 @@
+//! Issues a token for a name and its password, and says whom a token names.
+
+use crate::extract::JsonBody;
+use crate::problem::{ApiError, ApiResult};
+use crate::{App, fresh_id};
+use api::ErrorCode;
+use api::access::{LoggedIn, Login, TokenHolder};
+use api::name::one_line;
+use axum::Json;
+use axum::extract::State;
+use axum::response::{IntoResponse, Response};
+use coordinator_config::access::login::LoginError;
+use coordinator_config::access::token;
+use listener::connections::RemoteAddress;
+
+pub(crate) async fn login(
+    State(app): State<App>,
+    RemoteAddress(from): RemoteAddress,
+    JsonBody(body): JsonBody<Login>,
+) -> ApiResult<Response> {
+    let (Some(tokens), Some(logins)) = (app.access.tokens(), app.access.logins()) else {
+        let why = "this node does not require a login: `enable_auth` is not set";
+        return Err(ApiError::new(ErrorCode::InvalidState, why));
+    };
+    let caller = match logins.login(&body.username, body.password, from).await {
+        Ok(caller) => caller,
+        Err(error) => {
+            tracing::warn!(username = %one_line(&body.username, 64), %from, %error, "a login was refused");
+            return Ok(refused(&error));
+        }
+    };
+    let (token, until_s) = tokens
+        .issue(&caller, token::LOGIN_LIFE, token::now_s(), fresh_id())
+        .map_err(|e| ApiError::new(ErrorCode::Internal, e.to_string()))?;
+    tracing::info!(username = %caller.subject, role = %caller.role, "logged in");
+    let expires_at = jiff::Timestamp::from_second(until_s.cast_signed())
+        .map_err(|e| ApiError::new(ErrorCode::Internal, e.to_string()))?;
+    Ok(Json(LoggedIn { token, role: caller.role, expires_at }).into_response())
+}
+
+pub(crate) async fn whoami(State(app): State<App>, headers: axum::http::HeaderMap) -> Response {
+    match crate::layers::access::by_token(&app.access, &headers) {
+        Ok(caller) => Json(TokenHolder {
+            name: caller.subject,
+            role: caller.role,
+            verified: app.access.tokens().is_some(),
+        })
+        .into_response(),
+        Err(refusal) => *refusal,
+    }
+}
+
+fn refused(error: &LoginError) -> Response {
+    let code = match error {
+        LoginError::Wrong => ErrorCode::Unauthorized,
+        LoginError::Paused { .. } => ErrorCode::RateLimited,
+        LoginError::Busy => ErrorCode::Overloaded,
+    };
+    let mut response = ApiError::new(code, error.to_string()).into_response();
+    if let LoginError::Paused { wait, .. } = error {
+        let seconds = wait.as_secs().max(1);
+        response.headers_mut().insert(axum::http::header::RETRY_AFTER, seconds.into());
+    }
+    response
+}

@@ -1,0 +1,245 @@
+//! Members, leadership, and whether a node can be spared.
+
+use crate::App;
+use crate::extract::{Id, JsonBody, OptionalJson, Params};
+use crate::fence::Fencing;
+use crate::problem::{self, ApiError, ApiResult};
+use crate::read::Freshness;
+use crate::routes::peers::of_membership;
+use api::ErrorCode;
+use api::admin::AdminCall;
+use api::cluster::{
+    AddMember, CanLose, Leadership, Member, MemberChanged, Members, Rejoin, RejoinStarted, Transfer,
+};
+use api::name::fault_of_address;
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use coordinator_config::access::outbound::PeerError;
+use coordinator_core::members::checks;
+use coordinator_node::MembershipError;
+use coordinator_node::members::join::Terms;
+use coordinator_node::raft::bootstrap::{IDENTITY_PATH, IdentityCard};
+use coordinator_node::raft::join::JoinRequest;
+use coordinator_services::integrity::Part;
+use serde::Deserialize;
+use std::time::Duration;
+
+/// How long a node may take to say who it is.
+const CARD_LIMIT: Duration = Duration::from_secs(3);
+
+pub(crate) async fn members(
+    State(app): State<App>,
+    Params(query): Params<Freshness>,
+) -> ApiResult<Json<Members>> {
+    app.catch_up(query.consistency, query.min_index).await?;
+    let joint = app.node.membership().joint();
+    let machine_version = app.node.machine().version();
+    Ok(Json(Members { members: all_members(&app), joint, machine_version }))
+}
+
+pub(crate) async fn member(
+    State(app): State<App>,
+    Id(node_id): Id,
+    Params(query): Params<Freshness>,
+) -> ApiResult<Json<Member>> {
+    app.catch_up(query.consistency, query.min_index).await?;
+    let found = all_members(&app).into_iter().find(|member| member.node_id == node_id);
+    found.map(Json).ok_or_else(|| unknown_member(&node_id))
+}
+
+fn all_members(app: &App) -> Vec<Member> {
+    let leader = app.node.view().leader;
+    let standings = app.node.member_standings();
+    let name_of = |id: u64| standings.iter().find(|m| m.raft_id == id).map(|m| m.node_id.clone());
+    let mut members: Vec<Member> = standings
+        .iter()
+        .map(|m| Member {
+            node_id: m.node_id.clone(),
+            address: Some(m.address.clone()),
+            voter: m.voter,
+            leader: m.voter && leader.as_ref() == Some(&m.node_id),
+            reachable: m.reachable,
+            last_contact_ms: (m.silent_ms != u64::MAX).then_some(m.silent_ms),
+            lag_entries: m.lag_entries,
+            takes_place_of: m.replaces.filter(|_| !m.voter).and_then(name_of),
+        })
+        .collect();
+    members.sort_by(|a, b| (!a.voter, &a.node_id).cmp(&(!b.voter, &b.node_id)));
+    members
+}
+
+/// Adds a node as a learner; it becomes a voter once it has caught up.
+pub(crate) async fn add(
+    State(app): State<App>,
+    JsonBody(body): JsonBody<AddMember>,
+) -> ApiResult<(StatusCode, Json<MemberChanged>)> {
+    let changed = take_in(&app, body, None).await?;
+    Ok((if changed.index.is_some() { StatusCode::CREATED } else { StatusCode::OK }, Json(changed)))
+}
+
+/// Adds the node at an address. With `raft_id`, any other node at that address is refused.
+pub(crate) async fn take_in(app: &App, body: AddMember, raft_id: Option<u64>) -> ApiResult<MemberChanged> {
+    let unasked = |code, why: String| {
+        let detail = format!(
+            "the node at {} did not identify itself ({why}): start it with a config whose `peers` name members of this cluster, then try again",
+            body.address
+        );
+        ApiError::new(code, detail)
+    };
+    if let Some(why) = fault_of_address(&body.address) {
+        let detail = format!("`address` is `{}`, but must be host:port: {why}", body.address);
+        return Err(ApiError::new(ErrorCode::Validation, detail));
+    }
+    let peers = app.node.outbound().map_err(|why| ApiError::new(ErrorCode::Internal, why))?;
+    let card = async {
+        let answer = peers.get(&body.address, IDENTITY_PATH, Some(CARD_LIMIT)).await?;
+        Ok::<_, PeerError>(client::body::json::<IdentityCard>(answer.error_for_status()?).await?)
+    };
+    let card = card.await.map_err(|e| unasked(ErrorCode::InvalidState, e.to_string()))?;
+    if raft_id.is_some_and(|id| id != coordinator_core::members::raft_id(&card.node_id, &card.incarnation)) {
+        let why = format!("the node at {} is not the member that was named; nothing was done", body.address);
+        return Err(ApiError::new(ErrorCode::InvalidState, why));
+    }
+    let own_cluster = app.node.cluster_id();
+    if let Some(founding) = &card.founding
+        && Some(&founding.cluster_id) != own_cluster.as_ref()
+    {
+        let why = format!(
+            "node {} at {} belongs to cluster {}: start it with an empty data directory to let it join this one",
+            card.node_id, body.address, founding.cluster_id
+        );
+        return Err(ApiError::new(ErrorCode::InvalidState, why));
+    }
+    let before = app.node.membership().changed_index;
+    let terms = Terms { replaces: body.replaces, learner: body.learner };
+    let taken = app.node.take_in(&JoinRequest::of(&card), &terms).await;
+    taken.map_err(|e| of_change(app, &e))?;
+    let after = app.node.membership().changed_index;
+    Ok(MemberChanged { node_id: card.node_id, index: (after != before).then_some(after) })
+}
+
+/// Removes a member. A leader transfers leadership first.
+pub(crate) async fn remove(State(app): State<App>, Id(node_id): Id) -> ApiResult<Json<MemberChanged>> {
+    let index = app.node.take_out(&node_id).await.map_err(|e| of_change(&app, &e))?;
+    Ok(Json(MemberChanged { node_id, index: Some(index) }))
+}
+
+/// Query of a removal.
+#[derive(Debug, Deserialize, utoipa::IntoParams)]
+#[serde(deny_unknown_fields)]
+pub struct NamedMember {
+    /// The member's node id, also one that no path can hold.
+    node: String,
+}
+
+/// As [`remove`], for every member there may be: clients resolve `..` in a path before they send it.
+pub(crate) async fn remove_named(
+    state: State<App>,
+    Params(query): Params<NamedMember>,
+) -> ApiResult<Json<MemberChanged>> {
+    remove(state, Id(query.node)).await
+}
+
+fn of_change(app: &App, error: &MembershipError) -> ApiError {
+    of_membership(error, app.leader_address()).into()
+}
+
+/// Lets a failed or removed node rejoin as a new member; about the node asked. It continues after the answer.
+pub(crate) async fn rejoin(
+    State(app): State<App>,
+    Params(fencing): Params<Fencing>,
+    JsonBody(body): JsonBody<Rejoin>,
+) -> ApiResult<(StatusCode, Json<RejoinStarted>)> {
+    if body.node_id != app.node.node_id() {
+        let why = format!("this is node {}, not {}; nothing was done", app.node.node_id(), body.node_id);
+        return Err(ApiError::new(ErrorCode::InvalidState, why));
+    }
+    app.admit(&fencing.call(), false).await?;
+    // A node whose data directory was removed rejoins as a new process.
+    if app.node.disk_obstacle().is_some_and(|obstacle| obstacle.reason == api::service::Reason::DataRemoved) {
+        app.admit_restart().await?;
+    }
+    let begun = app.node.rejoin("an operator or the recovery daemon requested the rejoin");
+    let operation = begun.map_err(|e| of_change(&app, &e))?;
+    // What was found is about the log and the state that go into quarantine now.
+    [Part::Log, Part::Machine].into_iter().for_each(|part| app.integrity.forget(part));
+    Ok((StatusCode::ACCEPTED, Json(RejoinStarted { node_id: body.node_id, operation })))
+}
+
+/// What the caller of a transfer has seen. Nodes of earlier releases ignore the query.
+#[derive(Debug, Deserialize, utoipa::IntoParams)]
+#[serde(deny_unknown_fields)]
+pub struct TransferGuard {
+    /// The epoch of the lease `recovery` under which the caller acts; an older one is refused.
+    epoch: Option<u64>,
+    /// The cluster that issued the epoch.
+    cluster_id: Option<String>,
+    /// The call is refused if another node leads.
+    leader: Option<String>,
+    /// The call is refused in another term.
+    term: Option<u64>,
+}
+
+pub(crate) async fn transfer(
+    State(app): State<App>,
+    Params(TransferGuard { epoch, cluster_id, leader, term }): Params<TransferGuard>,
+    OptionalJson(body): OptionalJson<Transfer>,
+) -> ApiResult<Json<Leadership>> {
+    app.admit(&AdminCall { epoch, cluster_id, ..AdminCall::default() }, false).await?;
+    let (own_id, own_term) = (app.node.node_id(), app.node.view().term);
+    if leader.is_some_and(|leader| leader != own_id) || term.is_some_and(|term| term != own_term) {
+        let why = format!(
+            "leadership has moved since the caller looked: {own_id} leads term {own_term}; nothing was done"
+        );
+        return Err(ApiError::new(ErrorCode::StaleEpoch, why));
+    }
+    if let Some(to) = &body.to {
+        let (voters, _) = app.node.members();
+        if !voters.contains(to) {
+            let why = format!("`{to}` is not a voter of this cluster; its voters are {}", voters.join(", "));
+            return Err(ApiError::new(ErrorCode::UnknownMember, why));
+        }
+    }
+    give_up(&app, body.to.as_deref()).await
+}
+
+/// Leadership goes to `to`, or to whom the leader finds fittest.
+pub(super) async fn give_up(app: &App, to: Option<&str>) -> ApiResult<Json<Leadership>> {
+    let (voters, _) = app.node.members();
+    if to != Some(app.node.node_id()) {
+        if voters.len() < 2 {
+            let why = "this cluster has only one voter, so no other node can lead it";
+            return Err(ApiError::new(ErrorCode::InvalidState, why));
+        }
+        app.node.transfer(to).await.map_err(|e| problem::of_proposal(&e, app.leader_address()))?;
+    }
+    let view = app.node.view();
+    Ok(Json(Leadership { leader: view.leader, term: view.term }))
+}
+
+/// Query of `can_lose`.
+#[derive(Debug, Deserialize, utoipa::IntoParams)]
+#[serde(deny_unknown_fields)]
+pub struct WithoutNode {
+    node: String,
+}
+
+pub(crate) async fn can_lose(
+    State(app): State<App>,
+    Params(query): Params<WithoutNode>,
+) -> ApiResult<Json<CanLose>> {
+    // A node that wrongly believes it leads must not say which nodes can be spared.
+    app.catch_up(crate::read::Consistency::Linearizable, None).await?;
+    let mut verdict = checks::can_lose(&app.node.member_standings(), &query.node)
+        .ok_or_else(|| unknown_member(&query.node))?;
+    if verdict.can_lose && app.node.membership().joint() {
+        verdict.can_lose = false;
+        verdict.why = format!("a membership change is in progress; {}", verdict.why);
+    }
+    Ok(Json(verdict))
+}
+
+fn unknown_member(node_id: &str) -> ApiError {
+    ApiError::new(ErrorCode::UnknownMember, format!("`{node_id}` is not a member of this cluster"))
+}

@@ -1,0 +1,122 @@
+//! Admin calls that keep a troubled or stray node from hurting clients. None needs an epoch, since there may be no
+//! leader to grant one. Each answers with the node's service as it is afterwards.
+
+use crate::App;
+use crate::extract::{JsonBody, OptionalJson, Params};
+use crate::fence::{Fencing, Knowledge};
+use crate::problem::{ApiError, ApiResult};
+use crate::routes::peers::of_membership;
+use crate::service::service;
+use api::ErrorCode;
+use api::admin::AdminCall;
+use api::name::{self, MAX_NODE_ID_BYTES};
+use api::service::{Contain, Containment, MAX_CONTAINMENT_MS, MAX_TIMER_FACTOR, Service, StrayCall};
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use coordinator_core::members::checks::MAX_MEMBERS;
+use coordinator_node::MembershipError;
+
+fn invalid<T>(why: impl Into<String>) -> ApiResult<T> {
+    Err(ApiError::new(ErrorCode::Validation, why))
+}
+
+pub(crate) async fn contain(
+    State(app): State<App>,
+    JsonBody(Contain { call, containment }): JsonBody<Contain>,
+) -> ApiResult<Json<Service>> {
+    let Containment { timer_factor, ttl_ms, .. } = containment;
+    if !(1..=MAX_TIMER_FACTOR).contains(&timer_factor) {
+        return invalid(format!("`timer_factor` is {timer_factor}; must be 1 to {MAX_TIMER_FACTOR}"));
+    }
+    if ttl_ms > MAX_CONTAINMENT_MS {
+        return invalid(format!("`ttl_ms` is {ttl_ms}; must be at most {MAX_CONTAINMENT_MS}"));
+    }
+    app.admit(&call, false).await?;
+    match app.node.self_check().containment() {
+        Some(_) if ttl_ms == 0 => tracing::info!("this node's containment was ended"),
+        Some(before) if (Containment { ttl_ms, ..before }) == containment => {}
+        None if ttl_ms == 0 => {}
+        _ => tracing::warn!(?containment, "this node is being contained"),
+    }
+    app.node.contain(containment);
+    Ok(Json(service(&app)))
+}
+
+pub(crate) async fn fence_writes(
+    State(app): State<App>,
+    Params(fencing): Params<Fencing>,
+    JsonBody(call): JsonBody<StrayCall>,
+) -> ApiResult<Json<Service>> {
+    validate(&call)?;
+    admit_from_home(&app, fencing, &call)?;
+    let node = app.node.clone();
+    complete(&app, async move { node.fence_writes(&call).await }).await
+}
+
+pub(crate) async fn set_aside(
+    State(app): State<App>,
+    Params(fencing): Params<Fencing>,
+    JsonBody(call): JsonBody<StrayCall>,
+) -> ApiResult<(StatusCode, Json<Service>)> {
+    validate(&call)?;
+    admit_from_home(&app, fencing, &call)?;
+    app.admit_restart().await?;
+    let node = app.node.clone();
+    Ok((StatusCode::ACCEPTED, complete(&app, async move { node.set_aside(&call).await }).await?))
+}
+
+pub(crate) async fn unfence_writes(
+    State(app): State<App>,
+    OptionalJson(call): OptionalJson<AdminCall>,
+) -> ApiResult<Json<Service>> {
+    if !call.by_hand {
+        return invalid(format!(
+            "only an operator may lift the fence (`by_hand`): {}",
+            app.node.command("unfence")
+        ));
+    }
+    app.admit(&call, false).await?;
+    let node = app.node.clone();
+    complete(&app, async move { node.unfence_writes().await }).await
+}
+
+/// Refuses an epoch older than one that this stray has seen. The epochs are the home cluster's, so the stray's own
+/// state machine says nothing about them.
+fn admit_from_home(app: &App, fencing: Fencing, call: &StrayCall) -> ApiResult<()> {
+    // The step itself refuses a node of another cluster.
+    if app.node.cluster_id().as_ref() != Some(&call.cluster_id) {
+        return Ok(());
+    }
+    let home = Knowledge { cluster_id: Some(call.home_cluster_id.clone()), ..Knowledge::default() };
+    app.fence.admit(&fencing.call(), &home, false).map_err(|(code, why)| ApiError::new(code, why))
+}
+
+/// Runs `change` to its end, even if the caller hangs up.
+async fn complete(
+    app: &App,
+    change: impl Future<Output = Result<(), MembershipError>> + Send + 'static,
+) -> ApiResult<Json<Service>> {
+    let outcome =
+        tokio::spawn(change).await.map_err(|e| ApiError::new(ErrorCode::Internal, e.to_string()))?;
+    outcome.map_err(|error| of_membership(&error, None))?;
+    Ok(Json(service(app)))
+}
+
+fn validate(call: &StrayCall) -> ApiResult<()> {
+    for (field, id) in [("cluster_id", &call.cluster_id), ("home_cluster_id", &call.home_cluster_id)] {
+        if let Some(why) = name::fault(id, MAX_NODE_ID_BYTES) {
+            return invalid(format!("`{field}` {why}"));
+        }
+    }
+    if call.cluster_id == call.home_cluster_id {
+        return invalid("`cluster_id` and `home_cluster_id` are the same, so the node is no stray");
+    }
+    if call.peers.len() > MAX_MEMBERS {
+        return invalid(format!("`peers` has more than {MAX_MEMBERS} addresses"));
+    }
+    match call.peers.iter().find_map(|address| name::fault_of_address(address)) {
+        Some(why) => invalid(format!("each of `peers` must be host:port: {why}")),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,21 @@
+//! The handlers, one file per resource. [`crate::route_table`] gives them their paths.
+
+pub mod admin;
+pub mod auth;
+pub mod backup;
+pub mod cluster;
+pub mod config;
+pub mod containment;
+pub mod events;
+pub mod logs;
+pub mod maintenance;
+pub mod metrics;
+pub mod named_leases;
+pub mod peers;
+pub mod results;
+pub mod runs;
+pub mod settings;
+pub mod spare;
+pub mod status;
+pub mod tasks;
+pub mod workers;

@@ -1,0 +1,467 @@
+//! Runs and their tests: start, attend, end; and what became of them.
+//!
+//! A run's record is answered from the machine, its tests from DuckDB, and what runs at the moment by the leader,
+//! whom the workers tell it.
+
+use crate::extract::{Id, JsonBody, OptionalJson, Params};
+use crate::problem::{ApiError, ApiResult};
+use crate::read::{Consistency, Freshness};
+use crate::routes::tasks::{Nothing, invalid, page_limit, unexpected};
+use crate::validate::MAX_BATCH_RESULT_BYTES;
+use crate::{App, validate};
+use api::ErrorCode;
+use api::name::{MAX_REASON_CHARS, one_line};
+use api::run::{
+    BatchResult, EndRun, NewRun, RunPage, RunRecord, RunStanding, RunStarted, RunState, RunTestPage,
+    RunWorkers, RunningBatch, RunningBatches, TESTS, TestHistoryPage, TestOutcome,
+};
+use api::task::{PAGE_MAX, RETRY_MAX, Retried, TaskState};
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use coordinator_core::command::{Command, Reply, RetryFilter, TestTally};
+use coordinator_core::machine::{RunFilter, RunningTask, wall};
+use coordinator_core::verdicts::Verdicts;
+use coordinator_node::AppliedCommand;
+use coordinator_store::{HistoryFilter, HistoryOrder, OutcomeFilter, TestFilter, TestOrder};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+
+/// Tests that one page of their history may have: a client plans a whole suite with it.
+pub const HISTORY_MAX: usize = 200_000;
+/// Runs whose history is read when the request does not say.
+const LAST_DEFAULT: u32 = 10;
+/// The most runs whose history is read.
+const LAST_MAX: u32 = 100;
+
+pub(crate) async fn start(
+    State(app): State<App>,
+    JsonBody(body): JsonBody<NewRun>,
+) -> ApiResult<(StatusCode, Json<RunStarted>)> {
+    let run = validate::new_run(body).map_err(invalid)?;
+    let AppliedCommand { index, reply } = app.propose(Command::StartRun { run }).await?;
+    let Reply::Run { run, is_new, .. } = reply else { return Err(unexpected(&reply)) };
+    let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
+    Ok((status, Json(RunStarted { run, index })))
+}
+
+pub(crate) async fn attend(
+    State(app): State<App>,
+    Id(name): Id,
+    OptionalJson(Nothing {}): OptionalJson<Nothing>,
+) -> ApiResult<Json<RunStanding>> {
+    let run = number_of(&app, &name).await?;
+    let AppliedCommand { index, reply } = app.propose(Command::AttendRun { run }).await?;
+    let Reply::Run { state, .. } = reply else { return Err(unexpected(&reply)) };
+    Ok(Json(RunStanding { state, index }))
+}
+
+pub(crate) async fn end(
+    State(app): State<App>,
+    Id(name): Id,
+    OptionalJson(body): OptionalJson<EndRun>,
+) -> ApiResult<Json<RunStanding>> {
+    let run = number_of(&app, &name).await?;
+    end_run(&app, run, body.cancelled_because).await.map(Json)
+}
+
+pub(crate) async fn cancel(
+    State(app): State<App>,
+    Id(name): Id,
+    OptionalJson(body): OptionalJson<EndRun>,
+) -> ApiResult<Json<RunStanding>> {
+    let run = number_of(&app, &name).await?;
+    let why = body.cancelled_because.unwrap_or_else(|| "cancelled by hand".to_owned());
+    let standing = end_run(&app, run, Some(why)).await?;
+    if standing.state == RunState::Finished {
+        return Err(ApiError::new(ErrorCode::InvalidState, format!("run {run} is already finished")));
+    }
+    Ok(Json(standing))
+}
+
+async fn end_run(app: &App, run: u64, cancelled_because: Option<String>) -> ApiResult<RunStanding> {
+    let mut cancelled_because = cancelled_because.map(|why| one_line(&why, MAX_REASON_CHARS));
+    let early = cancelled_because.is_some();
+    loop {
+        let command =
+            Command::EndRun { run, cancelled_because: cancelled_because.take(), silent_since_ms: None };
+        let AppliedCommand { index, reply } = app.propose(command).await?;
+        let Reply::Run { state, open_tasks, .. } = reply else { return Err(unexpected(&reply)) };
+        app.dispatch.run_cancelled();
+        // One entry cancels a bounded number of tasks. Should this node fail meanwhile, the next leader
+        // continues.
+        if !early || state != RunState::Cancelled || open_tasks == 0 {
+            return Ok(RunStanding { state, index });
+        }
+    }
+}
+
+pub(crate) async fn retry(
+    State(app): State<App>,
+    Id(name): Id,
+    OptionalJson(Nothing {}): OptionalJson<Nothing>,
+) -> ApiResult<Json<Retried>> {
+    let run = number_of(&app, &name).await?;
+    let has_tests = app.node.machine().run(run).is_some_and(|run| run.record(false).spec.tests > 0);
+    if has_tests {
+        let why = format!(
+            "run {run} is a test suite, whose verdicts stand; to run its tests again: holdfast runs retry {run}"
+        );
+        return Err(ApiError::new(ErrorCode::InvalidState, why));
+    }
+    let mut all = Retried { retried: 0, more: false, index: 0 };
+    for state in [TaskState::Failed, TaskState::Cancelled] {
+        loop {
+            let filter = RetryFilter { state, kind: None, worker: None, limit: RETRY_MAX, run: Some(run) };
+            let AppliedCommand { index, reply } = app.propose(Command::RetryMany { filter }).await?;
+            let Reply::Retried { count, more } = reply else { return Err(unexpected(&reply)) };
+            (all.retried, all.index) = (all.retried + count, index);
+            if !more {
+                break;
+            }
+        }
+    }
+    Ok(Json(all))
+}
+
+/// Query of `runs`.
+#[derive(Debug, Deserialize, utoipa::IntoParams)]
+#[serde(deny_unknown_fields)]
+pub struct ListQuery {
+    before: Option<u64>,
+    limit: Option<usize>,
+    state: Option<RunState>,
+    /// Any part of the name.
+    name: Option<String>,
+    project: Option<String>,
+    #[serde(default)]
+    consistency: Consistency,
+    min_index: Option<u64>,
+}
+
+pub(crate) async fn list(
+    State(app): State<App>,
+    Params(query): Params<ListQuery>,
+) -> ApiResult<Json<RunPage>> {
+    let limit = page_limit(query.limit)?;
+    app.catch_up(query.consistency, query.min_index).await?;
+    let ListQuery { before, state, name, project, .. } = query;
+    let filter = RunFilter { before, state, name, project, limit };
+    let page = app.node.machine().runs(&filter);
+    Ok(Json(if filter.name.is_some() && page.next.is_none() {
+        with_history(&app, filter, page).await
+    } else {
+        page
+    }))
+}
+
+/// Adds the runs that have left memory. Those in memory are still found while the database is unavailable.
+async fn with_history(app: &App, filter: RunFilter, RunPage { mut runs, .. }: RunPage) -> RunPage {
+    let limit = filter.limit;
+    let stored = app.ask_store(move |store| store.runs(&RunFilter { limit: limit + 1, ..filter })).await;
+    runs.extend(stored.into_iter().flatten().filter(|run| app.node.machine().run(run.run).is_none()));
+    runs.sort_by_key(|run| std::cmp::Reverse(run.run));
+    runs.dedup_by_key(|run| run.run);
+    let next = (runs.len() > limit).then(|| runs[limit - 1].run);
+    runs.truncate(limit);
+    RunPage { runs, next }
+}
+
+pub(crate) async fn show(
+    State(app): State<App>,
+    Id(name): Id,
+    Params(query): Params<Freshness>,
+) -> ApiResult<Json<RunRecord>> {
+    let index = app.catch_up(query.consistency, query.min_index).await?;
+    let number = in_memory(&app, &name);
+    if let Some(record) = number.and_then(|run| app.node.machine().run(run).map(|run| run.record(true))) {
+        return Ok(Json(record));
+    }
+    // It has left memory, or it never was.
+    app.store_caught_up(index).await?;
+    let number = stored_number(&app, &name).await?;
+    let record = app.ask_store(move |store| store.run(number)).await?;
+    record.map(Json).ok_or_else(|| unknown(&name))
+}
+
+/// The number of a run that a path names: by its number or, if none in memory has that, by its client's id.
+async fn number_of(app: &App, name: &str) -> ApiResult<u64> {
+    app.catch_up(Consistency::Linearizable, None).await?;
+    in_memory(app, name).ok_or_else(|| unknown(name))
+}
+
+fn in_memory(app: &App, name: &str) -> Option<u64> {
+    let machine = app.node.machine();
+    let number = name.parse().ok().filter(|number| machine.run(*number).is_some());
+    number.or_else(|| machine.run_of_id(name))
+}
+
+/// The number of a run in memory or in the store.
+async fn number_of_any(app: &App, name: &str) -> ApiResult<u64> {
+    match in_memory(app, name) {
+        Some(run) => Ok(run),
+        None => stored_number(app, name).await,
+    }
+}
+
+async fn stored_number(app: &App, name: &str) -> ApiResult<u64> {
+    if let Ok(number) = name.parse() {
+        return Ok(number);
+    }
+    let id = name.to_owned();
+    app.ask_store(move |store| store.run_of_id(&id)).await?.ok_or_else(|| unknown(name))
+}
+
+fn unknown(name: &str) -> ApiError {
+    ApiError::new(ErrorCode::UnknownRun, format!("there is no run `{name}`"))
+}
+
+/// How the tests of a run ended that are asked for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, utoipa::ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum OutcomeQuery {
+    /// Passed the first time.
+    Passed,
+    /// Failed.
+    Failed,
+    /// Could not be run.
+    Error,
+    /// Left out by the runner.
+    Skipped,
+    /// Failed first and passed when it ran again.
+    Flaky,
+    /// Failed or could not be run, and did not pass when it ran again.
+    Bad,
+}
+
+impl From<OutcomeQuery> for OutcomeFilter {
+    fn from(query: OutcomeQuery) -> OutcomeFilter {
+        match query {
+            OutcomeQuery::Passed => OutcomeFilter::Outcome(TestOutcome::Passed),
+            OutcomeQuery::Failed => OutcomeFilter::Outcome(TestOutcome::Failed),
+            OutcomeQuery::Error => OutcomeFilter::Outcome(TestOutcome::Error),
+            OutcomeQuery::Skipped => OutcomeFilter::Outcome(TestOutcome::Skipped),
+            OutcomeQuery::Flaky => OutcomeFilter::Flaky,
+            OutcomeQuery::Bad => OutcomeFilter::Bad,
+        }
+    }
+}
+
+/// The order of a run's tests.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, utoipa::ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum TestOrderQuery {
+    /// As their batches were submitted, and within a batch as they ran.
+    #[default]
+    Listed,
+    /// The longest first.
+    Slowest,
+    /// The last to end first.
+    Newest,
+}
+
+/// Query of a run's tests.
+#[derive(Debug, Deserialize, utoipa::IntoParams)]
+#[serde(deny_unknown_fields)]
+pub struct TestsQuery {
+    outcome: Option<OutcomeQuery>,
+    /// Any part of the name, in upper or lower case.
+    find: Option<String>,
+    /// The whole name.
+    name: Option<String>,
+    worker: Option<String>,
+    #[serde(default)]
+    order: TestOrderQuery,
+    limit: Option<usize>,
+    after: Option<u64>,
+    #[serde(default)]
+    consistency: Consistency,
+    min_index: Option<u64>,
+}
+
+pub(crate) async fn tests(
+    State(app): State<App>,
+    Id(name): Id,
+    Params(query): Params<TestsQuery>,
+) -> ApiResult<Json<RunTestPage>> {
+    let limit = page_limit(query.limit)?;
+    reach_store(&app, query.consistency, query.min_index).await?;
+    let run = number_of_any(&app, &name).await?;
+    let filter = TestFilter {
+        run,
+        wanted: query.outcome.map(OutcomeFilter::from),
+        find: query.find,
+        worker: query.worker,
+        name: query.name,
+        order: match query.order {
+            TestOrderQuery::Listed => TestOrder::Listed,
+            TestOrderQuery::Slowest => TestOrder::Slowest,
+            TestOrderQuery::Newest => TestOrder::Newest,
+        },
+        limit,
+        after: query.after.unwrap_or(0),
+    };
+    let page = app.ask_store(move |store| store.run_tests(&filter)).await?;
+    let is_known = page.total > 0 || in_memory(&app, &name).is_some();
+    if !is_known && app.ask_store(move |store| store.run(run)).await?.is_none() {
+        return Err(unknown(&name));
+    }
+    Ok(Json(page))
+}
+
+pub(crate) async fn workers(
+    State(app): State<App>,
+    Id(name): Id,
+    Params(query): Params<Freshness>,
+) -> ApiResult<Json<RunWorkers>> {
+    reach_store(&app, query.consistency, query.min_index).await?;
+    let run = number_of_any(&app, &name).await?;
+    let workers = app.ask_store(move |store| store.run_workers(run, PAGE_MAX)).await?;
+    Ok(Json(RunWorkers { workers }))
+}
+
+/// Waits until the store may answer: by default it holds what was answered before.
+async fn reach_store(app: &App, consistency: Consistency, min_index: Option<u64>) -> ApiResult<()> {
+    let index = app.catch_up(consistency, min_index).await?;
+    if consistency == Consistency::Linearizable || min_index.is_some() {
+        app.store_caught_up(index).await?;
+    }
+    Ok(())
+}
+
+/// Query of `tests`.
+#[derive(Debug, Deserialize, utoipa::IntoParams)]
+#[serde(deny_unknown_fields)]
+pub struct FindQuery {
+    /// Any part of the name, in upper or lower case.
+    find: Option<String>,
+    project: Option<String>,
+    limit: Option<usize>,
+    #[serde(default)]
+    consistency: Consistency,
+    min_index: Option<u64>,
+}
+
+pub(crate) async fn find(
+    State(app): State<App>,
+    Params(query): Params<FindQuery>,
+) -> ApiResult<Json<RunTestPage>> {
+    let limit = page_limit(query.limit)?;
+    reach_store(&app, query.consistency, query.min_index).await?;
+    let FindQuery { find, project, .. } = query;
+    let found = app.ask_store(move |store| store.find_tests(find.as_deref(), project.as_deref(), limit));
+    Ok(Json(found.await?))
+}
+
+/// The order of the history of tests.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, utoipa::ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum HistoryOrderQuery {
+    /// The longest first.
+    #[default]
+    Slow,
+    /// Those that were flaky most often first, then those that failed in some runs.
+    Flaky,
+    /// By name.
+    Name,
+}
+
+/// Query of the history of tests.
+#[derive(Debug, Deserialize, utoipa::IntoParams)]
+#[serde(deny_unknown_fields)]
+pub struct HistoryQuery {
+    project: Option<String>,
+    #[serde(default)]
+    order: HistoryOrderQuery,
+    /// How many of the latest runs to read; 10 by default, at most 100.
+    last: Option<u32>,
+    /// Any part of the name, in upper or lower case.
+    find: Option<String>,
+    /// At most 200,000.
+    limit: Option<usize>,
+    after: Option<u64>,
+    #[serde(default)]
+    consistency: Consistency,
+    min_index: Option<u64>,
+}
+
+pub(crate) async fn history(
+    State(app): State<App>,
+    Params(query): Params<HistoryQuery>,
+) -> ApiResult<Json<TestHistoryPage>> {
+    let mut faults = validate::Faults::default();
+    let limit = query.limit.unwrap_or(api::task::PAGE_DEFAULT);
+    if limit == 0 || limit > HISTORY_MAX {
+        faults.add("limit", format!("is {limit}; must be 1 to {HISTORY_MAX}"));
+    }
+    let last = query.last.unwrap_or(LAST_DEFAULT);
+    if last == 0 || last > LAST_MAX {
+        faults.add("last", format!("is {last}; must be 1 to {LAST_MAX}"));
+    }
+    faults.or(()).map_err(invalid)?;
+    reach_store(&app, query.consistency, query.min_index).await?;
+    let filter = HistoryFilter {
+        project: query.project,
+        last,
+        find: query.find,
+        order: match query.order {
+            HistoryOrderQuery::Slow => HistoryOrder::Slow,
+            HistoryOrderQuery::Flaky => HistoryOrder::Flaky,
+            HistoryOrderQuery::Name => HistoryOrder::Name,
+        },
+        limit,
+        after: query.after.unwrap_or(0),
+    };
+    Ok(Json(app.ask_store(move |store| store.test_history(&filter)).await?))
+}
+
+pub(crate) async fn running(State(app): State<App>, Id(name): Id) -> ApiResult<Json<RunningBatches>> {
+    let run = number_of(&app, &name).await?;
+    let running = app.node.machine().running_of(run);
+    let batch = |task: RunningTask| RunningBatch {
+        task_id: task.spec.id.to_string(),
+        tests: if task.spec.demand.kind == TESTS { tests_of(&task.spec.config) } else { 0 },
+        worker_id: task.worker_id.to_string(),
+        since: wall(task.since_wall_ms),
+        test: app.dispatch.running_test(task.token),
+    };
+    Ok(Json(RunningBatches { batches: running.into_iter().take(PAGE_MAX).map(batch).collect() }))
+}
+
+/// How many tests a batch has.
+fn tests_of(config: &str) -> u32 {
+    #[derive(Deserialize)]
+    struct Batch {
+        tests: Vec<IgnoredAny>,
+    }
+    serde_json::from_str::<Batch>(config).map_or(0, |batch| batch.tests.len() as u32)
+}
+
+/// What a result changes in the test counts of its task's run; none if the task is no batch of tests of a run.
+pub(crate) async fn tally(app: &App, task_id: &str, result: Option<&str>) -> ApiResult<Option<TestTally>> {
+    let Some(result) = result else { return Ok(None) };
+    let mut spec = app.node.machine().spec(task_id);
+    if spec.is_none() {
+        // A new leader may still have to apply what the last one committed, and verdicts must not be missed by that.
+        app.catch_up(Consistency::Linearizable, None).await?;
+        spec = app.node.machine().spec(task_id);
+    }
+    let Some(batch) = spec.filter(|spec| spec.is_batch_of_run()) else { return Ok(None) };
+    if result.len() > MAX_BATCH_RESULT_BYTES {
+        let why = format!(
+            "`result` has {} bytes; at most {MAX_BATCH_RESULT_BYTES} are allowed for a batch of tests: shorten the outputs",
+            result.len()
+        );
+        return Err(ApiError::new(ErrorCode::Validation, why));
+    }
+    if let Some(verdicts) = Verdicts::read(&batch.config, result) {
+        return Ok(Some(verdicts.tally()));
+    }
+    match serde_json::from_str::<BatchResult>(result) {
+        Ok(_) => Ok(None),
+        Err(error) => Err(ApiError::new(
+            ErrorCode::Validation,
+            format!("`result` is not that of a batch of tests, and its verdicts would be lost: {error}"),
+        )),
+    }
+}

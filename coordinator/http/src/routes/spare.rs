@@ -1,0 +1,41 @@
+//! The one membership change that an operator's token may make: a spare takes the vote of an unreachable voter.
+//!
+//! An admin chose the spare by adding it as a learner, so the caller can bring no new node into the cluster.
+
+use crate::App;
+use crate::extract::JsonBody;
+use crate::problem::{self, ApiError, ApiResult};
+use api::ErrorCode;
+use api::admin::AdminCall;
+use api::cluster::{AddMember, MemberChanged, Role};
+use axum::Json;
+use axum::extract::State;
+use coordinator_core::members::checks;
+use serde::Deserialize;
+
+/// `POST /api/admin/replace_member`.
+#[derive(Debug, Deserialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ReplaceMember {
+    /// Whose repair this is; it needs an `epoch` or `by_hand`.
+    call: AdminCall,
+    /// Node id of the voter that does not respond.
+    voter: String,
+    /// Node id of the learner that takes its place.
+    spare: String,
+}
+
+pub(crate) async fn replace_member(
+    State(app): State<App>,
+    JsonBody(ReplaceMember { call, voter, spare }): JsonBody<ReplaceMember>,
+) -> ApiResult<Json<MemberChanged>> {
+    if app.node.view().role != Role::Leader {
+        return Err(problem::of_proposal(&coordinator_node::NodeError::NotLeader, app.leader_address()));
+    }
+    app.admit(&call, true).await?;
+    let members = app.node.member_standings();
+    let spare = checks::may_replace(&members, &voter, &spare)
+        .map_err(|why| ApiError::new(ErrorCode::InvalidState, format!("{why}; nothing was done")))?;
+    let order = AddMember { address: spare.address.clone(), replaces: Some(voter), learner: false };
+    crate::routes::cluster::take_in(&app, order, Some(spare.raft_id)).await.map(Json)
+}

@@ -1,0 +1,440 @@
+//! Integrity: is what this node holds still what was written?
+//!
+//! Three parts are checked, each in its own way. The log: every record's checksum on the disk, the newest
+//! snapshot's hash, and the hash chain over the entries against the one the machine kept. The machine: every
+//! record against its hash, and all of them against the checksum. The database: the file reopened and read to
+//! its last row, and its tasks compared with those in memory. `verify` does it at once; the scrub does it
+//! slowly, behind everything else.
+//!
+//! Invariant: nothing is repaired here. A finding is said (health, metrics, log) and stays until a later
+//! check finds the part sound; the repair is decided elsewhere, on fresh evidence. (Only a damaged snapshot
+//! file is replaced by the node itself, [`crate::self_repair`]: its state is in memory. And a node with a
+//! damaged log stops voting if it may, as it would after a restart.)
+
+mod database;
+mod duty_cycle;
+mod log_files;
+
+pub use duty_cycle::DutyCycle;
+
+use api::admin::IntegrityCheck;
+use coordinator_config::live::Live;
+use coordinator_core::machine::{CutSum, Machine};
+use coordinator_node::Node;
+use coordinator_node::operations::Operation;
+use coordinator_store::background::yield_to_others;
+use coordinator_store::{Retention, Store};
+use coordinator_telemetry::{INTEGRITY_PARTS, Telemetry};
+use parking_lot::Mutex;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+use tokio_util::sync::CancellationToken;
+
+/// Tasks looked at under one lock.
+const TASKS_AT_ONCE: usize = 256;
+/// How often a sum over the machine is begun again when a snapshot takes its cut.
+const SUM_ATTEMPTS: u32 = 3;
+/// The most altered records that a check names.
+const NAMED_RECORDS: usize = 20;
+
+/// A part that is checked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Part {
+    /// The Raft log and the newest snapshot.
+    Log,
+    /// The state in memory.
+    Machine,
+    Db,
+}
+
+impl Part {
+    pub const ALL: [Part; 3] = [Part::Log, Part::Machine, Part::Db];
+
+    /// The name on the wire.
+    pub fn as_str(self) -> &'static str {
+        INTEGRITY_PARTS[self as usize]
+    }
+}
+
+/// What a check came to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    /// How many items were checked, with nothing wrong; what was skipped and why.
+    Sound(u64, String),
+    Damaged(u64, String),
+    /// Nothing was found wrong, and this could not be read: it is no answer to damage found before.
+    Unread(u64, String),
+    /// It was ended before it knew.
+    Stopped,
+}
+
+/// Checks this node. Cheap to clone.
+#[derive(Clone)]
+pub struct Integrity {
+    shared: Arc<Shared>,
+}
+
+struct Shared {
+    node: Node,
+    store: Arc<Store>,
+    telemetry: Telemetry,
+    log_folder: PathBuf,
+    config: Live,
+    /// Whether history has reached `db_retention_rows` since the start.
+    has_reached_row_limit: AtomicBool,
+    /// When this began, by the steady clock and by the wall clock (Unix milliseconds).
+    began: (Instant, i64),
+    last: Mutex<[Option<IntegrityCheck>; 3]>,
+    /// One check at a time: two would only take each other's cut.
+    checking: Mutex<()>,
+    scrubbing: Mutex<ScrubControl>,
+}
+
+/// Who asks for a check doesn't wait for the scrub, which may take hours.
+#[derive(Default)]
+struct ScrubControl {
+    /// Ends what the scrub checks now.
+    until: CancellationToken,
+    /// How many `verify` are at work; they check everything that the scrub would.
+    asked: usize,
+}
+
+impl Integrity {
+    /// Checks of this node.
+    pub fn new(
+        node: Node,
+        store: Arc<Store>,
+        telemetry: Telemetry,
+        log_folder: PathBuf,
+        config: Live,
+    ) -> Integrity {
+        let (last, checking, scrubbing) = (Mutex::default(), Mutex::default(), Mutex::default());
+        let began = (Instant::now(), jiff::Timestamp::now().as_millisecond());
+        let shared = Shared {
+            node,
+            store,
+            telemetry,
+            log_folder,
+            config,
+            has_reached_row_limit: AtomicBool::new(false),
+            began,
+            last,
+            checking,
+            scrubbing,
+        };
+        Integrity { shared: Arc::new(shared) }
+    }
+
+    /// What the last check of a part found.
+    pub fn last(&self, part: Part) -> Option<IntegrityCheck> {
+        self.shared.last.lock()[part as usize].clone()
+    }
+
+    /// Checks a part at this pace; blocks the calling thread. None if `stop` came first.
+    pub fn check(&self, part: Part, pace: DutyCycle, stop: &CancellationToken) -> Option<IntegrityCheck> {
+        let _one = self.shared.checking.lock();
+        let began = Instant::now();
+        let shared = &*self.shared;
+        let outcome = match part {
+            Part::Log => log_files::check(&shared.log_folder, &shared.node, pace, stop),
+            Part::Machine => self.machine(pace, stop),
+            Part::Db => {
+                let kept = database::Kept {
+                    days: shared.config.config().db_retention_days,
+                    is_at_row_limit: &|| self.is_at_row_limit(),
+                };
+                database::check(&shared.node, &shared.store, kept, pace, stop)
+            }
+        };
+        let (sound, checked, detail) = match outcome {
+            Outcome::Sound(checked, detail) => (true, checked, detail),
+            Outcome::Damaged(checked, why) => (
+                false,
+                checked,
+                match part {
+                    Part::Log => why,
+                    Part::Machine => {
+                        format!("{why}; to replace the state: {}", shared.node.command("force-sync"))
+                    }
+                    Part::Db => format!(
+                        "{why}; to rebuild it while the node serves: {}",
+                        shared.node.command("rebuild-db")
+                    ),
+                },
+            ),
+            Outcome::Unread(checked, what) => {
+                tracing::warn!(part = part.as_str(), what, "an integrity check skipped something");
+                if let Some(damage) = self.last(part).filter(|last| !last.sound) {
+                    return Some(damage);
+                }
+                (true, checked, format!("skipped, because it can't be read: {what}"))
+            }
+            Outcome::Stopped => return None,
+        };
+        if part == Part::Machine {
+            shared.node.state_checked(sound);
+        }
+        let checked_at = jiff::Timestamp::now();
+        if !sound {
+            tracing::error!(part = part.as_str(), detail, "an integrity check found damage");
+        }
+        let unix_seconds = u64::try_from(checked_at.as_second()).unwrap_or(0);
+        shared.telemetry.integrity_checked(part as usize, sound, unix_seconds);
+        let took_ms = began.elapsed().as_millis() as u64;
+        let part_name = part.as_str().to_owned();
+        let check = IntegrityCheck { part: part_name, checked_at, sound, checked, took_ms, detail };
+        shared.last.lock()[part as usize] = Some(check.clone());
+        Some(check)
+    }
+
+    /// Forgets a finding that a repair has made void.
+    pub fn forget(&self, part: Part) {
+        self.shared.last.lock()[part as usize] = None;
+        self.shared.telemetry.integrity_forgotten(part as usize);
+    }
+
+    fn machine(&self, pace: DutyCycle, stop: &CancellationToken) -> Outcome {
+        let node = &self.shared.node;
+        let (mut seq, mut checked) = (0, 0);
+        let (mut named, mut altered) = (Vec::new(), 0);
+        loop {
+            let began = Instant::now();
+            let (last, count, damaged) = node.machine().check_records(seq, TASKS_AT_ONCE);
+            checked += count;
+            altered += damaged.len();
+            named.extend(damaged);
+            named.truncate(NAMED_RECORDS);
+            let Some(last) = last else { break };
+            seq = last;
+            if !pace.pause(began.elapsed(), stop) {
+                return Outcome::Stopped;
+            }
+        }
+        if altered > named.len() {
+            named.push(format!("and {} more", altered - named.len()));
+        }
+        if altered > 0 {
+            return Outcome::Damaged(
+                checked,
+                format!("records in memory do not match their hashes: {}", named.join(", ")),
+            );
+        }
+        for _ in 0..SUM_ATTEMPTS {
+            match self.sum(pace.brisk(), stop) {
+                Some(Ok(())) => return Outcome::Sound(checked, String::new()),
+                Some(Err(why)) => return Outcome::Damaged(checked, why),
+                None if stop.is_cancelled() => return Outcome::Stopped,
+                None => {}
+            }
+        }
+        Outcome::Unread(
+            checked,
+            "the checksum: snapshots, which compute it, too, kept interrupting it".into(),
+        )
+    }
+
+    /// Adds all records up and compares them with the checksum. None if it was interrupted.
+    fn sum(&self, pace: DutyCycle, stop: &CancellationToken) -> Option<Result<(), String>> {
+        let node = &self.shared.node;
+        let cut = node.with_machine_mut(Machine::begin_cut);
+        let mut sum = CutSum::new(&cut);
+        loop {
+            let began = Instant::now();
+            let tasks = node.with_machine_mut(|machine| machine.read_cut(&cut, TASKS_AT_ONCE))?;
+            if tasks.is_empty() {
+                node.with_machine_mut(|machine| machine.end_cut(&cut));
+                return Some(sum.finish());
+            }
+            sum.add(&tasks);
+            if !pace.pause(began.elapsed(), stop) {
+                node.with_machine_mut(|machine| machine.end_cut(&cut));
+                return None;
+            }
+        }
+    }
+
+    /// Checks all parts now, one after the other. The scrub makes way.
+    pub fn verify(&self, operation: &Operation) -> Vec<IntegrityCheck> {
+        {
+            let mut scrubbing = self.shared.scrubbing.lock();
+            scrubbing.asked += 1;
+            scrubbing.until.cancel();
+        }
+        let mut found = Vec::new();
+        for part in Part::ALL {
+            operation.says(format!("checking the {}", part.as_str()));
+            found.extend(self.check(part, DutyCycle::unpaced(), operation.token()));
+        }
+        self.shared.scrubbing.lock().asked -= 1;
+        found
+    }
+
+    /// Until when the scrub may check.
+    fn scrub_until(&self, stop: &CancellationToken) -> CancellationToken {
+        let mut scrubbing = self.shared.scrubbing.lock();
+        scrubbing.until = stop.child_token();
+        if scrubbing.asked > 0 {
+            scrubbing.until.cancel();
+        }
+        scrubbing.until.clone()
+    }
+
+    /// Checks all parts again and again, each once an interval, with at most this share of a core; log and machine
+    /// also when something in them could not be read. Old history is let go by the same thread, a little at a time.
+    pub fn spawn_scrub(&self, interval: Duration, share: f64, stop: CancellationToken) {
+        let integrity = self.clone();
+        let work = move || {
+            yield_to_others();
+            let mut next = Instant::now() + interval.min(FIRST_SCRUB);
+            let mut pruned = Instant::now();
+            let mut doubted: Option<Instant> = None;
+            while !sleep(&stop, HOUSEKEEPING) {
+                if doubted.is_none_or(|at| at.elapsed() >= DOUBT_PAUSE)
+                    && integrity.shared.node.take_log_doubt()
+                {
+                    integrity.check(Part::Log, DutyCycle::share(share).brisk(), &stop);
+                    doubted = Some(Instant::now());
+                }
+                if integrity.shared.node.take_state_doubt() {
+                    integrity.check(Part::Machine, DutyCycle::share(share).brisk(), &stop);
+                }
+                if pruned.elapsed() >= PRUNE_INTERVAL {
+                    integrity.prune(&stop);
+                    pruned = Instant::now();
+                }
+                if interval.is_zero() || Instant::now() < next || integrity.shared.node.cluster_id().is_none()
+                {
+                    continue;
+                }
+                next = Instant::now() + interval;
+                let until = integrity.scrub_until(&stop);
+                for part in Part::ALL {
+                    if !until.is_cancelled() {
+                        integrity.check(part, DutyCycle::share(share), &until);
+                    }
+                }
+            }
+        };
+        if let Err(error) = std::thread::Builder::new().name("scrub".into()).spawn(work) {
+            tracing::error!(%error, "can't start the scrub; only `verify` will find damage");
+        }
+    }
+
+    /// Whether `db_retention_rows` decides what the database holds, so that it may lack tasks that are still in memory.
+    fn is_at_row_limit(&self) -> bool {
+        let (rows, limit) =
+            (self.shared.store.health_in_memory().rows, self.shared.config.config().db_retention_rows);
+        let is_reached =
+            ["results", "tests"].iter().any(|table| rows.get(*table).is_some_and(|rows| *rows >= limit));
+        self.shared.has_reached_row_limit.fetch_or(is_reached, Ordering::Relaxed) || is_reached
+    }
+
+    /// Lets history go that is beyond the retention.
+    pub fn prune(&self, stop: &CancellationToken) -> u64 {
+        // Noted first: verdicts are deleted by the batch, which takes them below the limit.
+        self.is_at_row_limit();
+        let config = self.shared.config.config();
+        let keep_tasks = config.db_retention_rows;
+        let retention_ms = config.db_retention_days.saturating_mul(86_400_000);
+        let age_ms = i64::try_from(retention_ms).unwrap_or(i64::MAX);
+        let (began, began_ms) = self.shared.began;
+        let now_ms = not_ahead(jiff::Timestamp::now().as_millisecond(), began_ms, began.elapsed());
+        let before_wall_ms = now_ms.saturating_sub(age_ms);
+        let retention = Retention { before_wall_ms, age_ms: Some(age_ms), keep_tasks };
+        let mut gone = 0;
+        while self.shared.store.health().healthy && !stop.is_cancelled() {
+            let began = Instant::now();
+            match self.shared.store.prune(retention, PRUNE_LIMIT) {
+                Ok(0) => break,
+                Ok(rows) => gone += rows,
+                Err(error) => {
+                    tracing::warn!(%error, "can't delete old history; retrying later");
+                    break;
+                }
+            }
+            if !DutyCycle::share(0.2).pause(began.elapsed(), stop) {
+                break;
+            }
+        }
+        if gone > 0 {
+            tracing::info!(rows = gone, "deleted old history");
+        }
+        gone
+    }
+}
+
+/// So far ahead a wall clock may be set without being doubted.
+const CLOCK_SLACK: Duration = Duration::from_secs(86_400);
+/// After a start the first scrub comes within this time.
+const FIRST_SCRUB: Duration = Duration::from_secs(300);
+/// Between two looks at what is due.
+const HOUSEKEEPING: Duration = Duration::from_secs(1);
+/// Between two checks of a log that can't be read back; the first comes at once.
+const DOUBT_PAUSE: Duration = Duration::from_secs(60);
+/// Between two looks at history that is beyond its retention.
+const PRUNE_INTERVAL: Duration = Duration::from_secs(60);
+/// How long one batch of pruning may wait for the writer.
+const PRUNE_LIMIT: Duration = Duration::from_secs(60);
+
+/// The wall clock, unless it was set ahead since this process began: all history would look old then, also what a
+/// leader with that clock records meanwhile.
+fn not_ahead(wall_ms: i64, began_ms: i64, since: Duration) -> i64 {
+    let passed_ms = i64::try_from((since + CLOCK_SLACK).as_millis()).unwrap_or(i64::MAX);
+    wall_ms.min(began_ms.saturating_add(passed_ms))
+}
+
+/// Sleeps; true if `stop` came meanwhile.
+fn sleep(stop: &CancellationToken, time: Duration) -> bool {
+    let until = Instant::now() + time;
+    while !stop.is_cancelled() {
+        let left = until.saturating_duration_since(Instant::now());
+        if left.is_zero() {
+            return false;
+        }
+        std::thread::sleep(left.min(Duration::from_millis(200)));
+    }
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use coordinator_config::Config;
+    use coordinator_node::raft::identity::Identity;
+    use coordinator_store::StoreOptions;
+
+    #[tokio::test]
+    async fn verify_does_not_wait_for_the_scrub() {
+        let folder = tempfile::tempdir().unwrap();
+        let config = serde_json::json!({
+            "node_id": "n1", "host": "127.0.0.1", "port": 8080, "data_dir": folder.path(), "enable_redundancy": false,
+        });
+        let config: Config = serde_json::from_value(config).unwrap();
+        let node = Node::new(Identity::open(folder.path(), "n1").unwrap(), &config);
+        let store = Arc::new(Store::open(config.db_path(), StoreOptions::default()).unwrap().0);
+        let (telemetry, log_folder) = (Telemetry::new("n1").unwrap(), folder.path().join("raft"));
+        let integrity = Integrity::new(node.clone(), store, telemetry, log_folder, Live::fixed(config));
+        let operation = node.operation_book().begin_cancellable("verify", "waiting for its turn");
+
+        let until = integrity.scrub_until(&CancellationToken::new());
+        let scrubbing = integrity.shared.checking.lock();
+        std::thread::scope(|scope| {
+            let verifying = scope.spawn(|| integrity.verify(&operation));
+            let was_interrupted = sleep(&until, Duration::from_secs(30));
+            drop(scrubbing);
+            assert!(was_interrupted, "the scrub was not asked to stop");
+            let checks = verifying.join().unwrap();
+            assert_eq!(checks.iter().filter(|check| check.sound).count(), Part::ALL.len(), "{checks:?}");
+        });
+    }
+
+    #[test]
+    fn a_clock_that_is_set_ahead_makes_nothing_old() {
+        let (day_ms, hour) = (86_400_000, Duration::from_secs(3_600));
+        assert_eq!(not_ahead(3_600_000, 0, hour), 3_600_000);
+        assert_eq!(not_ahead(40 * day_ms, 0, hour), day_ms + 3_600_000);
+        assert_eq!(not_ahead(-40 * day_ms, 0, hour), -40 * day_ms, "behind, it deletes less");
+    }
+}
