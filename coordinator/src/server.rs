@@ -1,18 +1,16 @@
 //! One node, from its config to its end: files, store, Raft, sockets, and a clean stop.
 
 use crate::boot;
-use axum::middleware::from_fn_with_state;
 use coordinator_config::Config;
 use coordinator_config::live::Live;
-use coordinator_http::layers::{access, guard};
-use coordinator_http::routes::{metrics, status};
-use coordinator_http::{App, WeakApp};
+use coordinator_http::App;
 use coordinator_node::Node;
 use coordinator_node::raft::identity::Identity;
 use coordinator_node::raft::{data_dir, start_over};
 use coordinator_node::repair::{force_sync, state_recovery};
 use coordinator_services::dispatch::Dispatch;
-use coordinator_services::health::Sampler;
+use coordinator_services::health::{self, NodeHealth, Sampler};
+use coordinator_services::{event_watch, history};
 use coordinator_store::{OnWritten, Store, StoreOptions};
 use coordinator_telemetry::Telemetry;
 use coordinator_telemetry::ring::LogRing;
@@ -20,7 +18,7 @@ use listener::{bind, connections};
 use program::stop_mark::StopMark;
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, SystemTime};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
@@ -119,15 +117,14 @@ pub async fn serve(
         App::new(node.clone(), Arc::clone(&store), dispatch, telemetry.clone(), logs, sampler, live.clone())
             .map_err(part("HTTP"))?;
 
-    let _ = watched.set(app.downgrade());
+    let _ = watched.set(Arc::downgrade(&app.health));
     let ending = CancellationToken::new();
     let maintaining = start_maintenance(&app, &node, &store, &config, &ending);
-    let limit = Arc::clone(&app.connections);
-    warn_of_few_files(&config, &limit);
-    follow_config(&live, &node, &app, limit);
+    warn_of_few_files(&config, &app.connections);
+    follow_config(&live, &node, &app);
     node.speaks_with(app.access.outbound().map_err(|e| part("access")(e.to_string()))?);
     let self_repair = app.self_repair.clone();
-    let listeners = sockets.serve(app, &telemetry);
+    let listeners = sockets.serve(app);
     let bound = config.bind_host().unwrap_or("all addresses");
     tracing::info!(node_id = %config.node_id, address = %config.address(), bound, "listening");
     program::systemd::ready();
@@ -169,24 +166,20 @@ async fn close_store(store: Arc<Store>) {
     }
 }
 
-/// What of a config that was read again counts at once.
-fn follow_config(live: &Live, node: &Node, app: &App, limit: Arc<connections::Limit>) {
-    let (node, app) = (node.clone(), app.downgrade());
-    live.follow(move |config| {
-        node.take_config(config);
-        limit.set(config.max_concurrent_connections);
-        if let Some(app) = app.get() {
-            app.own_names.set(guard::own_names(config));
-        }
-    });
+/// Passes each reloaded config to the parts that can apply it without a restart.
+fn follow_config(live: &Live, node: &Node, app: &App) {
+    let node = node.clone();
+    live.follow(move |config| node.take_config(config));
+    app.follow_config();
 }
 
 /// Feeds systemd's watchdog while the node's threads make progress. What comes before and after them has its
 /// own limits.
-async fn feed_watchdog(node: Arc<OnceLock<WeakApp>>) {
+async fn feed_watchdog(watched: Arc<OnceLock<Weak<NodeHealth>>>) {
     let Some(interval) = program::systemd::watchdog_interval() else { return };
     loop {
-        let is_stuck = node.get().and_then(WeakApp::get).is_some_and(|app| !status::makes_progress(&app));
+        let is_stuck =
+            watched.get().and_then(Weak::upgrade).is_some_and(|node| !health::makes_progress(&node.vitals()));
         if !is_stuck {
             program::systemd::feed_watchdog();
         }
@@ -231,7 +224,7 @@ impl Sockets {
         Ok(Sockets { api, metrics })
     }
 
-    fn serve(self, app: App, telemetry: &Telemetry) -> Listeners {
+    fn serve(self, app: App) -> Listeners {
         if app.config.enable_prometheus && self.metrics.is_none() {
             let port = app.config.prometheus_port;
             let warning = format!(
@@ -244,14 +237,12 @@ impl Sockets {
         let drained = CancellationToken::new();
         let (access, limit) = (app.access.clone(), Arc::clone(&app.connections));
         let tls = access.tls().cloned().map(|tls| Arc::new(move || tls.acceptor()) as connections::Tls);
-        let guarded = from_fn_with_state(app.clone(), guard::stand_before);
-        let routes = coordinator_http::served(app);
+        let routes = coordinator_http::served(app.clone());
         let api = tokio::spawn(connections::serve(self.api, routes, limit, tls.clone(), drained.clone()));
         let metrics = self.metrics.map(|listener| {
-            let checked = from_fn_with_state(access.clone(), access::check_scrape);
-            let router = metrics::router(telemetry.clone()).layer(checked).layer(guarded);
+            let routes = coordinator_http::served_metrics(&app);
             let limit = connections::Limit::new(SCRAPE_CONNECTIONS);
-            tokio::spawn(connections::serve(listener, router.into(), limit, tls, drained.clone()))
+            tokio::spawn(connections::serve(listener, routes, limit, tls, drained.clone()))
         });
         let certificates = access.tls().map(|tls| tokio::spawn(Arc::clone(tls).watch()));
         Listeners { api, metrics, certificates, drained }
@@ -315,19 +306,15 @@ fn start_maintenance(
     let interval = Duration::from_secs(config.scrub_interval_seconds);
     let share = config.scrub_cpu_percent as f64 / 100.0;
     app.integrity.spawn_scrub(interval, share, ending.clone());
-    coordinator_http::event_watch::spawn(app.clone(), ending.clone());
+    event_watch::spawn(node.clone(), Arc::clone(store), app.integrity.clone(), ending.clone());
     let folder = config.data_dir.join("tmp");
-    let importing = coordinator_http::history::import_when_wanted(
-        node.clone(),
-        Arc::clone(store),
-        folder,
-        app.integrity.clone(),
-    );
+    let importing =
+        history::import_when_wanted(node.clone(), Arc::clone(store), folder, app.integrity.clone());
     let config = Arc::clone(config);
     let naming = async move { boot::watch_own_name(&config).await };
     [
         tokio::spawn(app.self_repair.clone().run(ending.clone())),
-        tokio::spawn(app.clone().watch_next_start(ending.clone())),
+        tokio::spawn(Arc::clone(&app.start_watch).run(ending.clone())),
         tokio::spawn(importing),
         tokio::spawn(naming),
     ]

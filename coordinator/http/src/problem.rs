@@ -8,7 +8,6 @@
 use api::{ErrorCode, Problem};
 use axum::response::{IntoResponse, Response};
 use coordinator_node::NodeError;
-pub use listener::answer::{PROBLEM_JSON, RETRY_AFTER_SECONDS};
 
 /// A problem on its way out.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -122,6 +121,7 @@ mod tests {
     use super::*;
     use api::cluster::Role;
     use axum::http::header;
+    use listener::answer::PROBLEM_JSON;
 
     fn all() -> Vec<NodeError> {
         vec![

@@ -3,12 +3,20 @@
 use super::*;
 use axum::body::Body;
 use axum::http::{HeaderMap, StatusCode, header};
+use coordinator_config::Config;
+use coordinator_core::command::Command;
+use coordinator_node::Node;
 use coordinator_node::raft::identity::Identity;
-use coordinator_store::StoreOptions;
+use coordinator_services::dispatch::Dispatch;
+use coordinator_services::health::Sampler;
+use coordinator_store::{Store, StoreOptions};
+use coordinator_telemetry::Telemetry;
+use coordinator_telemetry::ring::LogRing;
 use http_body_util::BodyExt;
 use serde_json::{Value, json};
 use std::future::Future;
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 use tower::ServiceExt;
 
 mod access;
@@ -116,7 +124,7 @@ impl Live {
         if answer.status.is_client_error() || answer.status.is_server_error() {
             let is_health = answer.body.get("checks").is_some();
             assert!(
-                is_health || answer.headers[header::CONTENT_TYPE] == problem::PROBLEM_JSON,
+                is_health || answer.headers[header::CONTENT_TYPE] == listener::answer::PROBLEM_JSON,
                 "an error that is no problem document: {} {:?}",
                 answer.status,
                 String::from_utf8_lossy(&bytes)

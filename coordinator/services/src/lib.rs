@@ -1,7 +1,23 @@
 //! The node's services: the work that a node does beside Raft, in the background or for a route.
+//!
+//! Invariant: a service receives the parts that it uses and nothing else, so its constructor shows what it may
+//! touch. No service knows the router: `coordinator-http` calls them and turns their results into responses.
 
+pub mod admission;
 pub mod backup;
+pub mod clean_up;
+pub mod config_drift;
+pub mod daemons;
 pub mod dispatch;
+pub mod divergence;
+pub mod event_watch;
+pub mod fence;
+pub mod gauges;
 pub mod health;
+pub mod history;
 pub mod integrity;
+pub mod probe;
 pub mod self_repair;
+pub mod start_watch;
+pub mod submissions;
+pub mod trouble;

@@ -16,7 +16,7 @@ use axum::response::{IntoResponse, Response};
 use coordinator_config::access::peers::{ANSWER_PROOF, CHALLENGE, PROOF};
 use coordinator_config::access::{Access, Caller};
 use coordinator_node::raft::handshake::HANDSHAKE;
-pub use listener::connections::CertifiedPeer;
+use listener::connections::CertifiedPeer;
 use std::future::Future;
 
 pub async fn check(State(access): State<Access>, request: Request, next: Next) -> Response {

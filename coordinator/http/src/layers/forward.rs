@@ -12,10 +12,10 @@
 //! its answer (504, too). One that was removed from the members meanwhile has just as long to answer what it
 //! was sent.
 
+use super::{is_submission, request_id};
 use crate::App;
 use crate::extract::take_body;
 use crate::problem::{ApiError, ApiResult, of_proposal};
-use crate::submissions::is_submission;
 use api::cluster::{PeerStatus, Role};
 use api::service::Reason;
 use api::{ErrorCode, FORWARDED_BY, IDEMPOTENCY_REPLAYED, Problem, SERVED_BY};
@@ -25,6 +25,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, he
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use coordinator_node::NodeError;
+use coordinator_services::probe;
 use std::time::{Duration, Instant};
 
 /// How long the leader may take, beyond what the longest lease call waits.
@@ -269,7 +270,7 @@ async fn forward(app: &App, kept: &BufferedRequest, leader: &str) -> Response {
 async fn overdue(app: &App, kept: &BufferedRequest) {
     let is_probe = kept.uri.path() == api::probe::PATH;
     if is_probe || is_submission(&kept.method, &kept.uri) {
-        tokio::time::sleep(crate::probe::WAIT_LIMIT + LATE).await;
+        tokio::time::sleep(probe::WAIT_LIMIT + LATE).await;
         app.probes.note_trouble();
     }
     if !is_probe {
@@ -330,8 +331,8 @@ async fn send(app: &App, kept: &BufferedRequest, leader: &str) -> ApiResult<Resp
         }
     }
     let own_name = HeaderValue::from_str(app.node.node_id()).unwrap_or(HeaderValue::from_static("?"));
-    if let Some(id) = crate::layers::request_id::current() {
-        onward = onward.header(crate::layers::request_id::REQUEST_ID, id.as_ref());
+    if let Some(id) = request_id::current() {
+        onward = onward.header(request_id::REQUEST_ID, id.as_ref());
     }
     let answer = onward
         .header(FORWARDED_BY, own_name.clone())

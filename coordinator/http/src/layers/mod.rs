@@ -12,6 +12,7 @@ pub mod access;
 pub mod forward;
 pub mod guard;
 pub mod idempotency;
+pub mod overflow;
 pub mod request_id;
 pub mod timing;
 pub mod traced;
@@ -19,11 +20,11 @@ pub mod traced;
 use crate::App;
 use crate::problem::ApiError;
 use crate::route_table::table;
-use crate::submissions::is_submission;
 use api::ErrorCode;
 use api::service::Reason;
 use axum::body::HttpBody;
 use axum::extract::{MatchedPath, Request, State};
+use axum::http::{Method, Uri};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use request_id::TaggedRequest;
@@ -95,6 +96,10 @@ async fn there(app: &App, request: Request, next: Next) -> Response {
         Ok(()) => access::then(&app.access, request, lead).await,
         Err(refusal) => refusal.into_response(),
     }
+}
+
+fn is_submission(method: &Method, uri: &Uri) -> bool {
+    method == Method::POST && coordinator_telemetry::SUBMISSION_ROUTES.contains(&uri.path())
 }
 
 /// The route's template. Paths that match none share one label, or a scanner would fill the registry.

@@ -3,7 +3,7 @@
 //! Invariant: the sum over all nodes is what the clients saw. A forwarded request counts only on the node that its
 //! client asked, and a submission counts even if its client gave up waiting.
 
-use crate::submissions::is_submission;
+use super::is_submission;
 use axum::extract::Request;
 use axum::http::StatusCode;
 use coordinator_telemetry::{CLIENT_GAVE_UP, Telemetry, method_label};

@@ -1,6 +1,6 @@
 //! A request that is traced: its span goes round everything that is done for it.
 
-use crate::layers::request_id::TaggedRequest;
+use super::request_id::TaggedRequest;
 use axum::response::Response;
 use otlp::{Span, context};
 

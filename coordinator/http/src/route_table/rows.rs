@@ -4,21 +4,21 @@ use super::{
     ADMINISTER, ANYBODY, Content, Endpoint, OPERATE, PEERS, VIEW, WORK, WORK_OR_OPERATE, delete, get,
     openapi, post, put, reference,
 };
-use crate::divergence;
-use crate::fence::Fencing;
 use crate::read::Freshness;
+use crate::routes::admin::Fencing;
 use crate::routes::tasks::{ListQuery, Nothing, Repeated};
 use crate::routes::{
-    admin, auth, backup, cluster, config, containment, events, logs, maintenance, named_leases, peers,
-    results, runs, settings, spare, status, tasks, workers,
+    admin, auth, backup, check_in, cluster, config, containment, divergence, events, health, history, logs,
+    maintenance, named_leases, peers, probe, results, runs, settings, spare, status, tasks, workers,
 };
-use crate::{check_in, history, probe};
 use api::ErrorCode::{
     BodyTooLarge, ChangePending, DiskFull, IdempotencyKeyReused, InvalidState, LeaseHeld,
     Maintenance as InMaintenance, RateLimited, StaleEpoch, StaleToken, TaskIdTaken, Unauthorized,
     Unavailable, UnknownMember, UnknownOutcome, UnknownRun, UnknownTask, UnknownWorker, WorkerIdTaken,
 };
 use api::{access, admin as repairs, cluster as wire, run, service, task, worker};
+use coordinator_services::divergence::SAMPLE_PATH;
+use coordinator_services::probe::ROUND_PATH;
 
 pub(super) fn all() -> Vec<Endpoint> {
     [
@@ -56,29 +56,29 @@ fn node() -> Vec<Endpoint> {
         post(api::probe::ECHO_PATH, VIEW, "Exchanges several packets with this node.", probe::echo)
             .takes::<api::probe::Padded>()
             .gives::<api::probe::Padded>(200, "Padding."),
-        get("/", ANYBODY, "The same as `/api/health`, for probes that name no path.", status::overall)
+        get("/", ANYBODY, "The same as `/api/health`, for probes that name no path.", health::overall)
             .gives::<wire::Health>(200, "It serves.")
             .gives::<wire::Health>(503, "It does not serve."),
-        get("/api/health", ANYBODY, "Each check of the node's health.", status::overall)
+        get("/api/health", ANYBODY, "Each check of the node's health.", health::overall)
             .gives::<wire::Health>(200, "It serves.")
             .gives::<wire::Health>(503, "It does not serve."),
-        get("/api/health/live", ANYBODY, "Do the node's threads make progress?", status::live)
+        get("/api/health/live", ANYBODY, "Do the node's threads make progress?", health::live)
             .gives::<wire::Health>(200, "They do.")
             .gives::<wire::Health>(503, "One is stuck."),
-        get("/api/health/ready", ANYBODY, "Are reads and writes served?", status::ready)
+        get("/api/health/ready", ANYBODY, "Are reads and writes served?", health::ready)
             .gives::<wire::Health>(200, "They are.")
             .gives::<wire::Health>(503, "They are not."),
-        get("/api/health/db", VIEW, "Health of the DuckDB database.", status::db)
+        get("/api/health/db", VIEW, "Health of the DuckDB database.", health::db)
             .gives::<wire::PartHealth>(200, "Its status."),
-        get("/api/health/log", VIEW, "Health of the Raft log.", status::log)
+        get("/api/health/log", VIEW, "Health of the Raft log.", health::log)
             .gives::<wire::PartHealth>(200, "Its status."),
         get(
             "/api/health/state_checksum",
             VIEW,
             "Checksums of the state, for comparing nodes.",
-            status::state_checksum,
+            health::state_checksum,
         )
-        .query::<status::ChecksumQuery>()
+        .query::<health::ChecksumQuery>()
         .gives::<wire::StateChecksum>(200, "The checksums."),
         get(
             "/api/health/divergence",
@@ -88,9 +88,9 @@ fn node() -> Vec<Endpoint> {
         )
         .query::<divergence::DivergenceQuery>()
         .gives::<api::divergence::DivergenceReport>(200, "The last comparison."),
-        get("/api/health/resources", VIEW, "Resource usage of the process.", status::resources)
+        get("/api/health/resources", VIEW, "Resource usage of the process.", health::resources)
             .gives::<wire::Resources>(200, "CPU, memory, disk."),
-        get("/api/health/operations", VIEW, "Long-running operations.", status::operations)
+        get("/api/health/operations", VIEW, "Long-running operations.", health::operations)
             .gives::<wire::Operations>(200, "The operations."),
         get("/api/debug/raft_log", OPERATE, "Entries of the log, decoded.", logs::raft_log)
             .query::<logs::LogQuery>()
@@ -560,12 +560,12 @@ fn access_and_description() -> Vec<Endpoint> {
 }
 
 fn of_peers() -> Vec<Endpoint> {
-    use crate::history::HISTORY_PATH;
     use coordinator_node::raft::bootstrap::{FOUND_PATH, IDENTITY_PATH};
     use coordinator_node::raft::join::JOIN_PATH;
     use coordinator_node::raft::snapshots::SNAPSHOT_PATH;
     use coordinator_node::raft::transport::CONNECT_PATH;
     use coordinator_node::repair::force_sync::SNAPSHOT_NOW_PATH;
+    use coordinator_services::history::HISTORY_PATH;
     vec![
         get(IDENTITY_PATH, PEERS, "The identity of this node.", peers::identity).answers(
             200,
@@ -584,16 +584,11 @@ fn of_peers() -> Vec<Endpoint> {
                 Content::Other("application/problem+json"),
             )
             .refuses(&[StaleEpoch, InvalidState, Unavailable]),
-        post(
-            divergence::SAMPLE_PATH,
-            PEERS,
-            "Hashes or fields of records, for a comparison.",
-            divergence::give_sample,
-        )
-        .takes_json()
-        .answers(200, "The sample.", Content::AnyJson)
-        .refuses(&[Unavailable]),
-        post(probe::ROUND_PATH, PEERS, "Exchanges several packets with the leader.", probe::echo)
+        post(SAMPLE_PATH, PEERS, "Hashes or fields of records, for a comparison.", divergence::sample)
+            .takes_json()
+            .answers(200, "The sample.", Content::AnyJson)
+            .refuses(&[Unavailable]),
+        post(ROUND_PATH, PEERS, "Exchanges several packets with the leader.", probe::echo)
             .takes_json()
             .answers(200, "Padding.", Content::AnyJson),
         post(JOIN_PATH, PEERS, "Asks to join the cluster.", peers::join)
@@ -605,7 +600,7 @@ fn of_peers() -> Vec<Endpoint> {
             .may_take::<Nothing>()
             .answers(200, "Its name.", Content::AnyJson)
             .refuses(&[InvalidState, Unavailable]),
-        get(HISTORY_PATH, PEERS, "Finished tasks for a peer, as Parquet.", history::give)
+        get(HISTORY_PATH, PEERS, "Finished tasks for a peer, as Parquet.", history::slice)
             .answers(200, "A file.", Content::Other("application/octet-stream"))
             .refuses(&[InvalidState, Unavailable]),
         get(SNAPSHOT_PATH, PEERS, "A snapshot file.", peers::snapshot).answers(

@@ -4,9 +4,7 @@
 //! most 300 s; then it answers that the operation is still running, and where to find its outcome.
 
 use crate::App;
-use crate::clean_up::{clean_up, raise_descriptor_limit, snapshot_and_truncate};
 use crate::extract::OptionalJson;
-use crate::fence::{Knowledge, LEASE};
 use crate::problem::{ApiError, ApiResult};
 use api::ErrorCode;
 use api::admin::{AdminCall, Cancelled, CleanedUp, ForceSyncStarted, Rebuilt, SnapshotTaken, Verified};
@@ -17,35 +15,44 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use coordinator_node::operations::Operation;
 use coordinator_node::repair::force_sync::{Request, sync_state};
+use coordinator_services::clean_up::{SNAPSHOT_LIMIT, raise_descriptor_limit};
 use coordinator_store::Rebuild;
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::task::JoinError;
 
 /// How long a call waits for what it began.
 const WAIT_LIMIT: Duration = Duration::from_secs(300);
-/// How long a snapshot may take.
-pub(crate) const SNAPSHOT_LIMIT: Duration = Duration::from_secs(300);
+
+/// The epoch of a call whose body has no field for one. Nodes of earlier releases ignore the query.
+#[derive(Debug, serde::Deserialize, utoipa::IntoParams)]
+#[serde(deny_unknown_fields)]
+pub struct Fencing {
+    /// The epoch of the lease `recovery` under which the caller acts; an older one is refused.
+    epoch: Option<u64>,
+    /// The cluster that issued the epoch.
+    cluster_id: Option<String>,
+}
+
+impl Fencing {
+    pub(crate) fn call(self) -> AdminCall {
+        AdminCall { epoch: self.epoch, cluster_id: self.cluster_id, ..AdminCall::default() }
+    }
+}
 
 impl App {
     /// Lets an admin call pass the fence, or refuses it.
-    pub(crate) async fn admit(&self, call: &AdminCall, destructive: bool) -> ApiResult<()> {
-        let serves = matches!(self.node.view().role, Role::Leader | Role::Follower | Role::Learner);
-        let current = || {
-            let (lease_epoch, last) = self.node.machine().lease_epoch(LEASE);
-            Knowledge { cluster_id: self.node.cluster_id(), lease_epoch, last_epoch: serves.then_some(last) }
-        };
-        let mut known = current();
-        // The lease may be newer than what this node has applied.
-        let highest = self.fence.highest();
-        if call.epoch.is_some_and(|epoch| known.last_epoch.is_some_and(|last| epoch.max(highest) > last)) {
-            match self.node.read_barrier().await {
-                Ok(_) => known = current(),
-                Err(_) => known.last_epoch = None,
-            }
-            if known.last_epoch.is_some_and(|last| highest > last) {
-                self.fence.forget(highest);
-            }
-        }
-        self.fence.admit(call, &known, destructive).map_err(|(code, why)| ApiError::new(code, why))
+    pub(super) async fn admit(&self, call: &AdminCall, destructive: bool) -> ApiResult<()> {
+        self.fence
+            .admit_current(&self.node, call, destructive)
+            .await
+            .map_err(|(code, why)| ApiError::new(code, why))
+    }
+
+    /// Refuses a repair that restarts the process, if the node would not come back.
+    pub(super) async fn admit_restart(&self) -> ApiResult<()> {
+        let refuse = |why| Err(ApiError::new(ErrorCode::InvalidState, format!("{why}; nothing was done")));
+        self.start_watch.obstacle().await.map_or(Ok(()), refuse)
     }
 }
 
@@ -66,7 +73,7 @@ async fn wait_or_go_on<T: Send + 'static>(
 ) -> ApiResult<T> {
     match tokio::time::timeout(WAIT_LIMIT, tokio::spawn(work)).await {
         Ok(Ok(done)) => done,
-        Ok(Err(e)) => Err(ApiError::new(ErrorCode::Internal, format!("the operation was aborted: {e}"))),
+        Ok(Err(error)) => Err(aborted(error)),
         Err(_) => {
             let waited_s = WAIT_LIMIT.as_secs();
             let why =
@@ -76,9 +83,12 @@ async fn wait_or_go_on<T: Send + 'static>(
     }
 }
 
-pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> ApiResult<T> {
-    let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|e| ApiError::new(ErrorCode::Internal, format!("the operation was aborted: {e}")))
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> ApiResult<T> {
+    tokio::task::spawn_blocking(work).await.map_err(aborted)
+}
+
+fn aborted(error: JoinError) -> ApiError {
+    ApiError::new(ErrorCode::Internal, format!("the operation was aborted: {error}"))
 }
 
 pub(crate) async fn verify(
@@ -111,7 +121,7 @@ pub(crate) async fn snapshot(
     OptionalJson(call): OptionalJson<AdminCall>,
 ) -> ApiResult<Json<SnapshotTaken>> {
     app.admit(&call, false).await?;
-    let name = snapshot_and_truncate(&app, SNAPSHOT_LIMIT).await;
+    let name = app.clean_up.snapshot_and_truncate(SNAPSHOT_LIMIT).await;
     let name = name.map_err(|why| ApiError::new(ErrorCode::Unavailable, why))?;
     Ok(Json(SnapshotTaken { index: name.index, term: name.term, bytes: name.bytes, hash: name.hash }))
 }
@@ -159,7 +169,7 @@ pub(crate) async fn force_sync(
     tokio::spawn(async move {
         if app.node.self_check().divergence().is_some() {
             operation.says("saving which records differ");
-            crate::divergence::explain(&app).await;
+            app.comparisons.explain().await;
         }
         drop(sync_state(&app.node, &app.config, &request, operation).await);
     });
@@ -175,7 +185,9 @@ pub(crate) async fn cleanup_resources(
     let steps = raise_descriptor_limit().into_iter().collect();
     let operation = begun(app.node.operation_book().begin_alone("cleanup_resources", "taking a snapshot"))?;
     let id = operation.id();
-    wait_or_go_on(id, "the node's log will say what was done", clean_up(app, operation, steps)).await
+    let clean_up = Arc::clone(&app.clean_up);
+    let work = async move { clean_up.run(operation, steps).await.map(Json).map_err(aborted) };
+    wait_or_go_on(id, "the node's log will say what was done", work).await
 }
 
 pub(crate) async fn cancel_operations(
@@ -202,5 +214,5 @@ pub(crate) async fn step_down(
         let why = format!("{} is {}, so it has no leadership to transfer", app.node.node_id(), view.role);
         return Err(ApiError::new(ErrorCode::InvalidState, why).with_leader(app.leader_address()));
     }
-    crate::routes::cluster::give_up(&app, None).await
+    super::cluster::give_up(&app, None).await
 }

@@ -1,11 +1,11 @@
 //! Members, leadership, and whether a node can be spared.
 
+use super::admin::Fencing;
+use super::peers::of_membership;
 use crate::App;
 use crate::extract::{Id, JsonBody, OptionalJson, Params};
-use crate::fence::Fencing;
 use crate::problem::{self, ApiError, ApiResult};
 use crate::read::Freshness;
-use crate::routes::peers::of_membership;
 use api::ErrorCode;
 use api::admin::AdminCall;
 use api::cluster::{

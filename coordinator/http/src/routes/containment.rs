@@ -1,12 +1,12 @@
 //! Admin calls that keep a troubled or stray node from hurting clients. None needs an epoch, since there may be no
 //! leader to grant one. Each answers with the node's service as it is afterwards.
 
+use super::admin::Fencing;
+use super::peers::of_membership;
+use super::status::service;
 use crate::App;
 use crate::extract::{JsonBody, OptionalJson, Params};
-use crate::fence::{Fencing, Knowledge};
 use crate::problem::{ApiError, ApiResult};
-use crate::routes::peers::of_membership;
-use crate::service::service;
 use api::ErrorCode;
 use api::admin::AdminCall;
 use api::name::{self, MAX_NODE_ID_BYTES};
@@ -14,6 +14,7 @@ use api::service::{Contain, Containment, MAX_CONTAINMENT_MS, MAX_TIMER_FACTOR, S
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use coordinator_core::fence::Knowledge;
 use coordinator_core::members::checks::MAX_MEMBERS;
 use coordinator_node::MembershipError;
 

@@ -49,6 +49,6 @@ mod tests {
         assert!(String::from_utf8_lossy(&text).contains("service_instance_id=\"n1\""));
         let answer = get("/elsewhere").await.unwrap();
         assert_eq!(answer.status(), 404);
-        assert_eq!(answer.headers()[header::CONTENT_TYPE], crate::problem::PROBLEM_JSON);
+        assert_eq!(answer.headers()[header::CONTENT_TYPE], listener::answer::PROBLEM_JSON);
     }
 }

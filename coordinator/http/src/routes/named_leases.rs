@@ -1,8 +1,8 @@
 //! Named leases with fencing epochs: locks for those outside that must not act twice.
 
+use super::tasks::{invalid, unexpected};
 use crate::extract::{Id, JsonBody};
 use crate::problem::{ApiError, ApiResult};
-use crate::routes::tasks::{invalid, unexpected};
 use crate::{App, validate};
 use api::ErrorCode;
 use api::cluster::{NamedLease, NamedLeaseRequest};

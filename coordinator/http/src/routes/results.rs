@@ -1,11 +1,10 @@
 //! Finished tasks, from DuckDB: everything this node's history still holds.
 
+use super::tasks::{TaskOrder, page_limit};
 use crate::App;
 use crate::extract::Params;
-use crate::history::Scratch;
 use crate::problem::{ApiError, ApiResult};
 use crate::read::Consistency;
-use crate::routes::tasks::{TaskOrder, page_limit};
 use api::ErrorCode;
 use api::task::TaskState;
 use axum::Json;
@@ -13,6 +12,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
+use coordinator_services::history::Scratch;
 use coordinator_store::ResultFilter;
 use futures_util::StreamExt;
 use jiff::Timestamp;

@@ -3,10 +3,10 @@
 //! A run's record is answered from the machine, its tests from DuckDB, and what runs at the moment by the leader,
 //! whom the workers tell it.
 
+use super::tasks::{Nothing, invalid, page_limit, unexpected};
 use crate::extract::{Id, JsonBody, OptionalJson, Params};
 use crate::problem::{ApiError, ApiResult};
 use crate::read::{Consistency, Freshness};
-use crate::routes::tasks::{Nothing, invalid, page_limit, unexpected};
 use crate::validate::MAX_BATCH_RESULT_BYTES;
 use crate::{App, validate};
 use api::ErrorCode;

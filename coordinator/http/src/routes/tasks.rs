@@ -127,7 +127,7 @@ pub(crate) async fn report(
     let result = report.result.as_deref().map(serde_json::value::RawValue::get);
     validate::attempt_end(result, report.error.as_deref(), report.resources.as_ref()).map_err(invalid)?;
     let (worker_id, token) = (report.worker_id.clone(), report.token);
-    let tests = crate::routes::runs::tally(&app, &task_id, result).await?;
+    let tests = super::runs::tally(&app, &task_id, result).await?;
     let complete = Command::Complete {
         task_id: task_id.clone(),
         worker_id: report.worker_id,

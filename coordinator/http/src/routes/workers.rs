@@ -1,9 +1,9 @@
 //! The worker protocol: register, heartbeat, lease, drain; and the list of workers.
 
+use super::tasks::{invalid, unexpected};
 use crate::extract::{Id, JsonBody, OptionalJson, Params, speaks_for};
 use crate::problem::{self, ApiError, ApiResult};
 use crate::read::Freshness;
-use crate::routes::tasks::{invalid, unexpected};
 use crate::{App, validate};
 use api::ErrorCode;
 use api::worker::{
@@ -117,7 +117,7 @@ pub(crate) async fn results(
 /// Proposes a result, in the trace of its task if that is sampled.
 async fn accept(app: &App, worker_id: &str, done: FinishedAttempt) -> ApiResult<AppliedCommand> {
     let result = done.result.as_deref().map(RawValue::get);
-    let tests = crate::routes::runs::tally(app, &done.task_id, result).await?;
+    let tests = super::runs::tally(app, &done.task_id, result).await?;
     let span = app.telemetry.traces().result(&done);
     let proposal = app.propose(complete(worker_id, done, tests));
     match span {

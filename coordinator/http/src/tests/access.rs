@@ -299,7 +299,7 @@ async fn a_peer_without_a_certificate_is_refused_where_one_is_asked_for() {
     assert_eq!(answer.status, 401);
     assert!(answer.body["detail"].as_str().unwrap().contains("certificate"), "{}", answer.body);
     let mut certified = request("GET", "/raft/identity", None, None);
-    certified.extensions_mut().insert(crate::layers::access::CertifiedPeer);
+    certified.extensions_mut().insert(listener::connections::CertifiedPeer);
     assert_eq!(live.send(certified).await.status, 200);
     live.end().await;
 }

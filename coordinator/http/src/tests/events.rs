@@ -1,9 +1,9 @@
 //! The stream of events over a live node: what it reports, where it resumes, and how it ends.
 
 use super::*;
-use crate::event_watch;
 use axum::body::BodyDataStream;
 use coordinator_node::events::{MAX_LISTENERS, NewEvent};
+use coordinator_services::event_watch;
 use futures_util::StreamExt;
 use tokio_util::sync::CancellationToken;
 
@@ -103,7 +103,9 @@ async fn one_document_and_what_followed_it() {
 async fn what_a_node_notices_by_itself_is_told() {
     let live = Live::idle();
     let stop = CancellationToken::new();
-    let watching = event_watch::spawn(live.app.clone(), stop.clone());
+    let app = &live.app;
+    let watching =
+        event_watch::spawn(app.node.clone(), Arc::clone(&app.store), app.integrity.clone(), stop.clone());
     let live = live.lead().await;
     live.act("/api/admin/snapshot").await;
     let mut stream = Stream::open(&live, "/api/events", None).await;

@@ -253,11 +253,11 @@ async fn a_stuck_applier_shows_without_the_state_machines_lock() {
         let _held = live.app.node.machine();
         assert!(live.app.node.propose(Command::Checkpoint).now_or_never().is_none());
         let deadline = Instant::now() + DEADLINE;
-        while crate::service::service(&live.app).commit_wait_ms <= 1_000 {
+        while crate::routes::status::service(&live.app).commit_wait_ms <= 1_000 {
             assert!(Instant::now() < deadline, "the wait for a commit does not grow");
             std::thread::sleep(Duration::from_millis(20));
         }
-        assert!(crate::service::trouble(&live.app).is_some());
+        assert!(crate::routes::check_in::trouble(&live.app).is_some());
     }
     until("the wait ends", || async { live.service().await["commit_wait_ms"].as_u64() < Some(1_000) }).await;
     live.end().await;

@@ -1,15 +1,17 @@
 //! Health: verdicts from what was measured.
 //!
 //! The verdicts are pure: [`Vitals`] in, [`Health`] out. Measuring is the business of the node
-//! (progress of its threads), the store, and the [`sampler`] (processor, memory, disk).
+//! (progress of its threads), the store, and the [`Sampler`] (processor, memory, disk).
 //!
 //! Three questions are kept apart, since different people act on them. *Live*: do the threads make
 //! progress? If not, the process may be restarted; the answer never depends on a quorum, or losing
 //! one would restart the rest. *Ready*: are reads and writes served? *Health*: the sum for people,
 //! with what degrades it.
 
-pub mod sampler;
+mod node_health;
+mod sampler;
 
+pub use node_health::NodeHealth;
 pub use sampler::Sampler;
 
 use api::cluster::{Check, DISK_PLENTY_BYTES, Health, HealthStatus, PartHealth, Progress, Resources, Role};
@@ -98,7 +100,7 @@ pub fn ready(vitals: &Vitals) -> Health {
 }
 
 /// `GET /api/health/log`.
-pub fn log(vitals: &Vitals) -> PartHealth {
+fn log(vitals: &Vitals) -> PartHealth {
     let (view, progress) = (&vitals.view, &vitals.progress);
     let details = BTreeMap::from([
         ("first_index".to_owned(), Value::from(view.first_index)),
@@ -119,7 +121,7 @@ pub fn log(vitals: &Vitals) -> PartHealth {
 }
 
 /// `GET /api/health/db`.
-pub fn db_part(store: &StoreHealth) -> PartHealth {
+fn db_part(store: &StoreHealth) -> PartHealth {
     let text = |value: &Option<String>| value.clone().map_or(Value::Null, Value::from);
     let details = BTreeMap::from([
         ("detail".to_owned(), Value::from(store.detail.as_str())),
@@ -262,7 +264,7 @@ fn integrity(vitals: &Vitals) -> Check {
 }
 
 /// Whether free space is low enough for a warning.
-pub fn disk_is_short(resources: &Resources) -> bool {
+pub(crate) fn disk_is_short(resources: &Resources) -> bool {
     resources.disk_usage >= DISK_WARN_PERCENT && resources.disk_free_bytes < DISK_PLENTY_BYTES
 }
 

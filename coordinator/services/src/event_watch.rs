@@ -4,13 +4,14 @@
 //! role, leader or term change, and looks at the rest (disk, memory, peers, clocks, database,
 //! checks) twice a second. What came and went between two looks is not told.
 
-use crate::App;
+use crate::integrity::{Integrity, Part};
 use api::cluster::{PeerStatus, Role};
-use coordinator_node::RaftView;
 use coordinator_node::capacity::DiskLevel;
 use coordinator_node::events::NewEvent;
-use coordinator_services::integrity::Part;
+use coordinator_node::{Node, RaftView};
+use coordinator_store::Store;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -61,6 +62,20 @@ impl NodeSample {
             db_fault: None,
             damage: BTreeMap::new(),
         }
+    }
+
+    /// Reads everything that sends no wake-up when it changes.
+    fn refresh(&mut self, node: &Node, store: &Store, integrity: &Integrity) {
+        self.disk = node.capacity().disk();
+        self.memory_over = node.capacity().memory_over();
+        self.take_peers(node.peers());
+        let db = store.health();
+        self.db_fault = (!db.healthy).then_some(db.detail);
+        let unsound = |part: Part| {
+            let last = integrity.last(part)?;
+            (!last.sound).then_some((part.as_str(), last.detail))
+        };
+        self.damage = Part::ALL.into_iter().filter_map(unsound).collect();
     }
 
     fn take_view(&mut self, view: RaftView) {
@@ -191,12 +206,17 @@ fn peer_changed(id: &str, before: Option<&Peer>, after: &Peer, told: &mut Vec<Ne
 }
 
 /// Looks and tells until `stop`.
-pub fn spawn(app: App, stop: CancellationToken) -> tokio::task::JoinHandle<()> {
+pub fn spawn(
+    node: Node,
+    store: Arc<Store>,
+    integrity: Integrity,
+    stop: CancellationToken,
+) -> tokio::task::JoinHandle<()> {
     tokio::spawn(async move {
-        let events = app.node.events().clone();
-        let mut raft = app.node.watch();
-        let mut last = NodeSample::nothing(app.node.node_id());
-        events.noticed(0, NewEvent::new("node_started", app.node.node_id(), api::VERSION));
+        let events = node.events().clone();
+        let mut raft = node.watch();
+        let mut last = NodeSample::nothing(node.node_id());
+        events.noticed(0, NewEvent::new("node_started", node.node_id(), api::VERSION));
         let mut ticks = tokio::time::interval(LOOK_EVERY);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -207,28 +227,15 @@ pub fn spawn(app: App, stop: CancellationToken) -> tokio::task::JoinHandle<()> {
                     Ok(()) => {}
                     Err(_) => return,
                 },
-                _ = ticks.tick() => look_round(&app, &mut look),
+                _ = ticks.tick() => look.refresh(&node, &store, &integrity),
             }
-            look.take_view(app.node.view());
+            look.take_view(node.view());
             for what in differences(&last, &look) {
                 events.noticed(look.term, what);
             }
             last = look;
         }
     })
-}
-
-fn look_round(app: &App, look: &mut NodeSample) {
-    look.disk = app.node.capacity().disk();
-    look.memory_over = app.node.capacity().memory_over();
-    look.take_peers(app.node.peers());
-    let db = app.store.health();
-    look.db_fault = (!db.healthy).then_some(db.detail);
-    let unsound = |part: Part| {
-        let last = app.integrity.last(part)?;
-        (!last.sound).then_some((part.as_str(), last.detail))
-    };
-    look.damage = Part::ALL.into_iter().filter_map(unsound).collect();
 }
 
 #[cfg(test)]

@@ -3,89 +3,88 @@
 //! Invariant: a probe appends nothing to the log, and counts as no submission. The round has its own connections, so
 //! a link that drops large packets fails the probe without breaking the connection that carries the heartbeats.
 
-use crate::App;
-use crate::extract::JsonBody;
-use api::probe::{Padded, Phase, ProbeAnswer, ProbeFailure};
+use crate::admission::Admission;
+use api::probe::{Padded, Phase, ProbeFailure};
 use api::service::Reason;
-use axum::Json;
-use axum::extract::State;
 use coordinator_core::members::checks::quorum;
+use coordinator_node::Node;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The peers' path for the round.
-pub(crate) const ROUND_PATH: &str = "/raft/echo";
+pub const ROUND_PATH: &str = "/raft/echo";
 /// A write that waits this long counts as failed.
-pub(crate) const WAIT_LIMIT: Duration = Duration::from_millis(1_500);
+pub const WAIT_LIMIT: Duration = Duration::from_millis(1_500);
 /// Probes that arrive within this time share one round.
 const ROUND_LIFETIME: Duration = Duration::from_millis(900);
 /// How long a failure on the way to the leader or the quorum stays a sign of trouble.
 const TROUBLE_LIFETIME: Duration = Duration::from_secs(3);
 
-#[derive(Debug, Default)]
-pub(crate) struct Probes {
+/// Answers probes, and remembers recent failures.
+pub struct Probes {
+    node: Node,
+    admission: Arc<Admission>,
     /// When the last round ended, and how it failed. Locked during a round.
     round: tokio::sync::Mutex<Option<(Instant, Option<ProbeFailure>)>>,
     troubled_at: Mutex<Option<Instant>>,
 }
 
 impl Probes {
+    pub fn new(node: Node, admission: Arc<Admission>) -> Probes {
+        Probes { node, admission, round: Default::default(), troubled_at: Mutex::default() }
+    }
+
     /// Notes that a probe or a submission did not get through in time.
     pub fn note_trouble(&self) {
         *self.troubled_at.lock() = Some(Instant::now());
     }
 
-    pub fn is_troubled(&self) -> bool {
+    pub(crate) fn is_troubled(&self) -> bool {
         self.troubled_at.lock().is_some_and(|at| at.elapsed() < TROUBLE_LIFETIME)
     }
-}
 
-pub(crate) async fn echo(JsonBody(_): JsonBody<Padded>) -> Json<Padded> {
-    Json(Padded::large())
-}
-
-pub(crate) async fn probe(State(app): State<App>, JsonBody(_): JsonBody<Padded>) -> Json<ProbeAnswer> {
-    Json(ProbeAnswer { failure: first_failure(&app).await, padding: Padded::large().padding })
-}
-
-async fn first_failure(app: &App) -> Option<ProbeFailure> {
-    // The probe has got past the connection limit.
-    let is_failure = |reason| !matches!(reason, Reason::Maintenance | Reason::Connections);
-    if let Some(obstacle) = crate::service::refuses(app).filter(|obstacle| is_failure(obstacle.reason)) {
-        return Some(Phase::Admit.failed(obstacle.detail));
-    }
-    let wait = app.node.self_check().commit_wait();
-    if wait >= WAIT_LIMIT {
-        return Some(
-            Phase::Commit.failed(format!("the leader has committed nothing for {} ms", wait.as_millis())),
-        );
-    }
-    // Spawned, so that the round finishes for the next probe even if this caller disconnects.
-    tokio::spawn(shared_round(app.clone())).await.ok().flatten()
-}
-
-async fn shared_round(app: App) -> Option<ProbeFailure> {
-    let mut last = app.probes.round.lock().await;
-    if last.as_ref().is_none_or(|(at, _)| at.elapsed() >= ROUND_LIFETIME) {
-        let failure = round(&app).await;
-        if failure.is_some() {
-            app.probes.note_trouble();
+    /// The first phase in which a submission would fail now.
+    pub async fn first_failure(self: Arc<Self>) -> Option<ProbeFailure> {
+        // The probe has got past the connection limit.
+        let is_failure = |reason| !matches!(reason, Reason::Maintenance | Reason::Connections);
+        if let Some(obstacle) = self.admission.obstacle().filter(|obstacle| is_failure(obstacle.reason)) {
+            return Some(Phase::Admit.failed(obstacle.detail));
         }
-        *last = Some((Instant::now(), failure));
+        let wait = self.node.self_check().commit_wait();
+        if wait >= WAIT_LIMIT {
+            return Some(
+                Phase::Commit.failed(format!("the leader has committed nothing for {} ms", wait.as_millis())),
+            );
+        }
+        // Spawned, so that the round finishes for the next probe even if this caller disconnects.
+        tokio::spawn(self.shared_round()).await.ok().flatten()
     }
-    last.as_ref()?.1.clone()
+
+    async fn shared_round(self: Arc<Self>) -> Option<ProbeFailure> {
+        let mut last = self.round.lock().await;
+        if last.as_ref().is_none_or(|(at, _)| at.elapsed() >= ROUND_LIFETIME) {
+            let failure = round(&self.node).await;
+            if failure.is_some() {
+                self.note_trouble();
+            }
+            *last = Some((Instant::now(), failure));
+        }
+        last.as_ref()?.1.clone()
+    }
 }
 
-async fn round(app: &App) -> Option<ProbeFailure> {
-    let (mut missing, _) = app.node.members();
+/// Sends a padded request to every other voter, and waits for a quorum of answers.
+async fn round(node: &Node) -> Option<ProbeFailure> {
+    let (mut missing, _) = node.members();
     let may_miss = missing.len() - quorum(missing.len()).min(missing.len());
-    missing.retain(|voter| voter != app.node.node_id());
-    let outbound = app.node.outbound().ok()?;
+    missing.retain(|voter| voter != node.node_id());
+    let outbound = node.outbound().ok()?;
     // Each exchange runs to its end, or its connection could not be used again.
     let exchange = |voter: &String| {
-        let (voter, address, outbound) = (voter.clone(), app.node.address_of(voter), outbound.clone());
+        let (voter, address, outbound) = (voter.clone(), node.address_of(voter), outbound.clone());
         tokio::spawn(async move {
             // Any answer shows that the bytes got through; an earlier release's is a 404.
             let answer = outbound.post(&address?, ROUND_PATH, &Padded::large(), Some(WAIT_LIMIT)).await;

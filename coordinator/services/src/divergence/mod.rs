@@ -5,24 +5,22 @@
 //! at least as high. It differs only if both readings here are equal, and the one between them is not.
 
 mod fields;
-mod sample;
+pub mod sample;
 
-use crate::App;
-use crate::extract::{JsonBody, Params};
-use crate::problem::{ApiError, ApiResult};
-use api::ErrorCode;
 use api::cluster::StateChecksum;
-use api::divergence::{Divergence, DivergenceReport, FieldDifference, RecordDifference};
-use axum::Json;
-use axum::extract::State;
+use api::divergence::{Divergence, FieldDifference, RecordDifference};
+use coordinator_config::access::Access;
 use coordinator_core::machine::inspect::RecordKey;
 use coordinator_node::Node;
 use coordinator_node::raft::peer_http::PeerHttp;
 use sample::{BUCKETS_AT_ONCE, Sample, SampleRequest, Scope};
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-pub(crate) const SAMPLE_PATH: &str = "/raft/state_sample";
+/// The path under which peers ask for a [`Sample`].
+pub const SAMPLE_PATH: &str = "/raft/state_sample";
 const FILE: &str = "divergence.json";
 const MAX_RECORDS: usize = 20;
 /// The longest that a comparison takes, and so delays a repair.
@@ -30,87 +28,87 @@ const LIMIT: Duration = Duration::from_secs(10);
 /// The least time between two comparisons.
 const PAUSE: Duration = Duration::from_secs(30);
 
-/// When the last comparison ended; locked while one runs.
-pub(crate) type LastComparison = tokio::sync::Mutex<Option<Instant>>;
-
-#[derive(Debug, Default, serde::Deserialize, utoipa::IntoParams)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct DivergenceQuery {
-    /// Starts a new comparison in the background, unless one ended in the last 30 s.
-    compare: Option<bool>,
+/// Compares this node's records with a peer's, one comparison at a time.
+pub struct Comparisons {
+    node: Node,
+    /// Proves this node's membership to the peer.
+    access: Access,
+    /// The file with the last difference that was found.
+    path: PathBuf,
+    /// When the last comparison ended; locked while one runs.
+    last_ended: tokio::sync::Mutex<Option<Instant>>,
 }
 
-/// GET /api/health/divergence
-pub(crate) async fn show(
-    State(app): State<App>,
-    Params(query): Params<DivergenceQuery>,
-) -> Json<DivergenceReport> {
-    let saved = tokio::fs::read(app.config.data_dir.join(FILE)).await.unwrap_or_default();
-    if query.compare == Some(true) && app.last_comparison.try_lock().is_ok() {
-        tokio::spawn(async move { explain(&app).await });
+impl Comparisons {
+    pub fn new(node: Node, access: Access, data_dir: &Path) -> Comparisons {
+        Comparisons { node, access, path: data_dir.join(FILE), last_ended: Default::default() }
     }
-    Json(DivergenceReport { last: serde_json::from_slice(&saved).ok() })
-}
 
-/// POST /raft/state_sample
-pub(crate) async fn give_sample(
-    State(app): State<App>,
-    JsonBody(request): JsonBody<SampleRequest>,
-) -> ApiResult<Json<Sample>> {
-    sample::take(&app.node, request).await.map(Json).map_err(|why| ApiError::new(ErrorCode::Unavailable, why))
-}
-
-/// Compares this node with a peer, and saves what differs. A failure is logged: it must not stop a repair.
-pub(crate) async fn explain(app: &App) {
-    let mut last = app.last_comparison.lock().await;
-    if last.is_some_and(|at| at.elapsed() < PAUSE) {
-        return;
+    /// The last difference that was found.
+    pub async fn saved(&self) -> Option<Divergence> {
+        serde_json::from_slice(&tokio::fs::read(&self.path).await.ok()?).ok()
     }
-    if let Err(why) = compare_and_save(app).await {
-        tracing::warn!(why, "can't compare this node's records with a peer's");
+
+    /// Starts a comparison in the background, unless one is running.
+    pub fn spawn(self: Arc<Self>) {
+        if self.last_ended.try_lock().is_ok() {
+            tokio::spawn(async move { self.explain().await });
+        }
     }
-    *last = Some(Instant::now());
+
+    /// Compares this node with a peer, and saves what differs. A failure is logged: it must not stop a repair.
+    pub async fn explain(&self) {
+        let mut last = self.last_ended.lock().await;
+        if last.is_some_and(|at| at.elapsed() < PAUSE) {
+            return;
+        }
+        if let Err(why) = self.compare_and_save().await {
+            tracing::warn!(why, "can't compare this node's records with a peer's");
+        }
+        *last = Some(Instant::now());
+    }
+
+    async fn compare_and_save(&self) -> Result<(), String> {
+        let (node, leader) = (&self.node, self.node.view().leader);
+        let peers = node.peers().into_iter().filter(|peer| peer.reachable);
+        let peer =
+            peers.max_by_key(|peer| Some(&peer.node_id) == leader.as_ref()).ok_or("no peer is reachable")?;
+        let http = PeerHttp::new(self.access.outbound().map_err(|error| error.to_string())?);
+        let mut found = Divergence {
+            node: node.node_id().into(),
+            reference: peer.node_id,
+            compared_at: jiff::Timestamp::now(),
+            agreed_at_index: None,
+            differed_at_index: None,
+            count: 0,
+            complete: false,
+            records: Vec::new(),
+        };
+        let comparison = Comparison { node, http, address: peer.address };
+        let ended = tokio::time::timeout(LIMIT, comparison.fill(&mut found))
+            .await
+            .unwrap_or_else(|_| Err(format!("it took more than {} s", LIMIT.as_secs())));
+        found.complete = ended.is_ok();
+        if found.count > 0 || found.differed_at_index.is_some() {
+            tracing::warn!(
+                records = found.count,
+                reference = found.reference,
+                "this node's state differs from a peer's"
+            );
+            let path = self.path.clone();
+            let saved = tokio::task::spawn_blocking(move || {
+                program::durable::replace(&path, &serde_json::to_vec(&found)?)
+            })
+            .await;
+            saved
+                .unwrap_or_else(|error| Err(error.into()))
+                .map_err(|error| format!("can't write {FILE}: {error}"))?;
+        }
+        ended
+    }
 }
 
-async fn compare_and_save(app: &App) -> Result<(), String> {
-    let (node, leader) = (&app.node, app.node.view().leader);
-    let peers = node.peers().into_iter().filter(|peer| peer.reachable);
-    let peer =
-        peers.max_by_key(|peer| Some(&peer.node_id) == leader.as_ref()).ok_or("no peer is reachable")?;
-    let http = PeerHttp::new(app.access.outbound().map_err(|error| error.to_string())?);
-    let mut found = Divergence {
-        node: node.node_id().into(),
-        reference: peer.node_id,
-        compared_at: jiff::Timestamp::now(),
-        agreed_at_index: None,
-        differed_at_index: None,
-        count: 0,
-        complete: false,
-        records: Vec::new(),
-    };
-    let comparison = Comparison { node, http, address: peer.address };
-    let ended = tokio::time::timeout(LIMIT, comparison.fill(&mut found))
-        .await
-        .unwrap_or_else(|_| Err(format!("it took more than {} s", LIMIT.as_secs())));
-    found.complete = ended.is_ok();
-    if found.count > 0 || found.differed_at_index.is_some() {
-        tracing::warn!(
-            records = found.count,
-            reference = found.reference,
-            "this node's state differs from a peer's"
-        );
-        let path = app.config.data_dir.join(FILE);
-        let saved = tokio::task::spawn_blocking(move || {
-            program::durable::replace(&path, &serde_json::to_vec(&found)?)
-        })
-        .await;
-        saved
-            .unwrap_or_else(|error| Err(error.into()))
-            .map_err(|error| format!("can't write {FILE}: {error}"))?;
-    }
-    ended
-}
-
+/// One comparison with one peer.
 struct Comparison<'a> {
     node: &'a Node,
     http: PeerHttp,
@@ -119,7 +117,7 @@ struct Comparison<'a> {
 
 impl Comparison<'_> {
     async fn own(&self, scope: &Scope, min_index: u64) -> Result<Sample, String> {
-        sample::take(self.node, SampleRequest { scope: scope.clone(), min_index }).await
+        sample::collect(self.node, SampleRequest { scope: scope.clone(), min_index }).await
     }
 
     async fn other(&self, scope: &Scope, min_index: u64) -> Result<Sample, String> {

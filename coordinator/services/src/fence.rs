@@ -6,28 +6,13 @@
 
 use api::ErrorCode;
 use api::admin::AdminCall;
-use coordinator_core::fence::{EPOCH_BOUND, judge};
-pub use coordinator_core::fence::{Knowledge, LEASE};
+use api::cluster::Role;
+use coordinator_core::fence::{EPOCH_BOUND, Knowledge, LEASE, judge};
+use coordinator_node::Node;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-
-/// The epoch of a call whose body has no field for one. Nodes of earlier releases ignore the query.
-#[derive(Debug, Deserialize, utoipa::IntoParams)]
-#[serde(deny_unknown_fields)]
-pub struct Fencing {
-    /// The epoch of the lease `recovery` under which the caller acts; an older one is refused.
-    epoch: Option<u64>,
-    /// The cluster that issued the epoch.
-    cluster_id: Option<String>,
-}
-
-impl Fencing {
-    pub(crate) fn call(self) -> AdminCall {
-        AdminCall { epoch: self.epoch, cluster_id: self.cluster_id, ..AdminCall::default() }
-    }
-}
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct HighestEpoch {
@@ -56,14 +41,36 @@ impl Fence {
         Fence { path, seen: Mutex::new(seen) }
     }
 
-    /// The highest epoch that this node remembers.
-    pub fn highest(&self) -> u64 {
-        self.seen.lock().epoch
+    /// Admits or refuses a call by what `node` knows of the lease, catching up first if the epoch is newer.
+    pub async fn admit_current(
+        &self,
+        node: &Node,
+        call: &AdminCall,
+        destructive: bool,
+    ) -> Result<(), (ErrorCode, String)> {
+        let serves = matches!(node.view().role, Role::Leader | Role::Follower | Role::Learner);
+        let current = || {
+            let (lease_epoch, last) = node.machine().lease_epoch(LEASE);
+            Knowledge { cluster_id: node.cluster_id(), lease_epoch, last_epoch: serves.then_some(last) }
+        };
+        let mut known = current();
+        // The lease may be newer than what this node has applied.
+        let highest = self.seen.lock().epoch;
+        if call.epoch.is_some_and(|epoch| known.last_epoch.is_some_and(|last| epoch.max(highest) > last)) {
+            match node.read_barrier().await {
+                Ok(_) => known = current(),
+                Err(_) => known.last_epoch = None,
+            }
+            if known.last_epoch.is_some_and(|last| highest > last) {
+                self.forget(highest);
+            }
+        }
+        self.admit(call, &known, destructive)
     }
 
     /// Forgets `epoch`, which the cluster never issued: it came from a wrong call or a damaged file, and would
     /// block every repair. The next admitted call replaces the file.
-    pub fn forget(&self, epoch: u64) {
+    fn forget(&self, epoch: u64) {
         let mut seen = self.seen.lock();
         if seen.epoch == epoch {
             *seen = HighestEpoch::default();

@@ -1,16 +1,10 @@
 //! Check-ins of recovery daemons. Through the nodes, daemons learn of each other and of holds, also
 //! without a quorum, and the monitor learns what they are doing.
 
-use crate::App;
-use crate::extract::JsonBody;
-use crate::problem::{ApiError, ApiResult};
-use api::ErrorCode;
-use api::holds::{DaemonCheckIn, DaemonCheckedIn, Holds, MAX_TAKE_OVERS, TakeOver, max_version};
+use api::holds::{DaemonCheckIn, Holds, MAX_TAKE_OVERS, TakeOver, max_version};
 use api::name::{MAX_NODE_ID_BYTES, one_line};
-use api::service::{CheckIn, CheckedIn, DaemonContact, MAX_DAEMONS, MAX_NOTE_CHARS, MAX_NOTES, Reason};
+use api::service::{CheckIn, DaemonContact, MAX_DAEMONS, MAX_NOTE_CHARS, MAX_NOTES};
 use api::witness::{DaemonState, HeldIncident};
-use axum::Json;
-use axum::extract::State;
 use coordinator_core::members::checks::MAX_MEMBERS;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -20,7 +14,8 @@ use std::time::{Duration, Instant};
 
 const REMEMBERED: Duration = Duration::from_secs(86_400);
 
-pub(crate) struct Daemons {
+/// The daemons that have checked in at this node, and their holds.
+pub struct Daemons {
     /// The most recent first.
     check_ins: Mutex<Vec<(DaemonCheckIn, Instant)>>,
     holds: Mutex<Holds>,
@@ -63,6 +58,26 @@ impl Daemons {
             .collect()
     }
 
+    /// Records a check-in and returns the newest holds. Refuses a hold whose version could never be superseded.
+    pub fn check_in(&self, mut daemon: DaemonCheckIn) -> Result<Holds, String> {
+        sanitize(&mut daemon.check_in);
+        sanitize_take_overs(&mut daemon.take_overs);
+        daemon.state.iter_mut().for_each(sanitize_state);
+        let brought = Holds { pause: daemon.check_in.pause.clone(), take_overs: daemon.take_overs.clone() };
+        let now_ms = now_ms();
+        if brought.clone().liftable(now_ms) != brought {
+            let why =
+                format!("the `version` of a pause or take-over must be at most {}", max_version(now_ms));
+            return Err(why);
+        }
+        let holds = self.merge(&brought);
+        // A caller without an id is no daemon.
+        if !daemon.check_in.id.is_empty() {
+            self.record(daemon);
+        }
+        Ok(holds)
+    }
+
     fn record(&self, daemon: DaemonCheckIn) {
         let mut check_ins = self.check_ins.lock();
         check_ins.retain(|(known, _)| known.check_in.id != daemon.check_in.id);
@@ -71,7 +86,7 @@ impl Daemons {
     }
 
     /// Ids of the daemons whose last check-in had exactly these take-overs.
-    fn informed(&self, take_overs: &[TakeOver]) -> Vec<String> {
+    pub fn informed(&self, take_overs: &[TakeOver]) -> Vec<String> {
         let check_ins = self.check_ins.lock();
         let informed = check_ins.iter().filter(|(daemon, _)| daemon.take_overs == take_overs);
         informed.map(|(daemon, _)| daemon.check_in.id.clone()).collect()
@@ -95,42 +110,6 @@ impl Daemons {
 
 fn now_ms() -> u64 {
     u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or(0)
-}
-
-pub(crate) async fn check_in(
-    State(app): State<App>,
-    JsonBody(mut daemon): JsonBody<DaemonCheckIn>,
-) -> ApiResult<Json<DaemonCheckedIn>> {
-    sanitize(&mut daemon.check_in);
-    sanitize_take_overs(&mut daemon.take_overs);
-    daemon.state.iter_mut().for_each(sanitize_state);
-    let brought = Holds { pause: daemon.check_in.pause.clone(), take_overs: daemon.take_overs.clone() };
-    let now_ms = now_ms();
-    if brought.clone().liftable(now_ms) != brought {
-        let why = format!("the `version` of a pause or take-over must be at most {}", max_version(now_ms));
-        return Err(ApiError::new(ErrorCode::Validation, why));
-    }
-    let Holds { pause, take_overs } = app.daemons.merge(&brought);
-    // A caller without an id is no daemon.
-    if !daemon.check_in.id.is_empty() {
-        app.daemons.record(daemon);
-    }
-    let mut daemons = app.daemons.contacts();
-    daemons.iter_mut().for_each(|daemon| daemon.check_in.notes.clear());
-    Ok(Json(DaemonCheckedIn {
-        checked_in: CheckedIn {
-            boot_nonce: app.node.boot_nonce().to_owned(),
-            cluster_id: app.node.cluster_id(),
-            term: app.node.view().term,
-            trouble: crate::service::trouble(&app),
-            pause,
-            daemons,
-        },
-        informed: app.daemons.informed(&take_overs),
-        take_overs,
-        maintenance: crate::service::refuses(&app)
-            .is_some_and(|obstacle| obstacle.reason == Reason::Maintenance),
-    }))
 }
 
 fn sanitize_take_overs(take_overs: &mut Vec<TakeOver>) {

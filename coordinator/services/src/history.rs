@@ -7,20 +7,13 @@
 //! database until all of it came, so that a restart resumes it. Rows that are there already are left out, so
 //! that nothing is doubled, whatever is repeated.
 
-use crate::App;
-use crate::extract::{Id, Params};
-use crate::problem::ApiError;
+use crate::integrity::{Integrity, Part};
 use api::ErrorCode;
 use api::cluster::PartHealth;
-use axum::body::Body;
-use axum::extract::{FromRef, State};
-use axum::http::{HeaderMap, HeaderValue, Response};
-use axum::response::IntoResponse;
 use coordinator_node::Node;
 use coordinator_node::raft::peer_http::{HASH_HEADER, PeerHttp};
-use coordinator_services::integrity::{Integrity, Part};
 use coordinator_store::Store;
-use serde::Deserialize;
+use reqwest::header::HeaderMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -45,89 +38,62 @@ const LOOK: Duration = Duration::from_millis(500);
 /// After a peer could not give it.
 const RETRY: Duration = Duration::from_secs(2);
 
-/// What a node gives of its history.
-#[derive(Clone)]
-pub(crate) struct HistorySource {
+/// Exports this node's history for its peers.
+pub struct HistorySource {
     store: Arc<Store>,
     folder: PathBuf,
-    turns: Arc<tokio::sync::Semaphore>,
+    exports: Arc<tokio::sync::Semaphore>,
+}
+
+/// Rows of one table as a Parquet file.
+pub struct Slice {
+    /// What the importing peer needs to check the file and to ask for the next.
+    pub headers: [(&'static str, String); 4],
+    pub bytes: Vec<u8>,
 }
 
 impl HistorySource {
-    /// `folder` holds files while they are sent.
-    pub(crate) fn new(store: Arc<Store>, folder: PathBuf) -> HistorySource {
-        HistorySource { store, folder, turns: Arc::new(tokio::sync::Semaphore::new(MAKING)) }
+    /// `folder` holds the files while they are exported.
+    pub fn new(store: Arc<Store>, folder: PathBuf) -> HistorySource {
+        HistorySource { store, folder, exports: Arc::new(tokio::sync::Semaphore::new(MAKING)) }
     }
-}
 
-impl FromRef<App> for HistorySource {
-    fn from_ref(app: &App) -> HistorySource {
-        app.history.clone()
+    /// Exports the rows of `table` that follow the log index `after`.
+    pub async fn export(&self, table: String, after: u64) -> Result<Slice, (ErrorCode, String)> {
+        let Ok(permit) = Arc::clone(&self.exports).try_acquire_owned() else {
+            let why = "history is already being sent to other peers; try again";
+            return Err((ErrorCode::Overloaded, why.into()));
+        };
+        let (store, folder) = (Arc::clone(&self.store), self.folder.clone());
+        let exported = tokio::task::spawn_blocking(move || {
+            let scratch = Scratch::new(&folder)?;
+            let slice =
+                store.export_slice(&table, after, u64::MAX, &scratch.path).map_err(|e| e.to_string())?;
+            let bytes =
+                std::fs::read(&scratch.path).map_err(|e| format!("{}: {e}", scratch.path.display()))?;
+            drop(permit);
+            Ok::<_, String>((slice, bytes))
+        });
+        let exported = exported.await.map_err(|e| (ErrorCode::Internal, e.to_string()))?;
+        let (slice, bytes) = exported.map_err(|why| (ErrorCode::Unavailable, why))?;
+        let headers = [
+            (HASH_HEADER, format!("{:032x}", xxhash_rust::xxh3::xxh3_128(&bytes))),
+            (UPTO_HEADER, slice.upto.to_string()),
+            (MORE_HEADER, slice.more.to_string()),
+            (SCHEMA_HEADER, Store::tables().1.to_string()),
+        ];
+        Ok(Slice { headers, bytes })
     }
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct SliceQuery {
-    #[serde(default)]
-    after: u64,
-}
-
-pub(crate) async fn give(
-    State(giver): State<HistorySource>,
-    Id(table): Id,
-    Params(query): Params<SliceQuery>,
-) -> Response<Body> {
-    let Ok(turn) = Arc::clone(&giver.turns).try_acquire_owned() else {
-        return refuse(
-            ErrorCode::Overloaded,
-            "history is already being sent to other peers; try again".into(),
-        );
-    };
-    let made = tokio::task::spawn_blocking(move || {
-        let scratch = Scratch::new(&giver.folder)?;
-        let slice = giver
-            .store
-            .export_slice(&table, query.after, u64::MAX, &scratch.path)
-            .map_err(|e| e.to_string())?;
-        let bytes = std::fs::read(&scratch.path).map_err(|e| format!("{}: {e}", scratch.path.display()))?;
-        drop(turn);
-        Ok::<_, String>((slice, bytes))
-    });
-    match made.await {
-        Ok(Ok((slice, bytes))) => {
-            let hash = format!("{:032x}", xxhash_rust::xxh3::xxh3_128(&bytes));
-            let mut response = Response::new(Body::from(bytes));
-            let headers = response.headers_mut();
-            for (name, value) in [
-                (HASH_HEADER, hash),
-                (UPTO_HEADER, slice.upto.to_string()),
-                (MORE_HEADER, slice.more.to_string()),
-                (SCHEMA_HEADER, Store::tables().1.to_string()),
-            ] {
-                if let Ok(value) = HeaderValue::from_str(&value) {
-                    headers.insert(name, value);
-                }
-            }
-            response
-        }
-        Ok(Err(why)) => refuse(ErrorCode::Unavailable, why),
-        Err(e) => refuse(ErrorCode::Internal, e.to_string()),
-    }
-}
-
-fn refuse(code: ErrorCode, why: String) -> Response<Body> {
-    ApiError::new(code, why).into_response()
 }
 
 /// A file that goes with its last use.
-pub(crate) struct Scratch {
-    pub(crate) path: PathBuf,
+pub struct Scratch {
+    pub path: PathBuf,
 }
 
 impl Scratch {
     /// A unique name in `folder`.
-    pub(crate) fn new(folder: &Path) -> Result<Scratch, String> {
+    pub fn new(folder: &Path) -> Result<Scratch, String> {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         std::fs::create_dir_all(folder).map_err(|e| format!("can't create {}: {e}", folder.display()))?;
         let name = format!("{}-{}.parquet", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
@@ -262,6 +228,7 @@ fn slice_of(headers: &HeaderMap, schema: u32) -> Result<(u64, bool), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use reqwest::header::HeaderValue;
 
     #[test]
     fn another_schema_is_refused_by_name() {

@@ -1,14 +1,10 @@
 //! What became of the submissions of tasks and runs on this node. A client's own mistake (4xx) does not count.
 
-use crate::App;
 use api::ErrorCode;
 use api::name::one_line;
 use api::service::{MAX_NOTE_CHARS, Obstacle, Reason};
-use axum::extract::Request;
-use axum::http::{Method, Uri};
 use coordinator_core::command::{Command, KeyedWrite, Reply};
-use coordinator_node::{AppliedCommand, NodeError};
-use listener::connections::Overflow;
+use coordinator_node::{AppliedCommand, Node, NodeError};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -17,10 +13,10 @@ use std::time::{Duration, Instant};
 const STREAK_GAP: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
-pub(crate) struct Submissions(Mutex<Failures>);
+pub struct Submissions(Mutex<Failures>);
 
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Failures {
+pub struct Failures {
     pub counts: BTreeMap<Reason, u64>,
     pub last: Option<Obstacle>,
     /// The first and the last failure since a success.
@@ -31,7 +27,7 @@ pub(crate) struct Failures {
 
 impl Failures {
     /// Clients that retry leave and come back, so the count of connections sways around its limit.
-    pub fn is_crowded(&self) -> bool {
+    pub(crate) fn is_crowded(&self) -> bool {
         self.crowded_at.is_some_and(|at| at.elapsed() < STREAK_GAP)
     }
 
@@ -61,48 +57,27 @@ impl Submissions {
         failures.last = Some(obstacle);
         failures.streak = Some((failures.streak().map_or(now, |(first, _)| first), now));
     }
-}
 
-/// A node at its connection limit can still be watched and repaired.
-impl Overflow for Submissions {
-    fn admits(&self, request: &Request) -> bool {
-        if is_submission(request.method(), request.uri()) {
-            self.failed(Reason::Connections, "the limit of open connections is reached");
-            self.0.lock().crowded_at = Some(Instant::now());
-        }
-        let path = request.uri().path();
-        path == "/api/report" || request.method() == Method::POST && path.starts_with("/api/admin/")
+    /// Counts a submission that the connection limit refused.
+    pub fn turned_away(&self) {
+        self.failed(Reason::Connections, "the limit of open connections is reached");
+        self.0.lock().crowded_at = Some(Instant::now());
     }
-}
 
-pub(crate) fn is_submission(method: &Method, uri: &Uri) -> bool {
-    method == Method::POST && coordinator_telemetry::SUBMISSION_ROUTES.contains(&uri.path())
-}
-
-pub(crate) fn submits(command: &Command) -> bool {
-    matches!(
-        command,
-        Command::Submit { .. }
-            | Command::StartRun { .. }
-            | Command::Keyed { write: KeyedWrite::Submit { .. }, .. }
-    )
-}
-
-impl App {
     /// Counts a submission that this node proposed.
-    pub(crate) fn count_submission(&self, outcome: &Result<AppliedCommand, NodeError>) {
+    pub fn count(&self, node: &Node, outcome: &Result<AppliedCommand, NodeError>) {
         let error = match outcome.as_ref().map(|applied| &applied.reply) {
             Ok(Reply::Refused { code: ErrorCode::Maintenance, detail }) => {
-                return self.submissions.failed(Reason::Maintenance, detail);
+                return self.failed(Reason::Maintenance, detail);
             }
             Ok(Reply::Refused { code: ErrorCode::Overloaded, detail }) => {
-                return self.submissions.failed(Reason::TaskLimit, detail);
+                return self.failed(Reason::TaskLimit, detail);
             }
             Ok(Reply::Refused { .. }) => return,
-            Ok(_) => return self.submissions.succeeded(),
+            Ok(_) => return self.succeeded(),
             Err(error) => error,
         };
-        let own_disk = self.node.disk_obstacle().map(|obstacle| obstacle.reason);
+        let own_disk = node.disk_obstacle().map(|obstacle| obstacle.reason);
         let reason = match error {
             // The request is passed to the next leader.
             NodeError::NotLeader | NodeError::NoLeader => return,
@@ -113,6 +88,16 @@ impl App {
             NodeError::DiskFull { .. } => own_disk.unwrap_or(Reason::MajorityDiskFull),
             _ => own_disk.unwrap_or(Reason::Other),
         };
-        self.submissions.failed(reason, &error.to_string());
+        self.failed(reason, &error.to_string());
     }
+}
+
+/// Whether a command submits tasks or starts a run.
+pub fn submits(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::Submit { .. }
+            | Command::StartRun { .. }
+            | Command::Keyed { write: KeyedWrite::Submit { .. }, .. }
+    )
 }

@@ -29,20 +29,21 @@ pub(super) enum Scope {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct SampleRequest {
+pub struct SampleRequest {
     pub(super) scope: Scope,
     pub(super) min_index: u64,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Sample {
+pub struct Sample {
     /// The applied index when the last record had been read.
     pub(super) index: u64,
     pub(super) hashes: Vec<(RecordKey, u64)>,
     pub(super) record: Option<(String, Value)>,
 }
 
-pub(super) async fn take(
+/// Reads a sample once this node has applied `min_index`.
+pub async fn collect(
     node: &Node,
     SampleRequest { scope, min_index }: SampleRequest,
 ) -> Result<Sample, String> {

@@ -1,38 +1,49 @@
 //! Watches what the next start needs outside the data directory: the config, the files that it names, and the program.
 
-use crate::App;
-use crate::problem::{ApiError, ApiResult};
-use crate::routes::admin::blocking;
-use api::ErrorCode;
+use coordinator_config::live::Live;
+use parking_lot::Mutex;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// Between two checks.
 const INTERVAL: Duration = Duration::from_secs(5);
 
-impl App {
+/// Warns if the node would not start again.
+pub struct StartWatch {
+    live: Live,
+    node_id: String,
+    warning: Mutex<Option<String>>,
+}
+
+impl StartWatch {
+    pub fn new(node_id: String, live: Live) -> StartWatch {
+        StartWatch { live, node_id, warning: Mutex::default() }
+    }
+
+    /// The obstacle that the last periodic check found.
+    pub fn warning(&self) -> Option<String> {
+        self.warning.lock().clone()
+    }
+
     /// Keeps the node's warning about its next start current, until `stop`.
-    pub async fn watch_next_start(self, stop: CancellationToken) {
+    pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         while stop.run_until_cancelled(tokio::time::sleep(INTERVAL)).await.is_some() {
-            let warning = self.start_obstacle().await;
-            let before = std::mem::replace(&mut *self.start_warning.lock(), warning.clone());
+            let warning = self.obstacle().await;
+            let before = std::mem::replace(&mut *self.warning.lock(), warning.clone());
             if let Some(warning) = warning.filter(|warning| before.as_ref() != Some(warning)) {
                 tracing::warn!("{warning}");
             }
         }
     }
 
-    /// Refuses a repair that restarts the process, if the node would not come back.
-    pub(crate) async fn admit_restart(&self) -> ApiResult<()> {
-        let refuse = |why| Err(ApiError::new(ErrorCode::InvalidState, format!("{why}; nothing was done")));
-        self.start_obstacle().await.map_or(Ok(()), refuse)
-    }
-
-    async fn start_obstacle(&self) -> Option<String> {
+    /// Checks now why the node would not start again.
+    pub async fn obstacle(&self) -> Option<String> {
         let live = self.live.clone();
-        let why = blocking(move || live.start_fault().or_else(missing_program)).await.ok()??;
-        Some(format!("{} would not start again, so fix this before it restarts: {why}", self.node.node_id()))
+        let why =
+            tokio::task::spawn_blocking(move || live.start_fault().or_else(missing_program)).await.ok()??;
+        Some(format!("{} would not start again, so fix this before it restarts: {why}", self.node_id))
     }
 }
 

@@ -1,47 +1,44 @@
 //! Gauges of values that exist anyway: read when `/metrics` is scraped, never before.
 
-use crate::App;
-use crate::routes::status::vitals;
+use crate::admission::Admission;
+use crate::dispatch::Dispatch;
+use crate::health::{self, NodeHealth, Sampler};
+use crate::submissions::Submissions;
 use api::cluster::{Check, HealthStatus, PeerStatus, Role};
 use api::metrics::{self, Metric};
 use api::service::Reason;
+use coordinator_config::access::Access;
 use coordinator_config::live::Live;
 use coordinator_node::members::member_reconciler::forgotten;
 use coordinator_node::{Node, RaftView};
-use coordinator_services::dispatch::Dispatch;
-use coordinator_services::health::{self, Sampler};
 use coordinator_store::Store;
+use coordinator_telemetry::ring::LogRing;
 use instruments::observed::{counter, counter_f64, gauge, gauge_f64, plain};
+use listener::connections::Limit;
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::Meter;
 use std::sync::Arc;
+use std::time::Instant;
 
-/// Registers every gauge of the node.
-pub fn register(app: &App) {
-    let meter = app.telemetry.meter();
-    let started_at = app.started_at;
-    gauge(meter, &metrics::BUILD_INFO, || vec![(1, vec![KeyValue::new("version", api::VERSION)])]);
-    gauge_f64(meter, &metrics::NODE_UPTIME, move || plain(started_at.elapsed().as_secs_f64()));
-    let logs = app.logs.clone();
-    counter(meter, &metrics::LOG_LINES_LOST, move || plain(logs.lost_lines()));
-    connections(meter, app);
-    raft(meter, &app.node);
-    peers(meter, &app.node);
-    members(meter, &app.node, &app.live);
-    machine(meter, &app.node);
-    waiting(meter, &app.dispatch);
-    store(meter, &app.node, &app.store);
-    process(meter, &app.sampler);
-    verdicts(meter, app);
-    service(meter, app);
-    coordinator_services::backup::last::recall(&app.config.data_dir, &app.telemetry);
+/// Registers the gauges of Raft, the members and the state machine.
+pub fn node(meter: &Meter, node: &Node, live: &Live) {
+    raft(meter, node);
+    peers(meter, node);
+    members(meter, node, live);
+    machine(meter, node);
+    let maintained = node.clone();
+    gauge(meter, &metrics::MAINTENANCE, move || plain(u64::from(maintained.machine().maintenance().enabled)));
+    let node = node.clone();
+    gauge(meter, &metrics::NODE_PERSISTING, move || plain(u64::from(node.cannot_persist().is_none())));
 }
 
-/// What the node reports about its own health, and what it has been told.
-fn verdicts(meter: &Meter, app: &App) {
-    let checked = app.downgrade();
+/// Registers the state of each health check.
+pub fn health(meter: &Meter, node_health: &Arc<NodeHealth>) {
+    // A strong reference would be a cycle: the integrity checks hold the meter.
+    let node_health = Arc::downgrade(node_health);
     gauge(meter, &metrics::HEALTH_CHECK, move || {
-        let checks = checked.get().map(|app| health::overall(&vitals(&app)).checks).unwrap_or_default();
+        let vitals = node_health.upgrade().map(|node_health| node_health.vitals());
+        let checks = vitals.map(|vitals| health::overall(&vitals).checks).unwrap_or_default();
         let one_hot = |check: &Check, state: HealthStatus| {
             let labels =
                 vec![KeyValue::new("check", check.name.clone()), KeyValue::new("state", state.as_str())];
@@ -49,22 +46,16 @@ fn verdicts(meter: &Meter, app: &App) {
         };
         checks.iter().flat_map(|check| HealthStatus::ALL.map(|state| one_hot(check, state))).collect()
     });
-    for metric in [&metrics::PROCESS_MEMORY_LIMIT, &metrics::FORMER_PROCESS_MEMORY_LIMIT] {
-        let limited = app.live.clone();
-        gauge(meter, metric, move || plain(limited.config().memory_limit_bytes()));
-    }
-    let maintained = app.node.clone();
-    gauge(meter, &metrics::MAINTENANCE, move || plain(u64::from(maintained.machine().maintenance().enabled)));
 }
 
-fn service(meter: &Meter, app: &App) {
-    let asked = app.downgrade();
+/// Registers whether the node accepts submissions, and how many it has refused.
+pub fn admission(meter: &Meter, admission: &Arc<Admission>, submissions: &Arc<Submissions>) {
+    // Weak, so that the last export of a stopping node reports that it accepts nothing.
+    let admission = Arc::downgrade(admission);
     gauge(meter, &metrics::NODE_ACCEPTING, move || {
-        plain(u64::from(asked.get().is_some_and(|app| crate::service::refuses(&app).is_none())))
+        plain(u64::from(admission.upgrade().is_some_and(|admission| admission.obstacle().is_none())))
     });
-    let node = app.node.clone();
-    gauge(meter, &metrics::NODE_PERSISTING, move || plain(u64::from(node.cannot_persist().is_none())));
-    let submissions = Arc::clone(&app.submissions);
+    let submissions = Arc::clone(submissions);
     counter(meter, &metrics::SUBMISSIONS_REFUSED, move || {
         let counts = submissions.failures().counts;
         let series = |reason: &Reason| {
@@ -74,12 +65,13 @@ fn service(meter: &Meter, app: &App) {
     });
 }
 
-fn connections(meter: &Meter, app: &App) {
-    let limit = Arc::clone(&app.connections);
+/// Registers the gauges of client connections and of the TLS certificate.
+pub fn connections(meter: &Meter, connections: &Arc<Limit>, access: &Access) {
+    let limit = Arc::clone(connections);
     gauge(meter, &metrics::HTTP_CONNECTIONS, move || plain(limit.open() as u64));
-    let limit = Arc::clone(&app.connections);
+    let limit = Arc::clone(connections);
     counter(meter, &metrics::HTTP_CONNECTIONS_REFUSED, move || plain(limit.refused()));
-    if let Some(tls) = app.access.tls().cloned() {
+    if let Some(tls) = access.tls().cloned() {
         gauge_f64(meter, &metrics::TLS_CERTIFICATE_END, move || plain(tls.not_after_s() as f64));
     }
 }
@@ -176,7 +168,8 @@ fn machine(meter: &Meter, node: &Node) {
     });
 }
 
-fn waiting(meter: &Meter, dispatch: &Dispatch) {
+/// Registers the gauges of pending tasks.
+pub fn waiting(meter: &Meter, dispatch: &Dispatch) {
     let by_reason = dispatch.clone();
     gauge(meter, &metrics::TASKS_WAITING, move || {
         let waiting = by_reason.waiting_tasks();
@@ -199,7 +192,8 @@ fn waiting(meter: &Meter, dispatch: &Dispatch) {
     });
 }
 
-fn store(meter: &Meter, node: &Node, store: &Arc<Store>) {
+/// Registers the gauges of the database.
+pub fn store(meter: &Meter, node: &Node, store: &Arc<Store>) {
     let applied = Arc::clone(store);
     gauge(meter, &metrics::STORE_APPLIED_INDEX, move || plain(applied.applied_index()));
     let (behind, machine) = (Arc::clone(store), node.clone());
@@ -212,7 +206,16 @@ fn store(meter: &Meter, node: &Node, store: &Arc<Store>) {
     gauge(meter, &metrics::STORE_BYTES, move || plain(size.health().file_bytes));
 }
 
-fn process(meter: &Meter, sampler: &Sampler) {
+/// Registers the gauges of the process and its disk.
+pub fn process(meter: &Meter, sampler: &Sampler, logs: &LogRing, live: &Live, started_at: Instant) {
+    gauge(meter, &metrics::BUILD_INFO, || vec![(1, vec![KeyValue::new("version", api::VERSION)])]);
+    gauge_f64(meter, &metrics::NODE_UPTIME, move || plain(started_at.elapsed().as_secs_f64()));
+    let logs = logs.clone();
+    counter(meter, &metrics::LOG_LINES_LOST, move || plain(logs.lost_lines()));
+    for metric in [&metrics::PROCESS_MEMORY_LIMIT, &metrics::FORMER_PROCESS_MEMORY_LIMIT] {
+        let live = live.clone();
+        gauge(meter, metric, move || plain(live.config().memory_limit_bytes()));
+    }
     for metric in [&metrics::PROCESS_CPU, &metrics::FORMER_PROCESS_CPU] {
         let cpu = sampler.clone();
         counter_f64(meter, metric, move || plain(cpu.cpu_seconds()));

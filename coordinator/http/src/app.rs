@@ -1,0 +1,243 @@
+//! The state of the router: the node and its services, wired together.
+//!
+//! Only handlers and layers receive an [`App`]. A service receives the parts that it needs, in [`App::new`].
+
+use crate::layers::overflow::Reserve;
+use crate::layers::{forward, guard, request_id};
+use crate::problem::{self, ApiError, ApiResult};
+use crate::store_queries;
+use api::ErrorCode;
+use axum::extract::FromRef;
+use axum::http::HeaderValue;
+use coordinator_config::Config;
+use coordinator_config::access::Access;
+use coordinator_config::access::outbound::NodeClient;
+use coordinator_config::live::Live;
+use coordinator_core::command::{Command, Reply};
+use coordinator_node::{AppliedCommand, Node, RaftView};
+use coordinator_services::admission::Admission;
+use coordinator_services::clean_up::CleanUp;
+use coordinator_services::daemons::Daemons;
+use coordinator_services::dispatch::Dispatch;
+use coordinator_services::divergence::Comparisons;
+use coordinator_services::fence::Fence;
+use coordinator_services::health::{NodeHealth, Sampler};
+use coordinator_services::history::HistorySource;
+use coordinator_services::integrity::Integrity;
+use coordinator_services::probe::Probes;
+use coordinator_services::self_repair::SelfRepair;
+use coordinator_services::start_watch::StartWatch;
+use coordinator_services::submissions::{self, Submissions};
+use coordinator_services::{backup, gauges};
+use coordinator_store::Store;
+use coordinator_telemetry::ring::LogRing;
+use coordinator_telemetry::{Telemetry, task_log};
+use listener::connections::Limit;
+use listener::names::Names;
+use std::sync::{Arc, OnceLock};
+use std::time::Instant;
+use tokio::sync::Semaphore;
+
+/// What every handler works with. A clone is one reference: each layer of each request makes one.
+#[derive(Clone)]
+pub struct App(Arc<Parts>);
+
+impl std::ops::Deref for App {
+    type Target = Parts;
+
+    fn deref(&self) -> &Parts {
+        &self.0
+    }
+}
+
+/// The parts of an [`App`]. The public ones are those that the program starts, stops or reconfigures.
+pub struct Parts {
+    pub(crate) node: Node,
+    pub(crate) store: Arc<Store>,
+    pub(crate) telemetry: Telemetry,
+    /// The last log lines.
+    pub(crate) logs: LogRing,
+    /// The config that the node was started with.
+    pub config: Arc<Config>,
+    /// The effective config, and the outcome of reloads.
+    pub(crate) live: Live,
+    pub(crate) started_at: Instant,
+
+    pub(crate) admission: Arc<Admission>,
+    pub(crate) clean_up: Arc<CleanUp>,
+    pub(crate) comparisons: Arc<Comparisons>,
+    pub(crate) daemons: Daemons,
+    pub(crate) dispatch: Dispatch,
+    pub(crate) fence: Fence,
+    pub health: Arc<NodeHealth>,
+    pub(crate) history: HistorySource,
+    pub integrity: Integrity,
+    pub(crate) probes: Arc<Probes>,
+    pub(crate) sampler: Sampler,
+    pub self_repair: SelfRepair,
+    pub start_watch: Arc<StartWatch>,
+    pub(crate) submissions: Arc<Submissions>,
+
+    /// Who may do what.
+    pub access: Access,
+    /// The limit on connections to this node.
+    pub connections: Arc<Limit>,
+    /// The client that forwards to the leader.
+    pub(crate) forwarding: NodeClient,
+    /// This node's address, as a header value.
+    pub(crate) own_address: HeaderValue,
+    /// The host names under which this node may be called.
+    pub(crate) own_names: Arc<Names>,
+    /// Why `/metrics` is not served, though it should be.
+    pub metrics_warning: OnceLock<String>,
+    /// A permit for each database query that may wait or run.
+    pub(crate) store_queries: Arc<Semaphore>,
+}
+
+impl FromRef<App> for Node {
+    fn from_ref(app: &App) -> Node {
+        app.node.clone()
+    }
+}
+
+impl App {
+    /// Creates the services that routes use, and registers their gauges.
+    pub fn new(
+        node: Node,
+        store: Arc<Store>,
+        dispatch: Dispatch,
+        telemetry: Telemetry,
+        logs: LogRing,
+        sampler: Sampler,
+        live: Live,
+    ) -> Result<App, String> {
+        let config = live.config();
+        let data_dir = &config.data_dir;
+        let access = Access::from_config(&config).map_err(|e| e.to_string())?;
+        let forwarding = NodeClient::new(access.tls().cloned(), forward::tune)
+            .map_err(|e| format!("can't create the forwarding client: {e}"))?;
+        let own_address = HeaderValue::from_str(&config.address())
+            .map_err(|e| format!("the node's address can't be used in a header: {e}"))?;
+        telemetry.serves_tls(config.enable_tls);
+
+        let connections = Limit::new(config.max_concurrent_connections);
+        let submissions = Arc::new(Submissions::default());
+        connections.on_overflow(Arc::new(Reserve(submissions.clone())));
+        let admission = Arc::new(Admission::new(node.clone(), connections.clone(), submissions.clone()));
+        let integrity = Integrity::new(
+            node.clone(),
+            store.clone(),
+            telemetry.clone(),
+            data_dir.join("raft"),
+            live.clone(),
+        );
+        let self_repair = SelfRepair::new(
+            node.clone(),
+            store.clone(),
+            integrity.clone(),
+            telemetry.clone(),
+            data_dir.clone(),
+        );
+        let health = NodeHealth::new(
+            node.clone(),
+            store.clone(),
+            sampler.clone(),
+            integrity.clone(),
+            self_repair.clone(),
+            live.clone(),
+        );
+        let clean_up =
+            CleanUp::new(node.clone(), store.clone(), integrity.clone(), sampler.clone(), live.clone());
+        let app = App(Arc::new(Parts {
+            clean_up: Arc::new(clean_up),
+            comparisons: Arc::new(Comparisons::new(node.clone(), access.clone(), data_dir)),
+            daemons: Daemons::open(data_dir),
+            fence: Fence::open(data_dir),
+            health: Arc::new(health),
+            history: HistorySource::new(store.clone(), data_dir.join("tmp")),
+            probes: Arc::new(Probes::new(node.clone(), admission.clone())),
+            start_watch: Arc::new(StartWatch::new(node.node_id().to_owned(), live.clone())),
+            own_names: Arc::new(Names::new(guard::own_names(&config))),
+            metrics_warning: OnceLock::new(),
+            store_queries: Arc::new(Semaphore::new(store_queries::MAX_QUERIES)),
+            started_at: Instant::now(),
+            node,
+            store,
+            telemetry,
+            logs,
+            config,
+            live,
+            admission,
+            dispatch,
+            integrity,
+            sampler,
+            self_repair,
+            submissions,
+            access,
+            connections,
+            forwarding,
+            own_address,
+        }));
+        app.register_gauges();
+        Ok(app)
+    }
+
+    fn register_gauges(&self) {
+        let meter = self.telemetry.meter();
+        gauges::node(meter, &self.node, &self.live);
+        gauges::store(meter, &self.node, &self.store);
+        gauges::process(meter, &self.sampler, &self.logs, &self.live, self.started_at);
+        gauges::connections(meter, &self.connections, &self.access);
+        gauges::waiting(meter, &self.dispatch);
+        gauges::health(meter, &self.health);
+        gauges::admission(meter, &self.admission, &self.submissions);
+        backup::last::recall(&self.config.data_dir, &self.telemetry);
+    }
+
+    /// Applies the connection limit and the host names of each reloaded config.
+    pub fn follow_config(&self) {
+        let (connections, own_names) = (Arc::clone(&self.connections), Arc::clone(&self.own_names));
+        self.live.follow(move |config| {
+            connections.set(config.max_concurrent_connections);
+            own_names.set(guard::own_names(config));
+        });
+    }
+
+    /// Refuses a client a copy of the database if it would leave the log too little disk space.
+    pub(crate) fn admit_copy(&self) -> ApiResult<()> {
+        let bytes = std::fs::metadata(self.config.db_path()).map_or(0, |found| found.len());
+        self.node.capacity().admit_copy(bytes).map_err(|error| problem::of_proposal(&error, None))
+    }
+
+    /// Address of the leader of this view.
+    pub(crate) fn leader_address_of(&self, view: &RaftView) -> Option<String> {
+        let leader = view.leader.as_deref()?;
+        if leader == self.node.node_id() {
+            return Some(self.config.address());
+        }
+        self.node.address_of(leader)
+    }
+
+    /// Address of the leader, as this node knows it.
+    pub(crate) fn leader_address(&self) -> Option<String> {
+        self.leader_address_of(&self.node.view())
+    }
+
+    /// Proposes a command; a failure or a refusal is a problem.
+    pub(crate) async fn propose(&self, command: Command) -> ApiResult<AppliedCommand> {
+        let ids = task_log::Ids::of(&command);
+        let submits = submissions::submits(&command);
+        let outcome = self.node.propose(command).await;
+        if submits {
+            self.submissions.count(&self.node, &outcome);
+        }
+        let applied = outcome.map_err(|error| problem::of_proposal(&error, self.leader_address()))?;
+        task_log::proposed(request_id::current().as_deref(), &ids, applied.index);
+        match applied.reply {
+            Reply::Refused { code, detail } => Err(ApiError::new(code, detail).with_leader(
+                matches!(code, ErrorCode::Overloaded | ErrorCode::Maintenance).then(|| self.config.address()),
+            )),
+            _ => Ok(applied),
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! The health routes, which answer from what this node knows and ask no peer.
+
+use crate::App;
+use crate::extract::Params;
+use crate::problem::{ApiError, ApiResult};
+use api::ErrorCode;
+use api::cluster::{Health, HealthStatus, Operations, PartHealth, Resources, StateChecksum};
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use coordinator_services::health;
+use serde::Deserialize;
+
+pub(crate) async fn overall(State(app): State<App>) -> Response {
+    verdict(health::overall(&app.health.vitals()))
+}
+
+pub(crate) async fn live(State(app): State<App>) -> Response {
+    verdict(health::live(&app.health.vitals()))
+}
+
+pub(crate) async fn ready(State(app): State<App>) -> Response {
+    verdict(health::ready(&app.health.vitals()))
+}
+
+fn verdict(health: Health) -> Response {
+    let failing = health.status == HealthStatus::Failing;
+    let status = if failing { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK };
+    let mut response = (status, Json(health)).into_response();
+    if failing {
+        let seconds = listener::answer::RETRY_AFTER_SECONDS.into();
+        response.headers_mut().insert(axum::http::header::RETRY_AFTER, seconds);
+    }
+    response
+}
+
+pub(crate) async fn db(State(app): State<App>) -> Json<PartHealth> {
+    Json(app.health.database())
+}
+
+pub(crate) async fn log(State(app): State<App>) -> Json<PartHealth> {
+    Json(app.health.log(&app.health.vitals()))
+}
+
+/// Query of `state_checksum`.
+#[derive(Debug, Deserialize, utoipa::IntoParams)]
+#[serde(deny_unknown_fields)]
+pub struct ChecksumQuery {
+    index: Option<u64>,
+}
+
+pub(crate) async fn state_checksum(
+    State(app): State<App>,
+    Params(query): Params<ChecksumQuery>,
+) -> ApiResult<Json<StateChecksum>> {
+    let mut present = app.health.state_checksum();
+    let Some(index) = query.index.filter(|index| *index != present.applied_index) else {
+        return Ok(Json(present));
+    };
+    let Some(then) = present.checkpoints.iter().find(|c| c.index == index).cloned() else {
+        let known: Vec<String> = present.checkpoints.iter().map(|c| c.index.to_string()).collect();
+        let why = format!(
+            "no checksum is known for index {index}; this node has {} and the checkpoints {}",
+            present.applied_index,
+            known.join(", ")
+        );
+        return Err(ApiError::new(ErrorCode::Validation, why));
+    };
+    present.applied_index = then.index;
+    present.checksum = then.checksum;
+    present.log_chain = then.log_chain;
+    Ok(Json(present))
+}
+
+pub(crate) async fn resources(State(app): State<App>) -> Json<Resources> {
+    Json(app.sampler.resources())
+}
+
+pub(crate) async fn operations(State(app): State<App>) -> Json<Operations> {
+    Json(Operations { operations: app.node.operations() })
+}

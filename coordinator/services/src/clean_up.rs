@@ -1,0 +1,204 @@
+//! Frees the descriptors, disk space and memory that are the node's own.
+//!
+//! Deleting comes first. A snapshot and a compaction need space before they free any. So on a disk that is too full
+//! for new tasks the snapshot gets a few seconds at most, and a disk that takes no writes at all gets neither.
+
+use crate::health::{Sampler, disk_is_short};
+use crate::integrity::Integrity;
+use api::admin::CleanedUp;
+use api::service::Reason;
+use coordinator_config::Config;
+use coordinator_config::live::Live;
+use coordinator_node::Node;
+use coordinator_node::capacity::{CapacityLimits, DiskLevel, give_memory_back};
+use coordinator_node::operations::Operation;
+use coordinator_node::raft::data_dir::quarantines;
+use coordinator_node::raft::log::FILE_BYTES;
+use coordinator_node::raft::snapshots::SnapshotName;
+use coordinator_store::Store;
+use coordinator_store::quarantine::{bytes_in, prune};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::{JoinError, spawn_blocking};
+use tokio_util::sync::CancellationToken;
+
+/// How long a snapshot, or a checkpoint of the database, may take.
+pub const SNAPSHOT_LIMIT: Duration = Duration::from_secs(300);
+/// How long a snapshot may take on a disk that is too full for new tasks.
+const FULL_DISK_LIMIT: Duration = Duration::from_secs(3);
+/// How long a call waits for the log to be truncated behind its snapshot.
+const TRUNCATION_LIMIT: Duration = Duration::from_secs(5);
+/// How long copying the database may take.
+const COMPACTION_LIMIT: Duration = Duration::from_secs(3600);
+
+/// Raises the soft limit to the hard one. Returns what was done, if anything.
+pub fn raise_descriptor_limit() -> Option<String> {
+    let limit = getrlimit(Resource::Nofile);
+    let (soft, hard) = limit.current.zip(limit.maximum).filter(|(soft, hard)| soft < hard)?;
+    Some(match setrlimit(Resource::Nofile, Rlimit { current: Some(hard), ..limit }) {
+        Ok(()) => format!("raised the limit of open files from {soft} to {hard}"),
+        Err(error) => format!("can't raise the limit of open files: {error}"),
+    })
+}
+
+/// Frees a node's resources on request.
+pub struct CleanUp {
+    node: Node,
+    store: Arc<Store>,
+    integrity: Integrity,
+    sampler: Sampler,
+    /// The config at the start, which names the files in use.
+    config: Arc<Config>,
+    live: Live,
+}
+
+impl CleanUp {
+    pub fn new(node: Node, store: Arc<Store>, integrity: Integrity, sampler: Sampler, live: Live) -> CleanUp {
+        CleanUp { node, store, integrity, sampler, config: live.config(), live }
+    }
+
+    /// Runs every step. `steps` lists what the caller has done already.
+    pub async fn run(
+        self: Arc<Self>,
+        operation: Operation,
+        mut steps: Vec<String>,
+    ) -> Result<CleanedUp, JoinError> {
+        let worker = Arc::clone(&self);
+        let (bytes_before, deleted) =
+            spawn_blocking(move || (bytes_in(&worker.config.data_dir), worker.delete_files())).await?;
+        steps.extend(deleted);
+        let log_before = self.bytes_under(&["raft"]).await;
+        let snapshot = match self.node.disk_obstacle() {
+            None => self.snapshot_and_truncate(SNAPSHOT_LIMIT).await,
+            Some(_) if self.is_at_floor() => self.snapshot_and_truncate(FULL_DISK_LIMIT).await,
+            Some(obstacle) => Err(obstacle.detail),
+        };
+        steps.push(match snapshot {
+            Ok(name) => {
+                let (before, after) = (mebibytes(log_before), mebibytes(self.bytes_under(&["raft"]).await));
+                format!("took a snapshot at index {}; the log went from {before} to {after}", name.index)
+            }
+            Err(why) => format!("no snapshot: {why}"),
+        });
+        operation.says("deleting old history and freeing memory");
+        spawn_blocking(move || {
+            steps.extend(self.shrink_database());
+            give_memory_back();
+            steps.push("returned unused memory to the system".into());
+            let bytes_after = bytes_in(&self.config.data_dir);
+            tracing::info!(?steps, bytes_before, bytes_after, "cleaned up resources");
+            CleanedUp { steps, bytes_before, bytes_after }
+        })
+        .await
+    }
+
+    /// Takes a snapshot, and frees the space of what it replaces. A small log stays for the peers that lag.
+    pub async fn snapshot_and_truncate(&self, limit: Duration) -> Result<SnapshotName, String> {
+        let name = self.node.snapshot_now(limit).await?;
+        if self.bytes_under(&["raft", "snapshots"]).await > FILE_BYTES {
+            self.node.free_space_behind(&name, TRUNCATION_LIMIT).await;
+        }
+        Ok(name)
+    }
+
+    /// The size of these folders of the data directory.
+    async fn bytes_under(&self, folders: &[&str]) -> u64 {
+        let folders: Vec<_> = folders.iter().map(|name| self.config.data_dir.join(name)).collect();
+        spawn_blocking(move || folders.iter().map(|folder| bytes_in(folder)).sum()).await.unwrap_or(0)
+    }
+
+    /// Whether the disk is too full for new tasks, but still takes the node's own writes.
+    fn is_at_floor(&self) -> bool {
+        self.node.disk_obstacle().is_some_and(|obstacle| obstacle.reason == Reason::DiskFull)
+            && self.node.capacity().disk() == DiskLevel::ReadOnly
+    }
+
+    fn delete_files(&self) -> Vec<String> {
+        let mut steps = Vec::new();
+        for root in quarantines(&self.config) {
+            match prune(&root) {
+                Ok(0) => {}
+                Ok(gone) => steps.push(format!(
+                    "quarantine: deleted the {gone} oldest folders, which exceeded its limits"
+                )),
+                Err(error) => steps.push(format!("quarantine: {error}")),
+            }
+        }
+        let full = self.node.disk_obstacle().is_some_and(|obstacle| obstacle.reason == Reason::DiskFull);
+        if let Some(log_file) = &self.config.log_file
+            && (full || disk_is_short(&self.sampler.resources()))
+        {
+            let gone = delete_rotated(
+                log_file,
+                self.live.config().log_backup_count,
+                self.node.capacity().fullest_folder(),
+            );
+            steps.push(format!("deleted {gone} rotated log files"));
+        }
+        steps
+    }
+
+    fn shrink_database(&self) -> Vec<String> {
+        if (self.node.disk_obstacle().is_some() && !self.is_at_floor()) || self.store.health().blocked {
+            return vec![
+                "skipped the database: it can't be written now; free some space by hand, and clean up again"
+                    .into(),
+            ];
+        }
+        let rows = self.integrity.prune(&CancellationToken::new());
+        let outcome = match self.checkpoint_and_compact() {
+            Ok(0) => "checkpointed the database and dropped its caches".into(),
+            Ok(freed) => format!("compacted the database, which freed {}", mebibytes(freed)),
+            Err(why) => why,
+        };
+        vec![format!("deleted {rows} rows of history past their retention"), outcome]
+    }
+
+    /// Returns the bytes that were freed.
+    fn checkpoint_and_compact(&self) -> Result<u64, String> {
+        self.store
+            .reopen(SNAPSHOT_LIMIT)
+            .map_err(|error| format!("can't checkpoint the database: {error}"))?;
+        // A copy takes memory, which is the greater need unless the disk is short too.
+        if self.node.capacity().memory_short() && !disk_is_short(&self.sampler.resources()) {
+            return Ok(0);
+        }
+        let reserve_bytes = CapacityLimits::of(&self.live.config()).reserve_bytes;
+        self.store.compact(reserve_bytes, COMPACTION_LIMIT).map_err(|error| error.to_string())
+    }
+}
+
+fn mebibytes(bytes: u64) -> String {
+    format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
+}
+
+/// Deletes the backups that the node's own rotation makes, if that frees space for `folder`.
+fn delete_rotated(log_file: &Path, backup_count: u32, folder: &Path) -> usize {
+    let device = folder.metadata().ok().map(|found| found.dev());
+    (1..=backup_count)
+        .map(|number| format!("{}.{number}", log_file.display()))
+        .filter(|path| {
+            std::fs::symlink_metadata(path).is_ok_and(|found| found.is_file() && Some(found.dev()) == device)
+        })
+        .filter(|path| std::fs::remove_file(path).is_ok())
+        .count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_its_own_rotated_logs_are_deleted() {
+        let folder = tempfile::tempdir().unwrap();
+        let files = ["n.log", "n.log.1.gz", "n.log.2026", "other.log.1", "n.log.1", "n.log.3"]
+            .map(|name| folder.path().join(name));
+        files.iter().for_each(|file| std::fs::write(file, "lines").unwrap());
+        assert_eq!(delete_rotated(&files[0], 3, Path::new("/proc")), 0, "another file system");
+        assert_eq!(delete_rotated(&files[0], 3, folder.path()), 2);
+        assert_eq!(files.map(|file| file.exists()), [true, true, true, true, false, false]);
+    }
+}

@@ -1,0 +1,99 @@
+//! Gathers a node's vitals from its threads, its store and its checks.
+
+use super::{Sampler, Vitals};
+use crate::integrity::{Integrity, Part};
+use crate::self_repair::SelfRepair;
+use api::admin::IntegrityCheck;
+use api::cluster::{PartHealth, StateChecksum};
+use coordinator_config::live::Live;
+use coordinator_node::Node;
+use coordinator_store::{Store, StoreHealth};
+use std::sync::Arc;
+
+/// Reads the health of a node and of its parts. Changes nothing, and asks no peer.
+pub struct NodeHealth {
+    node: Node,
+    store: Arc<Store>,
+    sampler: Sampler,
+    integrity: Integrity,
+    self_repair: SelfRepair,
+    live: Live,
+}
+
+impl NodeHealth {
+    pub fn new(
+        node: Node,
+        store: Arc<Store>,
+        sampler: Sampler,
+        integrity: Integrity,
+        self_repair: SelfRepair,
+        live: Live,
+    ) -> NodeHealth {
+        NodeHealth { node, store, sampler, integrity, self_repair, live }
+    }
+
+    /// The state's checksums, with the last integrity check of the records in memory.
+    pub fn state_checksum(&self) -> StateChecksum {
+        let present = self.node.machine().state_checksum();
+        StateChecksum { integrity: self.integrity.last(Part::Machine), ..present }
+    }
+
+    /// The database's health, with its last integrity check.
+    pub fn database(&self) -> PartHealth {
+        self.db_part(&self.store.health())
+    }
+
+    fn db_part(&self, store: &StoreHealth) -> PartHealth {
+        let mut part = with_integrity(super::db_part(store), self.integrity.last(Part::Db));
+        part.details.insert("history_wanted".to_owned(), self.store.history_wanted().into());
+        part.details.insert("mending_given_up".to_owned(), self.self_repair.db_attempts().given_up().into());
+        part
+    }
+
+    /// The log's health, with its last integrity check.
+    pub fn log(&self, vitals: &Vitals) -> PartHealth {
+        let log = super::log(vitals);
+        let healthy = log.healthy;
+        let mut part = with_integrity(log, self.integrity.last(Part::Log));
+        // A damaged snapshot fails the check too, but the node replaces that file, and its log is sound.
+        part.healthy |= healthy && self.node.snapshots().damaged().is_some();
+        part
+    }
+
+    fn findings(&self) -> Vec<String> {
+        let damaged = |part: Part| self.integrity.last(part).filter(|check| !check.sound);
+        let found = Part::ALL.into_iter().filter_map(damaged);
+        found.map(|check| format!("{}: {}", check.part, check.detail)).collect()
+    }
+
+    /// Gathers everything that the verdicts are made from.
+    pub fn vitals(&self) -> Vitals {
+        Vitals {
+            view: self.node.view(),
+            applied_index: self.node.applied_index(),
+            progress: self.node.progress(),
+            raft_still_ms: self.sampler.raft_still_ms(),
+            db: self.db_part(&self.store.health_in_memory()),
+            not_ready: self.node.not_ready(),
+            disk_obstacle: self.node.disk_obstacle(),
+            findings: self.findings(),
+            held_back: self.node.held_back(),
+            resources: self.sampler.resources(),
+            max_memory_bytes: self.live.config().memory_limit_bytes(),
+            disk_level: self.node.capacity().disk(),
+            clock_offsets_ms: self
+                .node
+                .peers()
+                .into_iter()
+                .filter_map(|peer| Some((peer.node_id, peer.clock_offset_ms?)))
+                .collect(),
+        }
+    }
+}
+
+/// A part is healthy if it works and its last check found nothing.
+fn with_integrity(mut part: PartHealth, check: Option<IntegrityCheck>) -> PartHealth {
+    part.healthy &= check.as_ref().is_none_or(|check| check.sound);
+    part.details.insert("integrity".to_owned(), serde_json::to_value(check).unwrap_or_default());
+    part
+}

@@ -1,0 +1,73 @@
+//! The first sign of trouble in a node or its peers, which wakes the recovery daemon.
+//!
+//! Invariant: nothing here waits for the disk, the state machine's lock or another node.
+
+use crate::admission::Admission;
+use crate::health::{self, Sampler, Vitals};
+use crate::probe::Probes;
+use api::cluster::{HealthStatus, PeerStatus};
+use api::service::Reason;
+use coordinator_node::Node;
+
+/// Signs of trouble: a wait for a commit or a peer, a round trip or a sync, lag, use of a limit, wait for a CPU.
+const WAIT_MS: u64 = 1_000;
+const LATENCY_MS: u64 = 100;
+const LAG_ENTRIES: u64 = 500;
+const USE_PERCENT: u64 = 80;
+const CPU_WAIT_PERCENT: u64 = 50;
+
+/// The first sign of trouble in this node or its peers; none in a healthy cluster.
+pub fn first_sign(
+    node: &Node,
+    vitals: Vitals,
+    admission: &Admission,
+    probes: &Probes,
+    sampler: &Sampler,
+) -> Option<String> {
+    let check = node.self_check();
+    let mut obstacles =
+        [node.cannot_persist(), admission.obstacle(), admission.current_failure()].into_iter().flatten();
+    if let Some(obstacle) = obstacles.find(|obstacle| obstacle.reason != Reason::Maintenance) {
+        return Some(format!("{}: {}", obstacle.reason.as_str(), obstacle.detail));
+    }
+    if let Some(check) = health::overall(&vitals).checks.iter().find(|check| check.status != HealthStatus::Ok)
+    {
+        return Some(format!("{}: {}", check.name, check.detail));
+    }
+    let (used, percent) =
+        (&vitals.resources, |part: u64, whole: u64| part.saturating_mul(100) / whole.max(1));
+    first_excess(&[
+        ("commit wait", check.commit_wait().as_millis() as u64, WAIT_MS, "ms"),
+        ("sync time", node.recent_sync().as_millis() as u64, LATENCY_MS, "ms"),
+        ("descriptor use", percent(used.open_fds, used.max_fds), USE_PERCENT, "%"),
+        (
+            "memory use",
+            percent(used.memory_bytes, vitals.max_memory_bytes).max(used.memory_usage as u64),
+            USE_PERCENT,
+            "%",
+        ),
+        ("CPU wait", sampler.cpu_wait_percent() as u64, CPU_WAIT_PERCENT, "%"),
+    ])
+    .or_else(|| node.peers().iter().find_map(|peer| peer_trouble(peer, vitals.view.last_index)))
+    .or(vitals.not_ready)
+    .or_else(|| probes.is_troubled().then(|| "requests do not get through in time".into()))
+    .or_else(|| check.containment().map(|_| "a containment is in force".into()))
+}
+
+fn peer_trouble(peer: &PeerStatus, last_index: u64) -> Option<String> {
+    if !peer.reachable {
+        return Some(format!("{} is unreachable", peer.node_id));
+    }
+    let excess = first_excess(&[
+        ("silence", peer.last_contact_ms.unwrap_or(0), WAIT_MS, "ms"),
+        ("round trip", peer.rtt_ms.unwrap_or(0.0) as u64, LATENCY_MS, "ms"),
+        ("lag", peer.match_index.map_or(0, |index| last_index.saturating_sub(index)), LAG_ENTRIES, "entries"),
+    ])?;
+    Some(format!("{}: {excess}", peer.node_id))
+}
+
+/// Takes rows of name, value, limit and unit.
+fn first_excess(rows: &[(&str, u64, u64, &str)]) -> Option<String> {
+    let (name, value, _, unit) = rows.iter().find(|(_, value, limit, _)| value > limit)?;
+    Some(format!("{name} of {value} {unit}"))
+}
