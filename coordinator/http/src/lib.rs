@@ -1,9 +1,8 @@
-//! The HTTP API: a router, one file per resource, and the layers around the handlers.
+//! The node's HTTP API: the `route_table`, the handlers in `routes`, and the `layers` around them.
 //!
-//! A request passes, in this order and in one layer ([`layers`]): the clock of [`layers::timing`], the
-//! [`guard`] (host, origin, content type), the check of the caller ([`access`]), for writes and worker calls the [`forward`]ing to the leader,
-//! then its handler; `shortcut` takes a small submission through the same steps without the router. Whatever goes
-//! wrong anywhere leaves as a [`problem`] document.
+//! A request passes, in this order: its clock, the guard (host, origin, content type), the access check, forwarding
+//! to the leader if only the leader can answer, and its handler. `shortcut` takes a small submission through the
+//! same steps without the router. Every error leaves as a `problem` document.
 //!
 //! Invariant: status, health, report, logs and metrics are answered from what this node knows, and
 //! never wait for consensus. They have to answer when it is stuck.
@@ -45,7 +44,7 @@ pub fn served(app: App) -> Routes {
     let own = router_for(|row| !row.led && !for_peers(row)).layer(around.clone());
     let peers = router_for(for_peers)
         .layer(from_fn_with_state(app.access.clone(), access::check))
-        .layer(from_fn_with_state(app.clone(), guard::stand_before));
+        .layer(from_fn_with_state(app.clone(), guard::middleware));
     let router = led
         .merge(own)
         .merge(peers)
@@ -59,7 +58,7 @@ pub fn served(app: App) -> Routes {
 pub fn served_metrics(app: &App) -> Routes {
     routes::metrics::router(app.telemetry.clone())
         .layer(from_fn_with_state(app.access.clone(), access::check_scrape))
-        .layer(from_fn_with_state(app.clone(), guard::stand_before))
+        .layer(from_fn_with_state(app.clone(), guard::middleware))
         .into()
 }
 

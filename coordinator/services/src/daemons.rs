@@ -12,11 +12,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+/// How long a silent daemon stays listed.
 const REMEMBERED: Duration = Duration::from_secs(86_400);
 
 /// The daemons that have checked in at this node, and their holds.
 pub struct Daemons {
-    /// The most recent first.
+    /// Each daemon's last check-in, the most recent first.
     check_ins: Mutex<Vec<(DaemonCheckIn, Instant)>>,
     holds: Mutex<Holds>,
     /// The holds in the file; locked while the file is written.

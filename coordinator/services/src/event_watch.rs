@@ -1,8 +1,8 @@
-//! What this node notices by itself: differences between two looks.
+//! Turns changes in a node's own condition into events.
 //!
-//! The comparison is a function of two looks. The task that looks is woken when
-//! role, leader or term change, and looks at the rest (disk, memory, peers, clocks, database,
-//! checks) twice a second. What came and went between two looks is not told.
+//! Events are the differences between two samples. The watch wakes when role, leader or term change, and polls
+//! the rest (disk, memory, peers, clocks, database, checks) twice a second. A change that comes and goes between
+//! two samples makes no event.
 
 use crate::integrity::{Integrity, Part};
 use api::cluster::{PeerStatus, Role};
@@ -16,10 +16,10 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// The polling interval for changes that send no wake-up.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// A peer's clock that is further off is reported, milliseconds.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The offset above which a peer's clock is reported as wrong.
 const CLOCK_OFF_MS: u64 = 250;
-/// Below this offset it is reported as right again, milliseconds.
+/// The offset below which a wrong clock is reported as right again.
 const CLOCK_RIGHT_MS: u64 = 200;
 
 #[derive(Debug, Clone, PartialEq)]
@@ -38,7 +38,7 @@ struct NodeSample {
     damage: BTreeMap<&'static str, String>,
 }
 
-/// A peer in a look.
+/// A peer's condition in one sample.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Peer {
     reachable: bool,
@@ -48,8 +48,8 @@ struct Peer {
 }
 
 impl NodeSample {
-    /// Before anything was seen.
-    fn nothing(node_id: &str) -> NodeSample {
+    /// The sample that the first real one is compared with.
+    fn initial(node_id: &str) -> NodeSample {
         NodeSample {
             node_id: node_id.to_owned(),
             role: Role::Uninitialised,
@@ -68,7 +68,7 @@ impl NodeSample {
     fn refresh(&mut self, node: &Node, store: &Store, integrity: &Integrity) {
         self.disk = node.capacity().disk();
         self.memory_over = node.capacity().memory_over();
-        self.take_peers(node.peers());
+        self.set_peers(node.peers());
         let db = store.health();
         self.db_fault = (!db.healthy).then_some(db.detail);
         let unsound = |part: Part| {
@@ -78,16 +78,16 @@ impl NodeSample {
         self.damage = Part::ALL.into_iter().filter_map(unsound).collect();
     }
 
-    fn take_view(&mut self, view: RaftView) {
+    fn set_view(&mut self, view: RaftView) {
         self.role = view.role;
         self.role_detail = view.role_detail;
         self.leader = view.leader;
         self.term = view.term;
     }
 
-    fn take_peers(&mut self, statuses: Vec<PeerStatus>) {
+    fn set_peers(&mut self, statuses: Vec<PeerStatus>) {
         let before = std::mem::take(&mut self.peers);
-        let taken = statuses.into_iter().map(|status| {
+        let peers = statuses.into_iter().map(|status| {
             let was_off = before.get(&status.node_id).is_some_and(|peer| peer.clock_off);
             let bound_ms = if was_off { CLOCK_RIGHT_MS } else { CLOCK_OFF_MS };
             let clock_off = status.clock_offset_ms.is_some_and(|ms| ms.unsigned_abs() > bound_ms);
@@ -95,37 +95,37 @@ impl NodeSample {
                 (status.reachable, status.error, status.clock_offset_ms);
             (status.node_id, Peer { reachable, error, clock_offset_ms, clock_off })
         });
-        self.peers = taken.collect();
+        self.peers = peers.collect();
     }
 }
 
-/// What happened between two looks.
+/// The events that lead from one sample to the next.
 fn differences(before: &NodeSample, after: &NodeSample) -> Vec<NewEvent> {
-    let mut told = Vec::new();
-    role(before, after, &mut told);
-    leader(before, after, &mut told);
-    resources(before, after, &mut told);
+    let mut events = Vec::new();
+    role(before, after, &mut events);
+    leader(before, after, &mut events);
+    resources(before, after, &mut events);
     for (id, peer) in &after.peers {
-        peer_changed(id, before.peers.get(id), peer, &mut told);
+        peer_changed(id, before.peers.get(id), peer, &mut events);
     }
     let own = after.node_id.as_str();
     match (&before.db_fault, &after.db_fault) {
-        (None, Some(why)) => told.push(NewEvent::new("database_broken", own, why.clone())),
-        (Some(_), None) => told.push(NewEvent::new("database_sound", own, "accepting writes again")),
+        (None, Some(why)) => events.push(NewEvent::new("database_broken", own, why.clone())),
+        (Some(_), None) => events.push(NewEvent::new("database_sound", own, "accepting writes again")),
         _ => {}
     }
     for (part, what) in &after.damage {
         if before.damage.get(part) != Some(what) {
-            told.push(NewEvent::new("damage_found", own, format!("{part}: {what}")));
+            events.push(NewEvent::new("damage_found", own, format!("{part}: {what}")));
         }
     }
     for part in before.damage.keys().filter(|part| !after.damage.contains_key(*part)) {
-        told.push(NewEvent::new("damage_gone", own, format!("{part}: the last check found no damage")));
+        events.push(NewEvent::new("damage_gone", own, format!("{part}: the last check found no damage")));
     }
-    told
+    events
 }
 
-fn role(before: &NodeSample, after: &NodeSample, told: &mut Vec<NewEvent>) {
+fn role(before: &NodeSample, after: &NodeSample, events: &mut Vec<NewEvent>) {
     if before.role == after.role {
         return;
     }
@@ -136,29 +136,29 @@ fn role(before: &NodeSample, after: &NodeSample, told: &mut Vec<NewEvent>) {
         _ => "role_changed",
     };
     let why = after.role_detail.as_deref().map_or(String::new(), |why| format!(": {why}"));
-    told.push(NewEvent::new(kind, &after.node_id, format!("{} -> {}{why}", before.role, after.role)));
+    events.push(NewEvent::new(kind, &after.node_id, format!("{} -> {}{why}", before.role, after.role)));
 }
 
-fn leader(before: &NodeSample, after: &NodeSample, told: &mut Vec<NewEvent>) {
+fn leader(before: &NodeSample, after: &NodeSample, events: &mut Vec<NewEvent>) {
     match (&before.leader, &after.leader) {
         (Some(old), None) => {
-            told.push(NewEvent::new(
+            events.push(NewEvent::new(
                 "leader_lost",
                 old,
                 format!("no leader is known in term {}", after.term),
             ));
         }
         (old, Some(new)) if old.as_ref() != Some(new) || before.term != after.term => {
-            told.push(NewEvent::new("leader_changed", new, format!("leads term {}", after.term)));
+            events.push(NewEvent::new("leader_changed", new, format!("leads term {}", after.term)));
         }
         _ => {}
     }
 }
 
-fn resources(before: &NodeSample, after: &NodeSample, told: &mut Vec<NewEvent>) {
+fn resources(before: &NodeSample, after: &NodeSample, events: &mut Vec<NewEvent>) {
     let own = after.node_id.as_str();
     if before.disk != after.disk {
-        told.push(match after.disk {
+        events.push(match after.disk {
             DiskLevel::Open => NewEvent::new(
                 "disk_writable",
                 own,
@@ -174,38 +174,38 @@ fn resources(before: &NodeSample, after: &NodeSample, told: &mut Vec<NewEvent>) 
     }
     match (before.memory_over, after.memory_over) {
         (false, true) => {
-            told.push(NewEvent::new("memory_over", own, "above `max_memory_mb`; new tasks are refused"));
+            events.push(NewEvent::new("memory_over", own, "above `max_memory_mb`; new tasks are refused"));
         }
-        (true, false) => told.push(NewEvent::new("memory_below", own, "below `max_memory_mb` again")),
+        (true, false) => events.push(NewEvent::new("memory_below", own, "below `max_memory_mb` again")),
         _ => {}
     }
 }
 
-fn peer_changed(id: &str, before: Option<&Peer>, after: &Peer, told: &mut Vec<NewEvent>) {
+fn peer_changed(id: &str, before: Option<&Peer>, after: &Peer, events: &mut Vec<NewEvent>) {
     let new = Peer::default();
     let before = before.unwrap_or(&new);
     match (before.reachable, after.reachable) {
         (true, false) => {
             let why = after.error.as_deref().unwrap_or("connection lost");
-            told.push(NewEvent::new("peer_unreachable", id, why));
+            events.push(NewEvent::new("peer_unreachable", id, why));
         }
-        (false, true) => told.push(NewEvent::new("peer_reachable", id, "connected")),
+        (false, true) => events.push(NewEvent::new("peer_reachable", id, "connected")),
         _ => {}
     }
     let offset_ms = after.clock_offset_ms.unwrap_or(0);
     match (before.clock_off, after.clock_off) {
         (false, true) => {
             let why = format!("its clock is {offset_ms} ms off ours; is time synchronised on both?");
-            told.push(NewEvent::new("clock_off", id, why));
+            events.push(NewEvent::new("clock_off", id, why));
         }
         (true, false) => {
-            told.push(NewEvent::new("clock_right", id, format!("its clock is {offset_ms} ms off ours")));
+            events.push(NewEvent::new("clock_right", id, format!("its clock is {offset_ms} ms off ours")));
         }
         _ => {}
     }
 }
 
-/// Looks and tells until `stop`.
+/// Publishes the node's events until `stop` is cancelled.
 pub fn spawn(
     node: Node,
     store: Arc<Store>,
@@ -215,25 +215,25 @@ pub fn spawn(
     tokio::spawn(async move {
         let events = node.events().clone();
         let mut raft = node.watch();
-        let mut last = NodeSample::nothing(node.node_id());
+        let mut last = NodeSample::initial(node.node_id());
         events.noticed(0, NewEvent::new("node_started", node.node_id(), api::VERSION));
-        let mut ticks = tokio::time::interval(LOOK_EVERY);
+        let mut ticks = tokio::time::interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
-            let mut look = last.clone();
+            let mut sample = last.clone();
             tokio::select! {
                 () = stop.cancelled() => return,
                 changed = raft.changed() => match changed {
                     Ok(()) => {}
                     Err(_) => return,
                 },
-                _ = ticks.tick() => look.refresh(&node, &store, &integrity),
+                _ = ticks.tick() => sample.refresh(&node, &store, &integrity),
             }
-            look.take_view(node.view());
-            for what in differences(&last, &look) {
-                events.noticed(look.term, what);
+            sample.set_view(node.view());
+            for what in differences(&last, &sample) {
+                events.noticed(sample.term, what);
             }
-            last = look;
+            last = sample;
         }
     })
 }
@@ -243,10 +243,10 @@ mod tests {
     use super::*;
 
     fn sound() -> NodeSample {
-        let mut look = NodeSample::nothing("n1");
-        (look.role, look.leader, look.term) = (Role::Follower, Some("n2".into()), 4);
-        look.take_peers(vec![peer("n2", true, 3)]);
-        look
+        let mut sample = NodeSample::initial("n1");
+        (sample.role, sample.leader, sample.term) = (Role::Follower, Some("n2".into()), 4);
+        sample.set_peers(vec![peer("n2", true, 3)]);
+        sample
     }
 
     fn peer(id: &str, reachable: bool, clock_offset_ms: i64) -> PeerStatus {
@@ -265,9 +265,9 @@ mod tests {
 
     fn after(change: impl FnOnce(&mut NodeSample)) -> Vec<(&'static str, String)> {
         let before = sound();
-        let mut look = before.clone();
-        change(&mut look);
-        differences(&before, &look).into_iter().map(|what| (what.kind, what.subject)).collect()
+        let mut sample = before.clone();
+        change(&mut sample);
+        differences(&before, &sample).into_iter().map(|what| (what.kind, what.subject)).collect()
     }
 
     fn one(kind: &'static str, subject: &str) -> Vec<(&'static str, String)> {
@@ -277,15 +277,19 @@ mod tests {
     #[test]
     fn nothing_new_is_nothing_told() {
         assert_eq!(after(|_| {}), []);
-        assert_eq!(after(|look| look.role_detail = Some("another word for it".into())), []);
-        assert_eq!(after(|look| look.take_peers(vec![peer("n2", true, 240)])), []);
+        assert_eq!(after(|sample| sample.role_detail = Some("another word for it".into())), []);
+        assert_eq!(after(|sample| sample.set_peers(vec![peer("n2", true, 240)])), []);
     }
 
     #[test]
     fn leaders_are_told_when_they_come_go_and_come_again() {
-        assert_eq!(after(|look| look.leader = None), one("leader_lost", "n2"));
-        assert_eq!(after(|look| look.leader = Some("n3".into())), one("leader_changed", "n3"));
-        assert_eq!(after(|look| look.term = 5), one("leader_changed", "n2"), "the same one, elected anew");
+        assert_eq!(after(|sample| sample.leader = None), one("leader_lost", "n2"));
+        assert_eq!(after(|sample| sample.leader = Some("n3".into())), one("leader_changed", "n3"));
+        assert_eq!(
+            after(|sample| sample.term = 5),
+            one("leader_changed", "n2"),
+            "the same one, elected anew"
+        );
         let mut lost = sound();
         (lost.leader, lost.term) = (None, 5);
         let mut later = lost.clone();
@@ -296,19 +300,19 @@ mod tests {
 
     #[test]
     fn roles_that_take_no_part_have_a_kind_of_their_own() {
-        assert_eq!(after(|look| look.role = Role::Candidate), one("role_changed", "n1"));
-        assert_eq!(after(|look| look.role = Role::Suspect), one("node_suspect", "n1"));
-        assert_eq!(after(|look| look.role = Role::Failed), one("node_failed", "n1"));
-        assert_eq!(after(|look| look.role = Role::Removed), one("node_removed", "n1"));
+        assert_eq!(after(|sample| sample.role = Role::Candidate), one("role_changed", "n1"));
+        assert_eq!(after(|sample| sample.role = Role::Suspect), one("node_suspect", "n1"));
+        assert_eq!(after(|sample| sample.role = Role::Failed), one("node_failed", "n1"));
+        assert_eq!(after(|sample| sample.role = Role::Removed), one("node_removed", "n1"));
     }
 
     #[test]
     fn disk_memory_and_database_are_told_both_ways() {
-        let full = |look: &mut NodeSample| {
-            (look.disk, look.memory_over, look.db_fault) =
+        let full = |sample: &mut NodeSample| {
+            (sample.disk, sample.memory_over, sample.db_fault) =
                 (DiskLevel::ReadOnly, true, Some("can't be written".into()));
         };
-        let kinds = |told: Vec<NewEvent>| told.into_iter().map(|what| what.kind).collect::<Vec<_>>();
+        let kinds = |events: Vec<NewEvent>| events.into_iter().map(|what| what.kind).collect::<Vec<_>>();
         let mut broken = sound();
         full(&mut broken);
         assert_eq!(
@@ -319,7 +323,7 @@ mod tests {
             kinds(differences(&broken, &sound())),
             ["disk_writable", "memory_below", "database_sound"]
         );
-        assert_eq!(after(|look| look.disk = DiskLevel::Closed), one("disk_closed", "n1"));
+        assert_eq!(after(|sample| sample.disk = DiskLevel::Closed), one("disk_closed", "n1"));
     }
 
     #[test]
@@ -333,18 +337,21 @@ mod tests {
 
     #[test]
     fn peers_and_their_clocks_are_told_without_fluttering() {
-        assert_eq!(after(|look| look.take_peers(vec![peer("n2", false, 3)])), one("peer_unreachable", "n2"));
+        assert_eq!(
+            after(|sample| sample.set_peers(vec![peer("n2", false, 3)])),
+            one("peer_unreachable", "n2")
+        );
         let with_third =
-            |look: &mut NodeSample| look.take_peers(vec![peer("n2", true, 3), peer("n3", true, 0)]);
+            |sample: &mut NodeSample| sample.set_peers(vec![peer("n2", true, 3), peer("n3", true, 0)]);
         assert_eq!(after(with_third), one("peer_reachable", "n3"));
-        assert_eq!(after(|look| look.take_peers(vec![peer("n2", true, -251)])), one("clock_off", "n2"));
+        assert_eq!(after(|sample| sample.set_peers(vec![peer("n2", true, -251)])), one("clock_off", "n2"));
         let mut off = sound();
-        off.take_peers(vec![peer("n2", true, 300)]);
+        off.set_peers(vec![peer("n2", true, 300)]);
         let mut less = off.clone();
-        less.take_peers(vec![peer("n2", true, 201)]);
+        less.set_peers(vec![peer("n2", true, 201)]);
         assert_eq!(differences(&off, &less), []);
         let mut right = less.clone();
-        right.take_peers(vec![peer("n2", true, 199)]);
+        right.set_peers(vec![peer("n2", true, 199)]);
         assert_eq!(differences(&less, &right)[0].kind, "clock_right");
     }
 }

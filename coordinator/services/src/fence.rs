@@ -24,21 +24,21 @@ struct HighestEpoch {
 #[derive(Debug)]
 pub struct Fence {
     path: PathBuf,
-    seen: Mutex<HighestEpoch>,
+    highest: Mutex<HighestEpoch>,
 }
 
 impl Fence {
-    /// The fence of a data directory.
+    /// Reads the fence of a data directory.
     pub fn open(data_dir: &Path) -> Fence {
         let path = data_dir.join("fence.json");
         // A file that can't be read must not let an old order through.
         let unreadable = HighestEpoch { cluster_id: None, epoch: EPOCH_BOUND };
-        let seen = match std::fs::read(&path) {
+        let highest = match std::fs::read(&path) {
             Ok(bytes) => serde_json::from_slice(&bytes).unwrap_or(unreadable),
             Err(e) if e.kind() == ErrorKind::NotFound => HighestEpoch::default(),
             Err(_) => unreadable,
         };
-        Fence { path, seen: Mutex::new(seen) }
+        Fence { path, highest: Mutex::new(highest) }
     }
 
     /// Admits or refuses a call by what `node` knows of the lease, catching up first if the epoch is newer.
@@ -55,7 +55,7 @@ impl Fence {
         };
         let mut known = current();
         // The lease may be newer than what this node has applied.
-        let highest = self.seen.lock().epoch;
+        let highest = self.highest.lock().epoch;
         if call.epoch.is_some_and(|epoch| known.last_epoch.is_some_and(|last| epoch.max(highest) > last)) {
             match node.read_barrier().await {
                 Ok(_) => known = current(),
@@ -71,29 +71,30 @@ impl Fence {
     /// Forgets `epoch`, which the cluster never issued: it came from a wrong call or a damaged file, and would
     /// block every repair. The next admitted call replaces the file.
     fn forget(&self, epoch: u64) {
-        let mut seen = self.seen.lock();
-        if seen.epoch == epoch {
-            *seen = HighestEpoch::default();
+        let mut highest = self.highest.lock();
+        if highest.epoch == epoch {
+            *highest = HighestEpoch::default();
         }
     }
 
-    /// Lets a call pass, or says why not. A newer epoch is remembered durably first.
+    /// Admits or refuses a call, given what is `known` of the lease. A newer epoch is remembered durably first.
     pub fn admit(
         &self,
         call: &AdminCall,
         known: &Knowledge,
         destructive: bool,
     ) -> Result<(), (ErrorCode, String)> {
-        let mut seen = self.seen.lock();
+        let mut highest = self.highest.lock();
         // Epochs of another cluster count from elsewhere.
-        let same =
-            seen.cluster_id.is_none() || known.cluster_id.is_none() || seen.cluster_id == known.cluster_id;
-        let highest = if same { seen.epoch } else { 0 };
-        let Some(epoch) = judge(call, known, highest, destructive)? else { return Ok(()) };
-        if !same || epoch > seen.epoch {
+        let is_same_cluster = highest.cluster_id.is_none()
+            || known.cluster_id.is_none()
+            || highest.cluster_id == known.cluster_id;
+        let remembered = if is_same_cluster { highest.epoch } else { 0 };
+        let Some(epoch) = judge(call, known, remembered, destructive)? else { return Ok(()) };
+        if !is_same_cluster || epoch > highest.epoch {
             let next = HighestEpoch { cluster_id: known.cluster_id.clone(), epoch };
-            match self.keep(&next) {
-                Ok(()) => *seen = next,
+            match self.save(&next) {
+                Ok(()) => *highest = next,
                 Err(e) if destructive => {
                     let why = format!("can't save the epoch in {}: {e}", self.path.display());
                     return Err((ErrorCode::Unavailable, why));
@@ -105,8 +106,8 @@ impl Fence {
         Ok(())
     }
 
-    fn keep(&self, seen: &HighestEpoch) -> std::io::Result<()> {
-        let draft = program::durable::draft(&self.path, &serde_json::to_vec(seen)?)?;
+    fn save(&self, highest: &HighestEpoch) -> std::io::Result<()> {
+        let draft = program::durable::draft(&self.path, &serde_json::to_vec(highest)?)?;
         coordinator_store::failpoint!("fence_before_rename");
         draft.take_place()?;
         coordinator_store::failpoint!("fence_after_rename");

@@ -1,4 +1,4 @@
-//! Gauges of values that exist anyway: read when `/metrics` is scraped, never before.
+//! The node's gauges, whose values are read only when metrics are scraped or exported.
 
 use crate::admission::Admission;
 use crate::dispatch::Dispatch;

@@ -1,5 +1,4 @@
-//! Finished history between peers: one node gives its tables as Parquet, the other takes in what
-//! it lacks.
+//! Copies finished history between peers: one node exports its tables as Parquet, the other imports what it lacks.
 //!
 //! The machine's snapshot holds only what still lives in memory. What left memory is in every node's
 //! database, and a database that was rebuilt gets it from a peer: table by table, slice by slice, each with
@@ -21,22 +20,22 @@ use std::time::Duration;
 
 /// The path under which peers fetch history.
 pub const HISTORY_PATH: &str = "/raft/history/{table}";
-/// The slice holds the rows up to this log index.
+/// The header with the last log index whose rows a slice holds.
 const UPTO_HEADER: &str = "holdfast-upto";
-/// `true` if more follow.
+/// The header that is `true` if more slices follow.
 const MORE_HEADER: &str = "holdfast-more";
-/// Version of the columns.
+/// The header with the version of the columns.
 const SCHEMA_HEADER: &str = "holdfast-schema";
-/// A slice as a file is not larger: its rows and their text are bounded, one entry's too.
+/// The largest slice that is accepted. Real ones are smaller, because their rows and text are bounded.
 const SLICE_FILE_BYTES: u64 = 1 << 30;
-/// Slices that are made at once.
-const MAKING: usize = 2;
+/// The most slices that are exported at once.
+const MAX_EXPORTS: usize = 2;
 /// How long a slice may wait for this node's writer.
 const IMPORT_LIMIT: Duration = Duration::from_secs(120);
-/// Between two looks whether history is wanted.
-const LOOK: Duration = Duration::from_millis(500);
-/// After a peer could not give it.
-const RETRY: Duration = Duration::from_secs(2);
+/// How often the node checks whether it lacks history.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The pause after a failed import.
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// Exports this node's history for its peers.
 pub struct HistorySource {
@@ -55,7 +54,7 @@ pub struct Slice {
 impl HistorySource {
     /// `folder` holds the files while they are exported.
     pub fn new(store: Arc<Store>, folder: PathBuf) -> HistorySource {
-        HistorySource { store, folder, exports: Arc::new(tokio::sync::Semaphore::new(MAKING)) }
+        HistorySource { store, folder, exports: Arc::new(tokio::sync::Semaphore::new(MAX_EXPORTS)) }
     }
 
     /// Exports the rows of `table` that follow the log index `after`.
@@ -86,7 +85,7 @@ impl HistorySource {
     }
 }
 
-/// A file that goes with its last use.
+/// A temporary file, deleted on drop.
 pub struct Scratch {
     pub path: PathBuf,
 }
@@ -107,14 +106,14 @@ impl Drop for Scratch {
     }
 }
 
-/// Takes in a peer's history whenever this node's was rebuilt. Runs as long as the node.
+/// Imports a peer's history whenever this node's database was rebuilt. Runs until it is aborted.
 pub async fn import_when_wanted(node: Node, store: Arc<Store>, folder: PathBuf, integrity: Integrity) {
-    // What a crash left.
+    // Deletes the files that a crash left behind.
     let left = folder.clone();
     let _ = tokio::task::spawn_blocking(move || std::fs::remove_dir_all(left)).await;
-    let mut told = String::new();
+    let mut logged_error = String::new();
     loop {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let Some(transport) = node.transport().filter(|_| store.history_wanted() && store.health().healthy)
         else {
             continue;
@@ -128,14 +127,14 @@ pub async fn import_when_wanted(node: Node, store: Arc<Store>, folder: PathBuf, 
             Ok(rows) => {
                 integrity.forget(Part::Db);
                 tracing::info!(rows, "the history that is no longer in memory is complete again");
-                told.clear();
+                logged_error.clear();
             }
             Err(why) => {
-                if why != told {
+                if why != logged_error {
                     tracing::warn!(why, "can't import history; retrying");
-                    told = why;
+                    logged_error = why;
                 }
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_PAUSE).await;
             }
         }
     }
@@ -148,17 +147,17 @@ fn complete(store: &Store) -> Result<(), String> {
 async fn import(node: &Node, store: &Arc<Store>, folder: &Path, http: &PeerHttp) -> Result<u64, String> {
     let operation =
         node.operation_book().begin_cancellable("history", "looking for a peer with intact history");
-    let mut last = "no peer is reachable".to_owned();
+    let mut last_error = "no peer is reachable".to_owned();
     for peer in node.peers().into_iter().filter(|peer| peer.reachable) {
         let health: Result<PartHealth, String> = http.get(&peer.address, "/api/health/db").await;
         match health {
             Ok(health) if health.healthy && health.details.get("history_wanted") != Some(&true.into()) => {}
             Ok(_) => {
-                last = format!("the history of {} is damaged or incomplete, too", peer.node_id);
+                last_error = format!("the history of {} is damaged or incomplete, too", peer.node_id);
                 continue;
             }
             Err(why) => {
-                last = why;
+                last_error = why;
                 continue;
             }
         }
@@ -173,10 +172,10 @@ async fn import(node: &Node, store: &Arc<Store>, folder: &Path, http: &PeerHttp)
                 complete(store)?;
                 return Ok(rows);
             }
-            Err(why) => last = why,
+            Err(why) => last_error = why,
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
 async fn import_from(
@@ -192,9 +191,9 @@ async fn import_from(
         loop {
             let path = format!("{}?after={after}", HISTORY_PATH.replace("{table}", table));
             let (headers, bytes) = http.hashed(address, &path, SLICE_FILE_BYTES).await?;
-            let (upto, more) = slice_of(&headers, schema)?;
+            let (upto, more) = parse_headers(&headers, schema)?;
             let (store, folder) = (Arc::clone(store), folder.to_owned());
-            let taken = tokio::task::spawn_blocking(move || {
+            let imported = tokio::task::spawn_blocking(move || {
                 let scratch = Scratch::new(&folder)?;
                 std::fs::write(&scratch.path, bytes)
                     .map_err(|e| format!("{}: {e}", scratch.path.display()))?;
@@ -202,7 +201,7 @@ async fn import_from(
                 store.wait_for(upto, IMPORT_LIMIT).map_err(|e| e.to_string())?;
                 store.import(table, &scratch.path, IMPORT_LIMIT).map_err(|e| e.to_string())
             });
-            total += taken.await.map_err(|e| e.to_string())??;
+            total += imported.await.map_err(|e| e.to_string())??;
             if !more || upto <= after {
                 break;
             }
@@ -212,8 +211,8 @@ async fn import_from(
     Ok(total)
 }
 
-/// What a slice's headers say: up to which index, and whether more follow.
-fn slice_of(headers: &HeaderMap, schema: u32) -> Result<(u64, bool), String> {
+/// Reads a slice's last index from its headers, and whether more follow.
+fn parse_headers(headers: &HeaderMap, schema: u32) -> Result<(u64, bool), String> {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     if text(SCHEMA_HEADER) != schema.to_string() {
         return Err(format!(
@@ -236,9 +235,9 @@ mod tests {
         headers.insert(SCHEMA_HEADER, HeaderValue::from_static("2"));
         headers.insert(UPTO_HEADER, HeaderValue::from_static("7"));
         headers.insert(MORE_HEADER, HeaderValue::from_static("true"));
-        assert_eq!(slice_of(&headers, 2), Ok((7, true)));
-        assert!(slice_of(&headers, 1).unwrap_err().contains("schema version `2`"));
+        assert_eq!(parse_headers(&headers, 2), Ok((7, true)));
+        assert!(parse_headers(&headers, 1).unwrap_err().contains("schema version `2`"));
         headers.remove(UPTO_HEADER);
-        assert!(slice_of(&headers, 2).is_err());
+        assert!(parse_headers(&headers, 2).is_err());
     }
 }

@@ -37,7 +37,7 @@ impl Probes {
         Probes { node, admission, round: Default::default(), troubled_at: Mutex::default() }
     }
 
-    /// Notes that a probe or a submission did not get through in time.
+    /// Records that a probe or a submission did not get through in time.
     pub fn note_trouble(&self) {
         *self.troubled_at.lock() = Some(Instant::now());
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Between two checks.
+/// The time between two checks.
 const INTERVAL: Duration = Duration::from_secs(5);
 
 /// Warns if the node would not start again.

@@ -1,4 +1,4 @@
-//! What became of the submissions of tasks and runs on this node. A client's own mistake (4xx) does not count.
+//! Counts failed submissions of tasks and runs on this node. A client's own mistake (4xx) does not count.
 
 use api::ErrorCode;
 use api::name::one_line;
@@ -26,7 +26,8 @@ pub struct Failures {
 }
 
 impl Failures {
-    /// Clients that retry leave and come back, so the count of connections sways around its limit.
+    /// Whether the connection limit refused a client just now. The count of connections alone sways around the
+    /// limit, because clients that retry leave and come back.
     pub(crate) fn is_crowded(&self) -> bool {
         self.crowded_at.is_some_and(|at| at.elapsed() < STREAK_GAP)
     }
@@ -35,7 +36,8 @@ impl Failures {
         self.streak.filter(|(_, last)| last.elapsed() < STREAK_GAP)
     }
 
-    /// Counts up to the last failure, so that a single one never looks like an outage.
+    /// How long submissions have been failing. Counts only up to the last failure, so that a single one never
+    /// looks like an outage.
     pub fn failing_ms(&self) -> u64 {
         self.streak().map_or(0, |(first, last)| ((last - first).as_millis() as u64).max(1))
     }

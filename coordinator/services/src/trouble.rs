@@ -66,7 +66,7 @@ fn peer_trouble(peer: &PeerStatus, last_index: u64) -> Option<String> {
     Some(format!("{}: {excess}", peer.node_id))
 }
 
-/// Takes rows of name, value, limit and unit.
+/// Describes the first value above its limit. Each row has a name, a value, a limit and a unit.
 fn first_excess(rows: &[(&str, u64, u64, &str)]) -> Option<String> {
     let (name, value, _, unit) = rows.iter().find(|(_, value, limit, _)| value > limit)?;
     Some(format!("{name} of {value} {unit}"))

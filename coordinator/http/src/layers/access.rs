@@ -1,4 +1,4 @@
-//! The check before every handler: who calls, and does the [table](crate::route_table) allow it.
+//! The access check before every handler: identifies the caller and asks the [route table](crate::route_table).
 //!
 //! It wraps the whole router, before forwarding: a follower refuses what the leader would refuse. The leader
 //! checks again, since no node may vouch for the caller.
@@ -40,7 +40,7 @@ where
     }
 }
 
-/// The check before the Prometheus endpoint: a token of one that may look, if tokens are asked for.
+/// The check before the Prometheus endpoint: a token that may read, if tokens are required.
 pub async fn check_scrape(State(access): State<Access>, request: Request, next: Next) -> Response {
     match by_token(&access, request.headers()) {
         Ok(caller) if VIEW.allows(caller.role) => next.run(request).await,
@@ -52,7 +52,7 @@ pub async fn check_scrape(State(access): State<Access>, request: Request, next: 
     }
 }
 
-/// Puts its caller into the request. Returns what the answer has to prove; or the refusal.
+/// Attaches the caller to the request. Returns the proof that the response to a peer must carry, or the refusal.
 async fn admit(access: &Access, request: &mut Request) -> Result<Option<String>, Box<Response>> {
     let Some(path) = request.extensions().get::<MatchedPath>() else {
         return Ok(None); // no route: the router says so
@@ -122,7 +122,7 @@ pub(crate) fn by_token(access: &Access, headers: &HeaderMap) -> Result<Caller, B
     tokens.read(token).map_err(|e| unauthorized(access, e.to_string()))
 }
 
-/// A peer that has proved itself as this node asks for it.
+/// Verifies a peer's certificate and its proof of the cluster secret, as far as this node requires them.
 async fn peer(
     access: &Access,
     request: &mut Request,

@@ -1,8 +1,8 @@
-//! Writes and worker calls on a node that does not lead: handed to the leader, one hop.
+//! Forwards writes and worker calls to the leader, over one hop at most.
 //!
 //! A forwarded request carries [`api::FORWARDED_BY`]. A node that gets such a request without
 //! leading answers 503 instead of passing it on, so that two nodes with different opinions of who
-//! leads never play ball with it.
+//! leads never pass it back and forth.
 //!
 //! Nothing that may have been done is sent twice. If it is certain that nothing was done (no leader is known,
 //! its port is closed, it says that it does not lead), the request waits a moment for the next leader, so
@@ -34,10 +34,10 @@ const ANSWER_LIMIT: Duration = Duration::from_millis(api::worker::MAX_LEASE_WAIT
 /// How long a request waits for a leader while there is none, or while leadership is transferred.
 const PATIENCE: Duration = Duration::from_millis(1_500);
 
-/// Between two attempts to reach a leader that is not there yet; sooner if the view of who leads changes.
+/// The pause between two attempts to reach a leader; a change of leader cuts it short.
 const PATIENCE_STEP: Duration = Duration::from_millis(10);
 
-/// An answer that takes longer is late: only then it is worth a look whether another one leads.
+/// How long a forwarded request waits before this node checks whether another node leads.
 const LATE: Duration = Duration::from_millis(50);
 
 /// How long connecting to the leader may take.
@@ -68,12 +68,12 @@ static ANSWER_HEADERS: [HeaderName; 5] = [
 #[derive(Debug, PartialEq, Eq)]
 pub enum ForwardDecision {
     Serve,
-    /// Send it to the leader at this address.
+    /// Send the request to the leader at this address.
     Forward(String),
     Refuse(ApiError),
 }
 
-/// Who answers: `leader` is the leader's address if it is known.
+/// Decides who answers. `leader` is the leader's address if it is known.
 pub fn decide(
     role: Role,
     role_detail: Option<&str>,
@@ -126,16 +126,16 @@ pub async fn to_leader(app: &App, mut request: Request, next: Next) -> ApiResult
         return Err(of_proposal(&NodeError::Refusing(fence), None));
     }
     *request.body_mut() = Body::from(body.clone());
-    let mut kept = BufferedRequest::of(&request, body);
+    let mut buffered = BufferedRequest::of(&request, body);
     if !app.node.leads() {
-        kept.keep_trace(request.headers());
-        return Box::pin(find_leader(app, Some((request, next)), kept, forwarded, None)).await;
+        buffered.keep_trace(request.headers());
+        return Box::pin(find_leader(app, Some((request, next)), buffered, forwarded, None)).await;
     }
     let answer = serve_here(app, request, next).await;
     if forwarded || !wants_leader(&answer) {
         return Ok(answer);
     }
-    Box::pin(find_leader(app, None, kept, forwarded, Some(answer))).await
+    Box::pin(find_leader(app, None, buffered, forwarded, Some(answer))).await
 }
 
 /// Passes on what this node answered as the leader, or asks the next leader if this node no longer led.
@@ -149,8 +149,8 @@ pub(crate) async fn after_answer(
     if !wants_leader(&answer) || request.headers().contains_key(FORWARDED_BY) {
         return Ok(answer);
     }
-    let kept = BufferedRequest::of(request, body.clone());
-    Box::pin(find_leader(app, None, kept, false, Some(answer))).await
+    let buffered = BufferedRequest::of(request, body.clone());
+    Box::pin(find_leader(app, None, buffered, false, Some(answer))).await
 }
 
 async fn serve_here(app: &App, request: Request, next: Next) -> Response {
@@ -167,7 +167,7 @@ fn signed(app: &App, mut response: Response) -> Response {
 async fn find_leader(
     app: &App,
     mut here: Option<(Request, Next)>,
-    kept: BufferedRequest,
+    buffered: BufferedRequest,
     forwarded: bool,
     mut last: Option<Response>,
 ) -> ApiResult<Response> {
@@ -187,12 +187,12 @@ async fn find_leader(
                 (None, Some(before)) => before,
                 (None, None) => return Err(no_leader()),
             },
-            (ForwardDecision::Forward(leader), _) => forward(app, &kept, &leader).await,
+            (ForwardDecision::Forward(leader), _) => forward(app, &buffered, &leader).await,
             (ForwardDecision::Refuse(problem), _) => problem.into_response(),
         };
         // No leader was there to take it, so nothing was done: it waits until one is.
         if forwarded || !wants_leader(&answer) || Instant::now() >= deadline {
-            if !forwarded && is_submission(&kept.method, &kept.uri) {
+            if !forwarded && is_submission(&buffered.method, &buffered.uri) {
                 // What a leader refused is counted there.
                 match answer.extensions().get().map(|ApiError(problem)| (problem.code, &problem.detail)) {
                     Some((ErrorCode::NoLeader, why)) => app.submissions.failed(Reason::NoLeader, why),
@@ -221,14 +221,14 @@ fn wants_leader(answer: &Response) -> bool {
     answer.extensions().get::<ErrorCode>() == Some(&ErrorCode::NoLeader)
 }
 
-/// What is sent on of a request; kept until it is answered, as it may have to be sent to another.
+/// The parts of a request that are forwarded. They are kept until the response, since the leader may change.
 ///
 /// Every write passes here, also on the leader: it holds references and copies no text.
 struct BufferedRequest {
     method: Method,
     uri: Uri,
     headers: [Option<HeaderValue>; REQUEST_HEADERS.len()],
-    /// Its place in a trace, as the client gave it.
+    /// The request's place in a trace, as the client gave it.
     trace: [Option<HeaderValue>; TRACE_HEADERS.len()],
     body: Bytes,
 }
@@ -244,7 +244,7 @@ impl BufferedRequest {
         }
     }
 
-    /// Only what is sent on needs it; the leader spares itself the look.
+    /// Keeps the trace headers, which only a forwarded request needs.
     fn keep_trace(&mut self, headers: &HeaderMap) {
         self.trace = TRACE_HEADERS.map(|name| headers.get(name).cloned());
     }
@@ -254,12 +254,12 @@ impl BufferedRequest {
     }
 }
 
-/// Sends it to the leader, and returns the answer, or what the failure means.
-async fn forward(app: &App, kept: &BufferedRequest, leader: &str) -> Response {
+/// Sends a request to the leader, and returns its response or the problem that a failure means.
+async fn forward(app: &App, buffered: &BufferedRequest, leader: &str) -> Response {
     tokio::select! {
-        answer = send(app, kept, leader) => answer.unwrap_or_else(IntoResponse::into_response),
+        answer = send(app, buffered, leader) => answer.unwrap_or_else(IntoResponse::into_response),
         next = superseded(app, leader) => of_silence(leader, &next).into_response(),
-        () = overdue(app, kept) => {
+        () = overdue(app, buffered) => {
             let why = format!("the leader at {leader} did not answer in time");
             ApiError::new(ErrorCode::UnknownOutcome, why).into_response()
         }
@@ -267,9 +267,9 @@ async fn forward(app: &App, kept: &BufferedRequest, leader: &str) -> Response {
 }
 
 /// Notes a probe or a submission that the leader leaves unanswered. Ends only for a probe: a client keeps waiting.
-async fn overdue(app: &App, kept: &BufferedRequest) {
-    let is_probe = kept.uri.path() == api::probe::PATH;
-    if is_probe || is_submission(&kept.method, &kept.uri) {
+async fn overdue(app: &App, buffered: &BufferedRequest) {
+    let is_probe = buffered.uri.path() == api::probe::PATH;
+    if is_probe || is_submission(&buffered.method, &buffered.uri) {
         tokio::time::sleep(probe::WAIT_LIMIT + LATE).await;
         app.probes.note_trouble();
     }
@@ -278,7 +278,7 @@ async fn overdue(app: &App, kept: &BufferedRequest) {
     }
 }
 
-/// Ends once the leader at this address is silent and another one leads; gives that one's.
+/// Ends once the leader at this address is silent and another node leads. Returns the new leader's address.
 async fn superseded(app: &App, leader: &str) -> String {
     tokio::time::sleep(LATE).await;
     let limit = Duration::from_millis(app.config.election_timeout_min);
@@ -298,10 +298,10 @@ async fn superseded(app: &App, leader: &str) -> String {
     }
 }
 
-/// Whether nothing was heard of the one at this address for as long as `limit`.
+/// Whether the node at `address` has been silent for `limit`.
 ///
-/// One that was taken out of the members is not listened to any more; it may be at work on what it was
-/// sent all the same, and has as long from when another one was seen to lead.
+/// A removed member has no link to listen on, but may still be working on the request. Its time counts from
+/// when another node was seen to lead.
 fn is_silent(address: &str, peers: &[PeerStatus], superseded_for: Duration, limit: Duration) -> bool {
     let heard = |peer: &PeerStatus| peer.last_contact_ms.map(Duration::from_millis);
     let mut there = peers.iter().filter(|peer| peer.address == address).peekable();
@@ -311,17 +311,17 @@ fn is_silent(address: &str, peers: &[PeerStatus], superseded_for: Duration, limi
     }
 }
 
-async fn send(app: &App, kept: &BufferedRequest, leader: &str) -> ApiResult<Response> {
-    let url = format!("{}://{leader}{}", app.forwarding.scheme(), kept.path());
-    let mut onward = app.forwarding.get().request(kept.method.clone(), url).timeout(ANSWER_LIMIT);
-    for (name, value) in REQUEST_HEADERS.iter().zip(&kept.headers) {
+async fn send(app: &App, buffered: &BufferedRequest, leader: &str) -> ApiResult<Response> {
+    let url = format!("{}://{leader}{}", app.forwarding.scheme(), buffered.path());
+    let mut onward = app.forwarding.get().request(buffered.method.clone(), url).timeout(ANSWER_LIMIT);
+    for (name, value) in REQUEST_HEADERS.iter().zip(&buffered.headers) {
         if let Some(value) = value {
             onward = onward.header(name, value);
         }
     }
     // Traced here, the leader's span hangs on the one of this hop; else on what the client said.
     let span = otlp::context::child("forward", otlp::SpanKind::Client);
-    let mut trace = kept.trace.clone();
+    let mut trace = buffered.trace.clone();
     if let Some(span) = &span {
         trace[0] = HeaderValue::from_str(&span.context().traceparent()).ok();
     }
@@ -336,7 +336,7 @@ async fn send(app: &App, kept: &BufferedRequest, leader: &str) -> ApiResult<Resp
     }
     let answer = onward
         .header(FORWARDED_BY, own_name.clone())
-        .body(kept.body.clone())
+        .body(buffered.body.clone())
         .send()
         .await
         .map_err(|e| of_failure(&e, leader))?;
@@ -356,7 +356,7 @@ async fn send(app: &App, kept: &BufferedRequest, leader: &str) -> ApiResult<Resp
     Ok(response)
 }
 
-/// The leader's refusal, read: whether to wait for another depends on its code.
+/// Reads the leader's refusal, whose code decides whether to wait for another leader.
 async fn refusal(answer: reqwest::Response, leader: &str) -> Response {
     match client::body::json::<Problem>(answer).await {
         Ok(problem) => ApiError(problem).into_response(),

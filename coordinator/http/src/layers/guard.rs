@@ -1,5 +1,4 @@
-//! What is looked at before a request reaches any path of this node: [`listener::guard`], and that no
-//! page calls a path of the peers.
+//! The first check of every request: [`listener::guard`], and that no web page calls a path meant for peers.
 
 use crate::App;
 use crate::problem::{ApiError, ApiResult};
@@ -10,7 +9,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use coordinator_config::Config;
 
-/// Refuses what no route may take.
+/// Refuses a request with a foreign host or origin, or with the wrong content type.
 pub fn check(app: &App, request: &Request) -> ApiResult<()> {
     let (by_page, path) = (request.headers().contains_key(header::ORIGIN), request.uri().path());
     if by_page && path.starts_with("/raft/") {
@@ -23,8 +22,8 @@ pub fn check(app: &App, request: &Request) -> ApiResult<()> {
     Ok(listener::guard::check_content_type(request)?)
 }
 
-/// The check as a middleware, before everything that [`crate::layers`] is not round.
-pub async fn stand_before(State(app): State<App>, request: Request, next: Next) -> Response {
+/// [`check`] as a middleware, for the peers' routes and the metrics port.
+pub async fn middleware(State(app): State<App>, request: Request, next: Next) -> Response {
     match check(&app, &request) {
         Ok(()) => next.run(request).await,
         Err(refusal) => refusal.into_response(),

@@ -33,7 +33,7 @@ pub struct KeyedOptional<T> {
 }
 
 impl<T: DeserializeOwned> KeyedBody<T> {
-    /// Of a request whose body has been read.
+    /// Parses a request whose body has been read.
     pub(crate) fn parse(request: &Request, bytes: &[u8]) -> ApiResult<Self> {
         let key = key_of(request, bytes)?;
         if bytes.is_empty() {
@@ -82,7 +82,7 @@ fn key_of(request: &Request, body: &[u8]) -> ApiResult<Option<RequestKey>> {
     Ok(Some(RequestKey { key, request_hash: hasher.digest128(), salt: xxh3_128(fresh_id().as_bytes()) }))
 }
 
-/// The ids for tasks that have none: any, or those of the salt.
+/// Generates ids for tasks that have none: fresh ones, or those that follow from `salt`.
 pub fn ids(salt: Option<u128>) -> impl FnMut() -> String {
     let mut place: u32 = 0;
     move || {
@@ -95,14 +95,14 @@ pub fn ids(salt: Option<u128>) -> impl FnMut() -> String {
 
 /// A write that was done, now or before.
 pub struct IdempotentWrite {
-    /// Index and reply, those of the first if it was done before.
+    /// The index and reply; for a repeated request, those of the first.
     pub applied: AppliedCommand,
-    /// The salt of the first, if it was done before.
+    /// For a repeated request, the salt of the first.
     pub replayed: Option<u128>,
 }
 
 impl IdempotentWrite {
-    /// The answer, marked if the request had been done before.
+    /// Marks the response to a repeated request.
     pub fn mark(&self, mut response: Response) -> Response {
         if self.replayed.is_some() {
             let name = HeaderName::from_static(IDEMPOTENCY_REPLAYED);

@@ -1,4 +1,4 @@
-//! The one layer round every route: its clock, its id, its guard, the check of the caller, and the way to the leader.
+//! The layer around every route: timing, request id, guard, access check and forwarding to the leader.
 //!
 //! It is one layer and not four because of what a layer costs: for every request, axum copies the whole stack
 //! of boxed services below it and boxes its future. The inner work is boxed separately: a future that is
@@ -31,19 +31,19 @@ use request_id::TaggedRequest;
 use std::time::{Duration, Instant};
 use tokio_util::task::AbortOnDropHandle;
 
-/// A larger body is worked on apart: a few tasks fit into it.
+/// A request with a larger body runs on a dedicated thread. A few tasks fit into this size.
 pub(crate) const LARGE_BYTES: u64 = 16 * 1024;
 /// How long a request may wait for a thread.
 const LONGEST_WAIT: Duration = Duration::from_secs(1);
 
-/// Round what any node answers itself.
+/// Wraps the routes that any node answers itself.
 pub async fn of_this_node(State(app): State<App>, request: Request, next: Next) -> Response {
     // What a node answers itself is asked for all the time: it is traced if the caller asks.
     let scope = RequestScope::begin(&app, &request, route_of(&request), false);
-    scope.serve(Box::pin(here(&app, request, next))).await
+    scope.serve(Box::pin(check_and_serve(&app, request, next))).await
 }
 
-/// Round what only the leader answers.
+/// Wraps the routes that only the leader answers.
 pub async fn of_the_leader(State(app): State<App>, request: Request, next: Next) -> Response {
     // A body without an announced length may have any.
     let bytes = request.body().size_hint().upper().unwrap_or(u64::MAX);
@@ -56,7 +56,7 @@ pub async fn of_the_leader(State(app): State<App>, request: Request, next: Next)
             false => overloaded(&app, &request),
         }
     });
-    // It ends with the connection, as it would here.
+    // The work ends with the connection, as it would on this thread.
     AbortOnDropHandle::new(work).await.unwrap_or_else(|error| {
         ApiError::new(ErrorCode::UnknownOutcome, format!("the request was aborted: {error}")).into_response()
     })
@@ -78,17 +78,17 @@ fn overloaded(app: &App, request: &Request) -> Response {
 async fn lead(app: App, request: Request, next: Next) -> Response {
     let route = route_of(&request);
     let scope = RequestScope::begin(&app, &request, route, route != api::probe::PATH);
-    scope.serve(Box::pin(there(&app, request, next))).await
+    scope.serve(Box::pin(check_and_forward(&app, request, next))).await
 }
 
-async fn here(app: &App, request: Request, next: Next) -> Response {
+async fn check_and_serve(app: &App, request: Request, next: Next) -> Response {
     match guard::check(app, &request) {
         Ok(()) => access::then(&app.access, request, |request| next.run(request)).await,
         Err(refusal) => refusal.into_response(),
     }
 }
 
-async fn there(app: &App, request: Request, next: Next) -> Response {
+async fn check_and_forward(app: &App, request: Request, next: Next) -> Response {
     let lead = async |request| {
         forward::to_leader(app, request, next).await.unwrap_or_else(IntoResponse::into_response)
     };
@@ -108,30 +108,30 @@ fn route_of(request: &Request) -> &'static str {
     matched.and_then(|path| table().template(path.as_str())).unwrap_or("unmatched")
 }
 
-/// What goes with a request from its beginning to its answer.
+/// A request's clock, id and span, from its arrival to its response.
 pub(crate) struct RequestScope<'a> {
     clock: timing::Clock<'a>,
-    followed: Option<TaggedRequest>,
+    tagged: Option<TaggedRequest>,
     span: Option<otlp::Span>,
 }
 
 impl<'a> RequestScope<'a> {
-    /// `may_begin`: a trace may begin here.
+    /// Starts the scope. `may_begin` allows a new trace if the caller sent none.
     pub(crate) fn begin(app: &'a App, request: &Request, route: &'static str, may_begin: bool) -> Self {
         let scheme = || if app.access.tls().is_some() { "https" } else { "http" };
         let span = app.telemetry.traces().request(request, route, may_begin);
         RequestScope {
             clock: timing::Clock::start(&app.telemetry, request, route),
-            followed: TaggedRequest::begin(request),
+            tagged: TaggedRequest::begin(request),
             span: span.map(|span| span.with("url.scheme", scheme())),
         }
     }
 
     pub(crate) async fn serve(self, served: impl Future<Output = Response>) -> Response {
-        let response = match (self.span, self.followed) {
-            (None, Some(followed)) => followed.serve(served).await,
+        let response = match (self.span, self.tagged) {
+            (None, Some(tagged)) => tagged.serve(served).await,
             (None, None) => served.await,
-            (Some(span), followed) => Box::pin(traced::serve(span, followed, served)).await,
+            (Some(span), tagged) => Box::pin(traced::serve(span, tagged, served)).await,
         };
         self.clock.stop(response.status());
         response

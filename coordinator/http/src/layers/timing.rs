@@ -1,4 +1,4 @@
-//! How long each request took, by route template, method and status.
+//! Measures each request's duration, by route template, method and status.
 //!
 //! Invariant: the sum over all nodes is what the clients saw. A forwarded request counts only on the node that its
 //! client asked, and a submission counts even if its client gave up waiting.
@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 /// The latency objective. A client that leaves sooner was not kept waiting.
 const PATIENCE: Duration = Duration::from_millis(250);
 
-/// Runs from a request to its answer.
+/// Times one request, from its arrival to its response.
 pub struct Clock<'a> {
     /// None if the request is not counted, or has been.
     telemetry: Option<&'a Telemetry>,
@@ -23,7 +23,7 @@ pub struct Clock<'a> {
 }
 
 impl<'a> Clock<'a> {
-    /// Starts with a request. Probes stay out of the clients' figures.
+    /// Starts timing a request. Probes stay out of the clients' figures.
     pub fn start(telemetry: &'a Telemetry, request: &Request, route: &'static str) -> Self {
         let counts =
             !route.starts_with(api::probe::PATH) && !request.headers().contains_key(api::FORWARDED_BY);
@@ -36,7 +36,7 @@ impl<'a> Clock<'a> {
         }
     }
 
-    /// Ends with the request's answer.
+    /// Records the request with its response's status.
     pub fn stop(mut self, status: StatusCode) {
         self.record(status.as_u16());
     }

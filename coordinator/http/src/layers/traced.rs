@@ -1,4 +1,4 @@
-//! A request that is traced: its span goes round everything that is done for it.
+//! Serves a traced request inside its span.
 
 use super::request_id::TaggedRequest;
 use axum::response::Response;
@@ -7,14 +7,14 @@ use otlp::{Span, context};
 /// Serves a request within its span.
 pub async fn serve(
     mut span: Span,
-    followed: Option<TaggedRequest>,
+    tagged: Option<TaggedRequest>,
     served: impl Future<Output = Response>,
 ) -> Response {
-    if let Some(followed) = &followed {
-        span.put("holdfast.request_id", followed.id().to_owned());
+    if let Some(tagged) = &tagged {
+        span.put("holdfast.request_id", tagged.id().to_owned());
     }
-    let response = match followed {
-        Some(followed) => context::within(&span, followed.serve(served)).await,
+    let response = match tagged {
+        Some(tagged) => context::within(&span, tagged.serve(served)).await,
         None => context::within(&span, served).await,
     };
     let status = response.status();

@@ -374,7 +374,7 @@ fn the_cluster() -> Vec<Endpoint> {
             "/api/leases/{name}",
             OPERATE,
             "Acquires, renews or releases a named lease.",
-            named_leases::take,
+            named_leases::acquire,
         )
         .takes::<wire::NamedLeaseRequest>()
         .gives::<wire::NamedLease>(200, "The lease, with its fencing epoch.")

@@ -1,4 +1,4 @@
-//! The repair calls: about the node asked, never forwarded, answered in every role.
+//! The repair calls. Each acts on the node that receives it, in every role, and is never forwarded.
 //!
 //! Long work runs as a separate operation, whatever happens to the connection. The call waits for it for at
 //! most 300 s; then it answers that the operation is still running, and where to find its outcome.
@@ -56,7 +56,7 @@ impl App {
     }
 }
 
-/// One of a kind at a time.
+/// Refuses an operation while another of its kind is running.
 fn begun(begun: Result<Operation, String>) -> ApiResult<Operation> {
     begun.map_err(|goes_on| {
         let why = format!("`{goes_on}` is already running; see /api/health/operations");
@@ -126,7 +126,7 @@ pub(crate) async fn snapshot(
     Ok(Json(SnapshotTaken { index: name.index, term: name.term, bytes: name.bytes, hash: name.hash }))
 }
 
-/// Why it is done, as log and manifest may hold it.
+/// The caller's reason, shortened to one line for the log and the quarantine's manifest.
 fn reason(call: AdminCall, otherwise: &str) -> String {
     call.why.map_or_else(|| otherwise.to_owned(), |why| one_line(&why, MAX_REASON_CHARS))
 }
@@ -203,7 +203,7 @@ pub(crate) async fn cancel_operations(
     Ok(Json(Cancelled { cancelled, left }))
 }
 
-/// Another leader has done nothing to deserve it: this is about the node asked.
+/// Transfers this node's leadership. It is never forwarded, which would depose another leader.
 pub(crate) async fn step_down(
     State(app): State<App>,
     OptionalJson(call): OptionalJson<AdminCall>,
@@ -214,5 +214,5 @@ pub(crate) async fn step_down(
         let why = format!("{} is {}, so it has no leadership to transfer", app.node.node_id(), view.role);
         return Err(ApiError::new(ErrorCode::InvalidState, why).with_leader(app.leader_address()));
     }
-    super::cluster::give_up(&app, None).await
+    super::cluster::transfer_to(&app, None).await
 }

@@ -14,7 +14,7 @@ use coordinator_services::backup::{Stage, last, stream};
 /// The most archives on this node's disk at once while they are being sent.
 const MAX_BACKUPS: usize = 2;
 
-/// Linearizable unless asked otherwise: everything that was answered before is in it.
+/// Streams an archive. By default it holds every write that was acknowledged before the request.
 pub(crate) async fn backup(
     State(app): State<App>,
     Params(query): Params<Freshness>,
@@ -51,7 +51,7 @@ pub(crate) async fn backup(
     let ended = move |whole: bool| {
         drop(operation);
         match whole {
-            true => last::note(&data_dir, created_at, &telemetry),
+            true => last::record(&data_dir, created_at, &telemetry),
             false => telemetry.backup_failed(),
         }
     };

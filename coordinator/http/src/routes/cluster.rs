@@ -74,12 +74,12 @@ pub(crate) async fn add(
     State(app): State<App>,
     JsonBody(body): JsonBody<AddMember>,
 ) -> ApiResult<(StatusCode, Json<MemberChanged>)> {
-    let changed = take_in(&app, body, None).await?;
+    let changed = add_member(&app, body, None).await?;
     Ok((if changed.index.is_some() { StatusCode::CREATED } else { StatusCode::OK }, Json(changed)))
 }
 
 /// Adds the node at an address. With `raft_id`, any other node at that address is refused.
-pub(crate) async fn take_in(app: &App, body: AddMember, raft_id: Option<u64>) -> ApiResult<MemberChanged> {
+pub(super) async fn add_member(app: &App, body: AddMember, raft_id: Option<u64>) -> ApiResult<MemberChanged> {
     let unasked = |code, why: String| {
         let detail = format!(
             "the node at {} did not identify itself ({why}): start it with a config whose `peers` name members of this cluster, then try again",
@@ -201,11 +201,11 @@ pub(crate) async fn transfer(
             return Err(ApiError::new(ErrorCode::UnknownMember, why));
         }
     }
-    give_up(&app, body.to.as_deref()).await
+    transfer_to(&app, body.to.as_deref()).await
 }
 
-/// Leadership goes to `to`, or to whom the leader finds fittest.
-pub(super) async fn give_up(app: &App, to: Option<&str>) -> ApiResult<Json<Leadership>> {
+/// Transfers leadership to `to`, or to the voter that the leader finds fittest.
+pub(super) async fn transfer_to(app: &App, to: Option<&str>) -> ApiResult<Json<Leadership>> {
     let (voters, _) = app.node.members();
     if to != Some(app.node.node_id()) {
         if voters.len() < 2 {

@@ -119,7 +119,7 @@ fn document(events: &Events, since: Since, limit: usize) -> EventList {
     }
 }
 
-/// How far one stream is.
+/// The position and pending events of one stream.
 struct Listener {
     events: Events,
     since: Since,
@@ -151,7 +151,7 @@ impl Listener {
             }
             self.wake.mark_unchanged();
             let read = self.events.read(self.since, BATCH_EVENTS);
-            self.take(&read);
+            self.enqueue(&read);
             if !self.waiting.is_empty() {
                 continue;
             }
@@ -163,7 +163,7 @@ impl Listener {
         }
     }
 
-    fn take(&mut self, read: &Read) {
+    fn enqueue(&mut self, read: &Read) {
         if read.gap {
             let why = r#"{"detail":"events in between are no longer kept, or the node was restarted; what follows is everything it has"}"#;
             self.waiting.push_back(Event::default().event("gap").data(why));

@@ -1,4 +1,4 @@
-//! Looking inside one node: its log entries, decoded, and its last log lines.
+//! A node's Raft log entries, decoded, and its last log lines.
 
 use crate::App;
 use crate::extract::Params;

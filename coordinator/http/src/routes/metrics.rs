@@ -1,4 +1,4 @@
-//! What `prometheus_port` serves.
+//! The Prometheus endpoint, on `prometheus_port`.
 
 use crate::problem::ApiError;
 use axum::http::{HeaderMap, header};

@@ -13,7 +13,7 @@ use coordinator_core::command::{Command, Reply};
 /// The longest a named lease may last.
 pub const MAX_TTL_MS: u64 = 24 * 3600 * 1000;
 
-pub(crate) async fn take(
+pub(crate) async fn acquire(
     State(app): State<App>,
     Id(name): Id,
     JsonBody(body): JsonBody<NamedLeaseRequest>,

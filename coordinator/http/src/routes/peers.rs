@@ -1,4 +1,4 @@
-//! The paths peers use: who are you, accept this founding, upgrade to frames.
+//! The routes that peers call: identity, founding, joining, the Raft connection and snapshots.
 
 use crate::extract::{Id, JsonBody, Params};
 use crate::problem::ApiError;

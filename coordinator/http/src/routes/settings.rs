@@ -1,4 +1,4 @@
-//! Replicated settings: what all nodes keep alike, read and changed.
+//! Reads and changes the replicated settings.
 
 use crate::App;
 use crate::extract::{JsonBody, Params};

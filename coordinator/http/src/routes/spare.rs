@@ -37,5 +37,5 @@ pub(crate) async fn replace_member(
     let spare = checks::may_replace(&members, &voter, &spare)
         .map_err(|why| ApiError::new(ErrorCode::InvalidState, format!("{why}; nothing was done")))?;
     let order = AddMember { address: spare.address.clone(), replaces: Some(voter), learner: false };
-    super::cluster::take_in(&app, order, Some(spare.raft_id)).await.map(Json)
+    super::cluster::add_member(&app, order, Some(spare.raft_id)).await.map(Json)
 }

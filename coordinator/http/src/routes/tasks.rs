@@ -1,4 +1,4 @@
-//! Tasks: submit, list, look, cancel, retry, and the result of an attempt.
+//! Tasks: submit, list, show, cancel, retry, and the result of an attempt.
 
 use crate::extract::{Id, JsonBody, OptionalJson, Params, speaks_for};
 use crate::layers::idempotency::{self, KeyedBody, KeyedOptional};
@@ -231,7 +231,7 @@ async fn stored(app: &App, task_id: &str) -> ApiResult<Option<TaskRecord>> {
     app.ask_store(move |store| store.task(&id)).await
 }
 
-/// The page size asked for, or why it can't be had.
+/// Validates the page size of a query.
 pub(super) fn page_limit(asked: Option<usize>) -> ApiResult<usize> {
     match asked.unwrap_or(PAGE_DEFAULT) {
         limit @ 1..=PAGE_MAX => Ok(limit),
@@ -241,7 +241,7 @@ pub(super) fn page_limit(asked: Option<usize>) -> ApiResult<usize> {
     }
 }
 
-/// Faults of a body as an answer.
+/// Turns the faults of a body into a problem.
 pub(super) fn invalid(faults: validate::Faults) -> ApiError {
     ApiError::new(ErrorCode::Validation, faults.to_string())
 }

@@ -30,7 +30,7 @@ pub(crate) async fn register(
     speaks_for(&caller, &body.worker_id)?;
     let worker = validate::worker(body).map_err(invalid)?;
     let worker_id = worker.worker_id.clone();
-    app.dispatch.make_way(&worker).await.map_err(|e| of_dispatch(&app, e))?;
+    app.dispatch.free_id(&worker).await.map_err(|e| of_dispatch(&app, e))?;
     app.propose(Command::RegisterWorker { worker }).await?;
     app.dispatch.registered(&worker_id);
     let machine = app.node.machine();
@@ -88,7 +88,10 @@ pub(crate) async fn results(
         checked
             .map_err(|faults| ApiError::new(ErrorCode::Validation, format!("results[{place}]: {faults}")))?;
     }
-    app.dispatch.not_taken(&worker_id, body.instance.as_deref()).await.map_err(|e| of_dispatch(&app, e))?;
+    app.dispatch
+        .check_id_not_taken(&worker_id, body.instance.as_deref())
+        .await
+        .map_err(|e| of_dispatch(&app, e))?;
     let names: Vec<(String, u64)> = body.results.iter().map(|r| (r.task_id.clone(), r.token)).collect();
     let proposals = body.results.into_iter().map(|done| accept(&app, &worker_id, done));
     let outcomes = futures_util::future::join_all(proposals).await;
@@ -157,7 +160,7 @@ pub(crate) async fn drain(
     check_tokens(&body.hand_back)?;
     if body.instance.is_some() {
         app.dispatch
-            .not_taken(&worker_id, body.instance.as_deref())
+            .check_id_not_taken(&worker_id, body.instance.as_deref())
             .await
             .map_err(|e| of_dispatch(&app, e))?;
     }

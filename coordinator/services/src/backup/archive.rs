@@ -1,4 +1,4 @@
-//! Making an archive, sending it, and reading one back with every hash checked.
+//! Builds, streams and verifies backup archives.
 
 use super::{BACKUP_VERSION, BackupError, FORMAT, MACHINE, MANIFEST, Manifest, ManifestFile, io};
 use bytes::Bytes;
@@ -21,11 +21,11 @@ use tokio_util::sync::CancellationToken;
 const TASKS_AT_ONCE: usize = 256;
 /// How long the database may take to reach the index of the machine.
 const STORE_LIMIT: Duration = Duration::from_secs(60);
-/// Bytes that travel at once.
+/// The size of the pieces in which an archive is sent.
 const PIECE_BYTES: usize = 256 * 1024;
 /// The largest manifest: it names the slices of a history.
 const MANIFEST_BYTES: u64 = 64 << 20;
-/// Programs by what the files that they compress begin with.
+/// The magic bytes of compressed files, with the program that writes each.
 const COMPRESSED: [(&[u8], &str); 4] = [
     (&[0x1f, 0x8b], "gzip"),
     (&[0x28, 0xb5, 0x2f, 0xfd], "zstd"),
@@ -33,7 +33,7 @@ const COMPRESSED: [(&[u8], &str); 4] = [
     (b"BZh", "bzip2"),
 ];
 
-/// A folder in which an archive is put together; it goes when this is dropped.
+/// A folder in which an archive is put together. Dropping the stage deletes the folder.
 #[derive(Debug)]
 pub struct Stage {
     folder: PathBuf,
@@ -80,7 +80,7 @@ impl Stage {
             },
             folder,
         };
-        stage.machine(node)?;
+        stage.add_machine(node)?;
         let store_failed = |e: coordinator_store::StoreError| BackupError::NotNow(e.to_string());
         store.wait_for(stage.manifest.index, STORE_LIMIT).map_err(store_failed)?;
         for table in Store::tables().0 {
@@ -106,7 +106,7 @@ impl Stage {
         Ok(stage)
     }
 
-    fn machine(&mut self, node: &Node) -> Result<(), BackupError> {
+    fn add_machine(&mut self, node: &Node) -> Result<(), BackupError> {
         let cut = node.with_machine_mut(Machine::begin_cut).without_members();
         let files = Snapshots::new(&self.folder);
         let next = || node.with_machine_mut(|machine| machine.read_cut(&cut, TASKS_AT_ONCE));
@@ -129,7 +129,7 @@ impl Stage {
         Ok(())
     }
 
-    /// Writes it as a tar: the manifest first, then what it names.
+    /// Writes the archive as a tar: the manifest first, then what it names.
     pub fn write(&self, out: impl Write) -> std::io::Result<()> {
         let mut tar = tar::Builder::new(out);
         // A file with holes would be written in a form that is refused when it comes back.
@@ -142,8 +142,8 @@ impl Stage {
     }
 }
 
-/// Sends an archive piece by piece; a receiver that goes away ends it, and so does `cancel`. `ended` is told whether all
-/// of it was taken.
+/// Sends an archive piece by piece; a receiver that goes away ends it, and so does `cancel`. `ended` learns whether the
+/// whole archive was sent.
 pub fn stream(
     stage: Stage,
     cancel: CancellationToken,
@@ -183,15 +183,15 @@ impl Write for Pieces {
     }
 }
 
-/// An archive, unpacked and verified; the folder goes when this is dropped.
+/// An archive, unpacked and verified. Dropping it deletes its folder.
 #[derive(Debug)]
 pub struct VerifiedArchive {
-    /// Where it was unpacked.
+    /// Where the archive was unpacked.
     pub(crate) folder: PathBuf,
     pub manifest: Manifest,
-    /// Hash of the manifest: of everything.
+    /// The manifest's hash, which covers every file.
     pub(crate) hash: u128,
-    /// How many tasks its machine holds.
+    /// The number of tasks in the archive's state machine.
     pub tasks: u64,
 }
 
@@ -202,7 +202,7 @@ impl Drop for VerifiedArchive {
 }
 
 impl VerifiedArchive {
-    /// The machine in it.
+    /// Reads the archive's state machine.
     pub(crate) fn machine(&self) -> Result<Machine, BackupError> {
         let path = self.folder.join(MACHINE);
         let file = File::open(&path).map_err(io(&path))?;
@@ -307,13 +307,13 @@ fn parse(text: &[u8]) -> Result<Manifest, BackupError> {
         return Err(BackupError::Damaged(format!("its format is `{}`", head.format)));
     }
     let (tables, schema) = Store::tables();
-    let of_ours = |part, found, known| match (1..=known).contains(&found) {
+    let check_version = |part, found, known| match (1..=known).contains(&found) {
         true => Ok(()),
         false => Err(BackupError::Version { part, found, known }),
     };
-    of_ours("the backup", head.version, BACKUP_VERSION)?;
+    check_version("the backup", head.version, BACKUP_VERSION)?;
     let manifest: Manifest = serde_json::from_slice(text).map_err(unread)?;
-    of_ours("the backup's history", manifest.schema_version, schema)?;
+    check_version("the backup's history", manifest.schema_version, schema)?;
     let mut names = BTreeSet::new();
     for file in &manifest.files {
         let slice = file.name.strip_prefix("history/").and_then(|rest| rest.strip_suffix(".parquet"));

@@ -16,7 +16,7 @@ struct LastBackup {
     created_at: Timestamp,
 }
 
-/// Tells the metrics what an earlier run wrote down.
+/// Restores the metric of the last backup from the file.
 pub fn recall(data_dir: &Path, telemetry: &Telemetry) {
     let path = data_dir.join(FILE);
     let text = match std::fs::read(&path) {
@@ -35,8 +35,8 @@ pub fn recall(data_dir: &Path, telemetry: &Telemetry) {
     }
 }
 
-/// A backup of the state at `created_at` went out whole.
-pub fn note(data_dir: &Path, created_at: Timestamp, telemetry: &Telemetry) {
+/// Records that a backup of the state at `created_at` was sent completely.
+pub fn record(data_dir: &Path, created_at: Timestamp, telemetry: &Telemetry) {
     telemetry.backup_sent(unix_ms(created_at));
     if let Err(error) = write(data_dir, created_at) {
         tracing::warn!(%error, "can't record that a backup was sent; the record is lost at the next restart");
@@ -71,7 +71,7 @@ mod tests {
         recall(folder.path(), &telemetry);
         assert!(shown(&telemetry).ends_with(" 0"), "{}", shown(&telemetry));
         let at = Timestamp::from_millisecond(1_700_000_000_500).unwrap();
-        note(folder.path(), at, &telemetry);
+        record(folder.path(), at, &telemetry);
         let restarted = Telemetry::new("n1").unwrap();
         recall(folder.path(), &restarted);
         assert!(shown(&restarted).ends_with(" 1700000000.5"), "{}", shown(&restarted));

@@ -1,4 +1,4 @@
-//! Backups: a consistent archive of the serving cluster, and its way back.
+//! Backups: consistent archives of a running cluster, and how they are restored.
 //!
 //! An archive is a tar of `manifest.json`, `machine.snapshot` and the history as Parquet, all of
 //! one log index. The manifest names every file with its length and hash, and the cluster that it
@@ -14,7 +14,7 @@ pub use restore::{RestoreOptions, RestoreSummary, restore};
 
 use serde::{Deserialize, Serialize};
 
-/// What the manifest begins with.
+/// The value of the manifest's `format`.
 const FORMAT: &str = "holdfast-backup";
 /// The version this program writes, and the only one it reads.
 pub const BACKUP_VERSION: u32 = 1;
@@ -26,17 +26,17 @@ const MACHINE: &str = "machine.snapshot";
 pub struct Manifest {
     format: String,
     version: u32,
-    /// The program that wrote it.
+    /// The version of the program that wrote the archive.
     pub program: String,
     pub created_at: jiff::Timestamp,
-    /// The cluster it is of.
+    /// The cluster that was backed up.
     #[serde(default = "unknown_cluster")]
     pub cluster_id: String,
-    /// The log index of everything in it.
+    /// The log index at which the archive was taken.
     pub index: u64,
-    /// Term of that entry.
+    /// The term of the entry at `index`.
     pub term: u64,
-    /// The machine's checksum there.
+    /// The state machine's checksum at `index`.
     pub checksum: String,
     /// The node whose own state this is, if no majority confirmed that it was current.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -50,21 +50,21 @@ pub struct Manifest {
 /// A file of an archive.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ManifestFile {
-    /// Its path in the archive.
+    /// The file's path in the archive.
     pub name: String,
     pub bytes: u64,
-    /// Its hash, hex.
+    /// The file's hash, in hexadecimal.
     pub xxh3_128: String,
 }
 
-/// Why a backup can't be made, or is none.
+/// Why a backup can't be made, read or restored.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// A file can't be read or written.
     #[error("{path}: {source}")]
     Io {
         path: std::path::PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: std::io::Error,
     },
     /// The archive is not what its manifest says.
@@ -76,26 +76,26 @@ pub enum BackupError {
     )]
     Compressed {
         path: std::path::PathBuf,
-        /// The program that unpacks it.
+        /// The program that decompresses the file.
         program: &'static str,
     },
-    /// Another version of the program wrote it.
+    /// Another version of the program wrote the archive.
     #[error(
         "{part} has version {found}, this program reads version {known}: use the program that wrote it; nothing was changed"
     )]
     Version {
         part: &'static str,
         found: u32,
-        /// The one that this program reads.
+        /// The version that this program reads.
         known: u32,
     },
-    /// Its machine can't be read by this program.
+    /// The archive's state machine can't be read by this program.
     #[error("the state in the backup: {0}; nothing was changed")]
     Machine(coordinator_core::machine::SnapshotError),
-    /// It can't be made now.
+    /// The backup can't be made now.
     #[error("can't make a backup: {0}")]
     NotNow(String),
-    /// It can't be restored there.
+    /// The backup can't be restored into these directories.
     #[error("{0}")]
     Refused(String),
 }

@@ -1,12 +1,12 @@
-//! From an archive to data directories that a new cluster starts from.
+//! Restores an archive into the data directories of a new cluster.
 //!
 //! Every node of the cluster gets the same snapshot, the same log that begins behind it, the same history,
 //! and a founding record that all share; each gets its own incarnation. Cluster id and incarnations come from
 //! the archive's hash and a restore id, so that hosts which restore one archive under one id, each for
 //! itself, come to the same cluster.
 //!
-//! Invariant: nothing is touched before the archive was verified and every directory was looked
-//! at; and the identity is written last, so that a restore that broke off is no node.
+//! Invariant: nothing is touched before the archive was verified and every directory was
+//! checked; and the identity is written last, so that a restore that broke off is no node.
 //!
 //! Invariant: all directories are restored, or all are as they were. What an error does not undo at once, the next
 //! start or restore does.
@@ -32,13 +32,13 @@ const SCRATCH: &str = ".restore-";
 /// How long one step of the database may take.
 const STORE_LIMIT: Duration = Duration::from_secs(3600);
 
-/// How a restore is asked for.
+/// What to restore, and where.
 #[derive(Debug, Clone)]
 pub struct RestoreOptions {
     pub archive: PathBuf,
     /// The configs of the nodes whose directories are on this host.
     pub configs: Vec<Config>,
-    /// What the hosts of one cluster share; a new one if it is missing.
+    /// The id that all hosts of the new cluster must share; generated if none is given.
     pub restore_id: Option<String>,
     /// Move a node's files in the directories into their quarantine instead of refusing.
     pub quarantine_existing: bool,
@@ -55,26 +55,26 @@ pub struct RestoreSummary {
     pub unconfirmed_copy_of: Option<String>,
     /// What other hosts have to give to come to the same cluster.
     pub restore_id: String,
-    /// Node ids of its voters.
+    /// Node ids of the new cluster's voters.
     pub voters: Vec<String>,
     /// Node ids whose directories were written.
     pub written: Vec<String>,
     /// Tasks in the machine.
     pub tasks: u64,
-    /// The log index it begins with.
+    /// The log index at which the new cluster begins.
     pub index: u64,
-    /// Where what was there before went.
+    /// The folders that now hold the directories' earlier files.
     pub quarantined: Vec<PathBuf>,
 }
 
-/// Restores; blocks the calling thread.
+/// Restores an archive. Blocks the calling thread.
 pub fn restore(options: &RestoreOptions) -> Result<RestoreSummary, BackupError> {
     let refused = |why: String| BackupError::Refused(why);
     let first =
         options.configs.first().ok_or_else(|| refused("give the config of at least one node".into()))?;
     let voters = voters(&options.configs).map_err(refused)?;
     for config in &options.configs {
-        look(config, options.quarantine_existing).map_err(refused)?;
+        check_directory(config, options.quarantine_existing).map_err(refused)?;
     }
     // An existing directory may be a separate file system; a missing one is created last.
     let inside = first.data_dir.exists();
@@ -183,8 +183,8 @@ fn voters(configs: &[Config]) -> Result<BTreeMap<String, String>, String> {
     Ok(voters)
 }
 
-/// Is the directory free to be written?
-fn look(config: &Config, quarantine_existing: bool) -> Result<(), String> {
+/// Fails if a process uses the data directory, or if a node's files are in the way.
+fn check_directory(config: &Config, quarantine_existing: bool) -> Result<(), String> {
     let shown = config.data_dir.display();
     if config.data_dir.join("LOCK").exists() {
         // Taking it is the only way to know; it is given back at once.
@@ -234,7 +234,7 @@ fn write_log(
     log.replace_state(&snapshot).map_err(BackupError::Refused)
 }
 
-/// The archive's history, and what the machine holds at this index.
+/// Writes the archive's history and the state machine's effects at `index` to a new database.
 fn write_database(
     config: &Config,
     archive: &VerifiedArchive,

@@ -1,4 +1,4 @@
-//! Which process is a worker.
+//! Ties each worker id to one process.
 //!
 //! Two processes that were one worker would be given the same leases and run the same tasks. So every process
 //! names itself in each call (`instance`), the log holds which one registered under a worker's id, and another
@@ -18,18 +18,18 @@ use coordinator_core::machine::{Machine, Worker};
 /// Heartbeats that a process may miss before another one gets its id.
 const MISSED_HEARTBEATS: u64 = 2;
 
-/// The process that is this worker now.
+/// The worker with this id, unless it has stopped or was lost.
 fn present<'a>(machine: &'a Machine, worker_id: &str) -> Option<&'a Worker> {
     machine.worker(worker_id).filter(|worker| !worker.standing().is_gone())
 }
 
-/// Whether this process is the worker.
+/// Whether the process `instance` has the worker's id.
 pub(super) fn owns(machine: &Machine, worker_id: &str, instance: Option<&str>) -> bool {
     present(machine, worker_id).is_some_and(|worker| worker.spec().instance.as_deref() == instance)
 }
 
 impl Dispatch {
-    /// Fails if this process is not the worker.
+    /// Fails unless the process `instance` has the worker's id.
     pub(super) async fn must_own(
         &self,
         worker_id: &str,
@@ -55,7 +55,7 @@ impl Dispatch {
         }
     }
 
-    /// The other process that is the worker, for people.
+    /// Describes the process that has the worker's id, unless that is `instance`.
     fn holder(&self, worker_id: &str, instance: Option<&str>) -> Option<String> {
         let holder = {
             let machine = self.node().machine();
@@ -72,8 +72,12 @@ impl Dispatch {
         })
     }
 
-    /// Fails if another process is the worker, and says which.
-    pub async fn not_taken(&self, worker_id: &str, instance: Option<&str>) -> Result<(), DispatchError> {
+    /// Fails if a process other than `instance` has the worker's id.
+    pub async fn check_id_not_taken(
+        &self,
+        worker_id: &str,
+        instance: Option<&str>,
+    ) -> Result<(), DispatchError> {
         if self.holder(worker_id, instance).is_none() {
             return Ok(());
         }
@@ -86,16 +90,16 @@ impl Dispatch {
     }
 
     /// Frees the worker's id for the process that wants to register, or says who has it.
-    pub async fn make_way(&self, worker: &WorkerSpec) -> Result<(), DispatchError> {
+    pub async fn free_id(&self, worker: &WorkerSpec) -> Result<(), DispatchError> {
         let worker_id = worker.worker_id.as_str();
-        let taken = match self.not_taken(worker_id, worker.instance.as_deref()).await {
+        let taken = match self.check_id_not_taken(worker_id, worker.instance.as_deref()).await {
             Err(taken @ DispatchError::IdTaken { .. }) => taken,
             free_or_not_known => return free_or_not_known,
         };
         // Read before checking its silence: another process may take the id at the same moment.
         let instance = present(&self.node().machine(), worker_id).and_then(|w| w.spec().instance.clone());
         let limit_ms = MISSED_HEARTBEATS * self.node().machine().limits().heartbeat_interval_ms;
-        if self.with_ledger(|ledger, now_ms| ledger.silent_ms(worker_id, now_ms))? <= limit_ms {
+        if self.with_tracker(|tracker, now_ms| tracker.silent_ms(worker_id, now_ms))? <= limit_ms {
             return Err(taken);
         }
         tracing::warn!(why = %taken, "the worker stopped responding; another process replaces it");
@@ -103,10 +107,10 @@ impl Dispatch {
         Ok(())
     }
 
-    /// The worker has registered. Calls of a process that was this worker before end.
+    /// Records a registration, and ends the calls of the process that had the id before.
     pub fn registered(&self, worker_id: &str) {
-        // A node that does not lead keeps no ledger; then there is nothing to note.
-        let _ = self.with_ledger(|ledger, now_ms| ledger.heard(worker_id, &[], now_ms));
+        // A node that does not lead has no tracker, and nothing to record.
+        let _ = self.with_tracker(|tracker, now_ms| tracker.heard(worker_id, &[], now_ms));
         self.worker_changed(worker_id);
     }
 }

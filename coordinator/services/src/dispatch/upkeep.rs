@@ -1,4 +1,4 @@
-//! What the leader does by the clock: deliveries, expiry, the end of runs, checkpoints, eviction.
+//! The leader's periodic work: deliveries, expiry, the end of runs, checkpoints, eviction.
 //!
 //! Each has its own loop: one that has much to do, or waits long for its entry, holds up none of the others.
 //! Leases in particular always expire on time.
@@ -15,24 +15,24 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval};
 
-/// Between two bundles of deliveries.
+/// How often deliveries are logged.
 const DELIVERY_INTERVAL: Duration = Duration::from_millis(100);
-/// Between two looks at what has run out.
+/// How often leases and workers are checked for expiry.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
-/// Between two checkpoints, while something changes.
+/// How often a checkpoint is logged while the state changes.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
-/// Between two looks at the runs that end by themselves.
+/// How often runs are checked for whether they are over.
 const RUNS_INTERVAL: Duration = Duration::from_secs(1);
-/// Between two looks at what may leave memory.
+/// How often finished tasks are evicted from memory.
 const EVICTION_INTERVAL: Duration = Duration::from_secs(1);
-/// Deliveries in one proposal at most.
+/// The most deliveries in one proposal.
 const MAX_DELIVERIES: usize = 10_000;
 /// The most tasks that one command evicts: it is applied in one step and blocks everything else.
 const MAX_EVICTED: u32 = 5_000;
-/// Proposals of one kind in flight at once.
+/// The most proposals of one kind in flight at once.
 const MAX_IN_FLIGHT: usize = 32;
 
-/// Does a step at once and then once an interval.
+/// Runs `step` at once, and then once per `period`.
 async fn every<F: Future<Output = ()>>(period: Duration, mut step: impl FnMut() -> F) {
     let mut ticks = interval(period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -43,7 +43,7 @@ async fn every<F: Future<Output = ()>>(period: Duration, mut step: impl FnMut() 
 }
 
 impl Dispatch {
-    /// Does all of it for as long as this node leads.
+    /// Runs the periodic loops for as long as this node leads.
     pub(super) async fn upkeep(&self) {
         let checkpointed_index = AtomicU64::new(0);
         tokio::join!(
@@ -55,7 +55,7 @@ impl Dispatch {
         );
     }
 
-    /// Remembers a checkpoint if anything was logged since the last one.
+    /// Logs a checkpoint if anything was logged since the last one.
     async fn checkpoint(&self, last_index: &AtomicU64) {
         if self.node().applied_index() > last_index.load(Ordering::Relaxed)
             && let Some(applied) = self.log(Command::Checkpoint).await
@@ -67,7 +67,7 @@ impl Dispatch {
     /// Logs which leases have arrived at their workers.
     async fn log_deliveries(&self) {
         let tokens =
-            self.with_ledger(|ledger, _| ledger.take_undelivered(MAX_DELIVERIES)).unwrap_or_default();
+            self.with_tracker(|tracker, _| tracker.take_undelivered(MAX_DELIVERIES)).unwrap_or_default();
         if tokens.is_empty() {
             return;
         }
@@ -82,21 +82,21 @@ impl Dispatch {
         }
     }
 
-    /// Ends what has run out.
+    /// Ends overdue leases, and declares silent workers lost.
     async fn expire(&self) {
         if self.node().no_durable_majority().is_some() {
-            // A node that no longer leads has no ledger.
-            let _ = self.with_ledger(|ledger, now_ms| ledger.listen_anew(now_ms));
+            // A node that no longer leads has no tracker.
+            let _ = self.with_tracker(|tracker, now_ms| tracker.listen_anew(now_ms));
             return;
         }
-        let (leases, mut instances, log_ms) = self.held();
+        let (leases, mut instances, log_ms) = self.leases_and_workers();
         let workers: Vec<String> = instances.keys().cloned().collect();
         let now_log_ms = self.now_log_ms(log_ms);
         let timing = self.timing();
         let overdue = self
-            .with_ledger(|ledger, now_ms| {
-                ledger.set_timing(timing);
-                ledger.overdue(&leases, &workers, now_ms, now_log_ms)
+            .with_tracker(|tracker, now_ms| {
+                tracker.set_timing(timing);
+                tracker.overdue(&leases, &workers, now_ms, now_log_ms)
             })
             .unwrap_or_default();
         let Overdue { leases, workers } = overdue;
@@ -115,7 +115,7 @@ impl Dispatch {
     }
 
     /// Every live lease, every worker that is not gone with its process, and the log's time.
-    fn held(&self) -> (Vec<LeaseView>, BTreeMap<String, Option<String>>, u64) {
+    fn leases_and_workers(&self) -> (Vec<LeaseView>, BTreeMap<String, Option<String>>, u64) {
         let machine = self.node().machine();
         let gone = [WorkerState::Lost, WorkerState::Stopped];
         let present = |worker: &WorkerView| !gone.contains(&worker.state);
@@ -133,7 +133,7 @@ impl Dispatch {
         loop {
             let log_ms = self.node().machine().log_ms();
             let now_log_ms = self.now_log_ms(log_ms);
-            let listening = self.with_ledger(|ledger, now_ms| ledger.listening_ms(now_ms));
+            let listening = self.with_tracker(|tracker, now_ms| tracker.listening_ms(now_ms));
             let due = self.node().machine().overdue_runs(now_log_ms, listening.unwrap_or(0));
             if due.is_empty() {
                 return;
@@ -167,7 +167,7 @@ impl Dispatch {
         }
     }
 
-    /// Proposes a command of our own; a failure is tried again by the next round.
+    /// Proposes one of the leader's own commands. After a failure, the next round proposes it again.
     async fn log(&self, command: Command) -> Option<AppliedCommand> {
         let name = command.name();
         match self.node().propose(command).await {

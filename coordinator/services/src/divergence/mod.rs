@@ -129,7 +129,7 @@ impl Comparison<'_> {
     async fn fill(&self, found: &mut Divergence) -> Result<(), String> {
         let theirs = self.http.get(&self.address, "/api/health/state_checksum").await?;
         (found.agreed_at_index, found.differed_at_index) =
-            parting(&self.node.machine().state_checksum(), &theirs);
+            parting_indexes(&self.node.machine().state_checksum(), &theirs);
         let (own, other) = tokio::try_join!(self.own(&Scope::Buckets, 0), self.other(&Scope::Buckets, 0))?;
         let buckets: Vec<u64> = unequal(&own, &other)
             .into_iter()
@@ -173,7 +173,7 @@ fn unequal(a: &Sample, b: &Sample) -> BTreeSet<RecordKey> {
 }
 
 /// The last index at which the checksums agreed, and the first one after it.
-fn parting(own: &StateChecksum, other: &StateChecksum) -> (Option<u64>, Option<u64>) {
+fn parting_indexes(own: &StateChecksum, other: &StateChecksum) -> (Option<u64>, Option<u64>) {
     let [own, other] = [own, other].map(|sums| {
         let checkpoints = sums.checkpoints.iter().map(|at| (at.index, &at.checksum));
         BTreeMap::from_iter(checkpoints.chain([(sums.applied_index, &sums.checksum)]))

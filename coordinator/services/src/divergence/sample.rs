@@ -1,4 +1,4 @@
-//! What a node reads from its state for a comparison. The state machine is locked for about a millisecond at a time.
+//! Reads samples of a node's state for a comparison. The state machine is locked for about a millisecond at a time.
 
 use coordinator_core::machine::inspect::RecordKey;
 use coordinator_node::Node;

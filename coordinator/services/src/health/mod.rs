@@ -1,7 +1,7 @@
-//! Health: verdicts from what was measured.
+//! A node's health verdicts.
 //!
-//! The verdicts are pure: [`Vitals`] in, [`Health`] out. Measuring is the business of the node
-//! (progress of its threads), the store, and the [`Sampler`] (processor, memory, disk).
+//! The verdicts are pure: [`Vitals`] in, [`Health`] out. [`NodeHealth`] gathers the vitals from the
+//! node (progress of its threads), the store, and the [`Sampler`] (processor, memory, disk).
 //!
 //! Three questions are kept apart, since different people act on them. *Live*: do the threads make
 //! progress? If not, the process may be restarted; the answer never depends on a quorum, or losing
@@ -22,13 +22,13 @@ use coordinator_store::StoreHealth;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// A thread that has been in one piece of work for longer is stuck.
+/// A thread that has been in one piece of work for longer than this is stuck.
 const STUCK_MS: u64 = 10_000;
-/// A thread that has been in one piece of work for longer deserves a look.
+/// A thread that has been in one piece of work for longer than this degrades the node's health.
 const SLOW_MS: u64 = 1_000;
 /// A node whose machine is further behind the commit index does not serve current reads in time.
 const MAX_APPLY_LAG_ENTRIES: u64 = 1_000;
-/// A peer's clock that is farther away is worth a warning.
+/// The offset of a peer's clock above which the node warns.
 const CLOCK_WARN_MS: u64 = 250;
 /// Disk use that is worth a warning, percent.
 const DISK_WARN_PERCENT: f64 = 85.0;
@@ -44,7 +44,7 @@ pub struct Vitals {
     pub progress: Progress,
     /// How long the Raft thread has made no progress.
     pub raft_still_ms: u64,
-    /// What the store says.
+    /// The database's health.
     pub db: PartHealth,
     /// Damage that checks of integrity found.
     pub findings: Vec<String>,
@@ -52,7 +52,7 @@ pub struct Vitals {
     pub held_back: Option<String>,
     /// What the process uses.
     pub resources: Resources,
-    /// What it may use.
+    /// The memory that the process may use.
     pub max_memory_bytes: u64,
     /// Whether the disk has room for writes.
     pub disk_level: DiskLevel,
@@ -64,7 +64,7 @@ pub struct Vitals {
     pub clock_offsets_ms: Vec<(String, i64)>,
 }
 
-/// `GET /api/health`.
+/// Every check, for `GET /api/health`.
 pub fn overall(vitals: &Vitals) -> Health {
     let mut checks = vec![
         raft(vitals),
@@ -78,12 +78,12 @@ pub fn overall(vitals: &Vitals) -> Health {
         clocks(vitals),
     ];
     checks.extend(vitals.held_back.iter().map(|why| check("maintenance", HealthStatus::Degraded, why)));
-    sum(checks)
+    combine(checks)
 }
 
-/// `GET /api/health/live`: never asks for a leader or a quorum.
+/// Whether the node's threads make progress. Needs neither a leader nor a quorum.
 pub fn live(vitals: &Vitals) -> Health {
-    sum(vec![raft_thread(vitals), log_thread(vitals), apply_thread(vitals)])
+    combine(vec![raft_thread(vitals), log_thread(vitals), apply_thread(vitals)])
 }
 
 /// Whether systemd's watchdog may be fed. A sync that hangs in a disk is not cured by ending the process.
@@ -92,14 +92,14 @@ pub fn makes_progress(vitals: &Vitals) -> bool {
     threads.iter().all(|check| check.status != HealthStatus::Failing)
 }
 
-/// `GET /api/health/ready`.
+/// Whether the node serves reads and writes.
 pub fn ready(vitals: &Vitals) -> Health {
     let mut checks = vec![leader(vitals), role(vitals), apply_lag(vitals)];
     checks.extend(vitals.not_ready.iter().map(|why| check("service", HealthStatus::Failing, why)));
-    sum(checks)
+    combine(checks)
 }
 
-/// `GET /api/health/log`.
+/// The log's health, without its integrity check.
 fn log(vitals: &Vitals) -> PartHealth {
     let (view, progress) = (&vitals.view, &vitals.progress);
     let details = BTreeMap::from([
@@ -120,7 +120,7 @@ fn log(vitals: &Vitals) -> PartHealth {
     PartHealth { healthy: sound && !removed, details }
 }
 
-/// `GET /api/health/db`.
+/// The database's health, without its integrity check.
 fn db_part(store: &StoreHealth) -> PartHealth {
     let text = |value: &Option<String>| value.clone().map_or(Value::Null, Value::from);
     let details = BTreeMap::from([
@@ -142,7 +142,7 @@ fn db_part(store: &StoreHealth) -> PartHealth {
     PartHealth { healthy: store.healthy || store.blocked, details }
 }
 
-fn sum(checks: Vec<Check>) -> Health {
+fn combine(checks: Vec<Check>) -> Health {
     let rank = |status: HealthStatus| match status {
         HealthStatus::Ok => 0,
         HealthStatus::Degraded => 1,
@@ -271,7 +271,7 @@ pub(crate) fn disk_is_short(resources: &Resources) -> bool {
 fn disk(vitals: &Vitals) -> Check {
     let resources = &vitals.resources;
     let (used, free_mb) = (resources.disk_usage, resources.disk_free_bytes / (1024 * 1024));
-    let seen = format!("{used:.1} % used, {free_mb} MiB free");
+    let usage = format!("{used:.1} % used, {free_mb} MiB free");
     if let Some(obstacle) = &vitals.disk_obstacle
         && vitals.disk_level == DiskLevel::Open
     {
@@ -288,14 +288,14 @@ fn disk(vitals: &Vitals) -> Check {
     match vitals.disk_level {
         DiskLevel::Open => {}
         DiskLevel::ReadOnly => {
-            let why = format!("{seen}: below the limit; the node refuses writes until space is freed");
+            let why = format!("{usage}: below the limit; the node refuses writes until space is freed");
             return check("disk", HealthStatus::Failing, why);
         }
         DiskLevel::Closed => {
             return check(
                 "disk",
                 HealthStatus::Failing,
-                format!("{seen}: the log can't grow; free disk space"),
+                format!("{usage}: the log can't grow; free disk space"),
             );
         }
     }
@@ -303,11 +303,11 @@ fn disk(vitals: &Vitals) -> Check {
         true => HealthStatus::Degraded,
         false => HealthStatus::Ok,
     };
-    check("disk", status, seen)
+    check("disk", status, usage)
 }
 
-/// Logs of several nodes no longer agree, and history is kept by time. One peer that differs from all is itself wrong:
-/// the median counts.
+/// Warns of a wrong clock, which confuses logs and the retention of history. The median offset counts, because one
+/// peer that differs from all others is itself wrong.
 fn clocks(vitals: &Vitals) -> Check {
     let mut offsets: Vec<&(String, i64)> = vitals.clock_offsets_ms.iter().collect();
     offsets.sort_by_key(|(_, offset_ms)| offset_ms.unsigned_abs());
@@ -326,9 +326,9 @@ fn clocks(vitals: &Vitals) -> Check {
 
 fn memory(vitals: &Vitals) -> Check {
     let (used, most) = (vitals.resources.memory_bytes, vitals.max_memory_bytes);
-    let seen = format!("{} of {} MiB", used / (1024 * 1024), most / (1024 * 1024));
+    let usage = format!("{} of {} MiB", used / (1024 * 1024), most / (1024 * 1024));
     let high = used.saturating_mul(100) > most.saturating_mul(MEMORY_WARN_PERCENT);
-    check("memory", if high { HealthStatus::Degraded } else { HealthStatus::Ok }, seen)
+    check("memory", if high { HealthStatus::Degraded } else { HealthStatus::Ok }, usage)
 }
 
 #[cfg(test)]

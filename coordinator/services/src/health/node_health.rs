@@ -46,7 +46,7 @@ impl NodeHealth {
     fn db_part(&self, store: &StoreHealth) -> PartHealth {
         let mut part = with_integrity(super::db_part(store), self.integrity.last(Part::Db));
         part.details.insert("history_wanted".to_owned(), self.store.history_wanted().into());
-        part.details.insert("mending_given_up".to_owned(), self.self_repair.db_attempts().given_up().into());
+        part.details.insert("mending_given_up".to_owned(), self.self_repair.has_given_up_on_db().into());
         part
     }
 

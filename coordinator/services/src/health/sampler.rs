@@ -1,4 +1,4 @@
-//! What the process uses: processor, memory, descriptors, threads, disk. Measured, never assumed.
+//! Measures what the process uses: processor, memory, descriptors, threads and disk.
 //!
 //! Two dedicated threads measure once a second. They are not tasks of the async runtime because a stalled
 //! disk must not take one of its threads, and there are two because it must not stop the other figures
@@ -14,11 +14,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-/// Between two measurements.
+/// The time between two measurements.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Between two walks through the data directory.
+/// The time between two walks through the data directory.
 const WALK_INTERVAL: Duration = Duration::from_secs(10);
-/// Files that a walk counts at most.
+/// The most files that a walk counts.
 const WALK_FILES: usize = 200_000;
 /// Measurements over which the wait for a CPU is averaged.
 const CPU_WAIT_SAMPLES: usize = 4;
@@ -26,11 +26,11 @@ const CPU_WAIT_SAMPLES: usize = 4;
 /// The newest measurements. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Sampler {
-    shared: Arc<Shared>,
+    samples: Arc<Samples>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct Samples {
     process: Mutex<ProcessSample>,
     disk: Mutex<DiskSample>,
     raft: Mutex<Turns>,
@@ -38,7 +38,7 @@ struct Shared {
     cpu_waits: Mutex<VecDeque<(Instant, Duration)>>,
 }
 
-/// One look at the process.
+/// One measurement of the process.
 #[derive(Debug, Clone, Copy)]
 struct ProcessSample {
     at: Instant,
@@ -51,7 +51,7 @@ struct ProcessSample {
     threads: u64,
 }
 
-/// One look at the disk.
+/// One measurement of the disk.
 #[derive(Debug, Clone, Copy, Default)]
 struct DiskSample {
     free_bytes: u64,
@@ -70,44 +70,44 @@ impl Sampler {
     /// Measures once, then once a second in the background.
     pub fn start(node: Node, data_dir: PathBuf) -> std::io::Result<Sampler> {
         let process = ProcessSample::first().map_err(|e| std::io::Error::other(format!("/proc: {e}")))?;
-        let shared = Arc::new(Shared {
+        let samples = Arc::new(Samples {
             process: Mutex::new(process),
             cpu_waits: Mutex::default(),
-            disk: Mutex::new(DiskSample::take(node.capacity().fullest_folder(), dir_bytes(&data_dir))),
+            disk: Mutex::new(DiskSample::measure(node.capacity().fullest_folder(), dir_bytes(&data_dir))),
             raft: Mutex::new(Turns { turns: node.progress().raft_turns, moved: Instant::now() }),
         });
-        let (weak, disks) = (Arc::downgrade(&shared), node.clone());
-        spawn("sample-process", weak.clone(), move |shared| {
-            shared.note_turns(node.progress().raft_turns);
-            shared.note_cpu_wait(node.self_check().schedstat.as_deref().and_then(run_delay));
-            let last = *shared.process.lock();
+        let (weak, disks) = (Arc::downgrade(&samples), node.clone());
+        spawn("sample-process", weak.clone(), move |samples| {
+            samples.note_turns(node.progress().raft_turns);
+            samples.note_cpu_wait(node.self_check().schedstat.as_deref().and_then(run_delay));
+            let last = *samples.process.lock();
             match last.next() {
-                Ok(next) => *shared.process.lock() = next,
+                Ok(next) => *samples.process.lock() = next,
                 Err(error) => {
                     tracing::warn!(%error, "the process can't be measured");
                     if needs_a_descriptor(&error) {
-                        shared.process.lock().none_is_left();
+                        samples.process.lock().mark_descriptors_exhausted();
                     }
                 }
             }
         })?;
         let mut walked = Instant::now();
-        spawn("sample-disk", weak, move |shared| {
-            let mut data_dir_bytes = shared.disk.lock().data_dir_bytes;
+        spawn("sample-disk", weak, move |samples| {
+            let mut data_dir_bytes = samples.disk.lock().data_dir_bytes;
             if walked.elapsed() >= WALK_INTERVAL {
                 data_dir_bytes = dir_bytes(&data_dir);
                 walked = Instant::now();
             }
-            let sample = DiskSample::take(disks.capacity().fullest_folder(), data_dir_bytes);
-            *shared.disk.lock() = sample;
+            let sample = DiskSample::measure(disks.capacity().fullest_folder(), data_dir_bytes);
+            *samples.disk.lock() = sample;
         })?;
-        Ok(Sampler { shared })
+        Ok(Sampler { samples })
     }
 
     /// The newest figures, as `/api/health/resources` shows them.
     pub fn resources(&self) -> Resources {
-        let process = *self.shared.process.lock();
-        let disk = *self.shared.disk.lock();
+        let process = *self.samples.process.lock();
+        let disk = *self.samples.disk.lock();
         Resources {
             cpu_usage: process.cpu_percent,
             memory_usage: percent(process.memory_bytes, process.memory_total_bytes),
@@ -125,23 +125,23 @@ impl Sampler {
 
     /// Processor time since the process started, seconds.
     pub fn cpu_seconds(&self) -> f64 {
-        self.shared.process.lock().cpu_seconds
+        self.samples.process.lock().cpu_seconds
     }
 
     /// Share of the last seconds in which the Raft thread was runnable, but waited for a CPU or was throttled.
     pub fn cpu_wait_percent(&self) -> f64 {
-        let waits = self.shared.cpu_waits.lock();
+        let waits = self.samples.cpu_waits.lock();
         let Some((new, old)) = waits.front().zip(waits.back()) else { return 0.0 };
         percent(new.1.saturating_sub(old.1).as_millis() as u64, (new.0 - old.0).as_millis() as u64).min(100.0)
     }
 
     /// How long the Raft thread has not turned, to the second.
     pub fn raft_still_ms(&self) -> u64 {
-        self.shared.raft.lock().moved.elapsed().saturating_sub(INTERVAL).as_millis() as u64
+        self.samples.raft.lock().moved.elapsed().saturating_sub(INTERVAL).as_millis() as u64
     }
 }
 
-impl Shared {
+impl Samples {
     fn note_cpu_wait(&self, waited: Option<Duration>) {
         let mut waits = self.cpu_waits.lock();
         let Some(waited) = waited else { return waits.clear() };
@@ -160,45 +160,45 @@ impl Shared {
 /// Runs `sample` once per interval for as long as a handle to the sampler exists.
 fn spawn(
     name: &str,
-    shared: Weak<Shared>,
-    mut sample: impl FnMut(&Shared) + Send + 'static,
+    samples: Weak<Samples>,
+    mut sample: impl FnMut(&Samples) + Send + 'static,
 ) -> std::io::Result<()> {
     let run = move || {
         loop {
             std::thread::sleep(INTERVAL);
-            let Some(shared) = shared.upgrade() else { return };
-            sample(&shared);
+            let Some(samples) = samples.upgrade() else { return };
+            sample(&samples);
         }
     };
     std::thread::Builder::new().name(name.to_owned()).spawn(run).map(drop)
 }
 
 impl ProcessSample {
-    /// The first look: processor use over the process's life so far.
+    /// Takes the first sample, with the processor use over the process's life so far.
     fn first() -> procfs::ProcResult<Self> {
         let stat = procfs::process::Process::myself()?.stat()?;
         let uptime = procfs::Uptime::current()?.uptime;
         let alive_seconds = (uptime - stat.starttime as f64 / procfs::ticks_per_second() as f64).max(0.01);
-        let mut sample = Self::look()?;
+        let mut sample = Self::measure()?;
         sample.cpu_percent = sample.cpu_seconds / alive_seconds * 100.0;
         Ok(sample)
     }
 
-    /// The next look: processor use since this one.
+    /// Takes the next sample, with the processor use since `self`.
     fn next(&self) -> procfs::ProcResult<Self> {
-        let mut sample = Self::look()?;
+        let mut sample = Self::measure()?;
         let interval = sample.at.duration_since(self.at).as_secs_f64().max(0.001);
         sample.cpu_percent = (sample.cpu_seconds - self.cpu_seconds).max(0.0) / interval * 100.0;
         Ok(sample)
     }
 
-    /// No descriptor is left, not even to count them with: the last count would hide that.
-    fn none_is_left(&mut self) {
+    /// Records that no descriptor is left, not even one to count them with.
+    fn mark_descriptors_exhausted(&mut self) {
         self.max_fds = max_fds();
         self.open_fds = self.max_fds;
     }
 
-    fn look() -> procfs::ProcResult<Self> {
+    fn measure() -> procfs::ProcResult<Self> {
         let process = procfs::process::Process::myself()?;
         let stat = process.stat()?;
         Ok(ProcessSample {
@@ -232,7 +232,7 @@ fn needs_a_descriptor(error: &procfs::ProcError) -> bool {
 
 impl DiskSample {
     /// The figures of the file system at `path`; zeros if they can't be read.
-    fn take(path: &Path, data_dir_bytes: u64) -> Self {
+    fn measure(path: &Path, data_dir_bytes: u64) -> Self {
         match rustix::fs::statvfs(path) {
             Ok(stat) => DiskSample {
                 free_bytes: stat.f_bavail * stat.f_frsize,
@@ -284,7 +284,7 @@ mod tests {
 
     #[test]
     fn the_share_of_the_disk_is_that_of_its_bytes() {
-        let disk = DiskSample::take(Path::new("/"), 0);
+        let disk = DiskSample::measure(Path::new("/"), 0);
         let of_bytes = 100.0 - percent(disk.free_bytes, disk.usable_bytes);
         assert!((disk.used_percent() - of_bytes).abs() < 0.001 && disk.usable_bytes > 0, "{disk:?}");
         let stat = rustix::fs::statvfs("/").unwrap();
@@ -320,7 +320,7 @@ mod tests {
         rustix::process::setrlimit(limit, rustix::process::Rlimit { current: Some(3), ..old }).unwrap();
         let error = sample.next().unwrap_err();
         assert!(needs_a_descriptor(&error), "{error}");
-        sample.none_is_left();
+        sample.mark_descriptors_exhausted();
         rustix::process::setrlimit(limit, old).unwrap();
         assert_eq!((sample.open_fds, sample.max_fds), (3, 3), "{before} before");
     }
@@ -332,14 +332,14 @@ mod tests {
         std::fs::write(folder.path().join("deep/file"), [0; 1000]).unwrap();
         std::fs::write(folder.path().join("file"), [0; 500]).unwrap();
         assert_eq!(dir_bytes(folder.path()), 1500);
-        let sample = DiskSample::take(folder.path(), 1500);
+        let sample = DiskSample::measure(folder.path(), 1500);
         assert!(sample.usable_bytes > 0 && sample.free_bytes <= sample.usable_bytes, "{sample:?}");
         assert!((0.0..=100.0).contains(&sample.used_percent()), "{sample:?}");
     }
 
     #[test]
     fn a_file_system_that_cant_be_asked_has_no_invented_size() {
-        let sample = DiskSample::take(Path::new("/nonexistent/folder"), 0);
+        let sample = DiskSample::measure(Path::new("/nonexistent/folder"), 0);
         assert_eq!((sample.usable_bytes, sample.free_bytes), (0, 0));
     }
 }

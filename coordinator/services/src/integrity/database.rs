@@ -1,4 +1,4 @@
-//! The database: the file reopened and read to its last row, then compared with memory.
+//! The database check: reopens the file, reads every row, and compares the tasks with those in memory.
 //!
 //! The file is closed and opened first, since DuckDB checks a block when it reads it from the
 //! disk, and what it has in memory would hide the damage.
@@ -20,7 +20,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 
 /// Which finished tasks the database has to hold.
 #[derive(Clone, Copy)]
-pub(super) struct Kept<'a> {
+pub(super) struct Retained<'a> {
     pub(super) days: u64,
     /// Whether finished tasks may have been deleted for their number, however young they are.
     pub(super) is_at_row_limit: &'a dyn Fn() -> bool,
@@ -29,7 +29,7 @@ pub(super) struct Kept<'a> {
 pub(super) fn check(
     node: &Node,
     store: &Store,
-    kept: Kept<'_>,
+    retained: Retained<'_>,
     pace: DutyCycle,
     stop: &CancellationToken,
 ) -> Outcome {
@@ -68,10 +68,10 @@ pub(super) fn check(
         Ok(false) => return Outcome::Stopped,
         Err(error) => return unreadable(checked, &error),
     }
-    compare(node, store, kept, pace, stop, checked)
+    compare(node, store, retained, pace, stop, checked)
 }
 
-/// What an error says of the file. A writer that had no time says nothing.
+/// Classifies a store error. A busy or blocked writer is no evidence of damage.
 fn unreadable(checked: u64, error: &StoreError) -> Outcome {
     match error {
         StoreError::Busy { .. } => Outcome::Unread(checked, error.to_string()),
@@ -83,26 +83,26 @@ fn unreadable(checked: u64, error: &StoreError) -> Outcome {
 fn compare(
     node: &Node,
     store: &Store,
-    kept: Kept<'_>,
+    retained: Retained<'_>,
     pace: DutyCycle,
     stop: &CancellationToken,
     checked: u64,
 ) -> Outcome {
     let now_ms = jiff::Timestamp::now().as_millisecond();
-    // A day's grace: what is about to be let go may be gone already.
-    let kept_ms = i64::try_from(kept.days.saturating_sub(1)).unwrap_or(0).saturating_mul(86_400_000);
-    let keep_from_ms = now_ms.saturating_sub(kept_ms);
+    // A day's grace: what is about to be deleted may be gone already.
+    let retained_ms = i64::try_from(retained.days.saturating_sub(1)).unwrap_or(0).saturating_mul(86_400_000);
+    let keep_from_ms = now_ms.saturating_sub(retained_ms);
     let mut after = 0;
     loop {
         let began = Instant::now();
-        let Some((last, index, own)) = piece(node, after, keep_from_ms) else { break };
+        let Some((last, index, in_memory)) = read_tasks(node, after, keep_from_ms) else { break };
         match store.wait_for(index, LIMIT).and_then(|()| store.prints(after + 1, last)) {
-            Ok(theirs) => {
-                for (seq, there) in differing(&own, &theirs) {
-                    if there.is_none() && own[&seq].result.is_some() && (kept.is_at_row_limit)() {
+            Ok(stored) => {
+                for (seq, row) in differing(&in_memory, &stored) {
+                    if row.is_none() && in_memory[&seq].result.is_some() && (retained.is_at_row_limit)() {
                         continue;
                     }
-                    if let Some(why) = look_again(node, store, seq, keep_from_ms) {
+                    if let Some(why) = recheck(node, store, seq, keep_from_ms) {
                         return Outcome::Damaged(checked, why);
                     }
                 }
@@ -123,9 +123,13 @@ fn compare(
     Outcome::Sound(checked, String::new())
 }
 
-/// The next tasks in memory: the last one's number, the index at which they were so, and what the
-/// database has to hold of them.
-fn piece(node: &Node, after: u64, keep_from_ms: i64) -> Option<(u64, u64, BTreeMap<u64, TaskFingerprint>)> {
+/// Reads the next tasks in memory. Returns the last one's number, the applied index, and the fingerprints
+/// that the database must have.
+fn read_tasks(
+    node: &Node,
+    after: u64,
+    keep_from_ms: i64,
+) -> Option<(u64, u64, BTreeMap<u64, TaskFingerprint>)> {
     let (last, index, mut effects) = {
         let machine = node.machine();
         let (tasks, last) = machine.tasks_after(after, TASKS);
@@ -147,36 +151,36 @@ fn piece(node: &Node, after: u64, keep_from_ms: i64) -> Option<(u64, u64, BTreeM
     Some((last, index, prints_of(&effects)))
 }
 
-/// PURE. The tasks of ours that the others do not hold like that.
+/// PURE. The tasks in memory that the database lacks or holds differently.
 fn differing<'a>(
-    own: &'a BTreeMap<u64, TaskFingerprint>,
-    theirs: &'a BTreeMap<u64, TaskFingerprint>,
+    in_memory: &'a BTreeMap<u64, TaskFingerprint>,
+    stored: &'a BTreeMap<u64, TaskFingerprint>,
 ) -> impl Iterator<Item = (u64, Option<&'a TaskFingerprint>)> {
-    own.iter().filter_map(|(seq, print)| {
-        let there = theirs.get(seq);
-        // What ended since is ahead of us, and no fault.
-        let same = there.is_some_and(|there| {
-            there.spec == print.spec && (print.result.is_none() || there.result == print.result)
+    in_memory.iter().filter_map(|(seq, fingerprint)| {
+        let row = stored.get(seq);
+        // The database may hold a result that arrived after memory was read.
+        let same = row.is_some_and(|row| {
+            row.spec == fingerprint.spec && (fingerprint.result.is_none() || row.result == fingerprint.result)
         });
-        (!same).then_some((*seq, there))
+        (!same).then_some((*seq, row))
     })
 }
 
-/// Looks at one task again, both sides at one index: it may have changed while it was compared.
-fn look_again(node: &Node, store: &Store, seq: u64, keep_from_ms: i64) -> Option<String> {
+/// Compares one task again, with both sides at one index: the task may have changed while it was compared.
+fn recheck(node: &Node, store: &Store, seq: u64, keep_from_ms: i64) -> Option<String> {
     for _ in 0..3 {
-        let (last, index, own) = piece(node, seq - 1, keep_from_ms)?;
-        let own = own.get(&seq).filter(|_| last >= seq)?;
+        let (last, index, in_memory) = read_tasks(node, seq - 1, keep_from_ms)?;
+        let in_memory = in_memory.get(&seq).filter(|_| last >= seq)?;
         store.wait_for(index, LIMIT).ok()?;
-        let theirs = store.prints(seq, seq).ok()?;
-        let (_, _, again) = piece(node, seq - 1, keep_from_ms)?;
-        if again.get(&seq) != Some(own) {
+        let stored = store.prints(seq, seq).ok()?;
+        let (_, _, again) = read_tasks(node, seq - 1, keep_from_ms)?;
+        if again.get(&seq) != Some(in_memory) {
             continue;
         }
-        let own = BTreeMap::from([(seq, *own)]);
-        return differing(&own, &theirs).next().map(|(seq, there)| match there {
+        let in_memory = BTreeMap::from([(seq, *in_memory)]);
+        return differing(&in_memory, &stored).next().map(|(seq, row)| match row {
             None => format!("task number {seq} is in memory, but not in the database"),
-            Some(there) if there.spec != own[&seq].spec => {
+            Some(row) if row.spec != in_memory[&seq].spec => {
                 format!("the database has different data for the submission of task number {seq}")
             }
             Some(_) => format!("the database has a different result for task number {seq}"),
@@ -198,21 +202,21 @@ mod tests {
 
     #[test]
     fn what_ended_since_is_no_difference() {
-        let print = |spec, result| TaskFingerprint { spec, result };
-        let own = BTreeMap::from([
-            (1, print(1, None)),
-            (2, print(2, Some(5))),
-            (3, print(3, Some(5))),
-            (4, print(4, None)),
-            (5, print(5, None)),
+        let fingerprint = |spec, result| TaskFingerprint { spec, result };
+        let in_memory = BTreeMap::from([
+            (1, fingerprint(1, None)),
+            (2, fingerprint(2, Some(5))),
+            (3, fingerprint(3, Some(5))),
+            (4, fingerprint(4, None)),
+            (5, fingerprint(5, None)),
         ]);
-        let theirs = BTreeMap::from([
-            (1, print(1, Some(9))),
-            (2, print(2, Some(5))),
-            (3, print(3, Some(6))),
-            (4, print(0, None)),
+        let stored = BTreeMap::from([
+            (1, fingerprint(1, Some(9))),
+            (2, fingerprint(2, Some(5))),
+            (3, fingerprint(3, Some(6))),
+            (4, fingerprint(0, None)),
         ]);
-        let found: Vec<u64> = differing(&own, &theirs).map(|(seq, _)| seq).collect();
+        let found: Vec<u64> = differing(&in_memory, &stored).map(|(seq, _)| seq).collect();
         assert_eq!(found, [3, 4, 5]);
     }
 }

@@ -1,17 +1,17 @@
-//! How fast a check may go: work and rest in a fixed proportion.
+//! Paces a check by alternating work and rest in a fixed proportion.
 
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// A proportion of work.
+/// The share of its time that a check may work.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct DutyCycle {
-    /// Of one core, above 0 and at most 1.
+    /// The share of one core, above 0 and at most 1.
     share: f64,
 }
 
 impl DutyCycle {
-    /// At most this share of a core.
+    /// Uses at most `share` of a core.
     pub fn share(share: f64) -> DutyCycle {
         DutyCycle { share: share.clamp(0.001, 1.0) }
     }
@@ -20,7 +20,7 @@ impl DutyCycle {
         DutyCycle { share: 1.0 }
     }
 
-    /// For what can't be interrupted for long: at least a quarter of a core, for a moment.
+    /// Raises the share to at least a quarter of a core, for work that must end soon.
     pub fn brisk(self) -> DutyCycle {
         DutyCycle { share: self.share.max(0.25) }
     }
@@ -30,7 +30,7 @@ impl DutyCycle {
         worked.mul_f64(1.0 / self.share - 1.0)
     }
 
-    /// Rests; false if `stop` came.
+    /// Rests after a piece of work. Returns false if `stop` was cancelled.
     pub fn pause(self, worked: Duration, stop: &CancellationToken) -> bool {
         let rest = self.rest(worked);
         if rest.is_zero() {

@@ -1,5 +1,4 @@
-//! The log on the disk: every record's checksum, the snapshot's hash, and the chain over the
-//! entries.
+//! The log check: every record's checksum on disk, the snapshot's hash, and the hash chain over the entries.
 //!
 //! What is wrong has one of three consequences. A bad record is damage of the log: the node stops voting if
 //! it may ([`Node::log_checked`]). A bad snapshot file is replaced by the node itself; the log is sound. A
@@ -19,19 +18,19 @@ use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
 /// A record may still be half written, so it is read up to this many times.
-const LOOKS: u32 = 10;
-const BETWEEN_LOOKS: Duration = Duration::from_millis(100);
+const MAX_READS: u32 = 10;
+const REREAD_PAUSE: Duration = Duration::from_millis(100);
 /// Entries read at once.
 const ENTRIES: usize = 256;
 
-/// What came of reading a file.
+/// The result of reading a log file.
 #[derive(Debug, PartialEq, Eq)]
 enum Content {
     /// The number of records, all sound.
     Sound(u64),
     /// A record that was written whole is bad, also when it is read from the disk again.
     Damaged(String),
-    /// It could not be read, so its content is unknown.
+    /// The file could not be read, so its content is unknown.
     Unread(String),
 }
 
@@ -96,11 +95,11 @@ fn may_be_sound(error: &std::io::Error) -> bool {
 /// piece of work.
 ///
 /// A bad record is damaged for certain once it is bad again at the same place, read from the disk, and
-/// what was being written at the first look has ended.
+/// what was being written at the first reading has ended.
 fn read(file: &Path, writing: impl Fn() -> Duration, stop: &CancellationToken) -> Content {
     let mut before = None;
-    for _ in 0..LOOKS {
-        let written = writing() < BETWEEN_LOOKS;
+    for _ in 0..MAX_READS {
+        let written = writing() < REREAD_PAUSE;
         let (place, why) = match log_end::look(file, before.is_some()) {
             Ok(Ok(records)) => return Content::Sound(records),
             Ok(Err((offset, why))) => (offset, format!("the record at byte {offset} is invalid: {why}")),
@@ -116,12 +115,12 @@ fn read(file: &Path, writing: impl Fn() -> Duration, stop: &CancellationToken) -
         if stop.is_cancelled() {
             break;
         }
-        std::thread::sleep(BETWEEN_LOOKS);
+        std::thread::sleep(REREAD_PAUSE);
     }
     Content::Unread("its last record is still being written".into())
 }
 
-/// Hashes the entries between the remembered checkpoints again. None if `stop` came.
+/// Hashes the entries between the remembered checkpoints again. None if `stop` was cancelled.
 fn follow_chain(node: &Node, pace: DutyCycle, stop: &CancellationToken) -> Result<Option<u64>, String> {
     let first = node.view().first_index;
     let points: Vec<_> = {
@@ -187,7 +186,7 @@ mod tests {
         bytes[middle] ^= 1;
         std::fs::write(&file, &bytes).unwrap();
         assert!(matches!(read_idle(&file), Content::Damaged(why) if why.contains("at byte")));
-        let hangs = read(&file, || BETWEEN_LOOKS, &CancellationToken::new());
+        let hangs = read(&file, || REREAD_PAUSE, &CancellationToken::new());
         assert!(matches!(hangs, Content::Unread(_)), "the same write goes on all the time: {hangs:?}");
         for length in [0, 4096] {
             std::fs::write(&file, vec![0; length]).unwrap();

@@ -1,4 +1,4 @@
-//! Integrity: is what this node holds still what was written?
+//! Integrity checks, which compare what a node holds with what was written.
 //!
 //! Three parts are checked, each in its own way. The log: every record's checksum on the disk, the newest
 //! snapshot's hash, and the hash chain over the entries against the one the machine kept. The machine: every
@@ -6,7 +6,7 @@
 //! its last row, and its tasks compared with those in memory. `verify` does it at once; the scrub does it
 //! slowly, behind everything else.
 //!
-//! Invariant: nothing is repaired here. A finding is said (health, metrics, log) and stays until a later
+//! Invariant: nothing is repaired here. A finding is reported (health, metrics, log) and stays until a later
 //! check finds the part sound; the repair is decided elsewhere, on fresh evidence. (Only a damaged snapshot
 //! file is replaced by the node itself, [`crate::self_repair`]: its state is in memory. And a node with a
 //! damaged log stops voting if it may, as it would after a restart.)
@@ -15,7 +15,7 @@ mod database;
 mod duty_cycle;
 mod log_files;
 
-pub use duty_cycle::DutyCycle;
+pub(crate) use duty_cycle::DutyCycle;
 
 use api::admin::IntegrityCheck;
 use coordinator_config::live::Live;
@@ -32,9 +32,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
-/// Tasks looked at under one lock.
+/// Tasks checked under one lock.
 const TASKS_AT_ONCE: usize = 256;
-/// How often a sum over the machine is begun again when a snapshot takes its cut.
+/// How often the state's checksum is attempted; a snapshot interrupts it by taking the cut.
 const SUM_ATTEMPTS: u32 = 3;
 /// The most altered records that a check names.
 const NAMED_RECORDS: usize = 20;
@@ -58,25 +58,25 @@ impl Part {
     }
 }
 
-/// What a check came to.
+/// The result of a check. Each number counts the items that were checked.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// How many items were checked, with nothing wrong; what was skipped and why.
+    /// Nothing is wrong. The text says what was skipped, if anything.
     Sound(u64, String),
     Damaged(u64, String),
-    /// Nothing was found wrong, and this could not be read: it is no answer to damage found before.
+    /// Nothing was found wrong, but something could not be read, so an earlier finding stands.
     Unread(u64, String),
-    /// It was ended before it knew.
+    /// The check was cancelled.
     Stopped,
 }
 
-/// Checks this node. Cheap to clone.
+/// Checks a node's log, state and database, and keeps the last results. Cheap to clone.
 #[derive(Clone)]
 pub struct Integrity {
-    shared: Arc<Shared>,
+    inner: Arc<Checker>,
 }
 
-struct Shared {
+struct Checker {
     node: Node,
     store: Arc<Store>,
     telemetry: Telemetry,
@@ -84,25 +84,24 @@ struct Shared {
     config: Live,
     /// Whether history has reached `db_retention_rows` since the start.
     has_reached_row_limit: AtomicBool,
-    /// When this began, by the steady clock and by the wall clock (Unix milliseconds).
+    /// When the service was created, by the monotonic clock and by the wall clock (Unix milliseconds).
     began: (Instant, i64),
     last: Mutex<[Option<IntegrityCheck>; 3]>,
-    /// One check at a time: two would only take each other's cut.
+    /// Held during a check: two at once would interrupt each other's cut.
     checking: Mutex<()>,
     scrubbing: Mutex<ScrubControl>,
 }
 
-/// Who asks for a check doesn't wait for the scrub, which may take hours.
+/// Lets `verify` interrupt the scrub, which may take hours.
 #[derive(Default)]
 struct ScrubControl {
-    /// Ends what the scrub checks now.
+    /// Cancels the scrub's current pass.
     until: CancellationToken,
-    /// How many `verify` are at work; they check everything that the scrub would.
-    asked: usize,
+    /// The number of running `verify` calls, which check everything that the scrub would.
+    verifying: usize,
 }
 
 impl Integrity {
-    /// Checks of this node.
     pub fn new(
         node: Node,
         store: Arc<Store>,
@@ -112,7 +111,7 @@ impl Integrity {
     ) -> Integrity {
         let (last, checking, scrubbing) = (Mutex::default(), Mutex::default(), Mutex::default());
         let began = (Instant::now(), jiff::Timestamp::now().as_millisecond());
-        let shared = Shared {
+        let inner = Checker {
             node,
             store,
             telemetry,
@@ -124,28 +123,33 @@ impl Integrity {
             checking,
             scrubbing,
         };
-        Integrity { shared: Arc::new(shared) }
+        Integrity { inner: Arc::new(inner) }
     }
 
     /// What the last check of a part found.
     pub fn last(&self, part: Part) -> Option<IntegrityCheck> {
-        self.shared.last.lock()[part as usize].clone()
+        self.inner.last.lock()[part as usize].clone()
     }
 
     /// Checks a part at this pace; blocks the calling thread. None if `stop` came first.
-    pub fn check(&self, part: Part, pace: DutyCycle, stop: &CancellationToken) -> Option<IntegrityCheck> {
-        let _one = self.shared.checking.lock();
+    pub(crate) fn check(
+        &self,
+        part: Part,
+        pace: DutyCycle,
+        stop: &CancellationToken,
+    ) -> Option<IntegrityCheck> {
+        let _one = self.inner.checking.lock();
         let began = Instant::now();
-        let shared = &*self.shared;
+        let inner = &*self.inner;
         let outcome = match part {
-            Part::Log => log_files::check(&shared.log_folder, &shared.node, pace, stop),
+            Part::Log => log_files::check(&inner.log_folder, &inner.node, pace, stop),
             Part::Machine => self.machine(pace, stop),
             Part::Db => {
-                let kept = database::Kept {
-                    days: shared.config.config().db_retention_days,
+                let retained = database::Retained {
+                    days: inner.config.config().db_retention_days,
                     is_at_row_limit: &|| self.is_at_row_limit(),
                 };
-                database::check(&shared.node, &shared.store, kept, pace, stop)
+                database::check(&inner.node, &inner.store, retained, pace, stop)
             }
         };
         let (sound, checked, detail) = match outcome {
@@ -156,11 +160,11 @@ impl Integrity {
                 match part {
                     Part::Log => why,
                     Part::Machine => {
-                        format!("{why}; to replace the state: {}", shared.node.command("force-sync"))
+                        format!("{why}; to replace the state: {}", inner.node.command("force-sync"))
                     }
                     Part::Db => format!(
                         "{why}; to rebuild it while the node serves: {}",
-                        shared.node.command("rebuild-db")
+                        inner.node.command("rebuild-db")
                     ),
                 },
             ),
@@ -174,29 +178,29 @@ impl Integrity {
             Outcome::Stopped => return None,
         };
         if part == Part::Machine {
-            shared.node.state_checked(sound);
+            inner.node.state_checked(sound);
         }
         let checked_at = jiff::Timestamp::now();
         if !sound {
             tracing::error!(part = part.as_str(), detail, "an integrity check found damage");
         }
         let unix_seconds = u64::try_from(checked_at.as_second()).unwrap_or(0);
-        shared.telemetry.integrity_checked(part as usize, sound, unix_seconds);
+        inner.telemetry.integrity_checked(part as usize, sound, unix_seconds);
         let took_ms = began.elapsed().as_millis() as u64;
         let part_name = part.as_str().to_owned();
         let check = IntegrityCheck { part: part_name, checked_at, sound, checked, took_ms, detail };
-        shared.last.lock()[part as usize] = Some(check.clone());
+        inner.last.lock()[part as usize] = Some(check.clone());
         Some(check)
     }
 
     /// Forgets a finding that a repair has made void.
     pub fn forget(&self, part: Part) {
-        self.shared.last.lock()[part as usize] = None;
-        self.shared.telemetry.integrity_forgotten(part as usize);
+        self.inner.last.lock()[part as usize] = None;
+        self.inner.telemetry.integrity_forgotten(part as usize);
     }
 
     fn machine(&self, pace: DutyCycle, stop: &CancellationToken) -> Outcome {
-        let node = &self.shared.node;
+        let node = &self.inner.node;
         let (mut seq, mut checked) = (0, 0);
         let (mut named, mut altered) = (Vec::new(), 0);
         loop {
@@ -235,9 +239,9 @@ impl Integrity {
         )
     }
 
-    /// Adds all records up and compares them with the checksum. None if it was interrupted.
+    /// Sums all records and compares the sum with the checksum. None after an interruption.
     fn sum(&self, pace: DutyCycle, stop: &CancellationToken) -> Option<Result<(), String>> {
-        let node = &self.shared.node;
+        let node = &self.inner.node;
         let cut = node.with_machine_mut(Machine::begin_cut);
         let mut sum = CutSum::new(&cut);
         loop {
@@ -255,11 +259,11 @@ impl Integrity {
         }
     }
 
-    /// Checks all parts now, one after the other. The scrub makes way.
+    /// Checks all parts now, one after the other. Interrupts the scrub.
     pub fn verify(&self, operation: &Operation) -> Vec<IntegrityCheck> {
         {
-            let mut scrubbing = self.shared.scrubbing.lock();
-            scrubbing.asked += 1;
+            let mut scrubbing = self.inner.scrubbing.lock();
+            scrubbing.verifying += 1;
             scrubbing.until.cancel();
         }
         let mut found = Vec::new();
@@ -267,22 +271,22 @@ impl Integrity {
             operation.says(format!("checking the {}", part.as_str()));
             found.extend(self.check(part, DutyCycle::unpaced(), operation.token()));
         }
-        self.shared.scrubbing.lock().asked -= 1;
+        self.inner.scrubbing.lock().verifying -= 1;
         found
     }
 
-    /// Until when the scrub may check.
+    /// Returns the token that ends the scrub's next pass.
     fn scrub_until(&self, stop: &CancellationToken) -> CancellationToken {
-        let mut scrubbing = self.shared.scrubbing.lock();
+        let mut scrubbing = self.inner.scrubbing.lock();
         scrubbing.until = stop.child_token();
-        if scrubbing.asked > 0 {
+        if scrubbing.verifying > 0 {
             scrubbing.until.cancel();
         }
         scrubbing.until.clone()
     }
 
-    /// Checks all parts again and again, each once an interval, with at most this share of a core; log and machine
-    /// also when something in them could not be read. Old history is let go by the same thread, a little at a time.
+    /// Starts the scrub, a thread that checks every part once per `interval` with at most `share` of a core. It also
+    /// checks the log or the state when the node has doubts about them, and deletes old history in small batches.
     pub fn spawn_scrub(&self, interval: Duration, share: f64, stop: CancellationToken) {
         let integrity = self.clone();
         let work = move || {
@@ -290,21 +294,21 @@ impl Integrity {
             let mut next = Instant::now() + interval.min(FIRST_SCRUB);
             let mut pruned = Instant::now();
             let mut doubted: Option<Instant> = None;
-            while !sleep(&stop, HOUSEKEEPING) {
+            while !sleep(&stop, POLL_INTERVAL) {
                 if doubted.is_none_or(|at| at.elapsed() >= DOUBT_PAUSE)
-                    && integrity.shared.node.take_log_doubt()
+                    && integrity.inner.node.take_log_doubt()
                 {
                     integrity.check(Part::Log, DutyCycle::share(share).brisk(), &stop);
                     doubted = Some(Instant::now());
                 }
-                if integrity.shared.node.take_state_doubt() {
+                if integrity.inner.node.take_state_doubt() {
                     integrity.check(Part::Machine, DutyCycle::share(share).brisk(), &stop);
                 }
                 if pruned.elapsed() >= PRUNE_INTERVAL {
                     integrity.prune(&stop);
                     pruned = Instant::now();
                 }
-                if interval.is_zero() || Instant::now() < next || integrity.shared.node.cluster_id().is_none()
+                if interval.is_zero() || Instant::now() < next || integrity.inner.node.cluster_id().is_none()
                 {
                     continue;
                 }
@@ -325,30 +329,30 @@ impl Integrity {
     /// Whether `db_retention_rows` decides what the database holds, so that it may lack tasks that are still in memory.
     fn is_at_row_limit(&self) -> bool {
         let (rows, limit) =
-            (self.shared.store.health_in_memory().rows, self.shared.config.config().db_retention_rows);
+            (self.inner.store.health_in_memory().rows, self.inner.config.config().db_retention_rows);
         let is_reached =
             ["results", "tests"].iter().any(|table| rows.get(*table).is_some_and(|rows| *rows >= limit));
-        self.shared.has_reached_row_limit.fetch_or(is_reached, Ordering::Relaxed) || is_reached
+        self.inner.has_reached_row_limit.fetch_or(is_reached, Ordering::Relaxed) || is_reached
     }
 
-    /// Lets history go that is beyond the retention.
-    pub fn prune(&self, stop: &CancellationToken) -> u64 {
+    /// Deletes history that is past its retention, and returns the number of rows.
+    pub(crate) fn prune(&self, stop: &CancellationToken) -> u64 {
         // Noted first: verdicts are deleted by the batch, which takes them below the limit.
         self.is_at_row_limit();
-        let config = self.shared.config.config();
+        let config = self.inner.config.config();
         let keep_tasks = config.db_retention_rows;
         let retention_ms = config.db_retention_days.saturating_mul(86_400_000);
         let age_ms = i64::try_from(retention_ms).unwrap_or(i64::MAX);
-        let (began, began_ms) = self.shared.began;
+        let (began, began_ms) = self.inner.began;
         let now_ms = not_ahead(jiff::Timestamp::now().as_millisecond(), began_ms, began.elapsed());
         let before_wall_ms = now_ms.saturating_sub(age_ms);
         let retention = Retention { before_wall_ms, age_ms: Some(age_ms), keep_tasks };
-        let mut gone = 0;
-        while self.shared.store.health().healthy && !stop.is_cancelled() {
+        let mut deleted = 0;
+        while self.inner.store.health().healthy && !stop.is_cancelled() {
             let began = Instant::now();
-            match self.shared.store.prune(retention, PRUNE_LIMIT) {
+            match self.inner.store.prune(retention, PRUNE_LIMIT) {
                 Ok(0) => break,
-                Ok(rows) => gone += rows,
+                Ok(rows) => deleted += rows,
                 Err(error) => {
                     tracing::warn!(%error, "can't delete old history; retrying later");
                     break;
@@ -358,22 +362,22 @@ impl Integrity {
                 break;
             }
         }
-        if gone > 0 {
-            tracing::info!(rows = gone, "deleted old history");
+        if deleted > 0 {
+            tracing::info!(rows = deleted, "deleted old history");
         }
-        gone
+        deleted
     }
 }
 
-/// So far ahead a wall clock may be set without being doubted.
+/// How far the wall clock may jump ahead and still be believed.
 const CLOCK_SLACK: Duration = Duration::from_secs(86_400);
 /// After a start the first scrub comes within this time.
 const FIRST_SCRUB: Duration = Duration::from_secs(300);
-/// Between two looks at what is due.
-const HOUSEKEEPING: Duration = Duration::from_secs(1);
-/// Between two checks of a log that can't be read back; the first comes at once.
+/// How often the scrub's thread checks what is due.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause between two checks of a log that can't be read back; the first comes at once.
 const DOUBT_PAUSE: Duration = Duration::from_secs(60);
-/// Between two looks at history that is beyond its retention.
+/// How often old history is deleted.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(60);
 /// How long one batch of pruning may wait for the writer.
 const PRUNE_LIMIT: Duration = Duration::from_secs(60);
@@ -419,7 +423,7 @@ mod tests {
         let operation = node.operation_book().begin_cancellable("verify", "waiting for its turn");
 
         let until = integrity.scrub_until(&CancellationToken::new());
-        let scrubbing = integrity.shared.checking.lock();
+        let scrubbing = integrity.inner.checking.lock();
         std::thread::scope(|scope| {
             let verifying = scope.spawn(|| integrity.verify(&operation));
             let was_interrupted = sleep(&until, Duration::from_secs(30));

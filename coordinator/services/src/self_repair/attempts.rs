@@ -1,15 +1,15 @@
-//! PURE. How often something is tried: with a growing pause, and not for ever.
+//! PURE. The retry schedule of a repair: a growing pause, and a limited number of attempts.
 
 use std::time::Duration;
 
-/// Attempts before it is given up.
-pub const MOST: u32 = 5;
-/// After the first attempt; doubled after each.
+/// Attempts before a repair is given up.
+pub const MAX_ATTEMPTS: u32 = 5;
+/// The pause after the first attempt; each later one doubles it.
 const FIRST_PAUSE: Duration = Duration::from_secs(10);
-/// Without a further attempt for this long, those before are forgotten.
-const FORGET: Duration = Duration::from_secs(3600);
+/// Attempts are forgotten once the part is sound this long after the last one.
+const FORGET_AFTER: Duration = Duration::from_secs(3600);
 
-/// What was tried so far. Times are those of any monotonic clock.
+/// The attempts made so far. Times are those of any monotonic clock.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Attempts {
     made: u32,
@@ -20,25 +20,25 @@ impl Attempts {
     /// Whether another attempt may be made.
     pub fn due(&self, now: Duration) -> bool {
         let pause = FIRST_PAUSE * 2u32.pow(self.made.saturating_sub(1).min(16));
-        self.made < MOST && self.last.is_none_or(|last| now >= last + pause)
+        self.made < MAX_ATTEMPTS && self.last.is_none_or(|last| now >= last + pause)
     }
 
-    /// An attempt is made; returns its number, from 1.
+    /// Records an attempt and returns its number, from 1.
     pub fn begin(&mut self, now: Duration) -> u32 {
         (self.made, self.last) = (self.made + 1, Some(now));
         self.made
     }
 
-    /// Nothing is wrong now.
-    pub fn sound(&mut self, now: Duration) {
-        if self.last.is_some_and(|last| now >= last + FORGET) {
+    /// Records that the part is sound, which forgets old attempts.
+    pub fn record_sound(&mut self, now: Duration) {
+        if self.last.is_some_and(|last| now >= last + FORGET_AFTER) {
             *self = Attempts::default();
         }
     }
 
     /// Whether no further attempt will be made until the part is repaired by other means.
     pub fn given_up(&self) -> bool {
-        self.made >= MOST
+        self.made >= MAX_ATTEMPTS
     }
 }
 
@@ -67,13 +67,13 @@ mod tests {
     #[test]
     fn what_failed_is_forgotten_after_an_hour_without_a_fault_only() {
         let mut attempts = Attempts::default();
-        for at in 0..MOST {
+        for at in 0..MAX_ATTEMPTS {
             attempts.begin(s(at.into()));
         }
-        attempts.sound(s(60));
+        attempts.record_sound(s(60));
         assert!(attempts.given_up(), "sound for a minute: it may be the same fault again");
         assert!(!attempts.due(s(10_000)), "it was never sound");
-        attempts.sound(s(3700));
+        attempts.record_sound(s(3700));
         assert!(attempts.due(s(3700)));
     }
 }

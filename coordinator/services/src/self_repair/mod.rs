@@ -3,7 +3,7 @@
 //! Only two things, both of which derive from the state and endanger nothing. A database that is behind
 //! beyond its bound, can't be opened or is damaged when it is opened again is rebuilt from the machine, while
 //! the node serves. A snapshot file that was deleted or damaged is replaced by one of the machine, and kept in
-//! quarantine. Every look checks the file with `stat`; the scrub and a clean stop read all of it.
+//! quarantine. Every round checks the file with `stat`; the scrub and a clean stop read all of it.
 //!
 //! Invariants:
 //! - The machine, the log and the vote are never touched. What they say is decided with the others
@@ -14,7 +14,7 @@
 
 mod attempts;
 
-pub use attempts::{Attempts, MOST};
+use attempts::{Attempts, MAX_ATTEMPTS};
 
 use crate::integrity::{DutyCycle, Integrity, Part};
 use api::admin::Rebuilt;
@@ -34,8 +34,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
-/// Between two looks whether something is wrong.
-const LOOK: Duration = Duration::from_secs(1);
+/// How often the node checks whether something needs repair.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a rebuild of the database may take.
 const REBUILD_LIMIT: Duration = Duration::from_secs(1800);
 /// How long a snapshot may take.
@@ -44,7 +44,7 @@ const SNAPSHOT_LIMIT: Duration = Duration::from_secs(300);
 const STOP_LIMIT: Duration = Duration::from_secs(20);
 /// How long the log may take to name a new snapshot.
 const NAME_LIMIT: Duration = Duration::from_secs(30);
-/// Between two looks whether it does.
+/// How often the log is polled for the new snapshot's name.
 const NAME_POLL: Duration = Duration::from_millis(50);
 /// Tasks copied out of the machine under one lock.
 const TASKS_AT_ONCE: usize = 256;
@@ -58,22 +58,21 @@ enum RepairTarget {
 /// Repairs this node. Cheap to clone.
 #[derive(Clone)]
 pub struct SelfRepair {
-    shared: Arc<Shared>,
+    inner: Arc<Repairer>,
 }
 
-struct Shared {
+struct Repairer {
     node: Node,
     store: Arc<Store>,
     integrity: Integrity,
     telemetry: Telemetry,
     data_dir: PathBuf,
     began: Instant,
-    /// By [`RepairTarget`].
+    /// The attempts so far, indexed by [`RepairTarget`].
     attempts: Mutex<[Attempts; 2]>,
 }
 
 impl SelfRepair {
-    /// A mender of this node.
     pub fn new(
         node: Node,
         store: Arc<Store>,
@@ -83,75 +82,75 @@ impl SelfRepair {
     ) -> SelfRepair {
         let (began, attempts) = (Instant::now(), Mutex::default());
         SelfRepair {
-            shared: Arc::new(Shared { node, store, integrity, telemetry, data_dir, began, attempts }),
+            inner: Arc::new(Repairer { node, store, integrity, telemetry, data_dir, began, attempts }),
         }
     }
 
-    /// Looks again and again, until `stop`.
+    /// Checks and repairs periodically, until `stop` is cancelled.
     pub async fn run(self, stop: CancellationToken) {
         while !stop.is_cancelled() {
-            self.look().await;
-            tokio::select! { () = stop.cancelled() => {}, () = tokio::time::sleep(LOOK) => {} }
+            self.check_and_repair().await;
+            tokio::select! { () = stop.cancelled() => {}, () = tokio::time::sleep(CHECK_INTERVAL) => {} }
         }
     }
 
     /// Checks once, and repairs what is damaged.
-    pub async fn look(&self) {
-        let node = &self.shared.node;
+    async fn check_and_repair(&self) {
+        let node = &self.inner.node;
         let serves = matches!(node.view().role, Role::Leader | Role::Follower | Role::Learner);
         if !serves {
             return;
         }
-        self.look_at_snapshot().await;
+        self.check_snapshot().await;
         // On a full disk nothing can be rebuilt, and a database that can't be written is not broken.
         if node.disk_obstacle().is_some() {
             return;
         }
-        let health = self.shared.store.health();
+        let health = self.inner.store.health();
         if health.needs_rebuild || health.damaged {
-            if !health.not_ours && node.applied_index() > 0 && self.due(RepairTarget::Db) {
-                self.mend_db(health.detail, health.unusable).await;
+            if !health.not_ours && node.applied_index() > 0 && self.is_due(RepairTarget::Db) {
+                self.repair_db(health.detail, health.unusable).await;
             }
         } else {
-            self.sound(RepairTarget::Db);
+            self.record_sound(RepairTarget::Db);
         }
     }
 
-    /// Damage is repaired at the look after the one that found it. By then the node knows whether its whole
-    /// directory was removed, and does not recreate a part of it.
-    async fn look_at_snapshot(&self) {
-        let node = &self.shared.node;
+    /// Checks the snapshot. Damage is repaired in the round after the one that found it. By then the node
+    /// knows whether its whole directory was removed, and does not recreate a part of it.
+    async fn check_snapshot(&self) {
+        let node = &self.inner.node;
         if node.disk_obstacle().is_some_and(|obstacle| obstacle.reason == Reason::DataRemoved) {
             return;
         }
         let snapshots = node.snapshots().clone();
         let Some(damaged) = snapshots.damaged() else {
-            self.sound(RepairTarget::Snapshot);
+            self.record_sound(RepairTarget::Snapshot);
             let _ = tokio::task::spawn_blocking(move || snapshots.check_if_touched()).await;
             return;
         };
-        if self.can_write_snapshot() && self.due(RepairTarget::Snapshot) {
-            self.mend_snapshot(&damaged).await;
+        if self.can_write_snapshot() && self.is_due(RepairTarget::Snapshot) {
+            self.repair_snapshot(&damaged).await;
         }
         // A replacement that reads back wrong is a failed repair. One that somebody deleted is a new fault.
         let exists = |name: &SnapshotName| snapshots.path(&name.file).is_some_and(|path| path.exists());
         match snapshots.damaged().filter(|name| *name == damaged || exists(name)) {
             Some(_) => snapshots.doubt(),
             // While the file is damaged, memory has the only copy. So repairs that worked don't delay the next.
-            None => self.shared.attempts.lock()[RepairTarget::Snapshot as usize] = Attempts::default(),
+            None => self.inner.attempts.lock()[RepairTarget::Snapshot as usize] = Attempts::default(),
         }
     }
 
-    /// The space below the disk's floor is kept for such work.
+    /// Whether the disk takes a snapshot. The space below the disk's floor is reserved for such work.
     fn can_write_snapshot(&self) -> bool {
-        let node = &self.shared.node;
+        let node = &self.inner.node;
         let at_floor = node.capacity().disk() == DiskLevel::ReadOnly;
         node.disk_obstacle().is_none_or(|obstacle| obstacle.reason == Reason::DiskFull && at_floor)
     }
 
     /// Before a clean stop: reads the newest snapshot, and replaces a damaged one while the state is in memory.
     pub async fn secure_snapshot(&self) {
-        let node = &self.shared.node;
+        let node = &self.inner.node;
         if node.named_snapshot().is_none() || !self.can_write_snapshot() {
             return;
         }
@@ -174,29 +173,29 @@ impl SelfRepair {
         }
     }
 
-    /// Attempts to rebuild the database, and whether they were given up.
-    pub fn db_attempts(&self) -> Attempts {
-        self.shared.attempts.lock()[RepairTarget::Db as usize]
+    /// Whether the node has stopped trying to rebuild its database.
+    pub(crate) fn has_given_up_on_db(&self) -> bool {
+        self.inner.attempts.lock()[RepairTarget::Db as usize].given_up()
     }
 
-    fn due(&self, what: RepairTarget) -> bool {
-        self.shared.attempts.lock()[what as usize].due(self.shared.began.elapsed())
+    fn is_due(&self, target: RepairTarget) -> bool {
+        self.inner.attempts.lock()[target as usize].due(self.inner.began.elapsed())
     }
 
-    fn sound(&self, what: RepairTarget) {
-        self.shared.attempts.lock()[what as usize].sound(self.shared.began.elapsed());
+    fn record_sound(&self, target: RepairTarget) {
+        self.inner.attempts.lock()[target as usize].record_sound(self.inner.began.elapsed());
     }
 
-    fn begin(&self, what: RepairTarget) -> u32 {
-        self.shared.attempts.lock()[what as usize].begin(self.shared.began.elapsed())
+    fn begin_attempt(&self, target: RepairTarget) -> u32 {
+        self.inner.attempts.lock()[target as usize].begin(self.inner.began.elapsed())
     }
 
-    fn ended(&self, what: RepairTarget, attempt: u32, outcome: Result<String, String>) {
-        let part = REPAIRED_PARTS[what as usize];
-        self.shared.telemetry.repaired(what as usize, outcome.is_ok());
+    fn end_attempt(&self, target: RepairTarget, attempt: u32, outcome: Result<String, String>) {
+        let part = REPAIRED_PARTS[target as usize];
+        self.inner.telemetry.repaired(target as usize, outcome.is_ok());
         match outcome {
             Ok(done) => tracing::warn!(part, attempt, done, "this node repaired itself"),
-            Err(why) if attempt >= MOST => tracing::error!(
+            Err(why) if attempt >= MAX_ATTEMPTS => tracing::error!(
                 part,
                 attempt,
                 why,
@@ -206,11 +205,11 @@ impl SelfRepair {
         }
     }
 
-    /// Adds what the file lacks, since it alone may hold what has left memory; one that is damaged goes
-    /// into quarantine when it is opened. So does one whose content made an attempt fail.
-    async fn mend_db(&self, why: String, unusable: bool) {
+    /// Adds what the database lacks, since it alone may hold what has left memory. A damaged file goes into
+    /// quarantine when it is opened, and so does one whose content made an attempt fail.
+    async fn repair_db(&self, why: String, unusable: bool) {
         let Ok(operation) = self.begin_rebuild() else { return };
-        let attempt = self.begin(RepairTarget::Db);
+        let attempt = self.begin_attempt(RepairTarget::Db);
         let mode = match attempt > 1 && unusable {
             false => Rebuild::Merge,
             true => Rebuild::Fresh { why: why.clone() },
@@ -221,18 +220,18 @@ impl SelfRepair {
         let outcome = work.map_err(|e| e.to_string()).and_then(|rebuilt| rebuilt).map(|rebuilt| {
             format!("the database holds the {} tasks in memory at index {}", rebuilt.tasks, rebuilt.index)
         });
-        self.ended(RepairTarget::Db, attempt, outcome);
+        self.end_attempt(RepairTarget::Db, attempt, outcome);
     }
 
     /// Registers a rebuild, or returns the id of the one that is running.
     pub fn begin_rebuild(&self) -> Result<Operation, String> {
-        self.shared.node.operation_book().begin_alone("rebuild_db", "reading the machine's records")
+        self.inner.node.operation_book().begin_alone("rebuild_db", "reading the machine's records")
     }
 
-    /// Has the database hold everything that the machine does, at one index; what is applied
-    /// meanwhile waits and follows. Blocks the calling thread.
+    /// Writes the whole state machine to the database, at one index. Effects that are applied meanwhile
+    /// wait, and are written afterwards. Blocks the calling thread.
     pub fn rebuild(&self, mode: Rebuild, operation: &Operation) -> Result<Rebuilt, String> {
-        let Shared { node, store, .. } = &*self.shared;
+        let Repairer { node, store, .. } = &*self.inner;
         let hold = store.hold();
         let cut = node.with_machine_mut(Machine::begin_cut);
         let mut effects = cut.effects();
@@ -258,33 +257,33 @@ impl SelfRepair {
         if !health.healthy {
             return Err(format!("the database was not rebuilt: {}", health.detail));
         }
-        self.shared.integrity.forget(Part::Db);
+        self.inner.integrity.forget(Part::Db);
         tracing::info!(index, tasks, "the database was rebuilt from memory");
         let history_follows = node.members().0.len() > 1 && store.history_wanted();
         Ok(Rebuilt { index, tasks, quarantined: health.quarantined, history_follows })
     }
 
-    /// The log names another one before the damaged one leaves its place.
-    async fn mend_snapshot(&self, damaged: &SnapshotName) {
-        let node = &self.shared.node;
+    /// Replaces a damaged snapshot. The log names the new one before the old one is moved.
+    async fn repair_snapshot(&self, damaged: &SnapshotName) {
+        let node = &self.inner.node;
         let Ok(_operation) = node.operation_book().begin_alone("mend_snapshot", "taking another snapshot")
         else {
             return;
         };
-        let attempt = self.begin(RepairTarget::Snapshot);
+        let attempt = self.begin_attempt(RepairTarget::Snapshot);
         let outcome = self.replace_snapshot(damaged).await;
         let replaced = outcome.is_ok();
-        self.ended(RepairTarget::Snapshot, attempt, outcome);
+        self.end_attempt(RepairTarget::Snapshot, attempt, outcome);
         if replaced {
             // Other damage to the log is reported again.
-            let (integrity, pace) = (self.shared.integrity.clone(), DutyCycle::share(0.25));
+            let (integrity, pace) = (self.inner.integrity.clone(), DutyCycle::share(0.25));
             let check = move || integrity.check(Part::Log, pace, &CancellationToken::new());
             let _ = tokio::task::spawn_blocking(check).await;
         }
     }
 
     async fn replace_snapshot(&self, damaged: &SnapshotName) -> Result<String, String> {
-        let Shared { node, integrity, data_dir, .. } = &*self.shared;
+        let Repairer { node, integrity, data_dir, .. } = &*self.inner;
         let new = node.snapshot_now(SNAPSHOT_LIMIT).await?;
         let index = new.index;
         let deadline = tokio::time::Instant::now() + NAME_LIMIT;
