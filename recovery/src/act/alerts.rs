@@ -9,7 +9,7 @@
 
 use crate::act::alert_changes::{Alert, AlertChanges};
 use crate::act::alert_messages::Links;
-use crate::act::sender::is_left_to_another;
+use crate::act::sender::{is_covered, is_left_to_another};
 use crate::config::LoadedConfig;
 use crate::error::RecoveryError;
 use crate::observe::Clock;
@@ -151,7 +151,13 @@ impl Receiver {
             published.alerted = open.iter().filter(is_told).cloned().collect();
             let own = published.state();
             for alert in &mut open {
-                if is_left_to_another(alert, (&published.check_in.id, &own), &published.other_states) {
+                let is_left = match published.halted {
+                    Some(_) => is_covered(alert, &self.name, &published.other_states),
+                    None => {
+                        is_left_to_another(alert, (&published.check_in.id, &own), &published.other_states)
+                    }
+                };
+                if is_left {
                     alert.asks_since_ms = None;
                 }
             }

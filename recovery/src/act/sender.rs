@@ -15,6 +15,14 @@ pub fn keep_to_own_host(alerts: &mut [Alert], guards: &[String]) {
     }
 }
 
+/// Whether another daemon with this webhook sends the alert of a daemon that has halted. The others don't count on a
+/// halted daemon, so it goes last.
+pub fn is_covered(alert: &Alert, webhook: &str, others: &BTreeMap<String, DaemonState>) -> bool {
+    let asks = |held: &HeldIncident| alert.is_about(held) && (held.alerted || held.needs_operator);
+    let mut peers = others.values().filter(|other| other.webhook.as_deref() == Some(webhook));
+    peers.any(|other| alert.is_notice || other.incidents.iter().any(asks))
+}
+
 /// Whether another daemon sends this alert. A daemon on the host of one of the incident's nodes knows most, so it goes
 /// first; then one that has sent the alert already, and then the one with the lowest id.
 pub fn is_left_to_another(

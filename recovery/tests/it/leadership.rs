@@ -9,7 +9,7 @@ use observe::Cause;
 use observe::cluster_view::ServiceState;
 use observe::report::Probe;
 use recovery::act::alert_changes::Alert;
-use recovery::act::sender::{is_left_to_another, keep_to_own_host};
+use recovery::act::sender::{is_covered, is_left_to_another, keep_to_own_host};
 use recovery::observe::observation::Observation;
 use std::sync::Arc;
 
@@ -104,6 +104,26 @@ fn of_the_daemons_that_share_a_webhook_one_sends_the_alert() {
     assert_eq!(senders("n2", ["chat"; 3]), [2], "the node's own daemon");
     assert_eq!(senders("n4", ["chat"; 3]), [1], "the lowest id");
     assert_eq!(senders("n2", ["chat", "chat", "pager"]), [2, 3], "each webhook hears of it");
+}
+
+#[test]
+fn a_halted_daemon_sends_only_what_no_other_does() {
+    let alert = |kind: &str, nodes: &[&str]| -> Alert {
+        let fields = serde_json::json!({"id": "", "kind": kind, "title": "", "nodes": nodes, "why": "",
+            "evidence": [], "can_wait": false, "since_ms": 0, "asks_since_ms": 0});
+        serde_json::from_value(fields).unwrap()
+    };
+    let held = HeldIncident {
+        cause: "clock_offset".into(),
+        nodes: vec!["n3".into()],
+        needs_operator: true,
+        ..Default::default()
+    };
+    let other = DaemonState { incidents: vec![held], webhook: Some("chat".into()), ..DaemonState::default() };
+    let others = [("d3".to_owned(), other)].into();
+    assert!(is_covered(&alert("clock_offset", &["n3"]), "chat", &others));
+    assert!(!is_covered(&alert("clock_offset", &["n3"]), "pager", &others));
+    assert!(!is_covered(&alert("recovery_halted", &[]), "chat", &others));
 }
 
 #[test]
