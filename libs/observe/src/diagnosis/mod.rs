@@ -194,6 +194,12 @@ fn explains(cause: &Finding, symptom: &Finding, view: &ClusterView) -> bool {
         (Partition, ends) if matches!(cause.cause, Certificate | SecretDiffers | Names | FaultyLink) => {
             ends.iter().any(|node| cause.names(node))
         }
+        // A daemon needs no link to check in at the node on its own host.
+        (Unguarded, [node])
+            if matches!(cause.cause, Partition | FaultyLink | SlowLink) && view.report_of(node).is_some() =>
+        {
+            false
+        }
         // A single broken link names both of its ends.
         (Partition | FaultyLink, [a, b]) => cause.names(a) || cause.names(b),
         _ => symptom.nodes.iter().all(|node| cause.names(node)),

@@ -223,6 +223,17 @@ fn the_host_whose_daemon_is_silent_is_named() {
 }
 
 #[test]
+fn a_broken_link_does_not_hide_a_silent_daemon_on_the_same_host() {
+    let verdict = Site::new(3).watch(5, |answers| {
+        [(1, 500), (2, 500), (3, 30_000)]
+            .into_iter()
+            .for_each(|(n, age)| check_in(answers, n, age, DaemonState::default()));
+        [(1, 3), (2, 3), (3, 1), (3, 2)].into_iter().for_each(|(a, b)| _ = answers.cut(a, b));
+    });
+    assert_eq!(summaries(&verdict), ["network partition on node-3", "no recovery daemon on node-3"]);
+}
+
+#[test]
 fn lost_workers_are_an_outage_for_users_while_tasks_wait() {
     let verdict =
         Site::new(3).watch(3, |answers| answers.report(1).status.workers = [(WorkerState::Lost, 2)].into());
