@@ -94,6 +94,14 @@ pub(super) fn is_doubtful(now: &ClusterView, window: &Window, name: &str, limits
     is_slow(now, name, limits) || now.quorum.voters.iter().any(stalls)
 }
 
+/// Whether one end of this link has another link that stalled lately.
+pub(super) fn has_stalling_neighbour(now: &ClusterView, window: &Window, ends: [&str; 2]) -> bool {
+    let stalls =
+        |end: &str, other: &str| interruptions(now, window, end, other).is_some_and(|count| count > 0);
+    let mut others = now.quorum.voters.iter().filter(|other| !ends.contains(&other.as_str()));
+    others.any(|other| ends.iter().any(|end| stalls(end, other)))
+}
+
 /// Whether round trips on a link of the node take long.
 pub(super) fn is_slow(now: &ClusterView, name: &str, limits: &Limits) -> bool {
     now.links.iter().any(|link| link.to == name && link.rtt_ms.is_some_and(|ms| ms > limits.ack_low_ms))

@@ -4,7 +4,7 @@
 //! not hear each other. Processes that just started are still making their links. Both ends must be known to run: a
 //! node that nobody hears may as well have lost its host.
 
-use super::{Cause, Finding, Limits, Streak, Window};
+use super::{Cause, Finding, Limits, Streak, Window, link_quality};
 use crate::cluster_view::{ClusterView, Hearing, Link, NodeView, SILENT_MS};
 use crate::finding::Severity;
 use crate::report::shorten;
@@ -31,6 +31,15 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
     let Some(longest) = confirmed.iter().map(|(_, held)| *held).max_by_key(|held| held.rounds) else {
         return Vec::new();
     };
+    // On a node that loses packets, one link may fall silent first. Its other end is not to blame.
+    let ends = [confirmed[0].0.from.as_str(), confirmed[0].0.to.as_str()];
+    let is_one_link = cuts.iter().all(|link| ends.contains(&&*link.from) && ends.contains(&&*link.to));
+    if is_one_link
+        && longest.seconds < PICTURE_SECONDS
+        && link_quality::has_stalling_neighbour(now, window, ends)
+    {
+        return Vec::new();
+    }
     let mut evidence: Vec<String> =
         confirmed.iter().take(MAX_CUTS).map(|(link, _)| describe(now, link)).collect();
     if confirmed.len() > MAX_CUTS {

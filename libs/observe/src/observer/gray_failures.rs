@@ -166,6 +166,26 @@ fn a_lossy_link_is_named_by_its_peers_but_a_process_that_stalls_is_not() {
 }
 
 #[test]
+fn the_first_link_of_a_lossy_node_to_fall_silent_does_not_blame_its_other_end() {
+    let mut site = Site::new(5);
+    let mut named = Vec::new();
+    for elapsed in 1..=8 {
+        let round = site.round(|answers, _| {
+            for peer in 2..=5 {
+                let link = LinkQuality { interruptions: elapsed / 2 + 1, shortest_rtt_ms: Some(0.2) };
+                answers.0[peer - 1].witness.get_or_insert_default().links.insert("node-1".into(), link);
+            }
+            if elapsed >= 2 {
+                answers.cut(2, 1);
+            }
+        });
+        named.extend(round.incidents.into_iter().map(|incident| incident.summary));
+    }
+    named.dedup();
+    assert_eq!(named, ["faulty link on node-1"]);
+}
+
+#[test]
 fn a_link_that_has_failed_twice_stays_one_incident_until_it_has_worked_for_a_while() {
     let mut site = Site::new(3);
     let cut = |answers: &mut Answers| {
