@@ -86,12 +86,13 @@ pub fn is_first_sight(text: &str) -> bool {
     !text.contains(';')
 }
 
-/// Who led last, and until when.
+/// Who led last, until when, and whether it was in maintenance.
 #[derive(Debug, Clone, Default)]
 pub struct LastLeader {
     led: Option<(String, u64)>,
     seen_at: Option<Timestamp>,
     lost: bool,
+    was_in_maintenance: Option<bool>,
 }
 
 /// What changed among nodes and leaders from `before` to `now`.
@@ -99,8 +100,8 @@ pub fn between(before: Option<&ClusterView>, now: &ClusterView, last_leader: &mu
     let mut events = Vec::new();
     if let Some(before) = before {
         events.extend(nodes(before, now));
-        events.extend(maintenance(before, now));
     }
+    events.extend(maintenance(now, last_leader));
     events.extend(leader(now, last_leader));
     events
 }
@@ -134,10 +135,9 @@ fn leader(now: &ClusterView, last: &mut LastLeader) -> Option<Event> {
     Some(event(EventKind::LeaderChanged, Severity::Info, vec![leader.clone()], text))
 }
 
-fn maintenance(before: &ClusterView, now: &ClusterView) -> Option<Event> {
-    let (was, is) =
-        (&before.acting_leader()?.1.status.maintenance, &now.acting_leader()?.1.status.maintenance);
-    let text = match (was.enabled, is.enabled, &is.by) {
+fn maintenance(now: &ClusterView, last: &mut LastLeader) -> Option<Event> {
+    let is = &now.acting_leader()?.1.status.maintenance;
+    let text = match (last.was_in_maintenance.replace(is.enabled)?, is.enabled, &is.by) {
         (false, true, Some(by)) => format!("{by} started maintenance"),
         (false, true, None) => "maintenance began".to_owned(),
         (true, false, _) => "maintenance ended".to_owned(),

@@ -122,10 +122,13 @@ fn a_cluster_that_starts_together_with_its_monitor_has_not_crashed() {
 fn the_start_and_the_end_of_maintenance_are_events() {
     let mut observer = Observer::new(Limits::default(), 1.0);
     let mut told = Vec::new();
-    for (second, enabled) in [(1.0, false), (2.0, true), (3.0, true), (4.0, false)] {
+    for (second, enabled) in [(1.0, false), (2.0, true), (3.0, true), (4.0, false), (5.0, false)] {
         let mut answers = crate::fixture::Answers::healthy(3, 2, 7, second);
         answers.report(2).status.maintenance =
             api::cluster::Maintenance { enabled, since: None, by: Some("ada".into()) };
+        if second == 4.0 {
+            answers.kill(2);
+        }
         let events = observer.take(&answers.0, crate::fixture::reports::after(second)).events;
         told.extend(
             events.into_iter().filter(|event| event.kind == EventKind::Maintenance).map(|event| event.text),
