@@ -203,6 +203,8 @@ pub struct Logs {
     pub window: (String, String),
     /// The same page, following or not.
     pub toggle: String,
+    /// The stored lines that match, as a text file.
+    pub download: String,
     /// Whom the page asked.
     pub source: Source,
     /// The rows, the latest first.

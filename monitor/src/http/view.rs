@@ -50,6 +50,7 @@ pub(crate) fn routes() -> Router<Arc<Shared>> {
         .route("/tasks/{*id}", get(task_page))
         .route("/workers", get(workers_page))
         .route("/logs", get(logs::logs_page))
+        .route("/logs.txt", get(logs::download))
         .merge(report::routes())
         .merge(runs::routes())
         .merge(incidents::routes())

@@ -19,6 +19,8 @@ pub const DEFAULT_LIMIT: usize = 200;
 pub const LEVELS: [&str; 5] = ["ERROR", "WARN", "INFO", "DEBUG", "TRACE"];
 /// The level when the address says nothing.
 pub const DEFAULT_LEVEL: &str = "INFO";
+/// The most lines of a downloaded file.
+pub const FILE_LINES: usize = 20_000;
 /// Fields of a line that are shown.
 const SHOWN_FIELDS: usize = 24;
 
@@ -39,7 +41,7 @@ pub struct LogQuery {
 }
 
 impl LogQuery {
-    fn href(&self) -> String {
+    fn href(&self, path: &str) -> String {
         let limit = if self.limit == DEFAULT_LIMIT { String::new() } else { self.limit.to_string() };
         let fields = [
             ("level", if self.level == DEFAULT_LEVEL { "" } else { &self.level }),
@@ -50,7 +52,7 @@ impl LogQuery {
         ];
         let range = self.range.map(Range::fields);
         let range = range.iter().flatten().map(|(name, value)| (*name, value.as_str()));
-        format!("/logs{}", query(&fields.into_iter().chain(range).collect::<Vec<_>>()))
+        format!("{path}{}", query(&fields.into_iter().chain(range).collect::<Vec<_>>()))
     }
 }
 
@@ -87,7 +89,8 @@ impl NodeLines {
     }
 }
 
-pub fn logs_page(model: &PageModel, wanted: &LogQuery, from: &[NodeLines]) -> LogsPage {
+/// The lines that contain the wanted text, each with its node, the latest first.
+fn matching<'a>(wanted: &LogQuery, from: &'a [NodeLines]) -> Vec<(&'a str, &'a LogLine)> {
     let needle = wanted.text.to_lowercase();
     let fits = |line: &LogLine| {
         let contains = |text: &str| text.to_lowercase().contains(&needle);
@@ -96,11 +99,29 @@ pub fn logs_page(model: &PageModel, wanted: &LogQuery, from: &[NodeLines]) -> Lo
             || contains(&line.target)
             || line.fields.iter().any(|(name, value)| contains(&format!("{name}={value}")))
     };
-    let told = || from.iter().filter(|node| node.outcome.is_ok() || !node.lines().is_empty());
-    let read: usize = told().map(|node| node.lines().len()).sum();
-    let all = told().flat_map(|node| node.lines().iter().map(|line| (node.node.as_str(), line)));
+    let all = from.iter().flat_map(|node| node.lines().iter().map(|line| (node.node.as_str(), line)));
     let mut lines: Vec<(&str, &LogLine)> = all.filter(|(_, line)| fits(line)).collect();
     lines.sort_by(|a, b| b.1.at.cmp(&a.1.at).then(a.0.cmp(b.0)).then(b.1.seq.cmp(&a.1.seq)));
+    lines
+}
+
+/// The matching lines as text, the oldest first. If there are too many, the first line says so.
+pub fn text_file(wanted: &LogQuery, from: &[NodeLines]) -> String {
+    let lines = matching(wanted, from);
+    let cut = (lines.len() > wanted.limit)
+        .then(|| format!("# Only the newest {} lines. Choose an earlier end for older ones.", wanted.limit));
+    let as_text = |(node, line): &(&str, &LogLine)| {
+        let fields: String = line.fields.iter().map(|(name, value)| format!(" {name}={value}")).collect();
+        format!("{:.3} {:5} [{node}] {}: {}{fields}", line.at, line.level, line.target, line.message)
+    };
+    let all = cut.into_iter().chain(lines.iter().take(wanted.limit).rev().map(as_text));
+    all.map(|line| line.replace(char::is_control, " ") + "\n").collect()
+}
+
+pub fn logs_page(model: &PageModel, wanted: &LogQuery, from: &[NodeLines]) -> LogsPage {
+    let told = || from.iter().filter(|node| node.outcome.is_ok() || !node.lines().is_empty());
+    let read: usize = told().map(|node| node.lines().len()).sum();
+    let mut lines = matching(wanted, from);
     let fitting = lines.len();
     lines.truncate(wanted.limit);
     let names: Vec<&str> = told().map(|node| node.node.as_str()).collect();
@@ -136,7 +157,8 @@ pub fn logs_page(model: &PageModel, wanted: &LogQuery, from: &[NodeLines]) -> Lo
         following: wanted.follow,
         range: wanted.range.map(|range| range.name),
         window: wanted.range.map(Range::window).unwrap_or_default(),
-        toggle: LogQuery { follow: !wanted.follow, ..wanted.clone() }.href(),
+        toggle: LogQuery { follow: !wanted.follow, ..wanted.clone() }.href("/logs"),
+        download: LogQuery { follow: true, limit: DEFAULT_LIMIT, ..wanted.clone() }.href("/logs.txt"),
         source: Source { text, missing },
         rows: lines.into_iter().map(|(node, line)| row(model, node, line)).collect(),
         empty,

@@ -7,9 +7,11 @@ use crate::pages::logs::{self, LogQuery, NodeLines};
 use crate::pages::{PageModel, Range};
 use crate::shared::Shared;
 use api::cluster::LogLines;
+use api::{ErrorCode, Problem};
 use axum::extract::{Query, State};
-use axum::http::StatusCode;
-use axum::response::Response;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use listener::answer::refuse;
 use observe::NodeView;
 use observe::report::shorten;
 use serde::Deserialize;
@@ -32,34 +34,57 @@ pub(super) struct LogsAddress {
     range: RangeAddress,
 }
 
+impl LogsAddress {
+    fn query(self, range: Option<Range>) -> Result<LogQuery, String> {
+        let level = match self.level.to_ascii_uppercase().as_str() {
+            "" => logs::DEFAULT_LEVEL.to_owned(),
+            level if logs::LEVELS.contains(&level) => level.to_owned(),
+            other => return Err(format!("There is no log level {}.", shorten(other, 60))),
+        };
+        let limit = self.limit.parse().ok().filter(|limit| logs::LIMITS.contains(limit));
+        Ok(LogQuery {
+            level,
+            node: self.node,
+            text: self.q.trim().chars().take(TEXT_CHARS).collect(),
+            limit: limit.unwrap_or(logs::DEFAULT_LIMIT),
+            follow: self.follow != "off" && range.is_none_or(|range| !range.name.is_empty()),
+            range,
+        })
+    }
+}
+
+pub(super) async fn download(
+    State(shared): State<Arc<Shared>>,
+    Query(address): Query<LogsAddress>,
+) -> Response {
+    let wanted = match address.range.parse().and_then(|range| address.query(range)) {
+        Ok(wanted) => LogQuery { limit: logs::FILE_LINES, ..wanted },
+        Err(why) => return refuse(&Problem::new(ErrorCode::Validation, why)),
+    };
+    let from = stored(&shared, &wanted, &wanted.node, wanted.range.unwrap_or(Range::DAY)).await;
+    if let Some((why, _)) = from.iter().find_map(|node| node.outcome.as_ref().err()) {
+        return refuse(&Problem::new(ErrorCode::Unavailable, why.clone()));
+    }
+    let attachment = (header::CONTENT_DISPOSITION, "attachment; filename=\"holdfast-logs.txt\"");
+    ([attachment], logs::text_file(&wanted, &from)).into_response()
+}
+
 pub(super) async fn logs_page(
     State(shared): State<Arc<Shared>>,
     Query(address): Query<LogsAddress>,
 ) -> Response {
     let model = or_answer!(seen(&shared));
-    let level = match address.level.to_ascii_uppercase().as_str() {
-        "" => logs::DEFAULT_LEVEL.to_owned(),
-        level if logs::LEVELS.contains(&level) => level.to_owned(),
-        other => {
-            return bad_address(&shared, &format!("There is no log level {}.", shorten(other, 60)));
-        }
-    };
     let range = or_answer!(address.range.chosen(&shared));
-    let is_program = ["", DAEMON_LOG, MONITOR_LOG].contains(&address.node.as_str());
+    let wanted = match address.query(range) {
+        Ok(wanted) => wanted,
+        Err(why) => return bad_address(&shared, &why),
+    };
+    let is_program = ["", DAEMON_LOG, MONITOR_LOG].contains(&wanted.node.as_str());
     // A node that has left the cluster still has its stored lines.
-    if !is_program && range.is_none() && model.view.node(&address.node).is_none() {
-        let text = format!("This monitor watches no node named {}.", shorten(&address.node, 80));
+    if !is_program && range.is_none() && model.view.node(&wanted.node).is_none() {
+        let text = format!("This monitor watches no node named {}.", shorten(&wanted.node, 80));
         return bad_address(&shared, &text);
     }
-    let limit = address.limit.parse().ok().filter(|limit| logs::LIMITS.contains(limit));
-    let wanted = LogQuery {
-        level,
-        node: address.node,
-        text: address.q.trim().chars().take(TEXT_CHARS).collect(),
-        limit: limit.unwrap_or(logs::DEFAULT_LIMIT),
-        follow: address.follow != "off" && range.is_none_or(|range| !range.name.is_empty()),
-        range,
-    };
     let from = match range {
         Some(range) => stored(&shared, &wanted, &wanted.node, range).await,
         None => {
@@ -85,7 +110,7 @@ async fn stored(shared: &Shared, wanted: &LogQuery, source: &str, range: Range) 
         source: source.to_owned(),
         text: wanted.text.clone(),
         // One more tells that there are more.
-        limit: if wanted.text.is_empty() { wanted.limit + 1 } else { SEARCHED_LINES },
+        limit: (wanted.limit + 1).max(if wanted.text.is_empty() { 0 } else { SEARCHED_LINES }),
     };
     match shared.history.log_lines(filter).await {
         Ok(lines) => NodeLines::stored(lines),
