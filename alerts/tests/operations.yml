@@ -206,6 +206,44 @@ tests:
               runbook_url: ''
               summary: 'The recovery daemon can''t write its audit, and repairs nothing.'
 
+  - name: 'HoldfastWouldNotStart: two configs stay broken, and one is mended at once'
+    interval: 1m
+    input_series:
+      - series: 'holdfast_monitor_start_blocked{cluster="c1", job="monitor", instance="m:8090", node="node-1"}'
+        values: '1x10'
+      - series: 'holdfast_monitor_start_blocked{cluster="c1", job="monitor", instance="m:8090", node="node-2"}'
+        values: '1x2 0x8'
+      - series: 'holdfast_recovery_start_blocked{cluster="c1", job="recovery", instance="r:9090"}'
+        values: '1x10'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: HoldfastWouldNotStart
+        exp_alerts: []
+      - eval_time: 7m
+        alertname: HoldfastWouldNotStart
+        exp_alerts:
+          - exp_labels:
+              cluster: 'c1'
+              node: 'node-1'
+              severity: 'warning'
+            exp_annotations:
+              dashboard_url: ''
+              incident_url: ''
+              description: 'It keeps running with its old settings, but its config or a file that it needs is broken. Fix that before it restarts.'
+              runbook_url: ''
+              summary: 'node-1 would not start again.'
+          - exp_labels:
+              cluster: 'c1'
+              instance: 'r:9090'
+              job: 'recovery'
+              severity: 'warning'
+            exp_annotations:
+              dashboard_url: ''
+              incident_url: ''
+              description: 'It keeps running with its old settings, but its config or a file that it needs is broken. Fix that before it restarts.'
+              runbook_url: ''
+              summary: 'Recovery daemon r:9090 would not start again.'
+
   - name: 'HoldfastRecoveryBrakeOn: it stays on'
     interval: 1m
     input_series:

@@ -814,6 +814,20 @@ spec:
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastrecoveryhalted{{ end }}'
             dashboard_url: &recovery '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-recovery?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
             incident_url: *incident
+        - alert: HoldfastWouldNotStart
+          expr: |
+            max by (cluster, node) (holdfast_monitor_start_blocked) == 1
+              or
+            max by (cluster, job, instance) (holdfast_recovery_start_blocked) == 1
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: '{{ or $labels.node (print "Recovery daemon " $labels.instance) | reReplaceAll "[]@<]" "$0 " }} would not start again.'
+            description: 'It keeps running with its old settings, but its config or a file that it needs is broken. Fix that before it restarts.'
+            runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastwouldnotstart{{ end }}'
+            dashboard_url: *recovery
+            incident_url: *incident
         - alert: HoldfastRecoveryBrakeOn
           expr: |
             max by (cluster, job, instance) (holdfast_recovery_brake or on (cluster, job) last_over_time(holdfast_recovery_brake[1h])) == 1

@@ -76,6 +76,7 @@ impl MonitorMetrics {
             &declared::MONITOR_SERVICE,
             &declared::MONITOR_REPAIRING,
             &declared::MONITOR_INCIDENT_START,
+            &declared::MONITOR_START_BLOCKED,
         ] {
             observe_rows(meter, metric, rows.clone());
         }
@@ -179,6 +180,10 @@ impl MonitorMetrics {
         // The alert rules copy the evidence into notifications.
         for ((kind, node), text) in shown.iter() {
             add(&declared::MONITOR_EVIDENCE, &[kind, node, &without_markup(text)], 1);
+        }
+        for (node, report) in round.view.reporting() {
+            let is_blocked = observe::sentences::start_obstacle(&report.status).is_some();
+            add(&declared::MONITOR_START_BLOCKED, &[&label(node)], u64::from(is_blocked));
         }
         for state in ServiceState::ALL {
             add(&declared::MONITOR_SERVICE, &[state.as_str()], u64::from(state == round.view.service.state));

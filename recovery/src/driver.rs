@@ -594,6 +594,7 @@ impl Driver {
         let read = tokio::task::spawn_blocking(move || LoadedConfig::read(&path)).await;
         let read = read.map_err(|e| e.to_string()).and_then(|read| read.map_err(|e| e.to_string()));
         self.shared.published.write().config_fault = read.as_ref().err().cloned();
+        self.shared.metrics.show_start_blocked(read.is_err());
         let detail = match read {
             Ok(LoadedConfig { policy, fixed, .. }) => {
                 let news =

@@ -19,6 +19,7 @@ pub struct Metrics {
     brake: Gauge<u64>,
     last_action: Gauge<f64>,
     halted: Gauge<u64>,
+    start_blocked: Gauge<u64>,
     faults: Gauge<u64>,
     round: Histogram<f64>,
 }
@@ -35,6 +36,7 @@ impl Metrics {
             duration: histogram(meter, &declared::RECOVERY_DURATION),
             round: histogram(meter, &declared::RECOVERY_ROUND_DURATION),
             halted: gauge(meter, &declared::RECOVERY_HALTED),
+            start_blocked: gauge(meter, &declared::RECOVERY_START_BLOCKED),
             faults: gauge(meter, &declared::RECOVERY_FAULTS),
             denials: counter(meter, &declared::RECOVERY_DENIALS),
             alerts: counter(meter, &declared::RECOVERY_ALERTS),
@@ -43,6 +45,7 @@ impl Metrics {
             registry,
         };
         metrics.show_brake(false);
+        metrics.show_start_blocked(false);
         metrics.show_last_action(0);
         metrics.start_at_zero();
         Ok(metrics)
@@ -71,6 +74,11 @@ impl Metrics {
     /// The position of the brake.
     pub fn show_brake(&self, on: bool) {
         self.brake.record(u64::from(on), &[]);
+    }
+
+    /// Whether the last reload was refused.
+    pub fn show_start_blocked(&self, is_blocked: bool) {
+        self.start_blocked.record(u64::from(is_blocked), &[]);
     }
 
     /// When a step was last taken, Unix milliseconds; 0 before any.

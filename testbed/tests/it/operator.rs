@@ -150,6 +150,7 @@ impl Operator {
             (json!(self.variables["HOLDFAST_RECOVERY"]), json!("recovery"));
         self.write("recovery.json", config);
         self.start("recovery", "recovery --config recovery.json --daemon --interval 0.5");
+        self.variables.insert("DAEMON_PID", self.started.last().unwrap().process.pid.to_string());
         self.sees("ls recovery/starts | wc -l", &[&self.places.len().to_string()]).await;
     }
 

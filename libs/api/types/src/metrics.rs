@@ -184,6 +184,7 @@ metrics! {
     MONITOR_UNATTENDED = Gauge "holdfast.monitor.unattended" "s" ["kind", "node"] "For how long an incident has needed an operator. The incidents of an outage share the longest time.";
     MONITOR_LINKS = Gauge "holdfast.monitor.links" "{info}" ["cluster_view", "grafana", "runbooks"] "Always 1; the labels say where the links of alerts lead.";
     MONITOR_REPAIRING = Gauge "holdfast.monitor.repairing" "{incident}" ["kind", "node"] "1 for each incident that a recovery daemon is repairing, so that it needs no operator.";
+    MONITOR_START_BLOCKED = Gauge "holdfast.monitor.start_blocked" "{node}" ["node"] "1 if a running node would not start again: its config, a file that it names, or its program is broken.";
     MONITOR_VERDICT = Gauge "holdfast.monitor.verdict" "{verdict}" ["state", "headline", "next_step"] "The headline and the next step, as pages and commands give them; 1 if an operator is needed.";
     MONITOR_OPEN_INCIDENT = Gauge "holdfast.monitor.open_incident" "{incident}" ["id", "kind", "cause", "nodes", "severity", "stops_service", "summary", "impact", "repair", "instruction"] "Each open incident: 1 if it needs an operator, 0 while a recovery daemon has it in hand.";
     MONITOR_SERVICE_SECONDS = Counter "holdfast.monitor.service.seconds" "{second}" ["state"] "Time in each state that clients experience. Time in which the monitor did not look is unknown.";
@@ -206,6 +207,7 @@ metrics! {
     RECOVERY_ALERTS = Counter "holdfast.recovery.alerts" "{message}" ["receiver", "outcome"] "Messages of the recovery daemon to operators, by receiver (webhook, alertmanager) and outcome (sent, failed).";
     RECOVERY_BRAKE = Gauge "holdfast.recovery.brake" "{brake}" [] "1 while the brake is on.";
     RECOVERY_HALTED = Gauge "holdfast.recovery.halted" "{daemon}" [] "1 while the audit can't be written, and therefore nothing is repaired.";
+    RECOVERY_START_BLOCKED = Gauge "holdfast.recovery.start_blocked" "{daemon}" [] "1 if the daemon refused its config at the last reload, and so would not start again.";
     RECOVERY_FAULTS = Gauge "holdfast.recovery.faults" "{fault}" ["kind"] "Faults that the last round left open.";
     RECOVERY_ROUND_DURATION = Histogram "holdfast.recovery.round.duration" "s" [] "Time of one round: look, decide, write down, act.", DURATION;
     RECOVERY_LAST_ACTION = Gauge "holdfast.recovery.last.action.timestamp" "s" [] "Unix time of the last step taken, 0 before any.";

@@ -74,3 +74,28 @@ async fn doctors_archive_has_the_lines_that_the_log_file_lost() {
         operator.run(lines).await.exits(0).says(&["leader"]);
     }
 }
+
+#[tokio::test]
+async fn a_config_that_would_not_load_is_in_the_metrics_until_it_is_mended() {
+    let cluster = calm_cluster(1).await;
+    let mut operator = Operator::of(&cluster);
+    operator.start_monitor(json!({}));
+    operator.start_daemon(json!({})).await;
+    let reload = "kill -HUP $DAEMON_PID";
+    let blocked = r#"for at in "$HOLDFAST_MONITOR" "$HOLDFAST_RECOVERY"; do holdfast health "$at/metrics"; done |
+        sed -n 's/^holdfast_.*_start_blocked.* //p' | xargs echo blocked"#;
+    operator.sees(blocked, &["blocked 0 0"]).await;
+    operator
+        .run(&format!(r#"sed -i.good '1s/{{/{{"prot": 1,/' node-1.json recovery.json; {reload}"#))
+        .await
+        .exits(0);
+    operator.sees(blocked, &["blocked 1 1"]).await;
+    for command in [
+        runbook("HoldfastWouldNotStart", "holdfast doctor"),
+        runbook("HoldfastWouldNotStart", "holdfast repair status"),
+    ] {
+        operator.run(&command).await.says(&["would not start again", "`prot`"]);
+    }
+    operator.run(&format!("mv node-1.json{{.good,}}; mv recovery.json{{.good,}}; {reload}")).await.exits(0);
+    operator.sees(blocked, &["blocked 0 0"]).await;
+}
