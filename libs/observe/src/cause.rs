@@ -128,7 +128,7 @@ causes! {
         explains [ALL_BELOW];
     Crashed "crashed" ProcessCrash Process "process crash"
         "The process is gone: its host refuses the connection and no other node hears it."
-        "Start the process of NODE again with its old data directory. If that is lost, start it empty: it rejoins."
+        "Start NODE with its old data directory: `sudo systemctl start holdfast-coordinator@node` on its host with the package, or the same `holdfast up` again for a local stack. If the data is lost, start it empty: it rejoins."
         STOPS | HAS_STEPS | SHOWN_JOINED,
         explains [ALL_BELOW];
     Stopped "stopped" ProcessCrash Process "shutdown"
