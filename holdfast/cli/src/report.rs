@@ -4,10 +4,14 @@ use super::incidents::{MonitorArgs, moment, note_zone};
 use super::{CliError, print};
 use std::path::{Path, PathBuf};
 
+/// The most incidents that the monitor lists at once.
+const MAX_LISTED: usize = 1_000;
+
 /// Write everything that happened in a range of time as one self-contained HTML file.
 ///
 /// The file has the availability, each incident with its timeline, charts, the operators' actions, events, and the
-/// warnings and errors of the nodes and the recovery daemon. `--json` prints the file's name and the range's incidents.
+/// warnings and errors of the nodes and the recovery daemon. `--json` prints the file's name and the range's newest
+/// 1,000 incidents; `truncated` says whether there may be more.
 #[derive(Debug, clap::Args)]
 pub struct ReportCommand {
     #[command(flatten)]
@@ -42,11 +46,13 @@ impl ReportCommand {
         written.map_err(|source| CliError::Io { what: format!("writing {}", path.display()), source })?;
         match self.monitor.json {
             true => {
-                let range = [&range[..], &[("limit", "1000".to_owned())]].concat();
+                let range = [&range[..], &[("limit", MAX_LISTED.to_string())]].concat();
                 let mut answer = self.monitor.get_json(&["api", "history", "incidents"], &range).await?;
-                answer
-                    .as_object_mut()
-                    .map(|all| all.insert("file".into(), path.display().to_string().into()));
+                let is_cut = answer["incidents"].as_array().is_some_and(|all| all.len() >= MAX_LISTED);
+                if let Some(all) = answer.as_object_mut() {
+                    all.insert("file".into(), path.display().to_string().into());
+                    all.insert("truncated".into(), is_cut.into());
+                }
                 print::json(&answer);
             }
             false => print::out(&format!("the report is in {}", path.display())),
