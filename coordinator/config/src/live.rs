@@ -86,8 +86,9 @@ impl Live {
         let path = self.shared.path.as_deref().filter(|path| path.is_file() || !path.exists())?;
         let Reading { config, faults, .. } = Config::read(Some(path), &self.shared.environment);
         let Some(config) = config.filter(|_| faults.is_empty()) else {
-            let faults: Vec<String> = faults.iter().map(ToString::to_string).collect();
-            return Some(format!("{}: {}", path.display(), faults.join("; ")));
+            let faults = faults.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
+            let path = path.display().to_string();
+            return Some(if faults.contains(&path) { faults } else { format!("{path}: {faults}") });
         };
         let running = self.config();
         if config.node_id != running.node_id && config.data_dir == running.data_dir {

@@ -174,13 +174,16 @@ impl Files {
         let key = private_key("key_path", &self.key)?;
         let fault = |key, path: &Path, why: String| AccessError::Secret { key, path: path.to_owned(), why };
         let of_pair = |e: rustls::Error| {
+            let why = match e {
+                rustls::Error::InconsistentKeys(_) => {
+                    "it was issued for another key; give that one".to_owned()
+                }
+                other => other.to_string(),
+            };
             fault(
                 "cert_path",
                 &self.cert,
-                format!(
-                    "can't be used with the key {}: {e}; give the key that it was issued for",
-                    self.key.display()
-                ),
+                format!("can't be used with the key {}: {why}", self.key.display()),
             )
         };
         let not_after_s = end_of(&chain[0]).map_err(|why| fault("cert_path", &self.cert, why))?;
@@ -359,7 +362,7 @@ mod tests {
         let first = tls.client();
         std::fs::write(folder.path().join("key.pem"), pair("other").1).unwrap();
         let error = tls.reload().unwrap_err().to_string();
-        assert!(error.contains("can't be used with the key"), "{error}");
+        assert!(error.contains("can't be used with the key") && error.contains("for another key"), "{error}");
         assert!(Arc::ptr_eq(&first, &tls.client()) && tls.generation() == 0, "the old one stays");
         write(folder.path(), &pair("two"));
         tls.reload().unwrap();
