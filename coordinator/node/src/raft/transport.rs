@@ -416,7 +416,7 @@ impl Transport {
         let (raft_id, hello) = match self.admit(request.headers()) {
             Ok(found) => found,
             Err(Refusal { why, verdict }) => {
-                tracing::warn!(why, "a peer was refused");
+                crate::raft::refusal_log::log(&why);
                 return refuse(StatusCode::CONFLICT, why, verdict);
             }
         };
