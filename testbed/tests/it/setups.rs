@@ -225,3 +225,23 @@ async fn every_page_warns_of_a_config_that_the_next_start_would_refuse() {
     operator.run("sed -i /log_levle/s/levle/level/ node-[13].json").await.exits(0);
     operator.monitor_shows("/", &["The next restart will fail on node-2."]).await;
 }
+
+#[tokio::test]
+async fn a_data_directory_that_is_a_dangling_link_is_named_and_founds_nothing() {
+    let cluster = calm_nodes(1, "coordinator");
+    cluster.configure(0, &json!({"data_dir": "link"})).unwrap();
+    let operator = Operator::of(&cluster);
+    let said = operator.run("ln -s unmounted link; coordinator --config node.json").await;
+    assert_ne!(said.says(&["a link whose target is missing"]).code, 0);
+    assert!(!cluster.folder().join("unmounted").exists());
+}
+
+#[tokio::test]
+async fn restoring_one_node_of_three_warns_against_rolling_the_others_back() {
+    let mut cluster = calm_cluster(3).await;
+    let operator = Operator::of(&cluster);
+    operator.run("coordinator backup --out backup.tar").await.exits(0);
+    cluster.kill9(2);
+    let restore = "coordinator restore --backup backup.tar --config node-3.json --quarantine-existing";
+    operator.run(restore).await.exits(0).says(&["would roll them back", "empty data directory"]);
+}
