@@ -32,7 +32,7 @@ pub struct Flags {
     /// Seconds between two rounds; fractions are allowed. [default: 1]
     #[arg(long, value_name = "SECONDS")]
     pub interval: Option<f64>,
-    /// Where to write snapshots.jsonl, events.jsonl and, at the end, report.html.
+    /// Where to write history.duckdb, snapshots.jsonl, events.jsonl and, at the end, report.html.
     #[arg(long, value_name = "DIR")]
     pub output_dir: Option<PathBuf>,
     /// Where to serve the cluster view. [default: 127.0.0.1:8090]

@@ -316,7 +316,7 @@ causes! {
         "Give the monitor and the recovery daemons the same `limits`."
         NONE;
     ClockOffset "clock_offset" ClockOffset Cluster "clock offset"
-        "The wall clocks of nodes differ. Only the times in logs and on pages depend on them."
+        "The wall clocks of nodes differ. Elections and leases don't depend on them, but tokens, certificates and logs do."
         "Synchronise the time on every host (chrony, systemd-timesyncd)."
         NONE;
     NoWorkers "no_workers" UnplaceableTasks Work "workers lost"

@@ -110,10 +110,14 @@ async fn last_night_is_in_the_report_the_logs_and_the_search_after_the_monitor_h
         assert!(String::from_utf8_lossy(&unpacked.stdout).contains(part), "{file}: {unpacked:?}");
     }
 
-    // The first client may still hold a connection to the monitor that was stopped.
+    the_logs_and_the_search_have(&monitor, title).await;
+}
+
+async fn the_logs_and_the_search_have(monitor: &str, title: &str) {
+    // An earlier client may still hold a connection to the monitor that was stopped.
     let http = wait::http();
     let page =
-        async |path: &str| http.get(layout.monitor_url(path)).send().await.unwrap().text().await.unwrap();
+        async |path: &str| http.get(format!("{monitor}{path}")).send().await.unwrap().text().await.unwrap();
     let lines = page("/logs?from=-1h&limit=1000").await;
     for source in ["node-1</a>", "recovery daemon</a>", "this monitor</a>"] {
         assert!(lines.contains(source), "{source} is missing in {lines}");

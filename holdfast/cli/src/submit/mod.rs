@@ -108,7 +108,7 @@ pub struct SubmitCommand {
     #[arg(long = "env", value_parser = pair, value_name = "KEY=VALUE")]
     pub env: Vec<(String, String)>,
     /// Prefix of the task ids, instead of a new run id. The same input with the same prefix is the same run:
-    /// tasks that the cluster already has are not submitted again.
+    /// tasks that the cluster still has in memory are not submitted again.
     #[arg(long, value_parser = prefix)]
     pub id_prefix: Option<String>,
     /// Name of the run; by default the template, or the first line.
