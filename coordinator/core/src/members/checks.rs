@@ -184,6 +184,12 @@ pub struct NotTaken {
     pub later: bool,
 }
 
+/// Whether a new incarnation might displace a working node with the same id. One that said that its log is damaged,
+/// and then left, has to be replaced in any case.
+fn may_be_alive(old: &MemberStatus) -> bool {
+    old.silent_ms < OLD_VOTER_SILENCE_MS && (old.reachable || !old.damaged)
+}
+
 /// May the incarnation `raft_id` of `node_id` join?
 pub fn may_join(members: &[MemberStatus], node_id: &str, raft_id: u64) -> Result<Join, NotTaken> {
     if members.iter().any(|m| m.raft_id == raft_id) {
@@ -191,7 +197,7 @@ pub fn may_join(members: &[MemberStatus], node_id: &str, raft_id: u64) -> Result
     }
     let (mut replaces, mut drops) = (None, None);
     for old in members.iter().filter(|m| m.node_id == node_id) {
-        if old.own || old.silent_ms < OLD_VOTER_SILENCE_MS {
+        if old.own || may_be_alive(old) {
             return Err(NotTaken {
                 why: format!(
                     "another process of node {node_id} responded {} s ago: two nodes have the same node_id, or this node has just lost its disk; it can join once the other process has not responded for {} s",
@@ -239,7 +245,7 @@ pub fn next_promotion(members: &[MemberStatus]) -> Option<Result<Promotion, Stri
     let count = voters(members).count();
     let old = learner.replaces.and_then(|id| voters(members).find(|v| v.raft_id == id));
     if let Some(old) = old {
-        if old.node_id == learner.node_id && old.silent_ms < OLD_VOTER_SILENCE_MS {
+        if old.node_id == learner.node_id && may_be_alive(old) {
             return Some(Err(format!(
                 "{} has caught up, but its old incarnation responded {} ms ago",
                 learner.node_id, old.silent_ms
