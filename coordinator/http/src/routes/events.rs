@@ -46,9 +46,9 @@ const LAST_EVENT_ID: &str = "last-event-id";
 #[derive(Debug, Deserialize, utoipa::IntoParams)]
 #[serde(deny_unknown_fields)]
 pub struct EventsQuery {
-    /// The id of the last event that is known, or `now`; without it, everything that is kept.
+    /// The id of the last event that is known, or `now`; without it, the oldest that are kept come first.
     since: Option<String>,
-    /// The most events of one document; a stream has no such bound.
+    /// The most events of one document, 200 by default; a stream has no such bound.
     #[param(minimum = 1, maximum = 1024)]
     limit: Option<usize>,
 }
