@@ -4,11 +4,12 @@
 //! addresses when one is down. A node that it could not reach is avoided for a while, even if it leads: the
 //! others forward. It repeats a request only if that is safe: when the answer says that nothing
 //! was done (`retryable`), or when the caller declares the request idempotent. Everything else comes back as
-//! [`ClientError::UnknownOutcome`].
+//! [`ClientError::UnknownOutcome`]. A request that it may repeat also leaves a frozen node, once another has replaced it.
 
 #![warn(missing_docs)]
 
 pub mod body;
+mod failover;
 pub mod files;
 pub mod http;
 mod proxy;
@@ -111,6 +112,7 @@ struct Shared {
     leader: RwLock<Option<String>>,
     /// The addresses at which a connection failed, and when.
     failed: Mutex<Vec<(String, Instant)>>,
+    suspects: failover::Suspects,
 }
 
 impl Client {
@@ -226,9 +228,18 @@ impl Client {
         loop {
             let address = self.target();
             let left = self.deadline.saturating_sub(started.elapsed());
-            let attempt = self.once(&method, &address, path, body.as_deref(), key, left).await;
+            let attempt = tokio::select! {
+                biased;
+                attempt = self.once(&method, &address, path, body.as_deref(), key, left) => attempt,
+                () = self.until_replaced(&address), if repeat == Repeat::Idempotent => {
+                    Err(Failed::Broken { why: "no answer, and another node leads".into(), out_of_time: false })
+                }
+            };
             let (last, retry) = match attempt {
-                Ok(answer) => return Ok(answer),
+                Ok(answer) => {
+                    self.shared.suspects.is_past_first_request.store(true, Ordering::Relaxed);
+                    return Ok(answer);
+                }
                 Err(Failed::Refused(why)) => {
                     self.avoid(&address);
                     told.note(&address, &why, false);

@@ -363,3 +363,27 @@ fn bytes_in_flight_are_bounded_and_nothing_is_lost_silently() {
         assert!(refused > 0, "nothing was refused: {:?}", answers.iter().map(|a| a.1).collect::<Vec<_>>());
     });
 }
+
+#[tokio::test]
+async fn a_follower_tells_a_waiting_client_when_the_leader_is_replaced() {
+    let cluster = Cluster::start(3).await.unwrap();
+    let leader = cluster.leader(READY_LIMIT).await.unwrap();
+    let (witness, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let is_replaced = async |address: String, is_first_request: bool| {
+        let suspicion = json!({"address": address, "is_first_request": is_first_request});
+        crate::node_calls::post(&cluster, witness, "/api/probe/failover", suspicion).await.1["is_replaced"]
+            == true
+    };
+    let address = |node: usize| cluster.place(node).address();
+    assert!(!is_replaced(address(witness), true).await);
+    assert!(cluster.pause(leader));
+    assert!(is_replaced(address(leader), false).await);
+    assert!(is_replaced("alias.invalid:1".into(), true).await, "it may be the frozen node");
+    assert!(!is_replaced("alias.invalid:1".into(), false).await);
+    // A client that kept waiting for the frozen node would fail at its deadline.
+    let client =
+        client::Client::new([leader, other].map(address)).unwrap().with_deadline(Duration::from_secs(60));
+    let task = json!({"task_id": "t", "type": "noop"});
+    client.post::<_, Value>("/api/tasks", &task, client::Repeat::Idempotent).await.unwrap();
+    cluster.resume(leader);
+}

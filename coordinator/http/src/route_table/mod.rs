@@ -42,6 +42,8 @@ impl RouteAccess {
 
 /// Looks.
 pub const VIEW: RouteAccess = RouteAccess::Roles(&[Role::Admin, Role::Operator, Role::Viewer, Role::Node]);
+const ANY_ROLE: RouteAccess =
+    RouteAccess::Roles(&[Role::Admin, Role::Operator, Role::Worker, Role::Viewer, Role::Node]);
 const ANYBODY: RouteAccess = RouteAccess::Anybody;
 const PEERS: RouteAccess = RouteAccess::Peers;
 /// Works with tasks, and repairs.
@@ -335,7 +337,8 @@ mod tests {
             // A probe is a POST, as a write is, and changes nothing.
             let reads = row.method == "GET" || row.path.starts_with(api::probe::PATH);
             assert!(reads || !row.allowed.allows(Role::Viewer), "{name} is open to viewers");
-            let works = row.path.starts_with("/api/workers/") || row.path == "/api/tasks/{id}/result";
+            let works = row.path.starts_with("/api/workers/")
+                || ["/api/tasks/{id}/result", api::probe::FAILOVER_PATH].contains(&row.path);
             assert_eq!(row.allowed.allows(Role::Worker), works && row.method == "POST", "{name} for workers");
             let peers = row.path.starts_with("/raft/");
             assert_eq!(row.allowed.allows(Role::Admin), !peers, "{name} for admins");

@@ -1,8 +1,8 @@
 //! The rows of the table, by resource.
 
 use super::{
-    ADMINISTER, ANYBODY, Content, Endpoint, OPERATE, PEERS, VIEW, WORK, WORK_OR_OPERATE, delete, get,
-    openapi, post, put, reference,
+    ADMINISTER, ANY_ROLE, ANYBODY, Content, Endpoint, OPERATE, PEERS, VIEW, WORK, WORK_OR_OPERATE, delete,
+    get, openapi, post, put, reference,
 };
 use crate::read::Freshness;
 use crate::routes::admin::Fencing;
@@ -23,6 +23,7 @@ use coordinator_services::probe::ROUND_PATH;
 pub(super) fn all() -> Vec<Endpoint> {
     [
         node(),
+        probes(),
         of_tasks(),
         of_runs(),
         of_tests(),
@@ -49,13 +50,6 @@ fn node() -> Vec<Endpoint> {
             status::show_report,
         )
         .gives::<api::witness::WitnessReport>(200, "The report."),
-        post(api::probe::PATH, VIEW, "Would a submission succeed? It writes nothing.", probe::probe)
-            .takes::<api::probe::Padded>()
-            .gives::<api::probe::ProbeAnswer>(200, "The phase that would fail, if any.")
-            .led(),
-        post(api::probe::ECHO_PATH, VIEW, "Exchanges several packets with this node.", probe::echo)
-            .takes::<api::probe::Padded>()
-            .gives::<api::probe::Padded>(200, "Padding."),
         get("/", ANYBODY, "The same as `/api/health`, for probes that name no path.", health::overall)
             .gives::<wire::Health>(200, "It serves.")
             .gives::<wire::Health>(503, "It does not serve."),
@@ -321,6 +315,26 @@ fn of_maintenance() -> Vec<Endpoint> {
             .may_take::<Nothing>()
             .gives::<wire::Maintenance>(200, "The mode.")
             .led(),
+    ]
+}
+
+fn probes() -> Vec<Endpoint> {
+    vec![
+        post(api::probe::PATH, VIEW, "Would a submission succeed? It writes nothing.", probe::probe)
+            .takes::<api::probe::Padded>()
+            .gives::<api::probe::ProbeAnswer>(200, "The phase that would fail, if any.")
+            .led(),
+        post(api::probe::ECHO_PATH, VIEW, "Exchanges several packets with this node.", probe::echo)
+            .takes::<api::probe::Padded>()
+            .gives::<api::probe::Padded>(200, "Padding."),
+        post(
+            api::probe::FAILOVER_PATH,
+            ANY_ROLE,
+            "Has a node that keeps a client waiting been replaced? A long poll.",
+            probe::failover,
+        )
+        .takes::<api::probe::Suspicion>()
+        .gives::<api::probe::Failover>(200, "As soon as that is known, or after 25 s."),
     ]
 }
 

@@ -1,11 +1,13 @@
-//! The probe, which asks whether a submission would succeed, and its echo.
+//! The probe, which asks whether a submission would succeed, its echo, and a client's question about a silent node.
 
 use crate::App;
 use crate::extract::JsonBody;
-use api::probe::{Padded, ProbeAnswer};
+use api::cluster::PeerStatus;
+use api::probe::{FAILOVER_WAIT_MS, Failover, Padded, ProbeAnswer, Suspicion};
 use axum::Json;
 use axum::extract::State;
 use std::sync::Arc;
+use std::time::Duration;
 
 pub(crate) async fn echo(JsonBody(_): JsonBody<Padded>) -> Json<Padded> {
     Json(Padded::large())
@@ -14,4 +16,39 @@ pub(crate) async fn echo(JsonBody(_): JsonBody<Padded>) -> Json<Padded> {
 pub(crate) async fn probe(State(app): State<App>, JsonBody(_): JsonBody<Padded>) -> Json<ProbeAnswer> {
     let failure = Arc::clone(&app.probes).first_failure().await;
     Json(ProbeAnswer { failure, padding: Padded::large().padding })
+}
+
+pub(crate) async fn failover(
+    State(app): State<App>,
+    JsonBody(suspicion): JsonBody<Suspicion>,
+) -> Json<Failover> {
+    let verdict =
+        tokio::time::timeout(Duration::from_millis(FAILOVER_WAIT_MS), is_replaced(&app, &suspicion));
+    let verdict = app.node.events().closed().run_until_cancelled(verdict).await;
+    Json(Failover { is_replaced: verdict == Some(Ok(true)) })
+}
+
+/// Waits while the suspected node leads or none does. Then tells whether it is silent.
+async fn is_replaced(app: &App, Suspicion { address, is_first_request }: &Suspicion) -> bool {
+    let limit_ms = app.config.election_timeout_min;
+    let is_member = app.node.peers().iter().any(|peer| peer.address == *address);
+    let is_silent = || {
+        let is_suspect = |peer: &PeerStatus| !is_member || peer.address == *address;
+        let is_unheard = |peer: &PeerStatus| peer.last_contact_ms.is_none_or(|ms| ms >= limit_ms);
+        app.node.peers().iter().any(|peer| is_suspect(peer) && is_unheard(peer))
+    };
+    if !is_member && (!is_first_request || app.own_address == *address || !is_silent()) {
+        return false;
+    }
+    let mut views = app.node.watch();
+    while app.leader_address_of(&views.borrow_and_update().clone()).is_none_or(|leader| leader == *address) {
+        if views.changed().await.is_err() {
+            return false;
+        }
+    }
+    // This node may have heard the old leader a little later than those that replaced it.
+    if !is_silent() {
+        tokio::time::sleep(Duration::from_millis(limit_ms)).await;
+    }
+    is_silent()
 }

@@ -8,6 +8,10 @@ use serde::{Deserialize, Serialize};
 pub const PATH: &str = "/api/probe";
 /// Is answered by the node that is asked.
 pub const ECHO_PATH: &str = "/api/probe/echo";
+/// Takes a [`Suspicion`], and answers when the node that it names has been replaced.
+pub const FAILOVER_PATH: &str = "/api/probe/failover";
+/// The longest that the answer to a [`Suspicion`] waits.
+pub const FAILOVER_WAIT_MS: u64 = 25_000;
 /// More than a few packets, so that a link that drops large ones fails the probe.
 const PADDING_BYTES: usize = 6_000;
 
@@ -24,6 +28,24 @@ impl Padded {
     pub fn large() -> Self {
         Padded { padding: ".".repeat(PADDING_BYTES) }
     }
+}
+
+/// A node that keeps a client waiting.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(default)]
+pub struct Suspicion {
+    /// Where the client sent its request, `host:port`.
+    pub address: String,
+    /// The client has had no answer yet, so an address that the cluster does not know may stand for any member.
+    pub is_first_request: bool,
+}
+
+/// What another node knows of a suspected one.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(default)]
+pub struct Failover {
+    /// The suspected node is silent, and another one leads.
+    pub is_replaced: bool,
 }
 
 /// The leader's answer to a probe.

@@ -1,0 +1,145 @@
+//! Finds out that a node which keeps a request waiting is frozen, or has lost its host.
+//!
+//! Such a node breaks no connection, and a slow or distant one looks the same. So the client sends nothing twice on a
+//! guess. It asks another node, which answers when the first is silent and has been replaced. All calls of a client
+//! share that question, so a healthy cluster gets at most one for each node in [`FAILOVER_WAIT_MS`].
+
+use crate::Client;
+use api::probe::{FAILOVER_PATH, FAILOVER_WAIT_MS, Failover, Suspicion};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
+
+/// How long a request waits before another node is asked. With the default timers, an election is over by then.
+const PATIENCE: Duration = Duration::from_millis(500);
+const ROUND: Duration = Duration::from_millis(FAILOVER_WAIT_MS);
+const ANSWER_LIMIT: Duration = ROUND.saturating_add(Duration::from_secs(5));
+
+/// The addresses that a client is asking about.
+#[derive(Debug, Default)]
+pub(crate) struct Suspects {
+    /// Each turns true if its node is replaced, and closes when its round is over.
+    rounds: Mutex<Vec<(String, watch::Receiver<bool>)>>,
+    /// Set by the first answer or question. An address that the cluster does not know is left on a guess only once.
+    pub(crate) is_past_first_request: AtomicBool,
+}
+
+impl Client {
+    /// Ends when another node says that the one at `address` has been replaced.
+    pub(crate) async fn until_replaced(&self, address: &str) {
+        let mut asks_at = Some(Instant::now() + PATIENCE);
+        loop {
+            if let Some(mut round) = self.round_on(address, asks_at.is_none())
+                && round.wait_for(|is_replaced| *is_replaced).await.is_ok()
+            {
+                return;
+            }
+            if let Some(at) = asks_at.take() {
+                sleep_until(at).await;
+            }
+        }
+    }
+
+    /// The round of questions about `address` that is under way, or else a new one if it `may_start`.
+    fn round_on(&self, address: &str, may_start: bool) -> Option<watch::Receiver<bool>> {
+        let mut rounds = self.shared.suspects.rounds.lock().unwrap_or_else(PoisonError::into_inner);
+        rounds.retain(|(_, round)| round.has_changed().is_ok());
+        if let Some((_, round)) = rounds.iter().find(|(known, _)| known == address) {
+            return Some(round.clone());
+        }
+        let (verdict, round) = may_start.then(|| watch::channel(false))?;
+        rounds.push((address.to_owned(), round.clone()));
+        let (client, address) = (Client { traceparent: None, ..self.clone() }, address.to_owned());
+        tokio::spawn(async move { verdict.send_replace(client.is_replaced(address).await) });
+        Some(round)
+    }
+
+    /// Asks the other addresses in turn. Without a verdict, this takes a whole round.
+    async fn is_replaced(&self, address: String) -> bool {
+        let ends_at = Instant::now() + ROUND;
+        let mut witnesses: Vec<&String> =
+            self.addresses().iter().filter(|other| **other != address).collect();
+        // Different processes begin at different nodes.
+        let first = std::process::id() as usize % witnesses.len().max(1);
+        witnesses.rotate_left(first);
+        witnesses.sort_by_key(|witness| self.is_avoided(witness));
+        let is_first_request = !self.shared.suspects.is_past_first_request.swap(true, Ordering::Relaxed);
+        let body = serde_json::to_vec(&Suspicion { address, is_first_request }).unwrap_or_default();
+        for witness in witnesses.into_iter().take_while(|_| Instant::now() < ends_at) {
+            let answer =
+                self.once(&reqwest::Method::POST, witness, FAILOVER_PATH, Some(&body), None, ANSWER_LIMIT);
+            if let Ok(Failover { is_replaced: true }) = answer.await {
+                return true;
+            }
+        }
+        sleep_until(ends_at).await;
+        false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Repeat;
+    use serde_json::{Value, json};
+    use std::sync::Arc;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+
+    type Paths = Arc<Mutex<Vec<String>>>;
+
+    /// A node that answers with `body` after `delay`; its address, and the paths that it is asked for.
+    async fn node(delay: Duration, body: Value) -> (String, Paths) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (address, paths) = (listener.local_addr().unwrap().to_string(), Paths::default());
+        let (asked, body) = (paths.clone(), body.to_string());
+        let answer =
+            format!("HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+        tokio::spawn(async move {
+            while let Ok((mut stream, _)) = listener.accept().await {
+                let (asked, answer) = (asked.clone(), answer.clone());
+                tokio::spawn(async move {
+                    let mut request = [0; 4096];
+                    let length = stream.read(&mut request).await.unwrap();
+                    let request = String::from_utf8_lossy(&request[..length]).into_owned();
+                    asked.lock().unwrap().extend(request.split(' ').nth(1).map(str::to_owned));
+                    tokio::time::sleep(delay).await;
+                    stream.write_all(answer.as_bytes()).await
+                });
+            }
+        });
+        (address, paths)
+    }
+
+    #[tokio::test]
+    async fn a_request_leaves_a_node_that_has_been_replaced() {
+        let (frozen, _) = node(Duration::from_secs(3_600), json!({})).await;
+        let (other, asked) = node(Duration::ZERO, json!({"is_replaced": true})).await;
+        let client = Client::new([frozen, other]).unwrap().with_deadline(Duration::from_secs(60));
+        client.post::<_, Value>("/api/tasks", &(), Repeat::Idempotent).await.unwrap();
+        assert_eq!(*asked.lock().unwrap(), [FAILOVER_PATH, "/api/tasks"]);
+    }
+
+    #[tokio::test]
+    async fn a_slow_node_gets_each_request_once_and_causes_one_question() {
+        let (slow, sent) = node(3 * PATIENCE, json!({})).await;
+        let (other, asked) = node(Duration::ZERO, json!({"is_replaced": false})).await;
+        let client = Client::new([slow, other]).unwrap();
+        for _ in 0..2 {
+            let (one, other) = tokio::join!(client.get::<Value>("/a"), client.get::<Value>("/a"));
+            one.and(other).unwrap();
+        }
+        assert_eq!(*sent.lock().unwrap(), ["/a"; 4]);
+        assert_eq!(*asked.lock().unwrap(), [FAILOVER_PATH]);
+    }
+
+    #[tokio::test]
+    async fn a_request_that_must_not_be_repeated_waits_for_its_answer() {
+        let (slow, _) = node(3 * PATIENCE, json!({})).await;
+        let (other, asked) = node(Duration::ZERO, json!({"is_replaced": true})).await;
+        Client::new([slow, other]).unwrap().post::<_, Value>("/a", &(), Repeat::Never).await.unwrap();
+        assert!(asked.lock().unwrap().is_empty());
+    }
+}
