@@ -1,7 +1,7 @@
 //! How long no write succeeds when the leader goes: killed, stopped, or handed over.
 //!
-//! Writers on every node send one small task after the other, with a short limit on each; followers
-//! forward them. The gap is the longest time between two acknowledgements, of whichever writer,
+//! Writers send one small task after the other through the client that `holdfast` and the workers use.
+//! The gap is the longest time between two acknowledgements, of whichever writer,
 //! round the moment in which the leader goes. As many trials in which nothing is done to it say what
 //! of that the machine takes by itself.
 
@@ -9,13 +9,13 @@ use super::raw::Connection;
 use super::report::Figure;
 use super::{Arguments, Findings, HOLDFAST, LEADER_LIMIT};
 use crate::{Cluster, Error, wait};
+use client::{Client, Repeat};
+use serde_json::{Value, json};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
-/// A write that has no answer by then is given up and another one sent.
-const ATTEMPT_LIMIT: Duration = Duration::from_millis(150);
 /// Between two attempts of one writer.
 const PAUSE: Duration = Duration::from_millis(2);
 /// Calm writing before the leader goes.
@@ -80,7 +80,7 @@ pub async fn measure(arguments: &Arguments, findings: &mut Findings) -> Result<(
 async fn one(cluster: &mut Cluster, way: LeaderLoss) -> Result<(Duration, u64), Error> {
     cluster.wait_all_ready(BACK_LIMIT).await?;
     let leader = cluster.leader(LEADER_LIMIT).await?;
-    let writers = Writers::start(&cluster.addresses());
+    let writers = Writers::start(&cluster.addresses())?;
     tokio::time::sleep(CALM).await;
     let failed_before = writers.failed.load(Ordering::Relaxed);
     let began = Instant::now();
@@ -112,7 +112,7 @@ async fn hand_over(leader: &str) -> Result<(), Error> {
     }
 }
 
-/// One writer a node.
+/// As many writers as nodes.
 struct Writers {
     end: Arc<AtomicBool>,
     acknowledged: Arc<Mutex<Vec<Instant>>>,
@@ -121,17 +121,17 @@ struct Writers {
 }
 
 impl Writers {
-    fn start(addresses: &[String]) -> Writers {
+    fn start(addresses: &[String]) -> Result<Writers, Error> {
         let end = Arc::new(AtomicBool::new(false));
         let acknowledged = Arc::new(Mutex::new(Vec::new()));
         let failed = Arc::new(AtomicU64::new(0));
-        let tasks = addresses
-            .iter()
-            .map(|address| {
-                tokio::spawn(write(address.clone(), end.clone(), acknowledged.clone(), failed.clone()))
-            })
-            .collect();
-        Writers { end, acknowledged, failed, tasks }
+        let start = |address: &String| {
+            let client = Client::new(addresses.to_vec());
+            let client = client.map_err(|e| Error::Http { address: address.clone(), why: e.to_string() })?;
+            Ok(tokio::spawn(write(client, end.clone(), acknowledged.clone(), failed.clone())))
+        };
+        let tasks = addresses.iter().map(start).collect::<Result<_, Error>>()?;
+        Ok(Writers { end, acknowledged, failed, tasks })
     }
 
     /// The longest time without an acknowledgement since `from`; none until they have come again for
@@ -170,27 +170,16 @@ fn longest_gap(
 }
 
 async fn write(
-    address: String,
+    client: Client,
     end: Arc<AtomicBool>,
     acknowledged: Arc<Mutex<Vec<Instant>>>,
     failed: Arc<AtomicU64>,
 ) {
-    let mut connection = None;
     while !end.load(Ordering::Relaxed) {
-        let attempt = async {
-            let mut open = match connection.take() {
-                Some(open) => open,
-                None => Connection::open(&address).await.ok()?,
-            };
-            let status = open.post("/api/tasks", r#"{"type":"bench","config":{}}"#).await.ok()?;
-            connection = Some(open);
-            Some(status)
-        };
-        match tokio::time::timeout(ATTEMPT_LIMIT, attempt).await {
-            Ok(Some(201)) => {
-                acknowledged.lock().unwrap_or_else(|e| e.into_inner()).push(Instant::now());
-            }
-            _ => drop(failed.fetch_add(1, Ordering::Relaxed)),
+        let task = json!({"task_id": format!("{:x}", rand::random::<u128>()), "type": "bench"});
+        match client.post::<_, Value>("/api/tasks", &task, Repeat::Idempotent).await {
+            Ok(_) => acknowledged.lock().unwrap_or_else(|e| e.into_inner()).push(Instant::now()),
+            Err(_) => drop(failed.fetch_add(1, Ordering::Relaxed)),
         }
         tokio::time::sleep(PAUSE).await;
     }
