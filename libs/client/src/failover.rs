@@ -56,7 +56,7 @@ impl Client {
         Some(round)
     }
 
-    /// Asks the other addresses in turn. Without a verdict, this takes a whole round.
+    /// Asks the other addresses. Without a verdict, this takes a whole round.
     async fn is_replaced(&self, address: String) -> bool {
         let ends_at = Instant::now() + ROUND;
         let mut witnesses: Vec<&String> =
@@ -65,11 +65,22 @@ impl Client {
         let first = std::process::id() as usize % witnesses.len().max(1);
         witnesses.rotate_left(first);
         witnesses.sort_by_key(|witness| self.is_avoided(witness));
+        // An address that was not given may be another name for a witness. Then two are asked at once.
+        let is_given = witnesses.len() < self.addresses().len();
+        let (some, others) = witnesses.split_at(if is_given { 0 } else { witnesses.len() / 2 });
         let is_first_request = !self.shared.suspects.is_past_first_request.swap(true, Ordering::Relaxed);
         let body = serde_json::to_vec(&Suspicion { address, is_first_request }).unwrap_or_default();
-        for witness in witnesses.into_iter().take_while(|_| Instant::now() < ends_at) {
+        tokio::select! {
+            true = self.ask_in_turn(some, &body, ends_at) => true,
+            true = self.ask_in_turn(others, &body, ends_at) => true,
+            else => false,
+        }
+    }
+
+    async fn ask_in_turn(&self, witnesses: &[&String], body: &[u8], ends_at: Instant) -> bool {
+        for witness in witnesses.iter().take_while(|_| Instant::now() < ends_at) {
             let answer =
-                self.once(&reqwest::Method::POST, witness, FAILOVER_PATH, Some(&body), None, ANSWER_LIMIT);
+                self.once(&reqwest::Method::POST, witness, FAILOVER_PATH, Some(body), None, ANSWER_LIMIT);
             if let Ok(Failover { is_replaced: true }) = answer.await {
                 return true;
             }
@@ -120,6 +131,17 @@ mod tests {
         let client = Client::new([frozen, other]).unwrap().with_deadline(Duration::from_secs(60));
         client.post::<_, Value>("/api/tasks", &(), Repeat::Idempotent).await.unwrap();
         assert_eq!(*asked.lock().unwrap(), [FAILOVER_PATH, "/api/tasks"]);
+    }
+
+    #[tokio::test]
+    async fn a_frozen_leader_is_left_although_the_client_also_knows_it_by_another_name() {
+        let (leader, _) = node(Duration::from_secs(3_600), json!({})).await;
+        let (alias, _) = node(Duration::from_secs(3_600), json!({})).await;
+        let (other, _) = node(Duration::ZERO, json!({"is_replaced": true})).await;
+        for given in [[alias.clone(), other.clone()], [other, alias]] {
+            let client = Client::new(given).unwrap();
+            assert!(tokio::time::timeout(ROUND, client.until_replaced(&leader)).await.is_ok());
+        }
     }
 
     #[tokio::test]

@@ -9,6 +9,9 @@ use axum::extract::State;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// Three pulses: a follower sends nothing else to another follower.
+const LEAST_SILENCE_MS: u64 = 300;
+
 pub(crate) async fn echo(JsonBody(_): JsonBody<Padded>) -> Json<Padded> {
     Json(Padded::large())
 }
@@ -30,7 +33,7 @@ pub(crate) async fn failover(
 
 /// Waits while the suspected node leads or none does. Then tells whether it is silent.
 async fn is_replaced(app: &App, Suspicion { address, is_first_request }: &Suspicion) -> bool {
-    let limit_ms = app.config.election_timeout_min;
+    let limit_ms = app.config.election_timeout_min.max(LEAST_SILENCE_MS);
     let is_member = app.node.peers().iter().any(|peer| peer.address == *address);
     let is_silent = || {
         let is_suspect = |peer: &PeerStatus| !is_member || peer.address == *address;
@@ -46,7 +49,7 @@ async fn is_replaced(app: &App, Suspicion { address, is_first_request }: &Suspic
             return false;
         }
     }
-    // This node may have heard the old leader a little later than those that replaced it.
+    // An election may be over before the silence is long enough.
     if !is_silent() {
         tokio::time::sleep(Duration::from_millis(limit_ms)).await;
     }
