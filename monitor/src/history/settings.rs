@@ -1,4 +1,4 @@
-//! PURE. How long what is remembered.
+//! PURE. Retention settings for the monitor's history.
 
 use super::tier;
 use serde::Deserialize;

@@ -47,7 +47,7 @@ impl Requests {
         *self = Requests { grant, ..Requests::default() };
     }
 
-    /// It did not; `taken` says that another daemon holds the lease.
+    /// Records a failed request. `taken` means that another daemon holds the lease.
     pub fn failed(&mut self, taken: bool) {
         self.taken = taken;
         self.failures = self.failures.saturating_add(1);

@@ -107,7 +107,7 @@ impl Cut {
         self.head.members.conf_state()
     }
 
-    /// The same state without its members, for an archive that belongs to no cluster.
+    /// Returns the state without its members, for an archive that belongs to no cluster.
     pub fn without_members(mut self) -> Cut {
         let members = std::mem::take(&mut self.head.members).hash();
         self.head.checksum = self.head.checksum.wrapping_sub(members);

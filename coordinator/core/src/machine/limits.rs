@@ -45,7 +45,7 @@ pub struct Limits {
     pub default_priority: u64,
     /// How long one attempt may run if the task does not say.
     pub default_timeout_ms: u64,
-    /// How many retries a task has that does not say.
+    /// The default for tasks that set no `max_retries`.
     pub default_max_retries: u64,
     /// A task ends as an error once it has lost this many workers.
     pub max_lost_leases: u64,
