@@ -257,7 +257,10 @@ impl Client {
                         ErrorCode::UnknownOutcome => repeat == Repeat::Idempotent,
                         _ => false,
                     };
-                    if again {
+                    if problem.code == ErrorCode::Unauthorized {
+                        // This node alone may have a wrong secret.
+                        self.avoid(&address);
+                    } else if again {
                         self.forget(&address);
                         if let Some(leader) = &problem.leader {
                             self.follow(leader);
@@ -573,6 +576,23 @@ mod tests {
         assert!(first.starts_with(&closed) && first.contains("onnection refused"), "{last}");
         assert!(second.starts_with(&open) && second.contains("timed out"), "{last}");
         drop(silent);
+    }
+
+    #[tokio::test]
+    async fn the_call_after_a_refused_token_goes_to_another_node() {
+        let (refusing, address) = listener().await;
+        let server = tokio::spawn(async move {
+            let (mut socket, _) = refusing.accept().await.unwrap();
+            assert!(socket.read(&mut [0; 4096]).await.unwrap() > 0);
+            let problem = serde_json::to_string(&Problem::new(ErrorCode::Unauthorized, "not ours")).unwrap();
+            let answer = format!("HTTP/1.1 401 x\r\ncontent-length: {}\r\n\r\n{problem}", problem.len());
+            socket.write_all(answer.as_bytes()).await.unwrap();
+        });
+        let (_, other) = listener().await;
+        let client = client([&address, &other], 60_000);
+        let error = client.get::<serde_json::Value>("/api/tasks").await.unwrap_err();
+        assert_eq!((error.code(), client.target()), (Some(ErrorCode::Unauthorized), other));
+        server.await.unwrap();
     }
 
     #[tokio::test]
