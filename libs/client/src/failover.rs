@@ -17,24 +17,27 @@ const PATIENCE: Duration = Duration::from_millis(500);
 const ROUND: Duration = Duration::from_millis(FAILOVER_WAIT_MS);
 const ANSWER_LIMIT: Duration = ROUND.saturating_add(Duration::from_secs(5));
 
+/// Gets the address of the node that reports the replacement, and closes when the round of questions is over.
+type Round = watch::Receiver<Option<String>>;
+
 /// The addresses that a client is asking about.
 #[derive(Debug, Default)]
 pub(crate) struct Suspects {
-    /// Each turns true if its node is replaced, and closes when its round is over.
-    rounds: Mutex<Vec<(String, watch::Receiver<bool>)>>,
+    rounds: Mutex<Vec<(String, Round)>>,
     /// Set by the first answer or question. An address that the cluster does not know is left on a guess only once.
     pub(crate) is_past_first_request: AtomicBool,
 }
 
 impl Client {
-    /// Ends when another node says that the one at `address` has been replaced.
+    /// Ends when another node says that the one at `address` has been replaced. The next request goes to that other
+    /// node: the next address in turn might be another name of the replaced one.
     pub(crate) async fn until_replaced(&self, address: &str) {
         let mut asks_at = Some(Instant::now() + PATIENCE);
         loop {
             if let Some(mut round) = self.round_on(address, asks_at.is_none())
-                && round.wait_for(|is_replaced| *is_replaced).await.is_ok()
+                && let Ok(Some(witness)) = round.wait_for(Option::is_some).await.as_deref()
             {
-                return;
+                return self.follow(witness);
             }
             if let Some(at) = asks_at.take() {
                 sleep_until(at).await;
@@ -43,21 +46,21 @@ impl Client {
     }
 
     /// The round of questions about `address` that is under way, or else a new one if it `may_start`.
-    fn round_on(&self, address: &str, may_start: bool) -> Option<watch::Receiver<bool>> {
+    fn round_on(&self, address: &str, may_start: bool) -> Option<Round> {
         let mut rounds = self.shared.suspects.rounds.lock().unwrap_or_else(PoisonError::into_inner);
         rounds.retain(|(_, round)| round.has_changed().is_ok());
         if let Some((_, round)) = rounds.iter().find(|(known, _)| known == address) {
             return Some(round.clone());
         }
-        let (verdict, round) = may_start.then(|| watch::channel(false))?;
+        let (verdict, round) = may_start.then(|| watch::channel(None))?;
         rounds.push((address.to_owned(), round.clone()));
         let (client, address) = (Client { traceparent: None, ..self.clone() }, address.to_owned());
-        tokio::spawn(async move { verdict.send_replace(client.is_replaced(address).await) });
+        tokio::spawn(async move { verdict.send_replace(client.find_witness(address).await) });
         Some(round)
     }
 
-    /// Asks the other addresses. Without a verdict, this takes a whole round.
-    async fn is_replaced(&self, address: String) -> bool {
+    /// Asks the other addresses until one reports the replacement, or a whole round has passed.
+    async fn find_witness(&self, address: String) -> Option<String> {
         let ends_at = Instant::now() + ROUND;
         let mut witnesses: Vec<&String> =
             self.addresses().iter().filter(|other| **other != address).collect();
@@ -71,22 +74,22 @@ impl Client {
         let is_first_request = !self.shared.suspects.is_past_first_request.swap(true, Ordering::Relaxed);
         let body = serde_json::to_vec(&Suspicion { address, is_first_request }).unwrap_or_default();
         tokio::select! {
-            true = self.ask_in_turn(some, &body, ends_at) => true,
-            true = self.ask_in_turn(others, &body, ends_at) => true,
-            else => false,
+            Some(witness) = self.ask_in_turn(some, &body, ends_at) => Some(witness),
+            Some(witness) = self.ask_in_turn(others, &body, ends_at) => Some(witness),
+            else => None,
         }
     }
 
-    async fn ask_in_turn(&self, witnesses: &[&String], body: &[u8], ends_at: Instant) -> bool {
+    async fn ask_in_turn(&self, witnesses: &[&String], body: &[u8], ends_at: Instant) -> Option<String> {
         for witness in witnesses.iter().take_while(|_| Instant::now() < ends_at) {
             let answer =
                 self.once(&reqwest::Method::POST, witness, FAILOVER_PATH, Some(body), None, ANSWER_LIMIT);
             if let Ok(Failover { is_replaced: true }) = answer.await {
-                return true;
+                return Some((*witness).clone());
             }
         }
         sleep_until(ends_at).await;
-        false
+        None
     }
 }
 
@@ -138,9 +141,10 @@ mod tests {
         let (leader, _) = node(Duration::from_secs(3_600), json!({})).await;
         let (alias, _) = node(Duration::from_secs(3_600), json!({})).await;
         let (other, _) = node(Duration::ZERO, json!({"is_replaced": true})).await;
-        for given in [[alias.clone(), other.clone()], [other, alias]] {
+        for given in [[alias.clone(), other.clone()], [other.clone(), alias]] {
             let client = Client::new(given).unwrap();
             assert!(tokio::time::timeout(ROUND, client.until_replaced(&leader)).await.is_ok());
+            assert_eq!(client.target(), other);
         }
     }
 

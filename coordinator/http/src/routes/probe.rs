@@ -31,7 +31,7 @@ pub(crate) async fn failover(
     Json(Failover { is_replaced: verdict == Some(Ok(true)) })
 }
 
-/// Waits while the suspected node leads or none does. Then tells whether it is silent.
+/// Waits until the suspected node is silent and another leads. It looks now, and whenever leadership changes.
 async fn is_replaced(app: &App, Suspicion { address, is_first_request }: &Suspicion) -> bool {
     let limit_ms = app.config.election_timeout_min.max(LEAST_SILENCE_MS);
     let is_member = app.node.peers().iter().any(|peer| peer.address == *address);
@@ -44,14 +44,19 @@ async fn is_replaced(app: &App, Suspicion { address, is_first_request }: &Suspic
         return false;
     }
     let mut views = app.node.watch();
-    while app.leader_address_of(&views.borrow_and_update().clone()).is_none_or(|leader| leader == *address) {
+    loop {
+        let leader = app.leader_address_of(&views.borrow_and_update().clone());
+        if leader.is_some_and(|leader| leader != *address) {
+            // An election may be over before the silence is long enough.
+            if !is_silent() {
+                tokio::time::sleep(Duration::from_millis(limit_ms)).await;
+            }
+            if is_silent() {
+                return true;
+            }
+        }
         if views.changed().await.is_err() {
             return false;
         }
     }
-    // An election may be over before the silence is long enough.
-    if !is_silent() {
-        tokio::time::sleep(Duration::from_millis(limit_ms)).await;
-    }
-    is_silent()
 }
