@@ -12,8 +12,8 @@ pub enum Part<'a> {
     Command(&'a str),
 }
 
-/// Splits a message at its commands: `holdfast` or `coordinator` with arguments, between backticks. A backtick in a
-/// quoted argument ends no command.
+/// Splits a message at its commands: `holdfast`, `coordinator` or `sudo systemctl` with arguments, between backticks.
+/// A backtick in a quoted argument ends no command.
 pub fn parts(mut message: &str) -> Vec<Part<'_>> {
     let mut parts = Vec::new();
     while let Some((start, length)) = first_command(message) {
@@ -26,7 +26,11 @@ pub fn parts(mut message: &str) -> Vec<Part<'_>> {
 
 /// Where the first command begins, and its length.
 fn first_command(message: &str) -> Option<(usize, usize)> {
-    let start = ["`holdfast ", "`coordinator "].iter().filter_map(|opening| message.find(opening)).min()? + 1;
+    let start = ["`holdfast ", "`coordinator ", "`sudo systemctl "]
+        .iter()
+        .filter_map(|opening| message.find(opening))
+        .min()?
+        + 1;
     let (mut is_quoted, mut bytes) = (false, message[start..].bytes().enumerate());
     loop {
         match bytes.next()? {
@@ -99,6 +103,11 @@ mod tests {
         ] {
             assert_eq!(without_markup(message).replace(BREAK, "|"), shown);
         }
+    }
+
+    #[test]
+    fn the_name_of_a_unit_gets_no_invisible_character() {
+        assert_eq!(without_markup("`sudo systemctl start a@node`"), "`sudo systemctl start a@''node`");
     }
 
     #[test]
