@@ -127,7 +127,12 @@ pub fn incidents_of(observation: &Observation, history: &IncidentHistory) -> Vec
     let (findings, mut proofs) = findings_of(observation, history);
     let incidents = diagnose(&observation.cluster, findings).into_iter().map(|incident| {
         let proof = proofs.remove(&incident.finding.key()).unwrap_or(Proof::Finding);
-        let Finding { kind, cause, nodes, mut evidence, .. } = incident.finding;
+        let Finding { kind, mut cause, nodes, mut evidence, .. } = incident.finding;
+        // What the host shows counts more than the note of an earlier stop.
+        if cause == Cause::Stopped && matches!(proof, Proof::Dead | Proof::Emptied) {
+            cause = Cause::Crashed;
+            evidence.retain(|line| line != STOPPED_ON_PURPOSE);
+        }
         let mut known = BTreeSet::new();
         evidence.retain(|line| known.insert(line.clone()));
         evidence.extend(incident.symptoms.iter().map(|symptom| format!("as a result: {symptom}")));

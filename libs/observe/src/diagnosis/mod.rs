@@ -136,7 +136,12 @@ fn add_host_evidence(finding: &mut Finding, view: &ClusterView) {
         finding.severity = Severity::Info;
         finding.evidence.insert(0, "it is being restarted for a repair".into());
     }
-    for note in notes {
+    // The note of an earlier stop may outlive the node's next start.
+    let has_crashed = view.live_daemons().into_iter().any(|daemon| {
+        let crashes = daemon.notes.iter().filter(|note| note.cause == Crashed.as_str());
+        crashes.flat_map(|note| &note.nodes).any(|node| finding.names(node) && view.guards(daemon, node))
+    });
+    for note in notes.into_iter().filter(|note| !has_crashed || note.cause != Stopped.as_str()) {
         let (Some(cause), Some(evidence)) = (Cause::parse(&note.cause), &note.host_evidence) else {
             continue;
         };

@@ -217,3 +217,18 @@ mod slow {
         is_satisfied.await.unwrap();
     }
 }
+
+#[tokio::test]
+async fn a_crash_soon_after_a_planned_restart_is_no_shutdown() {
+    let mut cluster = calm_cluster(3).await;
+    let mut operator = Operator::of(&cluster);
+    operator.start_daemon(json!({"recovery_options": {"auto_restart": false}})).await;
+    let causes = "holdfast repair status --json | grep '\"cause\"'";
+    cluster.stop_node(2).unwrap();
+    operator.sees(causes, &["stopped"]).await;
+    cluster.start_node(2).unwrap();
+    cluster.wait_ready(2, LIMIT).await.unwrap();
+    cluster.kill9(2);
+    operator.sees(causes, &["crashed"]).await;
+    operator.sees("holdfast status", &["process crash on node-3"]).await;
+}
