@@ -86,7 +86,8 @@ async fn an_outage_is_one_message_with_the_monitors_id_which_outlasts_the_monito
         text.starts_with("Holdfast needs an operator: process crash (node-2, node-3): the policy"),
         "{text}"
     );
-    assert!(text.contains(now["incidents"][0]["instruction"].as_str().unwrap()), "{text}");
+    let instruction = now["incidents"][0]["instruction"].as_str().unwrap();
+    assert!(text.contains(&program::text::without_markup(instruction)), "{text}");
     let (headline, next_step) =
         (now["service"]["headline"].as_str().unwrap(), now["next_step"].as_str().unwrap());
     assert!(text.ends_with(&format!("\n{headline}. Next step: {next_step}")), "{text}");

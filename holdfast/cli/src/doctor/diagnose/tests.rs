@@ -103,7 +103,7 @@ fn a_node_that_is_missing_is_named_with_what_the_others_see() {
     });
     assert_eq!(found[0].severity, Severity::Fault);
     assert!(found[0].what.contains("process crash: h3:8080 refuses connections"), "{found:#?}");
-    assert!(found[0].advice.contains("process"), "{found:#?}");
+    assert!(found[0].advice.starts_with("Start node-3 "), "{found:#?}");
     // One that the others reach is not down.
     let found = changed(|nodes| lose(nodes, 3));
     assert!(found.iter().all(|complaint| !complaint.what.contains("crash")), "{found:#?}");
