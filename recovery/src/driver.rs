@@ -236,6 +236,10 @@ impl Driver {
             loop {
                 tokio::select! {
                     () = &mut pause => break,
+                    Some(ended) = self.running.join_next() => {
+                        self.take_end(ended);
+                        break;
+                    }
                     () = self.shared.wake.notified() => {
                         watch_until = Instant::now() + SUSPICION;
                         break;
