@@ -189,6 +189,9 @@ fn about_the_cluster(finding: &Finding, cluster: &str) -> Option<(String, String
 fn by_hand(finding: &Finding) -> &'static str {
     match finding.cause {
         Stopped if finding.severity == Severity::Critical => "Start NODE: the cluster has no majority.",
+        Crashed if finding.nodes.len() > 1 => {
+            "Start NODE with their old data directories: `sudo systemctl start holdfast-coordinator@node` on each host with the package, or the same `holdfast up` again for a local stack."
+        }
         DiskFull if finding.evidence.iter().any(|line| sentences::is_quota(line)) => {
             "Raise the disk quota of the user that runs NODE, or delete other files of that user. No restart is needed."
         }
