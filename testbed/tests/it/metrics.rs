@@ -224,15 +224,15 @@ async fn role_and_leader_changes_follow(cluster: &mut Cluster, old: usize) {
     let before = of_node(cluster, other).await;
     let to = cluster.place(other).id.clone();
     post(&wait::http(), &cluster.place(old).url("/api/cluster/transfer"), json!({"to": to})).await;
-    wait::until("the new leader", LIMIT, || async {
-        let status = cluster.status(other).await?;
-        if status.role == Role::Leader { Ok(()) } else { Err(status.role.to_string()) }
+    let changes = |samples: &Samples| samples.sum("holdfast_raft_leader_changes_total", &[]).unwrap();
+    wait::until("the new leader to count the change", LIMIT, || async {
+        let (role, now) = (cluster.status(other).await?.role, changes(&of_node(cluster, other).await));
+        let is_counted = role == Role::Leader && now > changes(&before);
+        if is_counted { Ok(()) } else { Err(format!("{role}, {} then {now}", changes(&before))) }
     })
     .await
     .unwrap();
     let (status, after) = (cluster.status(other).await.unwrap(), of_node(cluster, other).await);
-    let changes = |samples: &Samples| samples.sum("holdfast_raft_leader_changes_total", &[]).unwrap();
-    assert!(changes(&after) > changes(&before), "{} then {}", changes(&before), changes(&after));
     assert_eq!(after.sum("holdfast_raft_role", &[("state", "leader")]), Some(1.0));
     assert_eq!(after.sum("holdfast_raft_role", &[]), Some(1.0), "one role only");
     assert_eq!(after.sum("holdfast_raft_term", &[]), Some(status.term as f64));

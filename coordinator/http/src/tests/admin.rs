@@ -80,7 +80,11 @@ async fn a_log_that_a_read_finds_damaged_is_checked_at_once() {
         status["role_detail"].as_str().is_some_and(|why| why.contains("the log is damaged in"))
     })
     .await;
-    assert_eq!(live.get("/api/health/log").await.body["details"]["integrity"]["sound"], false);
+    // The node is told first, and the check's result is stored afterwards.
+    until("the check's result", || async {
+        live.get("/api/health/log").await.body["details"]["integrity"]["sound"] == false
+    })
+    .await;
     stop.cancel();
     live.end().await;
 }
