@@ -12,6 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
+from . import failover
 from .faults import draw
 from .trial import trial
 
@@ -35,6 +36,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--jobs", type=int, default=4, help="trials at a time")
     parser.add_argument("--json", type=Path, help="adds a line per trial; seeds that it holds are not run again")
     parser.add_argument("--keep", type=Path, help="saves each trial's logs, audits and verdicts in this folder")
+    parser.add_argument("--failover", action="store_true", help="times commands and workers as the leader goes silent")
     parser.add_argument("--list", action="store_true", help="only print what the seeds draw")
     parser.add_argument("--check", action="store_true", help="only check that this machine can run a trial")
     parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
@@ -49,13 +51,29 @@ def lacking() -> str | None:
     return f"no namespaces can be made: {bridge.stderr.strip()}" if bridge.returncode else None
 
 
-def run_seed(seed: int, arguments: argparse.Namespace) -> dict[str, Any]:
+def in_namespaces(seed: int, arguments: argparse.Namespace) -> "subprocess.CompletedProcess[str]":
     with tempfile.TemporaryDirectory(prefix="holdfast-hosts-") as folder:
         words = ["--inside", folder, "--seed", str(seed), "--programs", str(arguments.programs.resolve())]
         words += ["--keep", str(arguments.keep.resolve() / str(seed))] if arguments.keep else []
+        words += ["--failover"] * arguments.failover
         # The shell is the namespace's first process, and reaps the orphans.
         command = [*UNSHARE, "sh", "-c", '"$@"; exit', "sh", sys.executable, "-B", "-m", "hosts", *words]
-        done = subprocess.run(command, cwd=Path(__file__).parent.parent, capture_output=True, text=True)
+        return subprocess.run(command, cwd=Path(__file__).parent.parent, capture_output=True, text=True)
+
+
+def time_failover(seed: int, arguments: argparse.Namespace) -> dict[str, Any]:
+    done = in_namespaces(seed, arguments)
+    if done.returncode:
+        sys.exit(f"--seed {seed}: the trial broke: {done.stderr.strip()[-400:]}")
+    result: dict[str, Any] = json.loads(done.stdout)
+    fault = failover.fault_of(seed)
+    times = ", ".join(f"{wait} {seconds:.2f} s" for wait, seconds in result[fault].items())
+    print(f"--seed {seed}: {fault} on {draw(seed).layout}: {times}", flush=True)
+    return result
+
+
+def run_seed(seed: int, arguments: argparse.Namespace) -> dict[str, Any]:
+    done = in_namespaces(seed, arguments)
     broken = {"misses": [f"the trial broke: {done.stderr.strip()[-400:]}"]}
     result: dict[str, Any] = {"seed": seed, **(broken if done.returncode else json.loads(done.stdout))}
     word = "FAIL " if result["misses"] else "ok   " if result["exact"] else "wider"
@@ -87,11 +105,18 @@ def main() -> int:
         if os.getpid() > 10:
             sys.exit("--inside is for a trial's own namespaces")
         os.umask(0o077)
-        print(json.dumps(trial(draw(seeds[0]), arguments.programs, arguments.inside, arguments.keep)))
+        drawn, programs, folder = draw(seeds[0]), arguments.programs, arguments.inside
+        if arguments.failover:
+            print(json.dumps(failover.trial(drawn.layout, failover.fault_of(seeds[0]), programs, folder)))
+        else:
+            print(json.dumps(trial(drawn, programs, folder, arguments.keep)))
         return 0
     if why := lacking():
         sys.exit(why)
     if arguments.check:
+        return 0
+    if arguments.failover:
+        failover.print_medians([time_failover(seed, arguments) for seed in seeds])
         return 0
     lines = arguments.json.read_text().splitlines() if arguments.json and arguments.json.exists() else []
     known = {result["seed"]: result for result in map(json.loads, lines)}

@@ -182,13 +182,16 @@ class Cluster:
 
     def holdfast(self, *words: str, on: Host | None = None) -> str:
         """What the command prints for an operator at the desk, or on a host."""
+        return self.command(*words, on=on).stdout
+
+    def command(self, *words: str, on: Host | None = None) -> "subprocess.CompletedProcess[str]":
         variables = {**self.environment, "HOLDFAST_COORDINATORS": self.urls}
         if self.layout.secure:
             variables["HOLDFAST_CA"] = f"{self.folder}/ca.pem"
             variables["HOLDFAST_TOKEN_FILE"] = f"{self.folder}/admin.token"
             variables["HOLDFAST_RECOVERY_TOKEN_FILE"] = f"{self.folder}/operator.token"
         command = [*(on.enter() if on else []), str(self.programs / "holdfast"), *words]
-        return subprocess.run(command, env=variables, cwd=self.folder, text=True, capture_output=True).stdout
+        return subprocess.run(command, env=variables, cwd=self.folder, text=True, capture_output=True)
 
     def ask(self, host: Host | None, path: str, body: object = None, seconds: float = 1.5) -> Any:
         """Asks a node, or else the monitor, on a new connection. Returns None unless the request succeeds."""
