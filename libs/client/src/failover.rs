@@ -2,7 +2,7 @@
 //!
 //! Such a node breaks no connection, and a slow or distant one looks the same. So the client sends nothing twice on a
 //! guess. It asks another node, which answers when the first is silent and has been replaced. All calls of a client
-//! share that question, so a healthy cluster gets at most one for each node in [`FAILOVER_WAIT_MS`].
+//! share that question, so a healthy cluster gets only a few in [`FAILOVER_WAIT_MS`].
 
 use crate::Client;
 use api::probe::{FAILOVER_PATH, FAILOVER_WAIT_MS, Failover, Suspicion};
@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 /// How long a request waits before another node is asked. With the default timers, an election is over by then.
@@ -62,30 +63,38 @@ impl Client {
     /// Asks the other addresses until one reports the replacement, or a whole round has passed.
     async fn find_witness(&self, address: String) -> Option<String> {
         let ends_at = Instant::now() + ROUND;
-        let mut witnesses: Vec<&String> =
-            self.addresses().iter().filter(|other| **other != address).collect();
+        let mut witnesses: Vec<String> =
+            self.addresses().iter().filter(|other| **other != address).cloned().collect();
         // Different processes begin at different nodes.
         let first = std::process::id() as usize % witnesses.len().max(1);
         witnesses.rotate_left(first);
         witnesses.sort_by_key(|witness| self.is_avoided(witness));
-        // An address that was not given may be another name for a witness. Then two are asked at once.
-        let is_given = witnesses.len() < self.addresses().len();
-        let (some, others) = witnesses.split_at(if is_given { 0 } else { witnesses.len() / 2 });
+        // A witness may be frozen too, so as many are asked at once as nodes may fail. An address that was not given
+        // may be another name for a witness, which takes one more.
+        let is_alias = witnesses.len() == self.addresses().len();
+        let at_once = ((self.addresses().len() - 1) / 2).max(1) + usize::from(is_alias);
         let is_first_request = !self.shared.suspects.is_past_first_request.swap(true, Ordering::Relaxed);
         let body = serde_json::to_vec(&Suspicion { address, is_first_request }).unwrap_or_default();
-        tokio::select! {
-            Some(witness) = self.ask_in_turn(some, &body, ends_at) => Some(witness),
-            Some(witness) = self.ask_in_turn(others, &body, ends_at) => Some(witness),
-            else => None,
+        let mut questions = JoinSet::new();
+        for first in 0..at_once {
+            let some: Vec<String> = witnesses.iter().skip(first).step_by(at_once).cloned().collect();
+            let (client, body) = (self.clone(), body.clone());
+            questions.spawn(async move { client.ask_in_turn(&some, &body, ends_at).await });
         }
+        while let Some(answer) = questions.join_next().await {
+            if let Ok(Some(witness)) = answer {
+                return Some(witness);
+            }
+        }
+        None
     }
 
-    async fn ask_in_turn(&self, witnesses: &[&String], body: &[u8], ends_at: Instant) -> Option<String> {
+    async fn ask_in_turn(&self, witnesses: &[String], body: &[u8], ends_at: Instant) -> Option<String> {
         for witness in witnesses.iter().take_while(|_| Instant::now() < ends_at) {
             let answer =
                 self.once(&reqwest::Method::POST, witness, FAILOVER_PATH, Some(body), None, ANSWER_LIMIT);
             if let Ok(Failover { is_replaced: true }) = answer.await {
-                return Some((*witness).clone());
+                return Some(witness.clone());
             }
         }
         sleep_until(ends_at).await;
@@ -145,6 +154,20 @@ mod tests {
             let client = Client::new(given).unwrap();
             assert!(tokio::time::timeout(ROUND, client.until_replaced(&leader)).await.is_ok());
             assert_eq!(client.target(), other);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_frozen_leader_of_five_is_left_whichever_follower_is_frozen_too() {
+        for frozen in 1..5 {
+            let mut addresses = Vec::new();
+            for place in 0..5 {
+                let delay = if [0, frozen].contains(&place) { 3_600 } else { 0 };
+                addresses.push(node(Duration::from_secs(delay), json!({"is_replaced": true})).await.0);
+            }
+            let client = Client::new(addresses.clone()).unwrap();
+            assert!(tokio::time::timeout(ROUND, client.until_replaced(&addresses[0])).await.is_ok());
+            assert_ne!(client.target(), addresses[frozen]);
         }
     }
 
