@@ -174,7 +174,6 @@ pub async fn run(data: &Path, fault: Fault) -> Result<DrillReport, Error> {
         .flatten()
         .find(|at| *at >= began);
     let detected = seen.and_then(AuditRecord::time).into_iter().chain(found_at).min();
-    let steps: Vec<_> = records.iter().filter(|record| record.phase == "intent").collect();
     let incident_url = incident.map(|one| record.layout.monitor_url(&format!("/incidents/{}", one.id)));
     let seconds = |at: Timestamp| at.duration_since(began).as_secs_f64();
     Ok(DrillReport {
@@ -183,7 +182,7 @@ pub async fn run(data: &Path, fault: Fault) -> Result<DrillReport, Error> {
         detected_seconds: detected.map(seconds),
         detected_as: detected.map(|_| fault.kind()),
         repaired_seconds: repaired.as_ref().ok().copied().map(seconds),
-        steps: steps.iter().map(|step| step.detail.clone()).collect(),
+        steps: steps_in(&records),
         failure: repaired.err().or(resumed.err()).map(|error| error.to_string()),
         seconds_without_writes: moments
             .windows(2)
@@ -195,6 +194,19 @@ pub async fn run(data: &Path, fault: Fault) -> Result<DrillReport, Error> {
         writes_lost: count_lost(addresses, &acknowledged, record.workers.is_empty()).await?,
         incident_url,
     })
+}
+
+/// The steps that the daemon took, with those that failed marked.
+fn steps_in(records: &[AuditRecord]) -> Vec<String> {
+    let mut steps: Vec<String> = Vec::new();
+    for record in records {
+        match (record.phase.as_str(), record.outcome.as_str(), steps.last_mut()) {
+            ("intent", ..) => steps.push(record.detail.clone()),
+            ("outcome", "failed", Some(step)) => step.push_str(" (failed)"),
+            _ => {}
+        }
+    }
+    steps
 }
 
 fn suitable_stack(data: &Path, fault: Fault) -> Result<Record, Error> {
@@ -430,4 +442,21 @@ async fn count_lost(
         }
     }
     Ok(lost)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_step_that_failed_is_not_reported_as_done() {
+        let records = [
+            json!({"phase": "intent", "detail": "back up"}),
+            json!({"phase": "outcome", "outcome": "failed"}),
+            json!({"phase": "intent", "detail": "rejoin"}),
+            json!({"phase": "outcome", "outcome": "repaired"}),
+        ];
+        assert_eq!(steps_in(&records.each_ref().map(AuditRecord::read)), ["back up (failed)", "rejoin"]);
+    }
 }
