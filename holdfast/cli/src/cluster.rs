@@ -176,7 +176,7 @@ async fn see(client: &Client, address: &str) -> NodeAnswer {
 }
 
 /// The status that the node at `address` gives of itself.
-async fn status_of(client: &Client, address: &str) -> Result<Status, ClientError> {
+pub(super) async fn status_of(client: &Client, address: &str) -> Result<Status, ClientError> {
     client.at(address).with_deadline(STATUS_LIMIT).get("/api/status").await
 }
 
@@ -275,12 +275,23 @@ fn counts<'a>(counts: impl Iterator<Item = (&'a str, u64)>) -> String {
 ///
 /// Every address is tried: a node that was removed or has failed answers, but knows no leader.
 pub async fn leader_status(client: &Client) -> Result<Status, CliError> {
-    let asked = client.addresses().iter().map(|address| status_of(client, address));
-    let (mut seen, mut failure) = (Vec::new(), None);
-    for answer in join_all(asked).await {
-        match answer {
-            Ok(status) => seen.push(status),
-            Err(error) => failure = Some(error),
+    let (mut seen, mut silent, mut failure) = (Vec::new(), Vec::new(), None);
+    // While a frozen leader is waited for, the others elect a new one. So they are asked again.
+    for _ in 0..2 {
+        let asked: Vec<_> = client.addresses().iter().filter(|address| !silent.contains(address)).collect();
+        let answers = join_all(asked.iter().map(|address| status_of(client, address))).await;
+        seen.clear();
+        for (address, answer) in asked.into_iter().zip(answers) {
+            match answer {
+                Ok(status) => seen.push(status),
+                Err(error) => {
+                    silent.push(address);
+                    failure = Some(error);
+                }
+            }
+        }
+        if silent.is_empty() {
+            break;
         }
     }
     // Of several that believe to lead, the one of the newest term is right.
@@ -289,7 +300,8 @@ pub async fn leader_status(client: &Client) -> Result<Status, CliError> {
         return Ok(leader.clone());
     }
     for address in seen.iter().filter_map(|s| s.leader_address.as_ref()) {
-        if let Ok(status) = status_of(client, address).await
+        if !silent.contains(&address)
+            && let Ok(status) = status_of(client, address).await
             && status.role == Role::Leader
         {
             return Ok(status);

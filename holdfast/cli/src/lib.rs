@@ -172,7 +172,7 @@ pub fn exit(outcome: Result<u8, CliError>) -> ExitCode {
 /// Where the cluster is, and for whom the answer is.
 #[derive(Debug, Clone, clap::Args)]
 pub struct ClusterArgs {
-    /// Addresses of coordinators; one is enough to find the leader.
+    /// Addresses of coordinators; one finds the leader, but it takes all of them to get past a failed node.
     #[arg(
         long,
         env = "HOLDFAST_COORDINATORS",

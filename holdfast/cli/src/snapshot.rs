@@ -1,5 +1,6 @@
 //! `coordinator snapshot`.
 
+use super::cluster::status_of;
 use super::{CliError, ClusterArgs, print};
 use api::admin::{AdminCall, SnapshotTaken};
 use client::Repeat;
@@ -23,9 +24,13 @@ impl SnapshotCommand {
         let client = self.cluster.client()?;
         for address in client.addresses() {
             let one = client.at(address).with_deadline(SNAPSHOT_LIMIT);
-            let taken: Result<SnapshotTaken, _> =
-                one.post("/api/admin/snapshot", &AdminCall::default(), Repeat::Idempotent).await;
-            match taken {
+            let taken = async {
+                // A frozen node must not use up the long time that a working one is allowed.
+                status_of(&client, address).await?;
+                one.post::<_, SnapshotTaken>("/api/admin/snapshot", &AdminCall::default(), Repeat::Idempotent)
+                    .await
+            };
+            match taken.await {
                 Ok(taken) => rows.push((address.clone(), taken)),
                 Err(error) => {
                     print::say(&format!("{address}: {error}"));

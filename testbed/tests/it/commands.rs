@@ -158,6 +158,25 @@ fn documented_flag_exists() {
     });
 }
 
+#[tokio::test]
+async fn commands_that_ask_every_node_get_past_a_frozen_leader() {
+    let cluster = Cluster::start(3).await.unwrap();
+    let frozen = cluster.leader(LIMIT).await.unwrap();
+    let (addresses, silent) = (cluster.addresses().join(","), cluster.place(frozen).address());
+    let holdfast = |verb| program("holdfast").args([verb, "--coordinators", &addresses]).output().unwrap();
+    assert!(cluster.pause(frozen));
+
+    let members = text(&holdfast("members"));
+    let leader = members.lines().find(|line| line.contains("voter, leader"));
+    assert!(leader.is_some_and(|line| !line.contains(&silent)), "{members}");
+
+    let snapshot = holdfast("snapshot");
+    let table = String::from_utf8_lossy(&snapshot.stdout);
+    let done: Vec<_> = cluster.addresses().into_iter().filter(|address| table.contains(address)).collect();
+    assert!(done.len() == 2 && !done.contains(&silent), "{}", text(&snapshot));
+    assert!(!snapshot.status.success() && text(&snapshot).contains(&silent), "{}", text(&snapshot));
+}
+
 /// Where the loader finds DuckDB, in an environment that has nothing else.
 fn library() -> impl Iterator<Item = (String, String)> {
     std::env::vars().filter(|(name, _)| name == "LD_LIBRARY_PATH")
