@@ -3,12 +3,25 @@
 
 target_folder() { printf '%s' "${CARGO_TARGET_DIR:-$root/target}"; }
 
-build_programs() { # PROFILE (release, debug or dist) [--bin MORE...]
-    local cargo_profile=$1
-    [ "$1" != debug ] || cargo_profile=dev
-    # With --workspace the dependencies get the same features whichever programs are built, so they are compiled once.
+# Runs cargo so that `up` and `test` share all that they compile. Only coordinator-failpoints can arm a failpoint.
+cargo_debug() { # COMMAND [ARGUMENTS...]
+    local verb=("$1") wrapper=()
+    [ "$1" != nextest ] || verb+=(run)
+    ! clippy-driver --version >/dev/null 2>&1 || wrapper=(--config 'build.rustc-workspace-wrapper="scripts/compile.sh"')
     # shellcheck disable=SC2046 # features is one word or none
-    cargo build --locked --profile "$cargo_profile" --workspace --bin={coordinator,holdfast,monitor,recovery} "${@:2}" $(features)
+    CARGO_INCREMENTAL=0 cargo "${verb[@]}" "${wrapper[@]}" --locked --workspace --features=coordinator/failpoints $(features) "${@:2}"
+}
+
+build_programs() { # PROFILE (release, debug or dist) [--bin MORE...]
+    local programs=(--bin={coordinator,holdfast,monitor,recovery} "${@:2}")
+    if [ "$1" = debug ]; then
+        # An example gives the dependencies the features that the tests need.
+        cargo_debug build "${programs[@]}" --example staged_cluster
+    else
+        # With --workspace the dependencies get the same features whichever programs are built, so they are compiled once.
+        # shellcheck disable=SC2046 # features is one word or none
+        cargo build --locked --profile "$1" --workspace "${programs[@]}" $(features)
+    fi
 }
 
 build() {
@@ -51,7 +64,7 @@ release() {
         built=$target/dist
     fi
     if [ ! -x ".tools/cargo-deb/bin/cargo-deb" ]; then
-        env -u RUSTC_WORKSPACE_WRAPPER cargo install --locked --debug --root .tools/cargo-deb \
+        cargo install --locked --debug --root .tools/cargo-deb \
             --target-dir .tools/cargo-deb/target "cargo-deb@$cargo_deb_version"
         rm -rf .tools/cargo-deb/target
     fi
@@ -84,7 +97,8 @@ profile_among() { # the value of --profile among the arguments; release without 
 }
 
 # The coordinator that can be ended at chosen points: a program of its own beside the real one.
-build_failpoints() { # PROFILE (release or dev)
+build_failpoints() { # PROFILE (release or debug)
+    [ "$1" != debug ] || { build_programs debug --bin=coordinator-failpoints; return; }
     local extra=coordinator/failpoints
     [ ! -f .duckdb/bundled ] || extra+=,coordinator/bundled
     cargo build --locked --profile "$1" --workspace --bin coordinator-failpoints --features "$extra"

@@ -12,8 +12,7 @@ chaos() {
             setup
             if [ "$1" = histories ] || [ "$1" = matrix ] || [ "$1" = detect ]; then :
             elif [ "$1" != crash ]; then observability_tools
-            elif [ "$profile" = release ]; then build_failpoints release
-            else build_failpoints dev; fi
+            else build_failpoints "$profile"; fi
             while [ $# -gt 0 ]; do # the testbed itself has no --profile here
                 case "$1" in
                     --profile) shift ;;

@@ -11,7 +11,8 @@ testbed() { # builds, then becomes the testbed
 
 up() {
     local profile argument arguments=() fresh=(--fresh) drill=(--drill)
-    profile=$(profile_among "$@")
+    # The build that `./dev test` uses too.
+    profile=$(profile_among --profile=debug "$@")
     while [ $# -gt 0 ]; do
         argument=$1
         shift

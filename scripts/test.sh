@@ -16,7 +16,7 @@ kubernetes_manifests() {
 }
 
 browser_tests() {
-    npm_packages web/tests && (cd web/tests && timeout -k 10 900 npm test --silent)
+    npm_packages web/tests && (cd web/tests && timeout --foreground -k 10 900 npm test --silent)
 }
 
 # The dashboards against Grafana's own types. Also installs what the test of their display needs.
@@ -81,13 +81,15 @@ step_with() { # TOOL DEBIAN-PACKAGE NAME COMMAND...
     fi
 }
 
-document() { RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps "$@"; }
+document() { RUSTDOCFLAGS="-D warnings" cargo_debug doc --no-deps; }
 
-# From here on cargo compiles the workspace through clippy's own compiler: one build gives the lints, the
-# programs and the tests. `cargo clippy` would compile every dependency a second time.
-lint_while_building() {
-    command -v clippy-driver >/dev/null || fail "clippy is missing: rustup component add clippy"
-    export RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings
+# Warnings are no errors to the compiler, because `./dev up` shares this build and must work with any later Rust.
+build_and_lint() {
+    clippy-driver --version >/dev/null || { say "clippy is missing: rustup component add clippy"; return 1; }
+    cargo_debug build --all-targets || return
+    # Cargo repeats the warnings of what it has compiled before.
+    cargo_debug build --all-targets --message-format=json >"$scratch/messages" 2>/dev/null || return
+    ! grep -q '"level":"warning"' "$scratch/messages" || { say "fix the warnings above"; return 1; }
 }
 
 fetch_test_tools() {
@@ -130,7 +132,7 @@ check_files() { # ALL, or nothing
     if command -v npm >/dev/null; then step "dashboard types" dashboard_types
     else skipped "dashboard types" "npm and node are missing"; fi
     step_with promtool prometheus "alert rules" promtool check rules alerts/rules/*.yml
-    step_with promtool prometheus "alert rule tests" promtool test rules alerts/tests/*.yml
+    step_with promtool prometheus "alert rule tests" env GOGC=400 promtool test rules alerts/tests/*.yml
     step_with promtool prometheus "scrape configs" promtool check config --syntax-only deploy/{,compose/,kubernetes/}prometheus.yml
     step_with amtool prometheus-alertmanager "alert routes" alerts/test-routes.sh
     if [ -n "$1" ]; then
@@ -141,29 +143,33 @@ check_files() { # ALL, or nothing
         fi
     fi
     step_with shellcheck shellcheck "shell scripts" shellcheck -x --check-sourced dev .ci/run alerts/test-routes.sh deploy/as-holdfast deploy/debian/{postinst,prerm,postrm} \
-        testbed/src/bench/suites.sh
+        scripts/compile.sh testbed/src/bench/suites.sh
 }
 
-# Downloads mostly wait, and a build leaves cores idle. The job has its own process group, so that it ends with ./dev.
-start_beside_build() { # ALL, or nothing
+# Runs steps beside what follows. The job has its own process group, so that it ends with ./dev.
+start_beside() { # COMMAND...
     set -m
-    { fetch_test_tools; check_files "$1"; } </dev/null >"$scratch/beside.log" 2>&1 &
-    beside_build=$!
+    "$@" </dev/null >"$scratch/beside.log" 2>&1 &
+    beside=$!
     set +m
 }
 
-# Nothing runs beside the tests: their deadlines assume an idle machine.
-finish_beside_build() {
+finish_beside() { # NAME
     local status=0
-    printf '\n=== waiting for the downloads and checks that ran beside the build\n'
-    wait "$beside_build" || status=$?
-    beside_build=''
+    printf '\n=== waiting for %s\n' "$1"
+    wait "$beside" || status=$?
+    beside=''
     cat "$scratch/beside.log"
-    [ "$status" -eq 0 ] || row FAILED "tools and file checks" "ended early with status $status"
+    [ "$status" -eq 0 ] || row FAILED "$1" "ended early with status $status"
+}
+
+fetch_and_check() { # ALL, or nothing
+    fetch_test_tools
+    check_files "$1"
 }
 
 clean_up_tests() {
-    [ -z "$beside_build" ] || kill -- "-$beside_build" 2>/dev/null || true
+    [ -z "$beside" ] || kill -- "-$beside" 2>/dev/null || true
     rm -rf "$scratch"
 }
 
@@ -177,6 +183,8 @@ isolate_tests() {
             HOLDFAST_* | OTEL_* | PYTEST_* | TRACEPARENT | RUST_LOG | NO_COLOR | FORCE_COLOR | CLICOLOR*) unset "$name" ;;
         esac
     done
+    # Otherwise pytest would compile its plugins anew at each of its many starts.
+    unset PYTHONDONTWRITEBYTECODE
     # Downloads still go through the proxy.
     no_proxy="127.0.0.1,localhost,::1,${no_proxy:-${NO_PROXY:-}}"
     no_proxy=${no_proxy%,}
@@ -191,24 +199,21 @@ run_tests() {
     [ $# -eq 0 ] || fail "test takes --all or nothing; for one test use: cargo nextest run NAME"
     isolate_tests
     setup
-    # Only coordinator-failpoints can arm a failpoint, so one build serves all tests.
-    local extra=(--features coordinator/failpoints)
     export TESTBED_FAILPOINTS_BUILT=1
-    [ ! -f .duckdb/bundled ] || extra+=(--features coordinator/bundled)
     export PATH="$root/.tools/usr/bin:$PATH"
     if ! { cargo fmt --version && cargo clippy --version; } >/dev/null 2>&1 && command -v rustup >/dev/null; then
         rustup component add rustfmt clippy
     fi
     scratch=$(mktemp -d)
     table=$scratch/table
-    beside_build=''
+    export PYTHONPYCACHEPREFIX=$scratch/bytecode
+    beside=''
     trap clean_up_tests EXIT
-    start_beside_build "$all"
+    start_beside fetch_and_check "$all"
     step format cargo fmt --all --check
-    lint_while_building
     # Also the programs that the tests with real processes run.
-    step "build and lint" cargo build --locked --workspace --all-targets "${extra[@]}"
-    finish_beside_build
+    step "build and lint" build_and_lint
+    finish_beside "tools and file checks"
     if [ "$(id -u)" != 0 ]; then
         row skipped "tests that need root" "full disks, files of another user; without user namespaces also the guide and pid 1"
     fi
@@ -219,16 +224,18 @@ run_tests() {
     fi
     # What the slow tests install and build an image of.
     [ -z "$all" ] || step "quick release" release --profile debug
-    # Slow tests stand in modules `slow`: see .config/nextest.toml.
-    if cargo nextest --version >/dev/null 2>&1; then
-        local run=(cargo nextest run --locked --workspace --no-fail-fast "${extra[@]}")
-        step tests "${run[@]}"
-        [ -z "$all" ] || step "slow tests" "${run[@]}" --profile all slow::
-    else
-        local run=(cargo test --locked --workspace --no-fail-fast --lib --bins --tests "${extra[@]}")
-        step tests "${run[@]}" -- --skip slow::
-        [ -z "$all" ] || step "slow tests" "${run[@]}" -- slow::
+    start_beside step_in_browser "$all"
+    # Most tests wait for a cluster much of the time.
+    export NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-$(($(getconf _NPROCESSORS_ONLN) + 4))}
+    local run=(cargo_debug nextest --no-fail-fast) quick=() slow=(--profile all slow::)
+    if ! cargo nextest --version >/dev/null 2>&1; then
+        run=(cargo_debug test --no-fail-fast --lib --bins --tests) quick=(-- --skip slow::) slow=(-- slow::)
     fi
+    step tests "${run[@]}" "${quick[@]}"
+    finish_beside "browser tests"
+    # Slow tests stand in modules `slow`: see .config/nextest.toml.
+    [ -z "$all" ] || step "slow tests" "${run[@]}" "${slow[@]}"
+    start_beside step_on_hosts
     if python_package schemathesis "$schemathesis_version"; then
         local ask=(python3 testbed/openapi/run.py "$(target_folder)/debug/coordinator" .tools/schemathesis/bin/schemathesis)
         step "API document" "${ask[@]}"
@@ -236,9 +243,8 @@ run_tests() {
     else
         skipped "API document" "schemathesis $schemathesis_version could not be installed (python3 with venv and pip)"
     fi
-    step_on_hosts
-    [ -z "$all" ] || step documentation document "${extra[@]}"
-    step_in_browser "$all"
+    finish_beside "a fault on real hosts"
+    [ -z "$all" ] || step documentation document
 
     printf '\n%s\n\n' "$(cat "$table")"
     say "steps: $(rows_with passed) passed, $(rows_with FAILED) failed, $(rows_with skipped) skipped"

@@ -50,7 +50,7 @@ python_package() { # NAME VERSION [MORE-REQUIREMENTS...]
         python3 -m venv --without-pip "$folder" || return 1
         pip=("$folder/bin/python" "$(pip_wheel)/pip") || return 1
     fi
-    "${pip[@]}" install -q --disable-pip-version-check "$1==$2" "${@:3}" >"$folder/pip.log" 2>&1 \
+    "${pip[@]}" install -q --no-compile --disable-pip-version-check "$1==$2" "${@:3}" >"$folder/pip.log" 2>&1 \
         || { tail -n 2 "$folder/pip.log"; return 1; }
     printf '%s\n' "${*:2}" >"$folder/version"
 }

@@ -27,6 +27,7 @@ export const program = (name) => {
 // What a test started ends with it, also when its set-up failed half-way.
 const running = new Set();
 process.on("exit", () => running.forEach((end) => end()));
+process.on("SIGTERM", () => process.exit(143));
 /** `end`, done once: when it is called, or at the end of the process. */
 export const onceAtTheEnd = (end) => {
   const once = () => running.delete(once) && end();
@@ -50,9 +51,10 @@ export const waitFor = async (what, ask, patience = PATIENCE_MS) => {
   }
 };
 
-/** `count` ports in a row that nobody listens on. */
+/** A base at whose offsets nobody listens, above the ports that Linux and the Rust tests hand out. */
 export const freePorts = async (offsets) => {
-  for (let base = 20000 + (process.pid % 400) * 100; base < 64000; base += 137) {
+  for (let tries = 0; tries < 360; tries += 1) {
+    const base = 61000 + ((process.pid + tries) % 360) * 12;
     const listening = [];
     try {
       for (const offset of offsets) {

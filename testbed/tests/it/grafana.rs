@@ -3,6 +3,7 @@
 use crate::observability::tools_are_here;
 use rustix::process::Signal;
 use std::path::Path;
+use std::time::Duration;
 use testbed::chaos::observed_cluster::{LIMIT, ObservedCluster};
 use testbed::grafana::{self, Panel};
 use testbed::process::{self, ChildProcess, Lifetime, ProcessRef};
@@ -24,6 +25,8 @@ use State::{AllDead, Healthy, MonitorDead, NoMajority, NoWorkers, OneNodeDown};
 /// The node whose dashboard is opened. It is the first to die.
 const VICTIM: &str = "node-2";
 const UNKNOWN: &str = "Unknown";
+/// A look at all dashboards takes seconds of processor time, which other tests need.
+const BETWEEN_LOOKS: Duration = Duration::from_secs(3);
 
 /// What a stat or a table must read, line by line. `*` stands for any text, and `#` for a figure that is not green.
 fn expected(state: State, board: &str, title: &str) -> Vec<&'static str> {
@@ -188,7 +191,11 @@ async fn displays(cluster: &ObservedCluster, state: State) -> Vec<Panel> {
     let shown = wait::until(&what, LIMIT, || async {
         let panels = open(cluster, &urls("var-traces=tempo"));
         let faults: Vec<String> = panels.iter().flat_map(|panel| faults(state, panel)).collect();
-        if faults.is_empty() { Ok(panels) } else { Err(faults.join("\n")) }
+        if faults.is_empty() {
+            return Ok(panels);
+        }
+        tokio::time::sleep(BETWEEN_LOOKS).await;
+        Err(faults.join("\n"))
     });
     shown.await.unwrap_or_else(|error| panic!("{error}"))
 }
