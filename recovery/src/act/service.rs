@@ -12,7 +12,7 @@ use jiff::{SignedDuration, Timestamp};
 use procfs::Current;
 use std::collections::BTreeMap;
 use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -21,6 +21,8 @@ use std::time::{Duration, Instant};
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 /// How often that is looked at.
 const POLL: Duration = Duration::from_millis(5);
+/// The `RuntimeDirectory` of the daemon's unit: only root can change it, and a sandbox leaves it writable.
+const RUNTIME: &str = "/run/holdfast-recovery";
 /// What is asked of a unit.
 const PROPERTIES: &str = "LoadState,User,UnitFileState,ActiveState,Job,Result,Transient,MainPID,StateChangeTimestampMonotonic,InactiveEnterTimestampMonotonic,ActiveEnterTimestampMonotonic,ExecMainStartTimestampMonotonic";
 
@@ -148,15 +150,17 @@ impl Systemd {
     /// Any user can read a unit's properties, so variables go through a file that only root can read.
     pub fn run(&self, process: &OwnUnit<'_>) -> Result<String, String> {
         let unit = own_unit(process.node);
-        let (launch, variables) = (process.launch, Path::new("/run").join(format!("{unit}.env")));
+        let (launch, variables) = (process.launch, Path::new(RUNTIME).join(format!("{unit}.env")));
         // Its own thread, because the daemon's other files may belong to the owner of `recovery_dir`.
         let write_as_root = || {
             program::owner::create_for_owner_of(|| Some("/run".into()));
+            std::fs::DirBuilder::new().recursive(true).mode(0o700).create(RUNTIME)?;
             write_variables(&variables, &launch.env)
         };
         let written = std::thread::scope(|scope| scope.spawn(write_as_root).join());
         let written = written.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        written.map_err(|e| format!("{}: {e}", variables.display()))?;
+        let advice = "if the daemon's unit is sandboxed, add RuntimeDirectory=holdfast-recovery to it";
+        written.map_err(|e| format!("can't write {}: {e}; {advice}", variables.display()))?;
         let mut command = Command::new(self.program.with_file_name("systemd-run"));
         command.args(["--collect", "--no-ask-password", "--service-type=exec"]);
         command.arg(format!("--unit={unit}"));
