@@ -132,7 +132,7 @@ check_files() { # ALL, or nothing
     if command -v npm >/dev/null; then step "dashboard types" dashboard_types
     else skipped "dashboard types" "npm and node are missing"; fi
     step_with promtool prometheus "alert rules" promtool check rules alerts/rules/*.yml
-    step_with promtool prometheus "alert rule tests" env GOGC=400 promtool test rules alerts/tests/*.yml
+    step_with promtool prometheus "alert rule tests" env GOGC=400 nice -n 19 promtool test rules alerts/tests/*.yml
     step_with promtool prometheus "scrape configs" promtool check config --syntax-only deploy/{,compose/,kubernetes/}prometheus.yml
     step_with amtool prometheus-alertmanager "alert routes" alerts/test-routes.sh
     if [ -n "$1" ]; then
@@ -161,11 +161,6 @@ finish_beside() { # NAME
     beside=''
     cat "$scratch/beside.log"
     [ "$status" -eq 0 ] || row FAILED "$1" "ended early with status $status"
-}
-
-fetch_and_check() { # ALL, or nothing
-    fetch_test_tools
-    check_files "$1"
 }
 
 clean_up_tests() {
@@ -209,11 +204,11 @@ run_tests() {
     export PYTHONPYCACHEPREFIX=$scratch/bytecode
     beside=''
     trap clean_up_tests EXIT
-    start_beside fetch_and_check "$all"
+    start_beside fetch_test_tools
     step format cargo fmt --all --check
     # Also the programs that the tests with real processes run.
     step "build and lint" build_and_lint
-    finish_beside "tools and file checks"
+    finish_beside "test tools"
     if [ "$(id -u)" != 0 ]; then
         row skipped "tests that need root" "full disks, files of another user; without user namespaces also the guide and pid 1"
     fi
@@ -224,15 +219,17 @@ run_tests() {
     fi
     # What the slow tests install and build an image of.
     [ -z "$all" ] || step "quick release" release --profile debug
-    start_beside step_in_browser "$all"
+    # The pages must show a calm cluster, and beside the other tests a slow machine has elections.
+    start_beside check_files "$all"
+    step_in_browser "$all"
+    finish_beside "file checks"
     # Most tests wait for a cluster much of the time.
-    export NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-$(($(getconf _NPROCESSORS_ONLN) + 4))}
+    export NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-$(($(getconf _NPROCESSORS_ONLN) + 2))}
     local run=(cargo_debug nextest --no-fail-fast) quick=() slow=(--profile all slow::)
     if ! cargo nextest --version >/dev/null 2>&1; then
         run=(cargo_debug test --no-fail-fast --lib --bins --tests) quick=(-- --skip slow::) slow=(-- slow::)
     fi
     step tests "${run[@]}" "${quick[@]}"
-    finish_beside "browser tests"
     # Slow tests stand in modules `slow`: see .config/nextest.toml.
     [ -z "$all" ] || step "slow tests" "${run[@]}" "${slow[@]}"
     start_beside step_on_hosts

@@ -264,7 +264,7 @@ fn a_cluster_with_tls_and_tokens_serves_every_program_and_renews_its_certificate
                 &ca_text,
             ],
         );
-        let http = wait::http();
+        let http = crate::patient_http();
         wait::until("the monitor to see three nodes", LIMIT, || async {
             let seen: Value = wait::get(&http, &format!("http://{listen}/api/cluster")).await?;
             let text = seen.to_string();
@@ -350,7 +350,7 @@ fn a_cluster_with_tls_and_tokens_serves_every_program_and_renews_its_certificate
         assert!(text.contains("holdfast_tls_certificate_end_timestamp_seconds"), "{text}");
 
         // Strangers: plain HTTP, no token, a peer's path without a certificate.
-        let plain = wait::http();
+        let plain = crate::patient_http();
         assert!(
             plain.get(format!("http://{}/api/status", cluster.places[0].address())).send().await.is_err()
         );
@@ -378,7 +378,7 @@ fn a_node_with_another_cluster_secret_is_kept_out() {
             cluster.add_to_config(index, json!({"cluster_secret_file": file}));
         }
         cluster.start_nodes();
-        let http = wait::http();
+        let http = crate::patient_http();
         let url = |place: &NodePlace, path: &str| place.url(path);
         let third = cluster.places[2].clone();
         wait::until("the third node to say why it is kept out", LIMIT, || async {
@@ -421,7 +421,7 @@ async fn open_connections_do_not_hide_an_expired_certificate_from_the_monitor() 
         "monitor",
         &["--nodes", &urls.join(","), "--listen", &listen, "--ca", ca.to_str().unwrap()],
     );
-    let http = wait::http();
+    let http = crate::patient_http();
     let serving = r#""headline":"Serving"#;
     for (year, expected) in
         [(4096, serving), (2020, "the certificate of node-1 expired on 2020-01-01"), (4096, serving)]

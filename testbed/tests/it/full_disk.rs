@@ -120,7 +120,7 @@ fn alive(cluster: &Cluster, index: usize) -> bool {
 
 /// The disk check of a node's health.
 async fn disk_check(cluster: &Cluster, index: usize) -> Result<Value, String> {
-    let answer = wait::http().get(cluster.place(index).url("/api/health")).send().await;
+    let answer = crate::patient_http().get(cluster.place(index).url("/api/health")).send().await;
     let health: Value = answer.map_err(|e| e.to_string())?.json().await.map_err(|e| e.to_string())?;
     let checks = health["checks"].as_array().ok_or("no checks")?;
     checks.iter().find(|check| check["name"] == "disk").cloned().ok_or("no disk check".into())
@@ -157,7 +157,7 @@ fn a_leader_on_a_full_disk_gives_leadership_away_and_comes_back() {
         let check = disk_check(&cluster, full).await.unwrap();
         assert_eq!(check["status"], "failing", "{check}");
         // Asked itself, it hands the write to the leader.
-        let http = wait::http();
+        let http = crate::patient_http();
         let url = cluster.place(full).url("/api/tasks");
         let answer =
             http.post(&url).json(&json!({"task_id": "through", "type": "noop"})).send().await.unwrap();
@@ -195,7 +195,7 @@ fn a_cluster_with_full_disks_refuses_writes_serves_reads_and_comes_back() {
             written.push(write(&client, &format!("before-{number}")).await.task_id);
         }
         (0..3).for_each(|index| fill(&cluster, index));
-        let http = wait::http();
+        let http = crate::patient_http();
         let refused = wait::until("a write to be refused for the disk", LIMIT, || async {
             let leader = cluster.leader(READY_LIMIT).await.map_err(|e| e.to_string())?;
             let url = cluster.place(leader).url("/api/tasks");
@@ -276,7 +276,7 @@ fn a_reload_moves_the_floor_of_the_disk() {
             file.write_all(&[7; 64 << 10]).unwrap();
         }
 
-        let http = wait::http();
+        let http = crate::patient_http();
         let url = cluster.place(0).url("/api/tasks");
         let answers = async |what: &str, expected: u16| {
             wait::until(what, LIMIT, || async {

@@ -35,7 +35,7 @@ impl Plain {
             let (stop, acknowledged) = (stop.clone(), acknowledged.clone());
             let prefix = format!("{prefix}-{node}");
             tokio::spawn(async move {
-                let http = client::http::builder().timeout(Duration::from_secs(30)).build().unwrap();
+                let http = crate::patient_http();
                 let (mut written, mut failed, mut longest) = (Vec::new(), Vec::new(), Duration::ZERO);
                 for number in 0..1_000_000 {
                     if stop.load(Ordering::Relaxed) {
@@ -154,7 +154,7 @@ fn a_leader_that_is_told_to_end_fails_no_write_of_the_others() {
 fn nobody_waits_for_a_leader_that_stands_still_once_another_leads() {
     runtime().block_on(async {
         let cluster = Cluster::start(3).await.unwrap();
-        let http = client::http::builder().timeout(Duration::from_secs(30)).build().unwrap();
+        let http = crate::patient_http();
         // If a follower has noticed before the request comes, it waits for the next leader and is served;
         // mostly it is on its way by then.
         let given_up = wait::until("a request that was with the leader when it stopped", LIMIT, || async {

@@ -35,7 +35,7 @@ async fn up_starts_the_missing_parts_and_the_first_up_still_stops_everything() {
         said.lines().filter_map(|line| line.strip_prefix("started ")?.split(' ').next()).collect();
     assert_eq!(started, ["node-2", "recovery", "monitor", "worker-a"], "{completed:?}");
     assert!(completed.status.success(), "{completed:?}");
-    let http = wait::http();
+    let http = crate::patient_http();
     wait::until("the monitor to see three healthy nodes", LIMIT, || async {
         let view: Value = wait::get(&http, &whole.layout().monitor_url("/api/cluster")).await?;
         if view["verdict"].to_string().contains("3 of 3 healthy") {
@@ -55,7 +55,7 @@ async fn up_starts_the_missing_parts_and_the_first_up_still_stops_everything() {
 #[tokio::test]
 async fn last_night_is_in_the_report_the_logs_and_the_search_after_the_monitor_has_restarted() {
     let whole = FullProduct::start(3, &[]).await.unwrap();
-    let (layout, http) = (whole.layout(), wait::http());
+    let (layout, http) = (whole.layout(), crate::patient_http());
     let data = layout.data.to_str().unwrap();
     let drill = holdfast(&["drill", "crash", "--data", data]).output().unwrap();
     assert!(drill.status.success(), "{drill:?}");
@@ -115,7 +115,7 @@ async fn last_night_is_in_the_report_the_logs_and_the_search_after_the_monitor_h
 
 async fn the_logs_and_the_search_have(monitor: &str, title: &str) {
     // An earlier client may still hold a connection to the monitor that was stopped.
-    let http = wait::http();
+    let http = crate::patient_http();
     let page =
         async |path: &str| http.get(format!("{monitor}{path}")).send().await.unwrap().text().await.unwrap();
     let lines = page("/logs?from=-1h&limit=1000").await;

@@ -62,3 +62,8 @@ fn unread_output() -> (std::os::fd::OwnedFd, std::os::unix::net::UnixStream) {
     output.set_nonblocking(false).unwrap();
     (output.into(), reader)
 }
+
+/// For requests whose answer matters and whose speed does not. `wait::http` gives up after two seconds.
+fn patient_http() -> reqwest::Client {
+    client::http::builder().timeout(std::time::Duration::from_secs(30)).build().unwrap()
+}

@@ -57,7 +57,7 @@ async fn collect(whole: &FullProduct, http: &reqwest::Client, seen: &mut BTreeSe
 fn every_declared_metric_is_produced() {
     runtime().block_on(async {
         let whole = FullProduct::start(3, &["--workers", "2"]).await.unwrap();
-        let (http, client, places) = (wait::http(), whole.client().unwrap(), whole.places());
+        let (http, client, places) = (crate::patient_http(), whole.client().unwrap(), whole.places());
         let mut seen = BTreeSet::new();
 
         whole.run_sample_tasks().await.unwrap();
@@ -126,7 +126,7 @@ async fn see(whole: &FullProduct, http: &reqwest::Client, seen: &mut BTreeSet<St
 /// The metrics of one node of a cluster.
 async fn of_node(cluster: &Cluster, index: usize) -> Samples {
     let url = format!("http://127.0.0.1:{}/metrics", cluster.place(index).prometheus_port);
-    Samples::of(&wait::http(), &url).await.unwrap()
+    Samples::of(&crate::patient_http(), &url).await.unwrap()
 }
 
 #[expect(clippy::too_many_lines, reason = "one story, told in order")]
@@ -223,7 +223,7 @@ async fn role_and_leader_changes_follow(cluster: &mut Cluster, old: usize) {
     let other = (old + 1) % 3;
     let before = of_node(cluster, other).await;
     let to = cluster.place(other).id.clone();
-    post(&wait::http(), &cluster.place(old).url("/api/cluster/transfer"), json!({"to": to})).await;
+    post(&crate::patient_http(), &cluster.place(old).url("/api/cluster/transfer"), json!({"to": to})).await;
     let changes = |samples: &Samples| samples.sum("holdfast_raft_leader_changes_total", &[]).unwrap();
     wait::until("the new leader to count the change", LIMIT, || async {
         let (role, now) = (cluster.status(other).await?.role, changes(&of_node(cluster, other).await));
@@ -267,7 +267,7 @@ async fn the_monitor_counts_no_task_twice(cluster: &Cluster, tasks: usize) {
     let log = cluster.folder().join("logs/monitor.log");
     let mut monitor =
         ChildProcess::spawn("monitor", &program, &arguments, &log, Lifetime::WithParent).unwrap();
-    let http = wait::http();
+    let http = crate::patient_http();
     let seen = wait::until("the monitor to have counted the tasks", LIMIT, || async {
         let cluster: Value = wait::get(&http, &format!("http://{listen}/api/cluster")).await?;
         let counts = cluster["work"]["tasks"].as_object().ok_or_else(|| cluster.to_string())?;

@@ -68,7 +68,7 @@ fn a_peer_too_far_behind_fetches_a_snapshot() {
         cluster.kill9(behind);
         cluster.start_node(behind).unwrap();
         cluster.wait_ready(behind, READY_LIMIT).await.unwrap();
-        let http = wait::http();
+        let http = crate::patient_http();
         let url = cluster.place(behind).url("/api/tasks/first?consistency=local");
         let task: TaskRecord = wait::get(&http, &url).await.unwrap();
         assert_eq!(task.task_id, "first");
@@ -302,7 +302,7 @@ fn two_nodes_with_one_id_found_nothing_and_say_so() {
                     .unwrap(),
             );
         }
-        let http = wait::http();
+        let http = crate::patient_http();
         for port in &ports.as_slice()[..2] {
             let url = format!("http://127.0.0.1:{port}/api/status");
             wait::until("the double id is named", LIMIT, || async {

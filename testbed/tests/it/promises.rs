@@ -9,10 +9,6 @@ use testbed::{Cluster, judge, runtime, wait};
 
 const LIMIT: Duration = Duration::from_secs(90);
 
-fn http() -> reqwest::Client {
-    client::http::builder().timeout(Duration::from_secs(30)).build().unwrap()
-}
-
 /// The leader ends for good; gives another node and waits until that sees another leader.
 async fn next_leader(cluster: &mut Cluster) -> usize {
     let leader = cluster.leader(READY_LIMIT).await.unwrap();
@@ -35,7 +31,7 @@ async fn next_leader(cluster: &mut Cluster) -> usize {
 fn own_writes_are_read_on_every_node_by_their_index() {
     runtime().block_on(async {
         let cluster = Cluster::start(3).await.unwrap();
-        let http = http();
+        let http = crate::patient_http();
         for number in 0..30 {
             let id = format!("task-{number}");
             let url = cluster.place(number % 3).url("/api/tasks");
@@ -68,7 +64,7 @@ fn own_writes_are_read_on_every_node_by_their_index() {
 fn a_key_counts_with_the_next_leader_too() {
     runtime().block_on(async {
         let mut cluster = Cluster::start(3).await.unwrap();
-        let http = http();
+        let http = crate::patient_http();
         let send = |node: usize, key: &str, body: &Value| {
             let request = http.post(cluster.place(node).url("/api/tasks/batch"));
             let sent = request.header("idempotency-key", key).json(body).send();
@@ -100,7 +96,7 @@ fn a_key_counts_with_the_next_leader_too() {
         assert_eq!(reused.status(), 422);
         assert_eq!(reused.json::<Value>().await.unwrap()["code"], "idempotency_key_reused");
         let url = cluster.place(other).url("/api/tasks?limit=1000");
-        let all: Value = wait::get(&wait::http(), &url).await.unwrap();
+        let all: Value = wait::get(&crate::patient_http(), &url).await.unwrap();
         assert_eq!(all["tasks"].as_array().unwrap().len(), 4);
     });
 }
@@ -110,7 +106,7 @@ fn a_key_counts_with_the_next_leader_too() {
 fn a_lease_whose_answer_got_lost_comes_again_from_the_next_leader() {
     runtime().block_on(async {
         let mut cluster = Cluster::start(3).await.unwrap();
-        let http = http();
+        let http = crate::patient_http();
         let post = |url: String, body: Value| {
             let sent = http.post(url).json(&body).send();
             async move {
@@ -149,7 +145,8 @@ fn a_lease_whose_answer_got_lost_comes_again_from_the_next_leader() {
             let told = post(url, result.clone()).await.unwrap();
             assert_eq!(told["state"], "completed", "{told}");
         }
-        let task: Value = wait::get(&wait::http(), &cluster.place(other).url("/api/tasks/t")).await.unwrap();
+        let task: Value =
+            wait::get(&crate::patient_http(), &cluster.place(other).url("/api/tasks/t")).await.unwrap();
         assert_eq!(task["attempts"].as_array().unwrap().len(), 1, "{task}");
         for index in 0..3 {
             cluster.start_node(index).unwrap();

@@ -24,7 +24,7 @@ fn incarnation(data_dir: &Path) -> String {
 /// What a node itself has under an id.
 async fn has(cluster: &Cluster, index: usize, id: &str) -> bool {
     let url = cluster.place(index).url(&format!("/api/tasks/{id}?consistency=local"));
-    wait::http().get(url).send().await.unwrap().status() == 200
+    crate::patient_http().get(url).send().await.unwrap().status() == 200
 }
 
 /// Puts another text into a follower's log while it is down, with checksums that fit, and waits until
@@ -79,7 +79,8 @@ async fn came_back_anew(cluster: &mut Cluster, victim: usize, old: &str, from: &
 }
 
 async fn rows(cluster: &Cluster, index: usize) -> Result<Value, String> {
-    let health: PartHealth = wait::get(&wait::http(), &cluster.place(index).url("/api/health/db")).await?;
+    let health: PartHealth =
+        wait::get(&crate::patient_http(), &cluster.place(index).url("/api/health/db")).await?;
     let wanted = health.details.get("history_wanted") == Some(&json!(true));
     match health.healthy && !wanted {
         true => Ok(health.details["rows"].clone()),
@@ -104,7 +105,7 @@ async fn database_is_the_others(cluster: &Cluster, victim: usize) {
     let found: Verified = alone.post("/api/admin/verify", &call, Repeat::Idempotent).await.unwrap();
     assert!(found.sound, "{found:?}");
     let url = cluster.place(victim).url("/api/results?limit=1000&consistency=local");
-    let page: TaskPage = wait::get(&wait::http(), &url).await.unwrap();
+    let page: TaskPage = wait::get(&crate::patient_http(), &url).await.unwrap();
     assert_eq!(page.tasks.len(), GONE, "what has left memory");
 }
 
@@ -168,7 +169,7 @@ fn the_scrub_finds_damage_unasked() {
         }
         judge::await_all_equal(&cluster).await.unwrap();
         let victim = (cluster.leader(READY_LIMIT).await.unwrap() + 1) % 3;
-        let http = wait::http();
+        let http = crate::patient_http();
         let metrics = async |index: usize| {
             Samples::of(&http, &format!("http://127.0.0.1:{}/metrics", cluster.place(index).prometheus_port))
                 .await
@@ -229,7 +230,7 @@ fn the_scrub_finds_damage_unasked() {
 }
 
 async fn db(cluster: &Cluster) -> PartHealth {
-    wait::get(&wait::http(), &cluster.place(0).url("/api/health/db")).await.unwrap()
+    wait::get(&crate::patient_http(), &cluster.place(0).url("/api/health/db")).await.unwrap()
 }
 
 mod slow {
@@ -279,7 +280,8 @@ mod slow {
             // It keeps serving, and no node needs a restart.
             write(&client, "meanwhile").await;
             written += 1;
-            let whole: Health = wait::get(&wait::http(), &cluster.place(0).url("/api/health")).await.unwrap();
+            let whole: Health =
+                wait::get(&crate::patient_http(), &cluster.place(0).url("/api/health")).await.unwrap();
             assert_eq!(whole.status, HealthStatus::Degraded, "{whole:?}");
 
             points::disarm(&cluster, 0);
@@ -297,7 +299,7 @@ mod slow {
             .unwrap();
             let metrics = format!("http://127.0.0.1:{}/metrics", cluster.place(0).prometheus_port);
             wait::until("the repair to be counted", LIMIT, || async {
-                let sent = wait::http().get(&metrics).send().await.map_err(|e| e.to_string())?;
+                let sent = crate::patient_http().get(&metrics).send().await.map_err(|e| e.to_string())?;
                 let text = sent.text().await.map_err(|e| e.to_string())?;
                 let counted = "holdfast_mends_total{outcome=\"mended\",part=\"db\",node=\"node-1\"} 1";
                 if text.contains(counted) { Ok(()) } else { Err("it is not".to_owned()) }

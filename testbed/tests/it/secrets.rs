@@ -53,7 +53,7 @@ fn secrets_stay_where_they_are() {
             cluster.configure(index, &settings).unwrap();
             cluster.start_node(index).unwrap();
         }
-        let http = wait::http();
+        let http = crate::patient_http();
         let login = |password: &str| {
             let body = json!({"username": "admin", "password": password});
             http.post(cluster.place(0).url("/api/auth/login")).json(&body).send()

@@ -52,13 +52,13 @@ async fn finish_tasks(cluster: &mut Cluster, count: usize) {
 
 async fn results_of(cluster: &Cluster, index: usize) -> Result<usize, String> {
     let url = cluster.place(index).url("/api/results?limit=1000&consistency=local");
-    wait::get::<TaskPage>(&wait::http(), &url).await.map(|page| page.tasks.len())
+    wait::get::<TaskPage>(&crate::patient_http(), &url).await.map(|page| page.tasks.len())
 }
 
 async fn whole_database(cluster: &Cluster, index: usize, results: usize) {
     let url = cluster.place(index).url("/api/health/db");
     wait::until("a healthy database with all history", LIMIT, || async {
-        let health: PartHealth = wait::get(&wait::http(), &url).await?;
+        let health: PartHealth = wait::get(&crate::patient_http(), &url).await?;
         let wanted = health.details.get("history_wanted") == Some(&json!(true));
         match (health.healthy && !wanted, results_of(cluster, index).await?) {
             // What was written meanwhile is done and recorded too.
@@ -338,13 +338,13 @@ fn a_database_that_was_held_by_another_is_made_whole_while_the_node_serves() {
         cluster.start_node(victim).unwrap();
         cluster.wait_ready(victim, READY_LIMIT).await.unwrap();
         let health: PartHealth =
-            wait::get(&wait::http(), &cluster.place(victim).url("/api/health/db")).await.unwrap();
+            wait::get(&crate::patient_http(), &cluster.place(victim).url("/api/health/db")).await.unwrap();
         assert!(!health.healthy && health.details["detail"].to_string().contains("in use"), "{health:?}");
         write(&cluster.client().unwrap(), "meanwhile").await;
         mark.unlock().unwrap();
         whole_database(&cluster, victim, 11).await;
         let metrics = format!("http://127.0.0.1:{}/metrics", cluster.place(victim).prometheus_port);
-        let seen = Samples::of(&wait::http(), &metrics).await.unwrap();
+        let seen = Samples::of(&crate::patient_http(), &metrics).await.unwrap();
         let mended = seen.sum("holdfast_mends_total", &[("outcome", "mended"), ("part", "db")]);
         assert_eq!(mended, Some(1.0), "{seen:?}");
         let found: Verified = serde_json::from_value(admin(&cluster, victim, "verify").await).unwrap();
@@ -415,7 +415,8 @@ fn restore_beside_the_old_cluster() {
         assert_eq!(after.restored_from, before.cluster_id);
         assert!(after.maintenance.enabled && after.warnings[0].contains("maintenance disable"), "{after:?}");
         wait::until("the log to say how to go on", LIMIT, || async {
-            let logs: Value = wait::get(&wait::http(), &new.place(0).url("/api/logs?level=warn")).await?;
+            let logs: Value =
+                wait::get(&crate::patient_http(), &new.place(0).url("/api/logs?level=warn")).await?;
             let says_so = logs.to_string().contains("coordinator maintenance disable");
             if says_so { Ok(()) } else { Err(logs.to_string()) }
         })

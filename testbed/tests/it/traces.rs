@@ -218,7 +218,7 @@ impl Traced {
             cluster.configure(index, &keys).unwrap();
         }
         cluster.start_all().await.unwrap();
-        Traced { cluster, collector, http: wait::http() }
+        Traced { cluster, collector, http: crate::patient_http() }
     }
 
     fn name(&self, index: usize) -> String {
@@ -617,7 +617,7 @@ fn off_there_is_nothing() {
         let mut cluster = Cluster::prepare(1, Binaries::find().unwrap(), "coordinator").unwrap();
         cluster.configure(0, &json!({"enable_redundancy": false, "peers": []})).unwrap();
         cluster.start_all().await.unwrap();
-        let http = wait::http();
+        let http = crate::patient_http();
         submit(&http, &cluster.place(0).url(""), "t", Some(traceparent(TRACE, true))).await;
         let client = cluster.client().unwrap();
         let register = json!({"worker_id": "w", "slots": 1});

@@ -96,7 +96,7 @@ impl Watchers {
 
     /// Waits for more rounds of the monitor, and fails at a finding above info in any of them.
     async fn watch(&self, rounds: u64) {
-        let (http, url) = (wait::http(), format!("http://{}/api/anomalies", self.monitor));
+        let (http, url) = (crate::patient_http(), format!("http://{}/api/anomalies", self.monitor));
         let first = std::sync::OnceLock::new();
         let watched = wait::until("the monitor's rounds", LIMIT, || async {
             let answer: Value = wait::get(&http, &url).await?;
@@ -110,7 +110,7 @@ impl Watchers {
 
     async fn assert_no_repair(&self) {
         let audit: Value =
-            wait::get(&wait::http(), &format!("http://{}/api/audit", self.daemon)).await.unwrap();
+            wait::get(&crate::patient_http(), &format!("http://{}/api/audit", self.daemon)).await.unwrap();
         let has = |phase| audit["records"].as_array().unwrap().iter().any(|record| record["phase"] == phase);
         assert!(has("cluster") && !has("intent"), "{audit:#}");
     }

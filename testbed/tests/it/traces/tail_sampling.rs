@@ -55,7 +55,7 @@ async fn node_with_worker(python: &Path) -> Traced {
     let keys = json!({"enable_redundancy": false, "peers": [], "otlp_endpoint": collector.url, "trace_sample_ratio": 1});
     cluster.configure(0, &keys).unwrap();
     cluster.start_all().await.unwrap();
-    let traced = Traced { cluster, collector, http: wait::http() };
+    let traced = Traced { cluster, collector, http: crate::patient_http() };
     post(&traced, "/api/workers/register", json!({"worker_id": "w", "slots": 1})).await;
     traced
 }
