@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Sourced by ./dev: builds the programs, a release and the book.
+# Sourced by ./dev: builds the programs and the book.
 
 target_folder() { printf '%s' "${CARGO_TARGET_DIR:-$root/target}"; }
 
@@ -39,49 +39,6 @@ build() {
     setup
     build_programs "$profile" --bin=testbed
     say "programs: $(target_folder)/$profile/{coordinator,holdfast,monitor,recovery,testbed}"
-}
-
-# What people install. The Debian package says which file goes where; archive and image are made of it.
-cargo_deb_version=3.8.0
-cargo_zigbuild_version=0.24.1
-release() {
-    local profile target=x86_64-unknown-linux-gnu version name shell built=debug deb=(--profile dev)
-    profile=$(profile_among "$@")
-    [ "$(platform)" = linux-x64 ] || fail "releases are made on Linux with an x86-64 processor"
-    setup
-    [ ! -f .duckdb/bundled ] || fail "a release ships the prebuilt libduckdb; remove .duckdb/bundled and run ./dev setup"
-    version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
-    if [ "$profile" = debug ]; then
-        build_programs debug --bin=testbed
-    else
-        python_package cargo-zigbuild "$cargo_zigbuild_version" || fail "cargo-zigbuild is missing (PyPI)"
-        HOLDFAST_BUILD="$version ($(git describe --always --dirty --abbrev=10))"
-        export HOLDFAST_BUILD
-        # zig has the headers and stubs of old versions of glibc.
-        PATH="$root/.tools/cargo-zigbuild/bin:$PATH" cargo zigbuild --locked --profile dist --target "$target.2.31" \
-            -p coordinator -p coordinator-cli -p monitor -p recovery --bins
-        deb=(--profile dist --target "$target")
-        built=$target/dist
-    fi
-    if [ ! -x ".tools/cargo-deb/bin/cargo-deb" ]; then
-        cargo install --locked --debug --root .tools/cargo-deb \
-            --target-dir .tools/cargo-deb/target "cargo-deb@$cargo_deb_version"
-        rm -rf .tools/cargo-deb/target
-    fi
-    rm -rf release
-    mkdir -p release/completions
-    for shell in bash zsh fish; do
-        "$(target_folder)/$built/holdfast" completions "$shell" >"release/completions/$shell"
-    done
-    cp "${DUCKDB_LIB_DIR:-.duckdb}/libduckdb.so" release/
-    [ "$profile" != debug ] || deb+=(--fast)
-    .tools/cargo-deb/bin/cargo-deb --no-build --locked -p coordinator "${deb[@]}" --output release
-    name=holdfast-$version-linux-x64
-    rm -r release/libduckdb.so release/completions
-    dpkg-deb -x release/*.deb release/root
-    cp release/root/usr/bin/holdfast "release/$name"
-    tar -C release/root --owner=0 --group=0 --transform "s|^\./usr|$name|" -czf "release/$name.tar.gz" ./usr
-    (cd release && sha256sum ./*.deb ./*.tar.gz "$name" | sed 's|\./||' >SHA256SUMS && cat SHA256SUMS)
 }
 
 profile_among() { # the value of --profile among the arguments; release without one

@@ -345,6 +345,11 @@ impl Drop for Cluster {
         // Workers get the chance to end the commands they run; coordinators have nothing to lose.
         let workers: Vec<_> = self.workers.iter().map(|w| w.process.clone()).collect();
         let _ = end(&workers, Duration::from_millis(500));
+        // An instrumented coordinator writes its profile when it exits.
+        if std::env::var_os("LLVM_PROFILE_FILE").is_some() {
+            let nodes: Vec<_> = self.nodes.iter().flatten().map(|node| node.process.clone()).collect();
+            let _ = end(&nodes, Duration::from_secs(60));
+        }
         for started in self.workers.iter_mut().chain(self.nodes.iter_mut().flatten()) {
             started.kill9();
         }
