@@ -16,7 +16,8 @@ kubernetes_manifests() {
 }
 
 browser_tests() {
-    npm_packages web/tests && (cd web/tests && timeout --foreground -k 10 900 npm test --silent)
+    local also_to_file=(--test-reporter-destination=stdout --test-reporter=spec --test-reporter-destination="$scratch/browser.log")
+    npm_packages web/tests && (cd web/tests && timeout --foreground -k 10 900 npm test --silent -- "${also_to_file[@]}")
 }
 
 # The dashboards against Grafana's own types. Also installs what the test of their display needs.
@@ -243,6 +244,8 @@ run_tests() {
     finish_beside "a fault on real hosts"
     [ -z "$all" ] || step documentation document
 
+    # The first failure in the browser is thousands of lines up by now.
+    [ ! -f "$scratch/browser.log" ] || grep -m 1 -A 15 '✖' "$scratch/browser.log" || true
     printf '\n%s\n\n' "$(cat "$table")"
     say "steps: $(rows_with passed) passed, $(rows_with FAILED) failed, $(rows_with skipped) skipped"
     [ "$(rows_with FAILED)" -eq 0 ]

@@ -53,8 +53,11 @@ export const waitFor = async (what, ask, patience = PATIENCE_MS) => {
 
 /** A base at whose offsets nobody listens, above the ports that Linux and the Rust tests hand out. */
 export const freePorts = async (offsets) => {
-  for (let tries = 0; tries < 360; tries += 1) {
-    const base = 61000 + ((process.pid + tries) % 360) * 12;
+  // The highest base port that `testbed up` takes is 65000.
+  const [lowest, highest, step] = [61000, 65000, 12];
+  const bases = Math.floor((highest - lowest) / step);
+  for (let tries = 0; tries < bases; tries += 1) {
+    const base = lowest + ((process.pid + tries) % bases) * step;
     const listening = [];
     try {
       for (const offset of offsets) {
@@ -87,13 +90,20 @@ export const startCluster = async () => {
     }
   });
   try {
-    execFileSync(program("testbed"), up, { stdio: ["ignore", "ignore", "inherit"], timeout: 180000 });
+    execFileSync(program("testbed"), up, { stdio: ["ignore", "ignore", "pipe"], timeout: 180000 });
   } catch (error) {
     end();
     throw error;
   }
   const node = (n) => `http://127.0.0.1:${base + n - 1}`;
   const json = async (url, options) => (await fetch(url, options)).json();
+  // As the shipped client does, it asks again during an election.
+  const post = (path, body) =>
+    waitFor(`a leader to answer POST ${path}`, async () => {
+      const answer = await fetch(node(1) + path, { method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify(body) });
+      if (answer.status >= 500) throw new Error(await answer.text());
+      return answer.json();
+    });
   return {
     url: `http://127.0.0.1:${base + 10}`,
     end,
@@ -105,12 +115,8 @@ export const startCluster = async () => {
         headers: { "content-type": "application/json" },
         body: JSON.stringify({ on, why: "a browser test" }),
       }),
-    submit: (task) =>
-      json(`${node(1)}/api/tasks`, {
-        method: "POST",
-        headers: { "content-type": "application/json" },
-        body: JSON.stringify(task),
-      }),
+    submit: (task) => post("/api/tasks", task),
+    submitAll: (tasks) => post("/api/tasks/batch", { tasks }),
     task: (id) => json(`${node(1)}/api/tasks/${encodeURIComponent(id)}`),
     kill: async (n) => process.kill((await json(`${node(n)}/api/status`)).pid, "SIGKILL"),
   };

@@ -33,12 +33,7 @@ const submitHostile = async () => {
 before(async () => {
   [cluster, browser] = await Promise.all([startCluster(), startBrowser()]);
   await submitHostile();
-  const noop = (n) => ({ task_id: `noop-${n}`, type: "noop" });
-  await fetch(`${cluster.node(1)}/api/tasks/batch`, {
-    method: "POST",
-    headers: { "content-type": "application/json" },
-    body: JSON.stringify({ tasks: Array.from({ length: 60 }, (_, n) => noop(n)) }),
-  });
+  await cluster.submitAll(Array.from({ length: 60 }, (_, n) => ({ task_id: `noop-${n}`, type: "noop" })));
   // So that there is time to look before it is repaired.
   await cluster.brake(true);
   // Something to find, to repair and to tell of: a follower dies.
@@ -48,7 +43,7 @@ before(async () => {
   const page = await openPage(browser, `${cluster.url}/`);
   // Live: nobody reloads this page.
   await page.waitForFunction(() => document.querySelector("#findings").textContent.includes("Process crash"));
-  assert.match(await page.$eval("#verdict", (e) => e.textContent), /2 of 3 healthy/);
+  await page.waitForFunction(() => document.querySelector("#verdict").textContent.includes("2 of 3 healthy"));
   await page.waitForFunction(() => /Recovery daemon: automatic repair is paused/.test(document.querySelector("#findings .answers")?.textContent));
   findingPath = await page.$eval("#findings a[href^='/incidents/']", (link) => link.getAttribute("href"));
   // Nothing here has a login, so a local user may act.
