@@ -120,7 +120,7 @@ fn alive(cluster: &Cluster, index: usize) -> bool {
 
 /// The disk check of a node's health.
 async fn disk_check(cluster: &Cluster, index: usize) -> Result<Value, String> {
-    let answer = crate::patient_http().get(cluster.place(index).url("/api/health")).send().await;
+    let answer = wait::http().get(cluster.place(index).url("/api/health")).send().await;
     let health: Value = answer.map_err(|e| e.to_string())?.json().await.map_err(|e| e.to_string())?;
     let checks = health["checks"].as_array().ok_or("no checks")?;
     checks.iter().find(|check| check["name"] == "disk").cloned().ok_or("no disk check".into())

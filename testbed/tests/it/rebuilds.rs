@@ -79,8 +79,7 @@ async fn came_back_anew(cluster: &mut Cluster, victim: usize, old: &str, from: &
 }
 
 async fn rows(cluster: &Cluster, index: usize) -> Result<Value, String> {
-    let health: PartHealth =
-        wait::get(&crate::patient_http(), &cluster.place(index).url("/api/health/db")).await?;
+    let health: PartHealth = wait::get(&wait::http(), &cluster.place(index).url("/api/health/db")).await?;
     let wanted = health.details.get("history_wanted") == Some(&json!(true));
     match health.healthy && !wanted {
         true => Ok(health.details["rows"].clone()),
@@ -230,7 +229,7 @@ fn the_scrub_finds_damage_unasked() {
 }
 
 async fn db(cluster: &Cluster) -> PartHealth {
-    wait::get(&crate::patient_http(), &cluster.place(0).url("/api/health/db")).await.unwrap()
+    wait::get(&wait::http(), &cluster.place(0).url("/api/health/db")).await.unwrap()
 }
 
 mod slow {
@@ -280,8 +279,7 @@ mod slow {
             // It keeps serving, and no node needs a restart.
             write(&client, "meanwhile").await;
             written += 1;
-            let whole: Health =
-                wait::get(&crate::patient_http(), &cluster.place(0).url("/api/health")).await.unwrap();
+            let whole: Health = wait::get(&wait::http(), &cluster.place(0).url("/api/health")).await.unwrap();
             assert_eq!(whole.status, HealthStatus::Degraded, "{whole:?}");
 
             points::disarm(&cluster, 0);
