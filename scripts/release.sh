@@ -19,22 +19,27 @@ profile_merger() {
 # Profile-guided optimization: builds a coordinator that counts what it runs, benchmarks it, and compiles the
 # programs for those counts.
 build_optimized() { # TARGET
-    local merger counts
-    # Both builds need the same arguments. Otherwise their symbols differ, and LLVM silently ignores the profile.
-    local same=(--locked --profile dist -p coordinator -p coordinator-cli -p monitor -p recovery)
+    local merger counts built
+    # Both builds need the same command. Otherwise their symbols differ, and LLVM silently ignores the profile.
+    # zig has the headers and stubs of old versions of glibc.
+    local build=(env "PATH=$root/.tools/cargo-zigbuild/bin:$PATH" cargo zigbuild --locked --profile dist --target "$1.2.31"
+        -p coordinator -p coordinator-cli -p monitor -p recovery)
     merger=$(profile_merger) || fail "llvm-profdata is missing: rustup component add llvm-tools"
     python_package cargo-zigbuild "$cargo_zigbuild_version" || fail "cargo-zigbuild is missing (PyPI)"
     # zig can't link the profiler's runtime.
-    CARGO_ENCODED_RUSTFLAGS=-Cprofile-generate cargo build "${same[@]}" --target "$1" --bin coordinator
+    CARGO_ENCODED_RUSTFLAGS=$'-Cprofile-generate\x1f-Clinker=cc' "${build[@]}" --bin coordinator
+    built=$(target_folder)/$1/dist
     counts=$(realpath "$(target_folder)")/pgo
     rm -rf "$counts"
     mkdir "$counts"
-    LLVM_PROFILE_FILE=$counts/%m.profraw HOLDFAST_BIN_DIR=$(target_folder)/$1/dist LD_LIBRARY_PATH=${DUCKDB_LIB_DIR:-$root/.duckdb} \
+    LLVM_PROFILE_FILE=$counts/%m.profraw HOLDFAST_BIN_DIR=$built LD_LIBRARY_PATH=${DUCKDB_LIB_DIR:-$root/.duckdb} \
         "$(target_folder)/debug/testbed" bench --cases writes,batches,reads,life --clients 1,256 --runs 1 --json "$counts/bench.json"
     "$merger" merge --output "$counts/merged.profdata" "$counts"/*.profraw
-    # zig has the headers and stubs of old versions of glibc. Unlike RUSTFLAGS, this variable allows spaces in a path.
-    PATH="$root/.tools/cargo-zigbuild/bin:$PATH" CARGO_ENCODED_RUSTFLAGS=-Cprofile-use=$counts/merged.profdata \
-        cargo zigbuild "${same[@]}" --target "$1.2.31" --bins
+    # Unlike RUSTFLAGS, this variable allows spaces in a path.
+    CARGO_ENCODED_RUSTFLAGS=-Cprofile-use=$counts/merged.profdata "${build[@]}" --bins
+    # LLVM puts the functions that the profile shows to be busy into sections of this name.
+    [ -n "$(find "$built/deps" -name 'libcoordinator_core-*.rlib' -newer "$counts/merged.profdata" -exec grep -lF .text.hot. {} +)" ] \
+        || fail "the compiler ignored $counts/merged.profdata: make the two builds in scripts/release.sh agree"
 }
 
 # What people install. The Debian package says which file goes where; archive and image are made of it.
