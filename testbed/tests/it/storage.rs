@@ -234,7 +234,7 @@ fn reasons(data_dir: &Path) -> Vec<String> {
 
 async fn named_snapshot(cluster: &Cluster, index: usize) {
     admin(cluster, index, "snapshot").await;
-    wait::until("the log to name the snapshot", LIMIT, || async {
+    wait::until("the status to show the snapshot", LIMIT, || async {
         match cluster.status(index).await?.snapshot_index {
             0 => Err("none yet".to_owned()),
             _ => Ok(()),
@@ -242,6 +242,9 @@ async fn named_snapshot(cluster: &Cluster, index: usize) {
     })
     .await
     .unwrap();
+    // The status shows it before the log's record is written. A later entry is applied only after that record.
+    write(&cluster.client().unwrap(), "after the snapshot").await;
+    judge::await_all_equal(cluster).await.unwrap();
 }
 
 #[test]
