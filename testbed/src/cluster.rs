@@ -301,8 +301,9 @@ impl Cluster {
             arguments.extend(["--labels".to_owned(), labels.to_owned()]);
         }
         let log = self.folder.path().join("logs").join(format!("{name}.log"));
-        // nextest sets this for our tests, and it would override the profiles of the projects that the worker runs.
-        let program = ["-u", "NEXTEST_TEST_THREADS", &self.binaries.path("holdfast")?.to_string_lossy()]
+        // nextest sets these for our tests, and they would override the profiles of the projects that the worker runs.
+        let holdfast = self.binaries.path("holdfast")?;
+        let program = ["-u", "NEXTEST_PROFILE", "-u", "NEXTEST_TEST_THREADS", &holdfast.to_string_lossy()]
             .map(str::to_owned);
         let arguments = [&program[..], &arguments].concat();
         self.workers.push(ChildProcess::spawn(
