@@ -267,10 +267,14 @@ mod slow {
             .await
             .unwrap();
 
+            // The share of slow submissions has no value without submissions.
+            let writers =
+                Writers::start(&cluster.addresses(), 1, Duration::from_secs(1), judge::task).unwrap();
             tokio::join!(
                 a_dead_process_is_told_of(whole, prometheus, http),
                 queries::all_have_something_to_show(prometheus, Of::Fault),
             );
+            writers.finish().await;
         });
     }
 }
