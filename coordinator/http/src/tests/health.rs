@@ -23,11 +23,21 @@ async fn every_health_endpoint_is_served() {
         let request = axum::http::Request::builder().method(method).uri("/").header("host", "lb.example");
         assert_eq!(live.send(request.body(Body::empty()).unwrap()).await.status, 200, "{method}");
     }
+    live.end().await;
+}
 
-    let checksum = live.get("/api/health/state_checksum").await.body;
-    let at = checksum["applied_index"].as_u64().unwrap();
-    let there = live.get(&format!("/api/health/state_checksum?index={at}")).await;
-    assert_eq!(there.status, 200);
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_checksum_is_served_for_the_present_index_and_for_a_checkpoint() {
+    let live = Live::leading().await;
+    // A new leader logs a checkpoint at once. Any other index is forgotten as soon as an entry follows it.
+    until("the first checkpoint", async || live.app.node.machine().checkpoints().next().is_some()).await;
+    let marks = |body: &Value| ["applied_index", "checksum", "log_chain"].map(|key| body[key].clone());
+    let first = live.get("/api/health/state_checksum").await.body;
+    let path = format!("/api/health/state_checksum?index={}", first["applied_index"]);
+    assert_eq!(marks(&live.get(&path).await.body), marks(&first));
+    live.noop("later").await;
+    assert_ne!(live.get("/api/health/state_checksum").await.body["checksum"], first["checksum"]);
+    assert_eq!(marks(&live.get(&path).await.body), marks(&first));
     let unknown = live.get("/api/health/state_checksum?index=999999").await;
     assert_eq!((unknown.status.as_u16(), code(&unknown)), (422, "validation"));
     live.end().await;
