@@ -141,6 +141,7 @@ fn a_database_damaged_while_stopped_comes_back_with_its_history() {
         {
             // The log before it is gone: what the database lost is not in the log any more.
             admin(&cluster, victim, "snapshot").await;
+            flush_log(&cluster, &format!("before the database is {name}")).await;
             cluster.kill9(victim);
             damage(&db_of(&cluster, victim));
             cluster.start_node(victim).unwrap();
@@ -242,8 +243,13 @@ async fn named_snapshot(cluster: &Cluster, index: usize) {
     })
     .await
     .unwrap();
-    // The status shows it before the log's record is written. A later entry is applied only after that record.
-    write(&cluster.client().unwrap(), "after the snapshot").await;
+    flush_log(cluster, "after the snapshot").await;
+}
+
+/// The status shows a snapshot before the log's record of it is written. A later entry, here the new task `id`,
+/// is applied only after that record.
+async fn flush_log(cluster: &Cluster, id: &str) {
+    write(&cluster.client().unwrap(), id).await;
     judge::await_all_equal(cluster).await.unwrap();
 }
 
@@ -278,6 +284,7 @@ fn a_node_whose_snapshot_was_damaged_while_stopped_comes_back_by_itself() {
         })
         .await
         .unwrap();
+        flush_log(&cluster, "after the compaction").await;
         let before = cluster.status(victim).await.unwrap();
         cluster.kill9(victim);
         damage_snapshots(&data_dir);

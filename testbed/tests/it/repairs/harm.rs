@@ -27,6 +27,8 @@ async fn a_hung_node_that_holds_the_only_good_copy_is_not_killed() {
         if status.first_log_index > 5 { Ok(()) } else { Err(format!("{status:?}")) }
     });
     compacted.await.unwrap();
+    // The status shows a compaction before its record is written. A later write waits for that record.
+    submit(&scene.cluster, "after the snapshot").await;
     assert_eq!(scene.daemon.shell(&["pause"]).0, 0);
     scene.cluster.pause(0);
     std::fs::remove_dir_all(scene.cluster.place(0).data_dir.join("snapshots")).unwrap();

@@ -1,6 +1,6 @@
 //! What a start needs: `coordinator check-log` proves that it is there, and a running node keeps it there.
 
-use super::{LIMIT, admin, coordinator, cut, damage_snapshots, delete, node, reasons};
+use super::{LIMIT, admin, coordinator, cut, damage_snapshots, delete, flush_log, node, reasons};
 use api::task::TaskRecord;
 use client::Repeat;
 use serde_json::{Value, json};
@@ -29,6 +29,7 @@ async fn compacted() -> (Cluster, PathBuf) {
     })
     .await
     .unwrap();
+    flush_log(&cluster, "after the snapshot").await;
     // A restart leaves only the snapshot that the log names.
     restart_whole(&mut cluster).await;
     let data_dir = cluster.place(0).data_dir.clone();
