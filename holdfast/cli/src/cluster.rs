@@ -180,6 +180,12 @@ pub(super) async fn status_of(client: &Client, address: &str) -> Result<Status, 
     client.at(address).with_deadline(STATUS_LIMIT).get("/api/status").await
 }
 
+/// Moves the client past a frozen node with a read. A request that must not be repeated would wait there until its
+/// deadline, and its outcome would be unknown. That request reports any failure, so the read's is ignored.
+pub(super) async fn skip_frozen_node(client: &Client) {
+    let _ = client.with_deadline(STATUS_LIMIT).get::<Status>("/api/status").await;
+}
+
 /// The failure without the client's own preface.
 fn reason(error: &ClientError) -> String {
     match error {
@@ -341,6 +347,7 @@ impl TransferCommand {
                 Some(to) => json!({ "to": to }),
                 None => json!({}),
             };
+            skip_frozen_node(&client).await;
             let _: serde_json::Value = client.post("/api/cluster/transfer", &body, Repeat::Never).await?;
         }
         let leader = self.watch(&client, &from, before.term).await?;

@@ -246,6 +246,7 @@ impl RemoveCommand {
         let url = reqwest::Url::parse_with_params("http://h/api/cluster/members", [("node", &self.node_id)]);
         let url = url.map_err(|e| CliError::Usage(e.to_string()))?;
         let path = format!("{}?{}", url.path(), url.query().unwrap_or_default());
+        super::cluster::skip_frozen_node(&client).await;
         let removed: MemberChanged =
             client.call(reqwest::Method::DELETE, &path, None::<&()>, Repeat::Never).await?;
         match self.cluster.json {

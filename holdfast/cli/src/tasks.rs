@@ -253,6 +253,9 @@ impl ManyCommand {
     /// Asks for each task; one that is refused does not keep the others from it.
     async fn run(self, verb: &str, repeat: Repeat) -> Result<u8, CliError> {
         let client = self.cluster.client()?;
+        if repeat == Repeat::Never {
+            super::cluster::skip_frozen_node(&client).await;
+        }
         let mut answers = Vec::new();
         let mut code = 0;
         for task_id in &self.task_ids {

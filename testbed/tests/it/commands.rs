@@ -85,6 +85,26 @@ fn every_command_works_for_people_and_for_programs() {
     });
 }
 
+#[tokio::test]
+async fn a_change_that_must_not_be_repeated_is_not_sent_to_a_frozen_node() {
+    let cluster = Cluster::start(3).await.unwrap();
+    let frozen = cluster.leader(LIMIT).await.unwrap();
+    let mut addresses = cluster.addresses();
+    addresses.swap(0, frozen);
+    assert!(cluster.pause(frozen));
+    testbed::judge::write(&client::Client::new(addresses[1..].to_vec()).unwrap(), "another node leads").await;
+    for (arguments, says) in [
+        (&["tasks", "retry", "nowhere"][..], "unknown_task"),
+        (&["members", "remove", "nobody"], "not a member"),
+        (&["transfer", "--to", "nobody"], "not a voter"),
+    ] {
+        let mut command = program("holdfast");
+        let run = command.args(arguments).env("HOLDFAST_COORDINATORS", addresses.join(",")).output().unwrap();
+        assert_eq!(run.status.code(), Some(1), "{arguments:?}: {}", text(&run));
+        assert!(text(&run).contains(says), "{arguments:?}: {}", text(&run));
+    }
+}
+
 /// What the guide documents is there: it once was not, and crashed the argument parser.
 #[test]
 fn documented_flag_exists() {
