@@ -205,7 +205,7 @@ fn show_nodes(seen: &[NodeAnswer]) {
         Some(status) => [
             status.node_id.clone(),
             node.address.clone(),
-            role(status),
+            status.role.to_string(),
             status.term.to_string(),
             status.commit_index.to_string(),
             status.applied_index.to_string(),
@@ -238,9 +238,12 @@ fn show_nodes(seen: &[NodeAnswer]) {
             None => reasons.push((why, vec![&node.address])),
         }
     }
-    for (at, (why, addresses)) in reasons.iter().enumerate() {
+    for status in seen.iter().filter_map(|node| node.status.as_ref()) {
+        reasons.extend(status.role_detail.clone().map(|why| (why, vec![status.node_id.as_str()])));
+    }
+    for (at, (why, nodes)) in reasons.iter().enumerate() {
         let between = if at == 0 { "\n" } else { "" };
-        print::out(&format!("{between}{}: {}", addresses.join(", "), print::visible(why)));
+        print::out(&format!("{between}{}", print::visible(&format!("{}: {why}", nodes.join(", ")))));
     }
     // The leader's counts are the newest; any other node's are a moment old.
     let newest = seen.iter().filter_map(|s| s.status.as_ref()).max_by_key(|s| s.applied_index);
@@ -263,13 +266,6 @@ fn show_nodes(seen: &[NodeAnswer]) {
             let since = super::maintenance::since(&status.maintenance);
             print::out(&format!("maintenance is on{since}: no new tasks are accepted or assigned"));
         }
-    }
-}
-
-fn role(status: &Status) -> String {
-    match &status.role_detail {
-        Some(why) => format!("{} ({why})", status.role),
-        None => status.role.to_string(),
     }
 }
 

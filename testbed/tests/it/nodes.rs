@@ -179,6 +179,12 @@ fn a_damaged_log_keeps_the_node_out_and_it_says_so() {
         let found: Verified = itself.post("/api/admin/verify", &json!({}), Repeat::Never).await.unwrap();
         assert!(!found.sound, "{found:?}");
         failed(&cluster, victim).await;
+        let mut status = std::process::Command::new(Binaries::find().unwrap().path("holdfast").unwrap());
+        let shown = status.args(["status", "--coordinators", &cluster.addresses().join(",")]).output();
+        let shown = String::from_utf8(shown.unwrap().stdout).unwrap();
+        let header = shown.lines().find(|line| line.contains("ROLE")).unwrap();
+        assert!(header.len() < 120, "the reason widens the table:\n{shown}");
+        assert!(shown.contains(&format!("\n{}: the log is damaged", cluster.place(victim).id)), "{shown}");
         let to_it = json!({"to": cluster.place(victim).id});
         // It is refused at once; the client would ask again for as long as it may.
         let once = client.with_deadline(Duration::from_millis(500));
