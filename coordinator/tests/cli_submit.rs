@@ -249,6 +249,8 @@ async fn what_could_not_be_told_is_exit_code_two() {
         nobody.err.contains("127.0.0.1:1") && nobody.err.contains("0 of 1 tasks were submitted"),
         "{nobody:?}"
     );
+    let waited = nobody.err.split_once(" within ").and_then(|(_, rest)| rest.split_once(" ms")).unwrap().0;
+    assert!(waited.parse::<u64>().unwrap() < 9_000, "the client's own limit of 10 s was used: {nobody:?}");
 
     // The cluster goes away while submit waits.
     let arguments = ["submit", &at, "--wait", "--give-up-seconds", "1", "--junit", "out.xml"];

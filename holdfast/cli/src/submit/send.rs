@@ -61,12 +61,11 @@ pub async fn send(
     screen: &Screen,
 ) -> Result<SendOutcome, SendError> {
     let mut sent = SendOutcome::default();
-    let client = client.with_deadline(TRY_LIMIT.min(give_up.max(Duration::from_millis(100))));
     for part in batches(jobs) {
         screen.doing(format!("{} of {} tasks submitted", sent.taken, jobs.len()));
         let batch = Batch { tasks: part.iter().map(|job| &job.body).collect() };
         let answer =
-            until_taken::<_, BatchSubmitted>(&client, "/api/tasks/batch", &batch, give_up, screen).await;
+            until_taken::<_, BatchSubmitted>(client, "/api/tasks/batch", &batch, give_up, screen).await;
         let answer = answer.map_err(|source| SendError { sent, total: jobs.len(), source })?;
         sent.taken += part.len();
         sent.known_before += part.len().saturating_sub(answer.accepted);
@@ -82,6 +81,7 @@ pub async fn until_taken<B: Serialize, T: DeserializeOwned>(
     give_up: Duration,
     screen: &Screen,
 ) -> Result<T, ClientError> {
+    let client = client.with_deadline(TRY_LIMIT.min(give_up.max(Duration::from_millis(100))));
     let started = Instant::now();
     let mut said = false;
     loop {
