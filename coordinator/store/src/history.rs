@@ -8,6 +8,7 @@ use super::error::StoreContext;
 use super::maintenance::table_named;
 use super::query::{self, RECORD, VALID};
 use super::{ResultFilter, Store, StoreError};
+use api::history::{HistoryState, HistoryStatus};
 use duckdb::{Connection, params};
 use std::path::Path;
 
@@ -46,6 +47,15 @@ impl Store {
     /// imported.
     pub fn history_wanted(&self) -> bool {
         super::schema::wanted_path(&self.shared.path).exists()
+    }
+
+    /// How complete the history is.
+    pub fn history(&self) -> HistoryStatus {
+        if self.history_wanted() {
+            HistoryStatus::new(HistoryState::Filling, "copying finished tasks from another node")
+        } else {
+            HistoryStatus::default()
+        }
     }
 
     /// The history is as whole as it can be had.
