@@ -9,6 +9,10 @@ testbed() { # builds, then becomes the testbed
     exec "$(target_folder)/$profile/testbed" "$@"
 }
 
+bench() {
+    if [ "${1:-}" = history ]; then testbed history bench "${@:2}"; else testbed bench "$@"; fi
+}
+
 up() {
     local profile argument arguments=() fresh=(--fresh) drill=(--drill)
     # The build that `./dev test` uses too.

@@ -16,6 +16,7 @@ pub mod containers;
 pub mod dashboards;
 pub mod full_product;
 pub mod grafana;
+pub mod history;
 pub mod incidents;
 pub mod judge;
 pub mod links;

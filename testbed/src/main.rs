@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use testbed::binaries::Binaries;
 use testbed::layout::Layout;
-use testbed::{bench, chaos, down, up};
+use testbed::{bench, chaos, down, history, up};
 
 #[derive(Parser)]
 #[command(name = "testbed", version = api::VERSION, about = "Runs a Holdfast cluster on one machine")]
@@ -26,6 +26,9 @@ enum Command {
     },
     /// Measure what the cluster can do, beside the HTTP limit and etcd
     Bench(bench::Arguments),
+    /// Fill a cluster with finished tasks, compare them, or measure a cluster that holds them
+    #[command(subcommand)]
+    History(history::Command),
     /// Make faults happen, and judge what came of them
     #[command(subcommand, after_help = CHAOS)]
     Chaos(chaos::Part),
@@ -93,6 +96,7 @@ fn run(cli: Cli) -> anyhow::Result<()> {
             Command::Up(arguments) => start(arguments).await,
             Command::Down { data } => Ok(tokio::task::spawn_blocking(move || down::run(&data)).await??),
             Command::Bench(arguments) => Ok(bench::run(arguments).await?),
+            Command::History(command) => Ok(history::run(command).await?),
             Command::Chaos(part) => Ok(chaos::run(part).await?),
             Command::HttpLimit => Ok(bench::http_limit::serve().await?),
         }
