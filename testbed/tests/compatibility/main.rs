@@ -4,7 +4,9 @@
 //! so that no change to a Rust type can change the check along with it.
 
 mod client_7f9347b;
+#[macro_use]
 mod client_d1965f2;
+mod client_b4aa6a8;
 mod client_f4b3bc8;
 
 use std::process::Command;
@@ -53,6 +55,7 @@ macro_rules! release {
 release!(release_f4b3bc8, "f4b3bc8");
 release!(release_7f9347b, "7f9347b");
 release!(release_d1965f2, "d1965f2");
+release!(release_b4aa6a8, "b4aa6a8");
 
 #[tokio::test]
 async fn the_rust_client_of_each_release_works() {
@@ -60,4 +63,5 @@ async fn the_rust_client_of_each_release_works() {
     client_f4b3bc8::run(cluster.addresses()).await.unwrap();
     client_7f9347b::run(cluster.addresses()).await.unwrap();
     client_d1965f2::run(cluster.addresses()).await.unwrap();
+    client_b4aa6a8::run(cluster.addresses()).await.unwrap();
 }

@@ -138,8 +138,11 @@ def watch_an_outage(cluster: Cluster, began: int) -> dict[str, Any]:
         cluster.kill("node-1")
         return str(until("an incident", lambda: [one["id"] for one in incidents() if one["cause"] == "crashed"])[0])
 
+    def crashes(records: list[Any]) -> list[Any]:
+        return [record for record in records if record.get("kind") == "process_crash"]
+
     def audited_incidents() -> set[str]:
-        return {record["id"] for record in cluster.ask("recovery", "/api/audit")["records"] if "kind" in record}
+        return {record["id"] for record in crashes(cluster.ask("recovery", "/api/audit")["records"])}
 
     until("history", lambda: time.time() > began + 25)
     cluster.ask("recovery", "/api/brake", {"on": True, "why": "upgrade"})
@@ -147,7 +150,7 @@ def watch_an_outage(cluster: Cluster, began: int) -> dict[str, Any]:
     until("an audit of it", audited_incidents)
     cluster.serve("node-1")
     until("its end", lambda: cluster.ask("monitor", f"/api/incidents/{first}")["ended_at"])
-    until("the daemon to see its end", lambda: not cluster.ask("recovery", "/api/plans")["plans"])
+    until("the daemon to see its end", lambda: not crashes(cluster.ask("recovery", "/api/plans")["plans"]))
     over = cluster.ask("monitor", f"/api/incidents/{first}")["ended_at"]
     until("its last log lines", lambda: time.time() > datetime.fromisoformat(over).timestamp() + 20)
     second = crash()
