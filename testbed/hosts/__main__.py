@@ -34,6 +34,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--from", dest="first", type=int, default=1, help="the first seed")
     parser.add_argument("--seed", type=int, action="append", help="run only this seed; may be repeated")
     parser.add_argument("--jobs", type=int, default=4, help="trials at a time")
+    parser.add_argument("--history", type=int, default=0, help="finished tasks to start with; none may be lost")
     parser.add_argument("--json", type=Path, help="adds a line per trial; seeds that it holds are not run again")
     parser.add_argument("--keep", type=Path, help="saves each trial's logs, audits and verdicts in this folder")
     parser.add_argument("--failover", action="store_true", help="times commands and workers as the leader goes silent")
@@ -55,7 +56,7 @@ def in_namespaces(seed: int, arguments: argparse.Namespace) -> "subprocess.Compl
     with tempfile.TemporaryDirectory(prefix="holdfast-hosts-") as folder:
         words = ["--inside", folder, "--seed", str(seed), "--programs", str(arguments.programs.resolve())]
         words += ["--keep", str(arguments.keep.resolve() / str(seed))] if arguments.keep else []
-        words += ["--failover"] * arguments.failover
+        words += ["--history", str(arguments.history)] + ["--failover"] * arguments.failover
         # The shell is the namespace's first process, and reaps the orphans.
         command = [*UNSHARE, "sh", "-c", '"$@"; exit', "sh", sys.executable, "-B", "-m", "hosts", *words]
         return subprocess.run(command, cwd=Path(__file__).parent.parent, capture_output=True, text=True)
@@ -109,7 +110,7 @@ def main() -> int:
         if arguments.failover:
             print(json.dumps(failover.trial(drawn.layout, failover.fault_of(seeds[0]), programs, folder)))
         else:
-            print(json.dumps(trial(drawn, programs, folder, arguments.keep)))
+            print(json.dumps(trial(drawn, programs, folder, arguments.keep, arguments.history)))
         return 0
     if why := lacking():
         sys.exit(why)

@@ -17,6 +17,8 @@ from typing import Any
 from .host import DESK, SWITCH, Host, run, wait_for
 
 NODE_PORT, MONITOR_PORT, DAEMON_PORT, PAGER_PORT = 8080, 8090, 8070, 8099
+# A disk has this size, plus room for the finished tasks that the cluster starts with.
+DISK_MB, TASKS_PER_MB = 400, 100
 YEAR = 365 * 86400
 AUTHORITY = """[ca]
 default_ca = site
@@ -44,15 +46,17 @@ class Layout:
 
 
 class Cluster:
-    def __init__(self, layout: Layout, programs: Path, folder: Path) -> None:
+    def __init__(self, layout: Layout, programs: Path, folder: Path, history_tasks: int = 0) -> None:
         self.layout, self.programs, self.folder = layout, programs, folder
+        self.history_tasks = history_tasks
         (folder / "srv").mkdir()
         (folder / "logs").mkdir()
         run("cc", "-shared", "-fPIC", "-O1", "-o", folder / "shim.so", Path(__file__).with_name("shim.c"), "-ldl")
         kept = {name: os.environ[name] for name in ("PATH", "LD_LIBRARY_PATH") if name in os.environ}
         self.environment = {**kept, "HOME": str(folder)}
         on_hosts = {**self.environment, "LD_PRELOAD": str(folder / "shim.so")}
-        self.hosts = [Host(number, folder, on_hosts) for number in range(1, layout.hosts + 1)]
+        disk_mb = DISK_MB + history_tasks // TASKS_PER_MB
+        self.hosts = [Host(number, folder, on_hosts, disk_mb) for number in range(1, layout.hosts + 1)]
         self.monitor: list[subprocess.Popen[bytes]] = []
         self.workers: list[subprocess.Popen[bytes]] = []
         self.secret = secrets.token_hex(32)
@@ -79,10 +83,21 @@ class Cluster:
             self.start_node(host)
         if not wait_for(self.leader, 60):
             raise RuntimeError("the nodes elected no leader")
+        if why := self.history("fill"):
+            raise RuntimeError(why)
         for host in self.hosts:
             self.start_daemon(host)
         self.start_monitor()
         self.start_workers()
+
+    def history(self, action: str) -> str | None:
+        """Runs `testbed history fill` or `check` if the cluster starts with finished tasks. Returns why it failed."""
+        if not self.history_tasks:
+            return None
+        words = ["builds", "--tasks", str(self.history_tasks), "--coordinators", self.urls, *self.access("admin")]
+        command = [str(self.programs / "testbed"), "history", action, *words]
+        done = subprocess.run(command, env=self.environment, text=True, capture_output=True)
+        return f"the {action} of the history failed: {done.stderr.strip()}" if done.returncode else None
 
     def stop(self) -> None:
         for process in self.monitor + self.workers:

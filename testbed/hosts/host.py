@@ -10,7 +10,6 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 SWITCH = "switch"
-DISK_SIZE = "400m"
 # These addresses exist only inside the trial's own network namespace.
 DESK = "10.39.0.250"
 
@@ -34,11 +33,12 @@ def wait_for(holds: Callable[[], object], seconds: float, pause: float = 0.2) ->
 class Host:
     """`disk` is mounted at `mount_point`, which is the same path on every host."""
 
-    def __init__(self, number: int, folder: Path, environment: Mapping[str, str]) -> None:
+    def __init__(self, number: int, folder: Path, environment: Mapping[str, str], disk_mb: int) -> None:
         self.number = number
         self.name = f"node-{number}"
         self.ip = f"10.39.0.{number}"
         self.disk = folder / self.name
+        self.disk_mb = disk_mb
         self.mount_point = folder / "srv"
         self.logs = folder / "logs"
         self.dials = folder / f"{self.name}.dials"
@@ -46,7 +46,7 @@ class Host:
         self.console: subprocess.Popen[str] | None = None
         self.init = 0
         self.disk.mkdir()
-        run("mount", "-t", "tmpfs", "-o", f"size={DISK_SIZE},mode=700", "disk", self.disk)
+        run("mount", "-t", "tmpfs", "-o", f"size={disk_mb}m,mode=700", "disk", self.disk)
         self.dials.write_bytes(bytes(16))
 
     def power_on(self) -> None:

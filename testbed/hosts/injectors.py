@@ -7,7 +7,7 @@ from collections.abc import Callable
 from signal import SIGCONT, SIGKILL, SIGSTOP, SIGTERM
 
 from .cluster import NODE_PORT, Cluster
-from .host import DESK, DISK_SIZE, Host, filter_switch, run, wait_for
+from .host import DESK, Host, filter_switch, run, wait_for
 
 Undo = Callable[[], object]
 Injector = Callable[[Cluster, list[Host]], Undo]
@@ -48,7 +48,7 @@ def fill_disks(_: Cluster, hosts: list[Host]) -> Undo:
         for host in hosts:
             host.signal(SIGKILL, "sh", "cat")
             (host.disk / "syslog").unlink()
-            run("mount", "-o", f"remount,size={DISK_SIZE}", host.disk)
+            run("mount", "-o", f"remount,size={host.disk_mb}m", host.disk)
 
     return undo
 

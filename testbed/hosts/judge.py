@@ -31,6 +31,7 @@ class Evidence:
     steps: list[dict[str, Any]] = field(default_factory=list)
     is_calm_again: bool = False
     lost: set[str] = field(default_factory=set)
+    lost_history: str | None = None
 
     def place(self, fault: Fault) -> set[str]:
         return {self.nodes[place] for place in fault.places}
@@ -158,6 +159,7 @@ def harm(evidence: Evidence) -> list[str]:
         n for f in faults if f.kind.name.startswith(("process", "host", "secret")) for n in evidence.place(f)
     }
     misses = [f"{len(evidence.lost)} acknowledged tasks are lost"] * bool(evidence.lost)
+    misses += [evidence.lost_history] if evidence.lost_history else []
     misses += [f"{node} was restarted needlessly" for node in sorted(evidence.restarted - may_restart)]
     return misses + [f"needless step {step}" for step in sorted({s["step"] for s in evidence.steps} - allowed)]
 

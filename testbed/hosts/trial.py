@@ -88,6 +88,7 @@ def watch(cluster: Cluster, users: Users, draw: Draw) -> Evidence:
     evidence.steps = cluster.steps_taken()
     if cluster.leader():
         evidence.lost = users.lost_tasks()
+        evidence.lost_history = cluster.history("check")
     return evidence
 
 
@@ -113,9 +114,9 @@ def keep(cluster: Cluster, evidence: Evidence, folder: Path) -> None:
     (folder / "shown.txt").write_text("\n".join(lines) + "\n")
 
 
-def trial(draw: Draw, programs: Path, folder: Path, keep_in: Path | None) -> dict[str, Any]:
+def trial(draw: Draw, programs: Path, folder: Path, keep_in: Path | None, history_tasks: int) -> dict[str, Any]:
     run("mount", "-t", "tmpfs", "-o", "mode=700", "site", folder)
-    cluster = Cluster(draw.layout, programs, folder)
+    cluster = Cluster(draw.layout, programs, folder, history_tasks)
     try:
         cluster.start()
         users = Users(cluster)

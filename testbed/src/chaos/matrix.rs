@@ -1,4 +1,4 @@
-//! `chaos matrix`: injects every variant of every failure into a fresh cluster, and judges monitor and recovery
+//! `chaos matrix`: injects every variant of every failure into a new or filled cluster, and judges monitor and recovery
 //! daemon from outside. What a client gets is the truth, and what was done is read from the nodes, not from the audit.
 //!
 //! `variants` says what must come of each fault. A `trial` starts a `site` and injects the fault, while the `recorder`
@@ -45,6 +45,9 @@ pub struct Arguments {
     /// Leave the recovery daemon out, to see what the nodes contain by themselves
     #[arg(long)]
     pub no_daemon: bool,
+    /// Fill each cluster with this many finished builds first, and compare their output on every node at the end
+    #[arg(long, default_value_t = 0, value_name = "TASKS")]
+    pub history: u64,
     /// File for the trials as JSON; those that are in it already are not repeated
     #[arg(long, default_value = "chaos-matrix.json")]
     pub json: PathBuf,
@@ -59,7 +62,8 @@ pub async fn run(arguments: Arguments) -> Result<(), Error> {
     if let Some(page) = &arguments.page {
         return Figures::read(&arguments.json)?.write_page(page);
     }
-    let mut figures = Figures::resume(&arguments.json, !arguments.no_daemon, arguments.jobs)?;
+    let mut figures =
+        Figures::resume(&arguments.json, !arguments.no_daemon, arguments.jobs, arguments.history)?;
     trials.retain(|(variant, number)| !figures.has(variant, *number));
     if !rustix::process::geteuid().is_root() {
         for (variant, number) in trials.extract_if(.., |(variant, _)| variant.has(Injection::needs_root)) {
@@ -81,17 +85,17 @@ async fn run_trials(
     let mut signals = Stop::listen()?;
     // A cluster without a fault shows what the machine's load does to latency.
     let folder = folder("control")?;
-    let site = Site::start(folder.path(), &[]).await?;
+    let site = Site::start(folder.path(), &[], 0).await?;
     let (control, mut writer) = (Recorder::default(), JoinSet::new());
     control.write(site.injector.client.addresses().to_vec(), &mut writer)?;
 
-    let (stop, daemon) = (CancellationToken::new(), !arguments.no_daemon);
+    let (stop, daemon, history) = (CancellationToken::new(), !arguments.no_daemon, arguments.history);
     let start = |(variant, number)| {
         let (control, stop) = (control.clone(), stop.clone());
         // Injections block, and must not hold up the proxies and clients of other trials.
         tokio::task::spawn_blocking(move || {
             Handle::current()
-                .block_on(stop.run_until_cancelled(run_trial(&variant, number, daemon, &control)))
+                .block_on(stop.run_until_cancelled(run_trial(&variant, number, daemon, history, &control)))
         })
     };
     let mut running = stream::iter(trials).map(start).buffer_unordered(arguments.jobs as usize);
@@ -119,11 +123,13 @@ async fn run_trial(
     variant: &Variant,
     number: usize,
     daemon: bool,
+    history_tasks: u64,
     control: &Recorder,
 ) -> Result<Outcome, Error> {
     let (folder, mut outcome) = (folder(variant.name)?, Outcome::new(variant, number));
     let began_s = recorder::now_s();
-    if let Err(error) = trial::run(variant, folder.path(), daemon, control, &mut outcome).await {
+    if let Err(error) = trial::run(variant, folder.path(), daemon, history_tasks, control, &mut outcome).await
+    {
         outcome.problems.push(format!("the trial could not be run: {error}"));
     }
     if !outcome.passed() {

@@ -30,9 +30,10 @@ const FILLER: &str = "files-of-another-program";
 pub struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    /// Mounts it on an existing folder.
-    pub fn mount(at: &Path) -> Result<SmallDisk, Error> {
-        let options = ["-t", "tmpfs", "-o", "size=96m,nr_inodes=2000,mode=755", "holdfast"];
+    /// Mounts it on an existing folder, with `extra_mb` beyond what a new node needs, and 1 GiB at most.
+    pub fn mount(at: &Path, extra_mb: u64) -> Result<SmallDisk, Error> {
+        let options = format!("size={}m,nr_inodes=2000,mode=755", (96 + extra_mb).min(1_024));
+        let options = ["-t", "tmpfs", "-o", &options, "holdfast"];
         process::run(Command::new("mount").args(options).arg(at)).map_err(Error::Setting)?;
         Ok(SmallDisk(at.to_owned()))
     }

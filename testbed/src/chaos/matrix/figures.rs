@@ -84,6 +84,9 @@ pub struct Figures {
     build: String,
     daemon: bool,
     jobs: u32,
+    /// The finished tasks that each cluster started with.
+    #[serde(default)]
+    history_tasks: u64,
     machine: Machine,
     pub trials: Vec<Outcome>,
 }
@@ -96,14 +99,23 @@ impl Figures {
     }
 
     /// Those in the file, to which more are added; none yet if there is no file.
-    pub fn resume(file: &Path, daemon: bool, jobs: u32) -> Result<Figures, Error> {
+    pub fn resume(file: &Path, daemon: bool, jobs: u32, history_tasks: u64) -> Result<Figures, Error> {
         let build = match std::env::var_os("HOLDFAST_BIN_DIR") {
             Some(_) => "prebuilt",
             None if cfg!(debug_assertions) => "debug",
             None => "release",
         };
         let (at, version, machine) = (Timestamp::now(), api::VERSION.into(), Machine::this());
-        let fresh = Figures { at, version, build: build.into(), daemon, jobs, machine, trials: Vec::new() };
+        let fresh = Figures {
+            at,
+            version,
+            build: build.into(),
+            daemon,
+            jobs,
+            history_tasks,
+            machine,
+            trials: Vec::new(),
+        };
         if !file.exists() {
             return Ok(fresh);
         }
@@ -119,7 +131,11 @@ impl Figures {
 
     fn programs(&self) -> String {
         let without = if self.daemon { "" } else { " without the recovery daemon" };
-        format!("{} programs of version {}{without}", self.build, self.version)
+        let history = match self.history_tasks {
+            0 => String::new(),
+            tasks => format!(" after {tasks} finished tasks"),
+        };
+        format!("{} programs of version {}{without}{history}", self.build, self.version)
     }
 
     pub fn has(&self, variant: &Variant, number: usize) -> bool {
@@ -264,7 +280,7 @@ mod tests {
     fn a_run_is_resumed_and_its_page_hides_no_failure() {
         let folder = tempfile::tempdir().unwrap();
         let (json, page) = (folder.path().join("matrix.json"), folder.path().join("page.md"));
-        let (mut figures, kill) = (Figures::resume(&json, true, 1).unwrap(), &Variant::all()[0]);
+        let (mut figures, kill) = (Figures::resume(&json, true, 1, 0).unwrap(), &Variant::all()[0]);
         for (number, ended_s) in [(1, 1.0), (2, 2.0), (3, 9.0)] {
             figures.trials.push(Outcome {
                 ending: Ending::Repaired,
@@ -274,8 +290,12 @@ mod tests {
         }
         figures.judge().unwrap();
         figures.write(&json).unwrap();
-        assert!(Figures::resume(&json, false, 1).is_err(), "runs with and without the daemon are not mixed");
-        let mut figures = Figures { build: "release".into(), ..Figures::resume(&json, true, 1).unwrap() };
+        assert!(
+            Figures::resume(&json, false, 1, 0).is_err(),
+            "runs with and without the daemon are not mixed"
+        );
+        assert!(Figures::resume(&json, true, 1, 5).is_err(), "nor are runs with and without history");
+        let mut figures = Figures { build: "release".into(), ..Figures::resume(&json, true, 1, 0).unwrap() };
         assert!(figures.has(kill, 3) && !figures.has(kill, 4));
         figures.trials[0].false_findings.push("monitor: deadlock".into());
         figures.trials[1].ended_s = Some(4.0);

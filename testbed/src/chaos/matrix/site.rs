@@ -3,6 +3,7 @@
 
 use crate::binaries::Binaries;
 use crate::chaos::faults::{Injector, SmallDisk, start_coordinator};
+use crate::history::{self, Profile, Workload};
 use crate::layout::{NodePlace, write_json};
 use crate::ports::Ports;
 use crate::process::{self, ChildProcess, Lifetime};
@@ -18,6 +19,8 @@ const NODE_CONFIG: &str = include_str!("../../../tests/guide/json/node1_config.j
 const RECOVERY_CONFIG: &str = include_str!("../../../tests/guide/json/recovery_config.json");
 /// How long a start or an operator's command may take.
 const LIMIT: Duration = Duration::from_secs(60);
+/// Finished builds that fit in 1 MiB of a node's disk, with their log entries and a copy in quarantine.
+const TASKS_PER_MB: u64 = 100;
 
 /// Its processes and mounts end when it is dropped; its logs stay.
 pub struct Site {
@@ -26,6 +29,8 @@ pub struct Site {
     /// `host:port` of the monitor, and of the daemon if one runs.
     pub monitor: String,
     pub daemon: Option<String>,
+    /// The finished tasks that the cluster was filled with.
+    pub history: Option<Workload>,
     folder: PathBuf,
     programs: Vec<ChildProcess>,
     _disks: Vec<SmallDisk>,
@@ -34,11 +39,12 @@ pub struct Site {
 }
 
 impl Site {
-    /// Starts the nodes, some of them on small disks. node-1 leads.
-    pub async fn start(folder: &Path, small_disks: &[usize]) -> Result<Site, Error> {
+    /// Starts the nodes, some of them on small disks, and fills them with finished builds. node-1 leads.
+    pub async fn start(folder: &Path, small_disks: &[usize], history_tasks: u64) -> Result<Site, Error> {
         let ports = Ports::take(9)?;
         let port = ports.as_slice();
-        let storage = storage(folder)?;
+        let history_mb = history_tasks / TASKS_PER_MB;
+        let storage = storage(folder, 3 * history_mb)?;
         let (mut places, mut disks) = (Vec::new(), Vec::new());
         for node in 0..3 {
             let disk = storage.path().join(format!("disk-{}", node + 1));
@@ -46,7 +52,7 @@ impl Site {
                 std::fs::create_dir_all(&disk).and_then(|()| std::fs::create_dir_all(folder.join("logs")));
             created.map_err(Error::io(format!("create folders in {}", folder.display())))?;
             if small_disks.contains(&node) {
-                disks.push(SmallDisk::mount(&disk)?);
+                disks.push(SmallDisk::mount(&disk, history_mb)?);
             }
             let place = NodePlace {
                 data_dir: disk.join("data"),
@@ -65,6 +71,8 @@ impl Site {
             http: wait::http(),
             monitor: format!("127.0.0.1:{}", port[6]),
             daemon: None,
+            history: (history_tasks > 0)
+                .then_some(Workload { profile: Profile::Builds, tasks: history_tasks }),
             folder: folder.to_owned(),
             programs: Vec::new(),
             _disks: disks,
@@ -73,6 +81,9 @@ impl Site {
         };
         site.start_dead_nodes()?;
         wait::until("the nodes to serve", LIMIT, || site.is_whole()).await?;
+        if let Some(workload) = site.history {
+            history::age(&site.injector.client, workload).await?;
+        }
         site.elect_first_node().await?;
         Ok(site)
     }
@@ -231,9 +242,10 @@ impl Drop for Site {
 
 /// A folder for the data directories, in memory if there is room: the syncs of dozens of nodes on one disk
 /// would be a fault in themselves.
-fn storage(otherwise: &Path) -> Result<TempDir, Error> {
+fn storage(otherwise: &Path, history_mb: u64) -> Result<TempDir, Error> {
     let memory = Path::new("/dev/shm");
-    let has_room = rustix::fs::statvfs(memory).is_ok_and(|space| space.f_bavail * space.f_frsize > 2 << 30);
+    let has_room = rustix::fs::statvfs(memory)
+        .is_ok_and(|space| space.f_bavail * space.f_frsize > (2_048 + history_mb) << 20);
     TempDir::with_prefix_in("holdfast-", if has_room { memory } else { otherwise })
         .map_err(Error::io("create a temporary folder"))
 }

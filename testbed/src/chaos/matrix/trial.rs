@@ -7,7 +7,7 @@ use super::site::Site;
 use super::timeline::{Incident, Lives, Sample};
 use super::variants::{Ending, Fault, Variant};
 use crate::chaos::faults::{INVALID_KEY, Injection};
-use crate::{Error, judge, wait};
+use crate::{Error, history, judge, wait};
 use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::Value;
@@ -51,10 +51,11 @@ pub async fn run(
     variant: &Variant,
     folder: &Path,
     daemon: bool,
+    history_tasks: u64,
     control: &Recorder,
     outcome: &mut Outcome,
 ) -> Result<(), Error> {
-    let site = start(variant, folder, daemon).await?;
+    let site = start(variant, folder, daemon, history_tasks).await?;
     let (recorder, mut tasks) = (Recorder::default(), JoinSet::new());
     let addresses = if variant.has(Injection::splits) {
         site.home_addresses()
@@ -87,10 +88,11 @@ pub async fn run(
     injected
 }
 
-async fn start(variant: &Variant, folder: &Path, daemon: bool) -> Result<Site, Error> {
+async fn start(variant: &Variant, folder: &Path, daemon: bool, history_tasks: u64) -> Result<Site, Error> {
     let turn = STARTING.lock().await;
     let small = variant.faults.iter().filter(|fault| fault.way.needs_small_disk());
-    let mut site = Site::start(folder, &small.map(|fault| fault.node).collect::<Vec<_>>()).await?;
+    let mut site =
+        Site::start(folder, &small.map(|fault| fault.node).collect::<Vec<_>>(), history_tasks).await?;
     site.start_worker().await?;
     drop(turn);
     for fault in &variant.faults {
@@ -383,14 +385,23 @@ impl Trial<'_> {
         outcome.failed_writes = timeline.writes.len() - outcome.acknowledged;
     }
 
-    /// Looks for every acknowledged write, also after a trial that failed.
+    /// Looks for every acknowledged write and every finished task, also after a trial that failed.
     async fn verify_data(&mut self) -> Result<(), Error> {
         self.site.start_dead_nodes()?;
         let told = std::mem::take(&mut self.recorder.timeline().told);
         let home = self.site.home_addresses();
         let client = client::Client::new(home).map_err(Error::client("make a client"))?;
         self.outcome.lost = judge::lost(&client, &told).await?;
-        if self.outcome.ended_s.is_some() || self.outcome.ending == Ending::Repaired {
+        let has_ended = self.outcome.ended_s.is_some() || self.outcome.ending == Ending::Repaired;
+        if let Some(workload) = self.site.history {
+            // The victim of a fault that has not ended may lack the history.
+            let is_spared = |node: &usize| self.variant.faults.iter().all(|fault| fault.node != *node);
+            for node in (0..3).filter(|node| has_ended || is_spared(node)) {
+                let checked = history::check(&client.at(&self.site.places()[node].address()), workload).await;
+                self.outcome.lost.extend(checked.err().map(|error| error.to_string()));
+            }
+        }
+        if has_ended {
             until("equal checksums", CONTAIN_S, async || self.site.nodes_agree().await).await?;
         }
         Ok(())

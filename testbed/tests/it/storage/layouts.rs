@@ -215,7 +215,7 @@ mod slow {
             let mut disks = Vec::new();
             let mut site = Site::start(|volume| {
                 std::fs::create_dir(volume).unwrap();
-                disks.push(SmallDisk::mount(volume).unwrap());
+                disks.push(SmallDisk::mount(volume, 0).unwrap());
             })
             .await;
             repair_a_running_node(&mut site).await;
