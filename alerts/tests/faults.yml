@@ -108,6 +108,31 @@ tests:
               incident: ''
               incident_url: ''
 
+  - name: 'HoldfastDatabaseDegraded: news raises nothing, an incident carries its instruction'
+    interval: 5s
+    input_series:
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="database_degraded", node="node-2", severity="info"}'
+        values: '1x23 0x20'
+      - series: 'holdfast_monitor_anomalies{cluster="c1", job="monitor", kind="database_degraded", node="node-2", severity="critical"}'
+        values: '_x24 1x20'
+      - series: 'holdfast_monitor_incident{cluster="c1", kind="database_degraded", node="node-2", cause="history_lost", instruction="Do this."}'
+        values: '1x44'
+    alert_rule_test:
+      - eval_time: 130s
+        alertname: HoldfastDatabaseDegraded
+        exp_alerts: []
+      - eval_time: 135s
+        alertname: HoldfastDatabaseDegraded
+        exp_alerts:
+          - exp_labels: {cluster: c1, job: monitor, kind: database_degraded, node: node-2, severity: critical, wakes: recovery}
+            exp_annotations:
+              summary: 'Database Degraded on node-2: history lost.'
+              description: "Next step: Do this."
+              runbook_url: ''
+              dashboard_url: ''
+              incident: ''
+              incident_url: ''
+
   - name: 'HoldfastLogCorruption: news raises nothing, an incident carries its instruction'
     interval: 5s
     input_series:

@@ -409,7 +409,7 @@ spec:
             label_replace(incident:holdfast_recent, "incident_severity", "$1", "severity", "(.+)")
               or label_replace(group by (cluster, kind, node) (incident:holdfast_recent), "covers", "incident", "", "")
               or label_replace(group by (cluster, node) (incident:holdfast_recent{node!="", kind!~"recovery_down|bad_report|not_member"}), "covers", "node", "", "")
-              or label_replace(group by (cluster) (incident:holdfast_recent{kind!~"recovery_down|bad_report|not_member|database_corruption|state_divergence"}), "covers", "members", "", "")
+              or label_replace(group by (cluster) (incident:holdfast_recent{kind!~"recovery_down|bad_report|not_member|database_corruption|database_degraded|state_divergence"}), "covers", "members", "", "")
               or label_replace(max_over_time(cluster:holdfast_outage[2m]) and on (cluster) cluster:holdfast_monitors_watching, "covers", "outage", "", "")
           labels:
             severity: info
@@ -476,6 +476,21 @@ spec:
             description: *instruction
             runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastdatabasecorruption{{ end }}'
             dashboard_url: &storage '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-storage?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
+            incident: *id
+            incident_url: *page
+        - alert: HoldfastDatabaseDegraded
+          expr: |
+            cluster_job_severity:holdfast_monitor_anomalies:last1h{kind="database_degraded"} > 0
+          for: 15s
+          keep_firing_for: 1m
+          labels:
+            severity: '{{ $labels.severity }}'
+            wakes: recovery
+          annotations:
+            summary: *cause
+            description: *instruction
+            runbook_url: '{{ with or $externalLabels.runbooks (query "cluster:holdfast_links{runbooks!=''''} or on () vector(0)" | first | label "runbooks") }}{{ . }}#holdfastdatabasedegraded{{ end }}'
+            dashboard_url: *storage
             incident: *id
             incident_url: *page
         - alert: HoldfastLogCorruption

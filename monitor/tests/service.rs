@@ -205,7 +205,7 @@ async fn hostile_words_stay_words() {
             report.status.cluster_id = Some(hostile.into());
             report.status.role_detail = Some(hostile.into());
             report.health.checks[0].detail = hostile.into();
-            report.db.healthy = false;
+            observe::fixture::reports::damage_database(report);
             report.db.details.insert(hostile.into(), hostile.into());
             report.state_checksum.checksum = hostile.into();
             report.state_checksum.checkpoints.iter_mut().for_each(|c| c.log_chain = hostile.into());

@@ -240,7 +240,8 @@ impl PublishedStatus {
 
     fn note(&self, plan: &PlanView) -> Option<IncidentNote> {
         use Gate::{Acknowledged, Actuator, Brake, Budget, Maintenance, Policy};
-        let cause = plan.cause?;
+        // A note of a wait for history would make the node's next fault seem to be in hand.
+        let cause = plan.cause.filter(|_| !(plan.is_over && plan.steps.is_empty() && plan.gate.is_none()))?;
         let is_left_alone =
             matches!(plan.gate, Some(Acknowledged | Actuator | Brake | Budget | Maintenance | Policy));
         let from_host =

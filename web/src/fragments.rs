@@ -200,6 +200,8 @@ pub struct Advice {
 pub struct Findings {
     /// The worst first.
     pub rows: Vec<FindingRow>,
+    /// Long work with its progress, and checks that could not run.
+    pub notices: Vec<Mark>,
     /// What is wrong with the monitor itself.
     pub own_faults: Vec<String>,
     /// What is said if there are none.

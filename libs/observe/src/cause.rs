@@ -46,7 +46,8 @@ pub const OUTLASTS_PROCESS: Property = 1 << 6;
 pub const VAGUE: Property = 1 << 7;
 
 const SLOWNESS: &[Cause] = &[RepeatedElections, Lagging, OperationOverdue, Unknown];
-const DISK: &[Cause] = &[DiskFailing, DiskStalled, SlowDisk, DatabaseDamaged];
+const DATABASE: &[Cause] = &[DatabaseDamaged, DatabaseUnavailable];
+const DISK: &[Cause] = &[DiskFailing, DiskStalled, SlowDisk, DatabaseDamaged, DatabaseUnavailable];
 const NETWORK: &[Cause] = &[FaultyLink, Partition, Unreachable, ClientPath];
 /// Stands for every cause further down the table.
 const ALL_BELOW: &[Cause] = &[];
@@ -160,7 +161,7 @@ causes! {
         "The node's data directory is read-only, or returns errors."
         "Make the data directory of NODE writable again: check its mount, its permissions and dmesg."
         STOPS | HAS_STEPS | UNSETTLES | BLOCKS_ELECTION | SHOWN_JOINED,
-        explains [SLOWNESS, &[DiskStalled, SlowDisk, DatabaseDamaged, ThreadStuck]];
+        explains [SLOWNESS, DATABASE, &[DiskStalled, SlowDisk, ThreadStuck]];
     Cpu "cpu" ResourceExhaustion Process "CPU starvation"
         "The node is ready to run, but its host gives it too little CPU."
         "Give NODE more CPU: raise its quota, or move other work off its host."
@@ -170,7 +171,7 @@ causes! {
         "The process is close to its limit of open files."
         "Raise the limit of open files of NODE (LimitNOFILE, ulimit -n), and restart it while the other nodes are healthy."
         STOPS | HAS_STEPS | SHOWN_JOINED,
-        explains [SLOWNESS, NETWORK, &[DiskStalled, SlowDisk, DatabaseDamaged, Connections, ThreadStuck]];
+        explains [SLOWNESS, NETWORK, DATABASE, &[DiskStalled, SlowDisk, Connections, ThreadStuck]];
     Connections "connections" ResourceExhaustion Process "connection limit"
         "The node is at `max_concurrent_connections`, and turns new clients away."
         "Stop the clients that hold connections to NODE, or raise max_concurrent_connections."
@@ -185,7 +186,7 @@ causes! {
         "A write of the node's log does not return."
         "Check the disk of NODE (dmesg, iostat). Restart it only if the other nodes are a majority."
         STOPS | HAS_STEPS | UNSETTLES | BLOCKS_ELECTION | SHOWN_JOINED,
-        explains [SLOWNESS, &[SlowDisk, DatabaseDamaged, ThreadStuck]];
+        explains [SLOWNESS, DATABASE, &[SlowDisk, ThreadStuck]];
     ThreadStuck "thread_stuck" Deadlock Process "deadlock"
         "A thread of this node makes no progress while there is work."
         "Check the host and the disk of NODE, then restart its process."
@@ -234,12 +235,29 @@ causes! {
         "Equal logs made different states: the node in the minority is wrong."
         "Keep every data directory and replace nothing. Start the voters that are down, so that a majority can agree."
         STOPS | HAS_STEPS,
-        explains [&[DatabaseDamaged, Unknown]];
+        explains [DATABASE, &[Unknown]];
     DatabaseDamaged "database_damaged" DatabaseCorruption Data "database corruption"
-        "The node's database differs from its memory or can't be read. The node keeps serving."
+        "The node's database is damaged, or differs from its memory. The node keeps serving."
         "Read the log of NODE."
         HAS_STEPS,
         explains [&[OperationOverdue, Lagging]];
+    HistoryLost "history_lost" DatabaseDegraded Data "history lost"
+        "The node lacks finished tasks that no member has."
+        "Import the missing tasks into NODE from its quarantine or a backup, or accept the loss: see `holdfast node --help`."
+        NONE;
+    HistoryBlocked "history_blocked" DatabaseDegraded Data "history copy blocked"
+        "The node lacks finished tasks, and can't continue to copy them."
+        "Read the log of NODE for why the copy fails. Keep every data directory, and rebuild no database."
+        NONE,
+        explains [&[OperationOverdue]];
+    DatabaseUnavailable "database_unavailable" DatabaseDegraded Data "database unavailable"
+        "The node can't write its database, in which no damage was found. The node keeps serving."
+        "Fix what the evidence names, such as memory, permissions or a lock, and keep the database file. If NODE does not catch up then, restart it."
+        NONE;
+    DatabaseUnchecked "database_unchecked" DatabaseDegraded Data "database check could not run"
+        "A node of an earlier release calls its database unhealthy because a check ran out of memory."
+        "Upgrade NODE. Do not rebuild its database: no damage was found, and its release would discard the history."
+        NONE;
     SlowDisks "slow_disks" TermDivergence Disk "slow disks"
         "A majority of the voters needs longer to sync the log than an election may take."
         "Find what slows the disks of NODE: shared storage, or a limit on IOPS. A restart does not help."
@@ -284,7 +302,7 @@ causes! {
         HAS_STEPS | SHOWN_JOINED,
         explains [&[Unknown]];
     OperationOverdue "operation_overdue" Deadlock Process "operation overdue"
-        "One operation takes too long, while the node keeps working."
+        "One operation makes no progress, while the node keeps working."
         "Read the log of NODE."
         HAS_STEPS;
     DiskLow "disk_low" ResourceExhaustion Disk "disk nearly full"

@@ -14,6 +14,7 @@ mod daemons;
 mod memory;
 mod places;
 mod probes;
+mod progress;
 mod quorum;
 mod service;
 mod standing;
@@ -246,6 +247,9 @@ pub struct ClusterView {
     /// By how many milliseconds each node's clock was set since this observer first saw the node's process.
     #[serde(skip)]
     pub clock_steps: BTreeMap<String, i64>,
+    /// When long work last made progress.
+    #[serde(skip)]
+    pub progress: progress::WorkProgress,
     /// When the observer's own token expires.
     #[serde(skip)]
     pub token_expires_at: Option<Timestamp>,
@@ -335,6 +339,7 @@ impl ClusterView {
             daemon_error: None,
             repair_pause: None,
             clock_steps: memory.clock_steps(&nodes),
+            progress: memory.progress.after(&nodes, at),
             token_expires_at: None,
             nodes,
             leader,
@@ -448,7 +453,7 @@ impl ClusterView {
     /// The same picture without what only this round needs: long lists are cut, free-form details
     /// dropped. This is what windows and files keep.
     pub fn compact(&self) -> Self {
-        let mut copy = self.clone();
+        let mut copy = ClusterView { progress: Default::default(), ..self.clone() };
         for service in copy.nodes.iter_mut().filter_map(|n| n.service.as_mut()) {
             service.daemons.iter_mut().for_each(|daemon| daemon.check_in.notes.clear());
         }
@@ -456,7 +461,11 @@ impl ClusterView {
             witness.daemons.values_mut().for_each(|daemon| daemon.incidents.clear());
         }
         for report in copy.nodes.iter_mut().filter_map(|n| n.report.as_mut()) {
-            report.db.details.clear();
+            let is_partial = !crate::storage::history(report).is_whole();
+            report
+                .db
+                .details
+                .retain(|key, _| is_partial && matches!(key.as_str(), "history" | "history_wanted"));
             report.log.details.clear();
             let checkpoints = &mut report.state_checksum.checkpoints;
             let surplus = checkpoints.len().saturating_sub(2);

@@ -94,10 +94,12 @@ pub enum FaultKind {
     RecoveryDown,
     /// A node that is watched is not a member.
     NotMember,
+    /// A database is not damaged, but lacks history, takes no writes or can't be checked.
+    DatabaseDegraded,
 }
 
 impl FaultKind {
-    pub const ALL: [FaultKind; 18] = [
+    pub const ALL: [FaultKind; 19] = [
         FaultKind::ProcessCrash,
         FaultKind::NetworkPartition,
         FaultKind::DatabaseCorruption,
@@ -116,6 +118,7 @@ impl FaultKind {
         FaultKind::ServiceOutage,
         FaultKind::RecoveryDown,
         FaultKind::NotMember,
+        FaultKind::DatabaseDegraded,
     ];
 
     /// The name on the wire and in labels.
@@ -139,13 +142,14 @@ impl FaultKind {
             FaultKind::ServiceOutage => "service_outage",
             FaultKind::RecoveryDown => "recovery_down",
             FaultKind::NotMember => "not_member",
+            FaultKind::DatabaseDegraded => "database_degraded",
         }
     }
 
     /// The path at a node under which it shows.
     pub const fn shown_at(self) -> &'static str {
         match self {
-            FaultKind::DatabaseCorruption => "/api/health/db",
+            FaultKind::DatabaseCorruption | FaultKind::DatabaseDegraded => "/api/health/db",
             FaultKind::LogCorruption => "/api/health/log",
             FaultKind::StateDivergence => "/api/health/state_checksum",
             FaultKind::ResourceExhaustion => "/api/health/resources",
@@ -158,6 +162,20 @@ impl FaultKind {
             FaultKind::WorkerHeld => "/api/workers",
             _ => "/api/status",
         }
+    }
+
+    /// Whether such a fault or its repair may cost a node its history. Its incident lasts until that is whole again.
+    pub const fn endangers_history(self) -> bool {
+        use FaultKind::*;
+        matches!(
+            self,
+            ProcessCrash
+                | DatabaseCorruption
+                | DatabaseDegraded
+                | LogCorruption
+                | StateDivergence
+                | SplitBrain
+        )
     }
 
     /// The kind of that name.

@@ -22,11 +22,13 @@ pub mod finding;
 #[cfg(any(test, feature = "fixture"))]
 pub mod fixture;
 pub mod incident_id;
+pub mod lineage;
 pub mod observer;
 mod probe;
 pub mod report;
 pub mod scrape;
 pub mod sentences;
+pub mod storage;
 pub mod verdict;
 
 pub use cause::Cause;

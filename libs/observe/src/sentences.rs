@@ -57,6 +57,26 @@ pub fn is_self_repair(message: &str) -> bool {
     message == "this node repaired itself"
 }
 
+/// Whether the `detail` of a database's health says that its writer works.
+pub(crate) fn accepts_writes(detail: &str) -> bool {
+    detail == "accepting writes"
+}
+
+/// Whether the `detail` of a database's health proves damage to the file.
+pub(crate) fn names_damage(detail: &str) -> bool {
+    detail.contains(" is damaged (") && !api::integrity::is_out_of_memory(detail)
+}
+
+/// What a check saw, without the advice to rebuild that releases up to 0.1.1 add to every failure.
+pub(crate) fn without_rebuild_advice(detail: &str) -> &str {
+    detail.split("; to rebuild it").next().unwrap_or(detail)
+}
+
+/// The id of the operation, if the answer to an admin call says that its work continues.
+pub fn still_running(refusal: &str) -> Option<&str> {
+    Some(refusal.strip_prefix('`')?.split_once("` is still running")?.0)
+}
+
 /// The state of the service that a stored headline begins with.
 pub fn state_in(headline: &str) -> Option<ServiceState> {
     ServiceState::ALL.into_iter().find(|state| headline.starts_with(state.title()))

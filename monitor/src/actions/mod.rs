@@ -14,6 +14,7 @@ use crate::config::MonitorConfig;
 use crate::incidents::{EntryKind, TimelineEntry};
 use crate::pages::PageModel;
 use api::access::LoggedIn;
+use api::integrity::{CheckOutcome, CheckResult, Verification};
 use api::{AccessRole, Problem};
 use axum::http::{HeaderMap, HeaderValue, Uri, header};
 use client::http::{Access, scheme};
@@ -164,7 +165,16 @@ impl Actions {
     }
 
     async fn post(&self, url: String, body: &Value, token: Option<&str>) -> Result<Value, String> {
-        let failed = |error: reqwest::Error| program::error_chain(&error.without_url());
+        let is_check = url.ends_with("/verify");
+        let failed = |error: reqwest::Error| {
+            if is_check && error.is_timeout() {
+                let seconds = ANSWER_LIMIT.as_secs();
+                return format!(
+                    "no result within {seconds} s. A check that has begun continues, and the node's page shows its progress"
+                );
+            }
+            program::error_chain(&error.without_url())
+        };
         let request =
             token.into_iter().fold(self.http.post(url).json(body), reqwest::RequestBuilder::bearer_auth);
         let answer = request.send().await.map_err(failed)?;
@@ -184,6 +194,15 @@ impl Actions {
 fn describe(url: &str, answer: &Value) -> Option<String> {
     let unreached: Vec<&str> =
         answer["unreached"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+    let checks = serde_json::from_value::<Verification>(answer.clone()).ok();
+    let worst = checks.and_then(|checks| checks.parts.into_iter().max_by_key(CheckResult::outcome));
+    if let Some(result) = worst.filter(|result| result.outcome() == CheckOutcome::CouldNotRun) {
+        return Some(format!(
+            "The {} check of {url} {}",
+            result.check.part,
+            observe::storage::describe_check(&result)
+        ));
+    }
     Some(match (answer["sound"].as_bool(), answer["leader"].as_str()) {
         (Some(true), _) => format!("{url} is sound."),
         (Some(false), _) => format!("{url} found damage."),

@@ -7,6 +7,7 @@
 
 pub mod availability;
 pub(crate) mod divergences;
+mod ending;
 mod impact;
 mod log_capture;
 pub mod outages;

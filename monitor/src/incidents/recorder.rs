@@ -3,6 +3,7 @@
 //! One cause stays one record when it flickers, when it gets a better name, and when the monitor restarts.
 
 use super::availability::{Availability, DAY};
+use super::ending::PendingEnd;
 use super::impact::{ImpactMeter, Refusals};
 use super::log_capture::LogCapture;
 use super::repairs::KnownEntries;
@@ -51,13 +52,14 @@ pub(super) struct TrackedIncident {
     saved: Option<Arc<IncidentRecord>>,
     /// When the diagnosis last had it.
     pub(super) seen_at: Timestamp,
+    pub(super) pending_end: Option<PendingEnd>,
     meter: ImpactMeter,
     /// What its timeline says already, without figures.
     noted: BTreeSet<String>,
 }
 
 impl TrackedIncident {
-    fn note(&mut self, at: Timestamp, kind: EntryKind, text: String) -> Option<TimelineEntry> {
+    pub(super) fn note(&mut self, at: Timestamp, kind: EntryKind, text: String) -> Option<TimelineEntry> {
         let gist = text.replace(|c: char| !c.is_alphabetic(), "");
         (self.noted.len() < MAX_NOTES && self.noted.insert(gist))
             .then(|| TimelineEntry::new(at, kind, text).of(&self.record))
@@ -68,6 +70,9 @@ impl TrackedIncident {
         let record = &self.record;
         let (cause, place) = (record.cause.unwrap_or(Cause::Unknown), finding.cause.place());
         let is_same_place = cause.place() == place;
+        // An end that is reported but not recorded yet separates two quick incidents too.
+        let ended_at =
+            record.ended_at.or(self.pending_end.filter(|_| self.saved.is_none()).map(|end| end.at));
         let slack = match record.outcome {
             IncidentOutcome::Resolved if is_same_place && place == Place::Network => {
                 SignedDuration::from_secs_f64(RELAPSE_SECONDS)
@@ -75,7 +80,7 @@ impl TrackedIncident {
             IncidentOutcome::Resolved => FLICKER,
             _ => SignedDuration::ZERO,
         };
-        let is_in_time = |slack| record.ended_at.is_none_or(|end| finding.since <= end + slack);
+        let is_in_time = |slack| ended_at.is_none_or(|end| finding.since <= end + slack);
         let shares_nodes = record.nodes.is_empty()
             || finding.nodes.is_empty()
             || record.nodes.iter().any(|node| finding.names(node));
@@ -111,10 +116,14 @@ impl Recorder {
     pub fn recall(stored: Changes, interval: SignedDuration, now: Timestamp) -> Self {
         let tracked = stored.records.into_iter().rev().map(|record| {
             let own = stored.entries.iter().filter(|entry| entry.incident.as_ref() == Some(&record.id));
+            let is_rebuilding = record.ended_at.is_none() && record.kind == FaultKind::DatabaseCorruption;
+            let rebuilt = own.clone().find(|entry| is_rebuilding && entry.kind == EntryKind::SelfRepair);
             let noted = own.map(|entry| entry.text.replace(|c: char| !c.is_alphabetic(), "")).collect();
             TrackedIncident {
                 record: (*record).clone(),
                 seen_at: record.started_at,
+                pending_end: rebuilt
+                    .map(|entry| PendingEnd { at: entry.at, outcome: IncidentOutcome::SelfRepaired }),
                 saved: Some(record),
                 meter: ImpactMeter::resuming(now),
                 noted,
@@ -156,13 +165,14 @@ impl Recorder {
         let is_due = span_began || at.duration_since(self.saved_at).abs() >= SAVE_EVERY;
         let mut changes = Changes::default();
         for tracked in &mut self.tracked {
-            let record = &mut tracked.record;
-            if record.ended_at.is_none()
+            if tracked.record.ended_at.is_none()
                 && tracked.seen_at != at
-                && !may_continue(record, view, inputs.daemon)
+                && !may_continue(&tracked.record, view, inputs.daemon)
             {
-                record.end(at, IncidentOutcome::Resolved);
+                tracked.report_end(at, IncidentOutcome::Resolved);
             }
+            self.entries.extend(tracked.settle(view, tracked.saved.is_none()));
+            let record = &mut tracked.record;
             let has_turned = tracked.saved.as_ref().is_none_or(|saved| {
                 (saved.ended_at, saved.outcome, &saved.title)
                     != (record.ended_at, record.outcome, &record.title)
@@ -242,6 +252,7 @@ impl Recorder {
         self.tracked.push(TrackedIncident {
             record,
             saved: None,
+            pending_end: None,
             seen_at: Timestamp::UNIX_EPOCH,
             meter: ImpactMeter::default(),
             noted: BTreeSet::new(),
@@ -273,6 +284,8 @@ impl Recorder {
         }
         let tracked = &mut self.tracked[place];
         tracked.seen_at = at;
+        // A fault that has returned voids the end that waited for the history.
+        tracked.pending_end.take_if(|end| end.outcome == IncidentOutcome::Resolved || at > end.at + FLICKER);
         if incident.stops_service {
             tracked.meter.blamed_for = self.availability.present().map(|span| span.from);
         }

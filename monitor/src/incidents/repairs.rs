@@ -111,25 +111,27 @@ impl Recorder {
         record.add_nodes(&finding);
         record.started_at = record.started_at.min(since);
         record.detected_at = record.detected_at.min(entry.at);
+        let at = entry.at;
+        self.entries.push(entry.of(record));
         match audited.outcome.as_str() {
-            "repaired" => record.end(entry.at, IncidentOutcome::Repaired),
-            "gone" if record.ended_at.is_none() => record.end(entry.at, IncidentOutcome::Resolved),
+            "repaired" => self.tracked[place].report_end(at, IncidentOutcome::Repaired),
+            "gone" => self.tracked[place].report_end(at, IncidentOutcome::Resolved),
             _ => {}
         }
-        self.entries.push(entry.of(record));
     }
 
     fn take_self_repair(&mut self, NodeLine { node, line }: &NodeLine) {
         let field = |name| line.fields.get(name).map_or("", String::as_str);
-        let entry = TimelineEntry::new(
-            line.at,
-            EntryKind::SelfRepair,
-            format!("{node} repaired itself: {}", field("done")),
-        );
+        let (cause, deed) = if field("part") == "snapshot" {
+            (Cause::LogDamaged, "repaired itself")
+        } else {
+            (Cause::DatabaseDamaged, "rebuilt its database")
+        };
+        let entry =
+            TimelineEntry::new(line.at, EntryKind::SelfRepair, format!("{node} {deed}: {}", field("done")));
         if !self.known.insert(&entry) {
             return;
         }
-        let cause = if field("part") == "snapshot" { Cause::LogDamaged } else { Cause::DatabaseDamaged };
         let finding = Finding::first_seen(cause, vec![node.clone()], vec![entry.text.clone()], line.at);
         // A database is also rebuilt after a full disk or a new state. That is part of the other incident.
         let other = self.tracked.iter().map(|tracked| &tracked.record).rfind(|record| {
@@ -144,11 +146,12 @@ impl Recorder {
         });
         let place = match (self.find(&finding), other) {
             (None, Some(other)) => return self.entries.push(entry.of(other)),
+            // The database was only behind.
+            (None, None) if field("damaged") == "false" => return self.entries.push(entry),
             (place, _) => place.unwrap_or_else(|| self.open(&finding, line.at, None)),
         };
-        let record = &mut self.tracked[place].record;
-        record.end(line.at, IncidentOutcome::SelfRepaired);
-        self.entries.push(entry.of(record));
+        self.tracked[place].report_end(line.at, IncidentOutcome::SelfRepaired);
+        self.entries.push(entry.of(&self.tracked[place].record));
     }
 }
 

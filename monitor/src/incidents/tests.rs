@@ -1,12 +1,13 @@
 use super::*;
 use crate::daemon::Daemon;
 use crate::history::{History, Record, Settings};
+use api::history::HistoryState::{Filling, Lost};
 use api::service::Reason;
 use observe::Observer;
 use observe::daemon_api::AuditRecord;
 use observe::detectors::Limits;
 use observe::fixture::Answers;
-use observe::fixture::reports::after;
+use observe::fixture::reports::{after, set_history};
 use serde_json::{Value, json};
 
 /// A monitor without its network. node-2 leads.
@@ -286,4 +287,69 @@ async fn a_record_takes_the_id_of_a_daemon_that_saw_the_incident_first_and_knows
     let again = watch.recorder.records().remove(0);
     assert!(again.id.starts_with("process_crash-node-1-"), "{again:?}");
     assert_eq!(again.repair_ids, ["later"]);
+}
+
+/// A monitor that reads of node-1's own rebuild one round before the reports show it.
+async fn after_rebuild(damaged: bool) -> Watch {
+    let mut watch = Watch::start().await;
+    let line = LogLine {
+        seq: 1,
+        at: after(7.5),
+        level: "WARN".into(),
+        target: "repair".into(),
+        message: "this node repaired itself".into(),
+        fields: [("part".into(), "db".into()), ("damaged".into(), damaged.to_string())].into(),
+    };
+    watch.lines.push(NodeLine { node: "node-1".into(), line });
+    watch.rounds(1, |_| {});
+    watch.rounds(40, filling);
+    watch
+}
+
+fn filling(answers: &mut Answers) {
+    set_history(answers.report(1), Filling, "copied 5 of 9 tasks");
+}
+
+#[tokio::test]
+async fn a_self_repair_counts_once_the_history_is_whole() {
+    let mut watch = after_rebuild(true).await.restart_after(5).await;
+    watch.rounds(3, filling);
+    assert_eq!(watch.summary(), ["Database corruption on node-1: Ongoing, 0"]);
+    assert!(watch.recorder.records()[0].evidence.concat().ends_with("copied 5 of 9 tasks"));
+    watch.rounds(1, |_| {});
+    assert_eq!(watch.summary(), ["Database corruption on node-1: SelfRepaired, 0"]);
+    assert_eq!(watch.recorder.records()[0].ended_at, Some(after(watch.second.into())));
+}
+
+#[tokio::test]
+async fn a_lag_that_the_node_makes_up_is_no_incident() {
+    assert_eq!(after_rebuild(false).await.summary(), [""; 0]);
+}
+
+#[tokio::test]
+async fn an_accepted_loss_is_no_repair() {
+    let mut watch = after_rebuild(true).await;
+    watch.rounds(5, |a| set_history(a.report(1), Lost, "4 tasks are missing"));
+    watch.rounds(5, |_| {});
+    assert_eq!(
+        watch.summary(),
+        ["Database corruption on node-1: Resolved, 0", "History lost on node-1: Resolved, 0"]
+    );
+    assert!(
+        watch
+            .recorder
+            .records()
+            .iter()
+            .all(|record| record.evidence.concat().ends_with("4 tasks are missing"))
+    );
+}
+
+#[tokio::test]
+async fn the_repair_of_an_earlier_daemon_waits_for_the_history_too() {
+    let mut watch = Watch::start().await;
+    watch.audit("a", "crashed", &[("seen", ""), ("intent", ""), ("outcome", "repaired")]);
+    watch.rounds(40, filling);
+    assert_eq!(watch.summary(), ["Process crash on node-1: Ongoing, 0"]);
+    watch.rounds(1, |_| {});
+    assert_eq!(watch.summary(), ["Process crash on node-1: Repaired, 0"]);
 }

@@ -3,6 +3,7 @@
 use super::format::moment;
 use super::runs::paused;
 use super::{PageModel, incident, incidents, node_href, tone};
+use crate::incidents::IncidentRecord;
 use program::capital;
 
 use api::run::RunRecord;
@@ -10,7 +11,7 @@ use api::run::RunRecord;
 use observe::cluster_view::Standing;
 use observe::report::shorten;
 use observe::sentences::start_obstacle;
-use observe::{ClusterView, Finding, NodeState, NodeView, Severity};
+use observe::{ClusterView, Finding, NodeState, NodeView, Severity, storage};
 use web::fragments::{FindingRow, Findings, Mark, Tone};
 
 fn row(model: &PageModel, finding: &Finding) -> FindingRow {
@@ -27,19 +28,48 @@ fn row(model: &PageModel, finding: &Finding) -> FindingRow {
     }
 }
 
-/// Findings of this round, as rows.
-pub(super) fn findings<'a>(
-    model: &PageModel,
-    found: impl Iterator<Item = &'a Finding>,
-    empty: &str,
-) -> Findings {
-    let rows = found.map(|finding| row(model, finding));
-    Findings { rows: rows.collect(), own_faults: Vec::new(), empty: empty.to_owned() }
+/// The row of an incident whose fault is gone, and whose node still copies its history.
+fn waiting_row(model: &PageModel, record: &IncidentRecord) -> FindingRow {
+    let cause = record.cause.unwrap_or(observe::Cause::Unknown);
+    let evidence = vec!["It stays open until the history is whole.".to_owned()];
+    let finding = Finding::first_seen(cause, record.nodes.clone(), evidence, record.started_at);
+    FindingRow {
+        mark: Mark::new(Tone::Warn, "repairing"),
+        ..row(model, &Finding { kind: record.kind, ..finding })
+    }
+}
+
+/// The problems and the long work of one node, or of all.
+pub(super) fn findings(model: &PageModel, node: Option<&str>, empty: &str) -> Findings {
+    let concerns = |name: &String| node.is_none_or(|node| node == name);
+    let found = model.findings.iter().filter(|finding| node.is_none_or(|node| finding.names(node)));
+    let mut rows: Vec<FindingRow> = found.map(|finding| row(model, finding)).collect();
+    let reports =
+        model.view.reporting().map(|(_, report)| report).filter(|report| concerns(&report.status.node_id));
+    let mut notices = Vec::new();
+    for report in reports {
+        notices
+            .extend(storage::unfinished_checks(report).into_iter().map(|text| Mark::new(Tone::Warn, text)));
+        notices.extend(storage::progress(report).into_iter().map(|text| Mark::new(Tone::Idle, text)));
+    }
+    for record in
+        model.records.iter().filter(|record| record.ended_at.is_none() && record.nodes.iter().any(concerns))
+    {
+        if let Some(progress) = record.history_progress(&model.view)
+            && rows.iter().all(|row| row.href != incidents::href(record))
+        {
+            notices.retain(|notice| notice.text != progress);
+            rows.push(waiting_row(model, record));
+        }
+    }
+    notices.retain(|notice| rows.iter().all(|row| !row.evidence.contains(&notice.text)));
+    let empty = if notices.iter().any(|notice| notice.tone == Tone::Warn) { "No incident." } else { empty };
+    Findings { rows, notices, own_faults: Vec::new(), empty: empty.to_owned() }
 }
 
 /// What is wrong now, for the cluster view.
 pub(super) fn now(model: &PageModel) -> Findings {
-    let mut now = findings(model, model.findings.iter(), &calm(&model.view));
+    let mut now = findings(model, None, &calm(&model.view));
     now.own_faults = model.own.faults();
     if is_without_majority(&model.view) {
         now.rows.insert(0, no_majority(model));

@@ -65,8 +65,10 @@ pub(super) fn advice(
     let instruction = diagnosed.filter(|_| !is_repairing);
     let command = instruction.and_then(|incident| incident.command.clone());
     let back = record.map(href).unwrap_or_default();
+    let progress =
+        record.filter(|_| diagnosed.is_none()).and_then(|record| record.history_progress(&model.view));
     Advice {
-        repair: repair.or_else(|| {
+        repair: progress.map(|text| Mark::new(Tone::Idle, text)).or(repair).or_else(|| {
             Some(Mark::new(
                 Tone::Idle,
                 format!("Recovery daemon: {}", reason_in(diagnosed?.repair.as_ref()?)),

@@ -5,7 +5,7 @@ use super::{PageModel, findings, links, table};
 use api::cluster::{HealthStatus, PartHealth, Report, Role};
 use observe::cluster_view::Standing;
 use observe::report::{Span, bytes, shorten};
-use observe::{ClusterView, NodeView, Severity};
+use observe::{ClusterView, NodeView, Severity, storage};
 use program::percent_encode;
 use serde_json::Value;
 use web::fragments::{Button, CheckRow, CheckpointRow, Fact, FactGroup, Mark, Node, Tone};
@@ -19,7 +19,6 @@ pub(super) fn page(model: &PageModel, node: &NodeView) -> Node {
     let view = &model.view;
     let last = model.cluster_history.last_of(node);
     let shown = last.unwrap_or(node);
-    let concerned = model.findings.iter().filter(|f| f.nodes.iter().any(|n| n == node.name()));
     let others = links::shown(view).into_iter().filter(|to| to.address != node.address);
     let report = shown.report.as_ref();
     Node {
@@ -29,7 +28,7 @@ pub(super) fn page(model: &PageModel, node: &NodeView) -> Node {
         groups: report.map(|r| groups(view, shown, r)).unwrap_or_default(),
         links: others.map(|to| links::cell(view, node, to)).collect(),
         checkpoints: report.map(|r| checkpoints(view, shown, r)).unwrap_or_default(),
-        findings: findings::findings(model, concerned, &findings::calm_at(view, node)),
+        findings: findings::findings(model, Some(node.name()), &findings::calm_at(view, node)),
         warnings: report
             .map(|r| r.status.warnings.iter().take(SHOWN_FACTS).map(|w| shorten(w, 400)).collect())
             .unwrap_or_default(),
@@ -89,7 +88,7 @@ fn groups(view: &ClusterView, node: &NodeView, report: &Report) -> Vec<FactGroup
         process(view, node, report),
         resources(report),
         progress(report),
-        part("Database", &report.db),
+        database(report),
         part("Log", &report.log),
     ];
     let running = &report.operations.operations;
@@ -184,11 +183,19 @@ fn offset(seconds: f64) -> String {
     }
 }
 
+fn database(report: &Report) -> FactGroup {
+    let (mut group, history) = (part("Database", &report.db), storage::history(report));
+    let text = if history.is_whole() { "whole".to_owned() } else { format!("partial: {}", history.detail) };
+    group.facts.insert(1, fact("History", text));
+    group
+}
+
 /// The state of the database or the log. The node's own report has every field.
 fn part(title: &str, part: &PartHealth) -> FactGroup {
     let mut facts = vec![fact("Healthy", if part.healthy { "yes" } else { "no" })];
     let is_set = |key: &str| part.details.get(key) == Some(&Value::Bool(true));
-    facts.extend(is_set("history_wanted").then(|| fact("Finished tasks", "being fetched from another node")));
+    let check = storage::last_check(part).map(|result| storage::describe_check(&result));
+    facts.extend(check.map(|text| fact("Last check", shorten(&text, 200))));
     facts.extend(is_set("mending_given_up").then(|| fact("Self-repair", "given up")));
     facts.extend(part.details.iter().filter_map(|(key, value)| detail(key, value)));
     facts.truncate(SHOWN_FACTS);

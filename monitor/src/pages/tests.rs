@@ -453,3 +453,20 @@ fn an_incident_links_to_the_dashboard_of_its_time_and_to_its_trace() {
     assert!(linked.contains(&format!("\"https://g/d/holdfast-recovery?from={from}&to={to}\"")), "{linked}");
     assert!(linked.contains("\"https://j/trace/4bf9\""), "{linked}");
 }
+
+#[test]
+fn pages_show_a_copy_and_a_check_that_could_not_run() {
+    use observe::fixture::reports::{fail_old_check, set_history};
+    let (view, _) = Scene::new(3).round(|a| {
+        fail_old_check(a.report(1), "Out of Memory");
+        set_history(a.report(3), api::history::HistoryState::Filling, "copied 5 of 9 tasks");
+    });
+    let model = PageModel { view: Arc::new(view), findings: Vec::new(), ..seen_crash() };
+    let overview = findings::now(&model).to_string();
+    for text in ["Process crash", "copied 5 of 9 tasks", "db check of node-1 could not run: Out of Memory"] {
+        assert_eq!(overview.matches(text).count(), 1, "{text}: {overview}");
+    }
+    let page = |n: usize| node::page(&model, &model.view.nodes[n - 1]).to_string();
+    assert!(page(1).contains("<dd>could not run: Out of Memory</dd>") && !page(1).contains("copied"));
+    assert!(page(3).contains("<dd>partial: copied 5 of 9 tasks</dd>"));
+}

@@ -22,7 +22,7 @@ const QUICK_LIMIT: Duration = Duration::from_secs(10);
 /// How much of an answer the audit keeps, characters.
 const ANSWER_CHARS: usize = 400;
 
-/// OperatorRequest nodes to repair themselves.
+/// Asks nodes to repair themselves.
 #[derive(Debug, Clone)]
 pub struct AdminCalls {
     http: reqwest::Client,
@@ -192,6 +192,8 @@ impl Answer {
             Answer::Done(text) => Ok(text),
             Answer::Silent(why) => Ok(format!("no answer: {why}")),
             Answer::Refused(ErrorCode::StaleEpoch, why) => Err(RecoveryError::LeaseLost { why }),
+            // The next looks show the progress of the work, and its outcome.
+            Answer::Refused(_, why) if observe::sentences::still_running(&why).is_some() => Ok(why),
             Answer::Refused(_, why) => Err(RecoveryError::StepFailed { step: step.to_string(), why }),
         }
     }

@@ -94,7 +94,8 @@ pub fn alerts(
                 })
                 .unwrap_or_default(),
             evidence: evidence.to_vec(),
-            can_wait: open.was_stopped || can_wait(open.kind, is_serving),
+            can_wait: !matches!(cause, Some(Cause::HistoryLost | Cause::HistoryBlocked))
+                && (open.was_stopped || can_wait(open.kind, is_serving)),
             since_ms: open.seen_ms,
             asks_since_ms: open.asks.as_ref().map(|asks| asks.since_ms),
             away_since_ms: None,

@@ -9,6 +9,7 @@ use crate::decide::step::{Action, Gate, Outcome, PastStep, Restart};
 use api::holds::{Holds, TakeOver, TakeOverState, max_version};
 use api::service::RepairPause;
 use jiff::Timestamp;
+use observe::lineage::Predecessors;
 use observe::{Cause, FaultKind};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -117,6 +118,12 @@ pub struct OperatorRequest {
 }
 
 impl OpenIncident {
+    /// Whether its last step was verified, and only the node's history is still incomplete.
+    pub fn awaits_history(&self) -> bool {
+        let last = self.taken.last().filter(|last| last.outcome == Some(Outcome::Done));
+        last.is_some_and(|last| !last.step.action.ends_with_its_answer())
+    }
+
     /// Names the same fault from round to round.
     pub fn key(&self) -> String {
         fault_key(self.kind, &self.nodes)
@@ -177,6 +184,9 @@ pub struct IncidentHistory {
     pub non_members: Vec<String>,
     /// The cluster that the daemon looks after; none before it has seen one.
     pub cluster_id: Option<String>,
+    /// The clusters that came before it.
+    #[serde(default, skip_serializing_if = "Predecessors::is_empty")]
+    pub predecessors: Predecessors,
     /// The highest generation in the audit.
     pub generation: u64,
     /// When a step was last taken, Unix milliseconds.
@@ -256,6 +266,8 @@ impl IncidentHistory {
             }
             Phase::Config => {}
             Phase::Cluster => {
+                let replaced = self.cluster_id.iter().filter(|_| self.cluster_id != record.cluster_id);
+                replaced.chain(&record.restored_from).for_each(|id| self.predecessors.add(id));
                 (self.cluster_id, self.non_members) = (record.cluster_id.clone(), record.nodes.clone())
             }
             _ => self.take_fault(record),
@@ -370,13 +382,15 @@ impl IncidentHistory {
                 last.outcome = record.outcome;
             }
         }
+        let has_worked = record.outcome == Some(Outcome::Repaired)
+            || self.open.get(&record.id).is_some_and(OpenIncident::awaits_history);
+        if let Some(fault) = self.faults.get_mut(&key).filter(|_| has_worked) {
+            fault.unrepaired_failures = 0;
+            (fault.last_failed_ms, fault.last_error) = (None, None);
+        }
         match record.outcome {
             Some(Outcome::Repaired) => {
                 self.open.remove(&record.id);
-                if let Some(fault) = self.faults.get_mut(&key) {
-                    fault.unrepaired_failures = 0;
-                    (fault.last_failed_ms, fault.last_error) = (None, None);
-                }
             }
             Some(Outcome::Failed) => {
                 let fault = self.faults.entry(key).or_default();

@@ -90,6 +90,9 @@ pub struct Record {
     pub until: Option<Timestamp>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
+    /// The cluster that this one was restored from.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored_from: Option<String>,
     /// The new state of a take-over, for all daemons.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub take_over: Option<TakeOver>,
@@ -134,6 +137,7 @@ impl Record {
             pause_version: None,
             until: None,
             cluster_id: None,
+            restored_from: None,
             take_over: None,
             maintenance: None,
             damage: None,

@@ -43,7 +43,9 @@ impl Tracker {
         let is_steady = |voter: &String| {
             self.healthy_since_ms.get(voter).is_some_and(|since_ms| is_older(*since_ms, STEADY_MS))
                 && observation.cluster.lag_entries(voter).is_some_and(|lag| lag <= CAUGHT_UP_ENTRIES)
-                && all.iter().all(|other| !other.nodes.contains(voter))
+                && all
+                    .iter()
+                    .all(|other| other.kind == FaultKind::DatabaseDegraded || !other.nodes.contains(voter))
         };
         let (voters, last_ms) =
             (observation.voters(), round.history.fault(&incident.key()).orderly_restart_ms);

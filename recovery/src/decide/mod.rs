@@ -11,6 +11,7 @@
 mod circumstances;
 mod containment;
 mod disputed_nodes;
+mod endings;
 mod escalation;
 pub mod holds;
 mod leadership;
@@ -30,10 +31,10 @@ use crate::audit::record::{DAEMON, Phase, Record};
 use crate::decide::disputed_nodes::DisputedNodes;
 use crate::decide::plan::{Next, Plan, plan};
 use crate::decide::policy::{Policy, PolicyDecision};
-use crate::decide::records::{cause_record, denial, fault_record, fresh_budget};
+use crate::decide::records::{cause_record, denial, fresh_budget};
 use crate::decide::remedy::PlanInput;
 use crate::decide::repairs::Repair;
-use crate::decide::step::{Action, Gate, Lease, Outcome, Step};
+use crate::decide::step::{Gate, Lease, Step};
 use crate::observe::cluster_identity::{self, Comparison};
 use crate::observe::incidents::{Incident, Proof, incidents_of};
 use crate::observe::observation::{Observation, ProcessState};
@@ -46,11 +47,6 @@ use std::mem::Discriminant;
 
 /// A budget is fresh again after the node was healthy at least this long, or the rule's cooldown.
 const MIN_HEALTHY_HOLD_MS: u64 = 10_000;
-/// A fault that ends this soon after a step has ended by it.
-const EFFECT_MS: u64 = 60_000;
-
-/// How long the nodes of a partition that has healed may take to catch up.
-const HEALING_MS: u64 = 30_000;
 
 /// A live process that does not listen is starting or ending. For this long, that is not shown as a crash.
 const BINDING_MS: u64 = 5_000;
@@ -146,7 +142,7 @@ pub struct PlanView {
     /// What an operator should do about the cause.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub instruction: String,
-    /// Whether the cause is gone, and only its containment is left.
+    /// Whether the cause is gone, and only its containment or the copy of a history is left.
     #[serde(skip)]
     pub is_over: bool,
     /// What shows the fault.
@@ -297,6 +293,10 @@ impl Tracker {
                     // Indexes of another cluster say nothing about this one.
                     self.doubts = DisputedNodes::default();
                     let mut record = Record::new(round.at, DAEMON, Phase::Cluster, round.generation, why);
+                    if round.history.cluster_id.as_ref() == Some(&id) {
+                        record.nodes.clone_from(&round.history.non_members);
+                    }
+                    record.restored_from = cluster_identity::origin(round.observation, &id).cloned();
                     record.cluster_id = Some(id);
                     decision.records.push(record);
                 }
@@ -311,6 +311,7 @@ impl Tracker {
         let new: Vec<&Incident> = incidents.iter().filter(|incident| !self.is_busy_with(incident)).collect();
         for incident in new {
             seen.insert(incident.key());
+            self.end_if_relapsed(round, &incident.key(), &mut decision);
             self.track(round, incident, new_id);
             self.decide(round, incident, &incidents, &mut decision);
         }
@@ -494,47 +495,6 @@ impl Tracker {
         }
     }
 
-    /// Faults that this look no longer shows end here, if the look could have shown them.
-    fn forget(&mut self, round: &Round<'_>, seen: &BTreeSet<String>, decision: &mut Decision) {
-        let repairing: BTreeSet<String> = self.under_way.values().map(|repair| repair.id.clone()).collect();
-        let (unfinished, under_way) = (&self.unfinished, &self.under_way);
-        self.faults.retain(|key, tracked| {
-            if seen.contains(key) || repairing.contains(&tracked.id) || unfinished.contains_key(&tracked.id) {
-                return true;
-            }
-            let Some(open) = round.history.open.get(&tracked.id) else { return false };
-            let is_removed = open.nodes.iter().any(|node| round.history.non_members.contains(node));
-            // While a node is being repaired, nothing else that is said of it is looked at.
-            if open.kind == FaultKind::ResourceExhaustion
-                && open.nodes.iter().any(|n| under_way.contains_key(n))
-            {
-                return true;
-            }
-            if !is_removed
-                && (!could_be_seen(round.observation, open)
-                    || is_healing(round.observation, open, tracked.last_ms))
-            {
-                return true;
-            }
-            let last = open.taken.iter().rfind(|taken| taken.step.action != Action::Backup);
-            let last = last.filter(|taken| round.now_ms().saturating_sub(taken.at_ms) < EFFECT_MS);
-            let (outcome, detail) = match last.filter(|taken| taken.outcome == Some(Outcome::Done)) {
-                Some(taken) if taken.step.action.is_repeatable() => {
-                    (Outcome::Gone, "it was contained until its cause ended".to_owned())
-                }
-                Some(taken) => {
-                    (Outcome::Repaired, format!("it is no longer seen after this step: {}", taken.step))
-                }
-                None => (Outcome::Gone, "it is no longer seen".to_owned()),
-            };
-            let mut record = fault_record(round, &tracked.id, open, Phase::Outcome, &detail);
-            record.outcome = Some(outcome);
-            record.took_ms = Some(round.now_ms().saturating_sub(tracked.first_ms));
-            decision.records.push(record);
-            false
-        });
-    }
-
     /// A fault whose nodes were healthy long enough has its whole budget again.
     fn renew_budgets(&mut self, round: &Round<'_>, decision: &mut Decision) {
         for (node, view) in &round.observation.nodes {
@@ -559,31 +519,6 @@ impl Tracker {
                 decision.records.push(fresh_budget(round.at, DAEMON, round.generation, kind, nodes, detail));
             }
         }
-    }
-}
-
-/// Whether a partition, last seen at `last_ms`, has left a node that is not yet caught up with equal checksums.
-fn is_healing(observation: &Observation, open: &OpenIncident, last_ms: u64) -> bool {
-    let waits = |node: &String| {
-        let commit_index = observation.report_of(node).map_or(0, |report| report.status.commit_index);
-        let target = verify::Target {
-            node: node.clone(),
-            action: Action::Release,
-            votes: false,
-            commit_index,
-            deadline_ms: last_ms + HEALING_MS,
-        };
-        matches!(verify::judge(&target, observation), verify::Judgement::Wait(_))
-    };
-    open.kind == FaultKind::NetworkPartition && open.nodes.iter().any(waits)
-}
-
-/// Could this look have shown the fault, if it were still there?
-fn could_be_seen(observation: &Observation, open: &OpenIncident) -> bool {
-    match open.kind {
-        FaultKind::SplitBrain | FaultKind::NetworkPartition => observation.reports().next().is_some(),
-        _ if open.nodes.is_empty() => observation.reports().next().is_some(),
-        _ => open.nodes.iter().all(|node| observation.nodes.get(node).is_none_or(|view| view.report.is_ok())),
     }
 }
 

@@ -27,10 +27,8 @@ const BUSY_GRACE_MS: u64 = 30_000;
 pub const STARTING_GRACE_MS: u64 = 30_000;
 /// How long a service manager may take to replace a process: it may have to move to another host.
 pub const PENDING_GRACE_MS: u64 = 120_000;
-/// How long a node may take to begin the repair of its own database.
-const SELF_REPAIR_GRACE_MS: u64 = 20_000;
-/// The same once a check has proven the damage. The node begins within a second, unless it is backing off.
-const PROVEN_DAMAGE_GRACE_MS: u64 = 1_800;
+/// How long a node may take to begin the repair of its own database. It needs a second, unless it is backing off.
+const SELF_REPAIR_GRACE_MS: u64 = 1_800;
 /// How long a node with a damaged log may take to agree with the others that it stops voting.
 const RELEASE_GRACE_MS: u64 = 15_000;
 /// How long a node that lost the end of its log may take to catch up with a leader.
@@ -38,7 +36,7 @@ const CATCH_UP_GRACE_MS: u64 = 600_000;
 /// A containment hides its own cause. Each time that the cause came back, the next one is kept this much longer.
 const RELAPSE_HOLD_MS: u64 = 60_000;
 /// Operations that move data, and take as long as there is much of it.
-const LONG_OPERATIONS: [&str; 10] = [
+const LONG_OPERATIONS: [&str; 12] = [
     "backup",
     "rebuild_db",
     "force_sync",
@@ -49,6 +47,8 @@ const LONG_OPERATIONS: [&str; 10] = [
     "snapshot",
     "mend_snapshot",
     "history",
+    "migration",
+    "import_history",
 ];
 
 fn operator(why: impl Into<String>) -> Remedy {
@@ -100,7 +100,7 @@ fn remedy_of_kind(incident: &Incident, input: &PlanInput<'_>) -> Remedy {
         (FaultKind::ProcessCrash, Some(node)) => crash(node, incident, input),
         (FaultKind::DatabaseCorruption, Some(node)) => database(node, input),
         (FaultKind::LogCorruption, Some(_)) => log(incident, input),
-        (FaultKind::StateDivergence, Some(node)) => Remedy::one(Action::ForceSync, node),
+        (FaultKind::StateDivergence, Some(node)) => replace_data(Action::ForceSync, node, observation),
         (FaultKind::Deadlock, Some(node)) => deadlock(node, incident, observation),
         (FaultKind::ResourceExhaustion, Some(node)) => exhaustion(node, incident, input),
         (FaultKind::SlowFollower, Some(node)) => containment::slow_node(node, incident.cause, input),
@@ -169,13 +169,18 @@ fn database(node: &str, input: &PlanInput<'_>) -> Remedy {
         return operator(format!("{node} gives no report"));
     };
     let given_up = report.db.details.get("mending_given_up").and_then(serde_json::Value::as_bool);
-    let is_proven = report.db.details.get("integrity").is_some_and(|check| check["sound"] == false)
-        || report.db.details.get("needs_rebuild").is_some_and(|needs| needs == true);
-    let grace_ms = if is_proven { PROVEN_DAMAGE_GRACE_MS } else { SELF_REPAIR_GRACE_MS };
-    if given_up != Some(true) && input.age_ms < grace_ms && input.taken.is_empty() {
+    if given_up != Some(true) && input.age_ms < SELF_REPAIR_GRACE_MS && input.taken.is_empty() {
         return Remedy::Wait("the node rebuilds its database by itself".into());
     }
-    Remedy::one(Action::RebuildDatabase, node)
+    replace_data(Action::RebuildDatabase, node, input.observation)
+}
+
+/// A step that replaces the node's database, unless that may hold the last copy of the history.
+fn replace_data(action: Action, node: &str, observation: &Observation) -> Remedy {
+    if observation.cluster.repair_would_lose_history(node) {
+        return operator(format!("{node} may hold the last copy of the history"));
+    }
+    Remedy::one(action, node)
 }
 
 fn log(incident: &Incident, input: &PlanInput<'_>) -> Remedy {
@@ -202,30 +207,27 @@ fn log(incident: &Incident, input: &PlanInput<'_>) -> Remedy {
             operator(format!("{node} still votes with a damaged log, because the others can't do without it"))
         }
         None => match reports().next() {
-            Some((node, _)) => Remedy::one(Action::ForceSync, node),
+            Some((node, _)) => replace_data(Action::ForceSync, node, input.observation),
             None => operator("the node with the damaged log gives no report"),
         },
     }
 }
 
-/// The operation that runs longest beyond `limit` seconds.
-fn overdue(report: &Report, limit: f64) -> Option<&Operation> {
-    let over = report.operations.operations.iter().filter(|o| o.duration_seconds > limit);
-    over.max_by(|a, b| a.duration_seconds.total_cmp(&b.duration_seconds))
+/// The operation that has made no progress for longest, beyond `limit` seconds.
+fn overdue<'a>(node: &str, observation: &'a Observation, limit: f64) -> Option<&'a Operation> {
+    let still = |operation: &Operation| observation.cluster.seconds_without_progress(node, operation);
+    let over = observation.report_of(node)?.operations.operations.iter().filter(|o| still(o) >= limit);
+    over.max_by(|a, b| still(a).total_cmp(&still(b)))
 }
 
 fn deadlock(node: &str, incident: &Incident, observation: &Observation) -> Remedy {
-    let report = observation.report_of(node);
     let only_slow = incident.cause == OperationOverdue;
     let mut steps = Vec::new();
     // If the finding is an overdue operation, the longest one is beyond whatever limit is set.
     let limit = if only_slow { 0.0 } else { Limits::default().operation_seconds };
-    if let Some(operation) = report.and_then(|report| overdue(report, limit)) {
+    if let Some(operation) = overdue(node, observation, limit) {
         if only_slow && LONG_OPERATIONS.contains(&operation.kind.as_str()) {
-            return operator(format!(
-                "{node} is taking long over {}, but is otherwise making progress",
-                operation.kind
-            ));
+            return operator(format!("{node} is taking long over {}, but otherwise works", operation.kind));
         }
         let operation = Some(operation.id.clone());
         steps.push(Step { operation, ..Step::new(Action::CancelOperation, node) });

@@ -91,6 +91,7 @@ impl Repair {
         if let Some(why) = self.other_failure(round.observation) {
             return Judgement::Interrupted(why);
         }
+        verify::extend_for_progress(&mut self.target, round.observation);
         let judgement = verify::judge(&self.target, round.observation);
         let Judgement::Repaired(why) = judgement else {
             self.well_since_ms = None;
@@ -111,6 +112,10 @@ impl Repair {
             true => Judgement::Repaired(why),
             false => Judgement::Wait("the node is healthy; waiting to see if it stays so".into()),
         }
+    }
+
+    fn lacks_history(&self, observation: &Observation) -> bool {
+        self.kind.endangers_history() && observation.cluster.partial_history(&self.nodes).is_some()
     }
 
     /// What the node met since the step, if it is nothing that waiting ends.
@@ -242,6 +247,9 @@ impl Tracker {
                     decision.plans.push(repair.view(round, why));
                     self.under_way.insert(node, repair);
                     continue;
+                }
+                Judgement::Repaired(why) if repair.lacks_history(round.observation) => {
+                    (Outcome::Done, format!("{why}; its history is not whole yet"))
                 }
                 Judgement::Repaired(why) => (Outcome::Repaired, why),
                 Judgement::Failed(why) if repair.adopted && repair.kind != FaultKind::ProcessCrash => {

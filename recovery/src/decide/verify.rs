@@ -102,6 +102,16 @@ pub fn judge(target: &Target, observation: &Observation) -> Judgement {
     }
 }
 
+/// Counts the time limit of a step from the last progress of the work that it began.
+pub fn extend_for_progress(target: &mut Target, observation: &Observation) {
+    let work = observation.report_of(&target.node).into_iter().flat_map(observe::storage::long_work);
+    for operation in work.filter(|operation| OUR_OPERATIONS.contains(&operation.kind.as_str())) {
+        let still_ms = (observation.cluster.seconds_without_progress(&target.node, operation) * 1e3) as u64;
+        let progress_ms = observation.at_ms.saturating_sub(still_ms);
+        target.deadline_ms = target.deadline_ms.max(progress_ms + limit_ms(target.action));
+    }
+}
+
 /// The node says that it works on what was asked of it, or is on its way back into the cluster.
 fn is_at_work(target: &Target, report: &Report) -> bool {
     let works = report.operations.operations.iter().any(|o| OUR_OPERATIONS.contains(&o.kind.as_str()));

@@ -42,14 +42,20 @@ pub fn compare(observation: &Observation, history: &IncidentHistory) -> Comparis
             Comparison::Known
         };
     };
+    let adopt_restored = |id: &String, origin: &str| Comparison::Adopt {
+        id: id.clone(),
+        why: format!("looks after cluster {id}, which was restored from {origin}"),
+    };
     if ids.contains(known) {
-        return Comparison::Known;
+        // The audit of an earlier release does not name the origin.
+        let unrecorded = origin(observation, known).filter(|origin| !history.predecessors.contains(origin));
+        return unrecorded.map_or(Comparison::Known, |origin| adopt_restored(known, origin));
     }
-    let restored =
-        observation.reports().find(|(_, report)| report.status.restored_from.as_ref() == Some(known));
-    if let Some(id) = restored.and_then(|(_, report)| report.status.cluster_id.clone()) {
-        let why = format!("looks after cluster {id}, which was restored from {known}");
-        return Comparison::Adopt { id, why };
+    let restored = observation.reports().find_map(|(_, report)| {
+        report.status.cluster_id.as_ref().zip(history.predecessors.origin_of(known, &report.status))
+    });
+    if let Some((id, origin)) = restored {
+        return adopt_restored(id, origin);
     }
     let tasks: u64 =
         observation.reports().map(|(_, report)| report.status.tasks.values().sum()).max().unwrap_or(0);
@@ -72,6 +78,13 @@ pub fn compare(observation: &Observation, history: &IncidentHistory) -> Comparis
         return Comparison::Adopt { id: found, why };
     }
     Comparison::Replaced(incident)
+}
+
+/// The cluster that the cluster `id` was restored from.
+pub fn origin<'a>(observation: &'a Observation, id: &str) -> Option<&'a String> {
+    let mut members =
+        observation.reports().filter(|(_, report)| report.status.cluster_id.as_deref() == Some(id));
+    members.find_map(|(_, report)| report.status.restored_from.as_ref())
 }
 
 /// The configured nodes that are not members, if the leader of the known cluster says something new about that.

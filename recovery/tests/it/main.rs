@@ -6,6 +6,7 @@ mod containment;
 mod decisions;
 mod fake;
 mod gates;
+mod history;
 mod holds;
 mod incident_ids;
 mod leadership;

@@ -38,7 +38,7 @@ pub fn report(node: &str, applied: u64, pid: u32) -> Report {
             "leader_changes": 1
         },
         "health": {"status": "ok", "checks": []},
-        "db": {"healthy": true, "details": {}},
+        "db": {"healthy": true, "details": {"history": {"state": "whole", "detail": ""}}},
         "log": {"healthy": true, "details": {}},
         "state_checksum": {"checksum": mark, "applied_index": applied, "term": 3, "log_chain": mark,
             "checkpoints": []},

@@ -118,6 +118,7 @@ fn every_failure_that_the_monitor_names_has_an_alert() {
         "process_crash",
         "network_partition",
         "database_corruption",
+        "database_degraded",
         "log_corruption",
         "split_brain",
         "term_divergence",

@@ -4,10 +4,11 @@
 //!
 //! Invariant: a cluster that is gone is not forgotten because another one answers in its place. Nodes whose
 //! data vanished found a new, empty cluster and report that all is well; only an observer that knows which
-//! cluster they belonged to can tell. What replaces it is accepted if it names the lost cluster as the one it
-//! was restored from, or if other nodes are asked than before.
+//! cluster they belonged to can tell. What replaces it is accepted if it was restored from the lost cluster or
+//! from a predecessor, or if other nodes are asked than before.
 
 use super::{ClusterView, NodeView, reporting};
+use crate::lineage::Predecessors;
 use crate::report::ScrapeFailure;
 use api::cluster::{Report, Role, Status};
 use jiff::Timestamp;
@@ -59,6 +60,8 @@ pub struct Memory {
     /// The count of submitted tasks then, and when it last grew.
     #[serde(default)]
     submitted: (Option<u64>, Option<Timestamp>),
+    #[serde(skip)]
+    pub(super) progress: super::progress::WorkProgress,
 }
 
 /// This many unanswered rounds rule out a cut network, which accepts a connection in the first round at most.
@@ -93,11 +96,13 @@ pub struct KnownCluster {
     pub cluster_id: String,
     /// Addresses at which a node of it reported.
     pub nodes: BTreeSet<String>,
+    #[serde(default, skip_serializing_if = "Predecessors::is_empty")]
+    pub predecessors: Predecessors,
 }
 
 impl KnownCluster {
     fn was_restored_as(&self, status: &Status) -> bool {
-        status.restored_from.as_ref() == Some(&self.cluster_id)
+        self.predecessors.origin_of(&self.cluster_id, status).is_some()
     }
 
     /// Whether no node reports this cluster, and its nodes belong to another one or hold nothing.
@@ -135,6 +140,7 @@ impl Memory {
     pub fn learn(&mut self, view: &ClusterView) {
         self.nodes.retain(|address, _| view.nodes.iter().any(|n| n.address == *address));
         self.began_at.get_or_insert(view.at);
+        self.progress.clone_from(&view.progress);
         self.service = view.service.state;
         self.highest_commit = view.highest_commit;
         self.repair_pause.clone_from(&view.repair_pause);
@@ -233,7 +239,17 @@ impl Memory {
         };
         let members = view.reporting().filter(|(_, r)| r.status.cluster_id.is_some());
         let nodes = members.map(|(node, _)| node.address.clone()).chain(nodes).collect();
-        self.cluster = Some(KnownCluster { cluster_id: id.clone(), nodes });
+        let mut predecessors = Predecessors::default();
+        if let Some(known) = self.cluster.take() {
+            predecessors = known.predecessors;
+            if known.cluster_id != *id {
+                predecessors.add(&known.cluster_id);
+            }
+        }
+        for origin in view.reporting().filter_map(|(_, r)| r.status.restored_from.as_ref()) {
+            predecessors.add(origin);
+        }
+        self.cluster = Some(KnownCluster { cluster_id: id.clone(), nodes, predecessors });
     }
 
     /// The cluster that the nodes belong to, as far as it is known.

@@ -4,7 +4,7 @@
 //! how much may still be lost. It says so when something is unknown. The sentence has no running times in it:
 //! it is read aloud when it changes, and must not change every second.
 
-use crate::{Cause, Finding};
+use crate::{Cause, Finding, storage};
 
 use super::{ClusterView, NodeState, NodeView, Quorum, Severity, Standing};
 
@@ -214,17 +214,18 @@ fn exceptions(view: &ClusterView) -> Vec<String> {
     let mut more = 0_usize;
     for node in &view.nodes {
         let standing = view.standing(node);
+        let is_copying = view.history_of(node.name()).is_some_and(|history| storage::is_copying(&history));
+        let is_well = matches!(standing, Standing::Well | Standing::WaitsForLeader);
         // That there is no leader, the sentence has said.
-        if matches!(standing, Standing::Well | Standing::WaitsForLeader)
-            || view.non_members.iter().any(|name| name == node.name())
-        {
+        if (is_well && !is_copying) || view.non_members.iter().any(|name| name == node.name()) {
             continue;
         }
         if clauses.len() == MAX_CLAUSES {
             more += 1;
             continue;
         }
-        clauses.push(format!("{} {}", node.name(), standing.as_str()));
+        let state = if is_well { "copying its history" } else { standing.as_str() };
+        clauses.push(format!("{} {state}", node.name()));
     }
     if more > 0 {
         clauses.push(format!("and {more} more"));

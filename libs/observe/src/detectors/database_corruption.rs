@@ -1,4 +1,4 @@
-//! Database corruption: a node says that its database fails its check.
+//! Database corruption: a node has proof that its database is damaged.
 //!
 //! The node compares its database with its own memory, so this is no divergence: the node's machine is still
 //! correct. While it rebuilds the file by itself, that is news and no alarm.
@@ -8,16 +8,18 @@ use super::{Cause, Finding, Limits, Window};
 use crate::cluster_view::ClusterView;
 use crate::finding::Severity;
 use crate::report::shorten;
+use crate::storage;
 use api::cluster::{PartHealth, Report};
 
 /// A database that could not be written is behind, not damaged. It gets this long to catch up.
-const CATCH_UP_SECONDS: f64 = 20.0;
+pub(super) const CATCH_UP_SECONDS: f64 = 20.0;
 /// The most details that become evidence.
 const MAX_DETAILS: usize = 8;
 
-/// A finding for each node whose database has been unhealthy.
+/// A finding for each node whose database is damaged.
 pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Finding> {
     now.reporting()
+        .filter(|(_, report)| storage::is_damaged(&report.db))
         .filter_map(|(node, report)| {
             let name = node.name();
             let held = window.held(now, |s| s.report_of(name).is_some_and(|r| !r.db.healthy));
@@ -28,7 +30,7 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
                         then.report.is_some() && (!then.persists() || descriptors(then, limits).is_some())
                     });
                 let severity = if rebuilding || was_blocked { Severity::Info } else { Severity::Warning };
-                let mut evidence = vec![format!("{name} says its database is not healthy")];
+                let mut evidence = vec![format!("{name} says its database is damaged")];
                 if rebuilding {
                     evidence.push("the node is rebuilding it".into());
                 }

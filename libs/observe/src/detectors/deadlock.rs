@@ -10,7 +10,7 @@
 use super::{Cause, Finding, Limits, Streak, Window};
 use crate::cluster_view::{ClusterView, NodeView};
 use crate::finding::{APPLIED_NOTHING, IN_ONE_WRITE, NOT_TURNED, RUNS_FOR, Severity};
-use crate::report::{Span, seconds_between};
+use crate::report::{Span, seconds_between, shorten};
 use api::cluster::Report;
 use api::service::Reason;
 
@@ -107,7 +107,7 @@ fn takes_part(report: &Report) -> bool {
     matches!(report.status.role, Role::Leader | Role::Follower | Role::Candidate | Role::Learner)
 }
 
-/// The operation that has exceeded its limit by most.
+/// The operation that has made no progress for longest, if that exceeds the limit.
 fn overdue_operation(
     name: &str,
     report: &Report,
@@ -115,28 +115,21 @@ fn overdue_operation(
     window: &Window,
     limits: &Limits,
 ) -> Option<Sign> {
-    let is_overdue = |r: &Report, id: &str| {
-        r.operations.operations.iter().any(|o| {
-            o.id == id
-                && o.duration_seconds > limits.operation_seconds
-                && !PATIENT_OPERATIONS.contains(&o.kind.as_str())
-        })
-    };
-    let longest = report
-        .operations
-        .operations
-        .iter()
-        .filter(|o| is_overdue(report, &o.id))
-        .max_by(|a, b| a.duration_seconds.total_cmp(&b.duration_seconds))?;
-    let held = window.held(now, |s| s.report_of(name).is_some_and(|r| is_overdue(r, &longest.id)));
+    let operations = report.operations.operations.iter();
+    let (operation, still_seconds) = operations
+        .filter(|o| !PATIENT_OPERATIONS.contains(&o.kind.as_str()))
+        .map(|o| (o, now.seconds_without_progress(name, o)))
+        .max_by(|a, b| a.1.total_cmp(&b.1))?;
+    let held = window.held(now, |s| {
+        still_seconds - seconds_between(s.at, now.at) > limits.operation_seconds
+            && s.report_of(name).is_some_and(|r| r.operations.operations.iter().any(|o| o.id == operation.id))
+    });
     held.at_least(limits.confirmations, 0.0).then(|| {
-        let kind = crate::report::shorten(&longest.kind, 60);
-        let limit = Span(limits.operation_seconds);
-        (
-            Cause::OperationOverdue,
-            held,
-            format!("{name}'s {kind} {RUNS_FOR} {}, limit {limit}", Span(longest.duration_seconds)),
-        )
+        let (kind, detail) = (shorten(&operation.kind, 60), shorten(&operation.detail, 200));
+        let (still, limit) = (Span(still_seconds), Span(limits.operation_seconds));
+        let evidence =
+            format!("{name}'s {kind} {RUNS_FOR} {still} without progress, limit {limit}: {detail}");
+        (Cause::OperationOverdue, held, evidence)
     })
 }
 

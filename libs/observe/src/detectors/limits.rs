@@ -20,7 +20,7 @@ pub struct Limits {
     pub ack_p99_ms: f64,
     /// Slow acknowledgement is over below this.
     pub ack_low_ms: f64,
-    /// How long one operation may take.
+    /// How long one operation may go without progress.
     pub operation_seconds: f64,
     /// How long the applier or the Raft thread may stall while there is work.
     pub stall_seconds: f64,

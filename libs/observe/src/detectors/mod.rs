@@ -19,6 +19,7 @@ mod certificate;
 mod clock_offset;
 mod cluster_replaced;
 mod database_corruption;
+mod database_degraded;
 mod deadlock;
 mod forgotten_voter;
 mod limits;
@@ -75,6 +76,7 @@ pub fn detect_all(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Fi
         location::detect,
         link_quality::detect,
         database_corruption::detect,
+        database_degraded::detect,
         log_corruption::detect,
         split_brain::detect,
         term_divergence::detect,

@@ -18,7 +18,10 @@ const MAX_QUOTED_CHARS: usize = 900;
 
 /// The instruction, and the command in it. `retry` makes a daemon that has given up try again.
 pub(super) fn of(finding: &Finding, view: &ClusterView, retry: Option<String>) -> (String, Option<String>) {
-    if let Some(text) = from_nodes(finding, view).or_else(|| finding.daemon_instruction.clone()) {
+    if let Some(text) = from_nodes(finding, view)
+        .or_else(|| about_history(finding, view))
+        .or_else(|| finding.daemon_instruction.clone())
+    {
         return (text, None);
     }
     let nodes = finding.nodes.join(", ");
@@ -79,6 +82,18 @@ pub(super) fn from_nodes(finding: &Finding, view: &ClusterView) -> Option<String
         let detail = view.report_of(name)?.status.role_detail.as_ref()?;
         Some(shorten(sentences::instruction_in(detail)?, MAX_QUOTED_CHARS))
     })
+}
+
+/// What a node says to do about its incomplete history, or the warning that the usual repair would discard it.
+fn about_history(finding: &Finding, view: &ClusterView) -> Option<String> {
+    let name = finding.nodes.first()?;
+    match finding.cause {
+        HistoryBlocked | HistoryLost => Some(shorten(&view.history_of(name)?.instruction?, MAX_QUOTED_CHARS)),
+        DatabaseDamaged | LogDiffers | StateDiffers if view.repair_would_lose_history(name) => Some(format!(
+            "Copy the data directory of {name}, and upgrade it before any repair: its release would discard its history, and no peer is known to have a whole one."
+        )),
+        _ => None,
+    }
 }
 
 /// One word for a shell.

@@ -182,7 +182,7 @@ fn only_a_cluster_that_never_held_tasks_is_a_stray() {
 fn commands_have_the_scheme_and_are_quoted_for_a_shell() {
     let (mut view, findings) = Scene::new(3).rounds(2, |a| {
         a.0[0].address = "[::1]:8001".into();
-        a.report(1).db.healthy = false;
+        crate::fixture::reports::damage_database(a.report(1));
     });
     view.secure = true;
     let command = diagnose(&view, findings).remove(0).command;

@@ -87,7 +87,11 @@ impl World {
             false => HealthStatus::Ok,
         };
         let given_up = host.database == Database::GivenUp;
-        let details = BTreeMap::from([("mending_given_up".to_owned(), given_up.into())]);
+        let details = BTreeMap::from([
+            ("mending_given_up".to_owned(), given_up.into()),
+            ("damaged".to_owned(), (host.database != Database::Sound).into()),
+            ("history".to_owned(), serde_json::json!(api::history::HistoryStatus::default())),
+        ]);
         let applied = running.map_or(0, |running| running.machine.applied_index());
         let free = if host.short_of_disk { 4 } else { 60 };
         Report {

@@ -103,7 +103,7 @@ fn the_window_is_bounded_and_never_looks_ahead() {
 #[test]
 fn every_finding_says_where_to_look() {
     let mut scene = Scene::new(3);
-    let (_, findings) = scene.rounds(2, |a| a.report(1).db.healthy = false);
+    let (_, findings) = scene.rounds(2, |a| reports::damage_database(a.report(1)));
     let found = only(&findings, FaultKind::DatabaseCorruption);
     assert_eq!(found.look_at, [format!("{}/api/health/db", crate::fixture::address(1))]);
 }

@@ -159,15 +159,15 @@ fn nodes_that_have_applied_nothing_yet_are_not_compared() {
 fn a_damaged_database_and_a_damaged_log_say_so_themselves() {
     let mut scene = Scene::new(3);
     let (_, findings) = scene.rounds(2, |a| {
-        a.report(1).db.healthy = false;
         a.report(1).db.details = (0..20).map(|n| (format!("a{n}"), n.into())).collect();
+        crate::fixture::reports::damage_database(a.report(1));
         a.report(1).db.details.insert("error".into(), "checksum of block 7".into());
         a.report(3).log.healthy = false;
     });
     assert_eq!(kinds(&findings), [FaultKind::LogCorruption, FaultKind::DatabaseCorruption]);
     assert!(findings[1].evidence.contains(&"error: checksum of block 7".to_owned()), "{findings:#?}");
     let (_, findings) = scene.rounds(2, |a| {
-        a.report(1).db.healthy = false;
+        crate::fixture::reports::damage_database(a.report(1));
         a.report(1).db.details.insert("rebuilding".into(), true.into());
     });
     assert_eq!(only(&findings, FaultKind::DatabaseCorruption).severity, Severity::Info);

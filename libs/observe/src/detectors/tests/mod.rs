@@ -3,6 +3,7 @@
 mod bad_report;
 mod calm;
 mod clock_offset;
+mod database;
 mod deadlock;
 mod divergence;
 mod forgotten_voter;

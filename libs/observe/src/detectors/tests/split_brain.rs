@@ -149,3 +149,20 @@ fn a_restored_cluster_beside_its_origin_has_no_twins() {
     let evidence = &only(&findings, FaultKind::SplitBrain).evidence;
     assert!(evidence.iter().all(|text| !text.contains("two processes")), "{evidence:?}");
 }
+
+#[test]
+fn a_backup_of_any_predecessor_may_be_restored_again() {
+    let mut scene = Scene::new(3);
+    let mut titles = |id: &str, origin: &str| {
+        let (_, findings) = scene.rounds(3, |a| {
+            belong_to(a, id, 5);
+            (1..=3).for_each(|n| a.report(n).status.restored_from = Some(origin.into()));
+        });
+        findings.iter().map(crate::Finding::title).collect::<String>()
+    };
+    for (id, origin) in [("b", "a"), ("c", "a"), ("d", "c"), ("e", "b")] {
+        assert_eq!(titles(id, origin), "", "{id}");
+    }
+    assert_eq!(titles("b", "a"), "cluster replaced", "old data is no new restore");
+    assert_eq!(titles("f", "foreign"), "cluster replaced");
+}

@@ -1,0 +1,112 @@
+//! PURE. Ends a record, but not before the history of its nodes is whole.
+//!
+//! A node calls its database rebuilt, and a daemon of an earlier release calls a node repaired, while the history is
+//! still being copied. Such an end waits here. If the history turns out blocked or lost, nothing was repaired.
+
+use super::recorder::TrackedIncident;
+use super::{EntryKind, IncidentOutcome, IncidentRecord, MARGIN, TimelineEntry};
+use api::history::HistoryStatus;
+use jiff::Timestamp;
+use observe::{Cause, ClusterView, FaultKind, storage};
+
+/// How the line of evidence begins that says what the history lacks.
+const NOT_WHOLE: &str = "not repaired: ";
+
+/// An end that was reported, and is not recorded yet.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct PendingEnd {
+    pub(super) at: Timestamp,
+    pub(super) outcome: IncidentOutcome,
+}
+
+impl IncidentRecord {
+    /// The nodes whose history has to be whole before it ends.
+    fn history_holders(&self) -> &[String] {
+        if self.kind.endangers_history() && self.cause != Some(Cause::Stopped) { &self.nodes } else { &[] }
+    }
+
+    /// The progress of the copy that keeps it open.
+    pub fn history_progress(&self, view: &ClusterView) -> Option<String> {
+        let (node, history) = view.partial_history(self.history_holders())?;
+        (self.ended_at.is_none() && storage::is_copying(&history)).then(|| storage::describe(node, &history))
+    }
+
+    fn has_lacked_history(&self) -> bool {
+        self.evidence.iter().any(|line| line.starts_with(NOT_WHOLE))
+    }
+
+    fn show_history(&mut self, partial: Option<&(&str, HistoryStatus)>) {
+        self.evidence.retain(|line| !line.starts_with(NOT_WHOLE));
+        self.evidence.extend(
+            partial.map(|(node, history)| format!("{NOT_WHOLE}{}", storage::describe(node, history))),
+        );
+    }
+}
+
+impl TrackedIncident {
+    /// Takes a report of its end. A repair outranks the news that the fault is gone.
+    pub(super) fn report_end(&mut self, at: Timestamp, outcome: IncidentOutcome) {
+        let has_ended = self.record.ended_at.is_some();
+        let is_settled = if outcome == IncidentOutcome::Resolved {
+            has_ended || self.pending_end.is_some()
+        } else {
+            has_ended && self.record.has_lacked_history()
+        };
+        if !is_settled {
+            self.pending_end = Some(PendingEnd { at, outcome });
+        }
+    }
+
+    /// Records a reported end if the history allows it, and returns what the timeline should say about that.
+    pub(super) fn settle(&mut self, view: &ClusterView, is_new: bool) -> Option<TimelineEntry> {
+        let (record, mut end) = (&mut self.record, self.pending_end);
+        let (nodes, has_waited) = (record.history_holders().to_vec(), record.has_lacked_history());
+        // The audit and the logs also tell of old incidents, on which today's history has no bearing.
+        if let Some(old) =
+            end.filter(|end| (is_new || record.ended_at.is_some()) && end.at + MARGIN < view.at)
+        {
+            record.end(old.at, old.outcome);
+            (self.pending_end, end) = (None, None);
+        }
+        let is_diagnosed = self.seen_at == view.at;
+        if end.is_none() && (record.ended_at.is_some() || is_diagnosed) {
+            return None;
+        }
+        let partial = view.partial_history(&nodes);
+        if let Some((node, history)) = &partial {
+            record.show_history(partial.as_ref());
+            if storage::is_copying(history) || record.kind == FaultKind::DatabaseDegraded {
+                (record.ended_at, record.outcome) = (None, IncidentOutcome::Ongoing);
+                return self.note(
+                    view.at,
+                    EntryKind::Repair,
+                    format!("Waiting until the history of {node} is whole"),
+                );
+            }
+            record.end(view.at, IncidentOutcome::Resolved);
+            self.pending_end = None;
+            return self.note(
+                view.at,
+                EntryKind::Repair,
+                format!("Not repaired: {}", storage::describe(node, history)),
+            );
+        }
+        let end = end?;
+        // A report that is older than the node's own repair shows the history from before it.
+        let is_own = end.outcome == IncidentOutcome::SelfRepaired;
+        let is_unknown = |name: &String| {
+            let node = view.node(name).filter(|_| !view.non_members.contains(name));
+            node.is_some_and(|node| {
+                !node.takes_part()
+                    || (is_own && node.report.as_ref().is_some_and(|report| report.now < end.at))
+            })
+        };
+        if (has_waited && is_diagnosed) || ((has_waited || is_own) && nodes.iter().any(is_unknown)) {
+            return None;
+        }
+        record.show_history(None);
+        record.end(if has_waited { view.at } else { end.at }, end.outcome);
+        self.pending_end = None;
+        None
+    }
+}

@@ -1,0 +1,199 @@
+//! PURE. How an incident ends once its fault is no longer seen.
+//!
+//! Invariant: "repaired" means that the node's history is whole. While the node copies it, the incident stays open
+//! without a deadline. It holds neither the node nor the lease, so other repairs go ahead. A history that is blocked or
+//! lost ends the incident unrepaired, and is an incident of its own.
+
+use super::records::fault_record;
+use super::step::{Action, Outcome, PastStep};
+use super::{Decision, PlanState, PlanView, Round, TrackedIncident, Tracker, verify};
+use crate::audit::incident_history::OpenIncident;
+use crate::audit::record::{Phase, Record};
+use crate::observe::observation::Observation;
+use observe::{FaultKind, storage};
+use std::collections::BTreeSet;
+
+/// A fault that ends this soon after a step has ended by it.
+const EFFECT_MS: u64 = 60_000;
+
+/// How long the nodes of a partition that has healed may take to catch up.
+const HEALING_MS: u64 = 30_000;
+
+impl Tracker {
+    /// Faults that this look no longer shows end here, if the look could have shown them.
+    pub(super) fn forget(&mut self, round: &Round<'_>, seen: &BTreeSet<String>, decision: &mut Decision) {
+        let repairing: BTreeSet<String> = self.under_way.values().map(|repair| repair.id.clone()).collect();
+        let (unfinished, under_way, observation) = (&self.unfinished, &self.under_way, round.observation);
+        self.faults.retain(|key, tracked| {
+            if seen.contains(key) || repairing.contains(&tracked.id) || unfinished.contains_key(&tracked.id) {
+                return true;
+            }
+            let Some(open) = round.history.open.get(&tracked.id) else { return false };
+            let is_removed = open.nodes.iter().any(|node| round.history.non_members.contains(node));
+            // While a node is being repaired, nothing else that is said of it is looked at.
+            if matches!(open.kind, FaultKind::ResourceExhaustion | FaultKind::DatabaseDegraded)
+                && open.nodes.iter().any(|n| under_way.contains_key(n))
+            {
+                return true;
+            }
+            if !is_removed
+                && (!could_be_seen(observation, open) || is_healing(observation, open, tracked.last_ms))
+            {
+                return true;
+            }
+            let holders = history_holders(open);
+            let (outcome, detail) = match observation.cluster.partial_history(holders) {
+                Some((node, history)) if storage::is_copying(&history) => {
+                    decision.plans.push(waiting_view(
+                        round,
+                        tracked,
+                        open,
+                        storage::describe(node, &history),
+                    ));
+                    decision.unsettled = true;
+                    return true;
+                }
+                Some((node, history)) => (
+                    Outcome::Gone,
+                    format!("it is no longer seen, but {}", storage::describe(node, &history)),
+                ),
+                None if is_removed && open.awaits_history() => {
+                    (Outcome::Gone, "the node was removed before its history was whole".to_owned())
+                }
+                None if has_worked(open) && holders.iter().any(|node| is_history_unknown(round, node)) => {
+                    return true;
+                }
+                None => ending(round, open),
+            };
+            decision.records.push(end_record(round, tracked, open, outcome, &detail));
+            false
+        });
+    }
+
+    /// A fault that returns while its node copies history is a new incident, for which every step is available again.
+    pub(super) fn end_if_relapsed(&mut self, round: &Round<'_>, key: &str, decision: &mut Decision) {
+        if let Some(tracked) = self.faults.get(key)
+            && let Some(open) = round.history.open.get(&tracked.id).filter(|open| open.awaits_history())
+        {
+            let detail = "the fault returned before the history was whole";
+            decision.records.push(end_record(round, tracked, open, Outcome::Gone, detail));
+            self.faults.remove(key);
+        }
+    }
+}
+
+/// The step that gave the node's place to a spare, if that was the last one.
+fn replacement(open: &OpenIncident) -> Option<&PastStep> {
+    open.taken
+        .last()
+        .filter(|last| last.step.action == Action::ReplaceMember && last.outcome == Some(Outcome::Done))
+}
+
+/// Whether a step has ended the fault, however long ago.
+fn has_worked(open: &OpenIncident) -> bool {
+    open.awaits_history() || replacement(open).is_some()
+}
+
+/// The nodes whose history has to be whole before the incident ends.
+fn history_holders(open: &OpenIncident) -> &[String] {
+    match replacement(open) {
+        Some(past) => &past.step.others,
+        // A planned stop, as for an upgrade, is over when the node answers.
+        None if open.awaits_history() || (open.kind.endangers_history() && !open.was_stopped) => &open.nodes,
+        None => &[],
+    }
+}
+
+/// Whether a member is silent, still starting, or has a database that can't vouch for its history.
+fn is_history_unknown(round: &Round<'_>, node: &String) -> bool {
+    let view = round.observation.cluster.node(node).filter(|_| !round.history.non_members.contains(node));
+    view.is_some_and(|view| {
+        !view.takes_part() || view.report.as_ref().is_some_and(|r| storage::is_damaged(&r.db))
+    })
+}
+
+fn ending(round: &Round<'_>, open: &OpenIncident) -> (Outcome, String) {
+    let last = open.taken.iter().rfind(|taken| taken.step.action != Action::Backup);
+    let last =
+        last.filter(|taken| has_worked(open) || round.now_ms().saturating_sub(taken.at_ms) < EFFECT_MS);
+    match last.filter(|taken| taken.outcome == Some(Outcome::Done)) {
+        Some(taken) if taken.step.action.is_repeatable() => {
+            (Outcome::Gone, "it was contained until its cause ended".to_owned())
+        }
+        Some(taken) if open.awaits_history() => {
+            (Outcome::Repaired, format!("the history is whole after this step: {}", taken.step))
+        }
+        Some(taken) => (Outcome::Repaired, format!("it is no longer seen after this step: {}", taken.step)),
+        None => (Outcome::Gone, "it is no longer seen".to_owned()),
+    }
+}
+
+fn end_record(
+    round: &Round<'_>,
+    tracked: &TrackedIncident,
+    open: &OpenIncident,
+    outcome: Outcome,
+    detail: &str,
+) -> Record {
+    let took_ms = Some(round.now_ms().saturating_sub(tracked.first_ms));
+    Record {
+        outcome: Some(outcome),
+        took_ms,
+        ..fault_record(round, &tracked.id, open, Phase::Outcome, detail)
+    }
+}
+
+fn waiting_view(
+    round: &Round<'_>,
+    tracked: &TrackedIncident,
+    open: &OpenIncident,
+    progress: String,
+) -> PlanView {
+    PlanView {
+        id: tracked.id.clone(),
+        incident: String::new(),
+        kind: open.kind,
+        cause: open.cause,
+        nodes: open.nodes.clone(),
+        steps: Vec::new(),
+        next_step: Some("wait until the history is whole".to_owned()),
+        needs_operator: false,
+        can_retry: false,
+        must_not_restart: false,
+        acknowledged: open.acknowledged,
+        taken_over_by: None,
+        standing: PlanState::Verifying,
+        gate: None,
+        evidence: vec![progress.clone()],
+        why: progress,
+        instruction: String::new(),
+        is_over: true,
+        generation: round.generation,
+        age_ms: round.now_ms().saturating_sub(tracked.first_ms),
+    }
+}
+
+/// Whether a partition, last seen at `last_ms`, has left a node that is not yet caught up with equal checksums.
+fn is_healing(observation: &Observation, open: &OpenIncident, last_ms: u64) -> bool {
+    let waits = |node: &String| {
+        let commit_index = observation.report_of(node).map_or(0, |report| report.status.commit_index);
+        let target = verify::Target {
+            node: node.clone(),
+            action: Action::Release,
+            votes: false,
+            commit_index,
+            deadline_ms: last_ms + HEALING_MS,
+        };
+        matches!(verify::judge(&target, observation), verify::Judgement::Wait(_))
+    };
+    open.kind == FaultKind::NetworkPartition && open.nodes.iter().any(waits)
+}
+
+/// Could this look have shown the fault, if it were still there?
+fn could_be_seen(observation: &Observation, open: &OpenIncident) -> bool {
+    match open.kind {
+        FaultKind::SplitBrain | FaultKind::NetworkPartition => observation.reports().next().is_some(),
+        _ if open.nodes.is_empty() => observation.reports().next().is_some(),
+        _ => open.nodes.iter().all(|node| observation.nodes.get(node).is_none_or(|view| view.report.is_ok())),
+    }
+}
