@@ -2,10 +2,11 @@
 
 use super::verdict::{self, SourcedVerdict, VerdictArgs};
 use super::{CliError, ClusterArgs, EXIT_NOT_SO, print};
-use api::cluster::{PeerStatus, Role, Status};
+use api::cluster::{PeerStatus, Report, Role, Status};
 use api::worker::held_text;
 use client::{Client, ClientError, Repeat};
 use futures_util::future::join_all;
+use observe::storage;
 use program::last_link;
 use serde::Serialize;
 use serde_json::json;
@@ -41,7 +42,7 @@ pub struct StatusCommand {
 }
 
 /// What one address said.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 struct NodeAnswer {
     address: String,
     /// Who is said to be there: by itself, else by the others.
@@ -51,6 +52,12 @@ struct NodeAnswer {
     status: Option<Status>,
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
+    /// Its long work, such as the copy of its history.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    progress: Vec<String>,
+    /// Its checks that could not run, and why its database takes no writes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    storage_warnings: Vec<String>,
     /// Whether it answered, but not with its status.
     #[serde(skip)]
     refused: bool,
@@ -158,19 +165,23 @@ async fn see_all(client: &Client) -> Vec<NodeAnswer> {
 async fn see(client: &Client, address: &str) -> NodeAnswer {
     match status_of(client, address).await {
         Ok(status) => {
-            let node_id = Some(status.node_id.clone());
-            NodeAnswer {
-                address: address.to_owned(),
-                node_id,
-                status: Some(status),
-                error: None,
-                refused: false,
+            let mut answer = NodeAnswer { address: address.to_owned(), ..NodeAnswer::default() };
+            if let Ok(report) =
+                client.at(address).with_deadline(STATUS_LIMIT).get::<Report>("/api/report").await
+            {
+                let fault = storage::write_fault(&report.db);
+                answer.progress = storage::progress(&report);
+                answer.storage_warnings = storage::unfinished_checks(&report);
+                answer
+                    .storage_warnings
+                    .extend(fault.map(|why| format!("{} can't write its database: {why}", status.node_id)));
             }
+            NodeAnswer { node_id: Some(status.node_id.clone()), status: Some(status), ..answer }
         }
         Err(error) => {
             let refused = matches!(error, ClientError::Problem(_) | ClientError::Malformed { .. });
             let error = Some(reason(&error));
-            NodeAnswer { address: address.to_owned(), node_id: None, status: None, error, refused }
+            NodeAnswer { address: address.to_owned(), error, refused, ..NodeAnswer::default() }
         }
     }
 }
@@ -198,6 +209,10 @@ fn show(found: &SourcedVerdict, seen: &[NodeAnswer]) {
     let paused = found.verdict.paused.iter().map(|paused| print::visible(paused));
     found.lines().into_iter().chain(paused).chain([String::new()]).for_each(|line| print::out(&line));
     show_nodes(seen);
+    let warnings = seen.iter().flat_map(|node| &node.storage_warnings).map(|text| format!("warning: {text}"));
+    for line in warnings.chain(seen.iter().flat_map(|node| node.progress.clone())) {
+        print::out(&print::visible(&line));
+    }
 }
 
 fn show_nodes(seen: &[NodeAnswer]) {

@@ -1,22 +1,29 @@
 //! `holdfast node`: the repairs of one node, by hand.
 
-use super::{CliError, ClusterArgs, EXIT_NOT_SO, print};
+use super::{CliError, ClusterArgs, EXIT_NOT_SO, EXIT_UNKNOWN, long_work, print};
 use api::admin::AdminCall;
-use api::cluster::Status;
+use api::cluster::{Report, Status};
+use api::history::ImportHistory;
+use api::integrity::{CheckOutcome, Verification};
 use api::service::StrayCall;
 use client::http::{Access, scheme};
 use client::{Client, ClientError};
+use observe::{sentences, storage};
 use serde_json::{Value, json};
 use std::time::Duration;
 
 /// A node answers a repair call after 300 s at the latest.
 const CALL_LIMIT: Duration = Duration::from_secs(310);
+/// How long a command waits for work that makes no progress.
+const STILL_LIMIT: Duration = Duration::from_secs(300);
 /// How long it may take to say who it is.
 const STATUS_LIMIT: Duration = Duration::from_secs(5);
 
 /// Check or repair one node. Whatever is replaced goes into the node's quarantine folder.
 ///
-/// Exit code 0: done, or begun in the background. 1: the node refused, or `verify` found damage. 2: no answer.
+/// Long work shows its progress, and continues on the node if you stop the command. Exit code 0: done, or begun in the
+/// background. 1: the node refused, `verify` found damage, or the history stays incomplete. 2: no answer, no progress
+/// for 300 s, or a check could not run.
 #[derive(Debug, clap::Args)]
 pub struct NodeCommand {
     /// What to do.
@@ -24,11 +31,14 @@ pub struct NodeCommand {
     /// The node itself.
     #[arg(value_name = "HOST:PORT")]
     address: String,
+    /// For import-history: a folder in the node's quarantine, or the `history` folder of a backup unpacked on its host.
+    #[arg(long, value_name = "FOLDER", required_if_eq("repair", "import-history"))]
+    from: Option<String>,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
 
-#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Repair {
     /// Check its log, its state and its database.
     Verify,
@@ -36,8 +46,12 @@ enum Repair {
     CleanUp,
     /// Cancel its long operations.
     Cancel,
-    /// Rebuild its database from its state.
+    /// Rebuild its database from its state, and wait until it has copied its history.
     RebuildDb,
+    /// Add the finished tasks that it lacks from the folder that --from names.
+    ImportHistory,
+    /// Give up the finished tasks that no member has.
+    AcceptLoss,
     /// Replace its state with the majority's.
     ForceSync,
     /// Let a failed or removed node rejoin as a new member.
@@ -50,6 +64,9 @@ enum Repair {
 
 impl NodeCommand {
     pub async fn run(self) -> Result<u8, CliError> {
+        if self.from.is_some() && self.repair != Repair::ImportHistory {
+            return Err(CliError::Usage("--from is only for import-history".into()));
+        }
         let node =
             ClusterArgs { coordinators: vec![self.address.clone()], ..self.cluster.clone() }.client()?;
         let status: Status = node.with_deadline(STATUS_LIMIT).get("/api/status").await?;
@@ -59,7 +76,12 @@ impl NodeCommand {
             Repair::Verify => ("verify", by_hand, "was checked"),
             Repair::CleanUp => ("cleanup_resources", by_hand, "has cleaned up"),
             Repair::Cancel => ("cancel_operations", by_hand, "has cancelled what it can"),
-            Repair::RebuildDb => ("rebuild_db", by_hand, "has rebuilt its database"),
+            Repair::RebuildDb => ("rebuild_db", by_hand, "has rebuilt its database from its state"),
+            Repair::ImportHistory => {
+                let from = self.from.clone().unwrap_or_default();
+                ("import_history", json!(ImportHistory { from }), "has finished the import")
+            }
+            Repair::AcceptLoss => ("accept_history_loss", by_hand, "no longer looks for missing tasks"),
             Repair::ForceSync => {
                 ("force_sync", by_hand, "is fetching the majority's state, and will restart with it")
             }
@@ -71,14 +93,75 @@ impl NodeCommand {
             ),
             Repair::Unfence => ("unfence_writes", by_hand, "accepts writes in its own cluster"),
         };
-        let answer = post_once(&node, &self, &format!("/api/admin/{call}"), &body).await?;
+        let path = format!("/api/admin/{call}");
+        let (mut answer, done) = match long_work::during(&node, post_once(&node, &self, &path, &body)).await {
+            Err(CliError::NotSo(ref why)) if let Some(id) = sentences::still_running(why) => {
+                let report = await_operation(&node, id).await?;
+                (
+                    late_answer(self.repair, &status, &report)?,
+                    format!("has ended {id}; its log has the details"),
+                )
+            }
+            answer => (answer?, done.to_owned()),
+        };
+        let (mut lines, mut code) = outcome(&answer);
+        if matches!(self.repair, Repair::RebuildDb | Repair::ImportHistory) {
+            let history = long_work::settled_history(&node, STILL_LIMIT).await?;
+            if storage::tracks_history(&long_work::report(&node).await?) {
+                lines.push(storage::describe(&status.node_id, &history));
+                lines.extend(history.instruction.clone());
+                code = if history.is_whole() { 0 } else { EXIT_NOT_SO };
+                answer.as_object_mut().map(|fields| fields.insert("history".into(), json!(history)));
+            } else {
+                lines.push("its release does not report whether its history is whole".into());
+            }
+        }
         if self.cluster.json {
             print::json(&answer);
         } else {
+            let done = if code == EXIT_UNKNOWN { "was not fully checked" } else { &done };
             print::out(&print::visible(&format!("{} {done}", status.node_id)));
-            details(&answer).for_each(|line| print::out(&print::visible(&format!("  {line}"))));
+            lines.iter().for_each(|line| print::out(&print::visible(&format!("  {line}"))));
         }
-        Ok(if answer["sound"] == false { EXIT_NOT_SO } else { 0 })
+        Ok(code)
+    }
+}
+
+/// Follows an operation that has outlasted its call, and returns the node's report after it.
+async fn await_operation(node: &Client, id: &str) -> Result<Report, CliError> {
+    let work = |report: &Report| {
+        let operation = report.operations.operations.iter().find(|operation| operation.id == id)?;
+        Some(format!("{} is running {}: {}", report.status.node_id, operation.kind, operation.detail))
+    };
+    long_work::until_done(node, STILL_LIMIT, work).await
+}
+
+/// What the report shows of work that has outlasted its call. `before` is the node's status when that began.
+fn late_answer(repair: Repair, before: &Status, report: &Report) -> Result<Value, CliError> {
+    let unknown =
+        |why| Err(CliError::CouldNotTell(format!("{} {why}; run the command again", before.node_id)));
+    if report.status.boot_nonce != before.boot_nonce {
+        return unknown("restarted during the work");
+    }
+    match (repair, storage::write_fault(&report.db)) {
+        (Repair::Verify, _) => {
+            let took_seconds = report.status.uptime_seconds - before.uptime_seconds;
+            let mut parts = storage::last_checks(report);
+            parts.retain(|part| {
+                report.now.duration_since(part.check.checked_at).as_secs_f64() <= took_seconds
+            });
+            let found = Verification { sound: false, parts };
+            if found.parts.len() < 3 && found.outcome() != CheckOutcome::Damaged {
+                return unknown(
+                    "has no new result for some part: the check was cancelled, or a repair followed it",
+                );
+            }
+            Ok(json!(Verification { sound: found.outcome() == CheckOutcome::Sound, ..found }))
+        }
+        (Repair::RebuildDb, Some(fault)) => {
+            Err(CliError::NotSo(format!("the database was not rebuilt: {fault}")))
+        }
+        _ => Ok(json!({})),
     }
 }
 
@@ -120,14 +203,21 @@ async fn stray_call(stray: &Status, home: &Client) -> Result<StrayCall, CliError
     }
 }
 
-fn details(answer: &Value) -> impl Iterator<Item = String> {
-    let list = |key: &str| answer[key].as_array().into_iter().flatten();
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let parts = list("parts").map(move |part| match part["sound"] == true {
-        true => format!("{}: sound", text(&part["part"])),
-        false => format!("{}: {}", text(&part["part"]), text(&part["detail"])),
-    });
-    let left =
-        list("left").map(move |id| format!("{} can't be cancelled; if it hangs, restart the node", text(id)));
-    parts.chain(list("steps").chain(list("cancelled")).map(text)).chain(left)
+/// The lines that explain an answer, and the exit code.
+fn outcome(answer: &Value) -> (Vec<String>, u8) {
+    if let Ok(found) = serde_json::from_value::<Verification>(answer.clone()) {
+        let lines =
+            found.parts.iter().map(|part| format!("{}: {}", part.check.part, storage::describe_check(part)));
+        let code = match found.outcome() {
+            CheckOutcome::Sound => 0,
+            CheckOutcome::Damaged => EXIT_NOT_SO,
+            CheckOutcome::CouldNotRun => EXIT_UNKNOWN,
+        };
+        return (lines.collect(), code);
+    }
+    let list = |key: &str| answer[key].as_array().into_iter().flatten().filter_map(Value::as_str);
+    let done = list("steps").chain(list("cancelled")).chain(answer["done"].as_str()).map(str::to_owned);
+    let left = list("left").map(|id| format!("{id} can't be cancelled; if it hangs, restart the node"));
+    let kept = answer["quarantined"].as_str().map(|folder| format!("the old file is in {folder}"));
+    (done.chain(left).chain(kept).collect(), if answer["sound"] == false { EXIT_NOT_SO } else { 0 })
 }

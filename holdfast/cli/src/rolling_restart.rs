@@ -1,13 +1,15 @@
 //! `coordinator rolling-restart`: every coordinator once, one after another.
 //!
 //! Before it restarts a node, the command waits until the leader says that the cluster can lose that node.
-//! The next node is restarted only after this one runs as a new process and has caught up.
+//! The next node is restarted only after this one runs as a new process, has caught up and has its history.
 //! Followers come first; the leader transfers leadership and comes last.
 
 use super::members::of_leader;
-use super::{CliError, ClusterArgs, print};
+use super::{CliError, ClusterArgs, long_work, print};
 use api::cluster::{CanLose, Leadership, Member, Status, Transfer};
+use api::history::HistoryStatus;
 use client::{Client, Repeat};
+use observe::storage;
 use program::shell::fill;
 use serde_json::json;
 use std::time::{Duration, Instant};
@@ -22,7 +24,7 @@ const LOOK_LIMIT: Duration = Duration::from_secs(3);
 /// With --command the given shell command restarts each node; {node} and {host} in it are replaced by the
 /// node's id and host, e.g. --command 'ssh {host} sudo systemctl restart holdfast-coordinator@node'. Without
 /// --command, it names the node to restart by hand and waits until that has happened. Exit code 0: all were
-/// restarted. 1: a command failed. 2: a node did not come back in time.
+/// restarted. 1: a command failed, or a node can't complete its history. 2: a node did not come back in time.
 #[derive(Debug, clap::Args)]
 pub struct RollingRestartCommand {
     /// Command that restarts one node; {node} and {host} are replaced.
@@ -31,7 +33,8 @@ pub struct RollingRestartCommand {
     /// Only these nodes, by node id.
     #[arg(long, value_delimiter = ',', value_name = "NODE,…")]
     nodes: Vec<String>,
-    /// How long a node may take: until the cluster can lose it, and until it is back.
+    /// How long a node may take: until the cluster can lose it, and until it is back. A node that migrates or
+    /// copies its history may take this long without progress.
     #[arg(long, value_name = "N", default_value_t = 300)]
     timeout_seconds: u64,
     #[command(flatten)]
@@ -94,6 +97,7 @@ impl RollingRestartCommand {
             })
             .await?;
         }
+        let history_before = storage::history(&long_work::report(&client.at(&address)).await?);
         let started = Instant::now();
         match &self.command {
             Some(command) => run(command, &node.node_id, &address).await?,
@@ -118,9 +122,23 @@ impl RollingRestartCommand {
             }
         })
         .await?;
+        self.await_history(&client.at(&address), &node.node_id, &history_before).await?;
         let seconds = started.elapsed().as_secs_f64();
         print::say(&format!("{} is back after {seconds:.1} s", node.node_id));
         Ok(seconds)
+    }
+
+    /// Waits while the node copies its history. One that was blocked or lost before the restart stops nothing.
+    async fn await_history(&self, node: &Client, name: &str, before: &HistoryStatus) -> Result<(), CliError> {
+        let history = long_work::settled_history(node, Duration::from_secs(self.timeout_seconds)).await?;
+        if storage::needs_operator(&history) && history.state != before.state {
+            let (what, instruction) =
+                (storage::describe(name, &history), history.instruction.unwrap_or_default());
+            return Err(CliError::NotSo(format!(
+                "{what}; the nodes after it were not restarted. {instruction}"
+            )));
+        }
+        Ok(())
     }
 
     /// Looks until it is so; what was seen last goes into the error.

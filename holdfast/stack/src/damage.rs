@@ -4,12 +4,21 @@ use crate::Error;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-/// Changes bytes in all but the first quarter of a file that a process has open.
+/// DuckDB's headers, which identify the file.
+const HEADER_BYTES: u64 = 3 * 4_096;
+/// The smallest block that DuckDB can use.
+const BLOCK_BYTES: u64 = 16_384;
+/// A larger database may have all its data in its first quarter, and free blocks behind that.
+const SMALL_FILE_BYTES: u64 = 1 << 20;
+
+/// Changes bytes of a file that a process has open: in every block of a large one, and behind the first quarter of a
+/// small one.
 pub fn flip(path: &Path) -> std::io::Result<()> {
     let file = std::fs::File::options().read(true).write(true).open(path)?;
     let length = written(path)?;
     let mut byte = [0];
-    for at in (length / 4..length).step_by(101) {
+    let from = if length > SMALL_FILE_BYTES { HEADER_BYTES } else { length / 4 };
+    for at in (from..length).step_by((length / 10_000).clamp(101, BLOCK_BYTES) as usize) {
         file.read_exact_at(&mut byte, at)?;
         file.write_all_at(&[byte[0] ^ 0x11], at)?;
     }
@@ -18,7 +27,18 @@ pub fn flip(path: &Path) -> std::io::Result<()> {
 
 /// How much of a file was written: a log has room behind that, and what is damaged there is overwritten soon.
 pub fn written(path: &Path) -> std::io::Result<u64> {
-    Ok(std::fs::read(path)?.iter().rposition(|byte| *byte != 0).map_or(0, |last| last as u64 + 1))
+    let file = std::fs::File::open(path)?;
+    let (mut end, mut buffer) = (file.metadata()?.len(), [0; BLOCK_BYTES as usize]);
+    while end > 0 {
+        let start = end.saturating_sub(BLOCK_BYTES);
+        let block = &mut buffer[..(end - start) as usize];
+        file.read_exact_at(block, start)?;
+        if let Some(last) = block.iter().rposition(|byte| *byte != 0) {
+            return Ok(start + last as u64 + 1);
+        }
+        end = start;
+    }
+    Ok(0)
 }
 
 /// The file of the log engine with the highest number.
@@ -27,4 +47,25 @@ pub fn newest_log(folder: &Path) -> Result<PathBuf, Error> {
     let files = entries.flatten().map(|entry| entry.path());
     let newest = files.filter(|path| path.extension().is_some_and(|e| e == "raftlog")).max();
     newest.ok_or_else(|| Error::Setting(format!("{} has no log file", folder.display())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_block_of_a_large_file_is_damaged_and_its_headers_are_not() {
+        let (file, length) = (tempfile::NamedTempFile::new().unwrap(), HEADER_BYTES + (8 << 20));
+        file.as_file().set_len(length + 100_000).unwrap();
+        file.as_file().write_all_at(&[1], length - 1).unwrap();
+        assert_eq!(written(file.path()).unwrap(), length);
+        flip(file.path()).unwrap();
+        let is_damaged = |at, bytes| {
+            let mut block = vec![0; bytes as usize];
+            file.as_file().read_exact_at(&mut block, at).unwrap();
+            block.contains(&0x11)
+        };
+        assert!(!is_damaged(0, HEADER_BYTES));
+        assert!((HEADER_BYTES..length).step_by(BLOCK_BYTES as usize).all(|at| is_damaged(at, BLOCK_BYTES)));
+    }
 }

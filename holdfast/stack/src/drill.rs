@@ -8,6 +8,7 @@
 use crate::layout::{Layout, NodePlace};
 use crate::load::Writers;
 use crate::process::ProcessRef;
+use crate::progress::Progress;
 use crate::record::Record;
 use crate::{Error, damage, data_dir, wait};
 use api::ErrorCode;
@@ -16,6 +17,7 @@ use api::task::{NewTask, TaskRecord};
 use client::{Client, Repeat};
 use jiff::Timestamp;
 use observe::daemon_api::{AuditRecord, DaemonHealth, Plan, Plans};
+use observe::storage;
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -28,6 +30,9 @@ const WRITE_INTERVAL: Duration = Duration::from_millis(50);
 /// Writes that must be acknowledged before the fault, and again after the repair.
 const WRITES_AROUND: u64 = 10;
 const HEALTH_LIMIT: Duration = Duration::from_secs(30);
+/// How long the drill waits for the answer to `verify`. A longer check goes on, and shows in the reports.
+const VERIFY_LIMIT: Duration = Duration::from_secs(5);
+/// How long a repair may go without progress.
 const REPAIR_LIMIT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(80);
 
@@ -144,6 +149,7 @@ pub async fn run(data: &Path, fault: Fault) -> Result<DrillReport, Error> {
     let _only_drill = data_dir::lock(data)?;
     let drill = Drill { layout: &record.layout, http: wait::http(), fault };
     drill.refuse_if_unfit().await?;
+    drill.await_earlier_work().await?;
     let unfit = |error| Error::Setting(format!("no fault was caused: {error}; see: holdfast repair plan"));
     let leader = wait::until("a healthy stack", HEALTH_LIMIT, || drill.calm_leader()).await.map_err(unfit)?;
     let process = record.running_coordinators().into_iter().find(|process| process.name == leader.id);
@@ -261,7 +267,7 @@ impl Drill<'_> {
         }
     }
 
-    /// The leader, if every node serves and votes with a sound log and database, and no repair is under way.
+    /// The leader, if every node serves and votes with sound files and a whole history, and no repair is under way.
     async fn healthy_leader(&self) -> Result<NodePlace, String> {
         tokio::time::sleep(POLL_INTERVAL).await;
         let mut leader = Err("there is no leader".to_owned());
@@ -270,9 +276,16 @@ impl Drill<'_> {
             wait::answers(&self.http, &node.url("/api/health/ready"))
                 .await
                 .map_err(|_| format!("{} is not ready", node.id))?;
+            let history = storage::history(&report);
+            if !history.is_whole() {
+                return Err(storage::describe(&node.id, &history));
+            }
+            if let Some(work) = storage::progress(&report).pop() {
+                return Err(work);
+            }
             match report.status.role {
                 _ if !report.db.healthy || !report.log.healthy => {
-                    return Err(format!("{} has a damaged log or database", node.id));
+                    return Err(format!("{} has an unhealthy log or database", node.id));
                 }
                 Role::Leader => leader = Ok(node),
                 Role::Follower => {}
@@ -328,7 +341,7 @@ impl Drill<'_> {
         damage::flip(file).map_err(Error::io(format!("damage {}", file.display())))?;
         // A node that can't answer is a fault for the daemon, too.
         let _ =
-            self.http.post(node.url("/api/admin/verify")).timeout(REPAIR_LIMIT).json(&json!({})).send().await;
+            self.http.post(node.url("/api/admin/verify")).timeout(VERIFY_LIMIT).json(&json!({})).send().await;
         Ok(began)
     }
 
@@ -378,18 +391,53 @@ impl Drill<'_> {
 
     /// Returns when the stack was healthy again, with the daemon's repair verified.
     async fn await_repair(&self, node: &NodePlace, began: Timestamp) -> Result<Timestamp, Error> {
-        let repair = wait::until("the repair", REPAIR_LIMIT, || async {
-            let mut records = self.audit(node, began).await?;
-            records.retain(|record| record.kind == self.fault.kind());
-            if let Some(last) = records.last().filter(|last| last.phase == "needs_person") {
-                let (why, id) = (&last.detail, &last.id);
-                return Ok(Err(Error::Setting(format!(
-                    "the recovery daemon asks for an operator: {why}; to try again: holdfast repair retry {id}"
-                ))));
+        let mut progress = Progress::default();
+        loop {
+            let records = self.audit(node, began).await.unwrap_or_default();
+            let last = records.iter().rfind(|record| record.kind == self.fault.kind());
+            if let Some(AuditRecord { detail, id, .. }) = last.filter(|last| last.phase == "needs_person") {
+                return Err(Error::Setting(format!(
+                    "the recovery daemon asks for an operator: {detail}; to try again: holdfast repair retry {id}"
+                )));
             }
-            self.healthy_leader().await.map(|_| Ok(Timestamp::now()))
-        });
-        repair.await?
+            let Err(last) = self.healthy_leader().await else { return Ok(Timestamp::now()) };
+            progress.show(&self.long_work().await?.join("; "));
+            if progress.unchanged_for() >= REPAIR_LIMIT {
+                let (what, waited_s) = ("progress of the repair".to_owned(), REPAIR_LIMIT.as_secs_f64());
+                return Err(Error::TimedOut { what, waited_s, last, tail: Vec::new() });
+            }
+        }
+    }
+
+    /// Waits while long work, such as a migration, makes progress.
+    async fn await_earlier_work(&self) -> Result<(), Error> {
+        let mut progress = Progress::default();
+        while let work @ [_, ..] = &self.long_work().await?[..]
+            && progress.unchanged_for() < HEALTH_LIMIT
+        {
+            progress.show(&work.join("; "));
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// The progress of the nodes' long work. A history that is blocked or lost is an error.
+    async fn long_work(&self) -> Result<Vec<String>, Error> {
+        let mut work = Vec::new();
+        for node in self.layout.node_places() {
+            let Ok(report) = wait::get::<Report>(&self.http, &node.url("/api/report")).await else {
+                continue;
+            };
+            let history = storage::history(&report);
+            if storage::needs_operator(&history) {
+                return Err(Error::Setting(format!(
+                    "{}; see: holdfast status",
+                    storage::describe(&node.id, &history)
+                )));
+            }
+            work.extend(storage::progress(&report));
+        }
+        Ok(work)
     }
 }
 

@@ -21,6 +21,7 @@ pub mod layout;
 pub mod load;
 pub mod observability;
 pub mod process;
+pub mod progress;
 pub mod prometheus;
 pub mod record;
 pub mod registry;

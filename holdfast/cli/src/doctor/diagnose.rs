@@ -7,7 +7,7 @@ use api::worker::WorkerState;
 use observe::detectors::Limits;
 use observe::observer::Round;
 use observe::verdict::{IncidentSummary, Verdict};
-use observe::{Cause, ClusterView, NodeView};
+use observe::{Cause, ClusterView, NodeView, storage};
 use serde::Serialize;
 use std::collections::BTreeSet;
 
@@ -64,6 +64,7 @@ pub fn diagnose(verdict: &Verdict, round: &Round, nodes: &[NodeObservation]) -> 
     for node in nodes {
         if let Some(report) = &node.report {
             found.extend(of_config(report));
+            found.extend(of_storage(report, verdict));
             found.extend(timers(node, report).filter(|_| verdict.incidents.is_empty()));
         }
     }
@@ -152,6 +153,17 @@ fn signs(
         .iter()
         .filter(move |node| !is_named(node.name()))
         .filter_map(move |node| Some((node, sign(node)?)))
+}
+
+/// Long work, and the checks that could not run unless an incident names them.
+fn of_storage(report: &Report, verdict: &Verdict) -> Vec<Complaint> {
+    let node = [report.status.node_id.as_str()];
+    let advice =
+        "this says nothing about damage; remove the obstacle, then check again with `holdfast node verify`";
+    let mut checks = storage::unfinished_checks(report);
+    checks.retain(|check| verdict.incidents.iter().all(|incident| !incident.evidence.contains(check)));
+    let work = storage::progress(report).into_iter().map(|what| complain(Severity::Note, &node, what, ""));
+    checks.into_iter().map(|what| complain(Severity::Warning, &node, what, advice)).chain(work).collect()
 }
 
 fn of_config(report: &Report) -> Vec<Complaint> {

@@ -60,8 +60,11 @@ async fn a_database_that_can_not_be_written_is_named_and_rebuilt() {
     cluster.start_node(1).unwrap();
     operator.sees(&runbook("HoldfastStoreUnhealthy", "holdfast doctor"), &["not a regular file"]).await;
     operator.run(r#"rmdir "$DATA_DIR/coordinator.duckdb""#).await.exits(0);
-    let rebuild = runbook("HoldfastDatabaseCorruption", "holdfast node rebuild-db");
-    operator.follows("database_damaged", &rebuild).await.exits(0);
+    operator
+        .run(&runbook("HoldfastDatabaseCorruption", "holdfast node rebuild-db"))
+        .await
+        .exits(0)
+        .says(&["is whole"]);
     assert_eq!(shows(&cluster, 1, "/api/health/db", "/details/rows/tasks", 1).await["healthy"], true);
 }
 

@@ -1,0 +1,67 @@
+//! Shows the progress of long work in a terminal, and measures for how long there has been none.
+
+use std::io::Write;
+use std::time::{Duration, Instant};
+
+/// The least time between two lines. Work that ends sooner prints nothing.
+const LINE_PAUSE: Duration = Duration::from_secs(2);
+/// Unchanged progress is repeated after this long, because a CI system ends a job that prints nothing.
+const REPEAT_PAUSE: Duration = Duration::from_secs(25);
+
+/// The last progress that a command has seen, and the last that it has printed.
+#[derive(Debug)]
+pub struct Progress {
+    seen: (String, Instant),
+    shown: (String, Instant),
+}
+
+impl Default for Progress {
+    fn default() -> Self {
+        Progress { seen: (String::new(), Instant::now()), shown: (String::new(), Instant::now()) }
+    }
+}
+
+impl Progress {
+    /// Takes what the work says now, and prints it on standard error if a line is due.
+    pub fn show(&mut self, text: &str) {
+        if self.take(text, Instant::now()) {
+            let _ = writeln!(std::io::stderr(), "{}", api::name::one_line(text, 1_000));
+        }
+    }
+
+    /// For how long the work has said the same, or nothing.
+    pub fn unchanged_for(&self) -> Duration {
+        self.seen.1.elapsed()
+    }
+
+    /// Returns whether a line is due.
+    fn take(&mut self, text: &str, now: Instant) -> bool {
+        if text.is_empty() {
+            return false;
+        }
+        if text != self.seen.0 {
+            self.seen = (text.to_owned(), now);
+        }
+        let is_due = now - self.shown.1 >= if text == self.shown.0 { REPEAT_PAUSE } else { LINE_PAUSE };
+        if is_due {
+            self.shown = (text.to_owned(), now);
+        }
+        is_due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_new_text_is_progress_and_lines_are_spaced() {
+        let mut progress = Progress::default();
+        let start = progress.shown.1;
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let said = [("a", 1), ("b", 2), ("c", 3), ("c", 4), ("", 9), ("c", 10), ("c", 29)];
+        let printed = said.map(|(text, second)| progress.take(text, at(second)));
+        assert_eq!(printed, [false, true, false, true, false, false, true]);
+        assert_eq!(progress.seen.1, at(3));
+    }
+}
