@@ -61,9 +61,10 @@ impl OwnState {
         if let Some(why) = &self.history.error {
             troubles.push(format!("history is not being written: {why}"));
         }
-        if let Some(aside) = &self.history.put_aside {
+        if let (Some(aside), Some(salvage)) = (&self.history.put_aside, &self.history.salvage) {
             troubles.push(format!(
-                "history was damaged, and a new file was started; the old file is {}",
+                "history was damaged, and a new file was started: {salvage}; check the disk, \
+                 then delete or move the old file, {}, to end this notice",
                 aside.display()
             ));
         }

@@ -17,6 +17,9 @@ pub enum HistoryError {
     Unavailable { path: PathBuf, why: String },
     #[error("history: can't {tried}: {why}")]
     Database { tried: &'static str, why: String },
+    /// What was read from the file is wrong.
+    #[error("history: can't {tried}, because the file is damaged: {why}")]
+    Damaged { tried: &'static str, why: String },
     /// A file beside it can't be written.
     #[error("history: can't write {path}: {source}")]
     File {
@@ -53,6 +56,34 @@ pub(super) trait HistoryContext<T> {
 
 impl<T> HistoryContext<T> for duckdb::Result<T> {
     fn tried(self, tried: &'static str) -> Result<T, HistoryError> {
-        self.map_err(|error| HistoryError::Database { tried, why: error.to_string() })
+        self.map_err(|error| {
+            let why = error.to_string();
+            if shows_damage(&why) {
+                HistoryError::Damaged { tried, why }
+            } else {
+                HistoryError::Database { tried, why }
+            }
+        })
     }
+}
+
+/// Whether an error of DuckDB, which has only words for it, proves that the file is damaged.
+pub(super) fn shows_damage(error: &str) -> bool {
+    const DAMAGE: [&str; 8] = [
+        "corrupt database file",
+        "corrupt wal",
+        "data corruption error",
+        "not a valid duckdb database",
+        "could not read enough bytes",
+        "could not read all bytes",
+        "serialization error",
+        "failure while replaying wal",
+    ];
+    const OBSTACLES: [&str; 5] =
+        ["no space", "quota exceeded", "could not write", "too many open", "permission denied"];
+    let error = error.to_lowercase();
+    let says = |words| error.contains(words);
+    let is_bad_sector = says("could not read") && says("input/output error");
+    let could_not_run = api::integrity::is_out_of_memory(&error) || OBSTACLES.into_iter().any(says);
+    (is_bad_sector || DAMAGE.into_iter().any(says)) && !could_not_run
 }

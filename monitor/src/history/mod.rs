@@ -6,7 +6,7 @@
 //!
 //! Invariants:
 //! - What an answer once held, later ones hold until retention drops it, also after a kill -9:
-//!   only what is on disk is read.
+//!   only what is on disk is read. What is lost to damage is counted and reported.
 //! - A gap is a gap. What was not observed has no point, and nothing is interpolated.
 //! - Everything is bounded: queue, rows, age, series, points of an answer, time of a question.
 //!
@@ -21,6 +21,7 @@ mod period;
 pub mod prometheus;
 pub mod query;
 mod reader;
+mod salvage;
 pub mod sample;
 mod schema;
 pub mod settings;
@@ -151,9 +152,12 @@ pub struct HistoryStatus {
     /// The last error, until writing succeeds again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// Where a damaged file was put when this one was begun.
+    /// Where a damaged file was put when this one was begun, until an operator removes it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub put_aside: Option<PathBuf>,
+    /// What was kept of that file, and what was lost.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub salvage: Option<String>,
 }
 
 /// What writer and readers share.
@@ -164,7 +168,9 @@ struct Shared {
     rounds_written: AtomicU64,
     rounds_lost: AtomicU64,
     error: Mutex<Option<String>>,
-    put_aside: Option<PathBuf>,
+    /// The evidence that the file is damaged, until the writer has replaced it.
+    damage: Mutex<Option<String>>,
+    set_aside: Mutex<Option<salvage::SetAside>>,
     reader: Mutex<Option<Connection>>,
     has_past: AtomicBool,
 }
@@ -214,7 +220,14 @@ impl Shared {
         self.rounds_lost.fetch_add(rounds, Ordering::Relaxed);
     }
 
+    fn note_damage(&self, error: &HistoryError) {
+        if let HistoryError::Damaged { why, .. } = error {
+            self.damage.lock().get_or_insert_with(|| why.clone());
+        }
+    }
+
     fn failed(&self, error: &HistoryError) {
+        self.note_damage(error);
         if self.error.lock().replace(error.to_string()).is_none() {
             tracing::error!(%error, "history can't be written; new rounds are kept in memory until it can");
         }
@@ -242,7 +255,7 @@ impl History {
     /// Opens the file, or memory if there is none.
     pub fn open(path: Option<&Path>, settings: &Settings) -> Result<History, HistoryError> {
         let settings = if path.is_some() { settings.clone() } else { settings.in_memory() };
-        let ((open, put_aside), unavailable) = match schema::open(path, settings.memory_limit_mb) {
+        let (open, unavailable) = match schema::open(path, settings.memory_limit_mb) {
             Err(error @ HistoryError::Unavailable { .. }) => {
                 (schema::open(None, settings.memory_limit_mb)?, Some(error))
             }
@@ -254,7 +267,7 @@ impl History {
         })?;
         let shared = Arc::new(Shared {
             path: path.map(Path::to_owned),
-            put_aside,
+            set_aside: Mutex::new(path.and_then(salvage::last_set_aside)),
             reader: Mutex::new(Some(reader)),
             has_past: AtomicBool::new(unavailable.is_none()),
             ..Shared::default()
@@ -263,7 +276,7 @@ impl History {
         let mut writer = Writer::new(open, settings, shared.clone());
         if let Some(error) = unavailable {
             shared.failed(&error);
-            writer.file_tried_at = Some(std::time::Instant::now());
+            writer.reopen_at = Some(std::time::Instant::now() + writer::REOPEN_INTERVAL);
         }
         let thread =
             std::thread::Builder::new().name("history".into()).spawn(move || writer.run(&received)).map_err(
@@ -398,7 +411,7 @@ impl History {
             let reader = shared.reader.lock();
             let connection = reader.as_ref().ok_or(HistoryError::Ended)?;
             let _ = started.send(connection.interrupt_handle());
-            work(connection)
+            work(connection).inspect_err(|error| shared.note_damage(error))
         });
         let ended = |_| HistoryError::Ended;
         let slow = HistoryError::Slow { limit_seconds: limit.as_secs() };
@@ -432,6 +445,8 @@ impl History {
             (known.rows, known.series.len())
         };
         let oldest_ms = shared.held().iter().filter(|h| h.from_ms < h.to_ms).map(|h| h.from_ms).min();
+        let set_aside = shared.set_aside.lock().clone().filter(|aside| aside.path.exists());
+        let (put_aside, salvage) = set_aside.map(|aside| (aside.path, aside.note)).unzip();
         HistoryStatus {
             file: shared.path.clone(),
             file_bytes,
@@ -441,7 +456,8 @@ impl History {
             rounds_written: shared.rounds_written.load(Ordering::Relaxed),
             rounds_lost: shared.rounds_lost.load(Ordering::Relaxed),
             error: shared.error.lock().clone(),
-            put_aside: shared.put_aside.clone(),
+            put_aside,
+            salvage,
         }
     }
 

@@ -1,15 +1,14 @@
 //! The file: its tables, and how it is opened.
 //!
-//! A file that DuckDB can't read is put aside under another name, never deleted, and a new one is
-//! begun: history is worth having, but not worth a monitor that does not start. A file that
-//! another monitor has open, or that is another program's, is refused.
+//! A damaged file is replaced by what can be read of it ([`salvage`]). A file that another monitor has open, or that
+//! is another program's, is refused. After any other failure, the file stays as it is and is tried again.
 
-use super::error::{HistoryContext, HistoryError};
+use super::error::{HistoryContext, HistoryError, shows_damage};
+use super::salvage;
 use super::tier::{self, TierRange};
 use duckdb::{Config, Connection, Row};
-use jiff::Timestamp;
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// Version of the tables.
 const SCHEMA_VERSION: u32 = 1;
@@ -35,41 +34,31 @@ pub(super) struct OpenDatabase {
     pub(super) newest_ms: i64,
 }
 
-/// Opens the file, or memory; returns where a damaged file was put.
-pub(super) fn open(
-    path: Option<&Path>,
-    memory_limit_mb: u64,
-) -> Result<(OpenDatabase, Option<PathBuf>), HistoryError> {
+/// Opens the file, or memory.
+pub(super) fn open(path: Option<&Path>, memory_limit_mb: u64) -> Result<OpenDatabase, HistoryError> {
     let Some(path) = path else {
         let connection =
             Connection::open_in_memory_with_flags(config(memory_limit_mb)?).tried("open memory")?;
-        return Ok((prepare(connection)?, None));
+        return prepare(connection);
     };
     if let Some(folder) = path.parent().filter(|p| !p.as_os_str().is_empty()) {
         std::fs::create_dir_all(folder)
             .map_err(|source| HistoryError::File { path: folder.to_owned(), source })?;
     }
-    match open_file(path, memory_limit_mb) {
-        Ok(open) => Ok((open, None)),
-        Err(Refusal::Unavailable(why)) => Err(HistoryError::Unavailable { path: path.to_owned(), why }),
-        Err(Refusal::Unusable(why)) => {
-            let why = program::owner::refusal(path).unwrap_or(why);
-            Err(HistoryError::Open { path: path.to_owned(), why })
-        }
-        Err(Refusal::Damaged(why)) => {
-            let aside = put_aside(path)?;
-            tracing::error!(path = %path.display(), aside = %aside.display(), why, "history was damaged; a new one is begun");
-            match open_file(path, memory_limit_mb) {
-                Ok(open) => Ok((open, Some(aside))),
-                Err(Refusal::Unavailable(why)) => {
-                    Err(HistoryError::Unavailable { path: path.to_owned(), why })
-                }
-                Err(Refusal::Unusable(why) | Refusal::Damaged(why)) => {
-                    Err(HistoryError::Open { path: path.to_owned(), why })
-                }
-            }
-        }
+    if !path.exists() {
+        salvage::settle(path).map_err(|source| HistoryError::File { path: path.to_owned(), source })?;
     }
+    let mut opened = open_file(path, memory_limit_mb);
+    if let Err(Refusal::Damaged(why)) = &opened {
+        salvage::replace(path, why, memory_limit_mb)?;
+        opened = open_file(path, memory_limit_mb);
+    }
+    opened.map_err(|refusal| match refusal {
+        Refusal::Unavailable(why) => HistoryError::Unavailable { path: path.to_owned(), why },
+        Refusal::Unusable(why) | Refusal::Damaged(why) => {
+            HistoryError::Open { path: path.to_owned(), why: program::owner::refusal(path).unwrap_or(why) }
+        }
+    })
 }
 
 enum Refusal {
@@ -92,6 +81,8 @@ impl Refusal {
             why.split_once("lock is held in ").and_then(|(_, rest)| rest.split_once(". "))
         {
             Refusal::Unavailable(format!("{holder} has it open"))
+        } else if shows_damage(&why) {
+            Refusal::Damaged(why)
         } else if says(&[
             "could not set lock",
             "no space",
@@ -100,16 +91,10 @@ impl Refusal {
             "too many open",
         ]) {
             Refusal::Unavailable(why)
-        } else if says(&[
-            "permission denied",
-            "out of memory",
-            "read-only",
-            "version number",
-            "cannot open file",
-        ]) {
+        } else if says(&["permission denied", "read-only", "version number", "cannot open file"]) {
             Refusal::Unusable(why)
         } else {
-            Refusal::Damaged(why)
+            Refusal::Unavailable(why)
         }
     }
 }
@@ -159,20 +144,7 @@ fn is_foreign(connection: &Connection) -> duckdb::Result<Option<String>> {
     })
 }
 
-/// Moves the file and its log to a name that is free.
-fn put_aside(path: &Path) -> Result<PathBuf, HistoryError> {
-    let failed = |source| HistoryError::File { path: path.to_owned(), source };
-    let at = Timestamp::now().strftime("%Y%m%dT%H%M%S%.3fZ");
-    let aside = PathBuf::from(format!("{}.damaged-{at}", path.display()));
-    let wal = |path: &Path| PathBuf::from(format!("{}.wal", path.display()));
-    std::fs::rename(path, &aside).map_err(failed)?;
-    match std::fs::rename(wal(path), wal(&aside)) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(failed(error)),
-        _ => Ok(aside),
-    }
-}
-
-fn config(memory_limit_mb: u64) -> Result<Config, HistoryError> {
+pub(super) fn config(memory_limit_mb: u64) -> Result<Config, HistoryError> {
     Config::default()
         .enable_autoload_extension(false)
         .and_then(|c| c.max_memory(&format!("{memory_limit_mb}MiB")))
@@ -209,7 +181,7 @@ fn tables_sql() -> String {
 }
 
 /// Creates the tables if they are missing, and reads the state needed to resume.
-fn prepare(connection: Connection) -> Result<OpenDatabase, HistoryError> {
+pub(super) fn prepare(connection: Connection) -> Result<OpenDatabase, HistoryError> {
     let count = "SELECT count(*) FROM duckdb_tables() WHERE NOT internal";
     let tables: u64 = connection.query_row(count, [], |row| row.get(0)).tried("list the tables")?;
     if tables == 0 {
@@ -240,6 +212,7 @@ fn prepare(connection: Connection) -> Result<OpenDatabase, HistoryError> {
             _ => TierRange { from_ms: i64::MIN, to_ms: i64::MIN },
         };
     }
+    place_empty_tiers(&mut open);
     // Said in its own table, because a bucket without a sample leaves no row.
     let sql = "SELECT tier, from_ms, to_ms FROM tiers";
     let mut statement = open.connection.prepare(sql).tried("read the tiers")?;
@@ -258,6 +231,21 @@ fn prepare(connection: Connection) -> Result<OpenDatabase, HistoryError> {
     open.connection.execute(sql, [newest]).tried("end what was found before")?;
     super::incidents::prepare(&open.connection)?;
     Ok(open)
+}
+
+/// Gives each empty tier a range that fits the others, so that it hides none of their rows and is joined again.
+fn place_empty_tiers(open: &mut OpenDatabase) {
+    if open.rows == [0; tier::COUNT] {
+        return;
+    }
+    if open.rows[0] == 0 {
+        open.newest_ms = open.held[1..].iter().map(|held| held.to_ms).max().unwrap_or_default() - 1;
+        open.held[0].from_ms = open.newest_ms + 1;
+    }
+    for tier in (1..tier::COUNT).filter(|tier| open.rows[*tier] == 0) {
+        let from_ms = tier::complete_to(tier, open.held[tier - 1].from_ms);
+        open.held[tier] = TierRange { from_ms, to_ms: from_ms };
+    }
 }
 
 fn read_series(open: &mut OpenDatabase) -> duckdb::Result<()> {

@@ -1,3 +1,5 @@
+mod damage;
+
 use super::sample::Value;
 use super::*;
 use jiff::SignedDuration;
@@ -208,7 +210,7 @@ async fn a_damaged_file_is_put_aside_and_another_program_s_is_refused() {
 async fn retention_drops_the_old_and_keeps_what_is_not_joined() {
     let settings = Settings { raw_hours: 30.0 / 3_600.0, ..Settings::default() };
     assert_eq!(settings.fault(), None);
-    let (open, _) = schema::open(None, 64).unwrap();
+    let open = schema::open(None, 64).unwrap();
     let shared = Arc::new(Shared::default());
     let mut writer = Writer::new(open, settings, shared);
     for second in 0..100 {

@@ -3,7 +3,7 @@
 //! A round is written as soon as the thread has it, and not before a second after the last transaction if
 //! rounds come faster than that. What a transaction holds is on disk when it ends: the process may be killed
 //! at any moment, and what was once read from history is read again. Rounds that can't be written wait in a
-//! bounded queue. While the file can't be opened, a database in memory answers in its place.
+//! bounded queue. While the file can't be opened or is being salvaged, a database in memory answers in its place.
 
 use super::error::{HistoryContext, HistoryError};
 use super::sample::{Sample, Value};
@@ -11,7 +11,7 @@ use super::schema::{self, OpenDatabase, SeriesKey};
 use super::settings::Settings;
 use super::tier::{self, TierRange};
 use super::unsaved::UnsavedRounds;
-use super::{FindingEnd, FindingStart, Record, Shared};
+use super::{FindingEnd, FindingStart, Record, Shared, salvage};
 use duckdb::{Connection, params};
 use observe::events::Event;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ const BATCH_ROUNDS: usize = 64;
 /// Between two looks at what is too old.
 const RETENTION_INTERVAL: Duration = Duration::from_secs(60);
 /// Between two attempts to open the file.
-const REOPEN_INTERVAL: Duration = Duration::from_secs(3);
+pub(super) const REOPEN_INTERVAL: Duration = Duration::from_secs(3);
 /// The most series and names that are told apart; samples of further ones are dropped.
 const MAX_SERIES: usize = 100_000;
 const MAX_NAMES: usize = 10_000;
@@ -43,8 +43,8 @@ pub(super) struct Writer {
     pub(super) shared: Arc<Shared>,
     last_commit: Option<Instant>,
     unsaved: UnsavedRounds,
-    /// While history falls back to memory: when the file was last tried.
-    pub(super) file_tried_at: Option<Instant>,
+    /// While history falls back to memory: when to try the file again.
+    pub(super) reopen_at: Option<Instant>,
     looked_at: Instant,
     /// Named in the transaction that is open.
     added_series: Vec<SeriesKey>,
@@ -60,7 +60,7 @@ impl Writer {
             shared,
             last_commit: None,
             unsaved: UnsavedRounds::default(),
-            file_tried_at: None,
+            reopen_at: None,
             looked_at: Instant::now(),
             added_series: Vec::new(),
             added_names: Vec::new(),
@@ -98,28 +98,56 @@ impl Writer {
 
     /// Writes the batch and all that waits before it.
     fn write(&mut self, batch: Vec<Record>, closing: bool) {
-        if self.file_tried_at.is_some() && self.try_write(&batch).is_ok() {
+        let is_damaged = self.shared.damage.lock().is_some();
+        if is_damaged {
+            self.close_file(Duration::ZERO);
+        }
+        if self.reopen_at.is_some() && self.try_write(&batch).is_ok() {
             self.shared.publish(&self.open);
         }
         self.shared.lost(self.unsaved.add(batch));
-        let is_due = self.file_tried_at.is_none_or(|at| closing || at.elapsed() >= REOPEN_INTERVAL);
+        let is_due = self.reopen_at.is_none_or(|at| closing || at <= Instant::now());
         if is_due && let Err(error) = self.save() {
             self.shared.failed(&error);
             // After a failed checkpoint, DuckDB refuses everything until the file is opened again.
-            let is_invalidated = error.to_string().contains("invalidated") && self.shared.path.is_some();
-            if is_invalidated && self.switch_to(None).is_ok() {
-                self.file_tried_at = Some(Instant::now());
+            if error.to_string().contains("invalidated") {
+                self.close_file(REOPEN_INTERVAL);
             }
         }
         self.last_commit = Some(Instant::now());
     }
 
+    /// Falls back to memory for at least `pause`, if the file is open.
+    fn close_file(&mut self, pause: Duration) {
+        if self.shared.path.is_some() && self.reopen_at.is_none() && self.switch_to(None).is_ok() {
+            self.reopen_at = Some(Instant::now() + pause);
+        }
+    }
+
+    /// Returns to the file, after replacing it if it is damaged.
+    fn reopen(&mut self) -> Result<(), HistoryError> {
+        let Some(path) = self.shared.path.clone() else { return Ok(()) };
+        let damage = self.shared.damage.lock().clone();
+        if let Some(why) = damage.filter(|_| path.exists()) {
+            let state = "it is damaged, and its readable rows are being copied".into();
+            self.shared.failed(&HistoryError::Unavailable { path: path.clone(), why: state });
+            salvage::replace(&path, &why, self.settings.memory_limit_mb)?;
+        }
+        *self.shared.damage.lock() = None;
+        self.switch_to(Some(&path))?;
+        *self.shared.set_aside.lock() = salvage::last_set_aside(&path);
+        Ok(())
+    }
+
     fn save(&mut self) -> Result<(), HistoryError> {
-        let reopens = self.file_tried_at.is_some();
+        let reopens = self.reopen_at.is_some();
         if reopens {
-            self.file_tried_at = Some(Instant::now());
-            self.switch_to(self.shared.path.clone().as_deref())?;
-            self.file_tried_at = None;
+            let began = Instant::now();
+            let reopened = self.reopen();
+            // A long copy that keeps failing must not keep the processor and the disk busy.
+            let pause = REOPEN_INTERVAL.max(10 * began.elapsed());
+            self.reopen_at = reopened.is_err().then(|| Instant::now() + pause);
+            reopened?;
         }
         let mut unsaved = std::mem::take(&mut self.unsaved);
         let saved = unsaved.save(BATCH_ROUNDS, |rounds| {
@@ -137,7 +165,7 @@ impl Writer {
 
     /// Switches to that file, or to memory, and closes the previous database.
     fn switch_to(&mut self, path: Option<&std::path::Path>) -> Result<(), HistoryError> {
-        let (open, _) = schema::open(path, self.settings.memory_limit_mb)?;
+        let open = schema::open(path, self.settings.memory_limit_mb)?;
         let mut reader = self.shared.reader.lock();
         *reader = Some(open.connection.try_clone().tried("open a second connection")?);
         self.open = open;
@@ -310,7 +338,7 @@ impl Writer {
             return Ok(());
         }
         let settings =
-            if self.file_tried_at.is_some() { self.settings.in_memory() } else { self.settings.clone() };
+            if self.reopen_at.is_some() { self.settings.in_memory() } else { self.settings.clone() };
         begin(&self.open.connection)?;
         for tier in 0..tier::COUNT {
             let TierRange { from_ms, .. } = self.open.held[tier];
