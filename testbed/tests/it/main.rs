@@ -1,6 +1,7 @@
 //! The tests of the whole product. They are one program, because each further one costs seconds to compile and link.
 
 mod access;
+mod aged;
 mod alerts;
 mod clocks;
 mod code_rules;

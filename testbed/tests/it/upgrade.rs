@@ -3,6 +3,8 @@
 //! `HOLDFAST_RELEASED_PROGRAMS` names a folder with the release's programs. Without it, they are built once from the
 //! repository's history into `.tools`.
 
+mod with_history;
+
 use api::cluster::CanLose;
 use client::Repeat;
 use serde_json::{Value, json};
@@ -16,7 +18,7 @@ use testbed::ports::Ports;
 use testbed::process::{self, ChildProcess, Lifetime};
 use testbed::{judge, wait};
 
-const RELEASE: &str = "7f9347b";
+const RELEASE: &str = "b4aa6a8";
 const LIMIT: Duration = Duration::from_secs(120);
 /// Rounds of the monitor under each leader: more than a detector needs to name a slow node.
 const ROUNDS: u64 = 22;
