@@ -21,6 +21,6 @@ pub mod repair;
 pub mod threads;
 
 pub use error::NodeError;
-pub use node::{MembershipError, Node};
+pub use node::{HistoryGap, MembershipError, Node};
 pub use raft::inbox::AppliedCommand;
 pub use raft::publish::RaftView;

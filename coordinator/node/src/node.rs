@@ -4,6 +4,7 @@
 //! still being founded, or when the log is damaged and Raft never starts.
 
 mod addresses;
+mod histories;
 mod leadership;
 mod life;
 mod members;
@@ -15,6 +16,7 @@ mod service;
 mod state;
 mod stray;
 
+pub use histories::HistoryGap;
 pub use members::MembershipError;
 
 use crate::capacity::{Capacity, CapacityLimits};
@@ -81,6 +83,7 @@ struct NodeShared {
     stray: stray::StrayGuard,
     boot_nonce: String,
     outbound: OnceLock<Outbound>,
+    database_health: OnceLock<histories::DatabaseHealth>,
     bootstrap: Arc<Bootstrap>,
     snapshots: Snapshots,
     limits: Arc<RaftLimits>,
@@ -120,6 +123,7 @@ impl Node {
                 check: Arc::default(),
                 stray: stray::StrayGuard::open(config, &identity),
                 outbound: OnceLock::new(),
+                database_health: OnceLock::new(),
                 bootstrap: Bootstrap::new(identity, config),
                 snapshots: Snapshots::new(&config.data_dir),
                 limits: Arc::new(RaftLimits::new(config)),

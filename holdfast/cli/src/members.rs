@@ -1,7 +1,10 @@
 //! `coordinator members`: who belongs to the cluster, who comes and who goes.
 
 use super::{CliError, ClusterArgs, EXIT_NOT_SO, print};
-use api::cluster::{AddMember, Member, MemberChanged, Members, Rejoin, RejoinStarted, Role, Status};
+use api::cluster::{
+    AddMember, Member, MemberChanged, Members, PartHealth, Rejoin, RejoinStarted, Role, Status,
+};
+use api::history::HistoryStatus;
 use client::{Client, Repeat, http::Access};
 use serde_json::json;
 use std::time::{Duration, Instant};
@@ -221,11 +224,15 @@ async fn wait_for_vote(
                 if votes && !left && !members.joint {
                     return Ok(());
                 }
-                let lag = members.members.iter().find(|m| m.node_id == node).and_then(|m| m.lag_entries);
-                lag.map_or_else(
+                let member = members.members.iter().find(|m| m.node_id == node);
+                let mut seen = member.and_then(|m| m.lag_entries).map_or_else(
                     || "the end of its log is unknown".to_owned(),
                     |n| format!("{n} entries behind"),
-                )
+                );
+                if left && let Some(address) = member.and_then(|m| m.address.as_deref()) {
+                    seen.extend(missing_history(client, address).await);
+                }
+                seen
             }
             Err(error) => error.to_string(),
         };
@@ -237,6 +244,25 @@ async fn wait_for_vote(
         waiting.still(&format!("{node} is not a voter yet: {seen}"));
         tokio::time::sleep(PAUSE).await;
     }
+}
+
+/// A remark on the history of the node at `address`, if it is not whole: a replacement may be waiting for it.
+async fn missing_history(client: &Client, address: &str) -> Option<String> {
+    let node = client.at(address).with_deadline(Duration::from_secs(1));
+    let database: PartHealth = node.get("/api/health/db").await.ok()?;
+    let history = HistoryStatus::of(&database);
+    let detail = if !database.healthy {
+        "its database does not work".to_owned()
+    } else if history.is_whole() {
+        return None;
+    } else {
+        format!(
+            "{}. Wait for the copy, or give up the missing tasks with `holdfast node accept-loss {}`",
+            print::name(&history.detail),
+            program::shell_word(address)
+        )
+    };
+    Some(format!("; a remaining member needs the whole history, and this one lacks it: {detail}"))
 }
 
 impl RemoveCommand {

@@ -59,7 +59,9 @@ pub fn of_membership(error: &MembershipError, leader: Option<String>) -> api::Pr
         ),
         MembershipError::Node(error) => return crate::problem::of_proposal(error, leader).0,
         MembershipError::Invalid(why) => (api::ErrorCode::Validation, why.clone()),
-        MembershipError::Refused(why) => (api::ErrorCode::InvalidState, why.clone()),
+        MembershipError::Refused(why) | MembershipError::LastHistory(why) => {
+            (api::ErrorCode::InvalidState, why.clone())
+        }
         MembershipError::NotYet(why) => (api::ErrorCode::ChangePending, why.clone()),
         MembershipError::Unknown(_) => (api::ErrorCode::UnknownMember, error.to_string()),
     };

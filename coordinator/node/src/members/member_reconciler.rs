@@ -95,7 +95,8 @@ impl MemberReconciler {
             let raised = self.node.propose(Command::RaiseVersion { to }).await;
             return raised.map(drop).map_err(|e| e.to_string());
         }
-        if let Some(promotion) = checks::next_promotion(members) {
+        let (candidates, waiting) = self.defer_replacements(members).await;
+        if let Some(promotion) = checks::next_promotion(&candidates) {
             return self.promote(promotion?, members).await;
         }
         if let Some(member) = members.iter().find(|m| m.moved_to.is_some()) {
@@ -108,10 +109,30 @@ impl MemberReconciler {
             && let Some(dead) = checks::dead_member(members, after_ms)
         {
             let name = name_of(members, dead);
+            // The database stays with another incarnation of the same node.
+            if !members.iter().any(|m| m.node_id == name && m.raft_id != dead) {
+                self.node.check_history_stays(&name).await?;
+            }
             tracing::warn!(node = %name, silent_seconds = after_seconds, "removing a dead member (dead_node_cleanup_seconds)");
             return self.change(vec![MemberStep::Remove(dead)], Vec::new()).await;
         }
-        Ok(())
+        waiting.map_or(Ok(()), Err)
+    }
+
+    /// Returns the members with `wants_vote` cleared for each learner that would displace the last whole history,
+    /// and the reason. Other learners, such as a node's new incarnation, get their votes meanwhile.
+    async fn defer_replacements(&self, members: &[MemberStatus]) -> (Vec<MemberStatus>, Option<String>) {
+        let (mut candidates, mut waiting) = (members.to_vec(), None);
+        for learner in candidates.iter_mut().filter(|m| !m.voter && m.wants_vote && m.reachable) {
+            if let Some(old) = members.iter().find(|old| Some(old.raft_id) == learner.replaces)
+                && old.node_id != learner.node_id
+                && let Err(why) = self.node.check_history_stays(&old.node_id).await
+            {
+                learner.wants_vote = false;
+                waiting = Some(why);
+            }
+        }
+        (candidates, waiting)
     }
 
     async fn promote(&self, promotion: Promotion, members: &[MemberStatus]) -> Result<(), String> {

@@ -20,6 +20,9 @@ const OTHER_CHANGE_LIMIT: Duration = Duration::from_secs(5);
 /// Between two looks whether the change before it is done.
 const OTHER_CHANGE_STEP: Duration = Duration::from_millis(20);
 
+/// The pause before the members are asked about their histories again.
+const HISTORY_STEP: Duration = Duration::from_millis(250);
+
 /// Why the membership was not changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipError {
@@ -35,6 +38,9 @@ pub enum MembershipError {
     /// The same request may be retried later; nothing was done.
     #[error("{0}")]
     NotYet(String),
+    /// No remaining member has the whole history; nothing was done.
+    #[error("{0}")]
+    LastHistory(String),
     /// No member has this node id.
     #[error("`{0}` is not a member of this cluster")]
     Unknown(String),
@@ -145,6 +151,7 @@ impl Node {
         }
         let ids = coordinator_core::members::checks::may_remove(&members, node_id)
             .map_err(MembershipError::Refused)?;
+        self.check_history_stays(node_id).await.map_err(MembershipError::LastHistory)?;
         if ids.contains(&self.raft_id()) {
             tracing::info!("this node leads and is being removed: transferring leadership first");
             self.transfer(None).await?;
@@ -173,6 +180,10 @@ impl Node {
             match attempt().await {
                 Err(MembershipError::Node(NodeError::ChangePending)) if Instant::now() < deadline => {
                     tokio::time::sleep(OTHER_CHANGE_STEP).await;
+                }
+                // A node that has just joined copies a short history in a moment.
+                Err(MembershipError::LastHistory(_)) if Instant::now() < deadline => {
+                    tokio::time::sleep(HISTORY_STEP).await;
                 }
                 outcome => return outcome,
             }

@@ -1,0 +1,135 @@
+//! Which members hold the whole history of finished tasks.
+//!
+//! The log and the snapshots hold only what is in memory. Older tasks exist only in the members' databases, so
+//! a member that has caught up with the log may still lack them.
+//!
+//! Invariant: a node leaves the cluster only while a remaining member has a whole history.
+
+use super::Node;
+use api::cluster::PartHealth;
+use api::history::{HistoryState, HistoryStatus};
+use coordinator_core::members::MemberStatus;
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+/// How long a peer may take to report on its database.
+const REPORT_LIMIT: Duration = Duration::from_secs(1);
+
+/// Reads this node's `/api/health/db`; returns none once the node's services have ended.
+pub(super) type DatabaseHealth = Box<dyn Fn() -> Option<PartHealth> + Send + Sync>;
+
+/// Why a node can't give the whole history. Its text follows the node's name in a sentence.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum HistoryGap {
+    /// The node did not report on its database.
+    Unreported,
+    /// Its database is damaged, behind or closed.
+    Unavailable,
+    /// Its database works, but lacks finished tasks.
+    Incomplete(HistoryStatus),
+}
+
+impl HistoryGap {
+    /// The gap of a database; none if it is healthy and whole.
+    pub fn new(is_healthy: bool, history: HistoryStatus) -> Option<HistoryGap> {
+        if !is_healthy {
+            return Some(HistoryGap::Unavailable);
+        }
+        (!history.is_whole()).then_some(HistoryGap::Incomplete(history))
+    }
+
+    /// The gap according to a node's `/api/health/db`, if it answered.
+    pub fn of(database: Option<&PartHealth>) -> Option<HistoryGap> {
+        database.map_or(Some(HistoryGap::Unreported), |db| HistoryGap::new(db.healthy, HistoryStatus::of(db)))
+    }
+
+    /// Whether the node is copying what it lacks, so that waiting helps.
+    pub fn is_closing(&self) -> bool {
+        matches!(self, HistoryGap::Incomplete(history)
+            if matches!(history.state, HistoryState::Filling | HistoryState::Migrating))
+    }
+
+    /// The text without the figures, which change while a node copies.
+    fn summary(&self) -> &'static str {
+        match self {
+            HistoryGap::Unreported => "does not respond",
+            HistoryGap::Unavailable => "has no working database",
+            HistoryGap::Incomplete(_) if self.is_closing() => "is still copying its history",
+            HistoryGap::Incomplete(_) => "lacks part of its history",
+        }
+    }
+}
+
+impl std::fmt::Display for HistoryGap {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            HistoryGap::Incomplete(history) => write!(f, "{} ({})", self.summary(), history.detail),
+            _ => f.write_str(self.summary()),
+        }
+    }
+}
+
+impl Node {
+    /// Tells the node how to read the health of its own database.
+    pub fn set_database_health(&self, read: impl Fn() -> Option<PartHealth> + Send + Sync + 'static) {
+        let _ = self.shared.database_health.set(Box::new(read));
+    }
+
+    /// Why this node can't give the whole history; none if it can.
+    pub fn history_gap(&self) -> Option<HistoryGap> {
+        HistoryGap::of(self.shared.database_health.get().and_then(|read| read()).as_ref())
+    }
+
+    /// The peers that have a whole history, the quickest to answer first.
+    pub async fn whole_peers(&self) -> Vec<MemberStatus> {
+        let gaps = self.ask_gaps(self.member_standings().into_iter().filter(|member| !member.own));
+        gaps.join_all().await.into_iter().filter_map(|(peer, gap)| gap.is_none().then_some(peer)).collect()
+    }
+
+    /// Fails, and names the way out, unless a member other than `leaving` has a whole history.
+    pub(crate) async fn check_history_stays(&self, leaving: &str) -> Result<(), String> {
+        let mut asked = self.ask_gaps(self.member_standings().into_iter().filter(|m| m.node_id != leaving));
+        let mut gaps = Vec::new();
+        while let Some(Ok((member, gap))) = asked.join_next().await {
+            let Some(gap) = gap else { return Ok(()) };
+            gaps.push((member, gap));
+        }
+        gaps.sort_by(|a, b| a.0.node_id.cmp(&b.0.node_id));
+        let way_out = match gaps.iter().find(|(_, gap)| matches!(gap, HistoryGap::Incomplete(_))) {
+            Some((member, _)) => format!(
+                "Keep {leaving} running until the copy ends, or give up the missing tasks with `holdfast node accept-loss {}`",
+                program::shell_word(&member.address)
+            ),
+            None => "Repair one of them first (`holdfast doctor` says how), and wait for its copy".to_owned(),
+        };
+        let gaps: Vec<_> = gaps.iter().map(|(m, gap)| format!("{} {}", m.node_id, gap.summary())).collect();
+        Err(format!(
+            "without {leaving}, no member would have the whole history of finished tasks: {}. {way_out}",
+            gaps.join(", ")
+        ))
+    }
+
+    fn ask_gaps(
+        &self,
+        members: impl Iterator<Item = MemberStatus>,
+    ) -> JoinSet<(MemberStatus, Option<HistoryGap>)> {
+        let ask = |member: MemberStatus| {
+            let node = self.clone();
+            async move {
+                let gap = if member.own {
+                    node.history_gap()
+                } else {
+                    HistoryGap::of(node.database_of(&member).await.as_ref())
+                };
+                (member, gap)
+            }
+        };
+        members.map(ask).collect()
+    }
+
+    async fn database_of(&self, peer: &MemberStatus) -> Option<PartHealth> {
+        let transport = self.transport().filter(|_| peer.reachable)?;
+        let report = transport.http().get(&peer.address, "/api/health/db");
+        tokio::time::timeout(REPORT_LIMIT, report).await.ok()?.ok()
+    }
+}
