@@ -9,9 +9,11 @@
 
 mod app;
 mod extract;
+mod history_read;
 mod layers;
 mod problem;
 mod read;
+mod relay;
 mod route_table;
 mod routes;
 mod shortcut;
@@ -38,6 +40,8 @@ fn router_for(fits: impl Fn(&Endpoint) -> bool) -> Router<App> {
 
 /// The API and the peers' paths, as one port serves them.
 pub fn served(app: App) -> Routes {
+    let health = std::sync::Arc::downgrade(&app.health);
+    app.node.set_database_health(move || Some(health.upgrade()?.database()));
     let for_peers = |row: &Endpoint| row.allowed == RouteAccess::Peers;
     let around = from_fn_with_state(app.clone(), layers::of_this_node);
     let led = router_for(|row| row.led).layer(from_fn_with_state(app.clone(), layers::of_the_leader));

@@ -5,7 +5,7 @@
 
 use super::App;
 use super::problem::{ApiError, ApiResult};
-use super::read::INDEX_LIMIT;
+use super::read::{Consistency, INDEX_LIMIT};
 use api::ErrorCode;
 use coordinator_store::{Store, StoreError};
 use std::sync::Arc;
@@ -43,6 +43,22 @@ impl App {
                 Err(ApiError::new(ErrorCode::Internal, format!("the database query failed: {error}")))
             }
         }
+    }
+
+    /// Waits until the machine may answer, and returns the index that the store must hold for the same read.
+    pub async fn index_for_store(&self, consistency: Consistency, min_index: Option<u64>) -> ApiResult<u64> {
+        let index = self.catch_up(consistency, min_index).await?;
+        Ok(if consistency == Consistency::Linearizable || min_index.is_some() { index } else { 0 })
+    }
+
+    /// Queries the store once it holds the effects of `index`.
+    pub async fn ask_store_at<T: Send + 'static>(
+        &self,
+        index: u64,
+        ask: impl FnOnce(&Store) -> Result<T, StoreError> + Send + 'static,
+    ) -> ApiResult<T> {
+        self.store_caught_up(index).await?;
+        self.ask_store(ask).await
     }
 
     /// Waits until the store holds the effects of `index`.

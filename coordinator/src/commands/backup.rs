@@ -1,24 +1,22 @@
 //! `coordinator backup`.
 
+use super::backup_source::{Download, Order};
+use super::progress::{STALL_LIMIT, printer};
 use super::verify_backup::VerifyBackupCommand;
-use api::ErrorCode;
-use api::cluster::Status;
+use api::integrity::CheckOutcome;
 use cli::submit::target::Target;
-use cli::{CliError, ClusterArgs, print};
-use client::Client;
-use coordinator_services::backup::{Manifest, verify};
-use futures_util::future::join_all;
-use serde_json::json;
+use cli::{CliError, ClusterArgs, EXIT_NOT_SO, print};
+use client::{Client, Repeat};
+use coordinator_services::backup::{BackupError, Manifest, verify};
+use serde_json::{Value, json};
+use std::fs::File;
+use std::io::{Cursor, Read, Seek, Write};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
-use tokio::io::AsyncWriteExt;
-
-/// How long a node may take to say how far it is.
-const STATUS_LIMIT: Duration = Duration::from_secs(5);
-/// How long a node may send nothing during a backup; it puts the archive together first.
-const SILENCE: Duration = Duration::from_secs(600);
 
 /// Fetch a consistent backup of the serving cluster, and verify it.
+///
+/// Exit code 0: it is stored and verified. 1: it was refused or damaged, or it is stored but lacks history. 2: it could
+/// not be fetched or stored.
 #[derive(Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub struct BackupCommand {
@@ -34,6 +32,9 @@ pub struct BackupCommand {
     /// marked as such.
     #[arg(long)]
     allow_stale: bool,
+    /// Leave out the finished tasks that have left memory. This is quick, and does not count as the last backup.
+    #[arg(long)]
+    state_only: bool,
 }
 
 /// What is done with a backup that is there.
@@ -48,7 +49,8 @@ impl BackupCommand {
         match (self.existing, self.out) {
             (Some(ExistingBackup::Verify(command)), _) => command.run().await,
             (None, Some(out)) => {
-                Fetch { cluster: self.cluster, out, allow_stale: self.allow_stale }.run().await
+                let order = Order { allow_stale: self.allow_stale, state_only: self.state_only };
+                Fetch { cluster: self.cluster, out, order }.run().await
             }
             (None, None) => Err(CliError::Usage("--out is missing".into())),
         }
@@ -59,7 +61,7 @@ impl BackupCommand {
 struct Fetch {
     cluster: ClusterArgs,
     out: PathBuf,
-    allow_stale: bool,
+    order: Order,
 }
 
 fn io(path: &Path) -> impl Fn(std::io::Error) -> CliError + Copy {
@@ -83,124 +85,136 @@ impl Fetch {
             scratch.as_ref().map_or(self.out.clone(), |folder| folder.path().join("backup")).into_os_string();
         part.push(".part");
         let part = PathBuf::from(part);
-        let (manifest, tasks) =
-            self.fetch_verified(&part).await.inspect_err(|_| drop(std::fs::remove_file(&part)))?;
-        let mut file = std::fs::File::open(&part).map_err(io(&part))?;
+        let client = self.cluster.client()?;
+        // One that another user put there would stay theirs to read.
+        let _ = std::fs::remove_file(&part);
+        let mut file = File::create_new(&part).map_err(io(&part))?;
+        let _unfinished = RemoveOnDrop(&part);
+        let Download { node, answer, wants_receipt } = self.order.place(&client).await?;
+        let (manifest, tasks) = receive(answer, &file, &part).await?;
         let bytes = file.metadata().map_or(0, |found| found.len());
-        match target.is_file() {
-            true => file.sync_all().and_then(|()| std::fs::rename(&part, &self.out)),
-            false => target.write(|out| std::io::copy(&mut file, out).map(drop)),
+        let stored = if target.is_file() {
+            file.sync_all().and_then(|()| rename_synced(&part, &self.out))
+        } else {
+            file.rewind().and_then(|()| target.write(|out| std::io::copy(&mut file, out).map(drop)))
+        };
+        stored.map_err(unwritable)?;
+        if wants_receipt && manifest.partial.is_none() {
+            send_receipt(&node, &manifest).await;
         }
-        .map_err(unwritable)?;
-        warn_if_unconfirmed(manifest.unconfirmed_copy_of.as_deref());
+        warn_of_gaps(manifest.unconfirmed_copy_of.as_deref(), manifest.partial.as_deref());
         let show = if matches!(target, Target::StandardOutput(_)) { print::say } else { print::out };
-        show(&match self.cluster.json {
-            true => format!(
+        show(&self.summary(&manifest, bytes, tasks));
+        // A script must not rotate a whole backup out for a partial one.
+        Ok(if manifest.partial.is_some() && !self.order.state_only { EXIT_NOT_SO } else { 0 })
+    }
+
+    fn summary(&self, manifest: &Manifest, bytes: u64, tasks: u64) -> String {
+        if self.cluster.json {
+            return format!(
                 "{:#}",
                 json!({"file": self.out, "bytes": bytes, "tasks": tasks, "manifest": manifest})
-            ),
-            false => format!(
-                "{}: {bytes} bytes, verified: {tasks} tasks in memory and the history up to index {}",
-                self.out.display(),
-                manifest.index
-            ),
-        });
-        Ok(0)
-    }
-
-    /// Returns the backup's manifest, and the number of its tasks.
-    async fn fetch_verified(&self, to: &Path) -> Result<(Manifest, u64), CliError> {
-        self.fetch(to).await?;
-        let (archive, scratch) = (to.to_owned(), to.with_extension("verify"));
-        let verified = tokio::task::spawn_blocking(move || {
-            let verified = verify(&archive, &scratch).map(|v| (v.manifest.clone(), v.tasks));
-            let _ = std::fs::remove_dir_all(&scratch);
-            verified
-        });
-        let verified = verified.await.map_err(|e| CliError::CouldNotTell(e.to_string()))?;
-        verified.map_err(|e| CliError::NotSo(e.to_string()))
-    }
-
-    /// The answer of the first coordinator that gives a backup.
-    async fn request(&self) -> Result<reqwest::Response, CliError> {
-        let client = self.cluster.client()?;
-        let error = match client.download("/api/backup", SILENCE).await {
-            Err(error) if matches!(error.code(), Some(ErrorCode::Unavailable | ErrorCode::NoLeader)) => error,
-            answer => return Ok(answer?),
+            );
+        }
+        let history = match manifest.finished_tasks {
+            None => "the history".to_owned(),
+            Some(_) if self.order.state_only => "no history".to_owned(),
+            Some(count) => history_of(count, manifest.partial.as_deref()),
         };
-        // One node that was named by itself is meant, even if it is a fenced stray.
-        if is_fenced(&client).await {
-            return Ok(client.download("/api/backup?consistency=stray", SILENCE).await?);
-        }
-        let survivors = survivors(&client).await;
-        if self.allow_stale {
-            for (node, status) in &survivors {
-                match node.download("/api/backup?consistency=local", SILENCE).await {
-                    Ok(answer) => return Ok(answer),
-                    Err(why) => print::say(&format!("{} gives no copy: {why}", print::name(&status.node_id))),
-                }
-            }
-        } else if !survivors.is_empty() && survivors.iter().all(|(_, status)| status.current_leader.is_none())
-        {
-            return Err(CliError::CouldNotTell(format!(
-                "no backup was taken: without a quorum, no node can confirm that its state is current ({} of {} nodes answer: {error}). Start the missing nodes, or add --allow-stale to save the copy of {}, which may lack the last writes",
-                survivors.len(),
-                client.addresses().len(),
-                print::name(&survivors[0].1.node_id)
-            )));
-        }
-        Err(error.into())
-    }
-
-    async fn fetch(&self, to: &Path) -> Result<(), CliError> {
-        let (mut answer, io) = (self.request().await?, io(to));
-        // One that another user put there would stay theirs to read.
-        let _ = tokio::fs::remove_file(to).await;
-        let mut out = tokio::fs::File::create_new(to).await.map_err(io)?;
-        let (mut received_bytes, mut waiting) = (0, print::WaitNotice::default());
-        loop {
-            let piece = tokio::time::timeout(SILENCE, answer.chunk()).await;
-            let piece =
-                piece.map_err(|_| CliError::CouldNotTell("the node stopped sending the backup".into()))?;
-            match piece.map_err(|e| CliError::CouldNotTell(format!("the backup was interrupted: {e}")))? {
-                Some(piece) => {
-                    received_bytes += piece.len();
-                    waiting.still(&format!("{} MiB received", received_bytes >> 20));
-                    out.write_all(&piece).await.map_err(io)?;
-                }
-                None => break,
-            }
-        }
-        out.flush().await.map_err(io)
+        let (file, index) = (self.out.display(), manifest.index);
+        format!("{file}: {bytes} bytes, verified: {tasks} tasks in memory and {history} up to index {index}")
     }
 }
 
-/// Whether the client has one node, and that one is a fenced stray.
-async fn is_fenced(client: &Client) -> bool {
-    client.addresses().len() == 1
-        && client.get::<serde_json::Value>("/api/report").await.is_ok_and(|report| {
-            report["service"]["refuses"]["reason"] == api::service::Reason::Fenced.as_str()
-        })
+/// Deletes a file unless it was renamed.
+struct RemoveOnDrop<'a>(&'a Path);
+
+impl Drop for RemoveOnDrop<'_> {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_file(self.0);
+    }
 }
 
-/// The nodes that answer, the one that has applied the most first.
-async fn survivors(client: &Client) -> Vec<(Client, Status)> {
-    let asked = client.addresses().iter().map(async |address| {
-        let node = client.at(address);
-        let status = node.with_deadline(STATUS_LIMIT).get::<Status>("/api/status").await.ok()?;
-        Some((node, status))
+fn rename_synced(from: &Path, to: &Path) -> std::io::Result<()> {
+    std::fs::rename(from, to)?;
+    // A drop folder may be writable without being readable.
+    let folder = std::path::absolute(to)?.parent().and_then(|folder| File::open(folder).ok());
+    folder.map_or(Ok(()), |folder| folder.sync_all())
+}
+
+/// Writes the archive to `file` and verifies it in the same pass. Returns its manifest and its tasks in memory.
+async fn receive(answer: reqwest::Response, file: &File, path: &Path) -> Result<(Manifest, u64), CliError> {
+    let mut body = SavedBody { answer, file: file.try_clone().map_err(io(path))?, piece: Cursor::default() };
+    let path = program::input::full_path(path);
+    let verified = tokio::task::spawn_blocking(move || {
+        let archive = verify(&mut body, &path, None, &printer()).map_err(failed_check)?;
+        // The padding at the end of the tar belongs in the file too.
+        std::io::copy(&mut body, &mut std::io::sink()).map_err(io(&path))?;
+        let tasks = archive.tasks();
+        Ok((archive.manifest, tasks))
     });
-    let mut found: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
-    found.sort_by_key(|(_, status)| std::cmp::Reverse(status.applied_index));
-    found
+    verified.await.map_err(|e| CliError::CouldNotTell(e.to_string()))?
 }
 
-/// Says what a backup may lack if it is the copy of this one node.
-pub(super) fn warn_if_unconfirmed(node: Option<&str>) {
-    if let Some(node) = node {
+/// Reads a download on a blocking thread, and writes every piece to a file.
+struct SavedBody {
+    answer: reqwest::Response,
+    file: File,
+    piece: Cursor<Vec<u8>>,
+}
+
+impl Read for SavedBody {
+    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
+        while self.piece.position() == self.piece.get_ref().len() as u64 {
+            let next = tokio::runtime::Handle::current()
+                .block_on(tokio::time::timeout(STALL_LIMIT, self.answer.chunk()))
+                .map_err(|_| std::io::Error::other("the node stopped sending the backup"))?
+                .map_err(|e| std::io::Error::other(format!("the backup was interrupted: {e}")))?;
+            let Some(piece) = next else { return Ok(0) };
+            self.file.write_all(&piece)?;
+            self.piece = Cursor::new(piece.into());
+        }
+        self.piece.read(buffer)
+    }
+}
+
+async fn send_receipt(node: &Client, manifest: &Manifest) {
+    let receipt = json!({"created_at": manifest.created_at});
+    if let Err(error) = node.post::<_, Value>("/api/backup/receipt", &receipt, Repeat::Idempotent).await {
+        print::say(&format!(
+            "warning: the backup is stored, but the node has not counted it, so HoldfastBackupTooOld may fire: {error}"
+        ));
+    }
+}
+
+/// Exit code 1 for an archive that is damaged or that this program does not read, and 2 if the check could not run.
+pub(super) fn failed_check(error: BackupError) -> CliError {
+    let is_unsupported = matches!(
+        error,
+        BackupError::Compressed { .. } | BackupError::Version { .. } | BackupError::Machine(_)
+    );
+    if is_unsupported || error.outcome() == CheckOutcome::Damaged {
+        CliError::NotSo(error.to_string())
+    } else {
+        CliError::CouldNotTell(error.to_string())
+    }
+}
+
+/// `a history of 300,000 finished tasks`.
+pub(super) fn history_of(finished_tasks: u64, partial: Option<&str>) -> String {
+    let kind = if partial.is_some() { "partial history" } else { "history" };
+    format!("a {kind} of {}", print::counted(finished_tasks as usize, "finished task"))
+}
+
+/// Says what a backup may lack, according to the manifest's fields of these names.
+pub(super) fn warn_of_gaps(unconfirmed_copy_of: Option<&str>, partial: Option<&str>) {
+    if let Some(node) = unconfirmed_copy_of {
         print::say(&format!(
             "warning: this backup is the copy of {} alone. No majority confirmed it, so it may lack the last acknowledged writes",
             print::name(node)
         ));
+    }
+    if let Some(lacks) = partial {
+        print::say(&format!("warning: this backup is partial: {}", print::name(lacks)));
     }
 }

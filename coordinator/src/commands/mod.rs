@@ -2,9 +2,11 @@
 
 mod arguments;
 mod backup;
+mod backup_source;
 mod check;
 mod check_log;
 mod check_peers;
+mod progress;
 mod recover_quorum;
 #[cfg(test)]
 mod reference;

@@ -1,6 +1,7 @@
 //! `coordinator restore`.
 
-use super::backup::warn_if_unconfirmed;
+use super::backup::{history_of, warn_of_gaps};
+use super::progress::printer;
 use cli::{CliError, print};
 use coordinator_config::Config;
 use coordinator_config::environment::{Environment, of_this_process};
@@ -45,18 +46,25 @@ impl RestoreCommand {
             restore_id: self.restore_id,
             quarantine_existing: self.quarantine_existing,
         };
-        let restored = tokio::task::spawn_blocking(move || restore(&options)).await;
+        let restored = tokio::task::spawn_blocking(move || restore(&options, &printer())).await;
         let restored = restored
             .map_err(|e| CliError::CouldNotTell(e.to_string()))?
             .map_err(|e| CliError::NotSo(e.to_string()))?;
-        warn_if_unconfirmed(restored.unconfirmed_copy_of.as_deref());
+        warn_of_gaps(restored.unconfirmed_copy_of.as_deref(), restored.partial.as_deref());
+        if restored.has_unchecked_members() {
+            print::say(&format!(
+                "warning: this restore id does not bind the members. Check that every host restores these: {}",
+                restored.members
+            ));
+        }
         if self.json {
             print::json(&restored);
             return Ok(0);
         }
         print::out(&format!(
-            "restored {} tasks at index {} as cluster {} of {}",
+            "restored {} tasks and {} at index {} as cluster {} of {}",
             restored.tasks,
+            history_of(restored.finished_tasks, restored.partial.as_deref()),
             restored.index,
             restored.cluster_id,
             restored.voters.join(", ")
@@ -67,10 +75,12 @@ impl RestoreCommand {
         if restored.written.len() < restored.voters.len() {
             print::out(&format!(
                 "written here: {}; on the hosts of the other nodes, run this with the same backup and --restore-id {}\n\
+                 their configs must name the same members: {}\n\
                  if the other nodes still serve, a restore would roll them back: leave them alone, and start this node with an \
                  empty data directory instead, so that it rejoins",
                 restored.written.join(", "),
-                restored.restore_id
+                program::shell_word(&restored.restore_id),
+                restored.members
             ));
         }
         print::out(&how_to_go_on(&restored.restored_from));

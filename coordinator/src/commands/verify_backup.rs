@@ -1,15 +1,17 @@
 //! `coordinator backup verify`: a backup is proved by a node that serves from it.
 
+use super::backup::{failed_check, history_of, warn_of_gaps};
+use super::progress::{NO_DEADLINE, printer};
 use api::access::Role;
-use api::admin::Verified;
-use cli::{CliError, EXIT_NOT_SO, print};
+use api::integrity::{CheckOutcome, Verification};
+use cli::{CliError, EXIT_NOT_SO, EXIT_UNKNOWN, print};
 use client::http::Access;
-use client::{Client, ClientError, Repeat};
+use client::{Client, ClientError};
 use coordinator_config::Config;
 use coordinator_config::access::{Caller, token};
 use coordinator_config::environment::{Environment, PREFIX};
 use coordinator_node::raft::identity::random_hex;
-use coordinator_services::backup::{RestoreOptions, restore};
+use coordinator_services::backup::{RestoreOptions, RestoreSummary, restore};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -18,15 +20,13 @@ use tokio::process::{Child, Command};
 
 /// How long the node may take until it serves.
 const START_LIMIT: Duration = Duration::from_secs(300);
-/// How long its checks may take.
-const CHECK_LIMIT: Duration = Duration::from_secs(3600);
 /// Between two looks.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Restore a backup into a node that is thrown away, start it, and have it check its log, state and history.
 ///
 /// The node lives in a directory below TMPDIR, which needs the space, and listens on this machine only. Exit code 0:
-/// the backup is sound. 1: it is not, and why.
+/// the backup is sound. 1: it is not, and why. 2: the check could not run.
 #[derive(Debug, clap::Args)]
 pub struct VerifyBackupCommand {
     /// The backup; `-` is standard input.
@@ -58,29 +58,52 @@ impl VerifyBackupCommand {
             restore_id: None,
             quarantine_existing: false,
         };
-        let restored = tokio::task::spawn_blocking(move || restore(&options)).await;
-        let restored = restored
-            .map_err(|e| CliError::CouldNotTell(e.to_string()))?
-            .map_err(|e| CliError::NotSo(e.to_string()))?;
+        let restored = tokio::task::spawn_blocking(move || restore(&options, &printer())).await;
+        let restored =
+            restored.map_err(|e| CliError::CouldNotTell(e.to_string()))?.map_err(
+                |error| match failed_check(error) {
+                    CliError::CouldNotTell(why) => could_not_run(&why),
+                    verdict => verdict,
+                },
+            )?;
         let log = folder.path().join("node.log");
         let mut node = start(&path, &log).map_err(io("start the node"))?;
-        let client = client_of(port, &secret)?;
-        let checked = check(&client, &mut node, &log).await;
+        let checked = check(&format!("127.0.0.1:{port}"), &token_of(&secret)?, &mut node, &log).await;
         let _ = node.kill().await;
         let checked = checked?;
-        super::backup::warn_if_unconfirmed(restored.unconfirmed_copy_of.as_deref());
+        warn_of_gaps(restored.unconfirmed_copy_of.as_deref(), restored.partial.as_deref());
         if self.json {
             print::json(&json!({"file": self.file, "restored": restored, "checked": checked}));
         } else {
-            for part in &checked.parts {
-                let verdict = if part.sound { "sound" } else { "DAMAGED" };
-                print::out(&format!("{}: {verdict}, {} checked {}", part.part, part.checked, part.detail));
-            }
-            let (file, tasks, index) = (self.file.display(), restored.tasks, restored.index);
-            print::out(&format!("{file}: a node serves from it, with {tasks} tasks at index {index}"));
+            self.show(&restored, &checked);
         }
-        Ok(if checked.sound { 0 } else { EXIT_NOT_SO })
+        Ok(match checked.outcome() {
+            CheckOutcome::Sound => 0,
+            CheckOutcome::Damaged => EXIT_NOT_SO,
+            CheckOutcome::CouldNotRun => EXIT_UNKNOWN,
+        })
     }
+
+    fn show(&self, restored: &RestoreSummary, checked: &Verification) {
+        for part in &checked.parts {
+            let verdict = match part.outcome() {
+                CheckOutcome::Sound => "sound",
+                CheckOutcome::Damaged => "DAMAGED",
+                CheckOutcome::CouldNotRun => "the check could not run",
+            };
+            let check = &part.check;
+            print::out(&format!("{}: {verdict}, {} checked {}", check.part, check.checked, check.detail));
+        }
+        let (file, tasks, index) = (self.file.display(), restored.tasks, restored.index);
+        let history = history_of(restored.finished_tasks, restored.partial.as_deref());
+        print::out(&format!(
+            "{file}: a node serves from it, with {tasks} tasks and {history} at index {index}"
+        ));
+    }
+}
+
+fn could_not_run(why: &str) -> CliError {
+    CliError::CouldNotTell(format!("the check could not run, which says nothing about the backup: {why}"))
 }
 
 /// A single node, closed to other users of this machine.
@@ -95,41 +118,65 @@ fn free_port() -> std::io::Result<u16> {
     Ok(std::net::TcpListener::bind(("127.0.0.1", 0))?.local_addr()?.port())
 }
 
-/// This program as a node, without the variables that are meant for others.
-fn start(config: &Path, log: &Path) -> std::io::Result<Child> {
-    let log = std::fs::File::create(log)?;
+/// This program, without the variables that are meant for others.
+fn this_program() -> std::io::Result<Command> {
     let mut command = Command::new(std::env::current_exe()?);
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with(PREFIX) || name.to_string_lossy().starts_with("OTEL_") {
             command.env_remove(name);
         }
     }
-    command.arg("--config").arg(config).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
-    command.kill_on_drop(true).spawn()
+    command.stdin(Stdio::null()).kill_on_drop(true);
+    Ok(command)
 }
 
-fn client_of(port: u16, secret: &str) -> Result<Client, CliError> {
+fn start(config: &Path, log: &Path) -> std::io::Result<Child> {
+    this_program()?
+        .arg("--config")
+        .arg(config)
+        .stdout(Stdio::null())
+        .stderr(std::fs::File::create(log)?)
+        .spawn()
+}
+
+/// Runs `node verify`, which shows the progress of the checks and follows them beyond the limit of one call.
+async fn verify_node(address: &str, token: &str) -> std::io::Result<Verification> {
+    let mut command = this_program()?;
+    command.args(["node", "verify", "--json", address]).env("HOLDFAST_TOKEN", token).stdout(Stdio::piped());
+    let ended = command.spawn()?.wait_with_output().await?;
+    serde_json::from_slice(&ended.stdout)
+        .map_err(|_| std::io::Error::other("the temporary node gave no verdict"))
+}
+
+fn token_of(secret: &str) -> Result<String, CliError> {
     let caller = Caller { subject: "backup".into(), role: Role::Operator, worker_id: None };
-    let id = format!("backup-{port}");
-    let issued = token::Tokens::new(secret.as_bytes()).issue(&caller, 2 * CHECK_LIMIT, token::now_s(), id);
+    let issued =
+        token::Tokens::new(secret.as_bytes()).issue(&caller, NO_DEADLINE, token::now_s(), "backup".into());
     let (token, _) = issued.map_err(|e| CliError::CouldNotTell(e.to_string()))?;
-    let access = Access::load(None, Some(token), None).map_err(ClientError::from)?;
-    Ok(Client::with_access([format!("127.0.0.1:{port}")], access)?)
+    Ok(token)
 }
 
-async fn check(client: &Client, node: &mut Child, log: &Path) -> Result<Verified, CliError> {
+async fn check(address: &str, token: &str, node: &mut Child, log: &Path) -> Result<Verification, CliError> {
+    let access = Access::load(None, Some(token.to_owned()), None).map_err(ClientError::from)?;
+    let client = Client::with_access([address.to_owned()], access)?;
     let began = Instant::now();
     let soon = client.with_deadline(Duration::from_secs(1));
     while let Err(why) = soon.get::<Value>("/api/health/ready").await {
         let has_ended = !matches!(node.try_wait(), Ok(None));
         if has_ended || began.elapsed() > START_LIMIT {
-            let log = std::fs::read_to_string(log).unwrap_or_default();
-            let last = log.lines().last().unwrap_or_default();
-            return Err(CliError::NotSo(format!(
-                "no node serves from this backup: {why}; its last line: {last}"
+            let last = last_line(log);
+            return Err(could_not_run(&format!(
+                "the temporary node does not serve: {why}; its last line: {last}"
             )));
         }
         tokio::time::sleep(PAUSE).await;
     }
-    Ok(client.with_deadline(CHECK_LIMIT).post("/api/admin/verify", &json!({}), Repeat::Never).await?)
+    tokio::select! {
+        checked = verify_node(address, token) => checked.map_err(|error| could_not_run(&error.to_string())),
+        _ = node.wait() => Err(could_not_run(&format!("the temporary node ended; its last line: {}", last_line(log)))),
+    }
+}
+
+fn last_line(log: &Path) -> String {
+    std::fs::read_to_string(log).unwrap_or_default().lines().last().unwrap_or_default().to_owned()
 }

@@ -261,10 +261,9 @@ impl Telemetry {
         self.counters.work.commit.record(took);
     }
 
-    /// A backup was sent whole; `unix_ms` is the time of the state in it.
-    pub fn backup_sent(&self, unix_ms: u64) {
+    /// An archive was sent to its end.
+    pub fn backup_sent(&self) {
         self.counters.backups[0].fetch_add(1, Ordering::Relaxed);
-        self.backup_known(unix_ms);
     }
 
     /// A backup was asked for, and did not go out whole.
@@ -272,7 +271,7 @@ impl Telemetry {
         self.counters.backups[1].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A backup of an earlier run is known.
+    /// A whole backup exists; `unix_ms` is the time of the state in it.
     pub fn backup_known(&self, unix_ms: u64) {
         self.counters.last_backup_unix_ms.fetch_max(unix_ms, Ordering::Relaxed);
     }

@@ -1,8 +1,11 @@
 //! A backup of the cluster's state, before data of a node is replaced.
 //!
+//! It holds the state without the history, so that a repair does not wait longer as the history grows. Only nodes
+//! up to 0.1.1 send their history too.
+//!
 //! `coordinator backup` fetches it from a node that is sound, and verifies what it wrote; if that program is
-//! not on this host, [`super::download`] does. A file that fails leaves no trace. The folder is bounded by
-//! number and bytes, and the newest backup always stays.
+//! missing or too old, [`super::download`] does. A file that fails leaves no trace. The folder is bounded by
+//! number and bytes; the newest backup always stays, and so does the newest that has a history.
 
 use super::download;
 use crate::decide::step::Step;
@@ -12,14 +15,16 @@ use client::http::Access;
 use jiff::Timestamp;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
 use std::time::Duration;
+use tokio::io::{AsyncBufReadExt, BufReader};
 
 /// Backups that are kept at most.
 const MAX_BACKUPS: usize = 8;
 /// Bytes that they may take together; the newest may be larger than that alone.
 const MAX_BYTES: u64 = 16 * 1024 * 1024 * 1024;
-/// How long one may take.
-const BACKUP_LIMIT: Duration = Duration::from_secs(1_800);
+/// How long `coordinator backup` may print no progress. It gives up a stalled node sooner by itself.
+const SILENCE: Duration = Duration::from_secs(900);
 
 /// How backups are taken.
 #[derive(Debug, Clone)]
@@ -45,35 +50,56 @@ impl Backups {
             .map_err(|e| RecoveryError::file("can't create", &self.folder, e))?;
         let at = Timestamp::now().strftime("%Y%m%dT%H%M%S%3f");
         let out = self.folder.join(format!("before-{at}-{}.tar", step.node));
+        let saved = match self.run_program(sources, &out).await.transpose() {
+            Some(saved) => saved,
+            None => {
+                let client = Client::with_access(sources.to_vec(), self.access.clone());
+                download::save(&client.map_err(|e| failed(e.to_string()))?, &out).await
+            }
+        };
+        prune(&self.folder, MAX_BACKUPS, MAX_BYTES);
+        saved.map_err(failed)
+    }
+
+    /// Runs `coordinator backup` and returns its summary; none if the program is missing or too old.
+    async fn run_program(&self, sources: &[String], out: &Path) -> Result<Option<String>, String> {
         let mut command = tokio::process::Command::new(&self.program);
-        command.arg("backup").arg("--coordinators").arg(sources.join(",")).arg("--out").arg(&out);
+        command
+            .args(["backup", "--state-only", "--coordinators"])
+            .arg(sources.join(","))
+            .arg("--out")
+            .arg(out);
         for (flag, file) in [("--token-file", &self.token_file), ("--ca", &self.ca_path)] {
             if let Some(file) = file {
                 command.arg(flag).arg(file);
             }
         }
-        let running = command.stdin(std::process::Stdio::null()).kill_on_drop(true).output();
-        let ended = match tokio::time::timeout(BACKUP_LIMIT, running).await {
-            Ok(Ok(ended)) => ended,
-            Ok(Err(e)) if e.kind() == ErrorKind::NotFound => {
-                let client = Client::with_access(sources.to_vec(), self.access.clone());
-                let saved = download::save(&client.map_err(|e| failed(e.to_string()))?, &out).await;
-                return saved.map_err(failed).inspect(|_| prune(&self.folder, MAX_BACKUPS, MAX_BYTES));
-            }
-            Ok(Err(e)) => return Err(failed(format!("{} can't be run: {e}", self.program.display()))),
-            Err(_) => return Err(failed(format!("it took more than {} s", BACKUP_LIMIT.as_secs()))),
+        let unrunnable = |e| format!("{} can't be run: {e}", self.program.display());
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
+        let mut child = match command.spawn() {
+            Err(e) if e.kind() == ErrorKind::NotFound => return Ok(None),
+            child => child.map_err(unrunnable)?,
         };
-        if !ended.status.success() {
-            let errors = String::from_utf8_lossy(&ended.stderr);
-            let last = errors.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or_default();
-            return Err(failed(format!("`coordinator backup` ended with {}: {last}", ended.status)));
+        let mut lines = BufReader::new(child.stderr.take().ok_or("it has no standard error")?).lines();
+        let stalled = |_| format!("`coordinator backup` made no progress for {} s", SILENCE.as_secs());
+        let mut last = String::new();
+        while let Ok(Some(line)) = tokio::time::timeout(SILENCE, lines.next_line()).await.map_err(stalled)? {
+            if line.contains("unexpected argument '--state-only'") {
+                return Ok(None);
+            } else if !line.trim().is_empty() {
+                last = line;
+            }
         }
-        prune(&self.folder, MAX_BACKUPS, MAX_BYTES);
-        Ok(String::from_utf8_lossy(&ended.stdout).trim().to_owned())
+        let ended = tokio::time::timeout(SILENCE, child.wait_with_output()).await;
+        let ended = ended.map_err(stalled)?.map_err(unrunnable)?;
+        if !ended.status.success() {
+            return Err(format!("`coordinator backup` ended with {}: {last}", ended.status));
+        }
+        Ok(Some(String::from_utf8_lossy(&ended.stdout).trim().to_owned()))
     }
 }
 
-/// Removes the oldest backups beyond the bounds, never the newest.
+/// Removes the oldest backups beyond the bounds, never the newest, nor the newest with a history.
 fn prune(folder: &Path, most: usize, most_bytes: u64) {
     let Ok(entries) = std::fs::read_dir(folder) else { return };
     let mut found: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
@@ -87,6 +113,12 @@ fn prune(folder: &Path, most: usize, most_bytes: u64) {
     });
     // The names begin with the time.
     found.sort();
+    // It may hold the only copy of tasks that a repair has since lost.
+    if let Some(at) =
+        found.iter().rposition(|path| download::has_history(path)).filter(|at| at + 1 < found.len())
+    {
+        found.remove(at);
+    }
     let mut bytes = 0;
     for (age, path) in found.iter().rev().enumerate() {
         bytes += std::fs::metadata(path).map_or(0, |found| found.len());
@@ -102,6 +134,17 @@ fn prune(folder: &Path, most: usize, most_bytes: u64) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn backups_of_the_state_do_not_displace_the_last_one_with_a_history() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = |number: usize| folder.path().join(format!("before-{number}-n2.tar"));
+        for (number, file) in ["history/a", "history/a", "machine", "machine"].into_iter().enumerate() {
+            std::fs::copy(download::tests::archive(file, b"state", 0), path(number)).unwrap();
+        }
+        prune(folder.path(), 1, 10);
+        assert_eq!([0, 1, 2, 3].map(|number| path(number).exists()), [false, true, false, true]);
+    }
 
     #[test]
     fn old_backups_go_and_the_newest_stays_however_large() {

@@ -1,6 +1,7 @@
 //! A backup without the `coordinator` program: fetched from a node, and read back with every hash that its
 //! manifest names.
 
+use api::ErrorCode;
 use client::Client;
 use program::error_chain;
 use serde::Deserialize;
@@ -32,20 +33,41 @@ struct ManifestFile {
     xxh3_128: String,
 }
 
-/// Saves a backup from the first address of `client` that gives one, and verifies it. What fails leaves no file.
+/// Why an archive did not pass its check.
+#[derive(Debug, thiserror::Error)]
+enum CheckError {
+    #[error("the backup is damaged: {0}")]
+    Damaged(String),
+    #[error("the backup could not be checked: {0}")]
+    CouldNotRun(std::io::Error),
+}
+
+impl From<std::io::Error> for CheckError {
+    /// The decoders report bad content as I/O errors too, but without a code of the system.
+    fn from(error: std::io::Error) -> CheckError {
+        if error.raw_os_error().is_some() {
+            CheckError::CouldNotRun(error)
+        } else {
+            CheckError::Damaged(error.to_string())
+        }
+    }
+}
+
+/// Saves the state from the first address of `client` that gives one, and verifies it. What fails leaves no file.
 pub async fn save(client: &Client, out: &Path) -> Result<String, String> {
     let part = out.with_extension("part");
     let saved = match fetch(client, &part).await {
         Ok(()) => {
             let archive = part.clone();
             let verified = tokio::task::spawn_blocking(move || verify(&archive)).await;
-            verified.map_err(|e| e.to_string()).and_then(|verified| verified)
+            verified.map_err(|e| e.to_string()).and_then(|verified| verified.map_err(|e| e.to_string()))
         }
         Err(why) => Err(why),
     };
     let kept = saved.and_then(|index| {
         std::fs::rename(&part, out).map_err(|e| format!("{}: {e}", out.display()))?;
-        Ok(format!("{}: verified, up to index {index}", out.display()))
+        let history = if has_history(out) { "" } else { " without history" };
+        Ok(format!("{}: verified{history}, up to index {index}", out.display()))
     });
     if kept.is_err() {
         let _ = std::fs::remove_file(&part);
@@ -55,36 +77,53 @@ pub async fn save(client: &Client, out: &Path) -> Result<String, String> {
 
 async fn fetch(client: &Client, part: &Path) -> Result<(), String> {
     let io = |e: std::io::Error| format!("{}: {e}", part.display());
-    let mut answer = client.download("/api/backup", SILENCE).await.map_err(|e| e.to_string())?;
+    let answer = match client.download("/api/backup?state_only=true", SILENCE).await {
+        // Releases up to 0.1.1 refuse the parameter.
+        Err(error) if error.code() == Some(ErrorCode::Validation) => {
+            client.download("/api/backup", SILENCE).await
+        }
+        answer => answer,
+    };
+    let mut answer = answer.map_err(|e| e.to_string())?;
     let mut file = tokio::fs::File::create(part).await.map_err(io)?;
     loop {
         let piece = tokio::time::timeout(SILENCE, answer.chunk()).await;
         let piece = piece.map_err(|_| "the node stopped sending the backup")?;
         match piece.map_err(|e| format!("the backup was interrupted: {}", error_chain(&e)))? {
             Some(piece) => file.write_all(&piece).await.map_err(io)?,
-            None => return file.sync_all().await.map_err(io),
+            None => break,
         }
     }
+    // Only a flush reports that the last write failed.
+    file.flush().await.map_err(io)?;
+    file.sync_all().await.map_err(io)
+}
+
+/// Whether an archive's manifest names files of history.
+pub fn has_history(archive: &Path) -> bool {
+    let read = || manifest(&mut tar::Archive::new(File::open(archive)?).entries()?);
+    read().is_ok_and(|manifest| manifest.files.iter().any(|file| file.name.starts_with("history/")))
+}
+
+fn manifest(entries: &mut tar::Entries<impl Read>) -> Result<Manifest, CheckError> {
+    let first = entries.next().transpose()?;
+    let first = first.filter(|first| first.path().is_ok_and(|path| path == Path::new(MANIFEST)));
+    let first = first.ok_or_else(|| CheckError::Damaged("it does not begin with its manifest".into()))?;
+    Ok(serde_json::from_reader(BufReader::new(first.take(MANIFEST_BYTES))).map_err(std::io::Error::from)?)
 }
 
 /// Reads the whole archive; returns the log index up to which it reaches.
-fn verify(archive: &Path) -> Result<u64, String> {
-    let io = |e: std::io::Error| format!("the backup is damaged: {e}");
-    let mut tar = tar::Archive::new(BufReader::new(File::open(archive).map_err(io)?));
-    let mut entries = tar.entries().map_err(io)?;
-    let first = entries.next().ok_or("the backup is empty")?.map_err(io)?;
-    if !first.path().is_ok_and(|path| path == Path::new(MANIFEST)) {
-        return Err("the backup does not begin with its manifest".into());
-    }
-    let manifest: Manifest = serde_json::from_reader(first.take(MANIFEST_BYTES))
-        .map_err(|e| format!("the backup's manifest can't be read: {e}"))?;
+fn verify(archive: &Path) -> Result<u64, CheckError> {
+    let mut tar = tar::Archive::new(BufReader::new(File::open(archive)?));
+    let mut entries = tar.entries()?;
+    let manifest = manifest(&mut entries)?;
     for expected in &manifest.files {
-        let damaged = || format!("the backup is damaged: `{}` is missing or not what it was", expected.name);
-        let mut entry = entries.next().ok_or_else(damaged)?.map_err(io)?;
+        let damaged = || CheckError::Damaged(format!("`{}` is missing or not what it was", expected.name));
+        let mut entry = entries.next().ok_or_else(damaged)??;
         let is_next = entry.path().is_ok_and(|path| path == Path::new(&expected.name));
         let (mut hash, mut piece, mut bytes) = (Xxh3::new(), vec![0; PIECE_BYTES], 0);
         loop {
-            match entry.read(&mut piece).map_err(io)? {
+            match entry.read(&mut piece)? {
                 0 => break,
                 read => {
                     hash.update(&piece[..read]);
@@ -101,16 +140,16 @@ fn verify(archive: &Path) -> Result<u64, String> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use serde_json::json;
 
-    fn archive(content: &[u8], cut: usize) -> tempfile::NamedTempFile {
+    pub fn archive(name: &str, content: &[u8], cut: usize) -> tempfile::NamedTempFile {
         let hash = format!("{:032x}", xxhash_rust::xxh3::xxh3_128(b"state"));
-        let file = json!({"name": "machine", "bytes": 5, "xxh3_128": hash});
+        let file = json!({"name": name, "bytes": 5, "xxh3_128": hash});
         let manifest = json!({"index": 7, "files": [file]}).to_string();
         let mut tar = tar::Builder::new(Vec::new());
-        for (name, content) in [(MANIFEST, manifest.as_bytes()), ("machine", content)] {
+        for (name, content) in [(MANIFEST, manifest.as_bytes()), (name, content)] {
             let mut header = tar::Header::new_ustar();
             header.set_size(content.len() as u64);
             tar.append_data(&mut header, name, content).unwrap();
@@ -123,8 +162,15 @@ mod tests {
 
     #[test]
     fn only_a_whole_backup_counts() {
-        assert_eq!(verify(archive(b"state", 0).path()), Ok(7));
-        assert!(verify(archive(b"stAte", 0).path()).unwrap_err().contains("`machine` is missing or not"));
-        assert!(verify(archive(b"state", 2_000).path()).is_err(), "it is truncated");
+        let check = |content, cut| verify(archive("machine", content, cut).path()).map_err(|e| e.to_string());
+        assert_eq!(check(b"state", 0), Ok(7));
+        assert!(check(b"stAte", 0).unwrap_err().contains("`machine` is missing or not"));
+        assert!(check(b"state", 2_000).unwrap_err().contains("damaged"), "it is truncated");
+    }
+
+    #[test]
+    fn a_file_that_can_not_be_read_is_not_called_damaged() {
+        let why = verify(tempfile::tempdir().unwrap().path()).unwrap_err().to_string();
+        assert!(why.starts_with("the backup could not be checked"), "{why}");
     }
 }

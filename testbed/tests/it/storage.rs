@@ -3,6 +3,7 @@
 
 mod layouts;
 mod restart;
+mod whole_history;
 
 use api::admin::Verified;
 use api::cluster::PartHealth;

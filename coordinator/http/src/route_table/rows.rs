@@ -459,9 +459,12 @@ fn of_admin() -> Vec<Endpoint> {
         .gives::<repairs::ForceSyncStarted>(202, "The operation has started.")
         .refuses(REPAIR_REFUSALS),
         get("/api/backup", OPERATE, "A consistent archive, streamed.", backup::backup)
-            .query::<Freshness>()
+            .query::<backup::BackupQuery>()
             .answers(200, "The archive.", Content::Other("application/x-tar"))
             .refuses(&[InvalidState, Unavailable, DiskFull]),
+        post("/api/backup/receipt", OPERATE, "Counts a stored archive as the last backup.", backup::receipt)
+            .takes::<backup::BackupReceipt>()
+            .gives::<backup::BackupReceipt>(200, "It is counted."),
     ]
 }
 

@@ -1,68 +1,216 @@
-//! `GET /api/backup`: a consistent archive, put together and then streamed, while the cluster
-//! serves.
+//! `GET /api/backup`: a consistent archive, put together and then streamed, while the cluster serves.
+//!
+//! A node whose history is not whole passes the request to a peer, or else waits while it copies what it lacks.
+//! Only then does it send a partial archive, which never counts as the last backup.
 
 use crate::App;
-use crate::extract::Params;
+use crate::extract::{JsonBody, Params};
+use crate::history_read::marked;
 use crate::problem::{ApiError, ApiResult};
-use crate::read::{Consistency, Freshness};
+use crate::read::Consistency;
+use crate::relay::Relay;
 use api::ErrorCode;
+use api::cluster::Operations;
+use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::{HeaderValue, Response, header};
-use coordinator_services::backup::{Stage, last, stream};
+use axum::http::header;
+use axum::response::Response;
+use coordinator_core::members::MemberStatus;
+use coordinator_node::HistoryGap;
+use coordinator_node::operations::Operation;
+use coordinator_services::backup::{BackupError, Contents, Stage, last, stream};
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio_stream::wrappers::ReceiverStream;
 
-/// The most archives on this node's disk at once while they are being sent.
+/// The kind of a backup's operation.
+const KIND: &str = "backup";
+/// The most archives with history on this node's disk at once. One of the state alone may join them.
 const MAX_BACKUPS: usize = 2;
+/// How often an archive is begun again because the database was rebuilt.
+const MAX_RESTARTS: usize = 2;
+/// How long a backup waits for a copy of the history that makes no progress.
+const STALL_LIMIT: Duration = Duration::from_secs(120);
+/// How often the progress of a copy, or of a peer's backup, is read.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Query of `backup`.
+#[derive(Debug, Clone, Copy, Deserialize, utoipa::IntoParams)]
+#[serde(deny_unknown_fields)]
+pub struct BackupQuery {
+    /// How current.
+    #[serde(default)]
+    consistency: Consistency,
+    /// Not before this entry is applied here.
+    min_index: Option<u64>,
+    /// Leave out the history. Such an archive does not count as the last backup.
+    #[serde(default)]
+    state_only: bool,
+    /// Count it as the last backup only once the caller sends `POST /api/backup/receipt`.
+    #[serde(default)]
+    receipt: bool,
+}
+
+/// Says that a whole backup was stored and verified.
+#[derive(Debug, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BackupReceipt {
+    /// `created_at` of its manifest.
+    #[schema(value_type = String, format = DateTime)]
+    created_at: Timestamp,
+}
+
+pub(crate) async fn receipt(
+    State(app): State<App>,
+    JsonBody(receipt): JsonBody<BackupReceipt>,
+) -> ApiResult<Json<BackupReceipt>> {
+    // A time in the future would silence the alert until then.
+    let created_at = receipt.created_at.min(Timestamp::now());
+    let recorded =
+        tokio::task::spawn_blocking(move || last::record(&app.config.data_dir, created_at, &app.telemetry));
+    recorded
+        .await
+        .map_err(|e| ApiError::new(ErrorCode::Internal, format!("the receipt was not recorded: {e}")))?;
+    Ok(Json(BackupReceipt { created_at }))
+}
 
 /// Streams an archive. By default it holds every write that was acknowledged before the request.
 pub(crate) async fn backup(
     State(app): State<App>,
-    Params(query): Params<Freshness>,
-) -> ApiResult<Response<Body>> {
+    Params(query): Params<BackupQuery>,
+    relay: Relay,
+) -> ApiResult<Response> {
     app.catch_up(query.consistency, query.min_index).await?;
-    if app.node.operation_book().count("backup") >= MAX_BACKUPS {
+    if app.node.operation_book().count(KIND) >= MAX_BACKUPS + usize::from(query.state_only) {
         let why = "this node is already sending other backups; try again later, or ask another node";
         return Err(ApiError::new(ErrorCode::Overloaded, why));
     }
-    app.admit_copy()?;
-    let operation = app.node.operation_book().begin_cancellable("backup", "building the archive");
-    let scratch = app.config.data_dir.join("tmp");
-    let (node, store) = (app.node.clone(), std::sync::Arc::clone(&app.store));
-    let made = tokio::task::spawn_blocking(move || {
-        let stage = Stage::make(
-            &node,
-            query.consistency == Consistency::Linearizable,
-            &store,
-            &scratch,
-            operation.token(),
-        );
-        operation.says("sending the archive");
-        (stage, operation)
-    });
-    let failed = |code, why: String| {
-        app.telemetry.backup_failed();
-        ApiError::new(code, why)
+    let operation = Arc::new(app.node.operation_book().begin_cancellable(KIND, "building the archive"));
+    // If the caller goes away, this future is dropped, and the guard stops the export.
+    let guard = operation.token().clone().drop_guard();
+    let answer = operation.token().run_until_cancelled(obtain(&app, query, &relay, &operation)).await;
+    guard.disarm();
+    answer
+        .unwrap_or_else(|| Err(ApiError::new(ErrorCode::Unavailable, "the backup was cancelled")))
+        .inspect_err(|_| app.telemetry.backup_failed())
+}
+
+/// Gets the most complete archive that is to be had.
+async fn obtain(
+    app: &App,
+    query: BackupQuery,
+    relay: &Relay,
+    operation: &Arc<Operation>,
+) -> ApiResult<Response> {
+    let mut restarts = 0;
+    loop {
+        if !query.state_only && app.node.history_gap().is_some() {
+            if let Some(answer) = ask_peers(app, query, relay, operation).await {
+                return Ok(answer);
+            }
+            wait_for_copy(app, operation).await;
+        }
+        let error = match build(app, query, operation).await? {
+            Ok(stage) => return Ok(send(app, query, stage, Arc::clone(operation))),
+            Err(error) => error,
+        };
+        if matches!(error, BackupError::Rebuilt) && restarts < MAX_RESTARTS {
+            restarts += 1;
+        } else {
+            let answer = ask_peers(app, query, relay, operation).await;
+            return answer.ok_or_else(|| ApiError::new(ErrorCode::Unavailable, error.to_string()));
+        }
+    }
+}
+
+/// The archive of a peer with a whole history, unless the caller asked for this node's own state.
+async fn ask_peers(app: &App, query: BackupQuery, relay: &Relay, operation: &Operation) -> Option<Response> {
+    if query.consistency != Consistency::Linearizable {
+        return None;
+    }
+    for peer in relay.peers(app).await {
+        let answer = tokio::select! {
+            answer = relay.ask(app, &peer) => answer,
+            () = mirror_progress(app, &peer, operation) => None,
+        };
+        if answer.is_some() {
+            return answer;
+        }
+    }
+    None
+}
+
+/// Shows the progress of a peer's backup as this node's, for as long as this node takes part in the cluster.
+async fn mirror_progress(app: &App, peer: &MemberStatus, operation: &Operation) {
+    while let Some(transport) = app.node.transport() {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        if let Ok(Operations { operations }) =
+            transport.http().get(&peer.address, "/api/health/operations").await
+            && let Some(theirs) = operations.iter().rfind(|theirs| theirs.kind == KIND)
+        {
+            operation.says(format!("from {}: {}", peer.node_id, theirs.detail));
+        }
+    }
+}
+
+/// Waits while this node copies the history that it lacks, and makes progress.
+async fn wait_for_copy(app: &App, operation: &Operation) {
+    let (mut last, mut moved_at) = (None, Instant::now());
+    while let Some(gap) = app.node.history_gap().filter(HistoryGap::is_closing) {
+        if last.as_ref() != Some(&gap) {
+            operation.says(format!("waiting: {} {gap}", app.node.node_id()));
+            (last, moved_at) = (Some(gap), Instant::now());
+        } else if moved_at.elapsed() >= STALL_LIMIT {
+            return;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Builds the archive here. The outer error is a refusal to begin.
+async fn build(
+    app: &App,
+    query: BackupQuery,
+    operation: &Arc<Operation>,
+) -> ApiResult<Result<Stage, BackupError>> {
+    let contents = if query.state_only {
+        app.node.capacity().admit_copy(0).map_err(|error| crate::problem::of_proposal(&error, None))?;
+        Contents::StateOnly
+    } else {
+        app.admit_copy()?;
+        Contents::Everything
     };
-    let (stage, operation) =
-        made.await.map_err(|e| failed(ErrorCode::Internal, format!("the backup was aborted: {e}")))?;
-    let stage = stage.map_err(|e| failed(ErrorCode::Unavailable, e.to_string()))?;
+    let (app, operation) = (app.clone(), Arc::clone(operation));
+    let made = tokio::task::spawn_blocking(move || {
+        let is_confirmed = query.consistency == Consistency::Linearizable;
+        let scratch = app.config.data_dir.join("tmp");
+        Stage::make(&app.node, is_confirmed, &app.store, &scratch, contents, &operation)
+    });
+    made.await.map_err(|e| ApiError::new(ErrorCode::Internal, format!("the backup was aborted: {e}")))
+}
+
+fn send(app: &App, query: BackupQuery, stage: Stage, operation: Arc<Operation>) -> Response {
+    let manifest = stage.manifest();
+    let (created_at, partial) = (manifest.created_at, manifest.partial.clone());
+    let counts_when_sent = partial.is_none() && !query.receipt;
     let (telemetry, data_dir) = (app.telemetry.clone(), app.config.data_dir.clone());
-    let (created_at, cancel) = (stage.manifest().created_at, operation.token().clone());
-    let ended = move |whole: bool| {
-        drop(operation);
-        match whole {
-            true => last::record(&data_dir, created_at, &telemetry),
-            false => telemetry.backup_failed(),
+    let ended = move |is_sent: bool| {
+        if !is_sent {
+            return telemetry.backup_failed();
+        }
+        telemetry.backup_sent();
+        if counts_when_sent {
+            last::record(&data_dir, created_at, &telemetry);
         }
     };
-    let name = format!("holdfast-{}.tar", stage.manifest().index);
-    tracing::info!(index = stage.manifest().index, files = stage.manifest().files.len(), "sending a backup");
-    let body = Body::from_stream(tokio_stream::wrappers::ReceiverStream::new(stream(stage, cancel, ended)));
-    let mut response = Response::new(body);
-    let headers = response.headers_mut();
-    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/x-tar"));
-    if let Ok(value) = HeaderValue::from_str(&format!("attachment; filename=\"{name}\"")) {
-        headers.insert(header::CONTENT_DISPOSITION, value);
-    }
-    Ok(response)
+    tracing::info!(index = manifest.index, files = manifest.files.len(), partial, "sending a backup");
+    let headers = [
+        (header::CONTENT_TYPE, "application/x-tar".to_owned()),
+        (header::CONTENT_DISPOSITION, format!("attachment; filename=\"holdfast-{}.tar\"", manifest.index)),
+    ];
+    let body = Body::from_stream(ReceiverStream::new(stream(stage, operation, ended)));
+    marked((headers, body), partial.as_deref())
 }

@@ -3,11 +3,12 @@
 use super::tasks::{TaskOrder, page_limit};
 use crate::App;
 use crate::extract::Params;
+use crate::history_read::{json, marked};
 use crate::problem::{ApiError, ApiResult};
 use crate::read::Consistency;
+use crate::relay::Relay;
 use api::ErrorCode;
 use api::task::TaskState;
-use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::header;
@@ -59,7 +60,11 @@ pub enum Format {
     Parquet,
 }
 
-pub(crate) async fn list(State(app): State<App>, Params(query): Params<ResultQuery>) -> ApiResult<Response> {
+pub(crate) async fn list(
+    State(app): State<App>,
+    relay: Relay,
+    Params(query): Params<ResultQuery>,
+) -> ApiResult<Response> {
     let limit = page_limit(query.limit)?;
     if let Some(state) = query.status.filter(|state| !state.is_final()) {
         let why = format!(
@@ -67,10 +72,7 @@ pub(crate) async fn list(State(app): State<App>, Params(query): Params<ResultQue
         );
         return Err(ApiError::new(ErrorCode::Validation, why));
     }
-    let index = app.catch_up(query.consistency, query.min_index).await?;
-    if query.consistency == Consistency::Linearizable || query.min_index.is_some() {
-        app.store_caught_up(index).await?;
-    }
+    let index = app.index_for_store(query.consistency, query.min_index).await?;
     let filter = ResultFilter {
         kind: query.kind,
         status: query.status,
@@ -81,17 +83,20 @@ pub(crate) async fn list(State(app): State<App>, Params(query): Params<ResultQue
         newest_first: query.order == TaskOrder::Newest,
     };
     match query.format {
-        Format::Json => Ok(Json(app.ask_store(move |store| store.results(&filter)).await?).into_response()),
+        Format::Json => {
+            app.read_history(&relay, app.ask_store_at(index, move |store| store.results(&filter)), json).await
+        }
         Format::Parquet if query.limit.is_some() => {
             let why = "a Parquet file holds all matching results: omit `limit`, and use `from`, `to` or `after` to get fewer";
             Err(ApiError::new(ErrorCode::Validation, why))
         }
-        Format::Parquet => parquet(&app, filter).await,
+        Format::Parquet => app.read_history(&relay, parquet(&app, index, filter), marked).await,
     }
 }
 
 /// The file is made first, then sent; it goes when it was read or the client has gone.
-async fn parquet(app: &App, filter: ResultFilter) -> ApiResult<Response> {
+async fn parquet(app: &App, index: u64, filter: ResultFilter) -> ApiResult<Response> {
+    app.store_caught_up(index).await?;
     app.admit_copy()?;
     let folder = app.config.data_dir.join("tmp");
     let scratch = Scratch::new(&folder).map_err(|why| ApiError::new(ErrorCode::Unavailable, why))?;

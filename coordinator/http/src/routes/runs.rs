@@ -5,20 +5,23 @@
 
 use super::tasks::{Nothing, invalid, page_limit, unexpected};
 use crate::extract::{Id, JsonBody, OptionalJson, Params};
+use crate::history_read::json;
 use crate::problem::{ApiError, ApiResult};
 use crate::read::{Consistency, Freshness};
+use crate::relay::Relay;
 use crate::validate::MAX_BATCH_RESULT_BYTES;
 use crate::{App, validate};
 use api::ErrorCode;
 use api::name::{MAX_REASON_CHARS, one_line};
 use api::run::{
-    BatchResult, EndRun, NewRun, RunPage, RunRecord, RunStanding, RunStarted, RunState, RunTestPage,
-    RunWorkers, RunningBatch, RunningBatches, TESTS, TestHistoryPage, TestOutcome,
+    BatchResult, EndRun, NewRun, RunPage, RunRecord, RunStanding, RunStarted, RunState, RunWorkers,
+    RunningBatch, RunningBatches, TESTS, TestOutcome,
 };
 use api::task::{PAGE_MAX, RETRY_MAX, Retried, TaskState};
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use axum::response::Response;
 use coordinator_core::command::{Command, Reply, RetryFilter, TestTally};
 use coordinator_core::machine::{RunFilter, RunningTask, wall};
 use coordinator_core::verdicts::Verdicts;
@@ -142,46 +145,53 @@ pub struct ListQuery {
 pub(crate) async fn list(
     State(app): State<App>,
     Params(query): Params<ListQuery>,
-) -> ApiResult<Json<RunPage>> {
+    relay: Relay,
+) -> ApiResult<Response> {
     let limit = page_limit(query.limit)?;
     app.catch_up(query.consistency, query.min_index).await?;
     let ListQuery { before, state, name, project, .. } = query;
     let filter = RunFilter { before, state, name, project, limit };
     let page = app.node.machine().runs(&filter);
-    Ok(Json(if filter.name.is_some() && page.next.is_none() {
-        with_history(&app, filter, page).await
-    } else {
-        page
-    }))
+    if filter.name.is_none() || page.next.is_some() {
+        return Ok(json(page, None));
+    }
+    let answer = app.read_history(&relay, with_history(&app, filter, page.runs.clone()), json).await;
+    // The runs in memory are still found while no database is available.
+    Ok(answer
+        .unwrap_or_else(|error| json(page, Some(&format!("the history is partial: {}", error.0.detail)))))
 }
 
-/// Adds the runs that have left memory. Those in memory are still found while the database is unavailable.
-async fn with_history(app: &App, filter: RunFilter, RunPage { mut runs, .. }: RunPage) -> RunPage {
+/// Adds the runs that have left memory.
+async fn with_history(app: &App, filter: RunFilter, mut runs: Vec<RunRecord>) -> ApiResult<RunPage> {
     let limit = filter.limit;
-    let stored = app.ask_store(move |store| store.runs(&RunFilter { limit: limit + 1, ..filter })).await;
-    runs.extend(stored.into_iter().flatten().filter(|run| app.node.machine().run(run.run).is_none()));
+    let stored = app.ask_store(move |store| store.runs(&RunFilter { limit: limit + 1, ..filter })).await?;
+    runs.extend(stored.into_iter().filter(|run| app.node.machine().run(run.run).is_none()));
     runs.sort_by_key(|run| std::cmp::Reverse(run.run));
     runs.dedup_by_key(|run| run.run);
     let next = (runs.len() > limit).then(|| runs[limit - 1].run);
     runs.truncate(limit);
-    RunPage { runs, next }
+    Ok(RunPage { runs, next })
 }
 
 pub(crate) async fn show(
     State(app): State<App>,
     Id(name): Id,
     Params(query): Params<Freshness>,
-) -> ApiResult<Json<RunRecord>> {
+    relay: Relay,
+) -> ApiResult<Response> {
     let index = app.catch_up(query.consistency, query.min_index).await?;
     let number = in_memory(&app, &name);
     if let Some(record) = number.and_then(|run| app.node.machine().run(run).map(|run| run.record(true))) {
-        return Ok(Json(record));
+        return Ok(json(record, None));
     }
     // It has left memory, or it never was.
-    app.store_caught_up(index).await?;
-    let number = stored_number(&app, &name).await?;
-    let record = app.ask_store(move |store| store.run(number)).await?;
-    record.map(Json).ok_or_else(|| unknown(&name))
+    let stored = async {
+        app.store_caught_up(index).await?;
+        let number = stored_number(&app, &name).await?;
+        let record = app.ask_store(move |store| store.run(number)).await?;
+        record.ok_or_else(|| unknown(&name))
+    };
+    app.read_history(&relay, stored, json).await
 }
 
 /// The number of a run that a path names: by its number or, if none in memory has that, by its client's id.
@@ -283,50 +293,51 @@ pub(crate) async fn tests(
     State(app): State<App>,
     Id(name): Id,
     Params(query): Params<TestsQuery>,
-) -> ApiResult<Json<RunTestPage>> {
+    relay: Relay,
+) -> ApiResult<Response> {
     let limit = page_limit(query.limit)?;
-    reach_store(&app, query.consistency, query.min_index).await?;
-    let run = number_of_any(&app, &name).await?;
-    let filter = TestFilter {
-        run,
-        wanted: query.outcome.map(OutcomeFilter::from),
-        find: query.find,
-        worker: query.worker,
-        name: query.name,
-        order: match query.order {
-            TestOrderQuery::Listed => TestOrder::Listed,
-            TestOrderQuery::Slowest => TestOrder::Slowest,
-            TestOrderQuery::Newest => TestOrder::Newest,
-        },
-        limit,
-        after: query.after.unwrap_or(0),
+    let index = app.index_for_store(query.consistency, query.min_index).await?;
+    let stored = async {
+        app.store_caught_up(index).await?;
+        let run = number_of_any(&app, &name).await?;
+        let filter = TestFilter {
+            run,
+            wanted: query.outcome.map(OutcomeFilter::from),
+            find: query.find,
+            worker: query.worker,
+            name: query.name,
+            order: match query.order {
+                TestOrderQuery::Listed => TestOrder::Listed,
+                TestOrderQuery::Slowest => TestOrder::Slowest,
+                TestOrderQuery::Newest => TestOrder::Newest,
+            },
+            limit,
+            after: query.after.unwrap_or(0),
+        };
+        let page = app.ask_store(move |store| store.run_tests(&filter)).await?;
+        let is_known = page.total > 0 || in_memory(&app, &name).is_some();
+        if !is_known && app.ask_store(move |store| store.run(run)).await?.is_none() {
+            return Err(unknown(&name));
+        }
+        Ok(page)
     };
-    let page = app.ask_store(move |store| store.run_tests(&filter)).await?;
-    let is_known = page.total > 0 || in_memory(&app, &name).is_some();
-    if !is_known && app.ask_store(move |store| store.run(run)).await?.is_none() {
-        return Err(unknown(&name));
-    }
-    Ok(Json(page))
+    app.read_history(&relay, stored, json).await
 }
 
 pub(crate) async fn workers(
     State(app): State<App>,
     Id(name): Id,
     Params(query): Params<Freshness>,
-) -> ApiResult<Json<RunWorkers>> {
-    reach_store(&app, query.consistency, query.min_index).await?;
-    let run = number_of_any(&app, &name).await?;
-    let workers = app.ask_store(move |store| store.run_workers(run, PAGE_MAX)).await?;
-    Ok(Json(RunWorkers { workers }))
-}
-
-/// Waits until the store may answer: by default it holds what was answered before.
-async fn reach_store(app: &App, consistency: Consistency, min_index: Option<u64>) -> ApiResult<()> {
-    let index = app.catch_up(consistency, min_index).await?;
-    if consistency == Consistency::Linearizable || min_index.is_some() {
+    relay: Relay,
+) -> ApiResult<Response> {
+    let index = app.index_for_store(query.consistency, query.min_index).await?;
+    let stored = async {
         app.store_caught_up(index).await?;
-    }
-    Ok(())
+        let run = number_of_any(&app, &name).await?;
+        let workers = app.ask_store(move |store| store.run_workers(run, PAGE_MAX)).await?;
+        Ok(RunWorkers { workers })
+    };
+    app.read_history(&relay, stored, json).await
 }
 
 /// Query of `tests`.
@@ -345,12 +356,14 @@ pub struct FindQuery {
 pub(crate) async fn find(
     State(app): State<App>,
     Params(query): Params<FindQuery>,
-) -> ApiResult<Json<RunTestPage>> {
+    relay: Relay,
+) -> ApiResult<Response> {
     let limit = page_limit(query.limit)?;
-    reach_store(&app, query.consistency, query.min_index).await?;
+    let index = app.index_for_store(query.consistency, query.min_index).await?;
     let FindQuery { find, project, .. } = query;
-    let found = app.ask_store(move |store| store.find_tests(find.as_deref(), project.as_deref(), limit));
-    Ok(Json(found.await?))
+    let found =
+        app.ask_store_at(index, move |store| store.find_tests(find.as_deref(), project.as_deref(), limit));
+    app.read_history(&relay, found, json).await
 }
 
 /// The order of the history of tests.
@@ -388,7 +401,8 @@ pub struct HistoryQuery {
 pub(crate) async fn history(
     State(app): State<App>,
     Params(query): Params<HistoryQuery>,
-) -> ApiResult<Json<TestHistoryPage>> {
+    relay: Relay,
+) -> ApiResult<Response> {
     let mut faults = validate::Faults::default();
     let limit = query.limit.unwrap_or(api::task::PAGE_DEFAULT);
     if limit == 0 || limit > HISTORY_MAX {
@@ -399,7 +413,7 @@ pub(crate) async fn history(
         faults.add("last", format!("is {last}; must be 1 to {LAST_MAX}"));
     }
     faults.or(()).map_err(invalid)?;
-    reach_store(&app, query.consistency, query.min_index).await?;
+    let index = app.index_for_store(query.consistency, query.min_index).await?;
     let filter = HistoryFilter {
         project: query.project,
         last,
@@ -412,7 +426,7 @@ pub(crate) async fn history(
         limit,
         after: query.after.unwrap_or(0),
     };
-    Ok(Json(app.ask_store(move |store| store.test_history(&filter)).await?))
+    app.read_history(&relay, app.ask_store_at(index, move |store| store.test_history(&filter)), json).await
 }
 
 pub(crate) async fn running(State(app): State<App>, Id(name): Id) -> ApiResult<Json<RunningBatches>> {

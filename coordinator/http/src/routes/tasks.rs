@@ -1,9 +1,11 @@
 //! Tasks: submit, list, show, cancel, retry, and the result of an attempt.
 
 use crate::extract::{Id, JsonBody, OptionalJson, Params, speaks_for};
+use crate::history_read::json;
 use crate::layers::idempotency::{self, KeyedBody, KeyedOptional};
 use crate::problem::{ApiError, ApiResult};
 use crate::read::{Consistency, Freshness};
+use crate::relay::Relay;
 use crate::{App, validate};
 use api::ErrorCode;
 use api::task::{
@@ -208,27 +210,28 @@ pub(crate) async fn show(
     State(app): State<App>,
     Id(task_id): Id,
     Params(query): Params<Freshness>,
-) -> ApiResult<Json<TaskRecord>> {
+    relay: Relay,
+) -> ApiResult<Response> {
     let index = app.catch_up(query.consistency, query.min_index).await?;
-    if let Some(record) = app.node.machine().task(&task_id) {
-        return Ok(Json(record));
+    let in_memory = app.node.machine().task(&task_id);
+    match in_memory {
+        Some(record) => Ok(Json(record).into_response()),
+        None => app.read_history(&relay, stored(&app, &task_id, index), json).await,
     }
-    // It never was, or it left memory; the store may be a little behind the machine.
-    if let Some(record) = stored(&app, &task_id).await? {
-        return Ok(Json(record));
-    }
-    if app.store.applied_index() < index {
-        app.store_caught_up(index).await?;
-        if let Some(record) = stored(&app, &task_id).await? {
-            return Ok(Json(record));
-        }
-    }
-    Err(ApiError::new(ErrorCode::UnknownTask, format!("there is no task `{task_id}`")))
 }
 
-async fn stored(app: &App, task_id: &str) -> ApiResult<Option<TaskRecord>> {
-    let id = task_id.to_owned();
-    app.ask_store(move |store| store.task(&id)).await
+/// A task that has left memory. The store may be a little behind the machine, which has applied `index`.
+async fn stored(app: &App, task_id: &str, index: u64) -> ApiResult<TaskRecord> {
+    let find_at = |index| {
+        let id = task_id.to_owned();
+        app.ask_store_at(index, move |store| store.task(&id))
+    };
+    let is_behind = app.store.applied_index() < index;
+    let mut record = find_at(0).await?;
+    if record.is_none() && is_behind {
+        record = find_at(index).await?;
+    }
+    record.ok_or_else(|| ApiError::new(ErrorCode::UnknownTask, format!("there is no task `{task_id}`")))
 }
 
 /// Validates the page size of a query.

@@ -1,10 +1,18 @@
 //! A backup of a live node, its damages, and its way back.
 
 use super::*;
-use coordinator_services::backup::{BACKUP_VERSION, BackupError, RestoreOptions, restore, verify};
+use coordinator_services::backup::{self, BACKUP_VERSION, BackupError, RestoreOptions, RestoreSummary};
 use std::path::{Path, PathBuf};
 
-async fn bytes_of(live: &Live, path: &str) -> Vec<u8> {
+fn restore(options: &RestoreOptions) -> Result<RestoreSummary, BackupError> {
+    backup::restore(options, &drop)
+}
+
+fn verify(archive: &Path) -> Result<(), BackupError> {
+    backup::verify(std::fs::File::open(archive).unwrap(), archive, None, &drop).map(drop)
+}
+
+pub(super) async fn bytes_of(live: &Live, path: &str) -> Vec<u8> {
     let request = axum::http::Request::get(path).body(Body::empty()).unwrap();
     let response = live.routes.router.clone().oneshot(request).await.unwrap();
     assert_eq!(response.status(), 200, "{path}");
@@ -40,7 +48,7 @@ fn config_of(data_dir: &Path) -> Config {
     .unwrap()
 }
 
-fn options(archive: &Path, data_dir: &Path) -> RestoreOptions {
+pub(super) fn options(archive: &Path, data_dir: &Path) -> RestoreOptions {
     RestoreOptions {
         archive: archive.to_owned(),
         configs: vec![config_of(data_dir)],
@@ -123,7 +131,6 @@ async fn a_damaged_backup_touches_nothing() {
     let sound = bytes_of(&live, "/api/backup").await;
     live.end().await;
     let folder = tempfile::tempdir().unwrap();
-    let scratch = folder.path().join("scratch");
     let target = folder.path().join("target");
     let refused = |bytes: &[u8]| {
         let archive = written(folder.path(), bytes);
@@ -136,7 +143,7 @@ async fn a_damaged_backup_touches_nothing() {
         bytes[at] ^= 0x20;
         let archive = written(folder.path(), &bytes);
         // Padding between files holds nothing.
-        if verify(&archive, &scratch).is_err() {
+        if verify(&archive).is_err() {
             refused(&bytes);
         } else {
             assert_eq!(sound[at], 0, "byte {at} was overlooked");
@@ -280,7 +287,7 @@ async fn results_are_given_as_a_parquet_file() {
 }
 
 /// A node one of whose tasks has left memory; only its history knows of it.
-async fn long_busy() -> Live {
+pub(super) async fn long_busy() -> Live {
     let live = Live::leading().await;
     live.register("w", 2).await;
     live.noop("gone").await;
@@ -300,11 +307,11 @@ async fn run_a_suite(live: &Live) {
     let run = json!({"run_id": "ci", "name": "suite", "project": "shop", "tests": 3, "grace_seconds": 60});
     assert_eq!(live.post("/api/runs", run).await.status, 201);
     let config = json!({"runner": "pytest", "program": "pytest", "cwd": "/", "tests": ["a", "b"]});
-    live.post("/api/tasks", json!({"task_id": "batch", "type": "tests", "run": 1, "config": config})).await;
+    live.post("/api/tasks", json!({"task_id": "b1", "type": "tests", "run": 1, "config": config})).await;
     let mut report = report(tokens(&live.lease("t", 1, 2000, &[]).await)[0], "t");
     let test = |name: &str, outcome: &str| json!({"test": name, "outcome": outcome, "seconds": 0.5});
     report["result"] = json!({"tests": [test("a", "passed"), test("b", "failed")]});
-    assert_eq!(live.post("/api/tasks/batch/result", report).await.status, 200);
+    assert_eq!(live.post("/api/tasks/b1/result", report).await.status, 200);
 }
 
 /// Everything that a restored node reports about its tasks, its history and its settings.
@@ -389,7 +396,6 @@ fn forged(bytes: u64, entry: &tar::Header, data: &[u8]) -> Vec<u8> {
 fn only_plain_files_of_the_length_that_the_manifest_gives_are_unpacked() {
     const HUGE: u64 = 300 << 20;
     let folder = tempfile::tempdir().unwrap();
-    let scratch = folder.path().join("scratch");
     let entry = |kind: tar::EntryType, size: u64, more: &dyn Fn(&mut tar::Header)| {
         let mut header = tar::Header::new_gnu();
         header.set_path("machine.snapshot").unwrap();
@@ -414,12 +420,12 @@ fn only_plain_files_of_the_length_that_the_manifest_gives_are_unpacked() {
     ] {
         let archive = forged(bytes, header, data);
         assert!(archive.len() < 8 << 10);
-        let why = verify(&written(folder.path(), &archive), &scratch).unwrap_err().to_string();
+        let why = verify(&written(folder.path(), &archive)).unwrap_err().to_string();
         assert!(why.contains("is not a plain file of"), "{case}: {why}");
     }
     // A header that announces a name or size for the next one counts as what it is.
     let announced = entry(tar::EntryType::XHeader, 30, &|_| {});
-    let why = verify(&written(folder.path(), &forged(30, &announced, &[b'1'; 30])), &scratch).unwrap_err();
+    let why = verify(&written(folder.path(), &forged(30, &announced, &[b'1'; 30]))).unwrap_err();
     assert!(why.to_string().contains("is not a plain file of"), "{why}");
 }
 
@@ -454,7 +460,7 @@ fn a_manifest_that_names_other_files_or_one_twice_is_refused() {
                 .push(json!({"name": name, "bytes": 1, "xxh3_128": "0"}));
             *text = serde_json::to_vec(&manifest).unwrap();
         });
-        let why = verify(&written(folder.path(), &archive), &folder.path().join("scratch")).unwrap_err();
+        let why = verify(&written(folder.path(), &archive)).unwrap_err();
         assert!(why.to_string().contains(&format!("the manifest names `{name}`")), "{why}");
     }
 }
@@ -507,4 +513,56 @@ fn a_backup_of_another_version_is_refused_by_name() {
         let why = refused(altered("machine.snapshot", |bytes| bytes[8] = version));
         assert!(why.contains(&format!("the snapshot has version {version}, this program reads")), "{why}");
     }
+}
+
+#[test]
+fn a_restore_id_binds_the_members_and_the_backup() {
+    let folder = tempfile::tempdir().unwrap();
+    let on = |own: usize, host: &str, archive: &Path, id: Option<&str>| {
+        let target = tempfile::tempdir().unwrap();
+        let peers: Vec<_> = (1..4)
+            .filter(|n| *n != own)
+            .map(|n| json!({"id": format!("n{n}"), "host": format!("h{n}")}))
+            .collect();
+        let config =
+            json!({"node_id": format!("n{own}"), "host": host, "data_dir": target.path(), "peers": peers});
+        let configs = vec![serde_json::from_value(config).unwrap()];
+        restore(&RestoreOptions {
+            configs,
+            restore_id: id.map(Into::into),
+            ..options(archive, target.path())
+        })
+    };
+    let (archive, other) =
+        (kept("backup-1.tar"), written(folder.path(), &altered("machine.snapshot", |_| ())));
+    let first = on(1, "h1", &archive, Some("chosen")).unwrap();
+    for (own, host, archive, words) in [
+        (4, "h4", &archive, "other members than the configs here name (n1=h1:8080, n2="),
+        (2, "alias", &archive, "n2=alias:8080"),
+        (2, "h2", &other, "made for another backup"),
+    ] {
+        let why = on(own, host, archive, Some(&first.restore_id)).unwrap_err().to_string();
+        assert!(why.contains(words), "{why}");
+    }
+    assert_eq!(on(2, "h2", &archive, Some("chosen")).unwrap().cluster_id, first.cluster_id);
+    assert_ne!(on(4, "h4", &archive, Some("chosen")).unwrap().cluster_id, first.cluster_id);
+    assert!(on(2, "h2", &archive, Some(&"a".repeat(32))).unwrap().has_unchecked_members());
+}
+
+#[test]
+fn the_database_is_built_once_and_copied_also_through_a_link() {
+    let folder = tempfile::tempdir().unwrap();
+    let at = |name: &str| folder.path().join(name);
+    let second = Config { node_id: "n2".into(), ..config_of(&at("2")) };
+    std::fs::create_dir(at("2")).unwrap();
+    std::os::unix::fs::symlink(at("elsewhere.db"), second.db_path()).unwrap();
+    let mut options = options(&kept("backup-1.tar"), &at("1"));
+    options.configs.push(second.clone());
+    let said = std::cell::RefCell::new(String::new());
+    let restored = backup::restore(&options, &|text| said.borrow_mut().push_str(&text)).unwrap();
+    let said = said.into_inner();
+    assert!(said.matches("imported 1 of").count() == 1 && said.contains("elsewhere.db"), "{said}");
+    let (store, _) = Store::open(second.db_path(), StoreOptions::default()).unwrap();
+    assert_eq!((restored.finished_tasks, store.health().rows["results"]), (3, 3));
+    assert!(store.history().is_whole() && second.db_path().is_symlink());
 }

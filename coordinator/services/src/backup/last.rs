@@ -1,8 +1,8 @@
-//! When this node last sent a complete backup: kept beside the data, so that a restart does not make the
+//! When the last whole backup was taken through this node: kept beside the data, so that a restart does not make the
 //! cluster look as if it had never been backed up.
 //!
-//! It says what left this node, not what is stored safely elsewhere: `coordinator backup` verifies what it
-//! received.
+//! A backup of `coordinator backup` counts once the command has stored and verified it. A plain download counts
+//! once it was sent, because the node learns nothing more about it.
 
 use coordinator_telemetry::Telemetry;
 use jiff::Timestamp;
@@ -35,9 +35,9 @@ pub fn recall(data_dir: &Path, telemetry: &Telemetry) {
     }
 }
 
-/// Records that a backup of the state at `created_at` was sent completely.
+/// Records a whole backup of the state at `created_at`.
 pub fn record(data_dir: &Path, created_at: Timestamp, telemetry: &Telemetry) {
-    telemetry.backup_sent(unix_ms(created_at));
+    telemetry.backup_known(unix_ms(created_at));
     if let Err(error) = write(data_dir, created_at) {
         tracing::warn!(%error, "can't record that a backup was sent; the record is lost at the next restart");
     }

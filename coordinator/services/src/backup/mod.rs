@@ -4,14 +4,21 @@
 //! one log index. The manifest names every file with its length and hash, and the cluster that it
 //! is a backup of. There are neither secrets nor identities in it: no config, no incarnation, no
 //! vote. What is restored from it is another cluster that happens to have the same tasks.
+//!
+//! Invariant: an archive holds the whole history, or its manifest says what it lacks.
 
 mod archive;
 pub mod last;
 mod restore;
+mod restore_id;
+mod verification;
 
-pub use archive::{Stage, VerifiedArchive, stream, verify};
+pub use archive::{Contents, Stage, stream};
 pub use restore::{RestoreOptions, RestoreSummary, restore};
+pub use verification::{VerifiedArchive, verify};
 
+use api::integrity::CheckOutcome;
+use coordinator_store::StoreError;
 use serde::{Deserialize, Serialize};
 
 /// The value of the manifest's `format`.
@@ -20,6 +27,9 @@ const FORMAT: &str = "holdfast-backup";
 pub const BACKUP_VERSION: u32 = 1;
 const MANIFEST: &str = "manifest.json";
 const MACHINE: &str = "machine.snapshot";
+
+/// Receives a new text whenever long work makes progress.
+pub type OnProgress<'a> = &'a dyn Fn(String);
 
 /// What an archive holds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +51,12 @@ pub struct Manifest {
     /// The node whose own state this is, if no majority confirmed that it was current.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unconfirmed_copy_of: Option<String>,
+    /// The finished tasks in the archive's history. Releases up to 0.1.1 don't count them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub finished_tasks: Option<u64>,
+    /// What the archive lacks and why, unless its history is whole.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partial: Option<String>,
     /// Version of the columns of the history.
     schema_version: u32,
     /// Every other file, in the archive's order.
@@ -89,15 +105,39 @@ pub enum BackupError {
         /// The version that this program reads.
         known: u32,
     },
-    /// The archive's state machine can't be read by this program.
+    /// The archive's state machine has a version that this program does not read.
     #[error("the state in the backup: {0}; nothing was changed")]
     Machine(coordinator_core::machine::SnapshotError),
+    /// The archive's history can't be written to a new database.
+    #[error("{path}: {source}; nothing was changed")]
+    Database { path: std::path::PathBuf, source: Box<StoreError> },
+    /// The node's database did not give its history.
+    #[error(
+        "can't make a backup: {0}. Ask another node, or save the state alone with `coordinator backup --state-only`"
+    )]
+    Export(Box<StoreError>),
+    /// The slices that were exported so far may come from two different databases.
+    #[error("can't make a backup: the database was rebuilt or failed while it was being read; try again")]
+    Rebuilt,
     /// The backup can't be made now.
     #[error("can't make a backup: {0}")]
     NotNow(String),
     /// The backup can't be restored into these directories.
     #[error("{0}")]
     Refused(String),
+}
+
+impl BackupError {
+    /// What this error says about the archive that was being checked.
+    pub fn outcome(&self) -> CheckOutcome {
+        match self {
+            BackupError::Damaged(_) => CheckOutcome::Damaged,
+            BackupError::Database { source, .. } if matches!(**source, StoreError::TooLarge { .. }) => {
+                CheckOutcome::Damaged
+            }
+            _ => CheckOutcome::CouldNotRun,
+        }
+    }
 }
 
 pub(crate) fn io(path: &std::path::Path) -> impl FnOnce(std::io::Error) -> BackupError + '_ {

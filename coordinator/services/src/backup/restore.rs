@@ -11,30 +11,35 @@
 //! Invariant: all directories are restored, or all are as they were. What an error does not undo at once, the next
 //! start or restore does.
 
-use super::archive::{VerifiedArchive, verify};
-use super::{BackupError, io};
+use super::restore_id::{self, Voters};
+use super::verification::{VerifiedArchive, verify};
+use super::{BackupError, Manifest, OnProgress, io};
 use coordinator_config::Config;
 use coordinator_core::machine::Effect;
 use coordinator_node::raft::data_dir::{create_volume, state, state_files};
-use coordinator_node::raft::identity::{Founding, Identity, Member, lock, random_hex};
+use coordinator_node::raft::identity::{Founding, Identity, Member, lock};
 use coordinator_node::raft::log::RaftLog;
 use coordinator_node::raft::snapshots::{SnapshotName, Snapshots};
 use coordinator_store::quarantine::{QuarantinedFiles, put_back};
-use coordinator_store::{Rebuild, Store, StoreOptions};
+use coordinator_store::{Rebuild, Store, StoreOptions, paths_of};
 use raft::eraftpb::Snapshot;
-use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_128;
 
 /// Where the archive is unpacked, with the process's id.
 const SCRATCH: &str = ".restore-";
+/// The bytes of a database that are copied between two reports of progress.
+const COPY_BYTES: u64 = 64 << 20;
 /// How long one step of the database may take.
 const STORE_LIMIT: Duration = Duration::from_secs(3600);
 
 /// What to restore, and where.
 #[derive(Debug, Clone)]
 pub struct RestoreOptions {
+    /// `-` is standard input.
     pub archive: PathBuf,
     /// The configs of the nodes whose directories are on this host.
     pub configs: Vec<Config>,
@@ -53,26 +58,41 @@ pub struct RestoreSummary {
     /// As in the backup's [manifest](super::Manifest::unconfirmed_copy_of).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unconfirmed_copy_of: Option<String>,
+    /// As in the backup's [manifest](super::Manifest::partial).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub partial: Option<String>,
     /// What other hosts have to give to come to the same cluster.
     pub restore_id: String,
     /// Node ids of the new cluster's voters.
     pub voters: Vec<String>,
+    /// The voters with their addresses, which must be the same on every host.
+    pub members: String,
     /// Node ids whose directories were written.
     pub written: Vec<String>,
     /// Tasks in the machine.
     pub tasks: u64,
+    /// Finished tasks in the history.
+    pub finished_tasks: u64,
     /// The log index at which the new cluster begins.
     pub index: u64,
     /// The folders that now hold the directories' earlier files.
     pub quarantined: Vec<PathBuf>,
 }
 
+impl RestoreSummary {
+    /// Whether other hosts take part whose members could not be compared with these.
+    pub fn has_unchecked_members(&self) -> bool {
+        self.written.len() < self.voters.len() && !restore_id::is_bound(&self.restore_id)
+    }
+}
+
 /// Restores an archive. Blocks the calling thread.
-pub fn restore(options: &RestoreOptions) -> Result<RestoreSummary, BackupError> {
+pub fn restore(options: &RestoreOptions, progress: OnProgress) -> Result<RestoreSummary, BackupError> {
     let refused = |why: String| BackupError::Refused(why);
     let first =
         options.configs.first().ok_or_else(|| refused("give the config of at least one node".into()))?;
     let voters = voters(&options.configs).map_err(refused)?;
+    restore_id::check_voters(options.restore_id.as_deref(), &voters)?;
     for config in &options.configs {
         check_directory(config, options.quarantine_existing).map_err(refused)?;
     }
@@ -81,22 +101,32 @@ pub fn restore(options: &RestoreOptions) -> Result<RestoreSummary, BackupError> 
     let beside = first.data_dir.parent().filter(|_| !inside).unwrap_or(&first.data_dir).to_owned();
     std::fs::create_dir_all(&beside).map_err(io(&beside))?;
     let scratch = beside.join(format!("{SCRATCH}{}", std::process::id()));
-    let outcome = verify(&options.archive, &scratch)
-        .and_then(|archive| write_all(options, &archive, &voters, &scratch));
+    if inside {
+        remove_abandoned_scratch(&beside);
+    }
+    let path = &options.archive;
+    let verified = if path == Path::new("-") {
+        verify(std::io::stdin(), path, Some(&scratch), progress)
+    } else {
+        verify(File::open(path).map_err(io(path))?, path, Some(&scratch), progress)
+    };
+    let outcome = verified.and_then(|archive| write_all(options, archive, &voters, &scratch, progress));
     let _ = std::fs::remove_dir_all(&scratch);
     outcome
 }
 
-fn write_all(
-    options: &RestoreOptions,
-    archive: &VerifiedArchive,
-    voters: &BTreeMap<String, String>,
-    scratch: &Path,
-) -> Result<RestoreSummary, BackupError> {
-    let restore_id = match &options.restore_id {
-        Some(id) => id.clone(),
-        None => random_hex().map_err(|e| BackupError::Refused(e.to_string()))?,
-    };
+/// Deletes what killed restores have unpacked in a data directory; each is as large as the history.
+fn remove_abandoned_scratch(data_dir: &Path) {
+    for entry in data_dir.read_dir().into_iter().flatten().flatten() {
+        let pid = entry.file_name().to_str().and_then(|name| name.strip_prefix(SCRATCH)?.parse::<u32>().ok());
+        if pid.is_some_and(|pid| pid == std::process::id() || !Path::new(&format!("/proc/{pid}")).exists()) {
+            let _ = std::fs::remove_dir_all(entry.path());
+        }
+    }
+}
+
+/// The founding record, which every host derives alike.
+fn founding(restore_id: &str, archive: &VerifiedArchive, voters: &Voters) -> Founding {
     let derived = |what: &str| {
         format!("{:032x}", xxh3_128(format!("{restore_id}\0{:032x}\0{what}", archive.hash).as_bytes()))
     };
@@ -105,19 +135,31 @@ fn write_all(
         incarnation: derived(&format!("node {node_id}")),
         address: address.clone(),
     });
-    let mut machine = archive.machine()?;
-    let founding = Founding {
+    Founding {
         cluster_id: derived("cluster"),
         members: members.collect(),
-        machine_version: machine.version(),
+        machine_version: archive.machine.version(),
         restored_from: Some(archive.manifest.cluster_id.clone()),
-    };
-    let now_ms = archive.manifest.created_at.as_millisecond();
+    }
+}
+
+fn write_all(
+    options: &RestoreOptions,
+    archive: VerifiedArchive,
+    voters: &Voters,
+    scratch: &Path,
+    progress: OnProgress,
+) -> Result<RestoreSummary, BackupError> {
+    let restore_id = restore_id::bind(options.restore_id.as_deref(), voters, archive.hash)?;
+    let (founding, tasks) = (founding(&restore_id, &archive, voters), archive.tasks());
+    let VerifiedArchive { manifest, mut machine, .. } = archive;
+    let now_ms = manifest.created_at.as_millisecond();
     machine.begin_anew(now_ms, founding.membership()).map_err(BackupError::Refused)?;
     let files = Snapshots::new(scratch);
     let name = files.write_machine(&mut machine).map_err(|e| BackupError::Refused(e.to_string()))?;
     let from = files.path(&name.file).unwrap_or_default();
-    let effects = machine.effects_for_rebuild();
+    let (mut effects, mut finished_tasks) = (Some(machine.effects_for_rebuild()), 0);
+    drop(machine);
     // Dropped in the opposite order: the old files are back before another process may take a directory.
     let (mut locks, mut replaced) = (Vec::new(), Vec::new());
     for config in &options.configs {
@@ -126,11 +168,16 @@ fn write_all(
         program::private::folder(data_dir).map_err(io(data_dir))?;
         locks.push(lock(data_dir).map_err(|e| BackupError::Refused(e.to_string()))?);
         coordinator_store::failpoint!("restore_before_clear");
-        replaced.push(set_aside(config, archive)?);
+        replaced.push(set_aside(config, &manifest)?);
         coordinator_store::failpoint!("restore_after_clear");
         write_log(config, &founding, &name, &from)?;
         coordinator_store::failpoint!("restore_after_log");
-        write_database(config, archive, name.index, effects.clone())?;
+        match effects.take() {
+            Some(effects) => {
+                finished_tasks = write_database(config, &manifest, scratch, name.index, effects, progress)?;
+            }
+            None => copy_database(&options.configs[0].db_path(), &config.db_path(), progress)?,
+        }
         let own = founding.members.iter().find(|member| member.node_id == config.node_id);
         let own = own.ok_or_else(|| BackupError::Refused(format!("{} is not a voter", config.node_id)))?;
         coordinator_store::failpoint!("restore_before_identity");
@@ -143,21 +190,24 @@ fn write_all(
         quarantined.extend(aside.keep().map_err(io(&options.archive))?);
     }
     Ok(RestoreSummary {
-        unconfirmed_copy_of: archive.manifest.unconfirmed_copy_of.clone(),
+        unconfirmed_copy_of: manifest.unconfirmed_copy_of.clone(),
         cluster_id: founding.cluster_id.clone(),
-        restored_from: archive.manifest.cluster_id.clone(),
+        restored_from: manifest.cluster_id.clone(),
         restore_id,
         voters: voters.keys().cloned().collect(),
         written: options.configs.iter().map(|config| config.node_id.clone()).collect(),
-        tasks: archive.tasks,
+        members: restore_id::listed(voters),
+        partial: manifest.partial,
+        tasks,
+        finished_tasks,
         index: name.index,
         quarantined,
     })
 }
 
 /// Node ids and addresses of all nodes that the configs name.
-fn voters(configs: &[Config]) -> Result<BTreeMap<String, String>, String> {
-    let mut voters: BTreeMap<String, String> =
+fn voters(configs: &[Config]) -> Result<Voters, String> {
+    let mut voters: Voters =
         configs.iter().map(|config| (config.node_id.clone(), config.address())).collect();
     if voters.len() < configs.len() {
         return Err("two of the configs have the same node_id".into());
@@ -200,12 +250,9 @@ fn check_directory(config: &Config, quarantine_existing: bool) -> Result<(), Str
     }
 }
 
-fn set_aside(config: &Config, archive: &VerifiedArchive) -> Result<QuarantinedFiles, BackupError> {
+fn set_aside(config: &Config, manifest: &Manifest) -> Result<QuarantinedFiles, BackupError> {
     let (state, root) = (state(config), config.data_dir.join("quarantine"));
-    let why = format!(
-        "replaced by the backup of {} at index {}",
-        archive.manifest.created_at, archive.manifest.index
-    );
+    let why = format!("replaced by the backup of {} at index {}", manifest.created_at, manifest.index);
     let old = state_files(config).map_err(io(&config.data_dir))?;
     QuarantinedFiles::until_replaced(&old, &state, &root, "restore", &why).map_err(io(&config.data_dir))
 }
@@ -221,8 +268,8 @@ fn write_log(
     let folder = config.data_dir.join("snapshots");
     create_volume(&folder).map_err(io(&folder))?;
     std::fs::copy(from, &to).map_err(io(&to))?;
-    std::fs::File::open(&to).and_then(|file| file.sync_all()).map_err(io(&to))?;
-    std::fs::File::open(&folder).and_then(|file| file.sync_all()).map_err(io(&folder))?;
+    File::open(&to).and_then(|file| file.sync_all()).map_err(io(&to))?;
+    File::open(&folder).and_then(|file| file.sync_all()).map_err(io(&folder))?;
     own.check(name).map_err(|e| BackupError::Refused(e.to_string()))?;
     let mut snapshot = Snapshot::default();
     let metadata = snapshot.mut_metadata();
@@ -235,24 +282,73 @@ fn write_log(
 }
 
 /// Writes the archive's history and the state machine's effects at `index` to a new database.
+/// Returns the number of its finished tasks.
 fn write_database(
     config: &Config,
-    archive: &VerifiedArchive,
+    manifest: &Manifest,
+    unpacked: &Path,
     index: u64,
     effects: Vec<Effect>,
-) -> Result<(), BackupError> {
+    progress: OnProgress,
+) -> Result<u64, BackupError> {
     let path = config.db_path();
-    let failed = |e: coordinator_store::StoreError| BackupError::Refused(format!("{}: {e}", path.display()));
+    let failed = |error| BackupError::Database { path: path.clone(), source: Box::new(error) };
     let options = StoreOptions { memory_limit_mb: config.db_memory_mb(), ..StoreOptions::default() };
     let (store, _) = Store::open(&path, options).map_err(failed)?;
-    for (table, file) in archive.history() {
+    let slices = manifest.files.iter().filter_map(|file| {
+        let table = file.name.strip_prefix("history/")?.rsplit_once('-')?.0;
+        Some((table, unpacked.join(&file.name)))
+    });
+    let count = slices.clone().count();
+    for (number, (table, file)) in (1..).zip(slices) {
         store.import(table, &file, STORE_LIMIT).map_err(failed)?;
+        // The unpacked archive shrinks as the database grows.
+        let _ = std::fs::remove_file(&file);
+        progress(format!("imported {number} of {count} files of history"));
     }
     store.rebuild(index, effects, Rebuild::Merge);
     store.wait_for(index, STORE_LIMIT).map_err(failed)?;
     store.flush(STORE_LIMIT).map_err(failed)?;
     // It came with the archive.
     store.history_complete().map_err(failed)?;
+    let finished_tasks = store.health().rows.get("results").copied().unwrap_or(0);
     store.close();
+    Ok(finished_tasks)
+}
+
+/// Copies a closed database with its sidecars. Either path may be a link, so files are paired by their suffixes.
+fn copy_database(from: &Path, to: &Path, progress: OnProgress) -> Result<(), BackupError> {
+    let targets = paths_by_suffix(to);
+    for (suffix, source) in paths_by_suffix(from).iter().filter(|(_, source)| source.is_file()) {
+        if let Some((_, target)) = targets.iter().find(|(other, _)| other == suffix) {
+            copy_synced(source, target, progress).map_err(io(target))?;
+        }
+    }
     Ok(())
+}
+
+/// The paths that a database takes, each with what it adds to the name of the file or of the link to it.
+fn paths_by_suffix(database: &Path) -> Vec<(String, PathBuf)> {
+    let paths = paths_of(database);
+    let names = [paths[0].to_string_lossy(), database.to_string_lossy()];
+    let with_suffix = |path: &PathBuf| {
+        let text = path.to_string_lossy();
+        let suffix =
+            names.iter().filter_map(|name| text.strip_prefix(&**name)).min_by_key(|rest| rest.len())?;
+        Some((suffix.to_owned(), path.clone()))
+    };
+    paths.iter().filter_map(with_suffix).collect()
+}
+
+fn copy_synced(from: &Path, to: &Path, progress: OnProgress) -> std::io::Result<()> {
+    let folder = to.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    std::fs::create_dir_all(folder)?;
+    let (source, mut target) = (File::open(from)?, File::create(to)?);
+    let (total_bytes, mut bytes) = (source.metadata()?.len(), 0);
+    while let count @ 1.. = std::io::copy(&mut (&source).take(COPY_BYTES), &mut target)? {
+        bytes += count;
+        progress(format!("copied {} of {} MiB to {}", bytes >> 20, total_bytes >> 20, to.display()));
+    }
+    target.sync_all()?;
+    File::open(folder)?.sync_all()
 }

@@ -1,0 +1,87 @@
+//! Answers that come from the database.
+//!
+//! Invariant: such an answer comes from a whole history, this node's or a peer's, or it says that it is partial.
+//! Handlers answer from memory first, and come here only for what memory does not hold.
+
+use crate::App;
+use crate::problem::{ApiError, ApiResult};
+use crate::relay::{PARTIAL, Relay};
+use api::ErrorCode;
+use axum::Json;
+use axum::response::{IntoResponse, Response};
+use coordinator_node::HistoryGap;
+use serde::Serialize;
+use std::time::{Duration, Instant};
+
+/// How long a query waits for a copy of the history to end.
+const COPY_WAIT: Duration = Duration::from_secs(3);
+/// How often it checks meanwhile.
+const COPY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A JSON answer with the field `partial`, if it may lack finished tasks.
+pub(crate) fn json<T: Serialize>(answer: T, partial: Option<&str>) -> Response {
+    #[derive(Serialize)]
+    struct Marked<'a, T> {
+        #[serde(flatten)]
+        answer: T,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        partial: Option<&'a str>,
+    }
+    marked(Json(Marked { answer, partial }), partial)
+}
+
+/// Any answer with the header [`PARTIAL`], if it may lack finished tasks.
+pub(crate) fn marked(answer: impl IntoResponse, partial: Option<&str>) -> Response {
+    (partial.map(|_| [(PARTIAL, "true")]), answer).into_response()
+}
+
+impl App {
+    /// Answers with `local`, a query of this node's database, unless only a peer has the whole history.
+    /// `render` is [`json`] or [`marked`].
+    pub(crate) async fn read_history<T>(
+        &self,
+        relay: &Relay,
+        local: impl Future<Output = ApiResult<T>>,
+        render: fn(T, Option<&str>) -> Response,
+    ) -> ApiResult<Response> {
+        let deadline = Instant::now() + COPY_WAIT;
+        let mut before = self.store_gap();
+        while let Some(gap) = before.as_ref().filter(|_| !relay.is_forwarded) {
+            if let Some(answer) = Box::pin(relay.ask_any(self)).await {
+                return Ok(answer);
+            }
+            if !gap.is_closing() || Instant::now() >= deadline {
+                break;
+            }
+            tokio::time::sleep(COPY_INTERVAL).await;
+            before = self.store_gap();
+        }
+        let answer = local.await;
+        // The database may have failed or been replaced during the query.
+        let after = self.store_gap();
+        let has_failed = answer.as_ref().is_err_and(|error| error.0.code == ErrorCode::Unavailable);
+        if before.is_none()
+            && (after.is_some() || has_failed)
+            && let Some(answer) = Box::pin(relay.ask_any(self)).await
+        {
+            return Ok(answer);
+        }
+        match (answer, after.or(before).map(|gap| self.partial_note(&gap))) {
+            (Err(ApiError(mut problem)), Some(note)) if problem.code.status() == 404 => {
+                problem.detail = format!("{} on this node, but {note}", problem.detail);
+                Ok(marked(ApiError(problem), Some(&note)))
+            }
+            (answer, note) => Ok(render(answer?, note.as_deref())),
+        }
+    }
+
+    /// The text of the field `partial`.
+    fn partial_note(&self, gap: &HistoryGap) -> String {
+        format!("the history is partial: {} {gap}, and no other node gave a whole copy", self.node.node_id())
+    }
+
+    /// The gap for a query. A database that a full disk blocks has one too, because it lacks the newest rows.
+    fn store_gap(&self) -> Option<HistoryGap> {
+        HistoryGap::new(self.store.health_in_memory().healthy, self.store.history())
+    }
+}
