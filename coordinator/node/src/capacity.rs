@@ -90,6 +90,15 @@ impl CapacityLimits {
             max_memory_bytes: config.memory_limit_bytes(),
         }
     }
+
+    /// The free bytes on the file system of `path`, and how many of them a long copy must leave so that the node
+    /// keeps accepting tasks.
+    pub fn headroom(&self, path: &Path) -> Option<(u64, u64)> {
+        let space = DiskSpace::of(path)?;
+        let reserve = self.reserve_bytes.min(space.usable_bytes / 10);
+        let share = (space.usable_bytes as f64 * (1.0 - self.floor_percent / 100.0)) as u64;
+        Some((space.free_bytes, share.clamp(reserve, reserve * SHARE_RESERVES) + reserve / 2))
+    }
 }
 
 /// What the file system says.

@@ -325,6 +325,17 @@ impl Machine {
         (CutTasks(tasks), last)
     }
 
+    /// The number of the newest task. Tasks are numbered from 1, without gaps.
+    pub fn last_seq(&self) -> u64 {
+        self.last_seq
+    }
+
+    /// The numbers from `first` to `last` whose tasks are in memory.
+    pub fn seqs_between(&self, first: u64, last: u64) -> Vec<u64> {
+        let seqs = self.tasks.after(first.saturating_sub(1)).map(|task| task.spec.seq);
+        seqs.take_while(|seq| *seq <= last).collect()
+    }
+
     /// Epoch of a named lease, whether it has run out or not; and the last token given out.
     pub fn lease_epoch(&self, name: &str) -> (Option<u64>, u64) {
         (self.named.get(name).map(|lease| lease.epoch), self.last_token)
