@@ -10,7 +10,7 @@
 
 mod retention;
 
-pub use retention::{prune, prune_and_log};
+pub use retention::{database_in, last_copies, mark_superseded, prune, prune_and_log};
 
 use retention::new_folder;
 use serde::{Deserialize, Serialize};

@@ -2,10 +2,12 @@
 //!
 //! Invariant: a new folder's name sorts after every existing one, whatever the clock says. Otherwise a clock
 //! that was set back would make the newest folder the first to be deleted.
+//!
+//! Invariant: a database may be the last copy of some history, so it stays until it is marked as superseded.
 
 use super::{UNFINISHED, bytes_in, name_of};
 use jiff::{SignedDuration, Timestamp, civil::DateTime, tz::TimeZone};
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 /// The most entries that stay.
@@ -15,6 +17,48 @@ const KEEP_BYTES: u64 = 4 << 30;
 /// On a small file system, the older entries may take only one part in this many.
 const KEEP_ONE_IN: u64 = 4;
 const STAMP: &str = "%Y%m%dT%H%M%S";
+/// The file that marks an entry whose database holds nothing that the node lacks.
+const SUPERSEDED: &str = "superseded";
+
+/// The database in an entry, known by its name or its first bytes. That of an earlier release comes last.
+pub fn database_in(folder: &Path) -> Option<PathBuf> {
+    let is_database = |path: &PathBuf| {
+        let mut header = [0; 12];
+        let read = std::fs::File::open(path).and_then(|mut file| file.read_exact(&mut header));
+        path.is_file() && (name_of(path).ends_with(".duckdb") || read.is_ok() && header.ends_with(b"DUCK"))
+    };
+    let entries = std::fs::read_dir(folder).ok()?.flatten();
+    let mut paths: Vec<PathBuf> =
+        entries.map(|entry| entry.path()).filter(|path| !path.is_symlink()).collect();
+    paths.sort();
+    paths
+        .iter()
+        .find(|path| is_database(path))
+        .cloned()
+        .or_else(|| paths.iter().find_map(|path| database_in(path)))
+}
+
+fn may_be_last_copy(entry: &Path) -> bool {
+    !entry.join(SUPERSEDED).exists() && database_in(entry).is_some()
+}
+
+/// The entries that are kept for their database, the newest first. Those up to the last restore are left out: they are
+/// from another cluster, so nothing supersedes them.
+pub fn last_copies(root: &Path) -> Vec<PathBuf> {
+    let entries = newest_first(root).unwrap_or_default().into_iter().map(|(_, path)| path);
+    entries
+        .take_while(|path| !name_of(path).ends_with("-restore"))
+        .filter(|path| may_be_last_copy(path))
+        .collect()
+}
+
+/// Lets the limits apply to an entry that holds a database.
+pub fn mark_superseded(entry: &Path) -> std::io::Result<()> {
+    std::fs::write(
+        entry.join(SUPERSEDED),
+        "The node's own database has all history that this one had to keep.\n",
+    )
+}
 
 /// Creates the folder for the next entry.
 pub(super) fn new_folder(root: &Path, label: &str) -> std::io::Result<PathBuf> {
@@ -63,7 +107,9 @@ fn prune_to(root: &Path, keep_bytes: u64) -> std::io::Result<usize> {
     // An unfinished move may still have to be undone.
     entries.retain(|(_, path)| !path.join(UNFINISHED).exists());
     let (mut older_bytes, mut deleted, mut failure) = (0, 0, None);
-    for (place, (_, path)) in entries.iter().enumerate().skip(1) {
+    for (place, (_, path)) in
+        entries.iter().enumerate().skip(1).filter(|(_, (_, path))| !may_be_last_copy(path))
+    {
         let is_folder = path.is_dir();
         older_bytes +=
             if is_folder { bytes_in(path) } else { path.metadata().map_or(0, |found| found.len()) };
@@ -120,6 +166,19 @@ mod tests {
         assert!(added.iter().enumerate().all(|(n, folder)| folder.exists() == (n >= 3)), "{added:?}");
         assert!(foreign.iter().all(|name| at(name).exists()) && !torn.exists());
         assert_eq!(root.path().read_dir().unwrap().count(), KEEP_ENTRIES + foreign.len());
+    }
+
+    #[test]
+    fn a_database_stays_until_it_is_superseded() {
+        let root = tempfile::tempdir().unwrap();
+        let added = ["restore", "db", "db", "log"].map(|label| add(root.path(), label));
+        std::fs::write(added[0].join("coordinator.duckdb"), "of the cluster before").unwrap();
+        std::fs::write(added[1].join("coordinator.duckdb"), "its header is damaged").unwrap();
+        std::fs::write(added[2].join("any-name"), "checksumDUCK").unwrap();
+        assert_eq!(prune_to(root.path(), 0).unwrap(), 0);
+        last_copies(root.path()).iter().for_each(|entry| mark_superseded(entry).unwrap());
+        prune_to(root.path(), 0).unwrap();
+        assert_eq!(added.map(|folder| folder.exists()), [true, false, false, true]);
     }
 
     #[test]
