@@ -9,8 +9,8 @@ use coordinator_node::raft::identity::Identity;
 use coordinator_node::raft::{data_dir, start_over};
 use coordinator_node::repair::{force_sync, state_recovery};
 use coordinator_services::dispatch::Dispatch;
+use coordinator_services::event_watch;
 use coordinator_services::health::{self, NodeHealth, Sampler};
-use coordinator_services::{event_watch, history};
 use coordinator_store::{OnWritten, Store, StoreOptions};
 use coordinator_telemetry::Telemetry;
 use coordinator_telemetry::ring::LogRing;
@@ -307,15 +307,12 @@ fn start_maintenance(
     let share = config.scrub_cpu_percent as f64 / 100.0;
     app.integrity.spawn_scrub(interval, share, ending.clone());
     event_watch::spawn(node.clone(), Arc::clone(store), app.integrity.clone(), ending.clone());
-    let folder = config.data_dir.join("tmp");
-    let importing =
-        history::import_when_wanted(node.clone(), Arc::clone(store), folder, app.integrity.clone());
     let config = Arc::clone(config);
     let naming = async move { boot::watch_own_name(&config).await };
     [
         tokio::spawn(app.self_repair.clone().run(ending.clone())),
         tokio::spawn(Arc::clone(&app.start_watch).run(ending.clone())),
-        tokio::spawn(importing),
+        tokio::spawn(Arc::clone(&app.keeper).run(ending.clone())),
         tokio::spawn(naming),
     ]
 }

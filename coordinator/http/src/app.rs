@@ -22,7 +22,7 @@ use coordinator_services::dispatch::Dispatch;
 use coordinator_services::divergence::Comparisons;
 use coordinator_services::fence::Fence;
 use coordinator_services::health::{NodeHealth, Sampler};
-use coordinator_services::history::HistorySource;
+use coordinator_services::history::{HistoryKeeper, HistorySource};
 use coordinator_services::integrity::Integrity;
 use coordinator_services::probe::Probes;
 use coordinator_services::self_repair::SelfRepair;
@@ -35,7 +35,7 @@ use coordinator_telemetry::{Telemetry, task_log};
 use listener::connections::Limit;
 use listener::names::Names;
 use std::sync::{Arc, OnceLock};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 
 /// What every handler works with. A clone is one reference: each layer of each request makes one.
@@ -72,6 +72,7 @@ pub struct Parts {
     pub health: Arc<NodeHealth>,
     pub(crate) history: HistorySource,
     pub integrity: Integrity,
+    pub keeper: Arc<HistoryKeeper>,
     pub(crate) probes: Arc<Probes>,
     pub(crate) sampler: Sampler,
     pub self_repair: SelfRepair,
@@ -154,7 +155,13 @@ impl App {
             daemons: Daemons::open(data_dir),
             fence: Fence::open(data_dir),
             health: Arc::new(health),
-            history: HistorySource::new(store.clone(), data_dir.join("tmp")),
+            history: HistorySource::new(node.clone(), store.clone(), integrity.clone(), data_dir.join("tmp")),
+            keeper: Arc::new(HistoryKeeper::new(
+                node.clone(),
+                store.clone(),
+                integrity.clone(),
+                live.clone(),
+            )),
             probes: Arc::new(Probes::new(node.clone(), admission.clone())),
             start_watch: Arc::new(StartWatch::new(node.node_id().to_owned(), live.clone())),
             own_names: Arc::new(Names::new(guard::own_names(&config))),
@@ -223,10 +230,22 @@ impl App {
         self.leader_address_of(&self.node.view())
     }
 
+    /// Slows a client down to the pace of the database, whose backlog would otherwise overflow on all nodes at once. The
+    /// wait is bounded, so that a database that hangs does not stop the cluster.
+    async fn wait_for_store(&self) {
+        let deadline = Instant::now() + Duration::from_secs(2);
+        while self.store.is_crowded() && Instant::now() < deadline {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+
     /// Proposes a command; a failure or a refusal is a problem.
     pub(crate) async fn propose(&self, command: Command) -> ApiResult<AppliedCommand> {
         let ids = task_log::Ids::of(&command);
         let submits = submissions::submits(&command);
+        if (submits || matches!(command, Command::Complete { .. })) && self.store.is_crowded() {
+            Box::pin(self.wait_for_store()).await;
+        }
         let outcome = self.node.propose(command).await;
         if submits {
             self.submissions.count(&self.node, &outcome);

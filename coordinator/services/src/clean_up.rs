@@ -23,7 +23,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::{JoinError, spawn_blocking};
-use tokio_util::sync::CancellationToken;
 
 /// How long a snapshot, or a checkpoint of the database, may take.
 pub const SNAPSHOT_LIMIT: Duration = Duration::from_secs(300);
@@ -31,7 +30,7 @@ pub const SNAPSHOT_LIMIT: Duration = Duration::from_secs(300);
 const FULL_DISK_LIMIT: Duration = Duration::from_secs(3);
 /// How long a call waits for the log to be truncated behind its snapshot.
 const TRUNCATION_LIMIT: Duration = Duration::from_secs(5);
-/// How long copying the database may take.
+/// How long the copy of the database may go without growing.
 const COMPACTION_LIMIT: Duration = Duration::from_secs(3600);
 
 /// Raises the soft limit to the hard one. Returns what was done, if anything.
@@ -85,7 +84,7 @@ impl CleanUp {
         });
         operation.says("deleting old history and freeing memory");
         spawn_blocking(move || {
-            steps.extend(self.shrink_database());
+            steps.extend(self.shrink_database(&operation));
             give_memory_back();
             steps.push("returned unused memory to the system".into());
             let bytes_after = bytes_in(&self.config.data_dir);
@@ -141,15 +140,17 @@ impl CleanUp {
         steps
     }
 
-    fn shrink_database(&self) -> Vec<String> {
+    fn shrink_database(&self, operation: &Operation) -> Vec<String> {
         if (self.node.disk_obstacle().is_some() && !self.is_at_floor()) || self.store.health().blocked {
             return vec![
                 "skipped the database: it can't be written now; free some space by hand, and clean up again"
                     .into(),
             ];
         }
-        let rows = self.integrity.prune(&CancellationToken::new());
-        let outcome = match self.checkpoint_and_compact() {
+        let rows = self
+            .integrity
+            .prune(operation.token(), |rows| operation.says(format!("deleted {rows} rows of old history")));
+        let outcome = match self.checkpoint_and_compact(operation) {
             Ok(0) => "checkpointed the database and dropped its caches".into(),
             Ok(freed) => format!("compacted the database, which freed {}", mebibytes(freed)),
             Err(why) => why,
@@ -158,7 +159,7 @@ impl CleanUp {
     }
 
     /// Returns the bytes that were freed.
-    fn checkpoint_and_compact(&self) -> Result<u64, String> {
+    fn checkpoint_and_compact(&self, operation: &Operation) -> Result<u64, String> {
         self.store
             .reopen(SNAPSHOT_LIMIT)
             .map_err(|error| format!("can't checkpoint the database: {error}"))?;
@@ -167,7 +168,9 @@ impl CleanUp {
             return Ok(0);
         }
         let reserve_bytes = CapacityLimits::of(&self.live.config()).reserve_bytes;
-        self.store.compact(reserve_bytes, COMPACTION_LIMIT).map_err(|error| error.to_string())
+        let progress =
+            |bytes| operation.says(format!("compacting the database: copied {}", mebibytes(bytes)));
+        self.store.compact(reserve_bytes, COMPACTION_LIMIT, progress).map_err(|error| error.to_string())
     }
 }
 

@@ -8,10 +8,11 @@
 //! wait for the writer overflow their queue, which would lose history.
 
 use super::error::StoreContext;
-use super::history::quoted;
-use super::schema::{TABLES, wal_path, with_suffix};
+use super::files::{link_target, wal_path, with_suffix};
+use super::schema::{LAYOUT, quoted};
+use super::table::TABLES;
 use super::writer::Writer;
-use super::{Shared, StoreError};
+use super::{Shared, Store, StoreError};
 use crossbeam_channel::RecvTimeoutError;
 use duckdb::Connection;
 use std::fs::File;
@@ -25,6 +26,13 @@ const LEAST_WASTE: f64 = 0.1;
 const DOUBLED_BYTES: u64 = 1 << 30;
 /// How often the disk and the queue are checked during the copy.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
+
+impl Store {
+    /// The bytes that a running compaction has copied.
+    pub(super) fn compacted_bytes(&self) -> u64 {
+        with_suffix(&link_target(self.path()), ".compacting").metadata().map_or(0, |copy| copy.len())
+    }
+}
 
 impl Writer {
     /// Returns the bytes that were freed. The copy leaves `reserve_bytes` of the disk free, or half of what is free.
@@ -71,12 +79,12 @@ pub(super) fn discard_copy(file: &Path) {
 
 /// An estimate of a copy's size. None if a copy would not be much smaller than the file.
 fn live_bytes(connection: &Connection) -> Result<Option<u64>, StoreError> {
-    // `estimated_size` also counts the deleted rows that are still stored. The tables of tasks hold nearly all bytes.
+    // `estimated_size` also counts the deleted rows that are still stored. A piece of text weighs as much as 50 rows.
     let sql = "SELECT (total_blocks * block_size)::DOUBLE, (used_blocks * block_size)::DOUBLE,
-            (SELECT sum(estimated_size) FROM duckdb_tables() WHERE database_name = current_database()
-                AND table_name IN ('tasks', 'attempts', 'results', 'tests'))::DOUBLE,
+            (SELECT sum(estimated_size * if(table_name = 'texts', 50, 1)) FROM duckdb_tables() WHERE database_name = current_database()
+                AND table_name IN ('tasks', 'attempts', 'results', 'tests', 'texts'))::DOUBLE,
             ((SELECT count(*) FROM tasks) + (SELECT count(*) FROM attempts) + (SELECT count(*) FROM results)
-                + (SELECT count(*) FROM tests))::DOUBLE
+                + (SELECT count(*) FROM tests) + 50 * (SELECT count(*) FROM texts))::DOUBLE
         FROM pragma_database_size() WHERE database_name = current_database()";
     let (file_bytes, used_bytes, stored_rows, rows): (f64, f64, f64, f64) =
         connection.query_row(sql, [], |row| row.try_into()).tried("measure the unused space")?;
@@ -96,7 +104,7 @@ fn obstacle(shared: &Shared, file: &Path, reserve_bytes: u64) -> Option<&'static
         () if is_disk_short => {
             Some("a copy of its rows would fill the disk; keep less history, or free other space")
         }
-        () if backlog.effects > shared.options.backlog_bound / 2 => {
+        () if backlog.is_crowded(shared.options.backlog_bound) => {
             Some("too many new rows are waiting; try again when the cluster is less busy")
         }
         () if backlog.closing || backlog.rebuild.is_some() => Some("it is being closed or rebuilt"),
@@ -137,18 +145,17 @@ fn copy_while_possible(
 
 /// Returns whether the copy, read back from the disk, has the same rows as the original.
 fn copy_and_compare(connection: &Connection, copy: &Path) -> duckdb::Result<bool> {
-    let name: String = connection.query_row("SELECT current_database()", [], |row| row.get(0))?;
-    let (original, copy) = (format!("\"{}\"", name.replace('"', "\"\"")), quoted(copy));
+    let copy = quoted(copy);
     connection.execute_batch(&format!(
-        "ATTACH {copy} AS compacted_copy; COPY FROM DATABASE {original} TO compacted_copy; CHECKPOINT compacted_copy;
+        "ATTACH {copy} AS compacted_copy ({LAYOUT}); COPY FROM DATABASE history TO compacted_copy; CHECKPOINT compacted_copy;
          DETACH compacted_copy; ATTACH {copy} AS compacted_copy (READ_ONLY);"
     ))?;
-    for table in TABLES.into_iter().chain(["meta"]) {
+    for table in TABLES.iter().map(|table| table.name).chain(["texts", "meta"]) {
         let fingerprint = |database: &str| {
             let sql = format!("SELECT count(*), coalesce(sum(hash(t)), 0) FROM {database}.main.{table} t");
             connection.query_row(&sql, [], |row| <(u64, i128)>::try_from(row))
         };
-        if fingerprint(&original)? != fingerprint("compacted_copy")? {
+        if fingerprint("history")? != fingerprint("compacted_copy")? {
             return Ok(false);
         }
     }

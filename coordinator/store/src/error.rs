@@ -22,7 +22,7 @@ pub enum StoreError {
     SchemaVersion { path: PathBuf, found: u32, known: u32 },
     /// The file has an older schema, and its migration failed.
     #[error(
-        "database {path} can't be migrated from schema 1 ({why}); it keeps its rows. The migration needs space for a copy of the file, and runs again when the node restarts"
+        "database {path} of an earlier release can't be moved aside for its migration ({why}); it keeps its rows. Fix that, and restart the node"
     )]
     Migration { path: PathBuf, why: String },
     /// The file keeps its rows and its size.
@@ -58,16 +58,27 @@ pub enum StoreError {
         /// How long it was waited for.
         seconds: u64,
     },
-    /// A file of history unpacks to more than a slice may hold.
-    #[error(
-        "{path} unpacks to {rows} rows with {bytes} bytes of text: more than this program writes into one file"
-    )]
-    TooLarge {
-        path: PathBuf,
-        rows: u64,
-        /// The bytes of their texts.
-        bytes: u64,
-    },
+    /// Imported rows unpack to more than this program ever writes.
+    #[error("rows of `{table}` unpack to {bytes} bytes at once: more than this program writes")]
+    TooLarge { table: &'static str, bytes: u64 },
+    /// A long text does not match its checksum, or is incomplete.
+    #[error("a text in the database is damaged: {why}")]
+    BadText { why: String },
+    /// A Parquet file can't be decoded.
+    #[error("{path} is damaged, or is no file of history: {why}")]
+    BadFile { path: PathBuf, why: String },
+    /// What a peer sent can't be decoded.
+    #[error("the peer's rows of `{table}` can't be read: run the same version of the program on both nodes")]
+    BadRows { table: &'static str },
+    /// A folder has no history of this cluster.
+    #[error("nothing was imported from {path}: {why}")]
+    NotImported { path: PathBuf, why: String },
+    /// A copy would leave the log too little of the disk.
+    #[error("the disk of {path} is too small: the copy needs {needed_mb} MiB free, and {free_mb} MiB are")]
+    NoSpace { path: PathBuf, needed_mb: u64, free_mb: u64 },
+    /// Long work was cancelled, or a rebuild has made it void.
+    #[error("it was interrupted")]
+    Interrupted,
     /// The effects of an index did not come in within the time.
     #[error("the database is at index {applied_index}; it did not reach {index} in time")]
     Behind {
@@ -86,11 +97,36 @@ impl StoreError {
         )
     }
 
-    /// Whether a file that can be opened can't be worked with, and neither disk nor memory is why.
-    pub(super) fn blames_the_content(&self) -> bool {
-        let StoreError::DuckDb { source, .. } = self else { return false };
-        let text = source.to_string().to_lowercase();
-        !self.is_blocked() && !["out of memory", "interrupt"].iter().any(|no| text.contains(no))
+    /// Whether it proves that what was read is wrong. Every other error says nothing about the data.
+    pub fn is_damage(&self) -> bool {
+        // DuckDB's errors reach us as text only.
+        const SIGNS: [&str; 10] = [
+            "corrupt",
+            "checksum",
+            "could not read enough bytes",
+            "could not read all bytes",
+            "could not read from file",
+            "serialization error",
+            "internal error",
+            "catalog error",
+            "binder error",
+            "invalid unicode",
+        ];
+        match self {
+            StoreError::Corrupt { .. }
+            | StoreError::BadText { .. }
+            | StoreError::BadFile { .. }
+            | StoreError::TooLarge { .. } => true,
+            StoreError::DuckDb { source, .. } if !self.is_blocked() && !self.is_out_of_memory() => {
+                let text = source.to_string().to_lowercase();
+                SIGNS.iter().any(|sign| text.contains(sign))
+            }
+            _ => false,
+        }
+    }
+
+    pub(super) fn is_out_of_memory(&self) -> bool {
+        api::integrity::is_out_of_memory(&self.to_string())
     }
 
     /// Whether the system refused a write, which says nothing about the file's content.

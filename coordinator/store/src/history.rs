@@ -1,24 +1,37 @@
-//! History as Parquet files: for a peer that lost its own, for a backup, for people.
+//! History on its way to and from other places: as Parquet for backups, people and peers of earlier releases, and as
+//! packed rows for other peers, which then need not compress the texts again.
 //!
-//! A table is read in slices by log index, each bounded in rows and bytes, so that neither side ever holds
-//! much of it, and an interrupted transfer resumes at the next slice. Files are made on a separate
-//! connection, so no query waits for them.
+//! Every import adds only the rows that are missing, so it may be repeated.
 
-use super::error::StoreContext;
-use super::maintenance::table_named;
-use super::query::{self, RECORD, VALID};
+use super::maintenance::Chore;
+use super::parquet_file::{self, ParquetWriter};
+use super::query::{self, Finished};
+use super::row::{Cell, Frame, Row, steps};
+use super::select::{last_that_fits, number, numbers};
+use super::table::{Column, TABLES, Table, Type};
 use super::{ResultFilter, Store, StoreError};
-use api::history::{HistoryState, HistoryStatus};
-use duckdb::{Connection, params};
+use std::ops::RangeInclusive;
 use std::path::Path;
+use std::sync::LazyLock;
+use std::time::Duration;
 
-/// Rows of one slice, unless one entry alone has more.
-const SLICE_ROWS: u64 = 50_000;
-/// Bytes of text in one slice, unless one entry alone has more.
-const SLICE_BYTES: u64 = 64 << 20;
+/// The version of the Parquet columns.
+const COLUMNS_VERSION: u32 = 2;
+/// Bytes of rows in one slice, unless one entry alone has more.
+const SLICE_BYTES: u64 = 32 << 20;
+/// The task numbers that an export of results looks through at once.
+const EXPORT_TASKS: usize = 8192;
 
-/// A single entry may exceed the bound by this factor.
-const ONE_ENTRY: u64 = 8;
+#[rustfmt::skip]
+const RESULT_COLUMNS: [Column; 18] = {
+    use Type::*;
+    [
+        ("seq", U64), ("task_id", Name), ("type", Name), ("priority", U8), ("state", Name), ("config", Text),
+        ("labels", Text), ("resources", Text), ("timeout_ms", U64), ("max_retries", U32), ("retry_backoff_ms", U64),
+        ("attempt", U32), ("worker_id", Name), ("error", Text), ("result", Text), ("run", U64), ("created_at", Time),
+        ("finished_at", Time),
+    ]
+};
 
 /// A part of a table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,133 +43,126 @@ pub struct Slice {
     pub rows: u64,
 }
 
+/// A packed row on the wire: its cells, and its frame with the unpacked size.
+type WireRow<'a> = (Vec<Cell<'static>>, Option<(&'a [u8], u32)>);
+
 impl Store {
-    /// Writes the next rows of a table behind log index `after`, none beyond `until`, to a Parquet
-    /// file.
+    /// The tables that hold history, and the version of their Parquet columns.
+    pub fn tables() -> (&'static [&'static str], u32) {
+        static NAMES: LazyLock<[&str; 8]> = LazyLock::new(|| TABLES.map(|table| table.name));
+        (&*NAMES, COLUMNS_VERSION)
+    }
+
+    /// Writes the next rows of a table behind log index `after`, none beyond `until`, to a Parquet file. A slice has
+    /// whole entries, so an interrupted transfer resumes at the next.
     pub fn export_slice(&self, table: &str, after: u64, until: u64, to: &Path) -> Result<Slice, StoreError> {
-        let table = table_named(table)?;
-        self.apart(|connection| export_slice(connection, table, after, until, to))
+        let table = Table::named(table)?;
+        let between = |after: u64, upto: u64| format!("log_index > {after} AND log_index <= {upto}");
+        let (upto, more) = self.apart(|connection| {
+            let last = last_that_fits(connection, table, "log_index", &between(after, until), SLICE_BYTES)?;
+            let upto = last.unwrap_or(after);
+            let sql = format!("SELECT log_index FROM {} WHERE {} LIMIT 1", table.name, between(upto, until));
+            Ok((upto, !numbers(connection, &sql)?.is_empty()))
+        })?;
+        let (mut file, mut key) = (ParquetWriter::create(to, table.columns)?, 0);
+        while let Some((rows, last)) = self.next_rows(table, &between(after, upto), key)? {
+            rows.into_iter().try_for_each(|row| file.push(row.unpacked()?.cells))?;
+            key = last;
+        }
+        Ok(Slice { upto, more, rows: file.finish()? })
+    }
+
+    /// Adds the rows of a Parquet file that the table lacks, and returns their number. Each step may wait `limit` for the
+    /// writer.
+    pub fn import(&self, table: &str, file: &Path, limit: Duration) -> Result<u64, StoreError> {
+        let mut added = 0;
+        parquet_file::read(file, Table::named(table)?, |rows| {
+            self.add(rows, limit).map(|count| added += count)
+        })?;
+        Ok(added)
+    }
+
+    /// The first step of the rows with these keys, up to log index `until`, and its last key. None if there are no rows.
+    pub fn export_packed(
+        &self,
+        table: &str,
+        keys: RangeInclusive<u64>,
+        until: u64,
+    ) -> Result<Option<(Vec<u8>, u64)>, StoreError> {
+        let table = Table::named(table)?;
+        let condition = format!("{} <= {} AND log_index <= {until}", table.key, keys.end());
+        let Some((rows, last)) = self.next_rows(table, &condition, keys.start().saturating_sub(1))? else {
+            return Ok(None);
+        };
+        let frame = |frame: Frame| (RawBytes(frame.bytes), frame.unpacked_bytes);
+        let rows: Vec<_> = rows.into_iter().map(|row| (row.cells, row.frame.map(frame))).collect();
+        let bytes =
+            postcard::to_stdvec(&rows).map_err(|error| StoreError::Absent { why: error.to_string() })?;
+        Ok(Some((bytes, last)))
+    }
+
+    /// Adds the rows of [`Store::export_packed`] that the table lacks, and returns their number.
+    pub fn import_packed(&self, table: &str, bytes: &[u8], limit: Duration) -> Result<u64, StoreError> {
+        let table = Table::named(table)?;
+        let rows = postcard::from_bytes::<Vec<WireRow>>(bytes).ok();
+        let rows = rows.filter(|rows| rows.iter().all(|(cells, _)| cells.len() == table.columns.len()));
+        let rows = rows.ok_or(StoreError::BadRows { table: table.name })?;
+        let frame = |(bytes, unpacked_bytes): (&[u8], u32)| Frame { bytes: bytes.to_vec(), unpacked_bytes };
+        self.add(
+            rows.into_iter().map(|(cells, packed)| Row { table, cells, frame: packed.map(frame) }).collect(),
+            limit,
+        )
+    }
+
+    /// Adds those of one table's rows that it lacks. The texts are compressed here, to keep the writer free.
+    pub(super) fn add(&self, mut rows: Vec<Row<'static>>, limit: Duration) -> Result<u64, StoreError> {
+        let Some(table) = rows.first().map(|row| row.table) else { return Ok(0) };
+        rows.iter_mut().try_for_each(Row::pack)?;
+        self.order(Chore::Add { table, rows }, limit)
     }
 
     /// Writes the finished tasks that fit to a Parquet file, all of them. Returns how many.
     pub fn export_results(&self, filter: &ResultFilter, to: &Path) -> Result<u64, StoreError> {
-        self.apart(|connection| export_results(connection, filter, to))
+        let mut file = ParquetWriter::create(to, &RESULT_COLUMNS)?;
+        self.each_finished(filter, |Finished { mut task, mut result }| {
+            let cell = |(name, _): Column| match name {
+                "type" => task.take("kind"),
+                "state" | "attempt" | "worker_id" | "error" | "result" | "finished_at" => result.take(name),
+                _ => task.take(name),
+            };
+            file.push(RESULT_COLUMNS.map(cell).into())
+        })?;
+        file.finish()
     }
 
-    /// Whether rows that have left memory may be missing: after a rebuild, until a peer's history was
-    /// imported.
-    pub fn history_wanted(&self) -> bool {
-        super::schema::wanted_path(&self.shared.path).exists()
-    }
-
-    /// How complete the history is.
-    pub fn history(&self) -> HistoryStatus {
-        if self.history_wanted() {
-            HistoryStatus::new(HistoryState::Filling, "copying finished tasks from another node")
-        } else {
-            HistoryStatus::default()
-        }
-    }
-
-    /// The history is as whole as it can be had.
-    pub fn history_complete(&self) -> Result<(), StoreError> {
-        let note = super::schema::wanted_path(&self.shared.path);
-        match std::fs::remove_file(&note) {
-            Err(e) if e.kind() != std::io::ErrorKind::NotFound => Err(StoreError::io("remove", &note, e)),
-            _ => Ok(()),
-        }
-    }
-
-    /// Works on a separate connection; the file stays open meanwhile.
-    pub(super) fn apart<T>(
+    /// Passes on every finished task that fits, in the order of submission.
+    pub(super) fn each_finished(
         &self,
-        work: impl FnOnce(&Connection) -> Result<T, StoreError>,
-    ) -> Result<T, StoreError> {
-        let _open = self.shared.exports.read();
-        let own = match &*self.shared.reader.lock() {
-            Some(reader) => reader.try_clone().tried("open another connection")?,
-            None => return Err(self.absent()),
-        };
-        work(&own)
+        filter: &ResultFilter,
+        mut take: impl FnMut(Finished) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        let bound =
+            |which| self.apart(|connection| number(connection, &format!("SELECT {which}(seq) FROM results")));
+        for first in (bound("min")?..=bound("max")?).step_by(EXPORT_TASKS) {
+            let rest =
+                format!("AND r.seq >= {first} AND r.seq < {} ORDER BY r.seq", first + EXPORT_TASKS as u64);
+            let found = self.apart(|connection| query::sizes(connection, filter, &rest))?;
+            for step in steps(&found, |(_, bytes)| *bytes) {
+                let seqs: Vec<u64> = step.iter().map(|(seq, _)| *seq).collect();
+                self.apart(|connection| query::finished(connection, &seqs))?
+                    .into_iter()
+                    .try_for_each(&mut take)?;
+            }
+        }
+        Ok(())
     }
 }
 
-fn export_results(connection: &Connection, filter: &ResultFilter, to: &Path) -> Result<u64, StoreError> {
-    const COLUMNS: &str = "seq, task_id, type, priority, state, config, labels, resources, timeout_ms,
-        max_retries, retry_backoff_ms, created_ms, finished_ms, attempt, worker_id, error, result, run";
-    let (condition, values) = query::condition(filter);
-    // COPY takes no parameters, so what fits is chosen first.
-    let sql = format!(
-        "CREATE OR REPLACE TEMP TABLE chosen AS SELECT * FROM ({RECORD} FROM results r JOIN tasks t ON t.seq = r.seq
-         WHERE {condition} AND {VALID}) AS chosen_rows({COLUMNS})"
-    );
-    let values: Vec<&dyn duckdb::ToSql> = values.iter().map(|value| &**value).collect();
-    connection.execute(&sql, values.as_slice()).tried("select results")?;
-    let sql = format!(
-        "COPY (SELECT * EXCLUDE (created_ms, finished_ms), make_timestamp(created_ms * 1000) AS created_at,
-             make_timestamp(finished_ms * 1000) AS finished_at FROM chosen ORDER BY seq)
-         TO {} (FORMAT parquet, COMPRESSION zstd)",
-        quoted(to)
-    );
-    connection.execute_batch(&sql).tried("write the Parquet file")?;
-    let count = connection.query_row("SELECT count(*) FROM chosen", [], |row| row.get(0));
-    connection.execute_batch("DROP TABLE chosen").tried("drop the selection")?;
-    count.tried("count the results")
-}
+/// Serializes as one block; a plain vector would go byte by byte.
+struct RawBytes(Vec<u8>);
 
-/// The bytes of all texts in a row of the table, as SQL.
-fn text_bytes(connection: &Connection, table: &str) -> Result<String, StoreError> {
-    let sql = "SELECT string_agg('coalesce(strlen(' || column_name || '), 0)', ' + ') FROM duckdb_columns()
-         WHERE table_name = ? AND data_type = 'VARCHAR'";
-    connection.query_row(sql, [table], |row| row.get(0)).tried("read a table's columns")
-}
-
-/// Refuses a file that unpacks to more than any slice: a few kilobytes can expand to gigabytes.
-pub(super) fn must_be_a_slice(connection: &Connection, table: &str, file: &Path) -> Result<(), StoreError> {
-    let sql = format!(
-        "SELECT count(*), coalesce(sum({}), 0)::UBIGINT FROM read_parquet({})",
-        text_bytes(connection, table)?,
-        quoted(file)
-    );
-    let row = connection.query_row(&sql, [], |row| Ok((row.get::<_, u64>(0)?, row.get::<_, u64>(1)?)));
-    let (rows, bytes) = row.tried("inspect a slice of history")?;
-    match rows <= SLICE_ROWS * ONE_ENTRY && bytes <= SLICE_BYTES * ONE_ENTRY {
-        true => Ok(()),
-        false => Err(StoreError::TooLarge { path: file.to_owned(), rows, bytes }),
+impl serde::Serialize for RawBytes {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(&self.0)
     }
-}
-
-fn export_slice(
-    connection: &Connection,
-    table: &str,
-    after: u64,
-    until: u64,
-    to: &Path,
-) -> Result<Slice, StoreError> {
-    let bytes = text_bytes(connection, table)?;
-    // Whole entries only, so that the next slice begins behind one.
-    let sql = format!(
-        "SELECT coalesce(max(log_index) FILTER (bytes <= {SLICE_BYTES}), min(log_index)) FROM (
-             SELECT log_index, sum({bytes}) OVER (ORDER BY log_index, place) AS bytes
-             FROM (SELECT * FROM {table} WHERE log_index > ? AND log_index <= {until} ORDER BY log_index, place LIMIT {SLICE_ROWS}))"
-    );
-    let upto: Option<u64> = connection.query_row(&sql, [after], |row| row.get(0)).tried("find a slice")?;
-    let upto = upto.unwrap_or(after);
-    let sql = format!(
-        "COPY (SELECT * FROM {table} WHERE log_index > {after} AND log_index <= {upto} ORDER BY log_index, place) TO {} (FORMAT parquet, COMPRESSION zstd)",
-        quoted(to)
-    );
-    connection.execute_batch(&sql).tried("write a slice")?;
-    let sql = format!(
-        "SELECT count(*) FILTER (log_index <= $2), count(*) FILTER (log_index > $2) > 0 FROM {table}
-         WHERE log_index > $1 AND log_index <= {until}"
-    );
-    let row = connection.query_row(&sql, params![after, upto], |row| Ok((row.get(0)?, row.get(1)?)));
-    let (rows, more) = row.tried("count a slice")?;
-    Ok(Slice { upto, more, rows })
-}
-
-/// A path as SQL text.
-pub(super) fn quoted(path: &Path) -> String {
-    format!("'{}'", path.display().to_string().replace('\'', "''"))
 }

@@ -3,13 +3,14 @@
 //! The machine answers for what lives; the store keeps what happened: tasks, attempts, results, tests, runs,
 //! workers, events. The applier hands over each entry's effects and continues at once; a thread named `store`
 //! writes them in batches, each batch and the applied index in one transaction, so that the file always holds
-//! exactly the effects up to the index it names. Rows are inserted and never updated. Nothing that a client
-//! was promised depends on this file: it can be rebuilt.
+//! exactly the effects up to the index it names. Rows are inserted and never updated. A finished task that
+//! has left memory exists only here and in the peers' stores.
 //!
 //! Invariants:
 //! - [`Store::append`] never blocks and never fails. What does not fit into the bounded backlog is
 //!   dropped, and from then on the store is *stale*: it says so and takes nothing until it is
 //!   rebuilt, so that the file never has a hole below its applied index.
+//! - Memory does not grow with the contents: no stored cell is long, and all work is done in steps of bounded bytes.
 //! - A file that can't be read is moved into quarantine, never deleted, and never a file that is
 //!   not ours.
 //! - A store that can't be opened is an unhealthy one ([`Store::broken`]), not a stopped node.
@@ -19,32 +20,51 @@ pub mod failpoint;
 
 pub mod background;
 mod background_io;
+mod backlog;
 mod compaction;
 mod content;
+mod coverage;
+mod effects;
 mod error;
+mod files;
 mod history;
 mod maintenance;
 mod migration;
+mod parquet_file;
 pub mod quarantine;
 mod query;
+mod ranges;
 mod rebuild;
-mod rows;
+mod retention;
+mod row;
 mod runs;
+mod salvage;
 mod schema;
+mod select;
+mod source;
+mod table;
+mod texts;
+mod transaction;
 mod writer;
 
 pub use content::{TaskFingerprint, prints_of};
+pub use coverage::{BUCKET_TASKS, Coverage, Digests};
 pub use error::StoreError;
+pub use files::{files_of, paths_of};
 pub use history::Slice;
-pub use maintenance::Retention;
 pub use query::ResultFilter;
+pub use ranges::Ranges;
+pub use retention::Retention;
 pub use runs::{HistoryFilter, HistoryOrder, OutcomeFilter, TestFilter, TestOrder};
-pub use schema::{SCHEMA_VERSION, files_of, paths_of};
+pub use salvage::Bookmark;
+pub use schema::SCHEMA_VERSION;
 
+use backlog::{BACKLOG_BYTES, Backlog};
 use coordinator_core::machine::Effect;
+use coverage::CoverageFile;
 use duckdb::Connection;
 use parking_lot::{Condvar, Mutex, RwLock};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -53,8 +73,6 @@ use std::time::{Duration, Instant};
 
 /// Effects that may wait to be written.
 pub const BACKLOG_BOUND: usize = 500_000;
-/// Effects written in one transaction, about.
-const BATCH_EFFECTS: usize = 20_000;
 
 /// Called for every transaction, with its number of effects and its duration.
 pub type OnBatch = Arc<dyn Fn(usize, Duration) + Send + Sync>;
@@ -65,6 +83,7 @@ pub type OnWritten = Arc<dyn Fn(u64) + Send + Sync>;
 /// How a store is opened.
 #[derive(Clone)]
 pub struct StoreOptions {
+    /// The memory of the whole store, of which DuckDB gets half.
     pub memory_limit_mb: u64,
     pub threads: u32,
     /// DuckDB settings, passed through.
@@ -113,9 +132,11 @@ pub struct StoreHealth {
     pub backlog_effects: usize,
     /// The bound on them.
     pub backlog_bound: usize,
+    /// Whether a rebuild waits or is under way.
+    pub rebuilding: bool,
     /// Whether it has to be rebuilt.
     pub needs_rebuild: bool,
-    /// Whether the file was found damaged when it was opened again: it has to be rebuilt.
+    /// Whether opening or writing the file has shown that it is damaged: it has to be rebuilt.
     pub damaged: bool,
     /// Whether the file is another program's or another version's: only an operator replaces it.
     pub not_ours: bool,
@@ -154,31 +175,8 @@ struct RebuildJob {
     index: u64,
     effects: Vec<Effect>,
     mode: Rebuild,
-}
-
-/// What waits for the writer.
-#[derive(Default)]
-struct Backlog {
-    entries: VecDeque<(u64, Vec<Effect>)>,
-    effects: usize,
-    rebuild: Option<RebuildJob>,
-    maintenance: VecDeque<maintenance::ChoreRequest>,
-    /// Entries are kept and not written: a rebuild is being prepared.
-    held: bool,
-    appended_index: u64,
-    /// Highest index whose effects were dropped; 0 for none.
-    dropped_through: u64,
-    dropped_effects: u64,
-    /// A caller is waiting: write now.
-    urgent: usize,
-    flush_wanted: bool,
-    closing: bool,
-}
-
-impl Backlog {
-    fn stale(&self) -> bool {
-        self.dropped_through > 0
-    }
+    /// Entries up to `index` that were still waiting.
+    unwritten: Vec<effects::Entry>,
 }
 
 /// What the writer says of itself.
@@ -194,15 +192,25 @@ struct Status {
     not_ours: bool,
     /// The fault is that the system refuses writes.
     blocked: bool,
+    /// A read has met what looks like damage.
+    doubted: bool,
     /// The fault is what the file holds.
     unusable: bool,
     last_error: Option<String>,
     quarantined: Option<PathBuf>,
 }
 
+impl Status {
+    /// Whether there is a fault that another try may overcome.
+    fn may_pass(&self) -> bool {
+        self.fault.is_some() && !self.damaged && !self.not_ours
+    }
+}
+
 struct Shared {
     path: PathBuf,
     options: StoreOptions,
+    coverage: CoverageFile,
     backlog: Mutex<Backlog>,
     /// The writer waits on it.
     work: Condvar,
@@ -215,6 +223,8 @@ struct Shared {
     reader: Mutex<Option<Connection>>,
     /// Read-locked by each extra connection; write-locked to close the file.
     exports: RwLock<()>,
+    /// Held by a query over many runs: several at once could leave the writer no memory.
+    wide_query: Mutex<()>,
     ended: AtomicBool,
 }
 
@@ -231,11 +241,12 @@ impl Store {
     /// the index is below what the log still has, the caller calls [`Store::rebuild`].
     pub fn open(path: impl AsRef<Path>, options: StoreOptions) -> Result<(Store, u64), StoreError> {
         let path = path.as_ref();
-        let (open, quarantined) = schema::open_or_quarantine(path, &options)?;
+        let coverage = CoverageFile::load(path);
+        let (open, quarantined) = schema::open_or_quarantine(path, &options, &coverage)?;
         let index = open.applied_index;
         let reader = open.reader()?;
         let status = Status { rows: open.rows.clone(), quarantined, ..Status::default() };
-        let shared = Arc::new(Shared::new(path, options, index, status, Some(reader)));
+        let shared = Arc::new(Shared::new(path, options, coverage, index, status, Some(reader)));
         let writer = writer::Writer::new(Arc::clone(&shared), Some(open));
         let thread = writer::spawn(writer)?;
         Ok((Store { shared, thread: Mutex::new(Some(thread)) }, index))
@@ -253,7 +264,8 @@ impl Store {
             last_error: Some(why),
             ..Status::default()
         };
-        let shared = Arc::new(Shared::new(path.as_ref(), options, 0, status, None));
+        let shared =
+            Arc::new(Shared::new(path.as_ref(), options, CoverageFile::load(path.as_ref()), 0, status, None));
         shared.backlog.lock().dropped_through = 1;
         let thread = writer::spawn(writer::Writer::new(Arc::clone(&shared), None)).ok();
         Store { shared, thread: Mutex::new(thread) }
@@ -263,12 +275,14 @@ impl Store {
     /// skipped; those that don't fit are dropped and make the store stale.
     pub fn append(&self, index: u64, mut effects: Vec<Effect>) {
         effects.retain(|effect| !matches!(effect, Effect::Assigned { .. } | Effect::TestsCounted { .. }));
+        let bytes = backlog::bytes_of(&effects);
         let mut backlog = self.shared.backlog.lock();
         if index <= self.shared.applied.load(Ordering::Acquire) {
             return;
         }
         backlog.appended_index = backlog.appended_index.max(index);
-        let full = backlog.effects + effects.len() > self.shared.options.backlog_bound;
+        let full = backlog.effects + effects.len() > self.shared.options.backlog_bound
+            || backlog.bytes + bytes > BACKLOG_BYTES;
         if (backlog.stale() && !backlog.held) || full || self.shared.ended.load(Ordering::Acquire) {
             backlog.dropped_through = backlog.dropped_through.max(index);
             backlog.dropped_effects += effects.len() as u64;
@@ -276,10 +290,11 @@ impl Store {
         }
         // The writer has set its timer once something is queued; it needs waking only for the first entry, or
         // if a caller is waiting. Waking it for each entry costs more than applying one.
-        let wake = backlog.entries.is_empty()
-            || backlog.urgent > 0
-            || backlog.effects < BATCH_EFFECTS && backlog.effects + effects.len() >= BATCH_EFFECTS;
+        let had_full_batch = backlog.has_full_batch();
         backlog.effects += effects.len();
+        backlog.bytes += bytes;
+        let wake =
+            backlog.entries.is_empty() || backlog.urgent > 0 || backlog.has_full_batch() != had_full_batch;
         // Entries without effects only move the index.
         match backlog.entries.back_mut() {
             Some((last, waiting)) if effects.is_empty() && waiting.is_empty() => *last = index,
@@ -289,6 +304,12 @@ impl Store {
         if wake {
             self.shared.work.notify_one();
         }
+    }
+
+    /// Whether new work should wait, because the writer works but is falling behind.
+    pub fn is_crowded(&self) -> bool {
+        let backlog = self.shared.backlog.lock();
+        backlog.is_crowded(self.shared.options.backlog_bound) && self.shared.status.lock().fault.is_none()
     }
 
     /// Keeps what is appended from now on, and writes nothing of it until a rebuild comes or the hold is
@@ -305,14 +326,13 @@ impl Store {
     /// Returns at once; [`Store::wait_for`] tells when it is done, [`Store::health`] how it went.
     pub fn rebuild(&self, index: u64, effects: Vec<Effect>, mode: Rebuild) {
         let mut backlog = self.shared.backlog.lock();
-        backlog.entries.retain(|(at, _)| *at > index);
-        backlog.effects = backlog.entries.iter().map(|(_, effects)| effects.len()).sum();
         backlog.appended_index = backlog.appended_index.max(index);
         if backlog.dropped_through <= index {
             backlog.dropped_through = 0;
             backlog.dropped_effects = 0;
         }
-        backlog.rebuild = Some(RebuildJob { index, effects, mode });
+        backlog.rebuild = Some(RebuildJob { index, effects, mode, unwritten: Vec::new() });
+        backlog.give_back(Vec::new());
         backlog.held = false;
         drop(backlog);
         self.shared.work.notify_one();
@@ -367,6 +387,10 @@ impl Store {
         let mut outcome = Ok(());
         while !done(shared, &backlog) {
             let applied_index = shared.applied.load(Ordering::Acquire);
+            if shared.ended.load(Ordering::Acquire) {
+                outcome = Err(StoreError::Absent { why: "it is closed".into() });
+                break;
+            }
             if backlog.stale() && backlog.entries.is_empty() && backlog.rebuild.is_none() {
                 outcome = Err(StoreError::Absent { why: "it is stale and must be rebuilt".into() });
                 break;
@@ -384,7 +408,7 @@ impl Store {
     pub fn health(&self) -> StoreHealth {
         let shared = &self.shared;
         let bytes = |path: &Path| std::fs::metadata(path).map_or(0, |m| m.len());
-        let file_bytes = bytes(&shared.path) + bytes(&schema::wal_path(&shared.path));
+        let file_bytes = bytes(&shared.path) + bytes(&files::wal_path(&shared.path));
         StoreHealth { file_bytes, ..self.health_in_memory() }
     }
 
@@ -394,6 +418,7 @@ impl Store {
         let backlog = shared.backlog.lock();
         let status = shared.status.lock();
         let ended = shared.ended.load(Ordering::Acquire);
+        let rebuilding = backlog.is_rebuilding();
         let detail = match &status.fault {
             Some(why) => why.clone(),
             None if backlog.stale() => format!(
@@ -401,7 +426,7 @@ impl Store {
                 backlog.dropped_effects, backlog.dropped_through
             ),
             None if ended => "closed".to_owned(),
-            None if backlog.rebuild.is_some() => "being rebuilt".to_owned(),
+            None if rebuilding => "being rebuilt".to_owned(),
             None => "accepting writes".to_owned(),
         };
         StoreHealth {
@@ -412,6 +437,7 @@ impl Store {
             appended_index: backlog.appended_index,
             backlog_effects: backlog.effects,
             backlog_bound: shared.options.backlog_bound,
+            rebuilding,
             needs_rebuild: backlog.stale(),
             damaged: status.damaged,
             not_ours: status.not_ours,
@@ -448,10 +474,7 @@ impl Drop for Hold<'_> {
         let mut backlog = self.store.shared.backlog.lock();
         if std::mem::take(&mut backlog.held) && backlog.stale() {
             // It failed: what was kept would follow a gap.
-            backlog.dropped_through = backlog.dropped_through.max(backlog.appended_index);
-            backlog.dropped_effects += backlog.effects as u64;
-            backlog.entries.clear();
-            backlog.effects = 0;
+            backlog.drop_all();
         }
         drop(backlog);
         self.store.shared.work.notify_one();
@@ -468,6 +491,7 @@ impl Shared {
     fn new(
         path: &Path,
         options: StoreOptions,
+        coverage: CoverageFile,
         index: u64,
         status: Status,
         reader: Option<Connection>,
@@ -475,6 +499,8 @@ impl Shared {
         Shared {
             path: path.to_owned(),
             options,
+            coverage,
+            wide_query: Mutex::new(()),
             backlog: Mutex::new(Backlog { appended_index: index, ..Backlog::default() }),
             work: Condvar::new(),
             progress: Condvar::new(),

@@ -1,76 +1,120 @@
-//! Migrates a database of schema 1 (release f4b3bc8) to schema 2.
+//! Begins and ends the migration of a database of schema 1 or 2.
 //!
-//! A copy is altered, opened again and compared with the original; then one rename puts it in the original's place.
-//! A process that is killed earlier leaves the original, and the next start begins again.
+//! The old file moves into a folder beside it, and a new one begins at the same log index. The node then serves, while
+//! [`Store::copy_from`] adds the old rows. The original stays, so that an operator can go back to the earlier release.
+//!
+//! Invariant: the database moves first and its write-ahead logs after it. A start that finds the original but no
+//! database finishes the move.
 
-use super::error::StoreContext;
-use super::schema::{RUN_TABLES_SQL, connect, wal_path, with_suffix};
-use super::{StoreError, StoreOptions};
-use duckdb::Connection;
+use super::coverage::{Coverage, CoverageFile};
+use super::files::{self, WALS, link_target, original_folder, original_path, wanted_path, with_suffix};
+use super::schema::{self, Access, SCHEMA_VERSION};
+use super::source::Source;
+use super::{Bookmark, Store, StoreError, StoreOptions};
 use std::fs::File;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-const TABLES: [&str; 6] = ["tasks", "attempts", "results", "reopened", "workers", "events"];
-
-const ALTER_SQL: &str = "
-ALTER TABLE tasks ADD COLUMN run UBIGINT DEFAULT 0;
-ALTER TABLE tasks ALTER COLUMN run SET NOT NULL;
-ALTER TABLE tasks ALTER COLUMN run DROP DEFAULT;
-UPDATE meta SET schema_version = 2;
-";
-
-/// The caller holds the database's lock, and no connection.
-pub(super) fn from_schema_1(path: &Path, options: &StoreOptions) -> Result<(), StoreError> {
-    tracing::info!(path = %path.display(), "migrating the database from schema 1");
-    let failed = |error: StoreError| StoreError::Migration { path: path.to_owned(), why: error.to_string() };
-    let original = connect(path, options, true)?;
-    let expected = fingerprints(&original).map_err(|error| match error.blames_the_content() {
-        true => StoreError::Corrupt { path: path.to_owned(), why: error.to_string() },
-        false => failed(error),
-    })?;
-    // Empties the write-ahead log, which the copy would lack.
-    original.execute_batch("CHECKPOINT").tried("write a checkpoint").map_err(failed)?;
-    drop(original);
-
-    let copy = with_suffix(path, ".migrating");
-    let discard = || [&copy, &wal_path(&copy)].into_iter().for_each(|file| drop(std::fs::remove_file(file)));
-    discard();
-    replace(path, &copy, options, &expected).inspect_err(|_| discard()).map_err(failed)?;
-    tracing::info!(rows = expected.iter().map(|(rows, _)| rows).sum::<u64>(), "migrated the database");
-    Ok(())
-}
-
-fn replace(
-    path: &Path,
-    copy: &Path,
-    options: &StoreOptions,
-    expected: &[(u64, i128)],
-) -> Result<(), StoreError> {
-    std::fs::copy(path, copy).map_err(|e| StoreError::io("write", copy, e))?;
-    let sql = format!("{ALTER_SQL} {RUN_TABLES_SQL} CHECKPOINT;");
-    connect(copy, options, true)?.execute_batch(&sql).tried("alter the tables")?;
-    if fingerprints(&connect(copy, options, true)?)? != expected {
-        return Err(StoreError::Open {
-            path: copy.to_owned(),
-            why: "its rows differ from the original's".into(),
-        });
+/// Moves a database of an earlier schema aside. The caller holds the database's lock.
+pub(super) fn begin(path: &Path, options: &StoreOptions, coverage: &CoverageFile) -> Result<(), StoreError> {
+    if !path.exists() {
+        return Ok(());
     }
-    let sync = |path: &Path| File::open(path)?.sync_all();
-    let folder = path.parent().unwrap_or(Path::new("."));
-    // The first sync of the folder keeps the original's write-ahead log from coming back after a power loss.
-    (sync(copy).and_then(|()| sync(folder)))
-        .and_then(|()| std::fs::rename(copy, path))
-        .and_then(|()| sync(folder))
-        .map_err(|e| StoreError::io("replace", path, e))
+    // Read-only if possible, so that the original stays as the earlier release left it.
+    let meta = schema::connect(path, options, Access::Read, true)
+        .or_else(|_| schema::connect(path, options, Access::Index, true))
+        .and_then(|probe| schema::read_meta(&probe));
+    match meta {
+        Ok((application, version, _)) if application == files::APPLICATION && version < SCHEMA_VERSION => {}
+        // Opening the file for writing meets any error again, and judges it.
+        _ => return Ok(()),
+    }
+    tracing::info!(path = %path.display(), "migrating the database of an earlier release");
+    let (file, folder, original) = (link_target(path), original_folder(path), original_path(path));
+    if original.exists() {
+        set_original_aside(path, options, "the original of an earlier migration, which was undone")?;
+    }
+    let gap_after = wanted_path(path).exists().then_some(0);
+    coverage.change(|coverage| *coverage = Coverage { gap_after, ..Coverage::default() })?;
+    let moved = std::fs::create_dir_all(&folder)
+        .and_then(|()| File::create(folder.join(MOVING)).map(drop))
+        .and_then(|()| sync(&folder))
+        .and_then(|()| std::fs::rename(&file, &original));
+    moved.map_err(|error| StoreError::Migration { path: path.to_owned(), why: error.to_string() })?;
+    finish_move(path)
 }
 
-/// The number of rows and the sum of their hashes, for each table, over the columns of schema 1.
-fn fingerprints(connection: &Connection) -> Result<Vec<(u64, i128)>, StoreError> {
-    let of_table = |table| {
-        let sql = format!(
-            "SELECT count(*), coalesce(sum(hash(t)), 0) FROM (SELECT * NOT LIKE 'run' FROM {table}) t"
-        );
-        connection.query_row(&sql, [], |row| Ok((row.get(0)?, row.get(1)?))).tried("read every row")
+/// In the original's folder while its write-ahead logs may still be outside.
+const MOVING: &str = ".moving";
+
+/// Moves the original's write-ahead logs after it, if that is still to do.
+pub(super) fn finish_move(path: &Path) -> Result<(), StoreError> {
+    let (file, folder, original) = (link_target(path), original_folder(path), original_path(path));
+    if file.exists() || !folder.join(MOVING).exists() {
+        return Ok(());
+    }
+    let finish = || {
+        for (suffix, beside) in WALS.iter().flat_map(|suffix| [(suffix, path), (suffix, &file)]) {
+            if with_suffix(beside, suffix).exists() {
+                std::fs::rename(with_suffix(beside, suffix), with_suffix(&original, suffix))?;
+            }
+        }
+        // What DuckDB had spilled when it was killed.
+        let _ = std::fs::remove_dir_all(with_suffix(&file, ".tmp"));
+        sync(&folder)?;
+        std::fs::remove_file(folder.join(MOVING))?;
+        sync(&folder)
     };
-    TABLES.into_iter().map(of_table).collect()
+    finish().map_err(|error| StoreError::Migration { path: path.to_owned(), why: error.to_string() })
+}
+
+/// The log index at which a new file begins: that of the original, which is then copied from its start.
+pub(super) fn first_index(
+    path: &Path,
+    options: &StoreOptions,
+    coverage: &CoverageFile,
+) -> Result<u64, StoreError> {
+    if !original_path(path).exists() {
+        return Ok(0);
+    }
+    coverage.doubt(|coverage| coverage.migration = Some(Bookmark::default()))?;
+    match Source::open(&original_path(path), options) {
+        Err(error) if error.is_damage() => Ok(0),
+        opened => Ok(opened?.applied_index),
+    }
+}
+
+fn sync(folder: &Path) -> std::io::Result<()> {
+    File::open(folder)?.sync_all()?;
+    File::open(folder.join(".."))?.sync_all()
+}
+
+fn set_original_aside(path: &Path, options: &StoreOptions, why: &str) -> Result<(), StoreError> {
+    let (folder, root) = (original_folder(path), files::quarantine_root(path, options));
+    let moved = super::quarantine::quarantine(std::slice::from_ref(&folder), &root, "original", why);
+    moved.map(drop).map_err(|error| StoreError::io("move into quarantine", &folder, error))
+}
+
+impl Store {
+    /// The database of the earlier release, as long as it is kept.
+    pub fn original(&self) -> Option<PathBuf> {
+        Some(original_path(self.path())).filter(|file| file.exists())
+    }
+
+    /// How long ago the original was moved aside.
+    pub fn migration_age(&self) -> Option<std::time::Duration> {
+        original_folder(self.path()).metadata().and_then(|found| found.modified()).ok()?.elapsed().ok()
+    }
+
+    /// Moves an original that could not be read whole into quarantine.
+    pub fn quarantine_original(&self) -> Result<(), StoreError> {
+        set_original_aside(self.path(), &self.shared.options, "the migration could not read all of its rows")
+    }
+
+    /// Deletes the original. The caller has verified its copy.
+    pub fn delete_original(&self) -> Result<(), StoreError> {
+        let folder = original_folder(self.path());
+        std::fs::remove_file(original_path(self.path()))
+            .and_then(|()| std::fs::remove_dir_all(&folder))
+            .map_err(|error| StoreError::io("delete", &folder, error))
+    }
 }

@@ -1,54 +1,77 @@
 //! Rebuilding: the file is made to hold what the machine knows.
 //!
-//! A sound file that is behind keeps what it has, and only what it lacks is added: it is the only
-//! place that still holds tasks which have left memory. What the machine knows is staged in
-//! temporary tables and merged in one transaction with the applied index, so that a crash leaves
-//! either the old file or the new one.
+//! A file keeps what it has, and only what it lacks is added: it is the only place on this node that still holds tasks
+//! which have left memory.
+//!
+//! Invariant: the rows are added in several transactions, so a crash may leave some of them ahead of the applied index.
+//! `meta.merged_index` is written first, and the writer adds only the missing rows of entries up to it.
 
-use super::error::StoreContext;
-use super::rows::{self, append, set_applied, transaction};
-use super::schema::{OpenDatabase, staging_sql};
+use super::effects::{self, Placed, placed, text_bytes};
+use super::query::VALID;
+use super::row::{Cell, ROW_BYTES, Row, steps};
+use super::schema::OpenDatabase;
+use super::select::{numbers, one_of};
+use super::table::{REOPENED, RESULTS, TABLES, TASKS};
+use super::transaction::{Transaction, set_meta};
 use super::{RebuildJob, StoreError};
-use std::collections::BTreeMap;
+use coordinator_core::machine::Effect;
+use std::collections::BTreeSet;
 
-/// Rows that the file lacks. `reopened` first: it looks at the results as they were.
-const MERGE_SQL: &str = "
-INSERT INTO tasks SELECT * FROM staged_tasks s
-    WHERE NOT EXISTS (SELECT 1 FROM tasks t WHERE t.seq = s.seq);
-INSERT INTO attempts SELECT * FROM staged_attempts s
-    WHERE NOT EXISTS (SELECT 1 FROM attempts a WHERE a.seq = s.seq AND a.token = s.token);
-CREATE OR REPLACE TEMP TABLE missing_results AS SELECT * FROM staged_results s
-    WHERE NOT EXISTS (SELECT 1 FROM results r WHERE r.seq = s.seq AND r.state = s.state
-        AND r.attempt = s.attempt AND r.finished_at = s.finished_at);
-INSERT INTO reopened SELECT s.log_index, 0, s.seq, s.task_id, s.created_at FROM staged_tasks s
-    WHERE EXISTS (SELECT 1 FROM results r WHERE r.seq = s.seq)
-        AND (EXISTS (SELECT 1 FROM missing_results m WHERE m.seq = s.seq)
-            OR NOT EXISTS (SELECT 1 FROM staged_results f WHERE f.seq = s.seq));
-INSERT INTO results SELECT * FROM missing_results;
-INSERT INTO tests SELECT * FROM staged_tests s
-    WHERE NOT EXISTS (SELECT 1 FROM tests t WHERE t.seq = s.seq AND t.number = s.number);
-INSERT INTO runs SELECT * FROM staged_runs s
-    WHERE NOT EXISTS (SELECT 1 FROM runs r WHERE r.run = s.run AND r.state = s.state
-        AND r.changed_at = s.changed_at);
-INSERT INTO workers SELECT * FROM staged_workers s
-    WHERE NOT EXISTS (SELECT 1 FROM workers w WHERE w.worker_id = s.worker_id AND w.state = s.state
-        AND w.registered_at = s.registered_at);
-DROP TABLE missing_results;
-";
-
-/// Merges the job's effects into the file. Returns the rows by table afterwards.
-pub(super) fn merge(open: &OpenDatabase, job: &RebuildJob) -> Result<BTreeMap<String, u64>, StoreError> {
-    let connection = &open.connection;
-    let entries = [(job.index, job.effects.clone())];
-    connection.execute_batch(&staging_sql()).tried("create the staging tables")?;
-    append(connection, &entries, "staged_")?;
+/// Merges the job's effects into the file.
+pub(super) fn merge(open: &mut OpenDatabase, job: &RebuildJob) -> Result<(), StoreError> {
+    open.merged_index = open.merged_index.max(job.index);
+    set_meta(&open.connection, "merged_index", open.merged_index)?;
+    let bytes = |(.., effect): &Placed| ROW_BYTES + text_bytes(effect);
+    for step in steps(&placed(&job.unwritten), bytes) {
+        open.transaction(|transaction| add_missing(transaction, step))?;
+    }
+    let known: Vec<Placed> = (0..).zip(&job.effects).map(|(place, e)| (job.index, place, e)).collect();
+    let same_task = |_: &Placed, next: &Placed| {
+        matches!(next.2, Effect::AttemptEnded { .. } | Effect::TaskFinished { .. })
+    };
+    let records: Vec<&[Placed]> = known.chunk_by(same_task).collect();
+    for step in steps(&records, |record| record.iter().map(bytes).sum()) {
+        let step = step.concat();
+        open.transaction(|transaction| {
+            void_outdated_results(transaction, &step, job.index)?;
+            add_missing(transaction, &step)
+        })?;
+    }
     failpoint!("rebuild_before_merge");
-    transaction(connection, |connection| {
-        connection.execute_batch(MERGE_SQL).tried("merge what was missing")?;
-        set_applied(connection, job.index.max(open.applied_index))
-    })?;
+    set_meta(&open.connection, "applied_index", open.applied_index.max(job.index))?;
+    open.applied_index = open.applied_index.max(job.index);
     failpoint!("rebuild_after_merge");
-    let drop = super::schema::TABLES.iter().map(|table| format!("DROP TABLE IF EXISTS staged_{table};"));
-    connection.execute_batch(&drop.collect::<String>()).tried("drop the staging tables")?;
-    Ok(rows::recount(connection))
+    Ok(())
+}
+
+/// Adds the rows of these effects that the file lacks.
+pub(super) fn add_missing(transaction: &mut Transaction, effects: &[Placed]) -> Result<(), StoreError> {
+    for table in TABLES {
+        transaction.add_missing(table, effects::rows(table, effects).collect())?;
+    }
+    Ok(())
+}
+
+/// Records a reopening for each task whose stored result is not the one that the machine has at `index`.
+fn void_outdated_results(
+    transaction: &mut Transaction,
+    known: &[Placed],
+    index: u64,
+) -> Result<(), StoreError> {
+    let seqs = |rows: &[Row]| rows.iter().map(|row| row.number("seq")).collect::<BTreeSet<u64>>();
+    let tasks: Vec<Row> = effects::rows(TASKS, known).collect();
+    let results: Vec<Row> = effects::rows(RESULTS, known).collect();
+    let unfinished = &seqs(&tasks) - &seqs(&results);
+    let changed = Vec::from_iter(&unfinished | &seqs(&transaction.missing(RESULTS, results)?));
+    let sql = format!(
+        "SELECT seq FROM results r WHERE {} AND log_index < {index} AND {VALID}",
+        one_of("seq", &changed)
+    );
+    let outdated = BTreeSet::from_iter(numbers(transaction.connection, &sql)?);
+    let reopenings =
+        tasks.into_iter().filter(|task| outdated.contains(&task.number("seq"))).map(|mut task| {
+            let [seq, id, created_at] = ["seq", "task_id", "created_at"].map(|column| task.take(column));
+            Row::new(REOPENED, vec![Cell::Number(index), Cell::Number(0), seq, id, created_at])
+        });
+    transaction.append(REOPENED, reopenings).map(drop)
 }

@@ -5,16 +5,17 @@
 //! a few narrow columns before it reads their texts.
 
 use super::error::StoreContext;
+use super::row::{self, Cell, INLINE_TEST_BYTES, steps, stored_test_name};
+use super::select::{each_packed, number, one_of, whole_rows};
+use super::table::{RUNS, TESTS};
 use super::{Store, StoreError};
 use api::run::{
     RunRecord, RunTest, RunTestPage, RunWorker, TestHistory, TestHistoryPage, TestOutcome, TestResult,
 };
-use coordinator_core::machine::{RunFilter, wall};
+use coordinator_core::machine::RunFilter;
 use duckdb::{Connection, Row, ToSql};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// Bytes of texts in one page of tests; a page that would be larger ends earlier.
-const PAGE_BYTES: u64 = 8 << 20;
 /// Verdicts, the newest ones, among which tests are found by name over all runs, and from which their history is made.
 /// A question is answered in a moment however long the history is.
 const RECENT_VERDICTS: u64 = 500_000;
@@ -122,12 +123,8 @@ impl Store {
     /// A run as last recorded. A run that is in memory comes from the state machine.
     pub fn run(&self, run: u64) -> Result<Option<RunRecord>, StoreError> {
         self.ask(|connection| {
-            let sql = "SELECT record FROM runs WHERE run = ? ORDER BY log_index DESC, place DESC LIMIT 1";
-            match connection.query_row(sql, [run], |row| row.get::<_, String>(0)) {
-                Ok(text) => Ok(serde_json::from_str(&text).ok()),
-                Err(duckdb::Error::QueryReturnedNoRows) => Ok(None),
-                Err(source) => Err(StoreError::DuckDb { tried: "read a run", source }),
-            }
+            let newest = format!("run = {run} ORDER BY log_index DESC, place DESC LIMIT 1");
+            Ok(whole_rows(connection, RUNS, &newest)?.first().and_then(run_record))
         })
     }
 
@@ -147,18 +144,21 @@ impl Store {
         condition.sql.push_str(" GROUP BY run HAVING true");
         condition.and("arg_max(state, (log_index, place)) = ?", filter.state.map(|state| state.as_str()));
         let sql = format!(
-            "SELECT record FROM runs WHERE rowid IN (
-                SELECT arg_max(rowid, (log_index, place)) FROM runs WHERE true{} ORDER BY run DESC LIMIT {})
-             ORDER BY run DESC",
+            "SELECT arg_max(rowid, (log_index, place)) FROM runs WHERE true{} ORDER BY run DESC LIMIT {}",
             condition.sql, filter.limit
         );
         self.apart(|connection| {
             let mut statement = connection.prepare(&sql).tried("prepare the search for runs")?;
             let rows = statement.query_map(condition.values().as_slice(), |row| row.get(0));
-            let texts: Vec<String> = rows.and_then(Iterator::collect).tried("search for runs")?;
-            let mut runs: Vec<RunRecord> =
-                texts.iter().filter_map(|text| serde_json::from_str(text).ok()).collect();
-            runs.iter_mut().for_each(|run| run.spec.origin = None);
+            let ids: Vec<u64> = rows.and_then(Iterator::collect).tried("search for runs")?;
+            let mut runs = Vec::new();
+            each_packed(connection, RUNS, &format!("{} ORDER BY run DESC", one_of("rowid", &ids)), |row| {
+                if let Some(mut run) = run_record(&row.unpacked()?) {
+                    run.spec.origin = None;
+                    runs.push(run);
+                }
+                Ok(())
+            })?;
             Ok(runs)
         })
     }
@@ -178,7 +178,7 @@ impl Store {
             condition.values.push(Box::new(filter.run));
         }
         condition.and(FINDS, filter.find.clone());
-        condition.and("t.test = ?", filter.name.clone());
+        condition.and("t.test = ?", filter.name.as_deref().map(stored_test_name));
         condition.and("t.worker_id = ?", filter.worker.clone());
         condition.sql.push_str(match filter.wanted {
             None => "",
@@ -237,13 +237,12 @@ impl Store {
         let mut condition = Condition::default();
         condition.and(FINDS, find.map(str::to_owned));
         condition.and(OF_PROJECT, project.map(str::to_owned));
-        let from = format!(
-            "FROM tests t WHERE t.rowid > (SELECT max(rowid) FROM tests) - {RECENT_VERDICTS}{}",
-            condition.sql
-        );
+        let _alone = self.shared.wide_query.lock();
+        let recent = format!("FROM tests t WHERE t.seq >= {}", self.apart(first_recent_batch)?);
+        let from = format!("{recent}{}", condition.sql);
         let count = format!("SELECT count(DISTINCT t.test) {from}");
         let found = format!(
-            "SELECT t.rowid, {TEXT_BYTES} FROM tests t WHERE t.rowid IN (
+            "SELECT t.rowid, {TEXT_BYTES} {recent} AND t.rowid IN (
                  SELECT arg_max(t.rowid, t.seq) {from} GROUP BY t.test
                  ORDER BY max(t.seq) DESC, t.test LIMIT {limit})
              ORDER BY t.seq DESC, t.test"
@@ -277,17 +276,23 @@ impl Store {
                  count(*) FILTER (NOT t.again AND t.outcome IN ('failed', 'error')) AS bad,
                  count(*) FILTER (t.again AND t.outcome = 'passed') AS flaky,
                  coalesce(median(t.seconds) FILTER (NOT t.again AND t.outcome <> 'skipped'), 0) AS seconds,
-                 max(t.run), count(*) OVER () {from} GROUP BY t.test ORDER BY {order} LIMIT {} OFFSET {}",
+                 max(t.run), count(*) OVER (), max(t.rowid) {from} GROUP BY t.test ORDER BY {order} LIMIT {} OFFSET {}",
             filter.limit,
             offset(filter.after)
         );
+        let _alone = self.shared.wide_query.lock();
         self.apart(|connection| {
             let mut statement = connection.prepare(&sql).tried("prepare the query of test history")?;
             let values = condition.values();
             let rows = statement.query_map(values.as_slice(), history);
             let (mut page, mut bytes) = (TestHistoryPage { tests: Vec::new(), total: 0 }, 0);
             for row in rows.tried("query test history")? {
-                let (test, total) = row.tried("read test history")?;
+                let (mut test, total, id) = row.tried("read test history")?;
+                if test.test.len() > INLINE_TEST_BYTES
+                    && let Some(whole) = whole_rows(connection, TESTS, &format!("rowid = {id}"))?.first()
+                {
+                    whole.text("test").clone_into(&mut test.test);
+                }
                 page.total = total;
                 bytes += test.test.len();
                 if bytes > HISTORY_PAGE_BYTES && !page.tests.is_empty() {
@@ -305,13 +310,28 @@ impl Store {
     }
 }
 
+fn run_record(row: &row::Row) -> Option<RunRecord> {
+    serde_json::from_str(row.text("record")).ok()
+}
+
+/// The number of the batch with which the last [`RECENT_VERDICTS`] begin. After an import, the newest rows are not the
+/// last ones in the file.
+fn first_recent_batch(connection: &Connection) -> Result<u64, StoreError> {
+    let sql = format!(
+        "SELECT min(first) FROM (
+             SELECT min(seq) AS first, sum(count(*)) OVER (ORDER BY run DESC) - count(*) AS newer FROM tests GROUP BY run)
+         WHERE newer < {RECENT_VERDICTS}"
+    );
+    number(connection, &sql)
+}
+
 /// DuckDB counts rows in signed numbers.
 fn offset(after: u64) -> u64 {
     after.min(i64::MAX as u64)
 }
 
 /// Bytes of the texts of a test.
-const TEXT_BYTES: &str = "strlen(t.test) + coalesce(strlen(t.message), 0) + coalesce(strlen(t.output), 0)";
+const TEXT_BYTES: &str = "strlen(t.test) + coalesce(t.text_bytes, 0)";
 
 /// The rows that `found` names, in its order, as far as they fit; `count` says how many there are.
 fn page(
@@ -321,59 +341,44 @@ fn page(
     condition: &Condition,
     after: u64,
 ) -> Result<RunTestPage, StoreError> {
-    // A row's place holds as long as the transaction, which ends with the connection.
-    connection.execute_batch("BEGIN").tried("begin to read tests")?;
     let values = condition.values();
     let total = connection.query_row(count, values.as_slice(), |row| row.get(0));
     let total: u64 = total.tried("count tests")?;
     let mut statement = connection.prepare(found).tried("prepare the query of tests")?;
     let places = statement.query_map(values.as_slice(), |row| Ok((row.get(0)?, row.get(1)?)));
-    let places: Result<Vec<(i64, u64)>, _> = places.tried("query tests")?.collect();
-    let (mut bytes, mut places) = (0, places.tried("find tests")?);
-    let fitting = places.iter().take_while(|(_, size)| {
-        bytes += size;
-        bytes <= PAGE_BYTES
-    });
-    places.truncate(fitting.count().max(1));
-    if places.is_empty() {
+    let places: Vec<(u64, u64)> = places.and_then(Iterator::collect).tried("find tests")?;
+    let Some(fitting) = steps(&places, |(_, bytes)| *bytes).next() else {
         return Ok(RunTestPage { tests: Vec::new(), total, next: None });
-    }
-    let list = places.iter().map(|(place, _)| place.to_string()).collect::<Vec<_>>().join(",");
-    let sql = format!(
-        "SELECT rowid, run, test, outcome, seconds, message, output, again, worker_id, task_id,
-                 epoch_ms(finished_at) FROM tests WHERE rowid IN ({list})"
-    );
-    let mut statement = connection.prepare(&sql).tried("prepare the reading of tests")?;
-    let rows = statement.query_map([], test).tried("read tests")?;
-    let mut rows: BTreeMap<i64, RunTest> = rows.collect::<Result<_, _>>().tried("read tests")?;
-    let tests: Vec<RunTest> = places.iter().filter_map(|(place, _)| rows.remove(place)).collect();
+    };
+    let ids: Vec<u64> = fitting.iter().map(|(id, _)| *id).collect();
+    let rows = whole_rows(connection, TESTS, &format!("{} ORDER BY rowid", one_of("rowid", &ids)))?;
+    let mut rows: BTreeMap<_, _> = BTreeSet::from_iter(&ids).into_iter().zip(rows).collect();
+    let tests: Vec<RunTest> = ids.iter().filter_map(|id| rows.remove(id)).map(test).collect();
     let read = after + tests.len() as u64;
     Ok(RunTestPage { tests, total, next: (read < total).then_some(read) })
 }
 
-fn test(row: &Row) -> duckdb::Result<(i64, RunTest)> {
-    let outcome: String = row.get(3)?;
-    let outcome = TestOutcome::ALL.into_iter().find(|known| known.as_str() == outcome);
+fn test(mut row: row::Row) -> RunTest {
+    let outcome = TestOutcome::ALL.into_iter().find(|known| known.as_str() == row.text("outcome"));
     let outcome = outcome.unwrap_or(TestOutcome::Error);
-    let test = RunTest {
-        run: row.get(1)?,
+    RunTest {
+        run: row.number("run"),
         result: TestResult {
-            test: row.get(2)?,
+            test: row.take_text("test").unwrap_or_default(),
             outcome,
-            seconds: row.get(4)?,
-            message: row.get(5)?,
-            output: row.get(6)?,
+            seconds: if let Cell::Double(seconds) = row.cell("seconds") { *seconds } else { 0.0 },
+            message: row.take_text("message"),
+            output: row.take_text("output"),
             case: None,
         },
-        flaky: row.get::<_, bool>(7)? && outcome == TestOutcome::Passed,
-        worker_id: row.get(8)?,
-        task_id: row.get(9)?,
-        finished_at: wall(row.get(10)?),
-    };
-    Ok((row.get(0)?, test))
+        flaky: *row.cell("again") == Cell::Bool(true) && outcome == TestOutcome::Passed,
+        worker_id: row.text("worker_id").to_owned(),
+        task_id: row.text("task_id").to_owned(),
+        finished_at: row.time("finished_at").unwrap_or_default(),
+    }
 }
 
-fn history(row: &Row) -> duckdb::Result<(TestHistory, u64)> {
+fn history(row: &Row) -> duckdb::Result<(TestHistory, u64, u64)> {
     let (bad, flaky): (u32, u32) = (row.get(2)?, row.get(3)?);
     let test = TestHistory {
         test: row.get(0)?,
@@ -383,5 +388,5 @@ fn history(row: &Row) -> duckdb::Result<(TestHistory, u64)> {
         seconds: row.get(4)?,
         last_run: row.get(5)?,
     };
-    Ok((test, row.get(6)?))
+    Ok((test, row.get(6)?, row.get(7)?))
 }

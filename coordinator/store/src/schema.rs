@@ -1,13 +1,13 @@
-//! The tables, and what is checked before a file counts as ours and sound.
-//!
-//! Beside the file is a marker (`coordinator.duckdb.owner`). It is locked while a store has the file open,
-//! since DuckDB's own lock does not keep two stores of one process apart; and it says that the file is ours
-//! even when its first page no longer does, which tells a damaged file (quarantined) from another program's
-//! (left alone).
+//! Opens a database: DuckDB's settings, and what is checked before a file counts as ours and sound.
 
+use super::coverage::CoverageFile;
 use super::error::StoreContext;
-use super::quarantine::quarantine;
-use super::{StoreError, StoreOptions};
+use super::files::{
+    APPLICATION, contents_of, link_target, mark_path, owned_and_free, set_aside, take_mark, with_suffix,
+};
+use super::select::number;
+use super::table::TABLES;
+use super::{StoreError, StoreOptions, migration, texts};
 use duckdb::{Config, Connection};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -15,161 +15,90 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 /// Version of the tables.
-pub const SCHEMA_VERSION: u32 = 2;
-/// What the mark and `meta.application` say.
-const APPLICATION: &str = "holdfast";
+pub const SCHEMA_VERSION: u32 = 3;
 
-/// Bytes of DuckDB's write-ahead log at which it is moved into the file.
-const CHECKPOINT_THRESHOLD: &str = "64MB";
+/// Options of `ATTACH`. Merging row groups rewrites them, which at this size is at most 64 MiB of texts each. Smaller
+/// groups would have more metadata, which DuckDB keeps in memory.
+pub(super) const LAYOUT: &str = "TYPE duckdb, ROW_GROUP_SIZE 16384";
+/// DuckDB's least memory, MiB: enough for a step that is read, one that is written, and a checkpoint.
+const MIN_MEMORY_MB: u64 = 64;
+/// DuckDB's memory for a database that is only read, MiB. With an index it gets twice as much.
+const SOURCE_MEMORY_MB: u64 = 96;
 
-/// The tables that hold rows of history.
-pub(super) const TABLES: [&str; 8] =
-    ["tasks", "attempts", "results", "reopened", "tests", "runs", "workers", "events"];
-
-const TABLES_SQL: &str = "
-CREATE TABLE tasks (
-    log_index UBIGINT NOT NULL, place UINTEGER NOT NULL, seq UBIGINT NOT NULL, task_id VARCHAR NOT NULL,
-    kind VARCHAR NOT NULL, priority UTINYINT NOT NULL, config VARCHAR NOT NULL, labels VARCHAR NOT NULL,
-    resources VARCHAR NOT NULL, timeout_ms UBIGINT NOT NULL, max_retries UINTEGER NOT NULL,
-    retry_backoff_ms UBIGINT NOT NULL, created_at TIMESTAMP NOT NULL, run UBIGINT NOT NULL);
-CREATE TABLE attempts (
-    log_index UBIGINT NOT NULL, place UINTEGER NOT NULL, seq UBIGINT NOT NULL, task_id VARCHAR NOT NULL,
-    attempt UINTEGER NOT NULL, worker_id VARCHAR NOT NULL, token UBIGINT NOT NULL,
-    assigned_at TIMESTAMP NOT NULL, started_at TIMESTAMP, finished_at TIMESTAMP, outcome VARCHAR,
-    error VARCHAR, result VARCHAR, used VARCHAR NOT NULL);
-CREATE TABLE results (
-    log_index UBIGINT NOT NULL, place UINTEGER NOT NULL, seq UBIGINT NOT NULL, task_id VARCHAR NOT NULL,
-    kind VARCHAR NOT NULL, state VARCHAR NOT NULL, attempt UINTEGER NOT NULL, worker_id VARCHAR,
-    finished_at TIMESTAMP NOT NULL, error VARCHAR, result VARCHAR);
-CREATE TABLE reopened (
-    log_index UBIGINT NOT NULL, place UINTEGER NOT NULL, seq UBIGINT NOT NULL, task_id VARCHAR NOT NULL,
-    reopened_at TIMESTAMP NOT NULL);
-CREATE TABLE workers (
-    log_index UBIGINT NOT NULL, place UINTEGER NOT NULL, worker_id VARCHAR NOT NULL, state VARCHAR NOT NULL,
-    slots UINTEGER NOT NULL, labels VARCHAR NOT NULL, resources VARCHAR NOT NULL, types VARCHAR NOT NULL,
-    host VARCHAR, registered_at TIMESTAMP NOT NULL, changed_at TIMESTAMP NOT NULL);
-CREATE TABLE events (
-    log_index UBIGINT NOT NULL, place UINTEGER NOT NULL, happened_at TIMESTAMP NOT NULL,
-    kind VARCHAR NOT NULL, subject VARCHAR NOT NULL, detail VARCHAR NOT NULL);
-";
-
-/// The tables that schema 2 added.
-pub(super) const RUN_TABLES_SQL: &str = "
-CREATE TABLE tests (
-    log_index UBIGINT NOT NULL, place UINTEGER NOT NULL, seq UBIGINT NOT NULL, number UINTEGER NOT NULL,
-    run UBIGINT NOT NULL, task_id VARCHAR NOT NULL, test VARCHAR NOT NULL, outcome VARCHAR NOT NULL,
-    again BOOLEAN NOT NULL, seconds DOUBLE NOT NULL, worker_id VARCHAR NOT NULL,
-    finished_at TIMESTAMP NOT NULL, message VARCHAR, output VARCHAR);
-CREATE TABLE runs (
-    log_index UBIGINT NOT NULL, place UINTEGER NOT NULL, run UBIGINT NOT NULL, run_id VARCHAR NOT NULL,
-    project VARCHAR, state VARCHAR NOT NULL, record VARCHAR NOT NULL, changed_at TIMESTAMP NOT NULL);
-";
-
-const META_SQL: &str = "
-CREATE TABLE meta (application VARCHAR NOT NULL, schema_version UINTEGER NOT NULL, applied_index UBIGINT NOT NULL);
-INSERT INTO meta VALUES ('holdfast', 2, 0);
-";
-
-/// The same tables, empty and temporary, for a rebuild.
-pub(super) fn staging_sql() -> String {
-    TABLES
-        .iter()
-        .map(|table| format!("CREATE OR REPLACE TEMP TABLE staged_{table} AS SELECT * FROM {table} LIMIT 0;"))
-        .collect()
+/// What a connection may do to its file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Access {
+    Write,
+    Read,
+    /// Read, and create an index that is never committed.
+    Index,
 }
 
 pub(super) struct OpenDatabase {
     pub(super) connection: Connection,
     pub(super) applied_index: u64,
+    /// Entries up to this index may have some of their rows in the file already; see [`super::rebuild`].
+    pub(super) merged_index: u64,
+    /// The number of the next piece in `texts`.
+    pub(super) next_piece: u64,
     pub(super) rows: BTreeMap<String, u64>,
     /// Locked while it lives.
-    _mark: File,
+    mark: File,
 }
 
 impl OpenDatabase {
     /// A second connection, for queries.
     pub(super) fn reader(&self) -> Result<Connection, StoreError> {
-        self.connection.try_clone().tried("open a second connection")
+        another_connection(&self.connection)
     }
+
+    /// Empties the write-ahead log, and merges some small row groups of each table. Every checkpoint ends a row group,
+    /// so a quiet cluster makes many small ones. Those of automatic checkpoints are large enough.
+    pub(super) fn checkpoint(&self) -> Result<(), StoreError> {
+        let sql = "SET max_vacuum_tasks = 1; CHECKPOINT; SET max_vacuum_tasks = 0";
+        self.connection.execute_batch(sql).tried("write a checkpoint")
+    }
+}
+
+pub(super) fn another_connection(connection: &Connection) -> Result<Connection, StoreError> {
+    let another =
+        connection.try_clone().and_then(|another| another.execute_batch("USE history").map(|()| another));
+    another.tried("open another connection")
+}
+
+/// A path as SQL text.
+pub(super) fn quoted(path: &Path) -> String {
+    format!("'{}'", path.display().to_string().replace('\'', "''"))
 }
 
 /// Opens the file; a damaged one of ours is moved away first and a fresh one begun.
 pub(super) fn open_or_quarantine(
     path: &Path,
     options: &StoreOptions,
+    coverage: &CoverageFile,
 ) -> Result<(OpenDatabase, Option<PathBuf>), StoreError> {
+    migration::finish_move(path)?;
     if !path.exists() && contents_of(path).iter().any(|file| file.exists()) && owned_and_free(path).is_ok() {
         // DuckDB would delete these, or replay them into the new file.
-        set_aside(path, options, "the database that these files belong to was deleted")?;
+        set_aside(path, options, coverage, "the database that these files belong to was deleted")?;
     }
-    match open(path, options) {
+    match open(path, options, coverage) {
         Ok(open) => Ok((open, None)),
         Err(StoreError::Corrupt { why, .. }) => {
-            let folder = set_aside(path, options, &why)?;
+            let folder = set_aside(path, options, coverage, &why)?;
             tracing::error!(path = %path.display(), folder = %folder.display(), why, "database quarantined");
-            Ok((open(path, options)?, Some(folder)))
+            Ok((open(path, options, coverage)?, Some(folder)))
         }
         Err(error) => Err(error),
     }
 }
 
-/// Moves the file and its write-ahead logs into quarantine. Returns the folder.
-pub(super) fn set_aside(path: &Path, options: &StoreOptions, why: &str) -> Result<PathBuf, StoreError> {
-    let beside = path.parent().unwrap_or(Path::new(".")).join("quarantine");
-    let root = options.quarantine.as_deref().unwrap_or(&beside);
-    let label = path.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
-    failpoint!("database_before_move");
-    let moved = quarantine(&contents_of(path), root, &label, why);
-    let folder = moved.map_err(|e| StoreError::io("move into quarantine", path, e))?;
-    failpoint!("database_after_move");
-    Ok(folder.unwrap_or_else(|| root.to_owned()))
-}
-
-/// The database and its companion files, for setting aside while no store is open; nothing if the file is
-/// another program's or in use.
-pub fn files_of(path: &Path) -> Vec<PathBuf> {
-    match owned_and_free(path) {
-        Ok(()) => [contents_of(path), vec![wanted_path(path)]].concat(),
-        Err(_) => Vec::new(),
-    }
-}
-
-/// Every path that a database takes, its own first.
-pub fn paths_of(path: &Path) -> Vec<PathBuf> {
-    [contents_of(path), vec![mark_path(path), wanted_path(path)]].concat()
-}
-
-/// The file, and what DuckDB, a migration and a compaction write beside it. A link is not among them: it has to stay, so that
-/// the next database is on the same disk.
-fn contents_of(path: &Path) -> Vec<PathBuf> {
-    const SIDECARS: [&str; 8] = [
-        ".wal",
-        ".wal.checkpoint",
-        ".wal.recovery",
-        ".tmp",
-        ".migrating",
-        ".migrating.wal",
-        ".compacting",
-        ".compacting.wal",
-    ];
-    let file = link_target(path);
-    let mut all = vec![file.clone()];
-    all.extend(SIDECARS.map(|suffix| with_suffix(&file, suffix)));
-    if file != path {
-        all.extend(SIDECARS.map(|suffix| with_suffix(path, suffix)));
-    }
-    all
-}
-
-/// Follows links, also to a file that does not exist yet.
-fn link_target(path: &Path) -> PathBuf {
-    const MAX_LINKS: usize = 40;
-    let follow = |link: &PathBuf| Some(link.parent()?.join(link.read_link().ok()?));
-    std::iter::successors(Some(path.to_owned()), follow).take(MAX_LINKS).last().unwrap_or_default()
-}
-
 /// Opens the file, or makes it.
-pub(super) fn open(path: &Path, options: &StoreOptions) -> Result<OpenDatabase, StoreError> {
+pub(super) fn open(
+    path: &Path,
+    options: &StoreOptions,
+    coverage: &CoverageFile,
+) -> Result<OpenDatabase, StoreError> {
     if let Some(folder) = path.parent().filter(|p| !p.as_os_str().is_empty()) {
         std::fs::create_dir_all(folder).map_err(|e| StoreError::io("create", folder, e))?;
     }
@@ -191,62 +120,60 @@ pub(super) fn open(path: &Path, options: &StoreOptions) -> Result<OpenDatabase, 
     let mark_path = mark_path(path);
     let marked = std::fs::read_to_string(&mark_path).is_ok_and(|text| text.starts_with(APPLICATION));
     let ours = marked || bytes == 0;
-    let mut mark = take_mark(path, &mark_path)?;
-    if path.is_symlink() && !path.exists() {
-        drop(connect(&link_target(path), options, true)?);
-    }
+    let mark = take_mark(path, &mark_path)?;
     let attempt = || {
-        connect(path, options, ours).and_then(|connection| {
-            let (applied_index, rows) = check(&connection, path, marked)?;
-            Ok((connection, applied_index, rows))
-        })
+        migration::finish_move(path)?;
+        migration::begin(path, options, coverage)?;
+        let connection = connect(path, options, Access::Write, ours)?;
+        let tables = "SELECT count(*) FROM duckdb_tables() WHERE NOT temporary AND NOT internal";
+        if number(&connection, tables)? == 0 {
+            create_tables(&connection, migration::first_index(path, options, coverage)?)?;
+        }
+        load(connection, path, mark)
     };
-    let opened = match attempt() {
-        // The path may be a link to another disk, where the file has to stay.
-        Err(StoreError::SchemaVersion { found: 1, .. }) => path
-            .canonicalize()
-            .map_err(|e| StoreError::io("resolve", path, e))
-            .and_then(|file| super::migration::from_schema_1(&file, options))
-            .and_then(|()| attempt()),
-        other => other,
-    };
-    match opened {
-        Ok((connection, applied_index, rows)) => {
-            super::compaction::discard_copy(&link_target(path));
-            if !marked {
-                let text = format!("{APPLICATION} owns {}\n", path.display());
-                let written = mark.write_all(text.as_bytes()).and_then(|()| mark.sync_all());
-                written.map_err(|e| StoreError::io("write", &mark_path, e))?;
-            }
-            Ok(OpenDatabase { connection, applied_index, rows, _mark: mark })
+    let mut open = attempt().map_err(|error| {
+        if !marked {
+            let _ = std::fs::remove_file(&mark_path);
         }
-        Err(error) => {
-            if !marked {
-                drop(mark);
-                let _ = std::fs::remove_file(&mark_path);
-            }
-            Err(error)
-        }
-    }
-}
-
-fn take_mark(path: &Path, mark_path: &Path) -> Result<File, StoreError> {
-    let file = File::options().read(true).append(true).create(true).open(mark_path);
-    let file = file.map_err(|e| StoreError::io("open", mark_path, e))?;
-    file.try_lock().map_err(|e| match e {
-        std::fs::TryLockError::WouldBlock => {
-            StoreError::Locked { path: path.to_owned(), detail: format!("{} is locked", mark_path.display()) }
-        }
-        std::fs::TryLockError::Error(e) => StoreError::io("lock", mark_path, e),
+        let (path, is_damage) = (path.to_owned(), error.is_damage());
+        let why = match error {
+            StoreError::DuckDb { source, .. } if is_damage => source.to_string(),
+            StoreError::Corrupt { why, .. } => why,
+            other => return other,
+        };
+        if ours { StoreError::Corrupt { path, why } } else { StoreError::Foreign { path, why } }
     })?;
-    Ok(file)
+    super::compaction::discard_copy(&link_target(path));
+    if !marked {
+        let text = format!("{APPLICATION} owns {}\n", path.display());
+        let written = open.mark.write_all(text.as_bytes()).and_then(|()| open.mark.sync_all());
+        written.map_err(|e| StoreError::io("write", &mark_path, e))?;
+    }
+    Ok(open)
 }
 
-pub(super) fn connect(path: &Path, options: &StoreOptions, ours: bool) -> Result<Connection, StoreError> {
+/// Opens the file as the database `history`. Closing it writes no checkpoint, so a damaged file stays as it is.
+pub(super) fn connect(
+    path: &Path,
+    options: &StoreOptions,
+    access: Access,
+    ours: bool,
+) -> Result<Connection, StoreError> {
     let open = |why: String| StoreError::Open { path: path.to_owned(), why };
-    let config = config(options).map_err(|e| open(e.to_string()))?;
-    let opened = program::descriptors::with_one_free(|| Connection::open_with_flags(path, config));
-    opened.map_err(|e| StoreError::io("open", path, e))?.map_err(|error| {
+    let file = std::path::absolute(link_target(path)).map_err(|e| StoreError::io("resolve", path, e))?;
+    let config = config(&file, options, access).map_err(|e| open(e.to_string()))?;
+    let opened = program::descriptors::with_one_free(|| Connection::open_in_memory_with_flags(config));
+    let connection = opened.map_err(|e| StoreError::io("open", path, e))?.map_err(|e| open(e.to_string()))?;
+    let layout = match access {
+        Access::Write => LAYOUT,
+        Access::Read => "TYPE duckdb, READ_ONLY",
+        Access::Index => "TYPE duckdb",
+    };
+    let sql = format!(
+        "PRAGMA disable_checkpoint_on_shutdown; ATTACH {} AS history ({layout}); USE history",
+        quoted(&file)
+    );
+    connection.execute_batch(&sql).map(|()| connection).map_err(|error| {
         let why = error.to_string();
         let text = why.to_lowercase();
         let says = |parts: &[&str]| parts.iter().any(|part| text.contains(part));
@@ -255,7 +182,8 @@ pub(super) fn connect(path: &Path, options: &StoreOptions, ours: bool) -> Result
         }
         // None of these is the file's fault.
         if super::error::is_refusal(&why)
-            || says(&["permission denied", "could not write", "out of memory", "version number"])
+            || says(&["permission denied", "could not write", "version number"])
+            || api::integrity::is_out_of_memory(&why)
             || says(&["not recognized", "invalid input error", "parser error"])
         {
             return open(why);
@@ -267,14 +195,24 @@ pub(super) fn connect(path: &Path, options: &StoreOptions, ours: bool) -> Result
     })
 }
 
-fn config(options: &StoreOptions) -> duckdb::Result<Config> {
+fn config(file: &Path, options: &StoreOptions, access: Access) -> duckdb::Result<Config> {
+    let memory_mb = match access {
+        // The other half is for the backlog, the steps of copies and a second database.
+        Access::Write => (options.memory_limit_mb / 2).max(MIN_MEMORY_MB),
+        Access::Read => SOURCE_MEMORY_MB,
+        Access::Index => 2 * SOURCE_MEMORY_MB,
+    };
     let mut config = Config::default()
         .enable_autoload_extension(false)?
-        .max_memory(&format!("{}MiB", options.memory_limit_mb))?
+        .max_memory(&format!("{memory_mb}MiB"))?
         .threads(i64::from(options.threads.max(1)))?
-        // A checkpoint recompresses the last row group. The default (16 MB) does that three times for every
-        // group of our rows, this about once.
-        .with("checkpoint_threshold", CHECKPOINT_THRESHOLD)?;
+        .with("temp_directory", with_suffix(file, ".tmp").display().to_string())?
+        .with("max_vacuum_tasks", "0")?;
+    if access != Access::Write {
+        return Ok(config);
+    }
+    // Rows stay in memory until their checkpoint.
+    config = config.with("checkpoint_threshold", format!("{}MiB", (memory_mb / 8).min(32)))?;
     for (key, value) in &options.settings {
         let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         config = config.with(key, text)?;
@@ -282,85 +220,45 @@ fn config(options: &StoreOptions) -> duckdb::Result<Config> {
     Ok(config)
 }
 
-/// Makes the tables if there are none, else checks that they are ours. Returns the applied index
-/// and the rows by table.
-fn check(
-    connection: &Connection,
-    path: &Path,
-    marked: bool,
-) -> Result<(u64, BTreeMap<String, u64>), StoreError> {
-    let broken = |why: String| match marked {
-        true => StoreError::Corrupt { path: path.to_owned(), why },
-        false => StoreError::Foreign { path: path.to_owned(), why },
-    };
-    let failed = |error: duckdb::Error| broken(error.to_string());
-    let count = "SELECT count(*) FROM duckdb_tables() WHERE NOT temporary AND NOT internal";
-    let tables: u64 = connection.query_row(count, [], |row| row.get(0)).map_err(failed)?;
-    if tables == 0 {
-        let sql = format!("BEGIN; {TABLES_SQL} {RUN_TABLES_SQL} {META_SQL} COMMIT;");
-        connection.execute_batch(&sql).tried("create the tables")?;
-    }
-    let count = "SELECT count(*) FROM duckdb_tables() WHERE NOT internal AND table_name = 'meta'";
-    let meta: u64 = connection.query_row(count, [], |row| row.get(0)).map_err(failed)?;
-    if meta == 0 {
-        return Err(broken(format!("it has {tables} tables, but none named `meta`")));
-    }
-    let sql = "SELECT application, schema_version, applied_index, count(*) OVER () FROM meta";
-    let row = |row: &duckdb::Row| Ok((row.get(0)?, row.get(1)?, row.get(2)?, row.get(3)?));
-    let (application, found, applied_index, metas): (String, u32, u64, u64) =
-        connection.query_row(sql, [], row).map_err(failed)?;
-    if application != APPLICATION || metas != 1 {
-        return Err(broken(format!("its `meta` names `{application}` in {metas} rows")));
+fn create_tables(connection: &Connection, applied_index: u64) -> Result<(), StoreError> {
+    let sql = format!(
+        "BEGIN; {} {}
+         CREATE TABLE meta (application VARCHAR NOT NULL, schema_version UINTEGER NOT NULL,
+             applied_index UBIGINT NOT NULL, merged_index UBIGINT NOT NULL);
+         INSERT INTO meta VALUES ('{APPLICATION}', {SCHEMA_VERSION}, {applied_index}, 0); COMMIT;",
+        TABLES.map(|table| table.create_sql()).concat(),
+        texts::CREATE_SQL
+    );
+    connection.execute_batch(&sql).tried("create the tables")
+}
+
+/// The application, schema version and applied index that a database names.
+pub(super) fn read_meta(connection: &Connection) -> Result<(String, u32, u64), StoreError> {
+    let sql = "SELECT coalesce(string_agg(application), ''), coalesce(max(schema_version), 0),
+        coalesce(max(applied_index), 0) FROM meta";
+    connection.query_row(sql, [], |row| row.try_into()).tried("read the table `meta`")
+}
+
+/// Checks that the tables are ours, and reads what the writer needs to know of them.
+fn load(connection: Connection, path: &Path, mark: File) -> Result<OpenDatabase, StoreError> {
+    let (application, found, applied_index) = read_meta(&connection)?;
+    if application != APPLICATION {
+        return Err(StoreError::Corrupt {
+            path: path.to_owned(),
+            why: format!("its `meta` names `{application}`"),
+        });
     }
     if found != SCHEMA_VERSION {
         return Err(StoreError::SchemaVersion { path: path.to_owned(), found, known: SCHEMA_VERSION });
     }
-    let rows = count_rows(connection).map_err(failed)?;
-    Ok((applied_index, rows))
-}
-
-pub(super) fn count_rows(connection: &Connection) -> duckdb::Result<BTreeMap<String, u64>> {
     let mut rows = BTreeMap::new();
     for table in TABLES {
-        let sql = format!("SELECT count(*) FROM {table}");
-        rows.insert(table.to_owned(), connection.query_row(&sql, [], |row| row.get(0))?);
+        rows.insert(
+            table.name.to_owned(),
+            number(&connection, &format!("SELECT count(*) FROM {}", table.name))?,
+        );
     }
-    Ok(rows)
-}
-
-/// DuckDB's write-ahead log beside the file.
-pub(super) fn wal_path(path: &Path) -> PathBuf {
-    with_suffix(path, ".wal")
-}
-
-/// Notes beside the file that history may be missing in it.
-pub(super) fn want_history(path: &Path) {
-    if let Err(error) = std::fs::write(wanted_path(path), b"") {
-        tracing::warn!(%error, path = %path.display(), "can't record that history is missing; after a crash it will not be fetched");
-    }
-}
-
-/// The note of [`want_history`].
-pub(super) fn wanted_path(path: &Path) -> PathBuf {
-    with_suffix(path, ".history-wanted")
-}
-
-fn mark_path(path: &Path) -> PathBuf {
-    with_suffix(path, ".owner")
-}
-
-pub(super) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(suffix);
-    PathBuf::from(name)
-}
-
-/// Fails if the file is open elsewhere or is another program's.
-pub(super) fn owned_and_free(path: &Path) -> Result<(), StoreError> {
-    let mark_path = mark_path(path);
-    if !std::fs::read_to_string(&mark_path).is_ok_and(|text| text.starts_with(APPLICATION)) {
-        let why = format!("{} does not name this program as its owner", mark_path.display());
-        return Err(StoreError::Foreign { path: path.to_owned(), why });
-    }
-    take_mark(path, &mark_path).map(drop)
+    let merged_index = number(&connection, "SELECT merged_index FROM meta")?;
+    let next_piece = number(&connection, "SELECT max(piece) + 1 FROM texts")?;
+    Ok(OpenDatabase { connection, applied_index, merged_index, next_piece, rows, mark })
 }

@@ -4,11 +4,12 @@
 //! fills up to its bound, and only callers that asked to wait for this thread do so.
 
 use super::background_io::BackgroundIo;
+use super::effects::{self, Entry, placed};
 use super::maintenance::ChoreRequest;
-use super::rows::{append, set_applied, transaction};
 use super::schema::{self, OpenDatabase};
-use super::{BATCH_EFFECTS, Rebuild, RebuildJob, Shared, StoreError, rebuild};
-use coordinator_core::machine::Effect;
+use super::table::TABLES;
+use super::transaction::set_meta;
+use super::{Rebuild, RebuildJob, Shared, StoreError, files, rebuild};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
@@ -24,7 +25,7 @@ const RETRY_BLOCKED: Duration = Duration::from_secs(3);
 /// What the writer does next.
 enum WriterStep {
     Write {
-        entries: Vec<(u64, Vec<Effect>)>,
+        entries: Vec<Entry>,
         flush: bool,
         /// No caller is waiting for it.
         background_io: bool,
@@ -63,7 +64,10 @@ impl Writer {
                     },
                     _ => self.write(entries, flush),
                 },
-                WriterStep::Rebuild(job) => self.rebuild(job),
+                WriterStep::Rebuild(job) => {
+                    self.rebuild(job);
+                    shared.backlog.lock().rebuilding = false;
+                }
                 WriterStep::Chore(chore) => self.do_chore(chore),
                 WriterStep::Close => break,
             }
@@ -84,6 +88,7 @@ impl Writer {
         let mut backlog = shared.backlog.lock();
         loop {
             if let Some(job) = backlog.rebuild.take() {
+                backlog.rebuilding = true;
                 return WriterStep::Rebuild(job);
             }
             if let Some(chore) = backlog.maintenance.pop_front() {
@@ -96,10 +101,9 @@ impl Writer {
             let flush = backlog.flush_wanted;
             if !backlog.entries.is_empty() || flush {
                 let due = self.last_commit + shared.options.linger;
-                let hurry =
-                    backlog.urgent > 0 || backlog.closing || flush || backlog.effects >= BATCH_EFFECTS;
+                let hurry = backlog.urgent > 0 || backlog.closing || flush || backlog.has_full_batch();
                 if hurry || Instant::now() >= due {
-                    let entries = take_batch(&mut backlog);
+                    let entries = backlog.take_batch();
                     let flush = flush && backlog.entries.is_empty();
                     backlog.flush_wanted &= !flush;
                     return WriterStep::Write { entries, flush, background_io: !hurry };
@@ -122,7 +126,7 @@ impl Writer {
     }
 
     /// Writes the entries, as often as it takes, until it is done, closed or rebuilt.
-    pub(super) fn write(&mut self, entries: Vec<(u64, Vec<Effect>)>, flush: bool) {
+    pub(super) fn write(&mut self, entries: Vec<Entry>, flush: bool) {
         let applied = self.shared.applied.load(Ordering::Acquire);
         let last = entries.last().map_or(applied, |(index, _)| (*index).max(applied));
         let effects: usize = entries.iter().map(|(_, effects)| effects.len()).sum();
@@ -144,31 +148,35 @@ impl Writer {
                 Err(error) => self.failed(&error),
             }
             if !self.pause(pause) {
-                self.give_back(entries);
+                self.shared.backlog.lock().give_back(entries);
                 return;
             }
             pause =
                 (pause * 2).min(if self.shared.status.lock().blocked { RETRY_BLOCKED } else { RETRY_LAST });
-            self.reopen();
+            let _ = self.reopen(|| ());
         }
     }
 
-    fn try_write(&mut self, entries: &[(u64, Vec<Effect>)], last: u64) -> Result<(), StoreError> {
+    fn try_write(&mut self, entries: &[Entry], last: u64) -> Result<(), StoreError> {
         let Some(open) = &mut self.open else {
             return Err(StoreError::Absent { why: "the file is not open".into() });
         };
         // A commit whose answer got lost may have gone through before the reopening.
         let first = entries.partition_point(|(index, _)| *index <= open.applied_index);
-        let added = transaction(&open.connection, |connection| {
-            let added = append(connection, &entries[first..], "")?;
-            set_applied(connection, last)?;
-            Ok(added)
+        let effects = placed(&entries[first..]);
+        let (merged, new) =
+            effects.split_at(effects.partition_point(|(index, ..)| *index <= open.merged_index));
+        open.transaction(|transaction| {
+            if !merged.is_empty() {
+                rebuild::add_missing(transaction, merged)?;
+            }
+            for table in TABLES {
+                transaction.append(table, effects::rows(table, new))?;
+            }
+            set_meta(transaction.connection, "applied_index", last)
         })?;
         open.applied_index = last;
-        let mut status = self.shared.status.lock();
-        for (table, count) in added {
-            *status.rows.entry(table).or_default() += count;
-        }
+        self.shared.status.lock().rows.clone_from(&open.rows);
         Ok(())
     }
 
@@ -196,13 +204,13 @@ impl Writer {
             return;
         }
         let stale = self.shared.backlog.lock().stale();
-        let retries = !stale && self.shared.status.lock().blocked;
+        let retries = !stale && self.shared.status.lock().may_pass();
         if retries {
-            self.reopen();
+            let _ = self.reopen(|| ());
         }
         let Some(open) = &mut self.open else { return };
         self.last_commit = Instant::now();
-        match set_applied(&open.connection, index) {
+        match set_meta(&open.connection, "applied_index", index) {
             Ok(()) => {
                 open.applied_index = index;
                 self.shared.durable.store(index, Ordering::Release);
@@ -219,11 +227,12 @@ impl Writer {
         tracing::error!(path = %self.shared.path.display(), %error, "database write failed");
         let mut status = self.shared.status.lock();
         status.fault = Some(error.to_string());
-        status.damaged = matches!(error, StoreError::Corrupt { .. });
-        status.not_ours = error.is_not_ours();
         // A file that could not be reopened is absent for the same reason.
-        status.blocked = error.is_blocked() || status.blocked && matches!(error, StoreError::Absent { .. });
-        status.unusable = error.blames_the_content();
+        if !matches!(error, StoreError::Absent { .. }) {
+            (status.damaged, status.not_ours, status.blocked) =
+                (error.is_damage(), error.is_not_ours(), error.is_blocked());
+            status.unusable = status.damaged && !matches!(error, StoreError::Corrupt { .. });
+        }
         status.last_error = Some(error.to_string());
     }
 
@@ -241,35 +250,33 @@ impl Writer {
         }
     }
 
-    /// What a rebuild will not bring is queued again, in its place.
-    fn give_back(&self, entries: Vec<(u64, Vec<Effect>)>) {
-        let mut backlog = self.shared.backlog.lock();
-        let Some(rebuilt) = backlog.rebuild.as_ref().map(|job| job.index) else { return };
-        for (index, effects) in entries.into_iter().rev().filter(|(index, _)| *index > rebuilt) {
-            backlog.effects += effects.len();
-            backlog.entries.push_front((index, effects));
-        }
-    }
-
-    /// A fatal error leaves DuckDB's instance unusable: both connections are closed, the file is reopened.
-    fn reopen(&mut self) {
+    /// Closes every connection and opens the file again, as is needed after a fatal error. Queries wait meanwhile.
+    pub(super) fn reopen(&mut self, while_closed: impl FnOnce()) -> Result<(), StoreError> {
         let shared = Arc::clone(&self.shared);
         let _alone = shared.exports.write();
-        *self.shared.reader.lock() = None;
-        self.open = None;
-        match schema::open(&self.shared.path, &self.shared.options) {
-            Ok(open) => self.adopt(open),
-            Err(error) => self.failed(&error),
-        }
+        let mut reader = shared.reader.lock();
+        (*reader, self.open) = (None, None);
+        while_closed();
+        let opened = schema::open(&shared.path, &shared.options, &shared.coverage).and_then(|open| {
+            let (found, durable) = (open.applied_index, shared.durable.load(Ordering::Acquire));
+            if found < durable {
+                let why = format!(
+                    "it is at index {found}, but {durable} was written: the file was removed or replaced while it was open"
+                );
+                return Err(StoreError::Corrupt { path: shared.path.clone(), why });
+            }
+            *reader = Some(open.reader()?);
+            shared.status.lock().rows.clone_from(&open.rows);
+            self.open = Some(open);
+            Ok(())
+        });
+        opened.inspect_err(|error| self.failed(error))
     }
 
-    fn adopt(&mut self, open: OpenDatabase) {
-        match open.reader() {
-            Ok(reader) => *self.shared.reader.lock() = Some(reader),
-            Err(error) => self.failed(&error),
-        }
-        self.shared.status.lock().rows.clone_from(&open.rows);
-        self.open = Some(open);
+    /// Has the store ask for a rebuild.
+    pub(super) fn mark_stale(&self) {
+        let mut backlog = self.shared.backlog.lock();
+        backlog.dropped_through = backlog.dropped_through.max(backlog.appended_index).max(1);
     }
 
     fn rebuild(&mut self, job: RebuildJob) {
@@ -282,57 +289,42 @@ impl Writer {
             Err(error) => {
                 self.failed(&error);
                 // What waits behind a rebuild that failed would leave a hole.
-                let mut backlog = self.shared.backlog.lock();
-                let last = backlog.entries.back().map_or(job.index, |(index, _)| *index);
-                backlog.dropped_through = backlog.dropped_through.max(last).max(job.index).max(1);
-                backlog.dropped_effects += (job.effects.len() + backlog.effects) as u64;
-                backlog.entries.clear();
-                backlog.effects = 0;
+                self.shared.backlog.lock().drop_all();
             }
         }
     }
 
     fn try_rebuild(&mut self, job: &RebuildJob) -> Result<(), StoreError> {
         let shared = Arc::clone(&self.shared);
-        if let Rebuild::Fresh { why } = &job.mode {
+        let (path, options, coverage) = (&shared.path, &shared.options, &shared.coverage);
+        coverage.doubt(|_| ())?;
+        // A fault may have ended DuckDB's instance.
+        if job.mode != Rebuild::Merge || shared.status.lock().fault.is_some() {
             let _alone = shared.exports.write();
-            *shared.reader.lock() = None;
-            self.open = None;
-            if shared.path.exists() {
-                schema::owned_and_free(&shared.path)?;
-                let moved = schema::set_aside(&shared.path, &shared.options, why)?;
-                shared.status.lock().quarantined = Some(moved);
-            }
+            (*shared.reader.lock(), self.open) = (None, None);
         }
-        if self.open.is_none() {
-            let (open, quarantined) = schema::open_or_quarantine(&shared.path, &shared.options)?;
-            if quarantined.is_some() {
-                shared.status.lock().quarantined = quarantined;
-            }
-            self.adopt(open);
+        if let Rebuild::Fresh { why } = &job.mode
+            && path.exists()
+        {
+            files::owned_and_free(path)?;
+            let moved = files::set_aside(path, options, coverage, why)?;
+            shared.status.lock().quarantined = Some(moved);
         }
-        let Some(open) = &mut self.open else {
-            return Err(StoreError::Absent { why: "the file is not open".into() });
+        let open = match &mut self.open {
+            Some(open) => open,
+            closed => {
+                let (open, quarantined) = schema::open_or_quarantine(path, options, coverage)?;
+                if quarantined.is_some() {
+                    shared.status.lock().quarantined = quarantined;
+                }
+                *shared.reader.lock() = Some(open.reader()?);
+                closed.insert(open)
+            }
         };
-        // What has left memory is not in it: that is fetched from a peer.
-        schema::want_history(&shared.path);
-        let rows = rebuild::merge(open, job)?;
-        open.applied_index = open.applied_index.max(job.index);
-        shared.status.lock().rows = rows;
+        let held = open.applied_index;
+        coverage.doubt(|coverage| coverage.gap_after = Some(coverage.gap_after.unwrap_or(held).min(held)))?;
+        rebuild::merge(open, job)?;
+        shared.status.lock().rows.clone_from(&open.rows);
         Ok(())
     }
-}
-
-/// Whole entries, about [`BATCH_EFFECTS`] effects of them.
-fn take_batch(backlog: &mut super::Backlog) -> Vec<(u64, Vec<Effect>)> {
-    let mut entries = Vec::new();
-    let mut effects = 0;
-    while effects < BATCH_EFFECTS
-        && let Some((index, of_entry)) = backlog.entries.pop_front()
-    {
-        effects += of_entry.len();
-        entries.push((index, of_entry));
-    }
-    backlog.effects -= effects;
-    entries
 }

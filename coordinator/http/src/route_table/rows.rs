@@ -35,6 +35,7 @@ pub(super) fn all() -> Vec<Endpoint> {
         of_settings(),
         access_and_description(),
         of_peers(),
+        history_copies(),
     ]
     .concat()
 }
@@ -431,7 +432,7 @@ fn of_admin() -> Vec<Endpoint> {
             "Rebuilds this node's database.",
             admin::rebuild_db,
         )),
-        repair::<repairs::Verified>(post(
+        repair::<api::integrity::Verification>(post(
             "/api/admin/verify",
             OPERATE,
             "Checks the log, the state machine and the database.",
@@ -555,6 +556,40 @@ fn changes_settings(row: Endpoint) -> Endpoint {
     row.takes_json().gives::<wire::Settings>(200, "The new settings.").led()
 }
 
+/// The calls that complete a node's history.
+fn history_copies() -> Vec<Endpoint> {
+    use api::history::{HistoryChanged, ImportHistory};
+    use coordinator_services::history::{DIGESTS_PATH, HISTORY_PATH, ROWS_PATH, SUMMARY_PATH};
+    let file = |row: Endpoint| {
+        row.answers(200, "A file.", Content::Other("application/octet-stream"))
+            .refuses(&[InvalidState, Unavailable])
+    };
+    let json = |row: Endpoint| {
+        row.answers(200, "What it holds.", Content::AnyJson).refuses(&[InvalidState, Unavailable])
+    };
+    vec![
+        post(
+            "/api/admin/import_history",
+            OPERATE,
+            "Adds the finished tasks of a quarantined database or an unpacked backup.",
+            admin::import_history,
+        )
+        .may_take::<ImportHistory>()
+        .gives::<HistoryChanged>(200, "What was done.")
+        .refuses(&[InvalidState, Unavailable]),
+        repair::<HistoryChanged>(post(
+            "/api/admin/accept_history_loss",
+            OPERATE,
+            "Gives up the finished tasks that this node lacks.",
+            admin::accept_history_loss,
+        )),
+        json(get(SUMMARY_PATH, PEERS, "How complete this node's history is.", history::summary)),
+        json(get(DIGESTS_PATH, PEERS, "Digests of a range of tasks.", history::digests)),
+        file(get(ROWS_PATH, PEERS, "Rows of history for a peer.", history::rows)),
+        file(get(HISTORY_PATH, PEERS, "The same as Parquet, for releases up to 0.1.1.", history::slice)),
+    ]
+}
+
 fn access_and_description() -> Vec<Endpoint> {
     vec![
         post("/api/auth/login", ANYBODY, "Issues a token for a name and its password.", auth::login)
@@ -582,7 +617,6 @@ fn of_peers() -> Vec<Endpoint> {
     use coordinator_node::raft::snapshots::SNAPSHOT_PATH;
     use coordinator_node::raft::transport::CONNECT_PATH;
     use coordinator_node::repair::force_sync::SNAPSHOT_NOW_PATH;
-    use coordinator_services::history::HISTORY_PATH;
     vec![
         get(IDENTITY_PATH, PEERS, "The identity of this node.", peers::identity).answers(
             200,
@@ -616,9 +650,6 @@ fn of_peers() -> Vec<Endpoint> {
         post(SNAPSHOT_NOW_PATH, PEERS, "Takes a snapshot for a peer.", peers::snapshot_now)
             .may_take::<Nothing>()
             .answers(200, "Its name.", Content::AnyJson)
-            .refuses(&[InvalidState, Unavailable]),
-        get(HISTORY_PATH, PEERS, "Finished tasks for a peer, as Parquet.", history::slice)
-            .answers(200, "A file.", Content::Other("application/octet-stream"))
             .refuses(&[InvalidState, Unavailable]),
         get(SNAPSHOT_PATH, PEERS, "A snapshot file.", peers::snapshot).answers(
             200,

@@ -7,8 +7,10 @@ use crate::App;
 use crate::extract::OptionalJson;
 use crate::problem::{ApiError, ApiResult};
 use api::ErrorCode;
-use api::admin::{AdminCall, Cancelled, CleanedUp, ForceSyncStarted, Rebuilt, SnapshotTaken, Verified};
+use api::admin::{AdminCall, Cancelled, CleanedUp, ForceSyncStarted, Rebuilt, SnapshotTaken};
 use api::cluster::{Leadership, Role};
+use api::history::{HistoryChanged, ImportHistory};
+use api::integrity::{CheckOutcome, Verification};
 use api::name::{MAX_REASON_CHARS, one_line};
 use axum::Json;
 use axum::extract::State;
@@ -94,7 +96,7 @@ fn aborted(error: JoinError) -> ApiError {
 pub(crate) async fn verify(
     State(app): State<App>,
     OptionalJson(call): OptionalJson<AdminCall>,
-) -> ApiResult<Json<Verified>> {
+) -> ApiResult<Json<Verification>> {
     app.admit(&call, false).await?;
     let book = app.node.operation_book();
     let operation = begun(book.begin_alone_cancellable("verify", "waiting for its turn"))?;
@@ -110,7 +112,10 @@ pub(crate) async fn verify(
         if cancelled {
             return Err(ApiError::new(ErrorCode::InvalidState, "the verification was cancelled"));
         }
-        Ok(Json(Verified { sound: parts.iter().all(|part| part.sound), parts }))
+        Ok(Json(Verification {
+            sound: parts.iter().all(|part| part.outcome() == CheckOutcome::Sound),
+            parts,
+        }))
     };
     let outcome = "its findings will be in /api/health/log, /api/health/state_checksum and /api/health/db";
     wait_or_go_on(id, outcome, work).await
@@ -148,6 +153,24 @@ pub(crate) async fn rebuild_db(
         rebuilt.map(Json).map_err(|why| ApiError::new(ErrorCode::Unavailable, why))
     };
     wait_or_go_on(id, "its outcome will be in /api/health/db", work).await
+}
+
+pub(crate) async fn import_history(
+    State(app): State<App>,
+    OptionalJson(call): OptionalJson<ImportHistory>,
+) -> ApiResult<Json<HistoryChanged>> {
+    let operation = begun(app.node.operation_book().begin_alone_cancellable("import_history", "opening it"))?;
+    let id = operation.id();
+    let work = async move { Ok(Json(blocking(move || app.keeper.import(&call.from, &operation)).await??)) };
+    wait_or_go_on(id, "its outcome will be in /api/health/db", work).await
+}
+
+pub(crate) async fn accept_history_loss(
+    State(app): State<App>,
+    OptionalJson(call): OptionalJson<AdminCall>,
+) -> ApiResult<Json<HistoryChanged>> {
+    app.admit(&call, true).await?;
+    Ok(Json(blocking(move || app.keeper.accept_loss()).await??))
 }
 
 /// Answers at once. In the background, the node fetches and verifies the state of the majority, then restarts

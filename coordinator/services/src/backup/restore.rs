@@ -159,6 +159,7 @@ fn write_all(
     let name = files.write_machine(&mut machine).map_err(|e| BackupError::Refused(e.to_string()))?;
     let from = files.path(&name.file).unwrap_or_default();
     let (mut effects, mut finished_tasks) = (Some(machine.effects_for_rebuild()), 0);
+    let last_seq = machine.last_seq();
     drop(machine);
     // Dropped in the opposite order: the old files are back before another process may take a directory.
     let (mut locks, mut replaced) = (Vec::new(), Vec::new());
@@ -174,7 +175,8 @@ fn write_all(
         coordinator_store::failpoint!("restore_after_log");
         match effects.take() {
             Some(effects) => {
-                finished_tasks = write_database(config, &manifest, scratch, name.index, effects, progress)?;
+                finished_tasks =
+                    write_database(config, &manifest, scratch, name.index, last_seq, effects, progress)?;
             }
             None => copy_database(&options.configs[0].db_path(), &config.db_path(), progress)?,
         }
@@ -288,6 +290,7 @@ fn write_database(
     manifest: &Manifest,
     unpacked: &Path,
     index: u64,
+    last_seq: u64,
     effects: Vec<Effect>,
     progress: OnProgress,
 ) -> Result<u64, BackupError> {
@@ -309,8 +312,7 @@ fn write_database(
     store.rebuild(index, effects, Rebuild::Merge);
     store.wait_for(index, STORE_LIMIT).map_err(failed)?;
     store.flush(STORE_LIMIT).map_err(failed)?;
-    // It came with the archive.
-    store.history_complete().map_err(failed)?;
+    store.history_restored(last_seq).map_err(failed)?;
     let finished_tasks = store.health().rows.get("results").copied().unwrap_or(0);
     store.close();
     Ok(finished_tasks)

@@ -246,6 +246,14 @@ fn apply_lag(vitals: &Vitals) -> Check {
 fn db(vitals: &Vitals) -> Check {
     // Writes never wait for DuckDB, so a broken one degrades the node and no more.
     if vitals.db.healthy && vitals.db.details.get("blocked") != Some(&Value::Bool(true)) {
+        let history = api::history::HistoryStatus::of(&vitals.db);
+        if !history.is_whole() {
+            return check(
+                "db",
+                HealthStatus::Degraded,
+                format!("the history is incomplete: {}", history.detail),
+            );
+        }
         return check("db", HealthStatus::Ok, "accepting writes");
     }
     let why = vitals.db.details.get("detail").and_then(Value::as_str).unwrap_or("not accepting writes");

@@ -3,8 +3,8 @@
 use super::{Sampler, Vitals};
 use crate::integrity::{Integrity, Part};
 use crate::self_repair::SelfRepair;
-use api::admin::IntegrityCheck;
 use api::cluster::{PartHealth, StateChecksum};
+use api::integrity::CheckResult;
 use coordinator_config::live::Live;
 use coordinator_node::Node;
 use coordinator_store::{Store, StoreHealth};
@@ -44,8 +44,12 @@ impl NodeHealth {
     }
 
     fn db_part(&self, store: &StoreHealth) -> PartHealth {
-        let mut part = with_integrity(super::db_part(store), self.integrity.last(Part::Db));
-        part.details.insert("history_wanted".to_owned(), self.store.history_wanted().into());
+        let mut part = with_integrity(super::db_part(store), self.integrity.result(Part::Db));
+        let is_damaged = store.damaged || self.integrity.last(Part::Db).is_some_and(|check| !check.sound);
+        let history = self.store.history();
+        part.details.insert("damaged".to_owned(), is_damaged.into());
+        part.details.insert("history_wanted".to_owned(), (!history.is_whole()).into());
+        part.details.insert("history".to_owned(), serde_json::to_value(history).unwrap_or_default());
         part.details.insert("mending_given_up".to_owned(), self.self_repair.has_given_up_on_db().into());
         part
     }
@@ -54,7 +58,7 @@ impl NodeHealth {
     pub fn log(&self, vitals: &Vitals) -> PartHealth {
         let log = super::log(vitals);
         let healthy = log.healthy;
-        let mut part = with_integrity(log, self.integrity.last(Part::Log));
+        let mut part = with_integrity(log, self.integrity.result(Part::Log));
         // A damaged snapshot fails the check too, but the node replaces that file, and its log is sound.
         part.healthy |= healthy && self.node.snapshots().damaged().is_some();
         part
@@ -92,8 +96,8 @@ impl NodeHealth {
 }
 
 /// A part is healthy if it works and its last check found nothing.
-fn with_integrity(mut part: PartHealth, check: Option<IntegrityCheck>) -> PartHealth {
-    part.healthy &= check.as_ref().is_none_or(|check| check.sound);
+fn with_integrity(mut part: PartHealth, check: Option<CheckResult>) -> PartHealth {
+    part.healthy &= check.as_ref().is_none_or(|result| result.check.sound);
     part.details.insert("integrity".to_owned(), serde_json::to_value(check).unwrap_or_default());
     part
 }

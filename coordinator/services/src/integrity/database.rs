@@ -1,154 +1,126 @@
-//! The database check: reopens the file, reads every row, and compares the tasks with those in memory.
+//! The database check: reopens the file, reads every row, compares the tasks with those in memory, and counts the others.
 //!
 //! The file is closed and opened first, since DuckDB checks a block when it reads it from the
 //! disk, and what it has in memory would hide the damage.
 
 use super::{DutyCycle, Outcome};
-use coordinator_core::machine::Effect;
+use crate::history::census;
+use api::history::HistoryState;
 use coordinator_node::Node;
 use coordinator_store::{Store, StoreError, TaskFingerprint, prints_of};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
-/// Rows read at once.
-const ROWS: u64 = 20_000;
+/// How long the check waits for a copy of the history to end.
+const COPY_WAIT: Duration = Duration::from_secs(5);
 /// Tasks compared at once.
-const TASKS: usize = 256;
+const TASKS: usize = 1024;
 /// How long the writer may take for a chore, and to catch up.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Which finished tasks the database has to hold.
-#[derive(Clone, Copy)]
-pub(super) struct Retained<'a> {
-    pub(super) days: u64,
-    /// Whether finished tasks may have been deleted for their number, however young they are.
-    pub(super) is_at_row_limit: &'a dyn Fn() -> bool,
-}
+/// Gets the progress after each step, and rests. Fails if the check is to end.
+type Step<'a> = &'a mut dyn FnMut(String) -> Result<(), StoreError>;
 
 pub(super) fn check(
     node: &Node,
     store: &Store,
-    retained: Retained<'_>,
     pace: DutyCycle,
     stop: &CancellationToken,
+    progress: &dyn Fn(String),
 ) -> Outcome {
-    let health = store.health();
-    if health.blocked {
-        return Outcome::Unread(0, health.detail);
-    }
-    // Reopening the file writes a checkpoint.
-    if let Some(obstacle) = node.disk_obstacle() {
-        return Outcome::Unread(0, obstacle.detail);
-    }
-    if !health.healthy {
+    let is_copying = || matches!(store.history().state, HistoryState::Filling | HistoryState::Migrating);
+    let deadline = Instant::now() + COPY_WAIT;
+    while is_copying() && Instant::now() < deadline && !super::sleep(stop, Duration::from_millis(50)) {}
+    let (generation, health) = (store.generation(), store.health());
+    if health.damaged {
         return Outcome::Damaged(0, health.detail);
     }
-    let mut checked = 0;
-    let read = store.reopen(LIMIT).and_then(|rows| {
-        checked = rows;
-        for table in Store::tables().0 {
-            let mut from = 0;
-            loop {
-                let began = Instant::now();
-                let more = store.read_rows(table, from, ROWS)?;
-                from += ROWS;
-                if !pace.pause(began.elapsed(), stop) {
-                    return Ok(false);
-                }
-                if !more {
-                    break;
-                }
-            }
-        }
-        Ok(true)
+    // Reopening the file writes a checkpoint.
+    if let Some(why) =
+        node.disk_obstacle().map(|obstacle| obstacle.detail).or((!health.healthy).then_some(health.detail))
+    {
+        return Outcome::CouldNotRun(0, why);
+    }
+    let mut began = Instant::now();
+    let outcome = examine(node, store, &mut |text| {
+        progress(text);
+        let goes_on = pace.pause(began.elapsed(), stop) && generation == store.generation();
+        began = Instant::now();
+        if goes_on { Ok(()) } else { Err(StoreError::Interrupted) }
     });
-    match read {
-        Ok(true) => {}
-        Ok(false) => return Outcome::Stopped,
-        Err(error) => return unreadable(checked, &error),
-    }
-    compare(node, store, retained, pace, stop, checked)
-}
-
-/// Classifies a store error. A busy or blocked writer is no evidence of damage.
-fn unreadable(checked: u64, error: &StoreError) -> Outcome {
-    match error {
-        StoreError::Busy { .. } => Outcome::Unread(checked, error.to_string()),
-        _ if error.is_blocked() => Outcome::Unread(checked, error.to_string()),
-        _ => Outcome::Damaged(checked, error.to_string()),
+    store.take_doubt();
+    match outcome.unwrap_or_else(|error| unreadable(&error)) {
+        _ if stop.is_cancelled() => Outcome::Stopped,
+        Outcome::Damaged(checked, _) if generation != store.generation() => {
+            Outcome::CouldNotRun(checked, "the database was rebuilt meanwhile".into())
+        }
+        outcome => outcome,
     }
 }
 
-fn compare(
-    node: &Node,
-    store: &Store,
-    retained: Retained<'_>,
-    pace: DutyCycle,
-    stop: &CancellationToken,
-    checked: u64,
-) -> Outcome {
-    let now_ms = jiff::Timestamp::now().as_millisecond();
-    // A day's grace: what is about to be deleted may be gone already.
-    let retained_ms = i64::try_from(retained.days.saturating_sub(1)).unwrap_or(0).saturating_mul(86_400_000);
-    let keep_from_ms = now_ms.saturating_sub(retained_ms);
+fn unreadable(error: &StoreError) -> Outcome {
+    if error.is_damage() {
+        Outcome::Damaged(0, error.to_string())
+    } else {
+        Outcome::CouldNotRun(0, error.to_string())
+    }
+}
+
+fn examine(node: &Node, store: &Store, step: Step) -> Result<Outcome, StoreError> {
+    let total = store.reopen(LIMIT)?;
+    let checked =
+        store.verify(|rows| step(format!("checked {rows} of {} rows of the database", total.max(rows))))?;
+    if let Some(why) = compare(node, store, step)? {
+        return Ok(Outcome::Damaged(checked, why));
+    }
+    if store.history_wanted() {
+        let why = format!("the history is incomplete: {}", store.history().detail);
+        return Ok(Outcome::CouldNotRun(checked, why));
+    }
+    if census::can_count(node, store) {
+        let absent =
+            census::absent(node, store, |seq| step(format!("counted the tasks up to number {seq}")))?;
+        let missing = store.coverage().missing(&absent);
+        if !missing.is_empty() {
+            store.doubt_history()?;
+            let why = format!("{} finished tasks are missing; the node looks for them now", missing.count());
+            return Ok(Outcome::CouldNotRun(checked, why));
+        }
+    }
+    Ok(Outcome::Sound(checked))
+}
+
+/// How the database differs from memory, if it does.
+fn compare(node: &Node, store: &Store, step: Step) -> Result<Option<String>, StoreError> {
     let mut after = 0;
-    loop {
-        let began = Instant::now();
-        let Some((last, index, in_memory)) = read_tasks(node, after, keep_from_ms) else { break };
-        match store.wait_for(index, LIMIT).and_then(|()| store.prints(after + 1, last)) {
-            Ok(stored) => {
-                for (seq, row) in differing(&in_memory, &stored) {
-                    if row.is_none() && in_memory[&seq].result.is_some() && (retained.is_at_row_limit)() {
-                        continue;
-                    }
-                    if let Some(why) = recheck(node, store, seq, keep_from_ms) {
-                        return Outcome::Damaged(checked, why);
-                    }
-                }
+    while let Some((last, index, in_memory)) = read_tasks(node, after, TASKS) {
+        store.wait_for(index, LIMIT)?;
+        let stored = store.prints(in_memory.keys().copied())?;
+        let pruned_through = store.coverage().pruned_through;
+        for (seq, row) in differing(&in_memory, &stored) {
+            // Retention may delete a task that is still in memory.
+            let is_pruned = seq <= pruned_through && row.is_none_or(|row| row.spec == 0);
+            if !is_pruned && let Some(why) = recheck(node, store, seq)? {
+                return Ok(Some(why));
             }
-            Err(StoreError::Behind { .. }) => {
-                return Outcome::Sound(
-                    checked,
-                    "skipped the comparison with memory: the database is behind".into(),
-                );
-            }
-            Err(error) => return unreadable(checked, &error),
         }
         after = last;
-        if !pace.pause(began.elapsed(), stop) {
-            return Outcome::Stopped;
-        }
+        step(format!("compared the tasks up to number {last} with memory"))?;
     }
-    Outcome::Sound(checked, String::new())
+    Ok(None)
 }
 
 /// Reads the next tasks in memory. Returns the last one's number, the applied index, and the fingerprints
 /// that the database must have.
-fn read_tasks(
-    node: &Node,
-    after: u64,
-    keep_from_ms: i64,
-) -> Option<(u64, u64, BTreeMap<u64, TaskFingerprint>)> {
-    let (last, index, mut effects) = {
+fn read_tasks(node: &Node, after: u64, count: usize) -> Option<(u64, u64, BTreeMap<u64, TaskFingerprint>)> {
+    let ((tasks, last), index) = {
         let machine = node.machine();
-        let (tasks, last) = machine.tasks_after(after, TASKS);
-        let mut effects = Vec::new();
-        tasks.effects(&mut effects);
-        (last?, machine.applied_index(), effects)
+        (machine.tasks_after(after, count), machine.applied_index())
     };
-    let old = |effect: &Effect| match effect {
-        Effect::TaskFinished { spec, finished_wall_ms, .. } if *finished_wall_ms < keep_from_ms => {
-            Some(spec.seq)
-        }
-        _ => None,
-    };
-    let leaving: Vec<u64> = effects.iter().filter_map(old).collect();
-    effects.retain(|effect| match effect {
-        Effect::TaskSubmitted { spec } | Effect::TaskFinished { spec, .. } => !leaving.contains(&spec.seq),
-        _ => true,
-    });
-    Some((last, index, prints_of(&effects)))
+    let mut effects = Vec::new();
+    tasks.effects(&mut effects);
+    Some((last?, index, prints_of(&effects)))
 }
 
 /// PURE. The tasks in memory that the database lacks or holds differently.
@@ -167,26 +139,28 @@ fn differing<'a>(
 }
 
 /// Compares one task again, with both sides at one index: the task may have changed while it was compared.
-fn recheck(node: &Node, store: &Store, seq: u64, keep_from_ms: i64) -> Option<String> {
+fn recheck(node: &Node, store: &Store, seq: u64) -> Result<Option<String>, StoreError> {
     for _ in 0..3 {
-        let (last, index, in_memory) = read_tasks(node, seq - 1, keep_from_ms)?;
-        let in_memory = in_memory.get(&seq).filter(|_| last >= seq)?;
-        store.wait_for(index, LIMIT).ok()?;
-        let stored = store.prints(seq, seq).ok()?;
-        let (_, _, again) = read_tasks(node, seq - 1, keep_from_ms)?;
-        if again.get(&seq) != Some(in_memory) {
+        let Some((_, index, in_memory)) = read_tasks(node, seq - 1, 1).filter(|(last, ..)| *last == seq)
+        else {
+            break;
+        };
+        store.wait_for(index, LIMIT)?;
+        let stored = store.prints([seq])?;
+        if !census::can_count(node, store)
+            || read_tasks(node, seq - 1, 1).is_none_or(|(.., again)| again != in_memory)
+        {
             continue;
         }
-        let in_memory = BTreeMap::from([(seq, *in_memory)]);
-        return differing(&in_memory, &stored).next().map(|(seq, row)| match row {
+        return Ok(differing(&in_memory, &stored).next().map(|(seq, row)| match row {
             None => format!("task number {seq} is in memory, but not in the database"),
             Some(row) if row.spec != in_memory[&seq].spec => {
                 format!("the database has different data for the submission of task number {seq}")
             }
             Some(_) => format!("the database has a different result for task number {seq}"),
-        });
+        }));
     }
-    None
+    Ok(None)
 }
 
 #[cfg(test)]
@@ -194,10 +168,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_writer_that_had_no_time_is_no_damage() {
-        assert!(matches!(unreadable(3, &StoreError::Busy { seconds: 60 }), Outcome::Unread(3, _)));
-        let closed = StoreError::Absent { why: "the file is not open".into() };
-        assert!(matches!(unreadable(3, &closed), Outcome::Damaged(3, _)));
+    fn only_wrong_content_is_damage() {
+        for obstacle in [
+            StoreError::Busy { seconds: 60 },
+            StoreError::Behind { index: 2, applied_index: 1 },
+            StoreError::Absent { why: "the file is not open".into() },
+            StoreError::Open { path: "db".into(), why: "Out of Memory Error".into() },
+        ] {
+            assert!(matches!(unreadable(&obstacle), Outcome::CouldNotRun(..)), "{obstacle}");
+        }
+        assert!(matches!(
+            unreadable(&StoreError::BadText { why: "its checksum".into() }),
+            Outcome::Damaged(..)
+        ));
     }
 
     #[test]

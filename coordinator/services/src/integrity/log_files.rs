@@ -77,9 +77,13 @@ pub(super) fn check(folder: &Path, node: &Node, pace: DutyCycle, stop: &Cancella
         return Outcome::Stopped;
     }
     match follow_chain(node, pace, stop) {
-        Ok(Some(entries)) if unread.is_empty() => Outcome::Sound(checked + entries, String::new()),
-        Ok(Some(entries)) => Outcome::Unread(checked + entries, unread.join("; ")),
+        Ok(Some(entries)) if unread.is_empty() => Outcome::Sound(checked + entries),
+        Ok(Some(entries)) => Outcome::CouldNotRun(checked + entries, unread.join("; ")),
         Ok(None) => Outcome::Stopped,
+        // The files that hold the entries could not be read either.
+        Err(why) if !unread.is_empty() => {
+            Outcome::CouldNotRun(checked, format!("{}; {why}", unread.join("; ")))
+        }
         Err(why) => {
             Outcome::Damaged(checked, format!("{why}; to replace the log: {}", node.command("force-sync")))
         }

@@ -18,6 +18,8 @@ mod log_files;
 pub(crate) use duty_cycle::DutyCycle;
 
 use api::admin::IntegrityCheck;
+use api::history::HistoryState;
+use api::integrity::{CheckOutcome, CheckResult};
 use coordinator_config::live::Live;
 use coordinator_core::machine::{CutSum, Machine};
 use coordinator_node::Node;
@@ -28,7 +30,6 @@ use coordinator_telemetry::{INTEGRITY_PARTS, Telemetry};
 use parking_lot::Mutex;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
@@ -61,11 +62,11 @@ impl Part {
 /// The result of a check. Each number counts the items that were checked.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// Nothing is wrong. The text says what was skipped, if anything.
-    Sound(u64, String),
+    /// Everything was read, and nothing is wrong.
+    Sound(u64),
     Damaged(u64, String),
     /// Nothing was found wrong, but something could not be read, so an earlier finding stands.
-    Unread(u64, String),
+    CouldNotRun(u64, String),
     /// The check was cancelled.
     Stopped,
 }
@@ -82,13 +83,11 @@ struct Checker {
     telemetry: Telemetry,
     log_folder: PathBuf,
     config: Live,
-    /// Whether history has reached `db_retention_rows` since the start.
-    has_reached_row_limit: AtomicBool,
     /// When the service was created, by the monotonic clock and by the wall clock (Unix milliseconds).
     began: (Instant, i64),
-    last: Mutex<[Option<IntegrityCheck>; 3]>,
-    /// Held during a check: two at once would interrupt each other's cut.
-    checking: Mutex<()>,
+    last: Mutex<[Option<CheckResult>; 3]>,
+    /// Held during the check of each part.
+    checking: [Mutex<()>; 3],
     scrubbing: Mutex<ScrubControl>,
 }
 
@@ -109,25 +108,19 @@ impl Integrity {
         log_folder: PathBuf,
         config: Live,
     ) -> Integrity {
-        let (last, checking, scrubbing) = (Mutex::default(), Mutex::default(), Mutex::default());
+        let (last, checking, scrubbing) = Default::default();
         let began = (Instant::now(), jiff::Timestamp::now().as_millisecond());
-        let inner = Checker {
-            node,
-            store,
-            telemetry,
-            log_folder,
-            config,
-            has_reached_row_limit: AtomicBool::new(false),
-            began,
-            last,
-            checking,
-            scrubbing,
-        };
+        let inner = Checker { node, store, telemetry, log_folder, config, began, last, checking, scrubbing };
         Integrity { inner: Arc::new(inner) }
     }
 
     /// What the last check of a part found.
     pub fn last(&self, part: Part) -> Option<IntegrityCheck> {
+        self.result(part).map(|result| result.check)
+    }
+
+    /// The same, with its outcome.
+    pub fn result(&self, part: Part) -> Option<CheckResult> {
         self.inner.last.lock()[part as usize].clone()
     }
 
@@ -137,27 +130,20 @@ impl Integrity {
         part: Part,
         pace: DutyCycle,
         stop: &CancellationToken,
-    ) -> Option<IntegrityCheck> {
-        let _one = self.inner.checking.lock();
+        progress: &dyn Fn(String),
+    ) -> Option<CheckResult> {
+        let _one = self.inner.checking[part as usize].lock();
         let began = Instant::now();
         let inner = &*self.inner;
         let outcome = match part {
             Part::Log => log_files::check(&inner.log_folder, &inner.node, pace, stop),
             Part::Machine => self.machine(pace, stop),
-            Part::Db => {
-                let retained = database::Retained {
-                    days: inner.config.config().db_retention_days,
-                    is_at_row_limit: &|| self.is_at_row_limit(),
-                };
-                database::check(&inner.node, &inner.store, retained, pace, stop)
-            }
+            Part::Db => database::check(&inner.node, &inner.store, pace, stop, progress),
         };
-        let (sound, checked, detail) = match outcome {
-            Outcome::Sound(checked, detail) => (true, checked, detail),
-            Outcome::Damaged(checked, why) => (
-                false,
-                checked,
-                match part {
+        let (outcome, checked, detail) = match outcome {
+            Outcome::Sound(checked) => (CheckOutcome::Sound, checked, String::new()),
+            Outcome::Damaged(checked, why) => {
+                let detail = match part {
                     Part::Log => why,
                     Part::Machine => {
                         format!("{why}; to replace the state: {}", inner.node.command("force-sync"))
@@ -166,31 +152,39 @@ impl Integrity {
                         "{why}; to rebuild it while the node serves: {}",
                         inner.node.command("rebuild-db")
                     ),
-                },
-            ),
-            Outcome::Unread(checked, what) => {
-                tracing::warn!(part = part.as_str(), what, "an integrity check skipped something");
-                if let Some(damage) = self.last(part).filter(|last| !last.sound) {
+                };
+                tracing::error!(part = part.as_str(), detail, "an integrity check found damage");
+                (CheckOutcome::Damaged, checked, detail)
+            }
+            Outcome::CouldNotRun(checked, why) => {
+                tracing::warn!(part = part.as_str(), why, "an integrity check could not run");
+                if let Some(damage) = self.result(part).filter(|last| !last.check.sound) {
                     return Some(damage);
                 }
-                (true, checked, format!("skipped, because it can't be read: {what}"))
+                (CheckOutcome::CouldNotRun, checked, format!("skipped: {why}"))
             }
             Outcome::Stopped => return None,
         };
-        if part == Part::Machine {
-            inner.node.state_checked(sound);
+        let (sound, checked_at) = (outcome != CheckOutcome::Damaged, jiff::Timestamp::now());
+        if outcome != CheckOutcome::CouldNotRun {
+            if part == Part::Machine {
+                inner.node.state_checked(sound);
+            }
+            inner.telemetry.integrity_checked(
+                part as usize,
+                sound,
+                u64::try_from(checked_at.as_second()).unwrap_or(0),
+            );
         }
-        let checked_at = jiff::Timestamp::now();
-        if !sound {
-            tracing::error!(part = part.as_str(), detail, "an integrity check found damage");
-        }
-        let unix_seconds = u64::try_from(checked_at.as_second()).unwrap_or(0);
-        inner.telemetry.integrity_checked(part as usize, sound, unix_seconds);
         let took_ms = began.elapsed().as_millis() as u64;
-        let part_name = part.as_str().to_owned();
-        let check = IntegrityCheck { part: part_name, checked_at, sound, checked, took_ms, detail };
-        inner.last.lock()[part as usize] = Some(check.clone());
-        Some(check)
+        let check =
+            IntegrityCheck { part: part.as_str().to_owned(), checked_at, sound, checked, took_ms, detail };
+        Some(inner.last.lock()[part as usize].insert(CheckResult::new(check, outcome)).clone())
+    }
+
+    /// Forgets a check that could not run, once its obstacle is gone.
+    pub(crate) fn forget_unfinished(&self, part: Part) {
+        self.inner.last.lock()[part as usize].take_if(|last| last.outcome() == CheckOutcome::CouldNotRun);
     }
 
     /// Forgets a finding that a repair has made void.
@@ -227,13 +221,13 @@ impl Integrity {
         }
         for _ in 0..SUM_ATTEMPTS {
             match self.sum(pace.brisk(), stop) {
-                Some(Ok(())) => return Outcome::Sound(checked, String::new()),
+                Some(Ok(())) => return Outcome::Sound(checked),
                 Some(Err(why)) => return Outcome::Damaged(checked, why),
                 None if stop.is_cancelled() => return Outcome::Stopped,
                 None => {}
             }
         }
-        Outcome::Unread(
+        Outcome::CouldNotRun(
             checked,
             "the checksum: snapshots, which compute it, too, kept interrupting it".into(),
         )
@@ -260,7 +254,7 @@ impl Integrity {
     }
 
     /// Checks all parts now, one after the other. Interrupts the scrub.
-    pub fn verify(&self, operation: &Operation) -> Vec<IntegrityCheck> {
+    pub fn verify(&self, operation: &Operation) -> Vec<CheckResult> {
         {
             let mut scrubbing = self.inner.scrubbing.lock();
             scrubbing.verifying += 1;
@@ -269,7 +263,9 @@ impl Integrity {
         let mut found = Vec::new();
         for part in Part::ALL {
             operation.says(format!("checking the {}", part.as_str()));
-            found.extend(self.check(part, DutyCycle::unpaced(), operation.token()));
+            found.extend(
+                self.check(part, DutyCycle::unpaced(), operation.token(), &|text| operation.says(text)),
+            );
         }
         self.inner.scrubbing.lock().verifying -= 1;
         found
@@ -285,60 +281,73 @@ impl Integrity {
         scrubbing.until.clone()
     }
 
-    /// Starts the scrub, a thread that checks every part once per `interval` with at most `share` of a core. It also
-    /// checks the log or the state when the node has doubts about them, and deletes old history in small batches.
+    /// Starts the scrub, which checks every part once per `interval` with at most `share` of a core. A pass over a large
+    /// history takes hours, so other threads check the parts that the node has doubts about, and delete old history.
     pub fn spawn_scrub(&self, interval: Duration, share: f64, stop: CancellationToken) {
-        let integrity = self.clone();
-        let work = move || {
+        let mut next = Instant::now() + interval.min(FIRST_SCRUB);
+        self.spawn("scrub", &stop, move |integrity, stop| {
+            if interval.is_zero() || Instant::now() < next || integrity.inner.node.cluster_id().is_none() {
+                return;
+            }
+            next = Instant::now() + interval;
+            let until = integrity.scrub_until(stop);
+            for part in Part::ALL.into_iter().take_while(|_| !until.is_cancelled()) {
+                integrity.check(part, DutyCycle::share(share), &until, &drop);
+            }
+        });
+        let brisk = DutyCycle::share(share).brisk();
+        let mut doubted: Option<Instant> = None;
+        self.spawn("doubts", &stop, move |integrity, stop| {
+            if doubted.is_none_or(|at| at.elapsed() >= DOUBT_PAUSE) && integrity.inner.node.take_log_doubt() {
+                integrity.check(Part::Log, brisk, stop, &drop);
+                doubted = Some(Instant::now());
+            }
+            if integrity.inner.node.take_state_doubt() {
+                integrity.check(Part::Machine, brisk, stop, &drop);
+            }
+        });
+        let mut pruned = Instant::now();
+        self.spawn("retention", &stop, move |integrity, stop| {
+            if doubted.is_none_or(|at| at.elapsed() >= DOUBT_PAUSE)
+                && integrity.inner.store.take_doubt()
+                && integrity.last(Part::Db).is_none_or(|last| last.sound)
+            {
+                integrity.inner.scrubbing.lock().until.cancel();
+                integrity.check(Part::Db, brisk, stop, &drop);
+                doubted = Some(Instant::now());
+            }
+            if pruned.elapsed() >= PRUNE_INTERVAL {
+                integrity.prune(stop, drop);
+                pruned = Instant::now();
+            }
+        });
+    }
+
+    /// Calls `work` every second, on a thread of low priority.
+    fn spawn(
+        &self,
+        name: &str,
+        stop: &CancellationToken,
+        mut work: impl FnMut(&Integrity, &CancellationToken) + Send + 'static,
+    ) {
+        let (integrity, stop) = (self.clone(), stop.clone());
+        let repeat = move || {
             yield_to_others();
-            let mut next = Instant::now() + interval.min(FIRST_SCRUB);
-            let mut pruned = Instant::now();
-            let mut doubted: Option<Instant> = None;
             while !sleep(&stop, POLL_INTERVAL) {
-                if doubted.is_none_or(|at| at.elapsed() >= DOUBT_PAUSE)
-                    && integrity.inner.node.take_log_doubt()
-                {
-                    integrity.check(Part::Log, DutyCycle::share(share).brisk(), &stop);
-                    doubted = Some(Instant::now());
-                }
-                if integrity.inner.node.take_state_doubt() {
-                    integrity.check(Part::Machine, DutyCycle::share(share).brisk(), &stop);
-                }
-                if pruned.elapsed() >= PRUNE_INTERVAL {
-                    integrity.prune(&stop);
-                    pruned = Instant::now();
-                }
-                if interval.is_zero() || Instant::now() < next || integrity.inner.node.cluster_id().is_none()
-                {
-                    continue;
-                }
-                next = Instant::now() + interval;
-                let until = integrity.scrub_until(&stop);
-                for part in Part::ALL {
-                    if !until.is_cancelled() {
-                        integrity.check(part, DutyCycle::share(share), &until);
-                    }
-                }
+                work(&integrity, &stop);
             }
         };
-        if let Err(error) = std::thread::Builder::new().name("scrub".into()).spawn(work) {
-            tracing::error!(%error, "can't start the scrub; only `verify` will find damage");
+        if let Err(error) = std::thread::Builder::new().name(name.into()).spawn(repeat) {
+            tracing::error!(%error, name, "can't start a thread of the scrub; restart the node");
         }
     }
 
-    /// Whether `db_retention_rows` decides what the database holds, so that it may lack tasks that are still in memory.
-    fn is_at_row_limit(&self) -> bool {
-        let (rows, limit) =
-            (self.inner.store.health_in_memory().rows, self.inner.config.config().db_retention_rows);
-        let is_reached =
-            ["results", "tests"].iter().any(|table| rows.get(*table).is_some_and(|rows| *rows >= limit));
-        self.inner.has_reached_row_limit.fetch_or(is_reached, Ordering::Relaxed) || is_reached
-    }
-
     /// Deletes history that is past its retention, and returns the number of rows.
-    pub(crate) fn prune(&self, stop: &CancellationToken) -> u64 {
-        // Noted first: verdicts are deleted by the batch, which takes them below the limit.
-        self.is_at_row_limit();
+    pub(crate) fn prune(&self, stop: &CancellationToken, progress: impl Fn(u64)) -> u64 {
+        // Which tasks are the oldest can't be told from a part of them.
+        if matches!(self.inner.store.history().state, HistoryState::Filling | HistoryState::Migrating) {
+            return 0;
+        }
         let config = self.inner.config.config();
         let keep_tasks = config.db_retention_rows;
         let retention_ms = config.db_retention_days.saturating_mul(86_400_000);
@@ -358,6 +367,7 @@ impl Integrity {
                     break;
                 }
             }
+            progress(deleted);
             if !DutyCycle::share(0.2).pause(began.elapsed(), stop) {
                 break;
             }
@@ -423,14 +433,18 @@ mod tests {
         let operation = node.operation_book().begin_cancellable("verify", "waiting for its turn");
 
         let until = integrity.scrub_until(&CancellationToken::new());
-        let scrubbing = integrity.inner.checking.lock();
+        let scrubbing = integrity.inner.checking[0].lock();
         std::thread::scope(|scope| {
             let verifying = scope.spawn(|| integrity.verify(&operation));
             let was_interrupted = sleep(&until, Duration::from_secs(30));
             drop(scrubbing);
             assert!(was_interrupted, "the scrub was not asked to stop");
             let checks = verifying.join().unwrap();
-            assert_eq!(checks.iter().filter(|check| check.sound).count(), Part::ALL.len(), "{checks:?}");
+            assert_eq!(
+                checks.iter().filter(|result| result.check.sound).count(),
+                Part::ALL.len(),
+                "{checks:?}"
+            );
         });
     }
 

@@ -206,20 +206,22 @@ impl SelfRepair {
     }
 
     /// Adds what the database lacks, since it alone may hold what has left memory. A damaged file goes into
-    /// quarantine when it is opened, and so does one whose content made an attempt fail.
+    /// quarantine when it is opened, and so does one whose damage made a write fail.
     async fn repair_db(&self, why: String, unusable: bool) {
         let Ok(operation) = self.begin_rebuild() else { return };
+        let has_overflowed = !self.inner.store.health_in_memory().damaged;
         let attempt = self.begin_attempt(RepairTarget::Db);
-        let mode = match attempt > 1 && unusable {
-            false => Rebuild::Merge,
-            true => Rebuild::Fresh { why: why.clone() },
-        };
+        let mode = if unusable { Rebuild::Fresh { why: why.clone() } } else { Rebuild::Merge };
         tracing::warn!(why, attempt, "rebuilding the database from memory");
         let self_repair = self.clone();
         let work = tokio::task::spawn_blocking(move || self_repair.rebuild(mode, &operation)).await;
         let outcome = work.map_err(|e| e.to_string()).and_then(|rebuilt| rebuilt).map(|rebuilt| {
             format!("the database holds the {} tasks in memory at index {}", rebuilt.tasks, rebuilt.index)
         });
+        // A backlog that overflows in every burst is no repair that keeps failing.
+        if outcome.is_ok() && has_overflowed {
+            self.inner.attempts.lock()[RepairTarget::Db as usize] = Attempts::default();
+        }
         self.end_attempt(RepairTarget::Db, attempt, outcome);
     }
 
@@ -232,6 +234,7 @@ impl SelfRepair {
     /// wait, and are written afterwards. Blocks the calling thread.
     pub fn rebuild(&self, mode: Rebuild, operation: &Operation) -> Result<Rebuilt, String> {
         let Repairer { node, store, .. } = &*self.inner;
+        let (is_fresh, before) = (mode != Rebuild::Merge, store.health_in_memory());
         let hold = store.hold();
         let cut = node.with_machine_mut(Machine::begin_cut);
         let mut effects = cut.effects();
@@ -257,9 +260,12 @@ impl SelfRepair {
         if !health.healthy {
             return Err(format!("the database was not rebuilt: {}", health.detail));
         }
-        self.inner.integrity.forget(Part::Db);
+        // A merge leaves the damage that a check has found.
+        if is_fresh || health.quarantined != before.quarantined || before.damaged {
+            self.inner.integrity.forget(Part::Db);
+        }
         tracing::info!(index, tasks, "the database was rebuilt from memory");
-        let history_follows = node.members().0.len() > 1 && store.history_wanted();
+        let history_follows = store.history_wanted();
         Ok(Rebuilt { index, tasks, quarantined: health.quarantined, history_follows })
     }
 
@@ -277,7 +283,7 @@ impl SelfRepair {
         if replaced {
             // Other damage to the log is reported again.
             let (integrity, pace) = (self.inner.integrity.clone(), DutyCycle::share(0.25));
-            let check = move || integrity.check(Part::Log, pace, &CancellationToken::new());
+            let check = move || integrity.check(Part::Log, pace, &CancellationToken::new(), &drop);
             let _ = tokio::task::spawn_blocking(check).await;
         }
     }

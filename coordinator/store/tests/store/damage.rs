@@ -193,33 +193,6 @@ fn a_broken_store_drops_and_says_why_until_it_is_rebuilt() {
     assert_eq!(manifest["why"], "another version");
 }
 
-#[test]
-fn a_migration_that_fails_or_is_killed_keeps_every_row() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = filled(folder.path());
-    let expected = results(&open(&path).0);
-    let sql = |sql| duckdb::Connection::open(&path).unwrap().execute_batch(sql).unwrap();
-    let tables = || -> String {
-        let sql = "SELECT string_agg(sql ORDER BY table_name) FROM duckdb_tables()";
-        duckdb::Connection::open(&path).unwrap().query_row(sql, [], |row| row.get(0)).unwrap()
-    };
-    let fresh = tables();
-    sql("DROP TABLE tests; DROP TABLE runs; ALTER TABLE tasks DROP run; UPDATE meta SET schema_version = 1");
-
-    let copy = folder.path().join("db.duckdb.migrating");
-    std::fs::create_dir(&copy).unwrap();
-    let error = error_of(&path);
-    assert!(matches!(error, StoreError::Migration { .. }), "{error}");
-    assert!(Store::broken(&path, options(), &error).health().not_ours, "a node would replace the file");
-
-    std::fs::remove_dir(&copy).unwrap();
-    std::fs::write(&copy, "half a copy").unwrap();
-    std::fs::write(folder.path().join("db.duckdb.migrating.wal"), "half a log").unwrap();
-    assert_eq!(results(&open(&path).0), expected);
-    assert_eq!(tables(), fresh);
-    assert!(!copy.exists() && !folder.path().join("quarantine").exists());
-}
-
 fn rebuild_afresh(path: &Path) {
     let (store, history) = (open(path).0, mixed());
     store.rebuild(

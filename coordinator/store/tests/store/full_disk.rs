@@ -58,7 +58,7 @@ fn child(path: PathBuf) {
     until(&store, "health after the disk has room", |health| health.healthy);
     assert_eq!(store.health().rows["tasks"], 1050);
     assert!(store.health().last_error.is_some());
-    assert_eq!(store.verify().unwrap(), store.health().rows.values().sum::<u64>());
+    assert_eq!(store.verify(|_| Ok(())).unwrap(), store.health().rows.values().sum::<u64>());
     drop(store);
     let (store, index) = Store::open(&path, options()).unwrap_or_else(|e| panic!("{e}"));
     assert_eq!((index, store.health().rows["tasks"]), (history.index(), 1050));

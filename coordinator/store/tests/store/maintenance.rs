@@ -39,8 +39,18 @@ fn a_peers_history_is_taken_in_once() {
         assert_eq!(added > 0, round == 0, "round {round}: {added}");
     }
     assert_eq!(taker.health().rows, giver.health().rows);
+    let (reader, released) = (duckdb::Connection::open_in_memory().unwrap(), include_str!("schema-2.txt"));
+    for table in Store::tables().0 {
+        giver.export_slice(table, 0, u64::MAX, &file).unwrap();
+        let sql = "SELECT string_agg(column_name || ' ' || column_type) FROM (DESCRIBE FROM read_parquet(?))";
+        let columns: String = reader.query_row(sql, [file.to_str()], |row| row.get(0)).unwrap();
+        let expected = released.lines().filter_map(|line| line.strip_prefix(&format!("{table}.")));
+        let expected: Vec<_> =
+            expected.map(|line| line.replace(" always", "").replace(" or none", "")).collect();
+        assert_eq!(columns, expected.join(","), "the Parquet columns stay those of schema 2");
+    }
     assert_eq!(ids(&taker), ids(&giver));
-    assert_eq!(taker.prints(0, 100).unwrap(), giver.prints(0, 100).unwrap());
+    assert_eq!(taker.prints(0..100).unwrap(), giver.prints(0..100).unwrap());
     assert!(
         giver.export_slice("cats", 0, u64::MAX, &file).unwrap_err().to_string().contains("no table `cats`")
     );
@@ -60,10 +70,10 @@ fn a_rebuilt_file_and_a_peers_history_make_one() {
         giver.export_slice(table, 0, u64::MAX, &file).unwrap();
         taker.import(table, &file, LIMIT).unwrap();
     }
-    taker.history_complete().unwrap();
+    taker.history_restored(0).unwrap();
     assert!(!taker.history_wanted());
     assert_eq!(ids(&taker), ids(&giver));
-    assert_eq!(taker.prints(0, 100).unwrap(), giver.prints(0, 100).unwrap());
+    assert_eq!(taker.prints(0..100).unwrap(), giver.prints(0..100).unwrap());
     for id in ids(&giver) {
         let task = |store: &Store| serde_json::to_value(store.task(&id).unwrap().unwrap()).unwrap();
         assert_eq!(task(&taker), task(&giver), "{id}");
@@ -75,7 +85,7 @@ fn what_memory_holds_is_what_the_file_holds() {
     let folder = tempfile::tempdir().unwrap();
     let store = filled(folder.path());
     let own = prints_of(&mixed().machine.effects_for_rebuild());
-    let theirs = store.prints(0, 100).unwrap();
+    let theirs = store.prints(0..100).unwrap();
     assert!(own.len() > 3);
     for (seq, print) in own {
         assert_eq!(theirs.get(&seq), Some(&print), "task number {seq}");
@@ -123,20 +133,20 @@ fn a_clock_that_is_wrong_for_a_while_deletes_nothing() {
 }
 
 #[test]
-fn a_small_file_that_unpacks_to_more_than_a_slice_is_refused() {
+fn a_small_file_that_unpacks_to_more_than_any_row_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     let (taker, _) = open(&folder.path().join("db.duckdb"));
     let file = folder.path().join("slice.parquet");
     let sql = format!(
         "COPY (SELECT 1::UBIGINT AS log_index, n::UINTEGER AS place, now()::TIMESTAMP AS happened_at, 'k' AS kind,
-             's' AS subject, repeat('x', 4000000) AS detail FROM range(200) numbers(n))
+             's' AS subject, repeat('x', 40000000) AS detail FROM range(2) numbers(n))
          TO '{}' (FORMAT parquet, COMPRESSION zstd)",
         file.display()
     );
     duckdb::Connection::open_in_memory().unwrap().execute_batch(&sql).unwrap();
     assert!(std::fs::metadata(&file).unwrap().len() < 1 << 20);
     let why = taker.import("events", &file, LIMIT).unwrap_err().to_string();
-    assert!(why.contains("unpacks to 200 rows with 800"), "{why}");
+    assert!(why.contains("rows of `events` unpack to 400"), "{why}");
     assert_eq!(taker.health().rows["events"], 0);
 }
 
@@ -179,10 +189,8 @@ fn a_file_that_is_damaged_while_it_is_open_is_seen() {
             None => std::fs::remove_file(&path).unwrap(),
         }
         let sound = store.reopen(LIMIT).and_then(|_| {
-            for table in Store::tables().0 {
-                store.read_rows(table, 0, 1000)?;
-            }
-            store.prints(0, 100)
+            store.verify(|_| Ok(()))?;
+            store.prints(0..100)
         });
         assert_eq!(sound.is_ok(), name == "none", "{name}: {sound:?}");
         // Either way it can be rebuilt from memory.
@@ -215,7 +223,7 @@ fn what_comes_while_it_holds_still_is_written_behind_the_rebuild() {
     store.rebuild(index, effects, Rebuild::Fresh { why: "a test".into() });
     drop(hold);
     store.wait_for(history.index(), LIMIT).unwrap();
-    let prints = store.prints(0, 1000).unwrap();
+    let prints = store.prints(0..1000).unwrap();
     assert_eq!(prints.len(), prints_of(&history.machine.effects_for_rebuild()).len());
     // An unused hold leaves everything as it was.
     drop(store.hold());
@@ -226,7 +234,7 @@ fn what_comes_while_it_holds_still_is_written_behind_the_rebuild() {
     assert!(store.health().healthy);
 }
 
-/// A store at `path` whose 40 results of 100 kB were cut down to 2.
+/// A store at `path` whose 40 results, of 50 kB when compressed, were cut down to 2.
 fn mostly_deleted(path: &Path) -> Store {
     let (store, _) = open(path);
     let mut history = History::default();
@@ -252,18 +260,18 @@ fn a_compaction_shrinks_the_file_where_it_is_and_keeps_its_rows() {
     let (link, file) = (folder.path().join("link.duckdb"), folder.path().join("it's \"far\".duckdb"));
     std::os::unix::fs::symlink(&file, &link).unwrap();
     let store = mostly_deleted(&link);
-    let (before, prints) = (store.health(), store.prints(0, 100).unwrap());
-    let freed = store.compact(0, LIMIT).unwrap();
+    let (before, prints) = (store.health(), store.prints(0..100).unwrap());
+    let freed = store.compact(0, LIMIT, drop).unwrap();
     let after = store.health();
     assert!(
-        freed > 3_000_000 && after.file_bytes == before.file_bytes - freed,
+        freed > 1_800_000 && after.file_bytes == before.file_bytes - freed,
         "{freed} {before:?} {after:?}"
     );
     assert!(after.healthy && link.is_symlink());
     assert_eq!((after.rows, after.durable_index), (before.rows, before.durable_index));
-    assert_eq!(store.compact(0, LIMIT).unwrap(), 0, "nothing is left to gain");
+    assert_eq!(store.compact(0, LIMIT, drop).unwrap(), 0, "nothing is left to gain");
     store.close();
-    assert_eq!(open(&link).0.prints(0, 100).unwrap(), prints);
+    assert_eq!(open(&link).0.prints(0..100).unwrap(), prints);
 }
 
 #[test]
@@ -275,7 +283,7 @@ fn a_compaction_gives_way_to_rows_that_wait() {
     let (held, mut history) = (store.hold(), History::default());
     (0..8).for_each(|number| history.submit(&format!("new{number}"), "command"));
     history.entries.into_iter().for_each(|(at, effects)| store.append(index + at, effects));
-    let error = store.compact(0, LIMIT).unwrap_err().to_string();
+    let error = store.compact(0, LIMIT, drop).unwrap_err().to_string();
     assert!(error.contains("too many new rows are waiting"), "{error}");
     drop(held);
     store.flush(LIMIT).unwrap();

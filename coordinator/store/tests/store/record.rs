@@ -37,7 +37,7 @@ fn finished_tasks_are_told_as_the_machine_tells_them() {
     {
         assert_eq!(rows[table], count, "{table}");
     }
-    assert_eq!(store.verify().unwrap(), rows.values().sum::<u64>());
+    assert_eq!(store.verify(|_| Ok(())).unwrap(), rows.values().sum::<u64>());
 }
 
 #[test]

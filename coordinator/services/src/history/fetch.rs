@@ -1,0 +1,165 @@
+//! Copies from one peer the rows that this node lacks.
+
+use super::HistoryError;
+use super::serve::{
+    DIGEST_TASKS, DIGESTS_PATH, HISTORY_PATH, MORE_HEADER, ROWS_PATH, SCHEMA_HEADER, SUMMARY_PATH, Scratch,
+    Summary, UPTO_HEADER,
+};
+use api::cluster::PartHealth;
+use api::history::HistoryStatus;
+use coordinator_node::raft::peer_http::PeerHttp;
+use coordinator_store::{BUCKET_TASKS, Digests, Ranges, Store, StoreError};
+use reqwest::header::HeaderMap;
+use std::path::Path;
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
+
+/// The largest answer that is accepted. Only an earlier release sends one of more than a few MiB.
+const ANSWER_BYTES: u64 = 512 << 20;
+/// How long one step may wait for this node's writer.
+const STEP_LIMIT: Duration = Duration::from_secs(120);
+/// The tables whose rows belong to no task. They are small, and are copied whole.
+const OTHER_TABLES: [&str; 3] = ["runs", "workers", "events"];
+
+/// What a peer has to offer.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Offer {
+    Rows(Summary),
+    /// It runs a release up to 0.1.1, which sends Parquet by log index, and does not count its tasks.
+    Parquet {
+        is_whole: bool,
+    },
+    /// Nothing, for this reason.
+    Nothing(String),
+}
+
+impl Offer {
+    pub(super) async fn of(http: &PeerHttp, address: &str) -> Offer {
+        match http.get::<PartHealth>(address, "/api/health/db").await {
+            Ok(health) if health.details.contains_key("history") => {
+                // A peer whose retention goes on has nothing new to offer.
+                let offer = |summary| Offer::Rows(Summary { pruned_through: 0, ..summary });
+                http.get(address, SUMMARY_PATH).await.map_or_else(Offer::Nothing, offer)
+            }
+            Ok(health) if health.healthy => {
+                Offer::Parquet { is_whole: HistoryStatus::of(&health).is_whole() }
+            }
+            Ok(_) => Offer::Nothing("its database is not healthy".into()),
+            Err(why) => Offer::Nothing(why),
+        }
+    }
+
+    pub(super) fn is_whole(&self) -> bool {
+        matches!(self, Offer::Rows(Summary { is_whole: true, .. }) | Offer::Parquet { is_whole: true })
+    }
+}
+
+/// A copy from one peer. Its methods block the calling thread.
+pub(super) struct Fetch<'a> {
+    pub(super) store: &'a Store,
+    pub(super) http: PeerHttp,
+    pub(super) address: &'a str,
+    pub(super) stop: &'a CancellationToken,
+    /// Gets the table and the rows that a step has added to it. An error ends the copy.
+    pub(super) progress: &'a mut dyn FnMut(&str, u64) -> Result<(), StoreError>,
+}
+
+impl Fetch<'_> {
+    /// Compares the tasks from `first` to `last`, and copies the buckets in which the peer's rows differ.
+    pub(super) fn tasks(&mut self, first: u64, last: u64) -> Result<(), HistoryError> {
+        // Later rows would come twice, because this node has yet to write them itself.
+        let until = self.store.applied_index();
+        for first in (first..=last).step_by(DIGEST_TASKS as usize) {
+            let last = last.min(first + DIGEST_TASKS - 1);
+            let path = format!("{DIGESTS_PATH}?first={first}&last={last}&until={until}");
+            let theirs: Digests = self.wait(self.http.get(self.address, &path))?;
+            let own = self.store.digests(first, last, until)?;
+            for table in Store::tables().0 {
+                let Some((theirs, own)) = theirs.get(*table).zip(own.get(*table)) else { continue };
+                let differing = theirs.iter().filter(|(bucket, digest)| own.get(bucket) != Some(digest));
+                let buckets: Vec<_> =
+                    differing.map(|(bucket, _)| (*bucket, bucket + BUCKET_TASKS - 1)).collect();
+                for (from, to) in Ranges::from(buckets).intersection(&Ranges::between(first, last)).iter() {
+                    self.rows(table, from, to, until)?;
+                }
+            }
+            (self.progress)("", 0)?;
+        }
+        Ok(())
+    }
+
+    /// The tasks that the peer does not retain.
+    pub(super) async fn excused(&self) -> Result<Ranges, String> {
+        let summary: Summary = self.http.get(self.address, SUMMARY_PATH).await?;
+        Ok(summary.waived.union(&Ranges::between(1, summary.pruned_through)))
+    }
+
+    /// Copies runs, workers and events.
+    pub(super) fn others(&mut self) -> Result<(), HistoryError> {
+        let until = self.store.applied_index();
+        OTHER_TABLES.iter().try_for_each(|table| self.rows(table, 0, u64::MAX, until))
+    }
+
+    /// The peer prepares the next step while this node writes the last.
+    fn rows(&mut self, table: &str, first: u64, last: u64, until: u64) -> Result<(), HistoryError> {
+        let ask = |fetch: &Self, first: u64| {
+            let path =
+                format!("{}?first={first}&last={last}&until={until}", ROWS_PATH.replace("{table}", table));
+            let (http, address) = (fetch.http.clone(), fetch.address.to_owned());
+            Handle::current().spawn(async move { http.hashed(&address, &path, ANSWER_BYTES).await })
+        };
+        let mut asked = Some(ask(self, first));
+        while let Some(answer) = asked {
+            let (headers, bytes) = self.wait(async { answer.await.map_err(|error| error.to_string())? })?;
+            if bytes.is_empty() {
+                break;
+            }
+            let upto = upto(&headers)?;
+            asked = (upto < last).then(|| ask(self, upto + 1));
+            let added = self.store.import_packed(table, &bytes, STEP_LIMIT)?;
+            (self.progress)(table, added)?;
+        }
+        Ok(())
+    }
+
+    /// Copies every row after a log index from a peer of an earlier release.
+    pub(super) fn parquet(&mut self, gap_after: u64, folder: &Path) -> Result<(), HistoryError> {
+        let (tables, version) = Store::tables();
+        for table in tables {
+            let mut next = Some(gap_after);
+            while let Some(after) = next {
+                let path = format!("{}?after={after}", HISTORY_PATH.replace("{table}", table));
+                let (headers, bytes) = self.wait(self.http.hashed(self.address, &path, ANSWER_BYTES))?;
+                if headers.get(SCHEMA_HEADER).is_none_or(|found| *found != version.to_string()) {
+                    return Err(HistoryError::Peer("its history has other columns; upgrade it".into()));
+                }
+                let (upto, scratch) = (upto(&headers)?, Scratch::new(folder).map_err(HistoryError::Refused)?);
+                std::fs::write(&scratch.path, bytes).map_err(|source| StoreError::Io {
+                    tried: "write",
+                    path: scratch.path.clone(),
+                    source,
+                })?;
+                self.store.wait_for(upto, STEP_LIMIT)?;
+                (self.progress)(table, self.store.import(table, &scratch.path, STEP_LIMIT)?)?;
+                next = (headers.get(MORE_HEADER).is_some_and(|more| more == "true") && upto > after)
+                    .then_some(upto);
+            }
+        }
+        Ok(())
+    }
+
+    fn wait<T>(&self, answer: impl Future<Output = Result<T, String>>) -> Result<T, HistoryError> {
+        wait(self.stop, answer)?.map_err(HistoryError::Peer)
+    }
+}
+
+/// Blocks until the future is ready or `stop` is cancelled.
+pub(super) fn wait<T>(stop: &CancellationToken, future: impl Future<Output = T>) -> Result<T, StoreError> {
+    Handle::current().block_on(stop.run_until_cancelled(future)).ok_or(StoreError::Interrupted)
+}
+
+fn upto(headers: &HeaderMap) -> Result<u64, HistoryError> {
+    let upto = headers.get(UPTO_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
+    upto.ok_or_else(|| HistoryError::Peer("its answer does not say where it ends".into()))
+}

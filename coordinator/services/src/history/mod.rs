@@ -1,0 +1,193 @@
+//! Keeps the history of finished tasks whole.
+//!
+//! A snapshot holds only what is in memory. Older tasks exist only in the members' databases, so a node that was rebuilt,
+//! or that missed part of the log, has a gap. A [`round`] counts what is missing and adds it: from the database of an
+//! earlier release, from peers, and from a file that the node has set aside.
+//!
+//! Invariants:
+//! - Rows are only added, and only the missing ones, so any step may be repeated and two partial copies make one.
+//! - The history is whole only by a count of its tasks ([`census`]), never because a copy has ended.
+//! - Raft waits for none of this.
+
+pub(crate) mod census;
+mod fetch;
+mod round;
+mod serve;
+
+pub use serve::{
+    DIGESTS_PATH, HISTORY_PATH, HistorySource, KeyRange, ROWS_PATH, SUMMARY_PATH, Scratch, Summary,
+};
+
+use crate::integrity::{Integrity, Part};
+use api::history::{HistoryChanged, HistoryState, HistoryStatus};
+use coordinator_config::live::Live;
+use coordinator_node::Node;
+use coordinator_node::capacity::CapacityLimits;
+use coordinator_node::operations::Operation;
+use coordinator_node::raft::data_dir::quarantines;
+use coordinator_store::{Store, StoreError, quarantine};
+use parking_lot::Mutex;
+use round::{Memory, Round};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio_util::sync::CancellationToken;
+
+/// How often the node checks whether a round is due.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long an operator's call waits for a running round.
+const TURN_LIMIT: Duration = Duration::from_secs(15);
+
+/// Why history was not copied or changed.
+#[derive(Debug, thiserror::Error)]
+pub enum HistoryError {
+    /// This node's database failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// A peer failed; another one may do.
+    #[error("{0}")]
+    Peer(String),
+    /// The request does not apply; nothing was done.
+    #[error("{0}")]
+    Refused(String),
+}
+
+pub struct HistoryKeeper {
+    node: Node,
+    store: Arc<Store>,
+    integrity: Integrity,
+    live: Live,
+    /// Locked during a round.
+    memory: Mutex<Memory>,
+}
+
+impl HistoryKeeper {
+    pub fn new(node: Node, store: Arc<Store>, integrity: Integrity, live: Live) -> HistoryKeeper {
+        HistoryKeeper { node, store, integrity, live, memory: Mutex::default() }
+    }
+
+    /// Makes a round at the start, after each rebuild and each check of the database, and while anything is unsettled.
+    pub async fn run(self: Arc<Self>, stop: CancellationToken) {
+        // Deletes the files that a crash left behind.
+        let _ = tokio::fs::remove_dir_all(self.scratch()).await;
+        let (mut handled, mut next) = (None, Instant::now());
+        while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
+            let checked_at = self.integrity.last(Part::Db).map(|last| last.checked_at);
+            let occasion = Some((self.store.generation(), checked_at));
+            let is_new = occasion != handled;
+            if !is_new && Instant::now() < next {
+                continue;
+            }
+            let health = self.store.health_in_memory();
+            if !health.healthy || health.rebuilding {
+                continue;
+            }
+            let (keeper, stop) = (Arc::clone(&self), stop.clone());
+            let pause = tokio::task::spawn_blocking(move || {
+                let mut memory = keeper.memory.lock();
+                if is_new {
+                    memory.forget_peers();
+                }
+                Round::new(&keeper, &mut memory, stop).run()
+            });
+            let Ok(pause) = pause.await else { return };
+            (handled, next) = (occasion, Instant::now() + pause);
+        }
+    }
+
+    /// Adds the history in a folder of the quarantine. Blocks the calling thread.
+    pub fn import(&self, from: &str, operation: &Operation) -> Result<HistoryChanged, HistoryError> {
+        let folder = self.quarantined(from)?;
+        let before = census::absent(&self.node, &self.store, |_| Ok(()))?;
+        let read = self.store.import_folder(&folder, &mut |_, rows| {
+            operation.says(format!("read {rows} rows of {}", folder.display()));
+            if operation.token().is_cancelled() { Err(StoreError::Interrupted) } else { self.check_room(0) }
+        })?;
+        let added = before.without(&census::absent(&self.node, &self.store, |_| Ok(()))?).count();
+        let mut done = format!("added {added} finished tasks from {}", folder.display());
+        if read.unreadable_rows > 0 {
+            done += &format!("; about {} of its rows are damaged", read.unreadable_rows);
+        }
+        tracing::info!(done, "imported history");
+        if let Some(mut memory) = self.memory.try_lock_for(TURN_LIMIT) {
+            memory.forget_peers();
+            Round::new(self, &mut memory, operation.token().clone()).run();
+        }
+        Ok(HistoryChanged { done, history: self.store.history() })
+    }
+
+    /// Stops expecting the tasks that are missing now. Blocks the calling thread.
+    pub fn accept_loss(&self) -> Result<HistoryChanged, HistoryError> {
+        let turn = self.memory.try_lock_for(TURN_LIMIT);
+        let (generation, history) = (self.store.generation(), self.store.history());
+        if history.is_whole() {
+            return Ok(HistoryChanged { done: "nothing is missing".into(), history });
+        }
+        let has_ended = matches!(history.state, HistoryState::Blocked | HistoryState::Lost);
+        if turn.is_none() || !has_ended || self.store.coverage().migration.is_some() {
+            let why = format!(
+                "the node has not finished copying its history ({}); nothing was given up",
+                history.detail
+            );
+            return Err(HistoryError::Refused(why));
+        }
+        let absent = census::absent(&self.node, &self.store, |_| Ok(()))?;
+        let lost = absent.without(&self.store.coverage().waived);
+        self.store.update_history(generation, HistoryStatus::default(), |coverage| {
+            (coverage.waived, coverage.gap_after) = (absent, None);
+            coverage.set_aside.clear();
+        })?;
+        self.integrity.forget_unfinished(Part::Db);
+        let done = format!("accepted the loss of {} finished tasks (numbers {lost})", lost.count());
+        tracing::warn!(done, "an operator gave up missing history");
+        Ok(HistoryChanged { done, history: self.store.history() })
+    }
+
+    /// The folder of this name or path, which must be in the quarantine: an operator's token reads no other file.
+    fn quarantined(&self, from: &str) -> Result<PathBuf, HistoryError> {
+        let config = self.live.config();
+        let roots: Vec<PathBuf> =
+            quarantines(&config).iter().filter_map(|root| root.canonicalize().ok()).collect();
+        let name = std::path::Path::new(from).file_name();
+        let found = roots.iter().filter_map(|root| Some(root.join(name?))).find(|folder| folder.is_dir());
+        found.ok_or_else(|| {
+            let names: Vec<String> = self.last_copies().iter().map(|entry| name_of(entry)).collect();
+            let known = if names.is_empty() {
+                String::new()
+            } else {
+                format!("; these hold a database: {}", names.join(", "))
+            };
+            let root = config.data_dir.join("quarantine");
+            HistoryError::Refused(format!("there is no folder `{from}` in {}{known}", root.display()))
+        })
+    }
+
+    /// The quarantined databases that may hold what this node lacks.
+    fn last_copies(&self) -> Vec<PathBuf> {
+        quarantines(&self.live.config()).iter().flat_map(|root| quarantine::last_copies(root)).collect()
+    }
+
+    /// Fails unless the database can grow by `bytes` and leave the node the space that it needs to accept tasks.
+    fn check_room(&self, bytes: u64) -> Result<(), StoreError> {
+        let path = self.store.path();
+        let Some((free, kept)) = CapacityLimits::of(&self.live.config()).headroom(path) else {
+            return Ok(());
+        };
+        if free >= bytes + kept {
+            return Ok(());
+        }
+        Err(StoreError::NoSpace {
+            path: path.to_owned(),
+            needed_mb: (bytes + kept).div_ceil(1 << 20),
+            free_mb: free >> 20,
+        })
+    }
+
+    fn scratch(&self) -> PathBuf {
+        self.live.config().data_dir.join("tmp")
+    }
+}
+
+fn name_of(path: &std::path::Path) -> String {
+    path.file_name().unwrap_or_default().to_string_lossy().into_owned()
+}

@@ -1,0 +1,437 @@
+//! One round of completing the history: migrate, copy from peers, read what was set aside, count, and say what is left.
+
+use super::fetch::{Fetch, Offer, wait};
+use super::{HistoryError, HistoryKeeper, census, name_of};
+use crate::integrity::Part;
+use api::history::{HistoryState, HistoryStatus};
+use coordinator_node::operations::Operation;
+use coordinator_store::{Bookmark, Coverage, Ranges, Store, StoreError, quarantine};
+use std::time::{Duration, Instant};
+use tokio_util::sync::CancellationToken;
+
+/// How long a copy may stand still before it counts as blocked.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// The pause while the history is incomplete. After failures it doubles, up to [`PATIENCE`].
+const SOON: Duration = Duration::from_millis(500);
+/// The pause while peers may yet supply waived tasks, or end the upgrade.
+const WATCHING: Duration = Duration::from_secs(5);
+/// The pause while all is settled.
+const SETTLED: Duration = Duration::from_secs(3600);
+/// How long a sole node keeps the database of the earlier release.
+const SOLE_ORIGINAL: Duration = Duration::from_secs(86_400);
+/// A migration starts if one part in this many of the original's size is free. Build logs shrink to a sixth.
+const EXPECTED_SHRINKAGE: u64 = 4;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Peer {
+    node_id: String,
+    address: String,
+    offer: Offer,
+}
+
+/// What one round leaves for the next.
+#[derive(Default)]
+pub(super) struct Memory {
+    /// The peers at the last round that need not be repeated, and whether this node was up to date then.
+    settled_with: Option<(Vec<Peer>, bool)>,
+    /// Since when no row was added to an incomplete history.
+    stalled_since: Option<Instant>,
+    /// Rounds in a row in which something failed.
+    failures: u32,
+}
+
+impl Memory {
+    /// Makes the next round compare and count, even if no peer has changed.
+    pub(super) fn forget_peers(&mut self) {
+        self.settled_with = None;
+    }
+}
+
+/// What the peers gave in one round.
+#[derive(Default)]
+struct Harvest {
+    /// A peer with a whole history was copied to its end.
+    has_whole_copy: bool,
+    /// Tasks that the peers don't retain.
+    excused: Ranges,
+    /// Why each peer that may have more did not give it.
+    obstacles: Vec<String>,
+    has_failed: bool,
+}
+
+pub(super) struct Round<'a> {
+    keeper: &'a HistoryKeeper,
+    store: &'a Store,
+    memory: &'a mut Memory,
+    stop: CancellationToken,
+    generation: u64,
+    operation: Option<Operation>,
+    /// The tasks that are absent, the waived ones included.
+    absent: Ranges,
+}
+
+impl<'a> Round<'a> {
+    pub(super) fn new(keeper: &'a HistoryKeeper, memory: &'a mut Memory, stop: CancellationToken) -> Self {
+        let (store, absent) = (&*keeper.store, Ranges::default());
+        Round { keeper, store, memory, stop, generation: store.generation(), operation: None, absent }
+    }
+
+    /// Blocks the calling thread. Returns the pause before the next round.
+    pub(super) fn run(mut self) -> Duration {
+        let error = match self.migrate().and_then(|()| self.complete()) {
+            Ok(pause) => return pause,
+            Err(StoreError::Interrupted) => return SOON,
+            Err(error) => error,
+        };
+        if self.memory.failures == 0 {
+            tracing::warn!(%error, "can't complete or compare the history; retrying");
+        }
+        if self.store.history_wanted() {
+            let lacks_space = matches!(error, StoreError::NoSpace { .. }) || error.is_blocked();
+            let remedy = if lacks_space {
+                "Free space on that file system, or enlarge it"
+            } else {
+                "Fix what the error names"
+            };
+            let instruction = format!("{remedy}; the copy then continues by itself.");
+            let _ = self.stall(error.to_string(), instruction, lacks_space);
+        }
+        self.back_off()
+    }
+
+    fn back_off(&mut self) -> Duration {
+        self.memory.failures += 1;
+        PATIENCE.min(SOON * 2_u32.pow(self.memory.failures.min(8)))
+    }
+
+    /// Copies the database of an earlier release, which needs neither Raft nor a peer.
+    fn migrate(&mut self) -> Result<(), StoreError> {
+        let (store, Some(mut mark)) = (self.store, self.store.coverage().migration) else { return Ok(()) };
+        if let Some(original) = store.original() {
+            let bytes = if mark.done == 0 { original.metadata().map_or(0, |found| found.len()) } else { 0 };
+            self.keeper.check_room(bytes / EXPECTED_SHRINKAGE)?;
+            mark = store.copy_from(&original, mark, &mut |mark, rows| {
+                self.advance(
+                    HistoryState::Migrating,
+                    format!("copied {} of {} rows", rows.min(mark.total), mark.total),
+                )?;
+                self.record(|coverage| coverage.migration = Some(mark))
+            })?;
+            tracing::info!(rows = mark.total, unreadable = mark.unreadable_rows, "migrated the database");
+        } else {
+            mark.unreadable_rows += 1;
+        }
+        if mark.unreadable_rows > 0 {
+            store.quarantine_original()?;
+        }
+        self.operation = None;
+        self.record(|coverage| {
+            coverage.migration = None;
+            // In a history that was incomplete or damaged, an absent task may be a lost one.
+            if mark.unreadable_rows > 0 {
+                coverage.gap_after = Some(0);
+            } else if coverage.gap_after != Some(0) {
+                coverage.inherited_through = mark.last_seq;
+            }
+        })
+    }
+
+    fn complete(&mut self) -> Result<Duration, StoreError> {
+        let (node, store) = (&self.keeper.node, self.store);
+        if node.check_own_state().is_err() || !census::can_count(node, store) {
+            if store.history_wanted() {
+                let instruction = "Repair the node first; `holdfast doctor` says how.".to_owned();
+                self.stall("waiting for the node to catch up with the log".into(), instruction, false)?;
+            }
+            return Ok(Duration::ZERO);
+        }
+        let is_current = node.view().leader.is_some() && wait(&self.stop, node.read_barrier())?.is_ok();
+        let seen = (wait(&self.stop, self.ask_peers())?, is_current);
+        if self.memory.settled_with.as_ref() != Some(&seen) {
+            self.memory.forget_peers();
+            let harvest = self.gather(&seen.0)?;
+            self.conclude(&harvest, is_current)?;
+            if harvest.has_failed && store.history_wanted() {
+                return Ok(self.back_off());
+            }
+            self.memory.failures = 0;
+            let is_waiting = store.history().state == HistoryState::Filling;
+            self.memory.settled_with = (!is_waiting).then(|| seen.clone());
+        }
+        if store.history_wanted() {
+            return Ok(2 * SOON);
+        }
+        if is_current {
+            self.let_copies_go(&seen.0)?;
+        }
+        let is_settled = is_current && store.coverage().waived.is_empty() && store.original().is_none();
+        Ok(if is_settled { SETTLED } else { WATCHING })
+    }
+
+    /// The other members, the best source first: whole, of this release, and not busy leading.
+    async fn ask_peers(&self) -> Vec<Peer> {
+        let (node, mut peers) = (&self.keeper.node, Vec::<Peer>::new());
+        let mut members = node.member_standings();
+        // A node that rejoins is a member twice.
+        members.sort_by_key(|member| (member.node_id.clone(), !member.reachable));
+        members.dedup_by_key(|member| member.node_id.clone());
+        for member in members.into_iter().filter(|member| member.node_id != node.node_id()) {
+            let offer = match node.transport().filter(|_| member.reachable) {
+                Some(transport) => Offer::of(transport.http(), &member.address).await,
+                None => Offer::Nothing("it is not reachable".into()),
+            };
+            peers.push(Peer { node_id: member.node_id, address: member.address, offer });
+        }
+        let leader = node.view().leader;
+        peers.sort_by_key(|peer| {
+            (
+                !peer.offer.is_whole(),
+                !matches!(peer.offer, Offer::Rows(_)),
+                leader.as_ref() == Some(&peer.node_id),
+            )
+        });
+        peers
+    }
+
+    /// Adds rows from every source that may have some, and leaves the count in `absent`.
+    fn gather(&mut self, peers: &[Peer]) -> Result<Harvest, StoreError> {
+        let (store, mut harvest) = (self.store, Harvest::default());
+        self.count()?;
+        if !store.history_wanted() && !store.coverage().missing(&self.absent).is_empty() {
+            store.doubt_history()?;
+            return Err(StoreError::Interrupted);
+        }
+        for peer in peers {
+            if harvest.has_whole_copy && self.absent.is_empty() && store.history_wanted() {
+                break;
+            }
+            match self.fetch(peer, &mut harvest) {
+                Ok(()) => {}
+                Err(HistoryError::Store(error)) => return Err(error),
+                Err(why) => {
+                    harvest.has_failed = true;
+                    harvest.obstacles.push(format!("{}: {why}", peer.node_id));
+                    self.count()?;
+                }
+            }
+        }
+        // Last, because a damaged file is the least trusted source.
+        for file in store.coverage().set_aside {
+            if file.exists() && !(harvest.has_whole_copy && self.absent.is_empty()) {
+                let read = store.copy_from(&file, Bookmark::default(), &mut |mark, rows| {
+                    let text = format!(
+                        "read {rows} of {} rows of the database that was set aside",
+                        mark.total.max(rows)
+                    );
+                    self.advance(HistoryState::Filling, text)
+                });
+                match read {
+                    Err(error @ (StoreError::SchemaVersion { .. } | StoreError::Io { .. }))
+                        if !error.is_blocked() =>
+                    {
+                        tracing::warn!(%error, "can't read the database that was set aside");
+                    }
+                    read => tracing::info!(
+                        unreadable = read?.unreadable_rows,
+                        "read the database that was set aside"
+                    ),
+                }
+                self.count()?;
+            }
+            self.record(|coverage| coverage.set_aside.retain(|other| *other != file))?;
+        }
+        Ok(harvest)
+    }
+
+    fn fetch(&mut self, peer: &Peer, harvest: &mut Harvest) -> Result<(), HistoryError> {
+        let (keeper, store, stop) = (self.keeper, self.store, self.stop.clone());
+        let (coverage, wanted) = (store.coverage(), self.absent.count());
+        let http = keeper.node.transport().ok_or(StoreError::Interrupted)?.http().clone();
+        let (mut tasks, mut rows) = (0, 0);
+        let mut progress = |table: &str, added: u64| {
+            if added == 0 {
+                return self.go_on();
+            }
+            (tasks, rows) = (tasks + if table == "results" { added } else { 0 }, rows + added);
+            let text =
+                format!("copied {tasks} of {} tasks ({rows} rows) from {}", wanted.max(tasks), peer.node_id);
+            self.advance(HistoryState::Filling, text)
+        };
+        let mut fetch = Fetch { store, http, address: &peer.address, stop: &stop, progress: &mut progress };
+        match (&peer.offer, coverage.gap_after) {
+            (Offer::Nothing(why), _) => harvest.obstacles.push(format!("{}: {why}", peer.node_id)),
+            (Offer::Rows(summary), gap_after) => {
+                let last_seq = keeper.node.machine().last_seq();
+                // A task that ran for long may be retained among numbers that are deleted otherwise.
+                let deleted = if gap_after.is_some() { 0 } else { coverage.pruned_through };
+                fetch.tasks(deleted + 1, last_seq)?;
+                if gap_after.is_some() || wanted > 0 {
+                    fetch.others()?;
+                }
+                // Asked again, because its retention has gone on meanwhile.
+                let later = wait(&stop, fetch.excused())?.map_err(HistoryError::Peer)?;
+                harvest.excused = harvest.excused.union(&later);
+                if summary.has_more_to_read {
+                    harvest.obstacles.push(format!("{}: it is still copying its own history", peer.node_id));
+                }
+            }
+            (Offer::Parquet { is_whole }, Some(after)) if wanted > 0 => {
+                let failed = |why| {
+                    HistoryError::Peer(format!("{why} (its release can't send a large history; upgrade it)"))
+                };
+                fetch.parquet(after, &keeper.scratch()).map_err(|error| match error {
+                    HistoryError::Peer(why) => failed(why),
+                    other => other,
+                })?;
+                // That release does not say what its retention has deleted.
+                if *is_whole {
+                    harvest.excused = Ranges::between(1, u64::MAX);
+                }
+            }
+            (Offer::Parquet { .. }, _) => return Ok(()),
+        }
+        harvest.has_whole_copy |= peer.offer.is_whole();
+        if rows > 0 {
+            tracing::info!(peer = peer.node_id, rows, "copied history that this node lacked");
+            self.count()?;
+        }
+        Ok(())
+    }
+
+    fn count(&mut self) -> Result<(), StoreError> {
+        self.absent = census::absent(&self.keeper.node, self.store, |seq| {
+            self.operation
+                .iter()
+                .for_each(|operation| operation.says(format!("counted the tasks up to number {seq}")));
+            self.go_on()
+        })?;
+        Ok(())
+    }
+
+    /// Records what is still missing, and why.
+    fn conclude(&mut self, harvest: &Harvest, is_current: bool) -> Result<(), StoreError> {
+        let (store, coverage) = (self.store, self.store.coverage());
+        let missing = coverage.missing(&self.absent).without(&harvest.excused);
+        let waived = self.absent.without(&missing);
+        let unretained = waived.without(&coverage.waived);
+        if !unretained.is_empty() {
+            tracing::info!(count = unretained.count(), numbers = %unretained, "the source of this history no longer had these tasks");
+        }
+        self.record(|coverage| (coverage.waived, coverage.inherited_through) = (waived, 0))?;
+        if missing.is_empty() {
+            let was_wanted = store.history_wanted();
+            store.update_history(self.generation, HistoryStatus::default(), |coverage| {
+                coverage.gap_after = None
+            })?;
+            self.memory.stalled_since = None;
+            if was_wanted {
+                self.keeper.integrity.forget_unfinished(Part::Db);
+                tracing::info!("the history that is no longer in memory is complete again");
+            }
+            return Ok(());
+        }
+        let node = &self.keeper.node;
+        let lack =
+            format!("{} finished tasks are missing or incomplete (numbers {missing})", missing.count());
+        let give_up = format!("To go on without these tasks: `{}`.", node.command("accept-loss"));
+        if !harvest.obstacles.is_empty() || !is_current {
+            let why = if harvest.obstacles.is_empty() {
+                "there is no leader".into()
+            } else {
+                harvest.obstacles.join("; ")
+            };
+            let instruction =
+                format!("Start or repair the other nodes; the copy then continues by itself. {give_up}");
+            return self.stall(format!("{lack}, and can't be copied now: {why}"), instruction, false);
+        }
+        let mut instruction = format!(
+            "If a backup has them, unpack it into a new folder in {} and run `{} --from FOLDER`.",
+            self.keeper.live.config().data_dir.join("quarantine").display(),
+            node.command("import-history")
+        );
+        let kept: Vec<String> =
+            self.keeper.last_copies().iter().take(3).map(|entry| name_of(entry)).collect();
+        if !kept.is_empty() {
+            instruction +=
+                &format!(" That command also reads a database that is kept there: {}.", kept.join(", "));
+        }
+        self.report(
+            HistoryState::Lost,
+            format!("{lack}, and no member has them"),
+            format!("{instruction} {give_up}"),
+        )
+    }
+
+    /// Says that the copy stands still. That needs an operator if it is certain to last, or has lasted.
+    fn stall(&mut self, detail: String, instruction: String, is_lasting: bool) -> Result<(), StoreError> {
+        let since = *self.memory.stalled_since.get_or_insert_with(Instant::now);
+        let was_lost = self.store.history().state == HistoryState::Lost;
+        if is_lasting || was_lost || since.elapsed() >= PATIENCE {
+            return self.report(HistoryState::Blocked, detail, instruction);
+        }
+        self.store.update_history(self.generation, HistoryStatus::new(HistoryState::Filling, detail), |_| ())
+    }
+
+    /// Sets a state that needs an operator.
+    fn report(&self, state: HistoryState, detail: String, instruction: String) -> Result<(), StoreError> {
+        if self.store.history().state != state {
+            tracing::error!(detail, instruction, "the history is incomplete");
+        }
+        let mut status = HistoryStatus::new(state, detail);
+        status.missing_tasks =
+            Some(self.store.coverage().missing(&self.absent).count()).filter(|count| *count > 0);
+        status.instruction = Some(instruction);
+        self.store.update_history(self.generation, status, |_| ())
+    }
+
+    /// Shows the progress of a copy, and fails if the copy must not go on.
+    fn advance(&mut self, state: HistoryState, text: String) -> Result<(), StoreError> {
+        self.go_on().and_then(|()| self.keeper.check_room(0))?;
+        let kind = if state == HistoryState::Migrating { "migration" } else { "history" };
+        let book = self.keeper.node.operation_book();
+        self.operation.get_or_insert_with(|| book.begin_cancellable(kind, "")).says(&text);
+        // A copy that fails at the same place in every round makes no progress.
+        if self.memory.failures == 0 {
+            self.memory.stalled_since = None;
+        }
+        if !self.store.history_wanted() {
+            return Ok(());
+        }
+        self.store.update_history(self.generation, HistoryStatus::new(state, text), |_| ())
+    }
+
+    fn go_on(&self) -> Result<(), StoreError> {
+        let is_cancelled = self.operation.as_ref().is_some_and(|operation| operation.token().is_cancelled());
+        if is_cancelled || self.stop.is_cancelled() || self.store.generation() != self.generation {
+            return Err(StoreError::Interrupted);
+        }
+        Ok(())
+    }
+
+    fn record(&self, change: impl FnOnce(&mut Coverage)) -> Result<(), StoreError> {
+        self.store.update_history(self.generation, self.store.history(), change)
+    }
+
+    /// Gives up the older copies of a whole history.
+    fn let_copies_go(&self, peers: &[Peer]) -> Result<(), StoreError> {
+        let kept = self.keeper.last_copies();
+        // Listed first: a rebuild changes the generation before it sets a database aside.
+        self.go_on()?;
+        for entry in kept.iter().filter(|_| self.store.coverage().waived.is_empty()) {
+            if let Err(error) = quarantine::mark_superseded(entry) {
+                tracing::warn!(%error, entry = %entry.display(), "can't mark a quarantined database as superseded");
+            }
+        }
+        let Some(original) = self.store.original() else { return Ok(()) };
+        let age = self.store.migration_age().unwrap_or_default();
+        let are_upgraded =
+            peers.iter().all(|peer| matches!(peer.offer, Offer::Rows(_)) && peer.offer.is_whole());
+        if are_upgraded && (!peers.is_empty() || age >= SOLE_ORIGINAL) {
+            self.store.reopen(PATIENCE)?;
+            self.store.verify(|_| self.go_on())?;
+            self.go_on().and_then(|()| self.store.delete_original())?;
+            tracing::info!(path = %original.display(), "every member is upgraded; deleted the database of the earlier release");
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,202 @@
+//! What the history should hold, and whether it does.
+//!
+//! Tasks are numbered without gaps. So a node can tell by itself which ones it lacks: every number is in memory, in the
+//! database, deleted by retention or waived. The last two are recorded in a file beside the database, which outlives
+//! damage to it.
+//!
+//! Invariant: the file `*.history-wanted` exists from before a gap arises until the tasks have been counted again.
+
+use super::files::{coverage_path, wanted_path};
+use super::query::VALID;
+use super::select::{all, numbers};
+use super::table::{ATTEMPTS, TASK_TABLES};
+use super::{Ranges, Store, StoreError};
+use api::history::{HistoryState, HistoryStatus};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// The task numbers that share one digest.
+pub const BUCKET_TASKS: u64 = 1024;
+
+/// For each table, a hash of the rows of each bucket that has any, by the bucket's first task number.
+pub type Digests = BTreeMap<String, BTreeMap<u64, u64>>;
+
+/// The content of the file beside the database.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Coverage {
+    /// Retention has deleted tasks up to this number.
+    pub pruned_through: u64,
+    /// Tasks whose absence is known and accepted. They are still copied if a peer turns out to have them.
+    pub waived: Ranges,
+    /// Tasks up to this number are waived at the next count if they are missing: the backup or the earlier release that
+    /// they came from did not record what its retention had deleted.
+    pub inherited_through: u64,
+    /// Rows after this log index may be missing.
+    pub gap_after: Option<u64>,
+    /// Databases that this node has set aside, and has yet to read.
+    pub set_aside: Vec<PathBuf>,
+    /// Where the copy of an earlier release's database continues, until it has ended.
+    pub migration: Option<super::Bookmark>,
+}
+
+impl Coverage {
+    /// Those of the absent tasks that ought to be there.
+    pub fn missing(&self, absent: &Ranges) -> Ranges {
+        absent
+            .without(&self.waived)
+            .without(&Ranges::between(1, self.pruned_through.max(self.inherited_through)))
+    }
+}
+
+/// Keeps the [`Coverage`] of one database, and the status of its history.
+pub(super) struct CoverageFile {
+    database: PathBuf,
+    /// Locked while a file is written.
+    coverage: Mutex<Coverage>,
+    status: Mutex<HistoryStatus>,
+    /// Grows whenever a gap may have arisen.
+    generation: AtomicU64,
+}
+
+impl CoverageFile {
+    pub(super) fn load(database: &Path) -> CoverageFile {
+        let stored = std::fs::read(coverage_path(database)).ok();
+        // Without the file, tasks that retention deleted count as missing, which errs on the safe side.
+        let coverage: Coverage =
+            stored.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
+        let is_wanted = wanted_path(database).exists() || coverage.migration.is_some();
+        let status = Mutex::new(if is_wanted { uncounted(&coverage) } else { HistoryStatus::default() });
+        CoverageFile {
+            database: database.to_owned(),
+            coverage: Mutex::new(coverage),
+            status,
+            generation: 0.into(),
+        }
+    }
+
+    pub(super) fn change(&self, change: impl FnOnce(&mut Coverage)) -> Result<(), StoreError> {
+        self.write(&mut self.coverage.lock(), change)
+    }
+
+    fn write(&self, coverage: &mut Coverage, change: impl FnOnce(&mut Coverage)) -> Result<(), StoreError> {
+        let (mut changed, path) = (coverage.clone(), coverage_path(&self.database));
+        change(&mut changed);
+        if changed != *coverage {
+            let write = || program::durable::replace(&path, &serde_json::to_vec(&changed)?);
+            write().map_err(|error| StoreError::io("write", &path, error))?;
+            *coverage = changed;
+        }
+        Ok(())
+    }
+
+    /// Records that the history may be incomplete from now on.
+    pub(super) fn doubt(&self, change: impl FnOnce(&mut Coverage)) -> Result<(), StoreError> {
+        let (mut coverage, wanted) = (self.coverage.lock(), wanted_path(&self.database));
+        self.generation.fetch_add(1, Ordering::AcqRel);
+        self.write(&mut coverage, change)?;
+        *self.status.lock() = uncounted(&coverage);
+        if wanted.exists() {
+            return Ok(());
+        }
+        program::durable::replace(&wanted, b"").map_err(|error| StoreError::io("write", &wanted, error))
+    }
+}
+
+fn uncounted(coverage: &Coverage) -> HistoryStatus {
+    if coverage.migration.is_some() {
+        return HistoryStatus::new(HistoryState::Migrating, "opening the database of the earlier release");
+    }
+    HistoryStatus::new(HistoryState::Filling, "looking for the finished tasks that are missing")
+}
+
+impl Store {
+    /// How complete the history is. Never waits for the disk.
+    pub fn history(&self) -> HistoryStatus {
+        let status = self.shared.coverage.status.lock().clone();
+        if status.is_whole() && self.shared.backlog.lock().is_rebuilding() {
+            return uncounted(&Coverage::default());
+        }
+        status
+    }
+
+    /// Whether finished tasks may be missing.
+    pub fn history_wanted(&self) -> bool {
+        !self.history().is_whole()
+    }
+
+    pub fn coverage(&self) -> Coverage {
+        self.shared.coverage.coverage.lock().clone()
+    }
+
+    /// A number that changes whenever a gap may have arisen, which voids what was counted or copied before.
+    pub fn generation(&self) -> u64 {
+        self.shared.coverage.generation.load(Ordering::Acquire)
+    }
+
+    /// Records that finished tasks were found to be missing.
+    pub fn doubt_history(&self) -> Result<(), StoreError> {
+        self.shared.coverage.doubt(|coverage| coverage.gap_after = Some(0))
+    }
+
+    /// Records what was found out about the history. Fails with [`StoreError::Interrupted`] if `generation` has passed.
+    pub fn update_history(
+        &self,
+        generation: u64,
+        status: HistoryStatus,
+        change: impl FnOnce(&mut Coverage),
+    ) -> Result<(), StoreError> {
+        let (file, wanted) = (&self.shared.coverage, wanted_path(&self.shared.path));
+        let mut coverage = file.coverage.lock();
+        if generation != self.generation() || self.shared.backlog.lock().is_rebuilding() {
+            return Err(StoreError::Interrupted);
+        }
+        file.write(&mut coverage, change)?;
+        if status.is_whole() && wanted.exists() {
+            std::fs::remove_file(&wanted).map_err(|error| StoreError::io("remove", &wanted, error))?;
+        }
+        *file.status.lock() = status;
+        Ok(())
+    }
+
+    /// Declares a history whole that came from a backup, whose newest task has the number `last_seq`.
+    pub fn history_restored(&self, last_seq: u64) -> Result<(), StoreError> {
+        // Waits for the writer to leave its rebuild.
+        self.reopen(std::time::Duration::from_secs(3600))?;
+        let restored = Coverage { inherited_through: last_seq, ..Coverage::default() };
+        self.update_history(self.generation(), HistoryStatus::default(), |coverage| *coverage = restored)
+    }
+
+    /// The tasks from `first` to `last` that lack their submission, their result, their attempt or their run.
+    pub fn incomplete_tasks(&self, first: u64, last: u64) -> Result<Ranges, StoreError> {
+        let seqs = format!("seq BETWEEN {first} AND {last}");
+        let sql = format!(
+            "SELECT range::UBIGINT AS seq FROM range({first}, {last} + 1) EXCEPT
+             SELECT seq FROM results r WHERE {seqs} AND {VALID}
+                 AND (worker_id IS NULL OR seq IN (SELECT seq FROM attempts WHERE {seqs}))
+                 AND seq IN (SELECT seq FROM tasks WHERE {seqs} AND (run = 0 OR run IN (SELECT run FROM runs)))"
+        );
+        Ok(self.apart(|connection| numbers(connection, &sql))?.into_iter().collect())
+    }
+
+    /// Digests of the tasks from `first` to `last`, up to log index `until`. They cover which rows exist, not their texts.
+    pub fn digests(&self, first: u64, last: u64, until: u64) -> Result<Digests, StoreError> {
+        let mut digests = Digests::new();
+        for table in TASK_TABLES {
+            let has_output = if table == ATTEMPTS { ", result IS NULL" } else { "" };
+            let sql = format!(
+                "SELECT seq - seq % {BUCKET_TASKS} AS bucket, hash(sum(hash({}{has_output}))) FROM {}
+                 WHERE seq BETWEEN {first} AND {last} AND log_index <= {until} GROUP BY bucket",
+                table.identity.join(", "),
+                table.name
+            );
+            let buckets: Vec<(u64, u64)> =
+                self.apart(|connection| all(connection, &sql, |row| row.try_into()))?;
+            digests.insert(table.name.to_owned(), buckets.into_iter().collect());
+        }
+        Ok(digests)
+    }
+}

@@ -1,0 +1,129 @@
+//! The files that belong to a database.
+//!
+//! Beside the file is a marker (`coordinator.duckdb.owner`). It is locked while a store has the file open,
+//! since DuckDB's own lock does not keep two stores of one process apart; and it says that the file is ours
+//! even when its first page no longer does, which tells a damaged file (quarantined) from another program's
+//! (left alone).
+
+use super::coverage::CoverageFile;
+use super::quarantine::{database_in, quarantine};
+use super::{StoreError, StoreOptions};
+use std::fs::File;
+use std::path::{Path, PathBuf};
+
+/// What the mark and `meta.application` say.
+pub(super) const APPLICATION: &str = "holdfast";
+/// The suffixes of DuckDB's write-ahead logs.
+pub(super) const WALS: [&str; 3] = [".wal", ".wal.checkpoint", ".wal.recovery"];
+
+pub(super) fn quarantine_root(path: &Path, options: &StoreOptions) -> PathBuf {
+    options.quarantine.clone().unwrap_or_else(|| super::quarantine::beside(path))
+}
+
+/// Moves the file and its write-ahead logs into quarantine, from where its rows are read back later. Returns the folder.
+pub(super) fn set_aside(
+    path: &Path,
+    options: &StoreOptions,
+    coverage: &CoverageFile,
+    why: &str,
+) -> Result<PathBuf, StoreError> {
+    let root = quarantine_root(path, options);
+    let label = path.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
+    failpoint!("database_before_move");
+    let moved = quarantine(&contents_of(path), &root, &label, why);
+    let folder = moved.map_err(|e| StoreError::io("move into quarantine", path, e))?;
+    coverage.doubt(|coverage| coverage.set_aside.extend(folder.as_deref().and_then(database_in)))?;
+    failpoint!("database_after_move");
+    Ok(folder.unwrap_or(root))
+}
+
+/// The database and its companion files, for setting aside while no store is open; nothing if the file is
+/// another program's or in use.
+pub fn files_of(path: &Path) -> Vec<PathBuf> {
+    match owned_and_free(path) {
+        Ok(()) => [contents_of(path), vec![wanted_path(path), original_folder(path)]].concat(),
+        Err(_) => Vec::new(),
+    }
+}
+
+/// Every path that a database takes, its own first.
+pub fn paths_of(path: &Path) -> Vec<PathBuf> {
+    [contents_of(path), vec![mark_path(path), wanted_path(path), coverage_path(path), original_folder(path)]]
+        .concat()
+}
+
+/// The file, and what DuckDB, a migration and a compaction write beside it. A link is not among them: it has to stay, so that
+/// the next database is on the same disk.
+pub(super) fn contents_of(path: &Path) -> Vec<PathBuf> {
+    let others = [".tmp", ".migrating", ".migrating.wal", ".compacting", ".compacting.wal"];
+    let sidecars = || WALS.into_iter().chain(others);
+    let file = link_target(path);
+    let mut all = vec![file.clone()];
+    all.extend(sidecars().map(|suffix| with_suffix(&file, suffix)));
+    if file != path {
+        all.extend(sidecars().map(|suffix| with_suffix(path, suffix)));
+    }
+    all
+}
+
+/// Follows links, also to a file that does not exist yet.
+pub(super) fn link_target(path: &Path) -> PathBuf {
+    const MAX_LINKS: usize = 40;
+    let follow = |link: &PathBuf| Some(link.parent()?.join(link.read_link().ok()?));
+    std::iter::successors(Some(path.to_owned()), follow).take(MAX_LINKS).last().unwrap_or_default()
+}
+
+pub(super) fn take_mark(path: &Path, mark_path: &Path) -> Result<File, StoreError> {
+    let file = File::options().read(true).append(true).create(true).open(mark_path);
+    let file = file.map_err(|e| StoreError::io("open", mark_path, e))?;
+    file.try_lock().map_err(|e| match e {
+        std::fs::TryLockError::WouldBlock => {
+            StoreError::Locked { path: path.to_owned(), detail: format!("{} is locked", mark_path.display()) }
+        }
+        std::fs::TryLockError::Error(e) => StoreError::io("lock", mark_path, e),
+    })?;
+    Ok(file)
+}
+
+/// DuckDB's write-ahead log beside the file.
+pub(super) fn wal_path(path: &Path) -> PathBuf {
+    with_suffix(path, ".wal")
+}
+
+/// The folder that keeps the database of an earlier release.
+pub(super) fn original_folder(path: &Path) -> PathBuf {
+    with_suffix(&link_target(path), ".original")
+}
+
+pub(super) fn original_path(path: &Path) -> PathBuf {
+    original_folder(path).join(link_target(path).file_name().unwrap_or_default())
+}
+
+pub(super) fn coverage_path(path: &Path) -> PathBuf {
+    with_suffix(path, ".coverage")
+}
+
+/// The empty file that marks a history as incomplete, for earlier releases too.
+pub(super) fn wanted_path(path: &Path) -> PathBuf {
+    with_suffix(path, ".history-wanted")
+}
+
+pub(super) fn mark_path(path: &Path) -> PathBuf {
+    with_suffix(path, ".owner")
+}
+
+pub(super) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(suffix);
+    PathBuf::from(name)
+}
+
+/// Fails if the file is open elsewhere or is another program's.
+pub(super) fn owned_and_free(path: &Path) -> Result<(), StoreError> {
+    let mark_path = mark_path(path);
+    if !std::fs::read_to_string(&mark_path).is_ok_and(|text| text.starts_with(APPLICATION)) {
+        let why = format!("{} does not name this program as its owner", mark_path.display());
+        return Err(StoreError::Foreign { path: path.to_owned(), why });
+    }
+    take_mark(path, &mark_path).map(drop)
+}

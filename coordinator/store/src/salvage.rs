@@ -1,0 +1,167 @@
+//! Adds the rows of another database, or of an unpacked backup, while the store is in use.
+
+use super::effects::test_rows;
+use super::row::Row;
+use super::select::{all, cells, one_of};
+use super::source::Source;
+use super::table::{TABLES, TASKS, Table};
+use super::{ResultFilter, Store, StoreError, parquet_file};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// The row ids between two bookmarks.
+const WINDOW_ROWS: u64 = 8192;
+/// How long one step may wait for the writer.
+const STEP_LIMIT: Duration = Duration::from_secs(120);
+
+/// How far the copy of a database has come.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Bookmark {
+    /// The row ids that are done, counted through all tables.
+    pub done: u64,
+    /// The row ids of all tables.
+    pub total: u64,
+    /// Roughly the rows that were skipped because of damage.
+    pub unreadable_rows: u64,
+    /// The highest task number so far.
+    pub last_seq: u64,
+}
+
+/// Is told where a copy may be resumed and how many rows it has read. An error ends the copy.
+pub type Progress<'a> = &'a mut dyn FnMut(Bookmark, u64) -> Result<(), StoreError>;
+
+impl Store {
+    /// Adds what can be read of a database of this cluster, beginning at `mark`.
+    pub fn copy_from(
+        &self,
+        file: &Path,
+        mut mark: Bookmark,
+        progress: Progress,
+    ) -> Result<Bookmark, StoreError> {
+        let mut source = match Source::open(file, &self.shared.options) {
+            Err(error) if error.is_damage() => {
+                tracing::warn!(%error, "nothing can be read from this database");
+                return Ok(Bookmark { unreadable_rows: mark.unreadable_rows.max(1), ..mark });
+            }
+            opened => opened?,
+        };
+        source.unreadable_rows += mark.unreadable_rows;
+        let ends = TABLES.iter().map(|table| source.end_of(table)).collect::<Result<Vec<_>, _>>()?;
+        mark.total = ends.iter().sum();
+        let mut before = 0;
+        for (table, end) in TABLES.into_iter().zip(ends) {
+            while mark.done < before + end {
+                let (from, mut read, resume) = (mark.done - before, mark.done, mark);
+                let to = end.min(from + WINDOW_ROWS);
+                source.read(table, from..to, &mut |rows| {
+                    read += rows.len() as u64;
+                    if table == TASKS {
+                        mark.last_seq =
+                            rows.iter().map(|row| row.number("seq")).fold(mark.last_seq, u64::max);
+                    }
+                    self.add_applied(rows)?;
+                    progress(resume, read)
+                })?;
+                (mark.done, mark.unreadable_rows) = (before + to, source.unreadable_rows);
+                progress(mark, mark.done)?;
+            }
+            before += end;
+        }
+        mark.unreadable_rows = source.unreadable_rows;
+        drop(source);
+        if mark.unreadable_rows > 0 {
+            self.restore_verdicts(|rows| progress(mark, mark.done + rows))?;
+        }
+        Ok(mark)
+    }
+
+    /// Adds the history in a folder, which has a database or an unpacked backup, unless it is another cluster's.
+    pub fn import_folder(&self, folder: &Path, progress: Progress) -> Result<Bookmark, StoreError> {
+        let mut read = 0;
+        let mut count = |rows: &[Row]| {
+            read += rows.len() as u64;
+            progress(Bookmark::default(), read)
+        };
+        if let Some(file) = super::quarantine::database_in(folder) {
+            let mut source = Source::open(&file, &self.shared.options)?;
+            for from in (0..source.end_of(TASKS)?).step_by(WINDOW_ROWS as usize) {
+                source.read(TASKS, from..from + WINDOW_ROWS, &mut |rows| {
+                    count(&rows).and_then(|()| self.refuse_other_tasks(folder, &rows))
+                })?;
+            }
+            drop(source);
+            return self.copy_from(&file, Bookmark::default(), progress);
+        }
+        if slices(folder, TASKS).is_empty() {
+            let why = "it holds neither a database nor an unpacked backup".into();
+            return Err(StoreError::NotImported { path: folder.to_owned(), why });
+        }
+        for file in slices(folder, TASKS) {
+            parquet_file::read(&file, TASKS, |rows| {
+                count(&rows).and_then(|()| self.refuse_other_tasks(folder, &rows))
+            })?;
+        }
+        for table in TABLES {
+            for file in slices(folder, table) {
+                parquet_file::read(&file, table, |rows| count(&rows).and_then(|()| self.add_applied(rows)))?;
+            }
+        }
+        Ok(Bookmark::default())
+    }
+
+    /// Adds rows once the writer has passed their entries. It would write them a second time otherwise.
+    fn add_applied(&self, rows: Vec<Row<'static>>) -> Result<(), StoreError> {
+        self.wait_for(rows.iter().map(|row| row.number("log_index")).max().unwrap_or(0), STEP_LIMIT)?;
+        self.add(rows, STEP_LIMIT).map(drop)
+    }
+
+    /// A database does not name its cluster, but another cluster has other tasks under the same numbers.
+    fn refuse_other_tasks(&self, folder: &Path, tasks: &[Row]) -> Result<(), StoreError> {
+        let seqs: Vec<u64> = tasks.iter().map(|task| task.number("seq")).collect();
+        let sql = format!("SELECT task_id, created_at, seq FROM tasks WHERE {}", one_of("seq", &seqs));
+        let own = self
+            .apart(|connection| all(connection, &sql, |row| Ok((row.get::<_, u64>(2)?, cells(row, 2)?))))?;
+        let (own, appended_index) = (BTreeMap::from_iter(own), self.health_in_memory().appended_index);
+        let is_other = |task: &&Row| match own.get(&task.number("seq")) {
+            Some(own) => !own.iter().eq([task.cell("task_id"), task.cell("created_at")]),
+            None => task.number("log_index") > appended_index,
+        };
+        let Some(other) = tasks.iter().find(is_other) else { return Ok(()) };
+        let why = format!(
+            "its task number {} is not this cluster's, so it is from another one",
+            other.number("seq")
+        );
+        Err(StoreError::NotImported { path: folder.to_owned(), why })
+    }
+
+    /// Derives the tests' verdicts again from the results of their batches, and adds those that are missing.
+    fn restore_verdicts(
+        &self,
+        mut progress: impl FnMut(u64) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        let (mut rows, mut bytes, mut derived) = (Vec::new(), 0, 0);
+        let batches = ResultFilter { kind: Some(api::run::TESTS.into()), ..ResultFilter::default() };
+        self.each_finished(&batches, |batch| {
+            if let run @ 1.. = batch.task.number("run") {
+                let verdicts = test_rows(batch.task.text("config"), run, &batch.result);
+                bytes += verdicts.iter().map(|row| super::row::bytes_of(&row.cells)).sum::<u64>();
+                rows.extend(verdicts);
+            }
+            if bytes >= super::row::STEP_BYTES {
+                (derived, bytes) = (derived + rows.len() as u64, 0);
+                self.add(std::mem::take(&mut rows), STEP_LIMIT)?;
+                progress(derived)?;
+            }
+            Ok(())
+        })?;
+        self.add(rows, STEP_LIMIT).map(drop)
+    }
+}
+
+/// The files of one table in an unpacked backup.
+fn slices(folder: &Path, table: &Table) -> Vec<PathBuf> {
+    let named = |number: u32| folder.join(format!("history/{}-{number:06}.parquet", table.name));
+    (0..).map(named).take_while(|file| file.exists()).collect()
+}

@@ -1,0 +1,200 @@
+//! Reads rows with bounded memory: their narrow columns first, then their texts, one step at a time.
+
+use super::error::StoreContext;
+use super::row::{Cell, ROW_BYTES, Row, STEP_BYTES, steps};
+use super::table::{TEXT_COLUMNS, Table};
+use super::texts::{self, TextPlace};
+use super::{Store, StoreError, schema};
+use duckdb::Connection;
+
+impl Store {
+    /// Runs a short query on the shared connection.
+    pub(super) fn ask<T>(
+        &self,
+        work: impl FnOnce(&Connection) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        let reader = self.shared.reader.lock();
+        in_one_view(reader.as_ref().ok_or_else(|| self.absent())?, work).inspect_err(|error| self.note(error))
+    }
+
+    /// Runs one step of longer work on a connection of its own. The file can't be reopened meanwhile.
+    pub(super) fn apart<T>(
+        &self,
+        work: impl FnOnce(&Connection) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        let _open = self.shared.exports.read();
+        let own =
+            schema::another_connection(self.shared.reader.lock().as_ref().ok_or_else(|| self.absent())?)?;
+        in_one_view(&own, work).inspect_err(|error| self.note(error))
+    }
+
+    fn note(&self, error: &StoreError) {
+        self.shared.status.lock().doubted |= error.is_damage();
+    }
+
+    /// Whether a read has met what looks like damage since this was asked last.
+    pub fn take_doubt(&self) -> bool {
+        std::mem::take(&mut self.shared.status.lock().doubted)
+    }
+
+    /// Why there is nothing to ask.
+    fn absent(&self) -> StoreError {
+        let fault = self.shared.status.lock().fault.clone();
+        StoreError::Absent { why: fault.unwrap_or_else(|| "it is closed".into()) }
+    }
+
+    /// The next step of the rows that meet `condition` and whose key is above `after`, packed, with its last key.
+    pub(super) fn next_rows(
+        &self,
+        table: &'static Table,
+        condition: &str,
+        after: u64,
+    ) -> Result<Option<(Vec<Row<'static>>, u64)>, StoreError> {
+        let key = table.key;
+        let condition = format!("{condition} AND {key} > {after}");
+        self.apart(|connection| {
+            let Some(last) = last_that_fits(connection, table, key, &condition, STEP_BYTES)? else {
+                return Ok(None);
+            };
+            let mut rows = Vec::new();
+            each_packed(connection, table, &format!("{condition} AND {key} <= {last}"), |row| {
+                rows.push(row);
+                Ok(())
+            })?;
+            Ok(Some((rows, last)))
+        })
+    }
+}
+
+/// Runs queries in one transaction, so that no text is deleted after its row was read.
+fn in_one_view<T>(
+    connection: &Connection,
+    work: impl FnOnce(&Connection) -> Result<T, StoreError>,
+) -> Result<T, StoreError> {
+    connection.execute_batch("BEGIN").tried("begin to read")?;
+    let outcome = work(connection);
+    let _ = connection.execute_batch("ROLLBACK");
+    outcome
+}
+
+/// The highest value of `column` up to which the rows take about `bytes`. None if no row meets the condition.
+pub(super) fn last_that_fits(
+    connection: &Connection,
+    table: &Table,
+    column: &str,
+    condition: &str,
+    bytes: u64,
+) -> Result<Option<u64>, StoreError> {
+    let name = table.name;
+    // The lowest value is found first, so that DuckDB can skip the row groups that lie far above it.
+    let sql = format!("SELECT {column} FROM {name} WHERE {condition} ORDER BY {column} LIMIT 1");
+    let Some(first) = numbers(connection, &sql)?.pop() else { return Ok(None) };
+    let span = if column == "log_index" { 1 << 20 } else { bytes / ROW_BYTES };
+    let (mut reach, mut last) = (64, first);
+    // A table has up to thousands of rows for a value, or one for thousands of values.
+    while reach < span * 16 {
+        let sql = format!(
+            "SELECT max({column}) FILTER (bytes <= {bytes}), max(bytes) > {bytes} FROM (
+                 SELECT {column}, sum(sum({ROW_BYTES} + coalesce(text_bytes, 0))) OVER (ORDER BY {column}) AS bytes
+                 FROM {name} WHERE {condition} AND {column} < {} GROUP BY {column})",
+            first.saturating_add(reach)
+        );
+        let (fitting, is_full): (Option<u64>, bool) =
+            connection.query_row(&sql, [], |row| row.try_into()).tried("measure rows")?;
+        last = fitting.unwrap_or(first);
+        if is_full {
+            break;
+        }
+        reach *= 16;
+    }
+    Ok(Some(last))
+}
+
+/// All rows of a query that the caller has bounded.
+pub(super) fn all<T>(
+    connection: &Connection,
+    sql: &str,
+    read: impl FnMut(&duckdb::Row) -> duckdb::Result<T>,
+) -> Result<Vec<T>, StoreError> {
+    let mut statement = connection.prepare(sql).tried("prepare a query")?;
+    statement.query_map([], read).and_then(Iterator::collect).tried("read rows")
+}
+
+/// The first column of a query.
+pub(super) fn numbers(connection: &Connection, sql: &str) -> Result<Vec<u64>, StoreError> {
+    all(connection, sql, |row| row.get(0))
+}
+
+/// The one value of a query, or 0 for null.
+pub(super) fn number(connection: &Connection, sql: &str) -> Result<u64, StoreError> {
+    let found: Option<u64> = connection.query_row(sql, [], |row| row.get(0)).tried("count rows")?;
+    Ok(found.unwrap_or(0))
+}
+
+/// The first `count` cells of a row.
+pub(super) fn cells(row: &duckdb::Row, count: usize) -> duckdb::Result<Vec<Cell<'static>>> {
+    let mut cells = Vec::with_capacity(count);
+    for at in 0..count {
+        cells.push(Cell::read(row, at)?);
+    }
+    Ok(cells)
+}
+
+/// Passes on each row of the table, which is named `r` in `condition`, with its frame.
+pub(super) fn each_packed(
+    connection: &Connection,
+    table: &'static Table,
+    condition: &str,
+    mut take: impl FnMut(Row<'static>) -> Result<(), StoreError>,
+) -> Result<(), StoreError> {
+    let sql =
+        format!("SELECT {}, {TEXT_COLUMNS} FROM {} r WHERE {condition}", table.column_list(), table.name);
+    let width = table.columns.len();
+    let found = all(connection, &sql, |row| Ok((cells(row, width)?, TextPlace::read(row, width)?)))?;
+    let (rows, places): (Vec<_>, Vec<_>) = found.into_iter().unzip();
+    let mut rows = rows.into_iter();
+    for step in steps(&places, |place| place.map_or(0, |place| place.unpacked_bytes.into())) {
+        let wanted: Vec<TextPlace> = step.iter().flatten().copied().collect();
+        let mut frames = texts::frames(connection, &wanted)?.into_iter();
+        for (place, cells) in step.iter().zip(&mut rows) {
+            take(Row { table, cells, frame: place.and_then(|_| frames.next()) })?;
+        }
+    }
+    Ok(())
+}
+
+/// The rows that meet `condition`, with their texts. The caller has bounded their size.
+pub(super) fn whole_rows(
+    connection: &Connection,
+    table: &'static Table,
+    condition: &str,
+) -> Result<Vec<Row<'static>>, StoreError> {
+    let mut rows = Vec::new();
+    each_packed(connection, table, condition, |row| row.unpacked().map(|row| rows.push(row)))?;
+    Ok(rows)
+}
+
+/// SQL that is true if `column` has one of these values.
+pub(super) fn one_of(column: &str, values: &[u64]) -> String {
+    let mut values = values.to_vec();
+    values.sort_unstable();
+    values.dedup();
+    let (Some(first), Some(last)) = (values.first(), values.last()) else { return "false".into() };
+    let range = format!("{column} BETWEEN {first} AND {last}");
+    if last - first < values.len() as u64 {
+        return range;
+    }
+    let list: Vec<String> = values.iter().map(u64::to_string).collect();
+    // One string is parsed much faster than thousands of literals.
+    format!("{range} AND {column} IN (SELECT unnest('[{}]'::UBIGINT[]))", list.join(","))
+}
+
+/// As [`one_of`] for sorted values, but it may be true for as many others, which makes it faster.
+pub(super) fn among(column: &str, sorted: &[u64]) -> String {
+    match sorted {
+        [first, .., last] if last - first < 2 * sorted.len() as u64 => {
+            format!("{column} BETWEEN {first} AND {last}")
+        }
+        _ => one_of(column, sorted),
+    }
+}

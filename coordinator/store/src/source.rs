@@ -1,0 +1,226 @@
+//! Reads another database of ours: that of an earlier release, or one that was set aside, which may be damaged.
+//!
+//! Invariant: its rows are never changed. Damage costs only the rows around it, and they are counted.
+
+use super::error::StoreContext;
+use super::files::{wal_path, with_suffix};
+use super::row::{ROW_BYTES, Row, STEP_BYTES, bytes_of, steps};
+use super::schema::{self, Access, SCHEMA_VERSION};
+use super::select::{all, cells, each_packed, number, numbers};
+use super::table::{RUNS, TASKS, TESTS, Table, Type};
+use super::{StoreError, StoreOptions};
+use duckdb::Connection;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+/// Around damage, rows are given up this many at a time.
+const SMALLEST_READ: u64 = 16;
+
+/// Takes one step of rows.
+pub(super) type Sink<'a> = &'a mut dyn FnMut(Vec<Row<'static>>) -> Result<(), StoreError>;
+
+pub(super) struct Source {
+    path: PathBuf,
+    options: StoreOptions,
+    /// A connection whose open transaction has an index on this table's key; see [`Source::fetch`].
+    indexed: Option<(&'static Table, Connection)>,
+    connection: Connection,
+    version: u32,
+    pub(super) applied_index: u64,
+    /// Rows that were skipped because of damage.
+    pub(super) unreadable_rows: u64,
+}
+
+impl Source {
+    pub(super) fn open(path: &Path, options: &StoreOptions) -> Result<Source, StoreError> {
+        // DuckDB reports a missing file like a damaged one.
+        std::fs::File::open(path).map_err(|error| StoreError::io("open", path, error))?;
+        let mut unreadable_rows = 0;
+        let connection = match schema::connect(path, options, Access::Read, true) {
+            Err(error) if error.is_damage() && wal_path(path).exists() => {
+                unreadable_rows = 1;
+                without_wal(path, options)?
+            }
+            opened => opened?,
+        };
+        let (version, applied_index) = match schema::read_meta(&connection) {
+            Ok((_, version, applied_index)) => (version, applied_index),
+            Err(error) if error.is_damage() => {
+                let has_texts = connection.prepare("FROM texts LIMIT 0").is_ok();
+                (if has_texts { SCHEMA_VERSION } else { 2 }, 0)
+            }
+            Err(error) => return Err(error),
+        };
+        if version > SCHEMA_VERSION {
+            return Err(StoreError::SchemaVersion {
+                path: path.to_owned(),
+                found: version,
+                known: SCHEMA_VERSION,
+            });
+        }
+        let (path, options) = (path.to_owned(), options.clone());
+        Ok(Source { path, options, indexed: None, connection, version, applied_index, unreadable_rows })
+    }
+
+    /// The row id after the table's last.
+    pub(super) fn end_of(&mut self, table: &Table) -> Result<u64, StoreError> {
+        if self.version == 1 && [TESTS, RUNS].contains(&table) {
+            return Ok(0);
+        }
+        number(&self.connection, &format!("SELECT max(rowid) + 1 FROM {}", table.name)).or_else(|error| {
+            self.survive(error)?;
+            self.unreadable_rows += 1;
+            Ok(0)
+        })
+    }
+
+    /// Passes on the rows with these ids, as far as they can be read.
+    pub(super) fn read(
+        &mut self,
+        table: &'static Table,
+        ids: Range<u64>,
+        sink: Sink,
+    ) -> Result<(), StoreError> {
+        match self.plan(table, &ids) {
+            Ok(planned) => planned.into_iter().try_for_each(|step| match self.scan(table, &step) {
+                Ok(rows) => sink(rows),
+                Err(error) => self.read_after(error, table, step, sink),
+            }),
+            Err(error) => self.read_after(error, table, ids, sink),
+        }
+    }
+
+    /// Reads rows in another way, after a scan of them has failed.
+    fn read_after(
+        &mut self,
+        error: StoreError,
+        table: &'static Table,
+        ids: Range<u64>,
+        sink: Sink,
+    ) -> Result<(), StoreError> {
+        if error.is_out_of_memory() && self.version < SCHEMA_VERSION {
+            return self.fetch(table, &ids, sink);
+        }
+        self.survive(error)?;
+        if ids.end - ids.start <= SMALLEST_READ {
+            self.unreadable_rows += ids.end - ids.start;
+            return Ok(());
+        }
+        let middle = ids.start.midpoint(ids.end);
+        self.read(table, ids.start..middle, sink)?;
+        self.read(table, middle..ids.end, sink)
+    }
+
+    /// Returns any error but damage. Some damage ends DuckDB's instance, which is then opened again.
+    fn survive(&mut self, error: StoreError) -> Result<(), StoreError> {
+        if !error.is_damage() {
+            return Err(error);
+        }
+        if self.connection.execute_batch("FROM meta LIMIT 0").is_err() {
+            self.reconnect(Access::Read)?;
+        }
+        Ok(())
+    }
+
+    fn reconnect(&mut self, access: Access) -> Result<(), StoreError> {
+        self.indexed = None;
+        self.connection = Connection::open_in_memory().tried("close a database")?;
+        self.connection = schema::connect(&self.path, &self.options, access, true)?;
+        Ok(())
+    }
+
+    /// Splits row ids into steps by the size of their rows.
+    fn plan(&self, table: &Table, ids: &Range<u64>) -> Result<Vec<Range<u64>>, StoreError> {
+        let texts = table.columns.iter().filter(|(_, kind)| *kind == Type::Text);
+        let mut bytes: String = texts.map(|(name, _)| format!(" + coalesce(strlen({name}), 0)")).collect();
+        if self.version == SCHEMA_VERSION {
+            bytes += " + coalesce(text_bytes, 0)";
+        }
+        let sql = format!(
+            "SELECT rowid, {ROW_BYTES}{bytes} FROM {} WHERE {} ORDER BY rowid",
+            table.name,
+            within(ids)
+        );
+        let sizes: Vec<(u64, u64)> = all(&self.connection, &sql, |row| row.try_into())?;
+        Ok(steps(&sizes, |(_, bytes)| *bytes).map(|step| step[0].0..step[step.len() - 1].0 + 1).collect())
+    }
+
+    fn scan(&self, table: &'static Table, ids: &Range<u64>) -> Result<Vec<Row<'static>>, StoreError> {
+        if self.version < SCHEMA_VERSION {
+            return self.wide_rows(&self.connection, table, &within(ids));
+        }
+        let mut rows = Vec::new();
+        each_packed(&self.connection, table, &within(ids), |row| {
+            // A damaged text must not get into the new file.
+            row.frame.iter().try_for_each(|frame| frame.unpack().map(drop))?;
+            rows.push(row);
+            Ok(())
+        })?;
+        Ok(rows)
+    }
+
+    /// Rows of schema 1 or 2, which have their texts in their cells.
+    fn wide_rows(
+        &self,
+        connection: &Connection,
+        table: &'static Table,
+        condition: &str,
+    ) -> Result<Vec<Row<'static>>, StoreError> {
+        let columns = if self.version == 1 && table == TASKS { "*, 0".into() } else { table.column_list() };
+        let sql = format!("SELECT {columns} FROM {} WHERE {condition}", table.name);
+        all(connection, &sql, |row| Ok(Row::new(table, cells(row, table.columns.len())?)))
+    }
+
+    /// Reads wide rows one key at a time. A scan loads the texts of 2,048 rows whatever its filter is, and only a
+    /// lookup in an index loads a single row. The index is made in a transaction that is never committed.
+    fn fetch(&mut self, table: &'static Table, ids: &Range<u64>, sink: Sink) -> Result<(), StoreError> {
+        let (name, key) = (table.name, table.key);
+        let sql = format!("SELECT DISTINCT {key} FROM {name} WHERE {} ORDER BY {key}", within(ids));
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        for value in numbers(&self.connection, &sql)? {
+            let indexed = match self.indexed.take().filter(|(of, _)| *of == table) {
+                Some((_, connection)) => connection,
+                None => {
+                    self.reconnect(Access::Index)?;
+                    let connection = schema::another_connection(&self.connection)?;
+                    let sql = format!(
+                        "SET index_scan_max_count = 1000000; BEGIN; CREATE INDEX by_key ON {name} ({key})"
+                    );
+                    connection.execute_batch(&sql).tried("index the rows")?;
+                    connection
+                }
+            };
+            match self.wide_rows(&indexed, table, &format!("{key} = {value}")) {
+                Ok(found) => {
+                    self.indexed = Some((table, indexed));
+                    bytes += found.iter().map(|row| bytes_of(&row.cells)).sum::<u64>();
+                    rows.extend(found);
+                }
+                Err(error) => {
+                    drop(indexed);
+                    self.survive(error)?;
+                    self.unreadable_rows += 1;
+                }
+            }
+            if bytes >= STEP_BYTES {
+                sink(std::mem::take(&mut rows))?;
+                bytes = 0;
+            }
+        }
+        sink(rows)
+    }
+}
+
+fn within(ids: &Range<u64>) -> String {
+    format!("rowid >= {} AND rowid < {}", ids.start, ids.end)
+}
+
+/// Opens the file under a second name, so that DuckDB does not find its damaged write-ahead log.
+fn without_wal(path: &Path, options: &StoreOptions) -> Result<Connection, StoreError> {
+    let link = with_suffix(path, ".alone");
+    let _ = std::fs::remove_file(&link);
+    std::fs::hard_link(path, &link).map_err(|error| StoreError::io("create", &link, error))?;
+    let opened = schema::connect(&link, options, Access::Read, true);
+    let _ = std::fs::remove_file(&link);
+    opened
+}

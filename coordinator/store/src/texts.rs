@@ -1,0 +1,78 @@
+//! The table `texts`: the frames of all rows, cut into pieces that are numbered in the order of their writing.
+
+use super::StoreError;
+use super::error::StoreContext;
+use super::row::Frame;
+use super::select::among;
+use duckdb::{Appender, Connection, params};
+
+pub(super) const CREATE_SQL: &str =
+    "CREATE TABLE texts (piece UBIGINT NOT NULL, bytes BLOB NOT NULL USING COMPRESSION uncompressed);";
+
+/// DuckDB keeps a string of less than 4,096 bytes within its block, which it can evict.
+const PIECE_BYTES: usize = 4000;
+/// Pieces that are closer than this are read by one query, since DuckDB scans this many rows at a time.
+const VECTOR_ROWS: u64 = 2048;
+
+/// Where a row's frame is.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct TextPlace {
+    pub(super) first: u64,
+    pub(super) pieces: u32,
+    pub(super) unpacked_bytes: u32,
+}
+
+impl TextPlace {
+    /// Reads the three columns that begin at position `at`.
+    pub(super) fn read(row: &duckdb::Row, at: usize) -> duckdb::Result<Option<TextPlace>> {
+        let Some(first) = row.get(at)? else { return Ok(None) };
+        Ok(Some(TextPlace { first, pieces: row.get(at + 1)?, unpacked_bytes: row.get(at + 2)? }))
+    }
+
+    fn numbers(&self) -> std::ops::Range<u64> {
+        self.first..self.first + u64::from(self.pieces)
+    }
+}
+
+/// Appends a frame, beginning with the piece number `first`.
+pub(super) fn append(out: &mut Appender, first: u64, frame: &Frame) -> duckdb::Result<TextPlace> {
+    let pieces = frame.bytes.chunks(PIECE_BYTES);
+    let place = TextPlace { first, pieces: pieces.len() as u32, unpacked_bytes: frame.unpacked_bytes };
+    (first..).zip(pieces).try_for_each(|(number, piece)| out.append_row(params![number, piece]))?;
+    Ok(place)
+}
+
+/// The frames at these places, in the same order.
+pub(super) fn frames(connection: &Connection, places: &[TextPlace]) -> Result<Vec<Frame>, StoreError> {
+    let mut wanted: Vec<u64> = places.iter().flat_map(TextPlace::numbers).collect();
+    wanted.sort_unstable();
+    let mut pieces: Vec<Vec<u8>> = vec![Vec::new(); wanted.len()];
+    for near in wanted.chunk_by(|a, b| b - a <= VECTOR_ROWS) {
+        let mut read = || {
+            let sql = format!("SELECT piece, bytes FROM texts WHERE {}", among("piece", near));
+            let mut statement = connection.prepare(&sql)?;
+            let mut rows = statement.query([])?;
+            while let Some(row) = rows.next()? {
+                if let Ok(at) = wanted.binary_search(&row.get(0)?) {
+                    pieces[at] = row.get(1)?;
+                }
+            }
+            Ok(())
+        };
+        read().tried("read texts")?;
+    }
+    let join = |place: &TextPlace| {
+        let at = wanted.partition_point(|piece| *piece < place.first);
+        let bytes = match &mut pieces[at..at + place.pieces as usize] {
+            own if own.iter().any(Vec::is_empty) => {
+                return Err(StoreError::BadText {
+                    why: format!("a piece from {} on is missing", place.first),
+                });
+            }
+            [only] => std::mem::take(only),
+            several => several.concat(),
+        };
+        Ok(Frame { bytes, unpacked_bytes: place.unpacked_bytes })
+    };
+    places.iter().map(join).collect()
+}

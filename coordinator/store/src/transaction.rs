@@ -1,0 +1,177 @@
+//! The writer's transactions: rows are added and deleted together with their texts.
+
+use super::StoreError;
+use super::error::StoreContext;
+use super::row::{Cell, Row};
+use super::schema::OpenDatabase;
+use super::select::{all, among, cells, number, one_of};
+use super::table::{ATTEMPTS, REOPENED, Table};
+use super::texts;
+use duckdb::{Connection, appender_params_from_iter};
+use std::collections::{BTreeMap, HashSet};
+
+pub(super) struct Transaction<'a> {
+    pub(super) connection: &'a Connection,
+    next_piece: &'a mut u64,
+    /// Rows by table, as they will be after the commit.
+    rows: BTreeMap<String, u64>,
+}
+
+impl OpenDatabase {
+    /// Runs `work` in a transaction.
+    pub(super) fn transaction<T>(
+        &mut self,
+        work: impl FnOnce(&mut Transaction) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        failpoint!("store_before_begin");
+        let connection = &self.connection;
+        connection.execute_batch("BEGIN").tried("begin a transaction")?;
+        let mut transaction =
+            Transaction { connection, next_piece: &mut self.next_piece, rows: self.rows.clone() };
+        let outcome = work(&mut transaction).and_then(|value| {
+            failpoint!("store_before_commit");
+            connection.execute_batch("COMMIT").tried("commit")?;
+            failpoint!("store_after_commit");
+            Ok(value)
+        });
+        if outcome.is_ok() {
+            self.rows = transaction.rows;
+        } else {
+            // Nothing to roll back if the commit itself ended the transaction.
+            let _ = connection.execute_batch("ROLLBACK");
+        }
+        outcome
+    }
+}
+
+/// Sets an index in the table `meta`.
+pub(super) fn set_meta(connection: &Connection, column: &str, index: u64) -> Result<(), StoreError> {
+    connection.execute(&format!("UPDATE meta SET {column} = ?"), [index]).tried("write the applied index")?;
+    Ok(())
+}
+
+impl Transaction<'_> {
+    /// Appends rows, and returns their number.
+    pub(super) fn append<'a>(
+        &mut self,
+        table: &Table,
+        rows: impl IntoIterator<Item = Row<'a>>,
+    ) -> Result<u64, StoreError> {
+        let mut rows = rows.into_iter().peekable();
+        if rows.peek().is_none() {
+            return Ok(0);
+        }
+        let open = |name| self.connection.appender(name).tried("open an appender");
+        let (mut narrow, mut pieces, mut count) = (open(table.name)?, open("texts")?, 0);
+        for mut row in rows {
+            row.pack()?;
+            let mut place = [Cell::Null, Cell::Null, Cell::Null];
+            if let Some(frame) = &row.frame {
+                let at = texts::append(&mut pieces, *self.next_piece, frame).tried("append a text")?;
+                *self.next_piece += u64::from(at.pieces);
+                place = [at.first, at.pieces.into(), at.unpacked_bytes.into()].map(Cell::Number);
+            }
+            narrow
+                .append_row(appender_params_from_iter(row.cells.iter().chain(&place)))
+                .tried("append a row")?;
+            count += 1;
+        }
+        narrow.flush().and_then(|()| pieces.flush()).tried("write the rows")?;
+        *self.rows.entry(table.name.to_owned()).or_default() += count;
+        Ok(count)
+    }
+
+    /// Appends the rows that the table lacks, and returns their number.
+    pub(super) fn add_missing(&mut self, table: &Table, rows: Vec<Row>) -> Result<u64, StoreError> {
+        if table == ATTEMPTS {
+            self.drop_attempts_without_output(&rows)?;
+        }
+        let mut rows = self.missing(table, rows)?;
+        if table == REOPENED {
+            self.move_late_reopenings(&mut rows)?;
+        }
+        self.append(table, rows)
+    }
+
+    /// Those of `rows` that the table lacks.
+    pub(super) fn missing<'a>(
+        &self,
+        table: &Table,
+        mut rows: Vec<Row<'a>>,
+    ) -> Result<Vec<Row<'a>>, StoreError> {
+        if rows.is_empty() {
+            return Ok(rows);
+        }
+        let positions: Vec<usize> = table.identity.iter().map(|column| table.position(column)).collect();
+        let near = near(table.identity[0], rows.iter().map(|row| &row.cells[positions[0]]));
+        let sql = format!("SELECT {} FROM {} WHERE {near}", table.identity.join(", "), table.name);
+        let held = all(self.connection, &sql, |row| Ok(identity(cells(row, positions.len())?.iter())))?;
+        if !held.is_empty() {
+            let held: HashSet<Vec<u8>> = held.into_iter().collect();
+            rows.retain(|row| !held.contains(&identity(positions.iter().map(|at| &row.cells[*at]))));
+        }
+        Ok(rows)
+    }
+
+    /// Memory keeps no output of an attempt that was retried, so a row from there gives way to one that has it.
+    fn drop_attempts_without_output(&mut self, rows: &[Row]) -> Result<(), StoreError> {
+        let result = ATTEMPTS.position("result");
+        let with_output = rows.iter().filter(|row| row.cells[result] != Cell::Null);
+        let tokens: Vec<u64> = with_output.map(|row| row.number("token")).collect();
+        if !tokens.is_empty() {
+            self.delete(ATTEMPTS, &format!("{} AND result IS NULL", one_of("token", &tokens)))?;
+        }
+        Ok(())
+    }
+
+    /// A node that missed a reopening records it at the index of its rebuild, with the task's time of creation. In
+    /// another file the task's new result may lie before that index, and must not be voided.
+    fn move_late_reopenings(&self, rows: &mut [Row]) -> Result<(), StoreError> {
+        let seqs = one_of("seq", &rows.iter().map(|row| row.number("seq")).collect::<Vec<_>>());
+        let sql = format!(
+            "SELECT seq, created_at, last FROM tasks JOIN (
+                 SELECT seq, max(log_index) AS last FROM results WHERE {seqs} GROUP BY seq HAVING count(*) > 1) USING (seq)"
+        );
+        let read = |row: &duckdb::Row| Ok((row.get(0)?, (Cell::read(row, 1)?, row.get(2)?)));
+        let ended_again: BTreeMap<u64, (Cell, u64)> = all(self.connection, &sql, read)?.into_iter().collect();
+        for row in rows {
+            if let Some((created_at, last)) = ended_again.get(&row.number("seq"))
+                && row.cell("reopened_at") == created_at
+            {
+                row.cells[REOPENED.position("log_index")] = Cell::Number(row.number("log_index").min(*last));
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes the rows that meet `condition`, and returns their number.
+    pub(super) fn delete(&mut self, table: &Table, condition: &str) -> Result<u64, StoreError> {
+        let rows = format!("FROM {} WHERE {condition}", table.name);
+        if number(self.connection, &format!("SELECT count(text_first) {rows}"))? > 0 {
+            let sql = format!(
+                "DELETE FROM texts WHERE piece IN (SELECT text_first + unnest(range(text_pieces))::UBIGINT {rows})"
+            );
+            self.connection.execute(&sql, []).tried("delete texts")?;
+        }
+        let deleted = self.connection.execute(&format!("DELETE {rows}"), []).tried("delete rows")? as u64;
+        self.rows.entry(table.name.to_owned()).and_modify(|count| *count = count.saturating_sub(deleted));
+        Ok(deleted)
+    }
+}
+
+fn identity<'a>(cells: impl Iterator<Item = &'a Cell<'a>>) -> Vec<u8> {
+    // Writing to a vector can't fail.
+    cells.fold(Vec::new(), |bytes, cell| postcard::to_extend(cell, bytes).unwrap_or_default())
+}
+
+/// SQL that is true at least where `column` has one of these numbers or times.
+fn near<'a>(column: &str, values: impl Iterator<Item = &'a Cell<'a>> + Clone) -> String {
+    let times = values.clone().filter_map(|cell| if let Cell::Time(time) = cell { Some(time) } else { None });
+    if let Some((first, last)) = times.clone().min().zip(times.max()) {
+        return format!("{column} BETWEEN make_timestamp({first}) AND make_timestamp({last})");
+    }
+    let mut numbers: Vec<u64> = values.map(Cell::number).collect();
+    numbers.sort_unstable();
+    numbers.dedup();
+    among(column, &numbers)
+}
