@@ -87,7 +87,7 @@ impl TasksCommand {
             TasksCommand::List(command) => command.run().await,
             TasksCommand::Show { cluster, task_id } => {
                 let path = format!("/api/tasks/{}", percent_encode(&task_id));
-                let task: TaskRecord = cluster.client()?.get(&path).await?;
+                let task: TaskRecord = crate::history_read::get(&cluster.client()?, &path).await?;
                 if cluster.json {
                     print::json(&task)
                 } else {

@@ -4,7 +4,7 @@ mod compare;
 
 use super::run_record::{PagesArgs, end, project_of};
 use super::test_run::origin::{Choice, Origin, RerunSelection};
-use super::{CliError, ClusterArgs, EXIT_NOT_SO, print};
+use super::{CliError, ClusterArgs, EXIT_NOT_SO, history_read, print};
 use api::run::{
     RunPage, RunRecord, RunState, RunTest, RunTestPage, RunningBatches, TestBatch, TestHistory,
     TestHistoryPage,
@@ -136,7 +136,7 @@ impl RunsCommand {
 }
 
 async fn record(client: &Client, run: &str) -> Result<RunRecord, CliError> {
-    Ok(client.get(&format!("/api/runs/{}", percent_encode(run))).await?)
+    history_read::get(client, &format!("/api/runs/{}", percent_encode(run))).await
 }
 
 /// Every test of a run that fits the query.
@@ -144,7 +144,7 @@ async fn tests(client: &Client, run: &str, query: &str) -> Result<Vec<RunTest>, 
     let (mut tests, mut after) = (Vec::new(), 0);
     loop {
         let path = format!("/api/runs/{}/tests?limit={PAGE_MAX}&after={after}{query}", percent_encode(run));
-        let page: RunTestPage = client.get(&path).await?;
+        let page: RunTestPage = history_read::get(client, &path).await?;
         tests.extend(page.tests);
         match page.next {
             Some(next) => after = next,
@@ -200,7 +200,7 @@ impl ListCommand {
         if self.running {
             path.push_str(&format!("&state={}", RunState::Running.as_str()));
         }
-        let page: RunPage = self.cluster.client()?.get(&path).await?;
+        let page: RunPage = history_read::get(&self.cluster.client()?, &path).await?;
         if self.cluster.json {
             print::json(&page);
             return Ok(0);
@@ -255,7 +255,7 @@ impl RunArgs {
         }
         if run.spec.tests > 0 {
             let path = format!("/api/runs/{}/tests?outcome=bad&limit={SHOWN_FAILURES}", run.run);
-            let bad: RunTestPage = client.get(&path).await?;
+            let bad: RunTestPage = history_read::get(&client, &path).await?;
             bad.tests.iter().for_each(|test| print::out(&line(test)));
             if bad.total > bad.tests.len() as u64 {
                 print::out(&format!("and {} more", bad.total - bad.tests.len() as u64));
@@ -450,7 +450,7 @@ impl SlowCommand {
     async fn run(self) -> Result<u8, CliError> {
         let path =
             format!("/api/runs/{}/tests?order=slowest&limit={}", percent_encode(&self.one.run), self.limit);
-        let page: RunTestPage = self.one.cluster.client()?.get(&path).await?;
+        let page: RunTestPage = history_read::get(&self.one.cluster.client()?, &path).await?;
         if self.one.cluster.json {
             print::json(&page);
             return Ok(0);
@@ -473,7 +473,7 @@ impl FlakyCommand {
             percent_encode(&project),
             self.last
         );
-        let mut page: TestHistoryPage = self.cluster.client()?.get(&path).await?;
+        let mut page: TestHistoryPage = history_read::get(&self.cluster.client()?, &path).await?;
         // One that failed in some runs only may have been broken and repaired, or need more than a second try.
         page.tests.retain(|test| test.flaky > 0 || (test.failed > 0 && test.failed < test.runs));
         page.total = page.tests.len() as u64;
