@@ -96,6 +96,11 @@ pub(super) fn failing_restarts(view: &ClusterView) -> Option<(String, String)> {
 /// How many problems there are, as the navigation shows it.
 pub(super) fn count(model: &PageModel) -> String {
     let found = model.findings.iter().filter(|finding| finding.severity > Severity::Info).count();
+    let is_waiting = |record: &IncidentRecord| {
+        record.history_progress(&model.view).is_some()
+            && model.findings.iter().all(|finding| finding.kind != record.kind || !record.covers(finding))
+    };
+    let found = found + model.records.iter().filter(|record| is_waiting(record)).count();
     match found.max(usize::from(is_without_majority(&model.view))) {
         0 => String::new(),
         problems => format!("({problems})"),

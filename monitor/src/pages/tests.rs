@@ -462,6 +462,7 @@ fn pages_show_a_copy_and_a_check_that_could_not_run() {
         set_history(a.report(3), api::history::HistoryState::Filling, "copied 5 of 9 tasks");
     });
     let model = PageModel { view: Arc::new(view), findings: Vec::new(), ..seen_crash() };
+    assert_eq!(findings::count(&model), "(1)");
     let overview = findings::now(&model).to_string();
     for text in ["Process crash", "copied 5 of 9 tasks", "db check of node-1 could not run: Out of Memory"] {
         assert_eq!(overview.matches(text).count(), 1, "{text}: {overview}");

@@ -64,7 +64,7 @@ async fn a_database_that_can_not_be_written_is_named_and_rebuilt() {
         .run(&runbook("HoldfastDatabaseCorruption", "holdfast node rebuild-db"))
         .await
         .exits(0)
-        .says(&["is whole"]);
+        .says(&["the history of node-2 is whole"]);
     assert_eq!(shows(&cluster, 1, "/api/health/db", "/details/rows/tasks", 1).await["healthy"], true);
 }
 
