@@ -149,6 +149,7 @@ impl App {
         );
         let clean_up =
             CleanUp::new(node.clone(), store.clone(), integrity.clone(), sampler.clone(), live.clone());
+        let keeper = HistoryKeeper::new(node.clone(), store.clone(), integrity.clone(), live.clone());
         let app = App(Arc::new(Parts {
             clean_up: Arc::new(clean_up),
             comparisons: Arc::new(Comparisons::new(node.clone(), access.clone(), data_dir)),
@@ -156,12 +157,7 @@ impl App {
             fence: Fence::open(data_dir),
             health: Arc::new(health),
             history: HistorySource::new(node.clone(), store.clone(), integrity.clone(), data_dir.join("tmp")),
-            keeper: Arc::new(HistoryKeeper::new(
-                node.clone(),
-                store.clone(),
-                integrity.clone(),
-                live.clone(),
-            )),
+            keeper: Arc::new(keeper),
             probes: Arc::new(Probes::new(node.clone(), admission.clone())),
             start_watch: Arc::new(StartWatch::new(node.node_id().to_owned(), live.clone())),
             own_names: Arc::new(Names::new(guard::own_names(&config))),

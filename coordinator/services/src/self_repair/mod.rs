@@ -190,11 +190,17 @@ impl SelfRepair {
         self.inner.attempts.lock()[target as usize].begin(self.inner.began.elapsed())
     }
 
-    fn end_attempt(&self, target: RepairTarget, attempt: u32, outcome: Result<String, String>) {
+    fn end_attempt(
+        &self,
+        target: RepairTarget,
+        attempt: u32,
+        damaged: bool,
+        outcome: Result<String, String>,
+    ) {
         let part = REPAIRED_PARTS[target as usize];
         self.inner.telemetry.repaired(target as usize, outcome.is_ok());
         match outcome {
-            Ok(done) => tracing::warn!(part, attempt, done, "this node repaired itself"),
+            Ok(done) => tracing::warn!(part, attempt, damaged, done, "this node repaired itself"),
             Err(why) if attempt >= MAX_ATTEMPTS => tracing::error!(
                 part,
                 attempt,
@@ -209,7 +215,7 @@ impl SelfRepair {
     /// quarantine when it is opened, and so does one whose damage made a write fail.
     async fn repair_db(&self, why: String, unusable: bool) {
         let Ok(operation) = self.begin_rebuild() else { return };
-        let has_overflowed = !self.inner.store.health_in_memory().damaged;
+        let damaged = self.inner.store.health_in_memory().damaged;
         let attempt = self.begin_attempt(RepairTarget::Db);
         let mode = if unusable { Rebuild::Fresh { why: why.clone() } } else { Rebuild::Merge };
         tracing::warn!(why, attempt, "rebuilding the database from memory");
@@ -219,10 +225,10 @@ impl SelfRepair {
             format!("the database holds the {} tasks in memory at index {}", rebuilt.tasks, rebuilt.index)
         });
         // A backlog that overflows in every burst is no repair that keeps failing.
-        if outcome.is_ok() && has_overflowed {
+        if outcome.is_ok() && !damaged {
             self.inner.attempts.lock()[RepairTarget::Db as usize] = Attempts::default();
         }
-        self.end_attempt(RepairTarget::Db, attempt, outcome);
+        self.end_attempt(RepairTarget::Db, attempt, damaged, outcome);
     }
 
     /// Registers a rebuild, or returns the id of the one that is running.
@@ -279,7 +285,7 @@ impl SelfRepair {
         let attempt = self.begin_attempt(RepairTarget::Snapshot);
         let outcome = self.replace_snapshot(damaged).await;
         let replaced = outcome.is_ok();
-        self.end_attempt(RepairTarget::Snapshot, attempt, outcome);
+        self.end_attempt(RepairTarget::Snapshot, attempt, true, outcome);
         if replaced {
             // Other damage to the log is reported again.
             let (integrity, pace) = (self.inner.integrity.clone(), DutyCycle::share(0.25));
