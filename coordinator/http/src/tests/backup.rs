@@ -566,3 +566,12 @@ fn the_database_is_built_once_and_copied_also_through_a_link() {
     assert_eq!((restored.finished_tasks, store.health().rows["results"]), (3, 3));
     assert!(store.history().is_whole() && second.db_path().is_symlink());
 }
+
+#[test]
+fn history_that_matches_its_hash_but_is_no_parquet_is_damage() {
+    let folder = tempfile::tempdir().unwrap();
+    let archive = written(folder.path(), &altered("history/results-000000.parquet", |bytes| bytes.fill(7)));
+    let why = restore(&options(&archive, &folder.path().join("target"))).unwrap_err();
+    assert_eq!(why.outcome(), api::integrity::CheckOutcome::Damaged, "{why}");
+    assert!(why.to_string().contains("results-000000.parquet"), "{why}");
+}

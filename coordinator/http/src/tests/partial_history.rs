@@ -6,17 +6,19 @@ use crate::relay::PARTIAL;
 use coordinator_services::backup::{Contents, Stage, restore};
 use coordinator_store::Rebuild;
 
+fn rebuild(live: &Live) {
+    let machine = live.app.node.machine();
+    let mode = Rebuild::Fresh { why: "a test".into() };
+    live.app.store.rebuild(machine.state_checksum().applied_index, machine.effects_for_rebuild(), mode);
+}
+
 /// A node whose database was rebuilt from memory, and so lacks the task `gone`.
 async fn rebuilt() -> Live {
     let live = long_busy().await;
     let whole = live.get("/api/results").await;
     assert!(!whole.headers.contains_key(PARTIAL) && whole.body.get("partial").is_none());
     let store = &live.app.store;
-    {
-        let machine = live.app.node.machine();
-        let mode = Rebuild::Fresh { why: "a test".into() };
-        store.rebuild(machine.state_checksum().applied_index, machine.effects_for_rebuild(), mode);
-    }
+    rebuild(&live);
     until("the rebuild", || async {
         !store.history().is_whole() && store.health().rows.get("results") == Some(&2)
     })
@@ -83,5 +85,27 @@ async fn only_a_whole_plain_download_counts_when_it_is_sent() {
         let age = metrics.lines().find(|line| line.starts_with("holdfast_backup_last_timestamp")).unwrap();
         assert_eq!(!age.ends_with(" 0"), counts, "{query}: {age}");
     }
+    live.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rebuild_during_a_backup_is_noticed() {
+    let live = long_busy().await;
+    // The backup waits for this write after it has saved the state.
+    let hold = live.app.store.hold();
+    live.noop("held").await;
+    let (app, folder) = (live.app.clone(), tempfile::tempdir().unwrap());
+    let scratch = folder.path().to_owned();
+    let made = tokio::task::spawn_blocking(move || {
+        let operation = app.node.operation_book().begin("backup", "");
+        Stage::make(&app.node, true, &app.store, &scratch, Contents::Everything, &operation)
+    });
+    let has_state = |stage: std::fs::DirEntry| stage.path().join("machine.snapshot").exists();
+    until("the state to be saved", || async { folder.path().read_dir().unwrap().flatten().any(has_state) })
+        .await;
+    rebuild(&live);
+    drop(hold);
+    let why = made.await.unwrap().unwrap_err().to_string();
+    assert!(why.contains("the database was rebuilt"), "{why}");
     live.end().await;
 }

@@ -132,7 +132,9 @@ impl BackupError {
     pub fn outcome(&self) -> CheckOutcome {
         match self {
             BackupError::Damaged(_) => CheckOutcome::Damaged,
-            BackupError::Database { source, .. } if matches!(**source, StoreError::TooLarge { .. }) => {
+            BackupError::Database { source, .. }
+                if matches!(**source, StoreError::TooLarge { .. } | StoreError::BadFile { .. }) =>
+            {
                 CheckOutcome::Damaged
             }
             _ => CheckOutcome::CouldNotRun,
