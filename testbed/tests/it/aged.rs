@@ -82,7 +82,7 @@ async fn a_history_of_three_times_the_memory_limit_is_checked_repaired_and_resto
     damage_one_block(&mut cluster, 0).await;
     let restored = history::restore(&backup, &keys).await.unwrap();
     for workload in workloads {
-        history::check(&client, workload).await.unwrap();
+        history::check(&client.at(&cluster.place(0).address()), workload).await.unwrap();
         history::check(&restored.client().unwrap(), workload).await.unwrap();
     }
 }
