@@ -7,6 +7,7 @@
 //! Invariant: the file `*.history-wanted` exists from before a gap arises until the tasks have been counted again.
 
 use super::files::{coverage_path, wanted_path};
+use super::quarantine::{MANIFEST, database_in, last_copies};
 use super::query::VALID;
 use super::select::{all, numbers};
 use super::table::{ATTEMPTS, TASK_TABLES};
@@ -17,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::SystemTime;
 
 /// The task numbers that share one digest.
 pub const BUCKET_TASKS: u64 = 1024;
@@ -32,18 +34,29 @@ pub struct Coverage {
     pub pruned_through: u64,
     /// Tasks whose absence is known and accepted. They are still copied if a peer turns out to have them.
     pub waived: Ranges,
+    /// When a task was last waived.
+    pub waived_at: Option<SystemTime>,
+    /// Whether a count has ever found the history whole.
+    pub was_whole: bool,
     /// Tasks up to this number are waived at the next count if they are missing: the backup or the earlier release that
     /// they came from did not record what its retention had deleted.
     pub inherited_through: u64,
     /// Rows after this log index may be missing.
     pub gap_after: Option<u64>,
-    /// Databases that this node has set aside, and has yet to read.
+    /// Databases that this node has set aside, and has yet to read; see [`Store::set_aside_file`].
     pub set_aside: Vec<PathBuf>,
     /// Where the copy of an earlier release's database continues, until it has ended.
     pub migration: Option<super::Bookmark>,
 }
 
 impl Coverage {
+    /// Whether a whole history makes the database in an entry of the quarantine needless. One that was set aside before a
+    /// task was waived may still have that task.
+    pub fn supersedes(&self, entry: &Path) -> bool {
+        let set_aside_at = entry.join(MANIFEST).metadata().and_then(|found| found.modified()).ok();
+        self.gap_after.is_none() && (self.waived.is_empty() || set_aside_at > self.waived_at)
+    }
+
     /// Those of the absent tasks that ought to be there.
     pub fn missing(&self, absent: &Ranges) -> Ranges {
         absent
@@ -85,6 +98,9 @@ impl CoverageFile {
     fn write(&self, coverage: &mut Coverage, change: impl FnOnce(&mut Coverage)) -> Result<(), StoreError> {
         let (mut changed, path) = (coverage.clone(), coverage_path(&self.database));
         change(&mut changed);
+        if !changed.waived.without(&coverage.waived).is_empty() {
+            changed.waived_at = Some(SystemTime::now());
+        }
         if changed != *coverage {
             let write = || program::durable::replace(&path, &serde_json::to_vec(&changed)?);
             write().map_err(|error| StoreError::io("write", &path, error))?;
@@ -180,6 +196,24 @@ impl Store {
                  AND seq IN (SELECT seq FROM tasks WHERE {seqs} AND (run = 0 OR run IN (SELECT run FROM runs)))"
         );
         Ok(self.apart(|connection| numbers(connection, &sql))?.into_iter().collect())
+    }
+
+    /// The tasks from `first` to `last` that have their submission, but no result.
+    pub fn unfinished_tasks(&self, first: u64, last: u64) -> Result<Ranges, StoreError> {
+        let seqs = format!("seq BETWEEN {first} AND {last}");
+        let sql = format!(
+            "SELECT seq FROM tasks WHERE {seqs} EXCEPT SELECT seq FROM results r WHERE {seqs} AND {VALID}"
+        );
+        Ok(self.apart(|connection| numbers(connection, &sql))?.into_iter().collect())
+    }
+
+    /// The file that an item of [`Coverage::set_aside`] stands for. After a crash during the move, the item is the quarantine.
+    pub fn set_aside_file(&self, place: &Path) -> Option<PathBuf> {
+        if place.is_file() {
+            return Some(place.to_owned());
+        }
+        let label = self.path().file_name()?.to_str()?;
+        database_in(last_copies(place).iter().find(|entry| entry.to_string_lossy().ends_with(label))?)
     }
 
     /// Digests of the tasks from `first` to `last`, up to log index `until`. They cover which rows exist, not their texts.

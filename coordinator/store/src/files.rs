@@ -29,11 +29,15 @@ pub(super) fn set_aside(
 ) -> Result<PathBuf, StoreError> {
     let root = quarantine_root(path, options);
     let label = path.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
+    coverage.doubt(|coverage| coverage.set_aside.push(root.clone()))?;
     failpoint!("database_before_move");
     let moved = quarantine(&contents_of(path), &root, &label, why);
     let folder = moved.map_err(|e| StoreError::io("move into quarantine", path, e))?;
-    coverage.doubt(|coverage| coverage.set_aside.extend(folder.as_deref().and_then(database_in)))?;
     failpoint!("database_after_move");
+    coverage.change(|coverage| {
+        coverage.set_aside.pop();
+        coverage.set_aside.extend(folder.as_deref().and_then(database_in));
+    })?;
     Ok(folder.unwrap_or(root))
 }
 

@@ -10,7 +10,7 @@
 
 mod retention;
 
-pub use retention::{database_in, last_copies, mark_superseded, prune, prune_and_log};
+pub use retention::{database_in, last_copies, mark_superseded, precedes_restore, prune, prune_and_log};
 
 use retention::new_folder;
 use serde::{Deserialize, Serialize};
@@ -23,7 +23,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 /// The quarantine folder beside files that are on a different file system from the rest.
 const BESIDE: &str = "quarantine";
-const MANIFEST: &str = "manifest.json";
+pub(crate) const MANIFEST: &str = "manifest.json";
 const UNFINISHED: &str = "unfinished.json";
 
 /// A file in quarantine, as its manifest describes it.

@@ -77,8 +77,14 @@ impl Store {
         Ok(mark)
     }
 
-    /// Adds the history in a folder, which has a database or an unpacked backup, unless it is another cluster's.
-    pub fn import_folder(&self, folder: &Path, progress: Progress) -> Result<Bookmark, StoreError> {
+    /// Adds the history in a folder, which has a database or an unpacked backup, unless it is another cluster's. A
+    /// database that is not known to be ours must share a task with this one.
+    pub fn import_folder(
+        &self,
+        folder: &Path,
+        mut is_ours: bool,
+        progress: Progress,
+    ) -> Result<Bookmark, StoreError> {
         let mut read = 0;
         let mut count = |rows: &[Row]| {
             read += rows.len() as u64;
@@ -88,20 +94,21 @@ impl Store {
             let mut source = Source::open(&file, &self.shared.options)?;
             for from in (0..source.end_of(TASKS)?).step_by(WINDOW_ROWS as usize) {
                 source.read(TASKS, from..from + WINDOW_ROWS, &mut |rows| {
-                    count(&rows).and_then(|()| self.refuse_other_tasks(folder, &rows))
+                    is_ours |= self.shares_tasks(folder, &rows)?;
+                    count(&rows)
                 })?;
             }
             drop(source);
+            if !is_ours {
+                let why =
+                    "it shares no task with this node's database, so it may be from another cluster".into();
+                return Err(StoreError::NotImported { path: folder.to_owned(), why });
+            }
             return self.copy_from(&file, Bookmark::default(), progress);
         }
-        if slices(folder, TASKS).is_empty() {
+        if !is_ours || slices(folder, TASKS).is_empty() {
             let why = "it holds neither a database nor an unpacked backup".into();
             return Err(StoreError::NotImported { path: folder.to_owned(), why });
-        }
-        for file in slices(folder, TASKS) {
-            parquet_file::read(&file, TASKS, |rows| {
-                count(&rows).and_then(|()| self.refuse_other_tasks(folder, &rows))
-            })?;
         }
         for table in TABLES {
             for file in slices(folder, table) {
@@ -117,8 +124,8 @@ impl Store {
         self.add(rows, STEP_LIMIT).map(drop)
     }
 
-    /// A database does not name its cluster, but another cluster has other tasks under the same numbers.
-    fn refuse_other_tasks(&self, folder: &Path, tasks: &[Row]) -> Result<(), StoreError> {
+    /// Whether this database has any of these tasks. Fails if it has other ones under their numbers, as another cluster has.
+    fn shares_tasks(&self, folder: &Path, tasks: &[Row]) -> Result<bool, StoreError> {
         let seqs: Vec<u64> = tasks.iter().map(|task| task.number("seq")).collect();
         let sql = format!("SELECT task_id, created_at, seq FROM tasks WHERE {}", one_of("seq", &seqs));
         let own = self
@@ -128,7 +135,7 @@ impl Store {
             Some(own) => !own.iter().eq([task.cell("task_id"), task.cell("created_at")]),
             None => task.number("log_index") > appended_index,
         };
-        let Some(other) = tasks.iter().find(is_other) else { return Ok(()) };
+        let Some(other) = tasks.iter().find(is_other) else { return Ok(!own.is_empty()) };
         let why = format!(
             "its task number {} is not this cluster's, so it is from another one",
             other.number("seq")

@@ -35,14 +35,7 @@ impl Source {
     pub(super) fn open(path: &Path, options: &StoreOptions) -> Result<Source, StoreError> {
         // DuckDB reports a missing file like a damaged one.
         std::fs::File::open(path).map_err(|error| StoreError::io("open", path, error))?;
-        let mut unreadable_rows = 0;
-        let connection = match schema::connect(path, options, Access::Read, true) {
-            Err(error) if error.is_damage() && wal_path(path).exists() => {
-                unreadable_rows = 1;
-                without_wal(path, options)?
-            }
-            opened => opened?,
-        };
+        let (connection, unreadable_rows) = connect(path, options, Access::Read)?;
         let (version, applied_index) = match schema::read_meta(&connection) {
             Ok((_, version, applied_index)) => (version, applied_index),
             Err(error) if error.is_damage() => {
@@ -125,7 +118,7 @@ impl Source {
     fn reconnect(&mut self, access: Access) -> Result<(), StoreError> {
         self.indexed = None;
         self.connection = Connection::open_in_memory().tried("close a database")?;
-        self.connection = schema::connect(&self.path, &self.options, access, true)?;
+        self.connection = connect(&self.path, &self.options, access)?.0;
         Ok(())
     }
 
@@ -215,12 +208,17 @@ fn within(ids: &Range<u64>) -> String {
     format!("rowid >= {} AND rowid < {}", ids.start, ids.end)
 }
 
-/// Opens the file under a second name, so that DuckDB does not find its damaged write-ahead log.
-fn without_wal(path: &Path, options: &StoreOptions) -> Result<Connection, StoreError> {
+/// Opens the file. If its write-ahead log is damaged, that counts as one unreadable row, and the file is opened under a
+/// second name, so that DuckDB does not find the log.
+fn connect(path: &Path, options: &StoreOptions, access: Access) -> Result<(Connection, u64), StoreError> {
+    match schema::connect(path, options, access, true) {
+        Err(error) if error.is_damage() && wal_path(path).exists() => {}
+        opened => return Ok((opened?, 0)),
+    }
     let link = with_suffix(path, ".alone");
     let _ = std::fs::remove_file(&link);
     std::fs::hard_link(path, &link).map_err(|error| StoreError::io("create", &link, error))?;
-    let opened = schema::connect(&link, options, Access::Read, true);
+    let opened = schema::connect(&link, options, access, true);
     let _ = std::fs::remove_file(&link);
-    opened
+    Ok((opened?, 1))
 }

@@ -40,7 +40,10 @@ impl HistoryGap {
 
     /// The gap according to a node's `/api/health/db`, if it answered.
     pub fn of(database: Option<&PartHealth>) -> Option<HistoryGap> {
-        database.map_or(Some(HistoryGap::Unreported), |db| HistoryGap::new(db.healthy, HistoryStatus::of(db)))
+        let Some(database) = database else { return Some(HistoryGap::Unreported) };
+        // A database on a full disk stays `healthy` while it drops rows.
+        let is_stale = database.details.get("needs_rebuild").is_some_and(|needs| needs == true);
+        HistoryGap::new(database.healthy && !is_stale, HistoryStatus::of(database))
     }
 
     /// Whether the node is copying what it lacks, so that waiting helps.
@@ -67,6 +70,14 @@ impl std::fmt::Display for HistoryGap {
             _ => f.write_str(self.summary()),
         }
     }
+}
+
+/// A database that is behind the log's beginning looks whole until its node has installed a snapshot.
+fn awaits_snapshot(database: &PartHealth, first_index: u64) -> Option<HistoryGap> {
+    let figure = |name| database.details.get(name)?.as_u64();
+    let is_behind = figure("applied_index")? + figure("lag_entries")? + 1 < first_index;
+    is_behind
+        .then(|| HistoryGap::Incomplete(HistoryStatus::new(HistoryState::Filling, "it waits for a snapshot")))
 }
 
 impl Node {
@@ -119,7 +130,9 @@ impl Node {
                 let gap = if member.own {
                     node.history_gap()
                 } else {
-                    HistoryGap::of(node.database_of(&member).await.as_ref())
+                    let first_index = node.view().first_index;
+                    let database = node.database_of(&member).await;
+                    HistoryGap::of(database.as_ref()).or_else(|| awaits_snapshot(&database?, first_index))
                 };
                 (member, gap)
             }

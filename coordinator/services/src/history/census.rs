@@ -43,3 +43,14 @@ pub(crate) fn absent(
     // Retention may have gone on meanwhile.
     Ok(absent.without(&Ranges::between(1, store.coverage().pruned_through)))
 }
+
+/// The tasks up to `last_seq` that look as if retention had deleted them, which earlier releases did not record.
+pub(super) fn unretained(store: &Store, last_seq: u64) -> Result<Ranges, StoreError> {
+    let mut unretained = Ranges::default();
+    for first in (1..=last_seq).step_by(TASKS_AT_ONCE as usize) {
+        let last = last_seq.min(first + TASKS_AT_ONCE - 1);
+        unretained = unretained
+            .union(&store.incomplete_tasks(first, last)?.without(&store.unfinished_tasks(first, last)?));
+    }
+    Ok(unretained)
+}

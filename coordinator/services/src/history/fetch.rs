@@ -89,10 +89,8 @@ impl Fetch<'_> {
         Ok(())
     }
 
-    /// The tasks that the peer does not retain.
-    pub(super) async fn excused(&self) -> Result<Ranges, String> {
-        let summary: Summary = self.http.get(self.address, SUMMARY_PATH).await?;
-        Ok(summary.waived.union(&Ranges::between(1, summary.pruned_through)))
+    pub(super) async fn summary(&self) -> Result<Summary, String> {
+        self.http.get(self.address, SUMMARY_PATH).await
     }
 
     /// Copies runs, workers and events.

@@ -18,6 +18,7 @@ pub use serve::{
     DIGESTS_PATH, HISTORY_PATH, HistorySource, KeyRange, ROWS_PATH, SUMMARY_PATH, Scratch, Summary,
 };
 
+use crate::backup::Manifest;
 use crate::integrity::{Integrity, Part};
 use api::history::{HistoryChanged, HistoryState, HistoryStatus};
 use coordinator_config::live::Live;
@@ -28,7 +29,7 @@ use coordinator_node::raft::data_dir::quarantines;
 use coordinator_store::{Store, StoreError, quarantine};
 use parking_lot::Mutex;
 use round::{Memory, Round};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
@@ -98,8 +99,9 @@ impl HistoryKeeper {
     /// Adds the history in a folder of the quarantine. Blocks the calling thread.
     pub fn import(&self, from: &str, operation: &Operation) -> Result<HistoryChanged, HistoryError> {
         let folder = self.quarantined(from)?;
+        let is_ours = self.is_ours(&folder, operation)?;
         let before = census::absent(&self.node, &self.store, |_| Ok(()))?;
-        let read = self.store.import_folder(&folder, &mut |_, rows| {
+        let read = self.store.import_folder(&folder, is_ours, &mut |_, rows| {
             operation.says(format!("read {rows} rows of {}", folder.display()));
             if operation.token().is_cancelled() { Err(StoreError::Interrupted) } else { self.check_room(0) }
         })?;
@@ -148,7 +150,7 @@ impl HistoryKeeper {
         let config = self.live.config();
         let roots: Vec<PathBuf> =
             quarantines(&config).iter().filter_map(|root| root.canonicalize().ok()).collect();
-        let name = std::path::Path::new(from).file_name();
+        let name = Path::new(from).file_name();
         let found = roots.iter().filter_map(|root| Some(root.join(name?))).find(|folder| folder.is_dir());
         found.ok_or_else(|| {
             let names: Vec<String> = self.last_copies().iter().map(|entry| name_of(entry)).collect();
@@ -160,6 +162,30 @@ impl HistoryKeeper {
             let root = config.data_dir.join("quarantine");
             HistoryError::Refused(format!("there is no folder `{from}` in {}{known}", root.display()))
         })
+    }
+
+    /// Whether a folder is known to hold this cluster's history. Fails if it is known not to, or is a damaged backup.
+    fn is_ours(&self, folder: &Path, operation: &Operation) -> Result<bool, StoreError> {
+        let refuse = |why: String| Err(StoreError::NotImported { path: folder.to_owned(), why });
+        if quarantine::precedes_restore(folder) {
+            return refuse("it is from the cluster that a restore has replaced".into());
+        }
+        let manifest = std::fs::read(folder.join("manifest.json")).unwrap_or_default();
+        let Ok(backup) = serde_json::from_slice::<Manifest>(&manifest) else {
+            return Ok(self.last_copies().iter().any(|entry| entry.file_name() == folder.file_name()));
+        };
+        if self.node.cluster_id().as_ref() != Some(&backup.cluster_id) {
+            return refuse(format!("it is a backup of another cluster, {}", backup.cluster_id));
+        }
+        for file in &backup.files {
+            operation.says(format!("checking {}", file.name));
+            match quarantine::hash_of(&folder.join(&file.name)) {
+                Ok((_, hash)) if format!("{hash:032x}") == file.xxh3_128 => {}
+                Ok(_) => return refuse(format!("`{}` does not match the manifest", file.name)),
+                Err(error) => return refuse(format!("can't read `{}`: {error}", file.name)),
+            }
+        }
+        Ok(true)
     }
 
     /// The quarantined databases that may hold what this node lacks.
@@ -188,6 +214,6 @@ impl HistoryKeeper {
     }
 }
 
-fn name_of(path: &std::path::Path) -> String {
+fn name_of(path: &Path) -> String {
     path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }

@@ -1,11 +1,13 @@
 //! One round of completing the history: migrate, copy from peers, read what was set aside, count, and say what is left.
 
+mod older_copies;
+
 use super::fetch::{Fetch, Offer, wait};
 use super::{HistoryError, HistoryKeeper, census, name_of};
 use crate::integrity::Part;
 use api::history::{HistoryState, HistoryStatus};
 use coordinator_node::operations::Operation;
-use coordinator_store::{Bookmark, Coverage, Ranges, Store, StoreError, quarantine};
+use coordinator_store::{Bookmark, Coverage, Ranges, Store, StoreError};
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
@@ -17,10 +19,8 @@ const SOON: Duration = Duration::from_millis(500);
 const WATCHING: Duration = Duration::from_secs(5);
 /// The pause while all is settled.
 const SETTLED: Duration = Duration::from_secs(3600);
-/// How long a sole node keeps the database of the earlier release.
-const SOLE_ORIGINAL: Duration = Duration::from_secs(86_400);
-/// A migration starts if one part in this many of the original's size is free. Build logs shrink to a sixth.
-const EXPECTED_SHRINKAGE: u64 = 4;
+/// Rounds that may fail before a file is given up.
+const MAX_READS: u32 = 4;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Peer {
@@ -32,8 +32,9 @@ struct Peer {
 /// What one round leaves for the next.
 #[derive(Default)]
 pub(super) struct Memory {
-    /// The peers at the last round that need not be repeated, and whether this node was up to date then.
-    settled_with: Option<(Vec<Peer>, bool)>,
+    /// The peers at the last round that need not be repeated, whether this node was up to date then, and how
+    /// far retention had come.
+    settled_with: Option<(Vec<Peer>, bool, u64)>,
     /// Since when no row was added to an incomplete history.
     stalled_since: Option<Instant>,
     /// Rounds in a row in which something failed.
@@ -52,8 +53,10 @@ impl Memory {
 struct Harvest {
     /// A peer with a whole history was copied to its end.
     has_whole_copy: bool,
-    /// Tasks that the peers don't retain.
-    excused: Ranges,
+    /// A peer's retention has deleted tasks up to this number.
+    pruned_through: u64,
+    /// Tasks that a peer lacks for another reason, and has given up.
+    waived: Ranges,
     /// Why each peer that may have more did not give it.
     obstacles: Vec<String>,
     has_failed: bool,
@@ -104,54 +107,39 @@ impl<'a> Round<'a> {
         PATIENCE.min(SOON * 2_u32.pow(self.memory.failures.min(8)))
     }
 
-    /// Copies the database of an earlier release, which needs neither Raft nor a peer.
-    fn migrate(&mut self) -> Result<(), StoreError> {
-        let (store, Some(mut mark)) = (self.store, self.store.coverage().migration) else { return Ok(()) };
-        if let Some(original) = store.original() {
-            let bytes = if mark.done == 0 { original.metadata().map_or(0, |found| found.len()) } else { 0 };
-            self.keeper.check_room(bytes / EXPECTED_SHRINKAGE)?;
-            mark = store.copy_from(&original, mark, &mut |mark, rows| {
-                self.advance(
-                    HistoryState::Migrating,
-                    format!("copied {} of {} rows", rows.min(mark.total), mark.total),
-                )?;
-                self.record(|coverage| coverage.migration = Some(mark))
-            })?;
-            tracing::info!(rows = mark.total, unreadable = mark.unreadable_rows, "migrated the database");
-        } else {
-            mark.unreadable_rows += 1;
-        }
-        if mark.unreadable_rows > 0 {
-            store.quarantine_original()?;
-        }
-        self.operation = None;
-        self.record(|coverage| {
-            coverage.migration = None;
-            // In a history that was incomplete or damaged, an absent task may be a lost one.
-            if mark.unreadable_rows > 0 {
-                coverage.gap_after = Some(0);
-            } else if coverage.gap_after != Some(0) {
-                coverage.inherited_through = mark.last_seq;
-            }
-        })
+    /// Whether reading a file has failed so often that the round goes on without it. The file stays in quarantine.
+    fn is_hopeless(&self, error: &StoreError) -> bool {
+        use StoreError::{Behind, Busy, Interrupted, NoSpace};
+        let may_pass =
+            matches!(error, Behind { .. } | Busy { .. } | Interrupted | NoSpace { .. }) || error.is_blocked();
+        !may_pass && self.memory.failures >= MAX_READS
     }
 
     fn complete(&mut self) -> Result<Duration, StoreError> {
         let (node, store) = (&self.keeper.node, self.store);
         if node.check_own_state().is_err() || !census::can_count(node, store) {
             if store.history_wanted() {
-                let instruction = "Repair the node first; `holdfast doctor` says how.".to_owned();
-                self.stall("waiting for the node to catch up with the log".into(), instruction, false)?;
+                let text = format!(
+                    "waiting for the node to catch up with the log; it is at index {}",
+                    node.applied_index()
+                );
+                store.update_history(
+                    self.generation,
+                    HistoryStatus::new(HistoryState::Filling, text),
+                    |_| (),
+                )?;
             }
             return Ok(Duration::ZERO);
         }
         let is_current = node.view().leader.is_some() && wait(&self.stop, node.read_barrier())?.is_ok();
-        let seen = (wait(&self.stop, self.ask_peers())?, is_current);
+        // Retention ends a loss in the end.
+        let pruned_through = if store.history_wanted() { store.coverage().pruned_through } else { 0 };
+        let seen = (wait(&self.stop, self.ask_peers())?, is_current, pruned_through);
         if self.memory.settled_with.as_ref() != Some(&seen) {
             self.memory.forget_peers();
             let harvest = self.gather(&seen.0)?;
             self.conclude(&harvest, is_current)?;
-            if harvest.has_failed && store.history_wanted() {
+            if harvest.has_failed && (store.history_wanted() || store.coverage().gap_after.is_some()) {
                 return Ok(self.back_off());
             }
             self.memory.failures = 0;
@@ -164,7 +152,8 @@ impl<'a> Round<'a> {
         if is_current {
             self.let_copies_go(&seen.0)?;
         }
-        let is_settled = is_current && store.coverage().waived.is_empty() && store.original().is_none();
+        let Coverage { waived, gap_after, .. } = store.coverage();
+        let is_settled = is_current && waived.is_empty() && gap_after.is_none() && store.original().is_none();
         Ok(if is_settled { SETTLED } else { WATCHING })
     }
 
@@ -201,6 +190,9 @@ impl<'a> Round<'a> {
             store.doubt_history()?;
             return Err(StoreError::Interrupted);
         }
+        if store.history_wanted() && !self.absent.is_empty() {
+            self.keeper.check_room(0)?;
+        }
         for peer in peers {
             if harvest.has_whole_copy && self.absent.is_empty() && store.history_wanted() {
                 break;
@@ -216,8 +208,10 @@ impl<'a> Round<'a> {
             }
         }
         // Last, because a damaged file is the least trusted source.
-        for file in store.coverage().set_aside {
-            if file.exists() && !(harvest.has_whole_copy && self.absent.is_empty()) {
+        for place in store.coverage().set_aside {
+            if let Some(file) = store.set_aside_file(&place)
+                && !(harvest.has_whole_copy && self.absent.is_empty())
+            {
                 let read = store.copy_from(&file, Bookmark::default(), &mut |mark, rows| {
                     let text = format!(
                         "read {rows} of {} rows of the database that was set aside",
@@ -226,9 +220,7 @@ impl<'a> Round<'a> {
                     self.advance(HistoryState::Filling, text)
                 });
                 match read {
-                    Err(error @ (StoreError::SchemaVersion { .. } | StoreError::Io { .. }))
-                        if !error.is_blocked() =>
-                    {
+                    Err(error) if self.is_hopeless(&error) => {
                         tracing::warn!(%error, "can't read the database that was set aside");
                     }
                     read => tracing::info!(
@@ -238,7 +230,7 @@ impl<'a> Round<'a> {
                 }
                 self.count()?;
             }
-            self.record(|coverage| coverage.set_aside.retain(|other| *other != file))?;
+            self.record(|coverage| coverage.set_aside.retain(|other| *other != place))?;
         }
         Ok(harvest)
     }
@@ -269,8 +261,9 @@ impl<'a> Round<'a> {
                     fetch.others()?;
                 }
                 // Asked again, because its retention has gone on meanwhile.
-                let later = wait(&stop, fetch.excused())?.map_err(HistoryError::Peer)?;
-                harvest.excused = harvest.excused.union(&later);
+                let later = wait(&stop, fetch.summary())?.map_err(HistoryError::Peer)?;
+                harvest.pruned_through = harvest.pruned_through.max(later.pruned_through);
+                harvest.waived = harvest.waived.union(&later.waived);
                 if summary.has_more_to_read {
                     harvest.obstacles.push(format!("{}: it is still copying its own history", peer.node_id));
                 }
@@ -283,9 +276,9 @@ impl<'a> Round<'a> {
                     HistoryError::Peer(why) => failed(why),
                     other => other,
                 })?;
-                // That release does not say what its retention has deleted.
-                if *is_whole {
-                    harvest.excused = Ranges::between(1, u64::MAX);
+                // That release does not say what its retention has deleted, so a new node has to take its word.
+                if *is_whole && !coverage.was_whole {
+                    harvest.waived = Ranges::between(1, u64::MAX);
                 }
             }
             (Offer::Parquet { .. }, _) => return Ok(()),
@@ -311,17 +304,25 @@ impl<'a> Round<'a> {
     /// Records what is still missing, and why.
     fn conclude(&mut self, harvest: &Harvest, is_current: bool) -> Result<(), StoreError> {
         let (store, coverage) = (self.store, self.store.coverage());
-        let missing = coverage.missing(&self.absent).without(&harvest.excused);
+        let mut missing = coverage.missing(&self.absent).without(&Ranges::between(1, harvest.pruned_through));
+        // What one peer has given up, another may still have.
+        if harvest.obstacles.is_empty() {
+            missing = missing.without(&harvest.waived);
+        }
+        // The count does not see every table, so a copy that broke off has to be finished too.
+        let has_ended = harvest.has_whole_copy || harvest.obstacles.is_empty();
+        let broke_off = !has_ended && coverage.gap_after.is_some() && (harvest.has_failed || !is_current);
         let waived = self.absent.without(&missing);
         let unretained = waived.without(&coverage.waived);
         if !unretained.is_empty() {
             tracing::info!(count = unretained.count(), numbers = %unretained, "the source of this history no longer had these tasks");
         }
         self.record(|coverage| (coverage.waived, coverage.inherited_through) = (waived, 0))?;
-        if missing.is_empty() {
+        if missing.is_empty() && !(broke_off && store.history_wanted()) {
             let was_wanted = store.history_wanted();
             store.update_history(self.generation, HistoryStatus::default(), |coverage| {
-                coverage.gap_after = None
+                coverage.was_whole = true;
+                coverage.gap_after.take_if(|_| has_ended);
             })?;
             self.memory.stalled_since = None;
             if was_wanted {
@@ -330,9 +331,20 @@ impl<'a> Round<'a> {
             }
             return Ok(());
         }
+        self.report_missing(&missing, harvest, is_current)
+    }
+
+    fn report_missing(
+        &mut self,
+        missing: &Ranges,
+        harvest: &Harvest,
+        is_current: bool,
+    ) -> Result<(), StoreError> {
         let node = &self.keeper.node;
-        let lack =
-            format!("{} finished tasks are missing or incomplete (numbers {missing})", missing.count());
+        let lack = match missing.count() {
+            0 => "verdicts of tests and events may be missing".to_owned(),
+            count => format!("{count} finished tasks are missing or incomplete (numbers {missing})"),
+        };
         let give_up = format!("To go on without these tasks: `{}`.", node.command("accept-loss"));
         if !harvest.obstacles.is_empty() || !is_current {
             let why = if harvest.obstacles.is_empty() {
@@ -410,28 +422,5 @@ impl<'a> Round<'a> {
 
     fn record(&self, change: impl FnOnce(&mut Coverage)) -> Result<(), StoreError> {
         self.store.update_history(self.generation, self.store.history(), change)
-    }
-
-    /// Gives up the older copies of a whole history.
-    fn let_copies_go(&self, peers: &[Peer]) -> Result<(), StoreError> {
-        let kept = self.keeper.last_copies();
-        // Listed first: a rebuild changes the generation before it sets a database aside.
-        self.go_on()?;
-        for entry in kept.iter().filter(|_| self.store.coverage().waived.is_empty()) {
-            if let Err(error) = quarantine::mark_superseded(entry) {
-                tracing::warn!(%error, entry = %entry.display(), "can't mark a quarantined database as superseded");
-            }
-        }
-        let Some(original) = self.store.original() else { return Ok(()) };
-        let age = self.store.migration_age().unwrap_or_default();
-        let are_upgraded =
-            peers.iter().all(|peer| matches!(peer.offer, Offer::Rows(_)) && peer.offer.is_whole());
-        if are_upgraded && (!peers.is_empty() || age >= SOLE_ORIGINAL) {
-            self.store.reopen(PATIENCE)?;
-            self.store.verify(|_| self.go_on())?;
-            self.go_on().and_then(|()| self.store.delete_original())?;
-            tracing::info!(path = %original.display(), "every member is upgraded; deleted the database of the earlier release");
-        }
-        Ok(())
     }
 }

@@ -52,6 +52,12 @@ pub fn last_copies(root: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
+/// Whether an entry is from the cluster that a restore has replaced.
+pub fn precedes_restore(entry: &Path) -> bool {
+    let entries = entry.parent().and_then(|root| newest_first(root).ok()).unwrap_or_default();
+    entries.iter().skip_while(|(_, path)| !name_of(path).ends_with("-restore")).any(|(_, path)| path == entry)
+}
+
 /// Lets the limits apply to an entry that holds a database.
 pub fn mark_superseded(entry: &Path) -> std::io::Result<()> {
     std::fs::write(

@@ -143,9 +143,12 @@ fn another_clusters_database_is_not_imported() {
     drop(holding(&noisy(3, 1000), &other.path().join("db.duckdb")));
     let store = holding(&mixed(), &own.path().join("db.duckdb"));
     let before = store.health().rows;
-    let error = store.import_folder(other.path(), &mut |_, _| Ok(())).unwrap_err();
+    let error = store.import_folder(other.path(), false, &mut |_, _| Ok(())).unwrap_err();
     assert!(matches!(error, StoreError::NotImported { .. }), "{error}");
     assert_eq!(store.health().rows, before);
+    let emptied = empty_at(&mixed(), &own.path().join("emptied.duckdb"));
+    let error = emptied.import_folder(other.path(), false, &mut |_, _| Ok(())).unwrap_err();
+    assert!(error.to_string().contains("shares no task"), "{error}");
 }
 
 #[test]

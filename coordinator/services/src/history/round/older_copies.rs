@@ -1,0 +1,82 @@
+//! The older copies of the history: migrating that of an earlier release, and giving them up once they are needless.
+
+use super::{PATIENCE, Peer, Round};
+use crate::history::{census, fetch::Offer};
+use api::history::HistoryState;
+use coordinator_store::{StoreError, quarantine};
+use std::time::Duration;
+
+/// How long a sole node keeps the database of the earlier release.
+const SOLE_ORIGINAL: Duration = Duration::from_secs(86_400);
+/// A migration starts if one part in this many of the original's size is free. Build logs shrink to a sixth.
+const EXPECTED_SHRINKAGE: u64 = 4;
+
+impl Round<'_> {
+    /// Copies the database of an earlier release, which needs neither Raft nor a peer.
+    pub(super) fn migrate(&mut self) -> Result<(), StoreError> {
+        let (store, Some(mut mark)) = (self.store, self.store.coverage().migration) else { return Ok(()) };
+        if let Some(original) = store.original() {
+            let bytes = if mark.done == 0 { original.metadata().map_or(0, |found| found.len()) } else { 0 };
+            self.keeper.check_room(bytes / EXPECTED_SHRINKAGE)?;
+            let copied = store.copy_from(&original, mark, &mut |mark, rows| {
+                self.advance(
+                    HistoryState::Migrating,
+                    format!("copied {} of {} rows", rows.min(mark.total), mark.total),
+                )?;
+                self.record(|coverage| coverage.migration = Some(mark))
+            });
+            match copied {
+                Ok(end) => mark = end,
+                // Peers may have what can't be read here.
+                Err(error) if self.is_hopeless(&error) => {
+                    tracing::error!(%error, "can't read the rest of the earlier release's database");
+                    mark.unreadable_rows += 1;
+                }
+                Err(error) => return Err(error),
+            }
+            tracing::info!(rows = mark.done, unreadable = mark.unreadable_rows, "the migration has ended");
+        } else {
+            mark.unreadable_rows += 1;
+        }
+        if mark.unreadable_rows > 0 {
+            store.quarantine_original()?;
+        }
+        self.operation = None;
+        // In a history that was incomplete or damaged, an absent task may be a lost one.
+        let was_whole = mark.unreadable_rows == 0 && store.coverage().gap_after != Some(0);
+        let unretained = census::unretained(store, if was_whole { mark.last_seq } else { 0 })?;
+        self.record(|coverage| {
+            (coverage.migration, coverage.waived) = (None, coverage.waived.union(&unretained));
+            if !was_whole {
+                coverage.gap_after = Some(0);
+            } else if mark.last_seq == 0 && coverage.gap_after.is_none() {
+                // Its retention had deleted every task.
+                coverage.inherited_through = u64::MAX;
+            }
+        })
+    }
+
+    /// Gives up the older copies of a whole history.
+    pub(super) fn let_copies_go(&self, peers: &[Peer]) -> Result<(), StoreError> {
+        let kept = self.keeper.last_copies();
+        // Listed first: a rebuild changes the generation before it sets a database aside.
+        self.go_on()?;
+        let coverage = self.store.coverage();
+        for entry in kept.iter().filter(|entry| coverage.supersedes(entry)) {
+            if let Err(error) = quarantine::mark_superseded(entry) {
+                tracing::warn!(%error, entry = %entry.display(), "can't mark a quarantined database as superseded");
+            }
+        }
+        let Some(original) = self.store.original() else { return Ok(()) };
+        let age = self.store.migration_age().unwrap_or_default();
+        let are_upgraded =
+            peers.iter().all(|peer| matches!(peer.offer, Offer::Rows(_)) && peer.offer.is_whole());
+        if are_upgraded && (!peers.is_empty() || age >= SOLE_ORIGINAL) {
+            self.store.reopen(PATIENCE)?;
+            self.store.verify(|_| self.go_on())?;
+            self.go_on().and_then(|()| self.store.delete_original())?;
+            tracing::info!(path = %original.display(), "every member is upgraded; deleted the database of the earlier release");
+        }
+        Ok(())
+    }
+}
