@@ -20,8 +20,8 @@ pub async fn node_command(cluster: &Cluster, index: usize, command: &str) -> Res
     run_program("holdfast", &["node", command, &cluster.place(index).address()]).await
 }
 
-/// Damages one sector among a node's outputs, and has the node find it. Unused blocks don't count as damage.
-async fn damage_one_block(cluster: &mut Cluster, index: usize) {
+/// Damages one sector among a node's outputs, and repairs it as `verify` advises. Unused blocks are no damage.
+async fn damage_and_rebuild(cluster: &mut Cluster, index: usize) {
     let data_dir = cluster.place(index).data_dir.clone();
     let path = data_dir.join("coordinator.duckdb");
     for attempt in 0.. {
@@ -40,10 +40,16 @@ async fn damage_one_block(cluster: &mut Cluster, index: usize) {
             .unwrap();
         cluster.start_node(index).unwrap();
         cluster.wait_ready(index, LIMIT).await.unwrap();
-        let is_set_aside = || data_dir.join("quarantine").read_dir().is_ok_and(|entries| entries.count() > 0);
-        if node_command(cluster, index, "verify").await.is_err() || is_set_aside() {
-            let look = || async { is_set_aside().then_some(()).ok_or("quarantine is empty".to_owned()) };
-            return wait::until("the database to be set aside", LIMIT, look).await.unwrap();
+        let verified = node_command(cluster, index, "verify").await;
+        // A node that meets the damage in a write repairs it by itself.
+        if data_dir.join("quarantine").read_dir().is_ok_and(|entries| entries.count() > 0) {
+            return;
+        }
+        if let Err(printed) = verified {
+            assert!(printed.to_string().contains("holdfast node rebuild-db"), "{printed}");
+            // The command fails if tasks are lost, so the caller judges the history instead.
+            println!("{:?}", node_command(cluster, index, "rebuild-db").await);
+            return;
         }
     }
 }
@@ -79,7 +85,7 @@ async fn a_history_of_three_times_the_memory_limit_is_checked_repaired_and_resto
     }
     history::back_up(&client, &backup).await.unwrap();
 
-    damage_one_block(&mut cluster, 0).await;
+    damage_and_rebuild(&mut cluster, 0).await;
     let restored = history::restore(&backup, &keys).await.unwrap();
     for workload in workloads {
         history::check(&client.at(&cluster.place(0).address()), workload).await.unwrap();
@@ -94,7 +100,7 @@ async fn a_sole_node_keeps_what_it_can_read_and_reports_the_rest_until_the_loss_
     history::age(&client, Workload { profile: Profile::Builds, tasks }).await.unwrap();
     // Otherwise the node could replay every task from its log.
     node_command(&cluster, 0, "clean-up").await.unwrap();
-    damage_one_block(&mut cluster, 0).await;
+    damage_and_rebuild(&mut cluster, 0).await;
 
     let lost = wait::until("the loss to be reported", LIMIT, || async {
         let (status, _) = history::status(&client, &node).await.map_err(|e| e.to_string())?;
