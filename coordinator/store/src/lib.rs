@@ -83,7 +83,7 @@ pub type OnWritten = Arc<dyn Fn(u64) + Send + Sync>;
 /// How a store is opened.
 #[derive(Clone)]
 pub struct StoreOptions {
-    /// The memory of the whole store, of which DuckDB gets half.
+    /// The memory of the whole store, of which DuckDB gets three eighths.
     pub memory_limit_mb: u64,
     pub threads: u32,
     /// DuckDB settings, passed through.

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 /// Version of the tables.
 pub const SCHEMA_VERSION: u32 = 3;
 
-/// Options of `ATTACH`. Merging row groups rewrites them, which at this size is at most 64 MiB of texts each. Smaller
+/// Options of `ATTACH`. Merging row groups rewrites them, which at this size is at most 32 MiB of texts each. Smaller
 /// groups would have more metadata, which DuckDB keeps in memory.
 pub(super) const LAYOUT: &str = "TYPE duckdb, ROW_GROUP_SIZE 16384";
 /// DuckDB's least memory, MiB: enough for a step that is read, one that is written, and a checkpoint.
@@ -197,8 +197,8 @@ pub(super) fn connect(
 
 fn config(file: &Path, options: &StoreOptions, access: Access) -> duckdb::Result<Config> {
     let memory_mb = match access {
-        // The other half is for the backlog, the steps of copies and a second database.
-        Access::Write => (options.memory_limit_mb / 2).max(MIN_MEMORY_MB),
+        // The rest is for the backlog, the steps of copies and a second database.
+        Access::Write => (options.memory_limit_mb * 3 / 8).max(MIN_MEMORY_MB),
         Access::Read => SOURCE_MEMORY_MB,
         Access::Index => 2 * SOURCE_MEMORY_MB,
     };
@@ -211,8 +211,8 @@ fn config(file: &Path, options: &StoreOptions, access: Access) -> duckdb::Result
     if access != Access::Write {
         return Ok(config);
     }
-    // Rows stay in memory until their checkpoint.
-    config = config.with("checkpoint_threshold", format!("{}MiB", (memory_mb / 8).min(32)))?;
+    // Rows stay in memory until their checkpoint, and the sync of a large one delays that of the Raft log.
+    config = config.with("checkpoint_threshold", format!("{}MiB", (memory_mb / 8).min(16)))?;
     for (key, value) in &options.settings {
         let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         config = config.with(key, text)?;

@@ -9,8 +9,9 @@ use duckdb::{Appender, Connection, params};
 pub(super) const CREATE_SQL: &str =
     "CREATE TABLE texts (piece UBIGINT NOT NULL, bytes BLOB NOT NULL USING COMPRESSION uncompressed);";
 
-/// DuckDB keeps a string of less than 4,096 bytes within its block, which it can evict.
-const PIECE_BYTES: usize = 4000;
+/// DuckDB keeps a string of less than 4,096 bytes within its block, which it can evict. A piece is half of that,
+/// because 2,048 pieces are read for one, and are lost together to damage.
+const PIECE_BYTES: usize = 2000;
 /// Pieces that are closer than this are read by one query, since DuckDB scans this many rows at a time.
 const VECTOR_ROWS: u64 = 2048;
 

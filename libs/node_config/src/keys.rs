@@ -60,7 +60,7 @@ config_keys! {
         connection_retry_limit: u32 = or(3), Restart, recommended "3";
     }
     "Database" {
-        /// Memory for the history, MiB, but never more than 45 % of what its machine or container has. DuckDB gets half of it, and at least 64 MiB; the rest is left for rows that wait or are being copied.
+        /// Memory for the history, MiB, but never more than 45 % of what its machine or container has. DuckDB gets three eighths of it, and at least 64 MiB; the rest is left for rows that wait or are being copied.
         db_memory_limit: u64 = or(512), Restart, recommended "at most half of `max_memory_mb`";
         /// Settings for DuckDB: `threads`, `temp_directory`, `max_temp_directory_size`, `checkpoint_threshold`, `wal_autocheckpoint`, `preserve_insertion_order`. The names `journal_mode`, `synchronous` and `cache_size` are SQLite's: accepted with a warning, without effect.
         db_pragma: BTreeMap<String, Value> = or(BTreeMap::new()), Restart;
