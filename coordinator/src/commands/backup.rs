@@ -187,13 +187,15 @@ async fn send_receipt(node: &Client, manifest: &Manifest) {
     }
 }
 
-/// Exit code 1 for an archive that is damaged or that this program does not read, and 2 if the check could not run.
+/// Exit code 1 for an archive that is missing, damaged or of a form that this program does not read, and 2 if the check could not run.
 pub(super) fn failed_check(error: BackupError) -> CliError {
     let is_unsupported = matches!(
         error,
         BackupError::Compressed { .. } | BackupError::Version { .. } | BackupError::Machine(_)
     );
-    if is_unsupported || error.outcome() == CheckOutcome::Damaged {
+    let is_missing = matches!(&error, BackupError::Io { source, .. }
+        if matches!(source.kind(), std::io::ErrorKind::NotFound | std::io::ErrorKind::IsADirectory));
+    if is_missing || is_unsupported || error.outcome() == CheckOutcome::Damaged {
         CliError::NotSo(error.to_string())
     } else {
         CliError::CouldNotTell(error.to_string())
