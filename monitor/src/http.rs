@@ -148,6 +148,7 @@ async fn incidents(State(shared): State<Arc<Shared>>) -> Response {
         "paused": model.verdict().paused,
         "incidents": incidents,
         "next_step": observe::verdict::next_step(&model.view, &model.incidents),
+        "monitor_faults": model.own.faults(),
         "last_24h_seconds": seconds,
         "outages": crate::incidents::outages::outages(&model.availability, &model.records),
     }))

@@ -41,6 +41,9 @@ pub struct SourcedVerdict {
     /// Why it is not the monitor's.
     #[serde(skip_serializing_if = "Option::is_none")]
     monitor_error: Option<String>,
+    /// What is wrong with the monitor itself.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub monitor_faults: Vec<String>,
 }
 
 impl VerdictArgs {
@@ -80,8 +83,9 @@ impl VerdictArgs {
         }
         let answer: MonitorAnswer =
             client::body::json(response).await.map_err(|_| failed("gives no verdict".into()))?;
+        let monitor_faults = answer.monitor_faults.clone();
         let verdict = answer.verdict_on(ids, addresses).map_err(failed)?;
-        Ok(SourcedVerdict { verdict, source: "monitor", monitor_error: None })
+        Ok(SourcedVerdict { verdict, source: "monitor", monitor_error: None, monitor_faults })
     }
 }
 
@@ -118,7 +122,7 @@ impl SourcedVerdict {
             incident.needs_operator = incident.severity > Severity::Info;
         }
         let source = if is_watched { "daemons" } else { "first_look" };
-        SourcedVerdict { verdict, source, monitor_error: Some(monitor_error) }
+        SourcedVerdict { verdict, source, monitor_error: Some(monitor_error), monitor_faults: Vec::new() }
     }
 
     /// The headline, each incident with its decisive fact, and the next step.

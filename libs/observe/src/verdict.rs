@@ -35,6 +35,9 @@ pub struct MonitorAnswer {
     addresses: Vec<String>,
     #[serde(default)]
     age_ms: u64,
+    /// What is wrong with the monitor itself.
+    #[serde(default)]
+    pub monitor_faults: Vec<String>,
 }
 
 impl MonitorAnswer {

@@ -78,6 +78,11 @@ pub fn diagnose(verdict: &Verdict, round: &Round, nodes: &[NodeObservation]) -> 
     found
 }
 
+/// A fault of the monitor itself, such as a damaged history.
+pub fn of_monitor(fault: &str) -> Complaint {
+    complain(Severity::Warning, &[], format!("the monitor: {fault}"), "")
+}
+
 fn of_incident(incident: &IncidentSummary, view: &ClusterView) -> Complaint {
     let cause = Cause::parse(&incident.cause);
     let is_silent = incident.nodes.iter().any(|node| view.report_of(node).is_none());

@@ -58,7 +58,9 @@ impl DoctorCommand {
         let monitor =
             of_monitor.as_ref().map(|_| self.verdict.monitor(self.cluster.ca.clone())).map_err(String::clone);
         let found = of_monitor.unwrap_or_else(|why| SourcedVerdict::own(&round, why));
-        let complaints = diagnose(&found.verdict, &round, &nodes);
+        let mut complaints = diagnose(&found.verdict, &round, &nodes);
+        complaints.extend(found.monitor_faults.iter().map(|fault| diagnose::of_monitor(fault)));
+        complaints.sort_by_key(|complaint| complaint.severity);
         let text = text(&found, &complaints, &nodes);
         let target = match &self.output {
             Some(path) => Some(Target::open_for_archive(path).await),
