@@ -104,6 +104,8 @@ impl Worker<'_> {
             }
             let leased = self.lease().await?;
             if leased.is_empty() {
+                // A result whose outcome was unknown may have been accepted.
+                open = self.count_unfinished(group.clone()).await?;
                 continue;
             }
             let ResultVerdicts { results } = self.call("results", self.results(&leased)).await?;
@@ -114,6 +116,16 @@ impl Worker<'_> {
             }
         }
         Ok(())
+    }
+
+    async fn count_unfinished(&self, group: Range<u64>) -> Result<usize, Error> {
+        let mut unfinished = 0;
+        for path in group.map(|number| format!("/api/tasks/{}", self.profile.task_id(number))) {
+            let task: api::task::TaskRecord =
+                self.client.get(&path).await.map_err(Error::client(format!("GET {path}")))?;
+            unfinished += usize::from(!task.state.is_final());
+        }
+        Ok(unfinished)
     }
 
     async fn lease(&self) -> Result<Vec<LeasedTask>, Error> {

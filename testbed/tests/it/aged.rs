@@ -1,6 +1,6 @@
 //! Clusters whose finished tasks have left memory, so that only their databases hold them.
 
-use api::history::HistoryState;
+use api::history::{HistoryState, HistoryStatus};
 use api::task::TaskPage;
 use client::Client;
 use serde_json::json;
@@ -54,6 +54,14 @@ async fn damage_and_rebuild(cluster: &mut Cluster, index: usize) {
     }
 }
 
+async fn await_loss(client: &Client, node: &str) -> HistoryStatus {
+    let lost = wait::until("the loss to be reported", LIMIT, || async {
+        let (status, _) = history::status(client, node).await.map_err(|e| e.to_string())?;
+        if status.state == HistoryState::Lost { Ok(status) } else { Err(format!("{status:?}")) }
+    });
+    lost.await.unwrap()
+}
+
 async fn count_intact_builds(client: &Client) -> u64 {
     let (mut count, mut next) = (0, Some("0".to_owned()));
     while let Some(after) = next {
@@ -102,11 +110,7 @@ async fn a_sole_node_keeps_what_it_can_read_and_reports_the_rest_until_the_loss_
     node_command(&cluster, 0, "clean-up").await.unwrap();
     damage_and_rebuild(&mut cluster, 0).await;
 
-    let lost = wait::until("the loss to be reported", LIMIT, || async {
-        let (status, _) = history::status(&client, &node).await.map_err(|e| e.to_string())?;
-        if status.state == HistoryState::Lost { Ok(status) } else { Err(format!("{status:?}")) }
-    });
-    let lost = lost.await.unwrap();
+    let lost = await_loss(&client, &node).await;
     let missing = lost.missing_tasks.unwrap();
     assert!((1..tasks / 2).contains(&missing), "{lost:?}");
     assert!(lost.detail.replace(',', "").contains(&missing.to_string()), "{lost:?}");
@@ -118,6 +122,44 @@ async fn a_sole_node_keeps_what_it_can_read_and_reports_the_rest_until_the_loss_
     cluster.reconfigure_all(&json!({})).await.unwrap();
     history::await_whole(&client, tasks - missing).await.unwrap();
     node_command(&cluster, 0, "verify").await.unwrap();
+}
+
+#[tokio::test]
+async fn history_that_every_node_has_lost_is_counted_and_comes_back_from_a_backup() {
+    let mut cluster = Cluster::prepare(3, Binaries::find().unwrap(), "coordinator").unwrap();
+    let keys =
+        json!({"db_retention_rows": 1_500, "election_timeout_min": 1_000, "election_timeout_max": 2_000});
+    (0..3).for_each(|index| cluster.configure(index, &keys).unwrap());
+    cluster.start_all().await.unwrap();
+    let (client, backup) = (cluster.client().unwrap(), cluster.folder().join("backup.tar"));
+    history::keep_few_in_memory(&client).await.unwrap();
+    history::fill(&client, Workload { profile: Profile::Builds, tasks: 2_000 }, None).await.unwrap();
+    for index in 0..3 {
+        // A read waits for the node's database. The clean-up then applies the retention and takes a snapshot.
+        client.at(&cluster.place(index).address()).get::<TaskPage>("/api/results").await.unwrap();
+        node_command(&cluster, index, "clean-up").await.unwrap();
+    }
+    history::back_up(&client, &backup).await.unwrap();
+    for index in 0..3 {
+        cluster.stop_node(index).unwrap();
+        std::fs::remove_file(cluster.place(index).data_dir.join("coordinator.duckdb")).unwrap();
+    }
+    cluster.start_all().await.unwrap();
+    let node = cluster.place(0).address();
+    let lost = await_loss(&client, &node).await;
+    // 1,000 tasks are in memory, and retention has deleted 500, which may be among those.
+    let missing = lost.missing_tasks.unwrap();
+    assert!((500..1_000).contains(&missing), "{lost:?}");
+
+    let folder = cluster.place(0).data_dir.join("quarantine/night");
+    std::fs::create_dir_all(&folder).unwrap();
+    testbed::process::run(std::process::Command::new("tar").arg("-xf").arg(&backup).current_dir(folder))
+        .unwrap();
+    let printed =
+        run_program("holdfast", &["node", "import-history", &node, "--from", "night"]).await.unwrap();
+    assert!(printed.contains(&format!("added {missing} finished tasks")), "{printed}");
+    history::await_whole(&client, 1_500).await.unwrap();
+    assert_eq!(count_intact_builds(&client.at(&cluster.place(2).address())).await, 1_000 + missing);
 }
 
 #[tokio::test]
