@@ -6,6 +6,7 @@ use super::maintenance::ChoreRequest;
 use super::row::STEP_BYTES;
 use coordinator_core::machine::Effect;
 use std::collections::VecDeque;
+use std::time::Instant;
 
 /// Bytes of text that may wait to be written.
 pub(super) const BACKLOG_BYTES: u64 = 160 << 20;
@@ -25,6 +26,8 @@ pub(super) struct Backlog {
     pub(super) effects: usize,
     /// The bytes of text in `entries`.
     pub(super) bytes: u64,
+    /// Since when the applier has waited without the writer taking a batch.
+    pub(super) full_since: Option<Instant>,
     /// The writer is in a rebuild.
     pub(super) rebuilding: bool,
     pub(super) rebuild: Option<RebuildJob>,
@@ -59,6 +62,11 @@ impl Backlog {
         self.bytes > CROWDED_BYTES || self.effects > most_effects / 2
     }
 
+    /// Whether a few more batches of the log would overflow it.
+    pub(super) fn is_nearly_full(&self, most_effects: usize) -> bool {
+        self.bytes > BACKLOG_BYTES / 2 || self.effects > most_effects / 4 * 3
+    }
+
     /// Takes whole entries for one transaction.
     pub(super) fn take_batch(&mut self) -> Vec<Entry> {
         let (mut batch, mut effects, mut bytes) = (Vec::new(), 0, 0);
@@ -70,6 +78,7 @@ impl Backlog {
             batch.push(entry);
         }
         (self.effects, self.bytes) = (self.effects - effects, self.bytes - bytes);
+        self.full_since = None;
         batch
     }
 

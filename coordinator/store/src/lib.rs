@@ -312,6 +312,19 @@ impl Store {
         backlog.is_crowded(self.shared.options.backlog_bound) && self.shared.status.lock().fault.is_none()
     }
 
+    /// Blocks while the backlog is nearly full: the log can be applied much faster than it is stored. A writer that has
+    /// failed, or has taken nothing for `patience`, is not waited for.
+    pub fn wait_for_room(&self, patience: Duration) {
+        let shared = &self.shared;
+        let mut backlog = shared.backlog.lock();
+        while backlog.is_nearly_full(shared.options.backlog_bound)
+            && shared.status.lock().fault.is_none()
+            && backlog.full_since.get_or_insert_with(Instant::now).elapsed() < patience
+        {
+            shared.progress.wait_for(&mut backlog, Duration::from_millis(50));
+        }
+    }
+
     /// Keeps what is appended from now on, and writes nothing of it until a rebuild comes or the hold is
     /// dropped. A caller that gathers the machine's records for a rebuild holds first, so that no entry after
     /// them is missed.

@@ -14,20 +14,28 @@ use super::{Bookmark, Store, StoreError, StoreOptions};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-/// Moves a database of an earlier schema aside. The caller holds the database's lock.
-pub(super) fn begin(path: &Path, options: &StoreOptions, coverage: &CoverageFile) -> Result<(), StoreError> {
+/// Moves a database of an earlier schema aside, and returns its applied index. The caller holds the database's lock.
+pub(super) fn begin(
+    path: &Path,
+    options: &StoreOptions,
+    coverage: &CoverageFile,
+) -> Result<Option<u64>, StoreError> {
     if !path.exists() {
-        return Ok(());
+        return Ok(None);
     }
     // Read-only if possible, so that the original stays as the earlier release left it.
     let meta = schema::connect(path, options, Access::Read, true)
         .or_else(|_| schema::connect(path, options, Access::Index, true))
         .and_then(|probe| schema::read_meta(&probe));
-    match meta {
-        Ok((application, version, _)) if application == files::APPLICATION && version < SCHEMA_VERSION => {}
+    let applied_index = match meta {
+        Ok((application, version, index))
+            if application == files::APPLICATION && version < SCHEMA_VERSION =>
+        {
+            index
+        }
         // Opening the file for writing meets any error again, and judges it.
-        _ => return Ok(()),
-    }
+        _ => return Ok(None),
+    };
     tracing::info!(path = %path.display(), "migrating the database of an earlier release");
     let (file, folder, original) = (link_target(path), original_folder(path), original_path(path));
     if original.exists() {
@@ -40,7 +48,7 @@ pub(super) fn begin(path: &Path, options: &StoreOptions, coverage: &CoverageFile
         .and_then(|()| sync(&folder))
         .and_then(|()| std::fs::rename(&file, &original));
     moved.map_err(|error| StoreError::Migration { path: path.to_owned(), why: error.to_string() })?;
-    finish_move(path)
+    finish_move(path).map(|()| Some(applied_index))
 }
 
 /// In the original's folder while its write-ahead logs may still be outside.
@@ -67,16 +75,21 @@ pub(super) fn finish_move(path: &Path) -> Result<(), StoreError> {
     finish().map_err(|error| StoreError::Migration { path: path.to_owned(), why: error.to_string() })
 }
 
-/// The log index at which a new file begins: that of the original, which is then copied from its start.
+/// The log index at which a new file begins: that of the original, which is then copied from its start. `known` saves
+/// opening the original again, which replays its write-ahead log.
 pub(super) fn first_index(
     path: &Path,
     options: &StoreOptions,
     coverage: &CoverageFile,
+    known: Option<u64>,
 ) -> Result<u64, StoreError> {
     if !original_path(path).exists() {
         return Ok(0);
     }
     coverage.doubt(|coverage| coverage.migration = Some(Bookmark::default()))?;
+    if let Some(index) = known {
+        return Ok(index);
+    }
     match Source::open(&original_path(path), options) {
         Err(error) if error.is_damage() => Ok(0),
         opened => Ok(opened?.applied_index),

@@ -123,11 +123,11 @@ pub(super) fn open(
     let mark = take_mark(path, &mark_path)?;
     let attempt = || {
         migration::finish_move(path)?;
-        migration::begin(path, options, coverage)?;
+        let moved_at = migration::begin(path, options, coverage)?;
         let connection = connect(path, options, Access::Write, ours)?;
         let tables = "SELECT count(*) FROM duckdb_tables() WHERE NOT temporary AND NOT internal";
         if number(&connection, tables)? == 0 {
-            create_tables(&connection, migration::first_index(path, options, coverage)?)?;
+            create_tables(&connection, migration::first_index(path, options, coverage, moved_at)?)?;
         }
         load(connection, path, mark)
     };

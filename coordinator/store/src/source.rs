@@ -25,6 +25,7 @@ pub(super) struct Source {
     /// A connection whose open transaction has an index on this table's key; see [`Source::fetch`].
     indexed: Option<(&'static Table, Connection)>,
     connection: Connection,
+    access: Access,
     version: u32,
     pub(super) applied_index: u64,
     /// Rows that were skipped because of damage.
@@ -52,7 +53,16 @@ impl Source {
             });
         }
         let (path, options) = (path.to_owned(), options.clone());
-        Ok(Source { path, options, indexed: None, connection, version, applied_index, unreadable_rows })
+        Ok(Source {
+            path,
+            options,
+            indexed: None,
+            connection,
+            access: Access::Read,
+            version,
+            applied_index,
+            unreadable_rows,
+        })
     }
 
     /// The row id after the table's last.
@@ -116,7 +126,7 @@ impl Source {
     }
 
     fn reconnect(&mut self, access: Access) -> Result<(), StoreError> {
-        self.indexed = None;
+        (self.indexed, self.access) = (None, access);
         self.connection = Connection::open_in_memory().tried("close a database")?;
         self.connection = connect(&self.path, &self.options, access)?.0;
         Ok(())
@@ -174,7 +184,9 @@ impl Source {
             let indexed = match self.indexed.take().filter(|(of, _)| *of == table) {
                 Some((_, connection)) => connection,
                 None => {
-                    self.reconnect(Access::Index)?;
+                    if self.access != Access::Index {
+                        self.reconnect(Access::Index)?;
+                    }
                     let connection = schema::another_connection(&self.connection)?;
                     let sql = format!(
                         "SET index_scan_max_count = 1000000; BEGIN; CREATE INDEX by_key ON {name} ({key})"

@@ -24,6 +24,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::{oneshot, watch};
 
+/// How long the applier waits for a database whose backlog is nearly full and does not shrink.
+const STORE_PATIENCE: Duration = Duration::from_secs(3);
+/// The same while the log is replayed, when the database may first have to be rebuilt.
+const REPLAY_PATIENCE: Duration = Duration::from_secs(60);
 /// What the applier is given, in order.
 pub enum Work {
     Apply(Vec<ToApply>),
@@ -123,6 +127,10 @@ impl Applier {
     pub fn run(self, queue: &Receiver<Work>) {
         let mut last = self.nothing_yet();
         while let Ok(work) = queue.recv() {
+            if let Work::Apply(batch) = &work {
+                let is_replay = batch.first().is_some_and(|item| item.entry.index <= self.replay_until);
+                self.store.wait_for_room(if is_replay { REPLAY_PATIENCE } else { STORE_PATIENCE });
+            }
             *self.progress.busy_since.lock() = Some(Instant::now());
             let result = match work {
                 Work::Apply(batch) => {

@@ -80,6 +80,21 @@ fn the_backlog_is_bounded_in_bytes() {
     assert!(store.is_crowded() && store.health().healthy);
     (41..=200).for_each(|index| store.append(index, ending.clone()));
     assert!(store.health().needs_rebuild);
+    // A writer that takes nothing does not stop the applier.
+    store.wait_for_room(std::time::Duration::from_millis(10));
+}
+
+#[test]
+fn a_replay_that_waits_for_room_drops_nothing() {
+    let folder = tempfile::tempdir().unwrap();
+    let small = StoreOptions { backlog_bound: 20, ..options() };
+    let (store, _) = Store::open(folder.path().join("db.duckdb"), small).unwrap();
+    for (index, effects) in noisy(100, 1000).entries {
+        store.wait_for_room(LIMIT);
+        store.append(index, effects);
+    }
+    store.flush(LIMIT).unwrap();
+    assert_eq!(store.health().rows["results"], 100);
 }
 
 #[test]
