@@ -77,6 +77,11 @@ pub fn still_running(refusal: &str) -> Option<&str> {
     Some(refusal.strip_prefix('`')?.split_once("` is still running")?.0)
 }
 
+/// Whether a line of a node's log says that an operator has accepted a loss of history. Its field `done` has the size.
+pub fn is_accepted_loss(message: &str) -> bool {
+    message == "an operator gave up missing history"
+}
+
 /// The state of the service that a stored headline begins with.
 pub fn state_in(headline: &str) -> Option<ServiceState> {
     ServiceState::ALL.into_iter().find(|state| headline.starts_with(state.title()))

@@ -42,6 +42,28 @@ impl Recorder {
             .iter()
             .filter(|kept| observe::sentences::is_self_repair(&kept.line.message))
             .for_each(|kept| self.take_self_repair(kept));
+        lines
+            .iter()
+            .filter(|kept| observe::sentences::is_accepted_loss(&kept.line.message))
+            .for_each(|kept| self.take_accepted_loss(kept));
+    }
+
+    /// One acceptance ends the incident of every node.
+    fn take_accepted_loss(&mut self, NodeLine { node, line }: &NodeLine) {
+        let done = line.fields.get("done").map_or("", String::as_str);
+        let entry = TimelineEntry::new(
+            line.at,
+            EntryKind::Repair,
+            format!("Not repaired: on {node}, an operator {done}"),
+        );
+        if self.known.insert(&entry) {
+            let ended = self.tracked.iter().map(|tracked| &tracked.record).filter(|record| {
+                record.kind == FaultKind::DatabaseDegraded
+                    && record.started_at <= line.at
+                    && record.ended_at.is_none_or(|end| line.at <= end + MARGIN)
+            });
+            self.entries.extend(ended.map(|record| entry.clone().of(record)));
+        }
     }
 
     fn find(&self, finding: &Finding) -> Option<usize> {
