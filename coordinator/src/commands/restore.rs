@@ -51,6 +51,11 @@ impl RestoreCommand {
             .map_err(|e| CliError::CouldNotTell(e.to_string()))?
             .map_err(|e| CliError::NotSo(e.to_string()))?;
         warn_of_gaps(restored.unconfirmed_copy_of.as_deref(), restored.partial.as_deref());
+        if restored.partial.is_some() {
+            print::say(
+                "the new cluster accepts that loss; `holdfast node import-history` adds the tasks of an earlier backup",
+            );
+        }
         if restored.has_unchecked_members() {
             print::say(&format!(
                 "warning: this restore id does not bind the members. Check that every host restores these: {}",

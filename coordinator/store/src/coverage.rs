@@ -41,6 +41,8 @@ pub struct Coverage {
     /// Tasks up to this number are waived at the next count if they are missing: the backup or the earlier release that
     /// they came from did not record what its retention had deleted.
     pub inherited_through: u64,
+    /// The log index of the backup that this node was restored from.
+    pub restored_index: u64,
     /// Rows after this log index may be missing.
     pub gap_after: Option<u64>,
     /// Databases that this node has set aside, and has yet to read; see [`Store::set_aside_file`].
@@ -182,7 +184,11 @@ impl Store {
     pub fn history_restored(&self, last_seq: u64) -> Result<(), StoreError> {
         // Waits for the writer to leave its rebuild.
         self.reopen(std::time::Duration::from_secs(3600))?;
-        let restored = Coverage { inherited_through: last_seq, ..Coverage::default() };
+        let restored = Coverage {
+            inherited_through: last_seq,
+            restored_index: self.applied_index(),
+            ..Coverage::default()
+        };
         self.update_history(self.generation(), HistoryStatus::default(), |coverage| *coverage = restored)
     }
 

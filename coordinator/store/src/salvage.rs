@@ -4,7 +4,7 @@ use super::effects::test_rows;
 use super::row::Row;
 use super::select::{all, cells, one_of};
 use super::source::Source;
-use super::table::{TABLES, TASKS, Table};
+use super::table::{RESULTS, TABLES, TASKS, Table};
 use super::{ResultFilter, Store, StoreError, parquet_file};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -25,6 +25,8 @@ pub struct Bookmark {
     pub total: u64,
     /// Roughly the rows that were skipped because of damage.
     pub unreadable_rows: u64,
+    /// The results that were missing.
+    pub added_results: u64,
     /// The highest task number so far.
     pub last_seq: u64,
 }
@@ -61,7 +63,7 @@ impl Store {
                         mark.last_seq =
                             rows.iter().map(|row| row.number("seq")).fold(mark.last_seq, u64::max);
                     }
-                    self.add_applied(rows)?;
+                    mark.added_results += self.add_applied(rows)?;
                     progress(resume, read)
                 })?;
                 (mark.done, mark.unreadable_rows) = (before + to, source.unreadable_rows);
@@ -110,18 +112,24 @@ impl Store {
             let why = "it holds neither a database nor an unpacked backup".into();
             return Err(StoreError::NotImported { path: folder.to_owned(), why });
         }
+        let mut mark = Bookmark::default();
         for table in TABLES {
             for file in slices(folder, table) {
-                parquet_file::read(&file, table, |rows| count(&rows).and_then(|()| self.add_applied(rows)))?;
+                parquet_file::read(&file, table, |rows| {
+                    count(&rows)?;
+                    self.add_applied(rows).map(|added| mark.added_results += added)
+                })?;
             }
         }
-        Ok(Bookmark::default())
+        Ok(mark)
     }
 
-    /// Adds rows once the writer has passed their entries. It would write them a second time otherwise.
-    fn add_applied(&self, rows: Vec<Row<'static>>) -> Result<(), StoreError> {
+    /// Adds rows once the writer has passed their entries. It would write them a second time otherwise. Returns the
+    /// number of results that were added.
+    fn add_applied(&self, rows: Vec<Row<'static>>) -> Result<u64, StoreError> {
         self.wait_for(rows.iter().map(|row| row.number("log_index")).max().unwrap_or(0), STEP_LIMIT)?;
-        self.add(rows, STEP_LIMIT).map(drop)
+        let are_results = rows.first().is_some_and(|row| row.table == RESULTS);
+        self.add(rows, STEP_LIMIT).map(|added| if are_results { added } else { 0 })
     }
 
     /// Whether this database has any of these tasks. Fails if it has other ones under their numbers, as another cluster has.

@@ -28,6 +28,7 @@ use tokio::sync::{oneshot, watch};
 const STORE_PATIENCE: Duration = Duration::from_secs(3);
 /// The same while the log is replayed, when the database may first have to be rebuilt.
 const REPLAY_PATIENCE: Duration = Duration::from_secs(60);
+
 /// What the applier is given, in order.
 pub enum Work {
     Apply(Vec<ToApply>),

@@ -105,7 +105,9 @@ impl HistoryKeeper {
             operation.says(format!("read {rows} rows of {}", folder.display()));
             if operation.token().is_cancelled() { Err(StoreError::Interrupted) } else { self.check_room(0) }
         })?;
-        let added = before.without(&census::absent(&self.node, &self.store, |_| Ok(()))?).count();
+        let completed = before.without(&census::absent(&self.node, &self.store, |_| Ok(()))?).count();
+        // The count leaves out what retention had deleted.
+        let added = completed.max(read.added_results);
         let mut done = format!("added {added} finished tasks from {}", folder.display());
         if read.unreadable_rows > 0 {
             done += &format!("; about {} of its rows are damaged", read.unreadable_rows);
@@ -174,7 +176,11 @@ impl HistoryKeeper {
         let Ok(backup) = serde_json::from_slice::<Manifest>(&manifest) else {
             return Ok(self.last_copies().iter().any(|entry| entry.file_name() == folder.file_name()));
         };
-        if self.node.cluster_id().as_ref() != Some(&backup.cluster_id) {
+        let origin = self.node.founding().and_then(|founding| founding.restored_from);
+        // The two clusters have the same log up to the restore.
+        let is_of_origin = origin.as_ref() == Some(&backup.cluster_id)
+            && backup.index <= self.store.coverage().restored_index;
+        if !is_of_origin && self.node.cluster_id().as_ref() != Some(&backup.cluster_id) {
             return refuse(format!("it is a backup of another cluster, {}", backup.cluster_id));
         }
         for file in &backup.files {

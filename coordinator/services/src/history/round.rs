@@ -3,7 +3,7 @@
 mod older_copies;
 
 use super::fetch::{Fetch, Offer, wait};
-use super::{HistoryError, HistoryKeeper, census, name_of};
+use super::{HistoryError, HistoryKeeper, Summary, census, name_of};
 use crate::integrity::Part;
 use api::history::{HistoryState, HistoryStatus};
 use coordinator_node::operations::Operation;
@@ -53,13 +53,23 @@ impl Memory {
 struct Harvest {
     /// A peer with a whole history was copied to its end.
     has_whole_copy: bool,
-    /// A peer's retention has deleted tasks up to this number.
+    /// A peer that retains at least as much as this node has deleted tasks up to this number.
     pruned_through: u64,
     /// Tasks that a peer lacks for another reason, and has given up.
     waived: Ranges,
     /// Why each peer that may have more did not give it.
     obstacles: Vec<String>,
     has_failed: bool,
+}
+
+impl Harvest {
+    /// Notes what a peer does not hold. A shorter retention than this node's excuses nothing.
+    fn note(&mut self, peer: &Summary, (days, rows): (u64, u64)) {
+        if peer.retention.0 >= days && peer.retention.1 >= rows {
+            self.pruned_through = self.pruned_through.max(peer.pruned_through);
+        }
+        self.waived = self.waived.union(&peer.waived);
+    }
 }
 
 pub(super) struct Round<'a> {
@@ -262,8 +272,7 @@ impl<'a> Round<'a> {
                 }
                 // Asked again, because its retention has gone on meanwhile.
                 let later = wait(&stop, fetch.summary())?.map_err(HistoryError::Peer)?;
-                harvest.pruned_through = harvest.pruned_through.max(later.pruned_through);
-                harvest.waived = harvest.waived.union(&later.waived);
+                harvest.note(&later, keeper.integrity.retention());
                 if summary.has_more_to_read {
                     harvest.obstacles.push(format!("{}: it is still copying its own history", peer.node_id));
                 }
@@ -422,5 +431,27 @@ impl<'a> Round<'a> {
 
     fn record(&self, change: impl FnOnce(&mut Coverage)) -> Result<(), StoreError> {
         self.store.update_history(self.generation, self.store.history(), change)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_retention_as_long_as_the_own_excuses_tasks() {
+        for (retention, excused) in [((30, 100), 7), ((60, 200), 7), ((29, 100), 0), ((30, 99), 0)] {
+            let peer = Summary {
+                is_whole: true,
+                has_more_to_read: false,
+                missing_tasks: None,
+                pruned_through: 7,
+                retention,
+                waived: Ranges::default(),
+            };
+            let mut harvest = Harvest::default();
+            harvest.note(&peer, (30, 100));
+            assert_eq!(harvest.pruned_through, excused, "{retention:?}");
+        }
     }
 }

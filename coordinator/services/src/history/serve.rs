@@ -43,6 +43,8 @@ pub struct Summary {
     pub(super) has_more_to_read: bool,
     pub(super) missing_tasks: Option<u64>,
     pub(super) pruned_through: u64,
+    /// Its `db_retention_days` and `db_retention_rows`.
+    pub(super) retention: (u64, u64),
     pub(super) waived: Ranges,
 }
 
@@ -72,7 +74,8 @@ impl HistorySource {
     }
 
     pub async fn summary(&self) -> Result<Summary, HistoryError> {
-        self.export(0, |store| {
+        let retention = self.integrity.retention();
+        self.export(0, move |store| {
             let (coverage, history) = (store.coverage(), store.history());
             let has_files = coverage.migration.is_some() || !coverage.set_aside.is_empty();
             Ok(Summary {
@@ -80,6 +83,7 @@ impl HistorySource {
                 has_more_to_read: has_files || coverage.inherited_through > 0,
                 missing_tasks: history.missing_tasks,
                 pruned_through: coverage.pruned_through,
+                retention,
                 waived: coverage.waived,
             })
         })

@@ -342,15 +342,20 @@ impl Integrity {
         }
     }
 
+    /// `db_retention_days` and `db_retention_rows`.
+    pub(crate) fn retention(&self) -> (u64, u64) {
+        let config = self.inner.config.config();
+        (config.db_retention_days, config.db_retention_rows)
+    }
+
     /// Deletes history that is past its retention, and returns the number of rows.
     pub(crate) fn prune(&self, stop: &CancellationToken, progress: impl Fn(u64)) -> u64 {
         // Which tasks are the oldest can't be told from a part of them.
         if matches!(self.inner.store.history().state, HistoryState::Filling | HistoryState::Migrating) {
             return 0;
         }
-        let config = self.inner.config.config();
-        let keep_tasks = config.db_retention_rows;
-        let retention_ms = config.db_retention_days.saturating_mul(86_400_000);
+        let (days, keep_tasks) = self.retention();
+        let retention_ms = days.saturating_mul(86_400_000);
         let age_ms = i64::try_from(retention_ms).unwrap_or(i64::MAX);
         let (began, began_ms) = self.inner.began;
         let now_ms = not_ahead(jiff::Timestamp::now().as_millisecond(), began_ms, began.elapsed());

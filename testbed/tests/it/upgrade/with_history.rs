@@ -132,7 +132,7 @@ mod slow {
         let (client, later) = (site.cluster.client().unwrap(), Workload { profile: Profile::Loud, tasks: 8 });
         history::age(&client, later).await.unwrap();
 
-        let go_back = "mkdir upgraded && mv coordinator.duckdb* upgraded/ && mv upgraded/coordinator.duckdb.original/* .";
+        let go_back = "new=$(mktemp -d upgraded.XXX) && mv coordinator.duckdb* $new && mv $new/coordinator.duckdb.original/* .";
         for (script, programs) in [(go_back, site.released.clone()), ("", Binaries::find().unwrap())] {
             site.restart(0, script, programs).await;
             site.assert_whole().await;
