@@ -207,6 +207,8 @@ fn config(file: &Path, options: &StoreOptions, access: Access) -> duckdb::Result
         .max_memory(&format!("{memory_mb}MiB"))?
         .threads(i64::from(options.threads.max(1)))?
         .with("temp_directory", with_suffix(file, ".tmp").display().to_string())?
+        // By default, the allocator keeps what a closed database has freed, beside the cache of the next one.
+        .with("allocator_bulk_deallocation_flush_threshold", "64MiB")?
         .with("max_vacuum_tasks", "0")?;
     if access != Access::Write {
         return Ok(config);

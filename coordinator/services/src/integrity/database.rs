@@ -7,6 +7,7 @@ use super::{DutyCycle, Outcome};
 use crate::history::census;
 use api::history::HistoryState;
 use coordinator_node::Node;
+use coordinator_node::capacity::give_memory_back;
 use coordinator_store::{Store, StoreError, TaskFingerprint, prints_of};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -69,6 +70,8 @@ fn unreadable(error: &StoreError) -> Outcome {
 
 fn examine(node: &Node, store: &Store, step: Step) -> Result<Outcome, StoreError> {
     let total = store.reopen(LIMIT)?;
+    // The cache that was just dropped is about to be filled again, by another thread.
+    give_memory_back();
     let checked =
         store.verify(|rows| step(format!("checked {rows} of {} rows of the database", total.max(rows))))?;
     if let Some(why) = compare(node, store, step)? {
