@@ -30,6 +30,9 @@ async fn a_sound_node_verifies_and_says_when() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_destroyed_database_is_found_and_rebuilt_while_serving() {
     let live = Live::leading().await;
+    let stop = tokio_util::sync::CancellationToken::new();
+    tokio::spawn(live.app.keeper.clone().run(stop.clone()));
+    let _stop = stop.drop_guard();
     for number in 0..20 {
         live.noop(&format!("t{number}")).await;
     }
