@@ -330,6 +330,15 @@ async fn a_lag_that_the_node_makes_up_is_no_incident() {
 async fn an_accepted_loss_is_no_repair() {
     let mut watch = after_rebuild(true).await;
     watch.rounds(5, |a| set_history(a.report(1), Lost, "4 tasks are missing"));
+    let line = LogLine {
+        seq: 2,
+        at: after(watch.second.into()),
+        level: "WARN".into(),
+        target: "history".into(),
+        message: "an operator gave up missing history".into(),
+        fields: [("done".into(), "accepted the loss of 4 finished tasks".into())].into(),
+    };
+    watch.lines.push(NodeLine { node: "node-1".into(), line });
     watch.rounds(5, |_| {});
     assert_eq!(
         watch.summary(),
@@ -342,6 +351,11 @@ async fn an_accepted_loss_is_no_repair() {
             .iter()
             .all(|record| record.evidence.concat().ends_with("4 tasks are missing"))
     );
+    let id = watch.recorder.records()[0].id.clone();
+    let watch = watch.restart_after(0).await;
+    let timeline = watch.history.incident(id, None).await.unwrap().unwrap().timeline;
+    let said = "Not repaired: on node-1, an operator accepted the loss of 4 finished tasks";
+    assert!(timeline.iter().any(|entry| entry.text == said), "{timeline:?}");
 }
 
 #[tokio::test]
