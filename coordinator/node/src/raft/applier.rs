@@ -28,6 +28,8 @@ use tokio::sync::{oneshot, watch};
 const STORE_PATIENCE: Duration = Duration::from_secs(3);
 /// The same while the log is replayed, when the database may first have to be rebuilt.
 const REPLAY_PATIENCE: Duration = Duration::from_secs(60);
+/// How long a snapshot waits for the database to reach its index.
+const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(30);
 
 /// What the applier is given, in order.
 pub enum Work {
@@ -199,6 +201,7 @@ impl Applier {
         (last.index, last.at, last.log_bytes) = (cut.index(), Instant::now(), 0);
         let writer = SnapshotThread {
             machine: self.machine.clone(),
+            store: self.store.clone(),
             snapshots: self.snapshots.clone(),
             inbox: self.inbox.clone(),
             named_snapshot: self.named_snapshot.clone(),
@@ -361,6 +364,7 @@ fn due(
 
 /// What writes a cut to a file.
 struct SnapshotThread {
+    store: Arc<Store>,
     machine: Arc<RwLock<Machine>>,
     snapshots: Snapshots,
     inbox: Inbox,
@@ -377,6 +381,16 @@ impl SnapshotThread {
         self.events.noticed(term, NewEvent::new(kind, self.events.node_id(), detail));
     }
 
+    /// A restart begins at the snapshot, so a task that left memory before it must be in the database by then. A
+    /// database that has failed or hangs does not hold the log back; its gap is counted and filled later.
+    fn await_store(&self, index: u64) {
+        let deadline = Instant::now() + SNAPSHOT_PATIENCE;
+        while self.store.needs_log_behind() < index
+            && Instant::now() < deadline
+            && self.store.wait_for(index, Duration::from_millis(200)).is_err()
+        {}
+    }
+
     fn run(self, cut: Cut, waiter: Option<SnapshotWaiter>) {
         coordinator_store::background::yield_to_others();
         let (began, index) = (Instant::now(), cut.index());
@@ -384,6 +398,7 @@ impl SnapshotThread {
         let next = || self.machine.write().read_cut(&cut, TASKS_AT_ONCE);
         let written = self.snapshots.write(&cut, next);
         self.machine.write().end_cut(&cut);
+        self.await_store(index);
         drop(operation);
         let outcome = match written {
             Ok(name) => {
@@ -429,10 +444,11 @@ mod tests {
         let config = serde_json::json!({"node_id": "n1", "data_dir": folder, "host": "127.0.0.1",
             "enable_redundancy": false, "snapshot_threshold": 1, "max_log_size": 2});
         let config: Config = serde_json::from_value(config).unwrap();
+        let options = StoreOptions { linger: Duration::from_secs(3600), ..StoreOptions::default() };
         Applier {
             machine: Arc::new(RwLock::new(Machine::new())),
             settings: Arc::default(),
-            store: Store::open(folder.join("database"), StoreOptions::default()).unwrap().0.into(),
+            store: Store::open(folder.join("database"), options).unwrap().0.into(),
             snapshots: Snapshots::new(folder),
             limits: Arc::new(RaftLimits::new(&config)),
             snapshot_index: 0,
@@ -449,6 +465,22 @@ mod tests {
         }
     }
 
+    fn apply_empty(applier: &Applier, index: u64) {
+        applier.machine.write().finish_entry(index, 1, &[]);
+        applier.store.append(index, Vec::new());
+    }
+
+    #[test]
+    fn a_snapshot_is_not_ahead_of_the_database() {
+        let folder = tempfile::tempdir().unwrap();
+        let applier = applier(folder.path());
+        apply_empty(&applier, 2);
+        let (waiter, answer) = oneshot::channel();
+        applier.snapshot(&mut applier.nothing_yet(), Some(waiter)).unwrap();
+        assert_eq!((answer.blocking_recv().unwrap().unwrap().index, applier.store.applied_index()), (2, 2));
+        applier.store.close();
+    }
+
     /// Under heavy writes, a snapshot is due as soon as the previous one is done: a caller would always find
     /// another under way.
     #[test]
@@ -461,7 +493,7 @@ mod tests {
                 std::thread::yield_now();
             }
         };
-        let entries = |upto| applier.machine.write().finish_entry(upto, 1, &[]);
+        let entries = |upto| apply_empty(&applier, upto);
 
         entries(2);
         applier.snapshot_if_due(&mut last).unwrap();
