@@ -6,13 +6,13 @@
 //!
 //! Invariant: a config with a fault changes nothing.
 
-use crate::access::Access;
+use crate::access::{Access, AccessError};
 use crate::environment::Environment;
 use crate::{Config, Grade, Reading, reload};
 use api::cluster::{ConfigReload, ConfigStanding};
 use jiff::Timestamp;
 use parking_lot::{Mutex, RwLock};
-use program::checks::files::Drift;
+use program::checks::files::{Drift, can_be_reread};
 use program::config::ConfigError;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -96,11 +96,7 @@ impl Live {
         if config.node_id != running.node_id && config.data_dir == running.data_dir {
             return Some(format!("{} now has another `node_id` for the same data", path.display()));
         }
-        let of_tls =
-            [&config.cert_path, &config.key_path, &config.ca_path].into_iter().filter(|_| config.enable_tls);
-        let of_tokens = [&config.jwt_secret_file].into_iter().filter(|_| config.enable_auth);
-        let mut files = of_tls.chain(of_tokens).chain([&config.cluster_secret_file]).flatten();
-        files.find_map(|file| {
+        config.needed_files().into_iter().filter_map(|(_, file)| file).find_map(|file| {
             let error = std::fs::metadata(file)
                 .and_then(|found| found.is_file().then(|| std::fs::File::open(file)).transpose())
                 .err()?;
@@ -108,12 +104,22 @@ impl Live {
         })
     }
 
+    /// The secrets and certificates that a new process would have; none if one of them comes through a pipe.
+    pub fn next_access(&self) -> Result<Option<Access>, AccessError> {
+        let next = self.on_disk().map_or_else(|| self.config(), Arc::new);
+        let mut files = next.needed_files().into_iter().filter_map(|(_, file)| file);
+        files.all(|file| can_be_reread(file) || file.is_dir()).then(|| Access::from_config(&next)).transpose()
+    }
+
+    fn on_disk(&self) -> Option<Config> {
+        let path = self.shared.path.as_deref().filter(|path| path.is_file())?;
+        Config::read(Some(path), &self.shared.environment).config
+    }
+
     /// How a new process would differ from this one, whose secrets are in `access`. Changes nothing.
     pub fn drift(&self, access: &Access) -> Option<Drift> {
         let running = self.config();
-        let path = self.shared.path.as_deref().filter(|path| path.is_file());
-        let Some(next) = path.and_then(|path| Config::read(Some(path), &self.shared.environment).config)
-        else {
+        let Some(next) = self.on_disk() else {
             return access.drift(&running);
         };
         if next.data_dir != running.data_dir {

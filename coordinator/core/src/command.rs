@@ -264,6 +264,8 @@ pub enum Command {
     },
     /// Hold or release workers. May be proposed only from machine version 3 on.
     ChangeHolds { change: HoldChange },
+    /// Revoke an access token. May be proposed only from machine version 4 on.
+    RevokeToken { id: String, subject: Option<String>, by: String, expires_wall_ms: i64 },
 }
 
 /// What the machine answers. Deterministic; never written to the log.
@@ -335,7 +337,7 @@ pub enum DecodeError {
 
 impl Command {
     /// How many kinds of commands this program knows.
-    pub const KINDS: u32 = 22;
+    pub const KINDS: u32 = 23;
 
     /// The bytes that go into a batch.
     pub fn encode(&self) -> Vec<u8> {
@@ -370,6 +372,7 @@ impl Command {
             Command::AttendRun { .. } => "attend_run",
             Command::EndRun { .. } => "end_run",
             Command::ChangeHolds { .. } => "change_holds",
+            Command::RevokeToken { .. } => "revoke_token",
         }
     }
 }

@@ -26,6 +26,7 @@ use coordinator_services::health::{NodeHealth, Sampler};
 use coordinator_services::history::{HistoryKeeper, HistorySource};
 use coordinator_services::integrity::Integrity;
 use coordinator_services::probe::Probes;
+use coordinator_services::revoked_tokens::RevokedTokens;
 use coordinator_services::safeguards::Safeguards;
 use coordinator_services::self_repair::SelfRepair;
 use coordinator_services::start_watch::StartWatch;
@@ -80,6 +81,7 @@ pub struct Parts {
     pub integrity: Integrity,
     pub keeper: Arc<HistoryKeeper>,
     pub(crate) probes: Arc<Probes>,
+    pub revoked_tokens: Arc<RevokedTokens>,
     pub(crate) sampler: Sampler,
     pub self_repair: SelfRepair,
     pub start_watch: Arc<StartWatch>,
@@ -109,6 +111,13 @@ impl FromRef<App> for Node {
     }
 }
 
+fn open_access(config: &Config, node: &Node) -> Result<(Access, Arc<RevokedTokens>), String> {
+    let access = Access::from_config(config).map_err(|e| e.to_string())?;
+    let revoked = Arc::new(RevokedTokens::open(node, &config.data_dir));
+    let asked = Arc::clone(&revoked);
+    Ok((access.with_revocations(move |id| asked.contains(id)), revoked))
+}
+
 impl App {
     /// Creates the services that routes use, and registers their gauges.
     pub fn new(
@@ -122,7 +131,7 @@ impl App {
     ) -> Result<App, String> {
         let config = live.config();
         let data_dir = &config.data_dir;
-        let access = Access::from_config(&config).map_err(|e| e.to_string())?;
+        let (access, revoked_tokens) = open_access(&config, &node)?;
         let forwarding = NodeClient::new(access.tls().cloned(), forward::tune)
             .map_err(|e| format!("can't create the forwarding client: {e}"))?;
         let own_address = HeaderValue::from_str(&config.address())
@@ -182,6 +191,7 @@ impl App {
             self_repair,
             submissions,
             access,
+            revoked_tokens,
             connections,
             forwarding,
             own_address,

@@ -560,6 +560,7 @@ pub(crate) fn grows_the_log(command: &Command) -> bool {
         | Command::Evict { .. }
         | Command::NamedLease { .. }
         | Command::ChangeHolds { .. }
+        | Command::RevokeToken { .. }
         | Command::ChangeSettings { .. }
         | Command::RaiseVersion { .. } => false,
     }

@@ -48,7 +48,8 @@ impl StartWatch {
         self.find_fault().await.map(|why| self.describe(&why))
     }
 
-    async fn find_fault(&self) -> Option<String> {
+    /// The reason in that obstacle.
+    pub async fn find_fault(&self) -> Option<String> {
         let live = self.live.clone();
         tokio::task::spawn_blocking(move || live.start_fault().or_else(missing_program)).await.ok()?
     }

@@ -40,6 +40,7 @@ impl RestoreCommand {
             let (config, _) = loaded.map_err(|e| CliError::Usage(format!("{}: {e}", path.display())))?;
             configs.push(config);
         }
+        let has_tokens = configs.iter().any(|config| config.enable_auth);
         let options = RestoreOptions {
             archive: self.backup,
             configs,
@@ -61,6 +62,11 @@ impl RestoreCommand {
                 "warning: this restore id does not bind the members. Check that every host restores these: {}",
                 restored.members
             ));
+        }
+        if has_tokens {
+            print::say(
+                "warning: revocations made after this backup are lost, so those tokens are valid again. Repeat `holdfast token revoke` for each, or rotate the token secret",
+            );
         }
         if self.json {
             print::json(&restored);

@@ -1,8 +1,11 @@
-//! `coordinator hash-password` and `coordinator token`: made here, without a cluster.
+//! `coordinator hash-password` and `coordinator token`: made here, without a cluster. Only revocations need one.
+
+mod revocations;
 
 use super::{CliError, print};
 use api::access::Role;
-use node_config::access::{jwt_secret, secret_file};
+use node_config::access::{secret_file, token_keys};
+use node_config::keyring::Keyring;
 use serde_json::json;
 use std::io::{IsTerminal, Read, Write};
 use std::path::PathBuf;
@@ -71,11 +74,14 @@ impl Drop for HiddenInput {
 ///
 /// It needs the nodes' secret, so run it where that is stored.
 #[derive(Debug, clap::Args)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub struct TokenCommand {
+    #[command(subcommand)]
+    revocations: Option<revocations::RevocationCommand>,
     /// What it allows: admin, operator, worker or viewer. The monitor needs viewer, the recovery
     /// daemon operator.
-    #[arg(long, value_parser = role)]
-    pub role: Role,
+    #[arg(long, value_parser = role, required = true)]
+    pub role: Option<Role>,
     /// Name of the token's owner in logs and errors; by default the worker's id or the role.
     #[arg(long)]
     pub subject: Option<String>,
@@ -86,8 +92,11 @@ pub struct TokenCommand {
     #[arg(long, default_value_t = 90, value_parser = clap::value_parser!(u64).range(1..=3650))]
     pub days: u64,
     /// File with the secret, as a node's `jwt_secret_file`.
-    #[arg(long, value_name = "FILE", required_unless_present = "config")]
+    #[arg(long, value_name = "FILE", required_unless_present_any = ["config", "jwt_keyring_file"])]
     pub jwt_secret_file: Option<PathBuf>,
+    /// File with several secrets, as a node's `jwt_keyring_file`. The first signs.
+    #[arg(long, value_name = "FILE", conflicts_with = "jwt_secret_file")]
+    pub jwt_keyring_file: Option<PathBuf>,
     /// A node's config, from which the secret is taken.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
@@ -107,20 +116,25 @@ fn role(text: &str) -> Result<Role, String> {
 
 impl TokenCommand {
     pub fn run(self) -> Result<u8, CliError> {
-        if self.worker_id.is_some() && self.role != Role::Worker {
+        if let Some(command) = self.revocations {
+            return tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(command.run()));
+        }
+        let role = self.role.ok_or_else(|| CliError::Usage("--role is required".into()))?;
+        if self.worker_id.is_some() && role != Role::Worker {
             return Err(CliError::Usage("--worker-id requires --role worker".into()));
         }
         let tokens = Tokens::new(self.secret()?.as_bytes());
-        let subject = self.subject.or(self.worker_id.clone()).unwrap_or_else(|| self.role.to_string());
-        let caller = Caller { subject, role: self.role, worker_id: self.worker_id };
+        let subject = self.subject.or(self.worker_id.clone()).unwrap_or_else(|| role.to_string());
+        let caller = Caller { subject, role, worker_id: self.worker_id };
         let life = Duration::from_secs(self.days * 24 * 3600);
+        let id = ulid::Ulid::generate().to_string();
         let (token, until_s) = tokens
-            .issue(&caller, life, tokens::now_s(), ulid::Ulid::generate().to_string())
+            .issue(&caller, life, tokens::now_s(), id.clone())
             .map_err(|e| CliError::Usage(e.to_string()))?;
         if self.json {
             let expires_at = jiff::Timestamp::from_second(until_s.cast_signed()).ok();
             print::json(&json!({
-                "token": token, "role": caller.role, "subject": caller.subject,
+                "token": token, "id": id, "role": caller.role, "subject": caller.subject,
                 "worker_id": caller.worker_id, "expires_at": expires_at,
             }));
         } else {
@@ -131,12 +145,16 @@ impl TokenCommand {
 
     fn secret(&self) -> Result<String, CliError> {
         let usage = |e: String| CliError::Usage(e);
+        let signing = |keyring: Keyring| keyring.first().to_owned();
+        if let Some(path) = &self.jwt_keyring_file {
+            return Keyring::read("jwt_keyring_file", path).map(signing).map_err(|e| usage(e.to_string()));
+        }
         if let Some(path) = &self.jwt_secret_file {
             return secret_file("jwt_secret_file", path).map_err(|e| usage(e.to_string()));
         }
         let path = self.config.as_deref();
         let environment = node_config::environment::of_this_process();
         let (config, _) = node_config::Config::load(path, &environment).map_err(|e| usage(e.to_string()))?;
-        jwt_secret(&config).map_err(|e| usage(e.to_string()))
+        token_keys(&config).map(signing).map_err(|e| usage(e.to_string()))
     }
 }

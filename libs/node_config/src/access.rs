@@ -5,6 +5,7 @@
 //! files and runs when the node starts.
 
 use crate::findings::Findings;
+use crate::keyring::Keyring;
 use crate::{AuthUser, Config};
 use api::access::Role;
 use listener::passwords::is_hash;
@@ -62,24 +63,22 @@ pub struct User {
 /// The config's access keys, with the secrets read from their files.
 pub struct Settings {
     /// Signs tokens; none without `enable_auth`.
-    pub jwt_secret: Option<String>,
+    pub token_keys: Option<Keyring>,
     /// Who may log in.
     pub users: Vec<User>,
     /// What peers share; none if peers prove nothing.
-    pub cluster_secret: Option<String>,
+    pub cluster_keys: Option<Keyring>,
 }
 
 impl Settings {
     /// Reads the secrets.
     pub fn read(config: &Config) -> Result<Settings, AccessError> {
-        let jwt_secret = match config.enable_auth {
-            true => Some(jwt_secret(config)?),
-            false => None,
-        };
-        let cluster_secret = match &config.cluster_secret_file {
-            Some(path) => Some(secret_file("cluster_secret_file", path)?),
+        let token_keys = config.enable_auth.then(|| token_keys(config)).transpose()?;
+        let cluster_keys = match (&config.cluster_keyring_file, &config.cluster_secret_file) {
+            (Some(path), _) => Some(Keyring::read("cluster_keyring_file", path)?),
+            (None, Some(path)) => Some(Keyring::single(secret_file("cluster_secret_file", path)?)),
             // Nodes that share the secret of tokens need no second one.
-            None => jwt_secret.clone(),
+            (None, None) => token_keys.clone(),
         };
         let users = config
             .auth_users
@@ -90,12 +89,19 @@ impl Settings {
                 role: role_of(user),
             })
             .collect();
-        Ok(Settings { jwt_secret, users, cluster_secret })
+        Ok(Settings { token_keys, users, cluster_keys })
     }
 }
 
-/// The secret that signs tokens, from the config or its file.
-pub fn jwt_secret(config: &Config) -> Result<String, AccessError> {
+/// The token secrets: the keyring, or else the single secret from its file or the config.
+pub fn token_keys(config: &Config) -> Result<Keyring, AccessError> {
+    match &config.jwt_keyring_file {
+        Some(path) => Keyring::read("jwt_keyring_file", path),
+        None => jwt_secret(config).map(Keyring::single),
+    }
+}
+
+fn jwt_secret(config: &Config) -> Result<String, AccessError> {
     let (key, secret) = match (&config.jwt_secret_file, &config.jwt_secret) {
         (Some(path), _) => ("jwt_secret_file", secret_file("jwt_secret_file", path)?),
         (None, Some(secret)) => ("jwt_secret", secret.clone()),
@@ -115,7 +121,7 @@ pub fn secret_file(key: &'static str, path: &Path) -> Result<String, AccessError
     fault_of_secret(&secret).map_or(Ok(secret), |why| Err(failed(why)))
 }
 
-fn fault_of_secret(secret: &str) -> Option<String> {
+pub(crate) fn fault_of_secret(secret: &str) -> Option<String> {
     if secret == EXAMPLE_SECRET {
         return Some("is the example from the documentation, which everybody knows; generate one with `openssl rand -hex 32`".into());
     }
@@ -144,16 +150,16 @@ fn too_short(secret: &str) -> String {
 /// Checks the access keys, without requiring that their files exist.
 pub fn check(config: &Config, found: &mut Findings) {
     check_tls(config, found);
-    if config.enable_redundancy
-        && config.cluster_secret_file.is_none()
-        && !config.enable_auth
-        && !(config.enable_tls && config.ca_path.is_some())
-        && !config.allow_insecure_network
-    {
+    let checks_peers =
+        config.names_cluster_secret() || config.enable_auth || config.enable_tls && config.ca_path.is_some();
+    if config.enable_redundancy && !checks_peers && !config.allow_insecure_network {
         found.warn(
             "cluster_secret_file",
             "is missing: anyone who can reach this port can join, read everything and take over the cluster; set a secret (or ca_path with enable_tls)",
         );
+    }
+    if config.cluster_keyring_file.is_some() && config.cluster_secret_file.is_some() {
+        found.note("cluster_secret_file", "is ignored: `cluster_keyring_file` is set");
     }
     match config.auth_type.as_deref() {
         None | Some("jwt") => {}
@@ -164,12 +170,35 @@ pub fn check(config: &Config, found: &mut Findings) {
             ("auth_users", !config.auth_users.is_empty()),
             ("jwt_secret", config.jwt_secret.is_some()),
             ("jwt_secret_file", config.jwt_secret_file.is_some()),
+            ("jwt_keyring_file", config.jwt_keyring_file.is_some()),
         ];
         for (key, _) in unused.into_iter().filter(|(_, set)| *set) {
             found.warn(key, "has no effect: `enable_auth` is not true, so no token is required");
         }
         return;
     }
+    match &config.jwt_keyring_file {
+        Some(file) => check_token_keyring(config, file, found),
+        None => check_token_secret(config, found),
+    }
+    check_users(&config.auth_users, found);
+}
+
+fn check_token_keyring(config: &Config, file: &Path, found: &mut Findings) {
+    let single =
+        [("jwt_secret", config.jwt_secret.is_some()), ("jwt_secret_file", config.jwt_secret_file.is_some())];
+    for (key, _) in single.into_iter().filter(|(_, set)| *set) {
+        found.note(key, "is ignored: `jwt_keyring_file` is set");
+    }
+    if file.is_file()
+        && let Ok(keyring) = Keyring::read("jwt_keyring_file", file)
+        && let Some(short) = keyring.secrets().iter().find(|secret| secret.len() < GOOD_SECRET_BYTES)
+    {
+        found.warn("jwt_keyring_file", format!("holds a secret that {}", too_short(short)));
+    }
+}
+
+fn check_token_secret(config: &Config, found: &mut Findings) {
     match (&config.jwt_secret, &config.jwt_secret_file) {
         (None, None) => found.fault(
             "jwt_secret",
@@ -193,7 +222,6 @@ pub fn check(config: &Config, found: &mut Findings) {
             }
         }
     }
-    check_users(&config.auth_users, found);
 }
 
 fn check_tls(config: &Config, found: &mut Findings) {
@@ -218,7 +246,7 @@ fn check_tls(config: &Config, found: &mut Findings) {
 
 fn check_users(users: &[AuthUser], found: &mut Findings) {
     if users.is_empty() {
-        found.warn("auth_users", "is empty: no user can log in, only tokens from `coordinator token` work");
+        found.note("auth_users", "is empty: no user can log in, only tokens from `coordinator token` work");
     }
     if users.len() > MAX_USERS {
         found.fault("auth_users", format!("has {} users; at most {MAX_USERS} are allowed", users.len()));

@@ -399,7 +399,7 @@ fn network(config: &Config, found: &mut Findings) {
     let bound = config.bind_host();
     if !config.allow_insecure_network && !config.enable_auth && !bound.is_some_and(is_loopback) {
         // Who does not know the secret can't join, and still do the rest.
-        let join = if config.cluster_secret_file.is_none() { "join, " } else { "" };
+        let join = if config.names_cluster_secret() { "" } else { "join, " };
         found.warn(
             "allow_insecure_network",
             format!(

@@ -118,6 +118,8 @@ config_keys! {
         jwt_secret: Option<String> = or(None), Restart;
         /// File with that secret.
         jwt_secret_file: Option<PathBuf> = or(None), Restart;
+        /// File with token secrets, one per line: the first signs, and all are accepted. Its content is reread while the node runs. Overrides `jwt_secret` and `jwt_secret_file`.
+        jwt_keyring_file: Option<PathBuf> = or(None), Restart;
         /// Users and their password hashes.
         auth_users: Vec<AuthUser> = or(Vec::new()), Restart;
         /// Serve TLS.
@@ -130,6 +132,8 @@ config_keys! {
         ca_path: Option<PathBuf> = or(None), Restart;
         /// File with the secret that peers share.
         cluster_secret_file: Option<PathBuf> = or(None), Restart;
+        /// File with cluster secrets, one per line: the node proves itself with the first, and accepts all. Its content is reread while the node runs. Overrides `cluster_secret_file`.
+        cluster_keyring_file: Option<PathBuf> = or(None), Restart;
         /// Names under which browsers, scripts and Prometheus may reach this node, in addition to IP addresses, `localhost`, the machine's name, `host` and the hosts of `peers`: for example those of load balancers, proxies and services. A request to any other name is refused. In the environment: `name,name`.
         host_names: Vec<String> = or(Vec::new()), Live;
         /// Silence the warning about an open network.

@@ -10,6 +10,7 @@ mod declare;
 pub mod effective;
 pub mod environment;
 mod findings;
+pub mod keyring;
 mod keys;
 mod memory;
 mod peer;
@@ -106,10 +107,12 @@ impl Config {
             &mut self.otlp_headers_file,
             &mut self.otlp_ca_path,
             &mut self.jwt_secret_file,
+            &mut self.jwt_keyring_file,
             &mut self.cert_path,
             &mut self.key_path,
             &mut self.ca_path,
             &mut self.cluster_secret_file,
+            &mut self.cluster_keyring_file,
         ];
         let named = optional.into_iter().flatten().filter(|path| path.as_os_str() != "-");
         for path in named.chain([&mut self.data_dir]) {
@@ -178,11 +181,29 @@ impl Config {
         self.listen.as_deref().or_else(|| is_loopback(&self.host).then_some(&self.host))
     }
 
+    /// The files that the cluster secrets and the token secrets are read from, with the keys that name them.
+    pub fn secret_files(&self) -> [(&'static str, Option<&Path>); 2] {
+        let of_cluster = match self.cluster_keyring_file.as_deref() {
+            None => ("cluster_secret_file", self.cluster_secret_file.as_deref()),
+            keyring => ("cluster_keyring_file", keyring),
+        };
+        let (key, of_tokens) = match self.jwt_keyring_file.as_deref() {
+            None => ("jwt_secret_file", self.jwt_secret_file.as_deref()),
+            keyring => ("jwt_keyring_file", keyring),
+        };
+        [of_cluster, (key, of_tokens.filter(|_| self.enable_auth))]
+    }
+
+    fn names_cluster_secret(&self) -> bool {
+        self.cluster_secret_file.is_some() || self.cluster_keyring_file.is_some()
+    }
+
     /// The files without which a node can't start, with the keys that name them.
     pub fn needed_files(&self) -> [(&'static str, Option<&Path>); 5] {
+        let [of_cluster, of_tokens] = self.secret_files();
         [
-            ("cluster_secret_file", self.cluster_secret_file.as_deref()),
-            ("jwt_secret_file", self.jwt_secret_file.as_deref().filter(|_| self.enable_auth)),
+            of_cluster,
+            of_tokens,
             ("cert_path", self.cert_path.as_deref().filter(|_| self.enable_tls)),
             ("key_path", self.key_path.as_deref().filter(|_| self.enable_tls)),
             ("ca_path", self.ca_path.as_deref().filter(|_| self.enable_tls)),
@@ -240,6 +261,8 @@ fn exposed_files<'a>(config: &'a Config, own: Option<&'a Path>) -> impl Iterator
         ("auth_users", own.filter(|_| !config.auth_users.is_empty())),
         ("jwt_secret_file", config.jwt_secret_file.as_deref()),
         ("cluster_secret_file", config.cluster_secret_file.as_deref()),
+        ("jwt_keyring_file", config.jwt_keyring_file.as_deref()),
+        ("cluster_keyring_file", config.cluster_keyring_file.as_deref()),
         ("key_path", config.key_path.as_deref()),
         ("otlp_headers_file", config.otlp_headers_file.as_deref()),
         ("db_path", config.db_path.as_deref().filter(|path| !path.starts_with(&config.data_dir))),

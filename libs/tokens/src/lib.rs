@@ -8,6 +8,7 @@ mod hs256;
 use api::access::Role;
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 use std::time::Duration;
 
 /// Clocks may differ by this much.
@@ -78,15 +79,37 @@ pub enum TokenError {
     /// The token is not signed with this cluster's secret.
     #[error("the token is not signed with this cluster's secret (jwt_secret must be the same on all nodes)")]
     Signature,
+    /// An admin has revoked the token.
+    #[error(
+        "the token has been revoked; log in again with `holdfast login`, or create a new one with `holdfast token`"
+    )]
+    Revoked,
     /// The text is no token that this program issues.
     #[error("the token can't be read: {0}")]
     Malformed(String),
 }
 
+/// What identifies a token without giving it away.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TokenIdentity {
+    /// The `jti` claim.
+    pub id: String,
+    /// The token's owner.
+    pub subject: String,
+    /// Its expiry in Unix seconds.
+    pub expires_s: u64,
+}
+
+/// A short name for a secret or a certificate, which may be shown and compared.
+pub fn key_id(secret_or_der: &[u8]) -> String {
+    let hash = Sha256::new().chain_update(b"holdfast key id 1\0").chain_update(secret_or_der).finalize();
+    hash[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
 /// Signs and reads tokens.
 pub struct Tokens {
     signing: EncodingKey,
-    reading: DecodingKey,
+    reading: Vec<DecodingKey>,
     rules: Validation,
 }
 
@@ -99,7 +122,17 @@ impl Tokens {
         rules.set_issuer(&[ISSUER]);
         rules.set_required_spec_claims(&["exp", "iss", "sub"]);
         rules.validate_aud = false;
-        Tokens { signing: EncodingKey::from_secret(secret), reading: DecodingKey::from_secret(secret), rules }
+        Tokens {
+            signing: EncodingKey::from_secret(secret),
+            reading: vec![DecodingKey::from_secret(secret)],
+            rules,
+        }
+    }
+
+    /// Also accepts the tokens that `secret` has signed.
+    pub fn accepting(mut self, secret: &[u8]) -> Tokens {
+        self.reading.push(DecodingKey::from_secret(secret));
+        self
     }
 
     /// Signs a token for `caller` that lasts for `life`. Returns the token and its expiry in Unix seconds.
@@ -127,22 +160,45 @@ impl Tokens {
 
     /// Verifies a token and returns its owner.
     pub fn read(&self, token: &str) -> Result<Caller, TokenError> {
-        self.verify(token).map(Claims::caller)
+        self.read_unless_revoked(token, |_| false)
+    }
+
+    /// Like [`Tokens::read`], but refuses a token whose id `is_revoked`.
+    pub fn read_unless_revoked(
+        &self,
+        token: &str,
+        is_revoked: impl FnOnce(&str) -> bool,
+    ) -> Result<Caller, TokenError> {
+        let claims = self.verify(token, &self.rules)?;
+        if is_revoked(&claims.jti) { Err(TokenError::Revoked) } else { Ok(claims.caller()) }
+    }
+
+    /// Verifies a token's signature and identifies it, even if it has expired.
+    pub fn identify(&self, token: &str) -> Result<TokenIdentity, TokenError> {
+        let mut rules = self.rules.clone();
+        rules.validate_exp = false;
+        let claims = self.verify(token, &rules)?;
+        Ok(TokenIdentity { id: claims.jti, subject: claims.sub, expires_s: claims.exp })
     }
 
     /// The owner of a program's valid token, and its expiry in Unix seconds. A login is meant to end soon, and has none.
     pub fn expiry(&self, token: &str) -> Option<(Caller, i64)> {
-        let claims = self.verify(token).ok()?;
+        let claims = self.verify(token, &self.rules).ok()?;
         let (life_s, end_s) = (claims.exp.saturating_sub(claims.iat), i64::try_from(claims.exp).ok()?);
         (life_s != LOGIN_LIFE.as_secs()).then(|| (claims.caller(), end_s))
     }
 
-    fn verify(&self, token: &str) -> Result<Claims, TokenError> {
+    fn verify(&self, token: &str, rules: &Validation) -> Result<Claims, TokenError> {
         use jsonwebtoken::errors::ErrorKind;
         if token.len() > MAX_TOKEN_BYTES {
             return Err(TokenError::Malformed(format!("it is longer than {MAX_TOKEN_BYTES} bytes")));
         }
-        let read = jsonwebtoken::decode::<Claims>(token, &self.reading, &self.rules);
+        let read = self
+            .reading
+            .iter()
+            .map(|key| jsonwebtoken::decode::<Claims>(token, key, rules))
+            .find(|read| !read.as_ref().is_err_and(|e| matches!(e.kind(), ErrorKind::InvalidSignature)))
+            .ok_or(TokenError::Signature)?;
         let claims = read.map(|data| data.claims).map_err(|e| match e.kind() {
             ErrorKind::ExpiredSignature => TokenError::Expired,
             ErrorKind::InvalidSignature | ErrorKind::InvalidAlgorithm => TokenError::Signature,
@@ -182,6 +238,22 @@ mod tests {
         for who in [caller(Role::Admin, None), caller(Role::Worker, Some("w1"))] {
             assert_eq!(tokens.read(&issue(&who, now_s())).unwrap(), who);
         }
+    }
+
+    #[test]
+    fn the_first_secret_signs_and_all_are_accepted() {
+        let (both, who) = (Tokens::new(b"the new secret").accepting(SECRET), caller(Role::Admin, None));
+        assert_eq!(both.read(&issue(&who, now_s())).unwrap(), who);
+        assert_eq!(both.read(&issue(&who, 0)), Err(TokenError::Expired));
+        assert_eq!(both.identify(&issue(&who, 0)).unwrap().expires_s, 100);
+        let (fresh, _) = both.issue(&who, LOGIN_LIFE, now_s(), "2".into()).unwrap();
+        assert_eq!(Tokens::new(SECRET).identify(&fresh), Err(TokenError::Signature));
+        assert_eq!(both.read_unless_revoked(&fresh, |id| id == "2"), Err(TokenError::Revoked));
+    }
+
+    #[test]
+    fn key_ids_are_the_same_in_every_release() {
+        assert_eq!(key_id(SECRET), "3999dbb41b12242e");
     }
 
     #[test]

@@ -124,10 +124,15 @@ fn check_same_node(config: &Value, launch: &Launch, spec: &ProcessSpec) -> Resul
 }
 
 /// A node that starts with a new cluster secret is refused by the peers that still run with the old one.
+/// A keyring is reread while the node runs, so a restart changes nothing about it.
 fn check_same_secret(config: &Value, launch: &Launch, spec: &ProcessSpec) -> Result<(), String> {
-    let of_tokens = config["jwt_secret_file"].as_str().filter(|_| config["enable_auth"] == true);
-    let file =
-        config["cluster_secret_file"].as_str().or(of_tokens).filter(|_| config["enable_redundancy"] == true);
+    let of_tokens = config["jwt_secret_file"]
+        .as_str()
+        .filter(|_| config["enable_auth"] == true && config["jwt_keyring_file"].is_null());
+    let file = config["cluster_secret_file"]
+        .as_str()
+        .or(of_tokens)
+        .filter(|_| config["enable_redundancy"] == true && config["cluster_keyring_file"].is_null());
     let written = |path: &Path| path.metadata().and_then(|found| found.modified()).ok();
     // Each start writes the lock file.
     match file.map(|file| launch.resolve(file)) {

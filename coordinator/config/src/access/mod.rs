@@ -4,6 +4,7 @@
 //! - [`token`]: signed tokens that name a role, and perhaps the one worker they are for.
 //! - [`login`]: passwords, bounded in what they may cost.
 //! - [`tls`]: the certificate, read again when it changes.
+//! - `secrets`: the keyrings, read again when they change.
 //! - [`outbound`]: how this node asks others.
 //! - [`peers`]: nodes prove to each other that they know the cluster secret.
 //!
@@ -18,67 +19,100 @@
 pub mod login;
 pub mod outbound;
 pub mod peers;
+mod secrets;
 pub mod tls;
 
 pub use node_config::access::{self as settings, AccessError};
 pub use tokens::{self as token, Caller};
 
 use crate::Config;
+use api::access::KeyIds;
 use login::Logins;
+use node_config::keyring::Keyring;
 use outbound::Outbound;
 use peers::PeerSecret;
-use program::checks::files::{Drift, can_be_reread, fingerprint};
+use program::checks::files::{Drift, can_be_reread};
+use secrets::{ClusterSecrets, TokenSecrets};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tls::Tls;
-use token::Tokens;
+use token::{TokenError, Tokens};
+
+type IsRevoked = dyn Fn(&str) -> bool + Send + Sync;
 
 /// What a node asks of those who speak to it. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Access {
-    tokens: Option<Arc<Tokens>>,
+    tokens: Option<Arc<TokenSecrets>>,
     logins: Option<Arc<Logins>>,
-    secret: Option<Arc<PeerSecret>>,
+    secret: Option<Arc<ClusterSecrets>>,
     tls: Option<Arc<Tls>>,
     certified_peers: bool,
-    /// Of the token secret and the cluster secret that are in force.
-    fingerprints: [Option<u64>; 2],
+    is_revoked: Option<Arc<IsRevoked>>,
 }
 
 impl Access {
     /// What the config asks for; reads its secret files.
     pub fn from_config(config: &Config) -> Result<Access, AccessError> {
         let settings = settings::Settings::read(config)?;
-        let secret = settings.cluster_secret.as_deref().map(PeerSecret::new).transpose()?.map(Arc::new);
-        let certified_peers = config.enable_tls && config.ca_path.is_some();
-        let tls = Tls::from_config(config)?;
-        let fingerprints = fingerprints(&settings);
-        let Some(jwt) = settings.jwt_secret else {
-            return Ok(Access { secret, tls, certified_peers, fingerprints, ..Access::default() });
-        };
-        let tokens = Arc::new(Tokens::new(jwt.as_bytes()));
-        let logins = Arc::new(Logins::new(settings.users));
-        Ok(Access { tokens: Some(tokens), logins: Some(logins), secret, tls, certified_peers, fingerprints })
+        Ok(Access {
+            tokens: settings.token_keys.map(secrets::for_tokens),
+            logins: config.enable_auth.then(|| Arc::new(Logins::new(settings.users))),
+            secret: settings.cluster_keys.map(secrets::for_peers).transpose()?,
+            tls: Tls::from_config(config)?,
+            certified_peers: config.enable_tls && config.ca_path.is_some(),
+            is_revoked: None,
+        })
+    }
+
+    /// Also refuses the tokens whose id `is_revoked`.
+    pub fn with_revocations(self, is_revoked: impl Fn(&str) -> bool + Send + Sync + 'static) -> Access {
+        Access { is_revoked: Some(Arc::new(is_revoked)), ..self }
+    }
+
+    /// Rereads the keyrings until it is aborted.
+    pub async fn watch_keyrings(self) {
+        tokio::join!(
+            secrets::watch(self.tokens.as_deref(), "token"),
+            secrets::watch(self.secret.as_deref(), "cluster")
+        );
+    }
+
+    /// Whether the cluster secrets can change while the node runs.
+    pub fn rereads_cluster_secrets(&self) -> bool {
+        self.secret.as_ref().is_some_and(|secrets| secrets.keyring().file().is_some())
+    }
+
+    /// The ids of the keys in force.
+    pub fn key_ids(&self) -> KeyIds {
+        KeyIds {
+            token: self.tokens.as_ref().map(|secrets| secrets.ids()).unwrap_or_default(),
+            cluster: self.secret.as_ref().map(|secrets| secrets.ids()).unwrap_or_default(),
+            ..self.tls.as_ref().map(|tls| tls.key_ids()).unwrap_or_default()
+        }
     }
 
     /// How the secrets that `config` names now differ from those in force.
     pub fn drift(&self, config: &Config) -> Option<Drift> {
-        if ![&config.jwt_secret_file, &config.cluster_secret_file]
-            .into_iter()
-            .flatten()
-            .all(|file| can_be_reread(file))
-        {
+        if !config.secret_files().into_iter().filter_map(|(_, file)| file).all(can_be_reread) {
             return None;
         }
         let next = match settings::Settings::read(config) {
-            Ok(settings) => fingerprints(&settings),
+            Ok(settings) => settings,
             Err(error) => return Some(Drift::Broken(error.to_string())),
         };
-        let harm = match (self.fingerprints, next) {
-            ([Some(_), _], [None, _]) => "authentication off (`enable_auth`)",
-            ([Some(old), _], [Some(new), _]) if old != new => "another `jwt_secret`, and refuse every token",
-            ([_, Some(old)], [_, new]) if Some(old) != new => {
+        let is_followed = |old: &Keyring, new: &Keyring| old.file().is_some() && old.file() == new.file();
+        let fits_peers =
+            |old: &Keyring, new: &Keyring| is_followed(old, new) || old.accepts(new) && new.accepts(old);
+        let of_tokens = (self.tokens.as_ref().map(|secrets| secrets.keyring()), next.token_keys);
+        let of_peers = (self.secret.as_ref().map(|secrets| secrets.keyring()), next.cluster_keys);
+        let harm = match (&of_tokens, &of_peers) {
+            ((Some(_), None), _) => "authentication off (`enable_auth`)",
+            ((Some(old), Some(new)), _) if !is_followed(old, new) && !new.accepts(old) => {
+                "another `jwt_secret`, and refuse every token"
+            }
+            (_, (Some(old), new)) if !new.as_ref().is_some_and(|new| fits_peers(old, new)) => {
                 "another cluster secret, and its running peers would refuse it"
             }
             _ => return None,
@@ -86,9 +120,22 @@ impl Access {
         Some(Drift::Harmful(harm.into()))
     }
 
-    /// The tokens, if callers have to show one.
-    pub fn tokens(&self) -> Option<&Tokens> {
-        self.tokens.as_deref()
+    /// Whether callers have to show a token.
+    pub fn requires_token(&self) -> bool {
+        self.tokens.is_some()
+    }
+
+    /// The owner of a token that is valid and not revoked.
+    pub fn caller(&self, token: &str) -> Result<Caller, TokenError> {
+        let Some(tokens) = self.tokens() else { return Ok(Caller::anybody()) };
+        tokens.read_unless_revoked(token, |id| {
+            self.is_revoked.as_ref().is_some_and(|is_revoked| is_revoked(id))
+        })
+    }
+
+    /// What signs tokens, if callers have to show one. It knows of no revocations; [`Access::caller`] does.
+    pub fn tokens(&self) -> Option<Arc<Tokens>> {
+        self.tokens.as_ref().map(|secrets| secrets.built.read().clone())
     }
 
     /// The users, if there is a login.
@@ -98,7 +145,7 @@ impl Access {
 
     /// What peers prove that they know.
     pub fn secret(&self) -> Option<&Arc<PeerSecret>> {
-        self.secret.as_ref()
+        self.secret.as_ref().map(|secrets| &secrets.built)
     }
 
     /// The certificate, if TLS is served.
@@ -108,7 +155,7 @@ impl Access {
 
     /// How this node asks others.
     pub fn outbound(&self) -> Result<Outbound, AccessError> {
-        Outbound::new(self.tls.clone(), self.secret.clone())
+        Outbound::new(self.tls.clone(), self.secret().cloned())
             .map_err(|e| AccessError::Client(program::error_chain(&e)))
     }
 
@@ -121,10 +168,6 @@ impl Access {
     pub fn peers_are_open(&self) -> bool {
         self.secret.is_none() && !self.certified_peers
     }
-}
-
-fn fingerprints(settings: &settings::Settings) -> [Option<u64>; 2] {
-    [&settings.jwt_secret, &settings.cluster_secret].map(|secret| secret.as_ref().map(fingerprint))
 }
 
 /// Describes the settings in which members can differ and still work together, for observers to compare.

@@ -5,12 +5,15 @@
 //! the other side knows the secret as well. No proof is taken twice. A challenge is valid for
 //! [`CHALLENGE_LIFE`] by this process's monotonic clock, so clocks that differ between hosts do no harm.
 //!
+//! A node proves with the first of its secrets and accepts any of them. It answers with the one that the request used.
+//!
 //! A proof says who speaks at the beginning. What travels afterwards is protected by TLS or by
 //! nothing.
 
 use super::AccessError;
 use hmac::{Hmac, KeyInit, Mac};
-use parking_lot::Mutex;
+use node_config::keyring::Keyring;
+use parking_lot::{Mutex, RwLock};
 use sha2::{Digest, Sha256};
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -27,9 +30,10 @@ pub const CHALLENGE_LIFE: Duration = Duration::from_secs(30);
 /// Proofs that are remembered; only those of peers are.
 const MAX_USED: usize = 8192;
 
-/// The cluster secret, and a key that lives as long as the process.
+/// The cluster secrets, and a key that lives as long as the process.
 pub struct PeerSecret {
-    key: Vec<u8>,
+    /// Never empty.
+    keys: RwLock<Vec<[u8; 32]>>,
     boot_key: [u8; 32],
     origin: Instant,
     used: Mutex<VecDeque<(Instant, String)>>,
@@ -38,9 +42,13 @@ pub struct PeerSecret {
 impl PeerSecret {
     /// Round a secret.
     pub fn new(secret: &str) -> Result<PeerSecret, AccessError> {
-        // The secret of tokens may serve for peers too; the keys are different ones all the same.
-        let key = tag(secret.as_bytes(), &[b"holdfast cluster secret 1"]).to_vec();
-        Ok(PeerSecret { key, boot_key: random()?, origin: Instant::now(), used: Mutex::default() })
+        let keys = RwLock::new(vec![derive_key(secret)]);
+        Ok(PeerSecret { keys, boot_key: random()?, origin: Instant::now(), used: Mutex::default() })
+    }
+
+    /// Replaces the secrets. Challenges that are under way stay valid.
+    pub(super) fn replace(&self, keyring: &Keyring) {
+        *self.keys.write() = keyring.secrets().iter().map(|secret| derive_key(secret)).collect();
     }
 
     /// A fresh challenge.
@@ -60,7 +68,7 @@ impl PeerSecret {
         signed: &[&[u8]],
     ) -> Result<(String, String), AccessError> {
         let number = hex(&random::<16>()?);
-        let proof = hex(&self.over_request(challenge, &number, method, path, signed));
+        let proof = hex(&Self::over_request(&self.keys.read()[0], challenge, &number, method, path, signed));
         Ok((format!("{challenge} {number} {proof}"), number))
     }
 
@@ -79,21 +87,17 @@ impl PeerSecret {
             return Err("the proof can't be read");
         };
         self.is_fresh(challenge)?;
-        if number.len() != 32 || !same(&self.over_request(challenge, number, method, path, signed), proof) {
-            return Err("the proof is wrong: the cluster secrets differ");
-        }
+        let fits =
+            |key: &[u8; 32]| same(&Self::over_request(key, challenge, number, method, path, signed), proof);
+        let key = self.keys.read().iter().copied().find(fits).filter(|_| number.len() == 32);
+        let key = key.ok_or("the proof is wrong: the cluster secrets differ")?;
         self.use_up(number)?;
-        Ok(self.answer(challenge, number))
+        Ok(hex(&over_answer(&key, challenge, number)))
     }
 
-    /// The proof of an answer, as the asking side expects it.
-    pub fn answer(&self, challenge: &str, number: &str) -> String {
-        hex(&tag(&self.key, &[b"answer", challenge.as_bytes(), number.as_bytes()]))
-    }
-
-    /// Whether the answer proves knowledge of the secret.
+    /// Whether the answer proves knowledge of a secret. Any counts, as their order may have changed since the request.
     pub fn is_answer(&self, challenge: &str, number: &str, proof: &str) -> bool {
-        same(&tag(&self.key, &[b"answer", challenge.as_bytes(), number.as_bytes()]), proof)
+        self.keys.read().iter().any(|key| same(&over_answer(key, challenge, number), proof))
     }
 
     /// Remembers a number until no challenge that it was used with is fresh.
@@ -114,7 +118,7 @@ impl PeerSecret {
     }
 
     fn over_request(
-        &self,
+        key: &[u8],
         challenge: &str,
         number: &str,
         method: &str,
@@ -128,7 +132,7 @@ impl PeerSecret {
         }
         let body = digest.finalize();
         tag(
-            &self.key,
+            key,
             &[b"request", challenge.as_bytes(), number.as_bytes(), method.as_bytes(), path.as_bytes(), &body],
         )
     }
@@ -148,6 +152,15 @@ impl PeerSecret {
         let age = (self.origin.elapsed().as_millis() as u64).saturating_sub(issued);
         if u128::from(age) > CHALLENGE_LIFE.as_millis() { Err(STALE) } else { Ok(()) }
     }
+}
+
+/// The secret of tokens may serve for peers too; the keys are different ones all the same.
+fn derive_key(secret: &str) -> [u8; 32] {
+    tag(secret.as_bytes(), &[b"holdfast cluster secret 1"])
+}
+
+fn over_answer(key: &[u8], challenge: &str, number: &str) -> [u8; 32] {
+    tag(key, &[b"answer", challenge.as_bytes(), number.as_bytes()])
 }
 
 /// Lower-case hex.
@@ -219,6 +232,17 @@ mod tests {
         assert!(asked.verify(&proof, "GET", "/x", &[]).unwrap_err().contains("secrets differ"));
         let (proof, _) = asking.prove(&asking.challenge().unwrap(), "GET", "/x", &[]).unwrap();
         assert!(asked.verify(&proof, "GET", "/x", &[]).unwrap_err().contains("challenge"));
+    }
+
+    #[test]
+    fn the_answer_uses_the_secret_of_the_request() {
+        let (asked, asking) = pair();
+        let challenge = asked.challenge().unwrap();
+        asked.keys.write().insert(0, derive_key("a secret that only one of them has"));
+        let (proof, number) = asking.prove(&challenge, "GET", "/x", &[]).unwrap();
+        assert!(asking.is_answer(&challenge, &number, &asked.verify(&proof, "GET", "/x", &[]).unwrap()));
+        asked.keys.write().pop();
+        assert!(asked.verify(&proof, "GET", "/x", &[]).unwrap_err().contains("secrets differ"));
     }
 
     #[test]

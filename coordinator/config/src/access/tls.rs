@@ -14,6 +14,7 @@
 
 use super::AccessError;
 use crate::Config;
+use api::access::KeyIds;
 use listener::expiry::{self, Authority};
 use parking_lot::RwLock;
 use program::condition::Reason;
@@ -30,6 +31,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
+use tokens::key_id;
 
 /// How often the files are looked at.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
@@ -55,6 +57,7 @@ struct Material {
     authority: Option<Authority>,
     /// What another node with the same authorities would object to.
     objection: Option<String>,
+    ids: KeyIds,
 }
 
 /// The node's TLS. New connections take what is in force.
@@ -109,6 +112,11 @@ impl Tls {
     /// When the node's certificate ends, as Unix time in seconds.
     pub fn not_after_s(&self) -> i64 {
         self.material.read().not_after_s
+    }
+
+    /// The ids of the certificate and the authorities.
+    pub(super) fn key_ids(&self) -> KeyIds {
+        self.material.read().ids.clone()
     }
 
     /// Why other nodes will reject this node's certificate, and what to do.
@@ -203,12 +211,12 @@ impl Files {
         };
         let not_after_s = end_of(&chain[0]).map_err(|why| fault("cert_path", &self.cert, why))?;
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let mut known = chain.clone();
+        let authorities = self.ca.as_deref().map_or(Ok(Vec::new()), |path| certificates("ca_path", path))?;
+        let (ids, behind) = identify(&chain, &authorities);
         let (roots, verifier) = match &self.ca {
             Some(path) => {
                 let mut roots = RootCertStore::empty();
-                for ca in certificates("ca_path", path)? {
-                    known.push(ca.clone());
+                for ca in authorities {
                     roots.add(ca).map_err(|e| fault("ca_path", path, e.to_string()))?;
                 }
                 let roots = Arc::new(roots);
@@ -244,13 +252,8 @@ impl Files {
             .with_client_auth_cert(chain, key)
             .map_err(of_pair)?;
         client.alpn_protocols = vec![b"http/1.1".to_vec()];
-        Ok(Material {
-            server: Arc::new(server),
-            client: Arc::new(client),
-            not_after_s,
-            authority: Authority::behind(&known),
-            objection,
-        })
+        let (server, client) = (Arc::new(server), Arc::new(client));
+        Ok(Material { server, client, not_after_s, authority: behind, objection, ids })
     }
 
     fn explain(&self, error: &rustls::Error, certificate: &CertificateDer<'_>, host: &str) -> String {
@@ -278,6 +281,42 @@ impl Files {
         };
         format!("`cert_path` {}: other nodes will reject this certificate: {why}", self.cert.display())
     }
+}
+
+/// The ids of a certificate and of the authorities, and the first to expire of the authorities that it depends on.
+fn identify(
+    chain: &[CertificateDer<'static>],
+    authorities: &[CertificateDer<'static>],
+) -> (KeyIds, Option<Authority>) {
+    let parsed = Vec::from_iter(authorities.iter().filter_map(|der| {
+        let (_, it) = x509_parser::parse_x509_certificate(der).ok()?;
+        Some((der, it.subject().to_string(), key_id(it.public_key().raw)))
+    }));
+    let issuers = Vec::from_iter(parsed.iter().filter(|(der, ..)| vouches_for(der, chain)));
+    let ids = KeyIds {
+        authorities: authorities.iter().map(|der| key_id(der)).collect(),
+        certificate: Some(key_id(&chain[0])),
+        authority_keys: parsed.iter().map(|(.., key)| key.clone()).collect(),
+        issuer_keys: issuers.iter().map(|(.., key)| key.clone()).collect(),
+        ..KeyIds::default()
+    };
+    // A successor with the issuer's name and a new key is no renewal, and must not hide the issuer's expiry.
+    let relevant = parsed.iter().filter(|(_, name, key)| {
+        ids.issuer_keys.contains(key) || issuers.iter().all(|(_, issuer, _)| issuer != name)
+    });
+    let behind =
+        Authority::behind(&Vec::from_iter(chain.iter().chain(relevant.map(|(der, ..)| *der)).cloned()));
+    (ids, behind)
+}
+
+/// Whether a node that trusts only this authority accepts the chain from a peer.
+fn vouches_for(authority: &CertificateDer<'static>, chain: &[CertificateDer<'static>]) -> bool {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates([authority.clone()]);
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build();
+    verifier
+        .is_ok_and(|verifier| verifier.verify_client_cert(&chain[0], &chain[1..], UnixTime::now()).is_ok())
 }
 
 /// The certificates of a chain that vouch for others: authorities, and one that signed itself.
@@ -433,6 +472,36 @@ mod tests {
         let objection = stranger.objection().unwrap();
         assert!(objection.contains("Append the certificate of `") && objection.contains("Our own authority"));
         assert!(other.objection().unwrap().contains("they call this node h"), "{:?}", other.objection());
+    }
+
+    #[tokio::test]
+    async fn two_authorities_of_one_name_are_both_trusted_and_told_apart() {
+        let authorities = [2090, 2095].map(|year| {
+            let mut params = rcgen::CertificateParams::default();
+            params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+            params.distinguished_name.push(rcgen::DnType::CommonName, "nodes");
+            params.not_after = rcgen::date_time_ymd(year, 1, 1);
+            (params, rcgen::KeyPair::generate().unwrap())
+        });
+        let both =
+            authorities.each_ref().map(|(params, key)| params.self_signed(key).unwrap().pem()).concat();
+        let [old, new] = authorities.each_ref().map(|authority| {
+            let folder = tempfile::tempdir().unwrap();
+            write(folder.path(), &signed("h", authority));
+            let [cert, key, ca] = ["cert.pem", "key.pem", "ca.pem"].map(|name| folder.path().join(name));
+            std::fs::write(&ca, &both).unwrap();
+            let config = json!({"node_id": "n1", "host": "h", "data_dir": "d", "enable_tls": true,
+                "cert_path": cert, "key_path": key, "ca_path": ca});
+            Tls::from_config(&serde_json::from_value(config).unwrap()).unwrap().unwrap()
+        });
+        assert_eq!(handshake(&old, &new, "h").await, Ok(true));
+        assert_eq!(
+            [old.key_ids().issuer_keys, new.key_ids().issuer_keys].concat(),
+            old.key_ids().authority_keys
+        );
+        assert!(
+            old.material.read().authority.as_ref().unwrap() < new.material.read().authority.as_ref().unwrap()
+        );
     }
 
     #[test]

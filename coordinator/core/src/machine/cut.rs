@@ -89,6 +89,7 @@ pub struct Cut {
     pub(crate) workers: Vec<Worker>,
     pub(crate) runs: Vec<Run>,
     pub(crate) holds: super::worker_holds::Holds,
+    pub(crate) revocations: std::sync::Arc<super::Revocations>,
     migrating: bool,
 }
 
@@ -209,7 +210,15 @@ impl Machine {
 
     pub(super) fn cut_of(&self, id: u64) -> Cut {
         let (workers, runs) = (self.workers.values().cloned().collect(), self.runs.all().cloned().collect());
-        Cut { id, head: Head::of(self), workers, runs, holds: self.holds.clone(), migrating: self.migrating }
+        Cut {
+            id,
+            head: Head::of(self),
+            workers,
+            runs,
+            holds: self.holds.clone(),
+            revocations: self.revocations.clone(),
+            migrating: self.migrating,
+        }
     }
 
     /// The next tasks of a cut; empty at its end, none if the cut was given up for another.

@@ -118,6 +118,8 @@ pub enum EventKind {
     RunFinished,
     /// A run was ended early.
     RunCancelled,
+    /// An admin revoked an access token.
+    TokenRevoked,
 }
 
 impl EventKind {
@@ -141,6 +143,7 @@ impl EventKind {
             EventKind::RunStarted => "run_started",
             EventKind::RunFinished => "run_finished",
             EventKind::RunCancelled => "run_cancelled",
+            EventKind::TokenRevoked => "token_revoked",
         }
     }
 }

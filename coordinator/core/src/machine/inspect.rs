@@ -70,6 +70,9 @@ impl Machine {
     fn cluster_fields(&self) -> Value {
         let locks: Value = self.named.iter().map(|(name, lock)| (name.clone(), lock.epoch)).collect();
         let mut fields = json!({"settings": self.limits, "members": self.members.all(), "lock_epochs": locks, "maintenance": self.maintenance()});
+        if !self.revocations.by_id().is_empty() {
+            fields["revoked_tokens"] = json!(self.revocations.by_id());
+        }
         if !self.holds.is_unused() {
             fields["worker_holds"] = json!(self.holds);
         }

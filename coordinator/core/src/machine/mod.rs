@@ -31,6 +31,7 @@ mod named_leases;
 mod queue;
 mod records;
 pub mod restore;
+mod revocations;
 mod run;
 mod runs;
 pub mod settings;
@@ -51,6 +52,7 @@ pub use effect::{Effect, EventKind};
 pub use limits::Limits;
 pub use named_leases::LeaseView;
 pub use queue::{Demand, Lane, ReadyClass, Terms};
+pub use revocations::Revocations;
 pub use run::Run;
 pub use runs::{RunFilter, RunningTask};
 pub use settings::{SETTINGS, Setting};
@@ -99,6 +101,7 @@ pub struct Machine {
     runs: Runs,
     workers: BTreeMap<Arc<str>, Worker>,
     holds: worker_holds::Holds,
+    revocations: Arc<Revocations>,
     /// How the last attempts ended. Not replicated.
     endings: survey::Endings,
     /// Token -> task of the live leases.
@@ -150,6 +153,7 @@ impl Machine {
             runs: Runs::default(),
             workers: BTreeMap::new(),
             holds: Default::default(),
+            revocations: Arc::default(),
             endings: Default::default(),
             leases: BTreeMap::new(),
             named: BTreeMap::new(),
@@ -219,6 +223,9 @@ impl Machine {
             Command::Keyed { key, write } => self.keyed(index, key, write, at, effects),
             Command::StartRun { run } => self.start_run(run, at, effects),
             Command::ChangeHolds { change } => self.change_holds(change, at, effects),
+            Command::RevokeToken { id, subject, by, expires_wall_ms } => {
+                self.revoke_token(id, subject.as_deref(), by, *expires_wall_ms, at, effects)
+            }
             Command::AttendRun { run } => self.attend_run(*run, at),
             Command::EndRun { run, cancelled_because, silent_since_ms } => {
                 self.end_run(*run, cancelled_because.as_deref(), *silent_since_ms, at, effects)
@@ -262,13 +269,17 @@ impl Machine {
         sum.wrapping_add(self.keys.sum())
     }
 
-    /// Members, version and holds; 0 if a log has none of them.
+    /// Members, version, holds and revocations; 0 if a log has none of them.
     fn standing_hash(&self) -> u128 {
         let version = match self.version {
             0 | 1 => 0,
             later => Canon::new(6).u64(u64::from(later)).hash(),
         };
-        self.members.hash().wrapping_add(version).wrapping_add(self.holds.hash())
+        self.members
+            .hash()
+            .wrapping_add(version)
+            .wrapping_add(self.holds.hash())
+            .wrapping_add(self.revocations.hash())
     }
 
     /// Everything that is one of a kind, as one record.

@@ -13,6 +13,7 @@ use super::limits::Limits;
 use super::members::Membership;
 use super::named_leases::NamedLease;
 use super::queue::Demand;
+use super::revocations::{Revocations, Revoked};
 use super::run::Run;
 use super::snapshot::{SnapshotError, maybe_shared_text};
 use super::tasks::{Attempt, Spec, Task};
@@ -94,6 +95,7 @@ pub(crate) enum ItemRef<'a> {
     Task(TaskRef<'a>),
     End { tasks: u64 },
     Holds(&'a Holds),
+    Revocations(&'a BTreeMap<String, Revoked>),
 }
 
 /// A record as it is read.
@@ -113,6 +115,8 @@ pub(crate) enum Item {
     },
     /// Written only if there are any, which takes machine version 3.
     Holds(Holds),
+    /// Written only if there are any, which takes machine version 4.
+    Revocations(BTreeMap<String, Revoked>),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -385,6 +389,10 @@ impl Builder {
 
     pub(crate) fn holds(&mut self, holds: Holds) {
         self.machine.holds = holds;
+    }
+
+    pub(crate) fn revocations(&mut self, by_id: BTreeMap<String, Revoked>) {
+        self.machine.revocations = Revocations::of(by_id);
     }
 
     pub(crate) fn demand(&mut self, demand: Demand) {

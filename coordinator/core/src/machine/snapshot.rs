@@ -108,6 +108,9 @@ impl SnapshotEncoder {
         if !cut.holds.is_unused() {
             encoder.put(&ItemRef::Holds(&cut.holds));
         }
+        if !cut.revocations.by_id().is_empty() {
+            encoder.put(&ItemRef::Revocations(cut.revocations.by_id()));
+        }
         for worker in &cut.workers {
             encoder.put(&ItemRef::Worker(WorkerBody::of(worker)));
         }
@@ -237,6 +240,10 @@ fn take(builder: &mut Option<Builder>, item: Item) -> Result<(), String> {
         }
         (Some(builder), Item::Holds(holds)) => {
             builder.holds(holds);
+            Ok(())
+        }
+        (Some(builder), Item::Revocations(by_id)) => {
+            builder.revocations(by_id);
             Ok(())
         }
         (Some(builder), Item::Task(task)) => builder.task(task),

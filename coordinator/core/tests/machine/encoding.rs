@@ -120,11 +120,17 @@ fn of_runs() -> Vec<Command> {
                 confirmed: true,
             },
         },
+        Command::RevokeToken {
+            id: "t".into(),
+            subject: Some("w".into()),
+            by: "ann".into(),
+            expires_wall_ms: 300,
+        },
     ]
 }
 
 /// What version 2 wrote. A change here is a log that older nodes can't read: add a version instead.
-const GOLDEN: [&str; 22] = [
+const GOLDEN: [&str; 23] = [
     "0001017407636f6d6d616e6405027b7d01026f73056c696e757801036370 75ac02c0cf240102e8070101036770750161ac02",
     "010174",
     "020174",
@@ -147,6 +153,7 @@ const GOLDEN: [&str; 22] = [
     "13ac02",
     "140101026e6f01ac02",
     "15020177026e6f0501",
+    "16017401017703616e6ed804",
 ];
 
 fn hex(bytes: &[u8]) -> String {

@@ -14,6 +14,7 @@ use axum::http::{HeaderMap, HeaderValue, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use coordinator_config::access::peers::{ANSWER_PROOF, CHALLENGE, PROOF};
+use coordinator_config::access::token::TokenError;
 use coordinator_config::access::{Access, Caller};
 use coordinator_node::raft::handshake::HANDSHAKE;
 use listener::connections::{CertifiedPeer, RemoteAddress};
@@ -167,7 +168,9 @@ fn check_role(row: &Endpoint, caller: &Caller) -> Result<(), Box<Response>> {
 
 /// The caller that the token names; anonymous if no token is required.
 pub(crate) fn by_token(access: &Access, headers: &HeaderMap) -> Result<Caller, Box<Response>> {
-    let Some(tokens) = access.tokens() else { return Ok(Caller::anybody()) };
+    if !access.requires_token() {
+        return Ok(Caller::anybody());
+    }
     let Some(value) = headers.get(header::AUTHORIZATION) else {
         let why = "this cluster requires a token: run `holdfast login` with this address, or send `Authorization: Bearer …` (get one from POST /api/auth/login or `coordinator token`)";
         return Err(unauthorized(access, why.to_owned()));
@@ -175,7 +178,12 @@ pub(crate) fn by_token(access: &Access, headers: &HeaderMap) -> Result<Caller, B
     let Some(token) = bearer(value) else {
         return Err(unauthorized(access, "the Authorization header is not `Bearer …`".to_owned()));
     };
-    tokens.read(token).map_err(|e| unauthorized(access, e.to_string()))
+    access.caller(token).map_err(|e| unauthorized(access, e.to_string()))
+}
+
+/// Why the token of a request that was admitted earlier would be refused now.
+pub(crate) fn lapse(access: &Access, headers: &HeaderMap) -> Option<TokenError> {
+    access.caller(bearer(headers.get(header::AUTHORIZATION)?)?).err()
 }
 
 /// Verifies a peer's certificate and its proof of the cluster secret, as far as this node requires them.

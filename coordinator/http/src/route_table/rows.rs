@@ -10,8 +10,8 @@ use crate::routes::admin::Fencing;
 use crate::routes::tasks::{ListQuery, Nothing, Repeated};
 use crate::routes::{
     admin, auth, backup, check_in, cluster, conditions, config, containment, divergence, events, health,
-    history, logs, maintenance, named_leases, probe, results, runs, settings, spare, status, tasks, work,
-    workers,
+    history, logs, maintenance, named_leases, probe, results, revocations, runs, settings, spare, status,
+    tasks, work, workers,
 };
 use api::ErrorCode::{
     ChangePending, DiskFull, IdempotencyKeyReused, InvalidState, LeaseHeld, Maintenance as InMaintenance,
@@ -657,6 +657,17 @@ fn access_and_description() -> Vec<Endpoint> {
             .refuses(&[Unauthorized, RateLimited, InvalidState, Unavailable]),
         get("/api/auth/whoami", VIEW, "The name and role in the caller's token.", auth::whoami)
             .gives::<access::NodeAccess>(200, "Its holder, and the rules of access that members must share."),
+        get("/api/auth/keys", OPERATE, "The ids of this node's secrets and certificates.", auth::keys)
+            .gives::<access::NodeKeys>(200, "Those in force, and those of its next start."),
+        get("/api/auth/revocations", OPERATE, "The revoked tokens.", revocations::list)
+            .gives::<access::RevocationList>(200, "The list.")
+            .refuses(&[Unavailable])
+            .led(),
+        post("/api/auth/revocations", ADMINISTER, "Revokes one token on every node.", revocations::revoke)
+            .takes::<access::RevokeToken>()
+            .gives::<access::Revocation>(200, "It is revoked, or was already.")
+            .refuses(&[InvalidState, Unavailable])
+            .led(),
         get("/api/docs", ANYBODY, "This description, as a page for people.", reference::show).answers(
             200,
             "The page.",

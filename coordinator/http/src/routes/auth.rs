@@ -1,10 +1,10 @@
-//! Issues a token for a name and its password, and says whom a token names.
+//! Issues a token for a name and its password, says whom a token names, and lists the node's keys.
 
 use crate::extract::JsonBody;
 use crate::problem::{ApiError, ApiResult};
 use crate::{App, fresh_id};
 use api::ErrorCode;
-use api::access::{LoggedIn, Login, NodeAccess, TokenHolder};
+use api::access::{LoggedIn, Login, NextStart, NodeAccess, NodeKeys, TokenHolder};
 use api::name::one_line;
 use axum::Json;
 use axum::extract::State;
@@ -44,13 +44,32 @@ pub(crate) async fn whoami(State(app): State<App>, headers: axum::http::HeaderMa
             holder: TokenHolder {
                 name: caller.subject,
                 role: caller.role,
-                verified: app.access.tokens().is_some(),
+                verified: app.access.requires_token(),
             },
             rules: shared_rules(&app.config),
         })
         .into_response(),
         Err(refusal) => *refusal,
     }
+}
+
+pub(crate) async fn keys(
+    State(app): State<App>,
+    headers: axum::http::HeaderMap,
+) -> ApiResult<Json<NodeKeys>> {
+    let live = app.live.clone();
+    let next = tokio::task::spawn_blocking(move || live.next_access()).await;
+    let mut next_start = match next.map_err(|e| ApiError::new(ErrorCode::Internal, e.to_string()))? {
+        Ok(Some(next)) => NextStart {
+            fault: next.tls().and_then(|tls| tls.objection()),
+            keys: Some(next.key_ids()),
+            refuses_caller: crate::layers::access::by_token(&next, &headers).is_err(),
+        },
+        Ok(None) => NextStart::default(),
+        Err(error) => NextStart { fault: Some(error.to_string()), ..NextStart::default() },
+    };
+    next_start.fault = app.start_watch.find_fault().await.or(next_start.fault);
+    Ok(Json(NodeKeys { current: app.access.key_ids(), next_start }))
 }
 
 fn refused(error: &LoginError) -> Response {

@@ -4,9 +4,8 @@
 //! stream begins with what is kept, or after the event that `since` or `Last-Event-ID` names. Who
 //! asks for `application/json` and not for a stream gets one document.
 //!
-//! A stream ends after an hour, so that a token that is no longer good does not listen for
-//! ever, and when the node stops. A browser's `EventSource` and any careful client then come back
-//! with the last id they have.
+//! A stream ends after an hour, when its token is no longer valid, and when the node stops. A browser's
+//! `EventSource` and any careful client then come back with the last id they have.
 
 use crate::App;
 use crate::extract::Params;
@@ -19,7 +18,7 @@ use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use coordinator_node::events::{Events, MAX_LISTENERS, Place, Read, Since};
-use futures_util::Stream;
+use futures_util::{Stream, StreamExt};
 use serde::Deserialize;
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -30,6 +29,8 @@ use tokio::time::Instant;
 
 /// The longest stream.
 const STREAM_LIMIT: Duration = Duration::from_secs(3600);
+/// How often a stream's token is checked.
+const TOKEN_CHECK: Duration = Duration::from_secs(1);
 /// Between two signs of life of a quiet stream.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 /// After how long a client whose stream ended should come again.
@@ -72,8 +73,14 @@ pub(crate) async fn events(
         let why = format!("the limit of {MAX_LISTENERS} open event streams is reached; try again later");
         return Err(ApiError::new(ErrorCode::Overloaded, why));
     };
-    let sse =
-        Sse::new(stream(events.clone(), since, place)).keep_alive(KeepAlive::new().interval(KEEP_ALIVE));
+    let access = app.access.clone();
+    let lapsed = async move {
+        while crate::layers::access::lapse(&access, &headers).is_none() {
+            tokio::time::sleep(TOKEN_CHECK).await;
+        }
+    };
+    let sse = Sse::new(stream(events.clone(), since, place).take_until(lapsed))
+        .keep_alive(KeepAlive::new().interval(KEEP_ALIVE));
     let mut response = sse.into_response();
     // A proxy that gathers the stream up would hold the events back.
     response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));

@@ -19,6 +19,7 @@ pub mod named_leases;
 pub mod peers;
 pub mod probe;
 pub mod results;
+pub mod revocations;
 pub mod runs;
 pub mod settings;
 pub mod spare;

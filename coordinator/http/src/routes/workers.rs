@@ -14,6 +14,7 @@ use axum::Extension;
 use axum::Json;
 use axum::extract::State;
 use coordinator_config::access::Caller;
+use coordinator_config::access::token::TokenError;
 use coordinator_core::command::{Command, Reply, TestTally};
 use coordinator_node::AppliedCommand;
 use coordinator_services::dispatch::DispatchError;
@@ -55,6 +56,7 @@ pub(crate) async fn heartbeat(
 pub(crate) async fn lease(
     State(app): State<App>,
     Id(worker_id): Id,
+    headers: axum::http::HeaderMap,
     JsonBody(body): JsonBody<LeaseRequest>,
 ) -> ApiResult<Json<LeaseAnswer>> {
     check_tokens(&body.tokens)?;
@@ -68,6 +70,10 @@ pub(crate) async fn lease(
     }
     faults.or(()).map_err(invalid)?;
     let mut answer = app.dispatch.lease(&worker_id, &body).await.map_err(|e| of_dispatch(&app, e))?;
+    // The token may have been revoked during the wait. The tasks then fare as if the answer had been lost.
+    if let Some(revoked @ TokenError::Revoked) = crate::layers::access::lapse(&app.access, &headers) {
+        return Err(ApiError::new(ErrorCode::Unauthorized, revoked.to_string()));
+    }
     app.telemetry.traces().leased(&mut answer.tasks, &worker_id);
     Ok(Json(answer))
 }

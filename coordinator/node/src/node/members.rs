@@ -114,6 +114,12 @@ impl Node {
         standings
     }
 
+    /// The members that are not known to support this machine version.
+    pub fn members_before(&self, version: u32) -> Vec<String> {
+        let members = self.member_standings().into_iter();
+        members.filter(|it| it.machine_version < Some(version)).map(|it| it.node_id).collect()
+    }
+
     /// The members for a joining node: whom to talk to until it has the log.
     pub fn known_members(&self) -> KnownMembers {
         known(&self.membership())

@@ -36,6 +36,11 @@ impl Node {
         self.shared.settings.current()
     }
 
+    /// The revoked tokens, as of the last applied batch.
+    pub fn revocations(&self) -> tokio::sync::watch::Receiver<Arc<coordinator_core::machine::Revocations>> {
+        self.shared.settings.revocations.subscribe()
+    }
+
     pub(super) fn tell_driver(&self, input: Input) -> Result<(), NodeError> {
         let told = self.shared.life.member(|member| member.inbox.client(input));
         told.unwrap_or_else(|| Err(self.not_participating()))

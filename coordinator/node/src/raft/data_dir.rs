@@ -18,8 +18,10 @@ use std::path::{Path, PathBuf};
 pub const WRITE_FENCE: &str = "write_fence.json";
 /// Names the cluster in which this node has accepted a write that leaves no trace in the state.
 pub const CLIENT_DATA: &str = "client_data";
+/// A copy of the ids of revoked tokens, for the time before the log is replayed.
+pub const REVOKED_TOKENS: &str = "revoked_tokens.json";
 /// What holds a node's state. The identity comes first: without it the rest is no node.
-const STATE: [&str; 12] = [
+const STATE: [&str; 13] = [
     "identity.json",
     "raft",
     "snapshots",
@@ -28,6 +30,7 @@ const STATE: [&str; 12] = [
     "fence.json",
     WRITE_FENCE,
     CLIENT_DATA,
+    REVOKED_TOKENS,
     api::holds::FILE,
     super::start_over::PLAN,
     "last_backup.json",

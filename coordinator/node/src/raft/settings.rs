@@ -1,17 +1,20 @@
 //! What those who check requests read without the machine, which the applier holds for a whole batch: the
-//! replicated settings, a summary of the state, the receipts of orders, and whether a write would be durable.
+//! replicated settings, a summary of the state, the revoked tokens, the receipts of orders, and whether a write
+//! would be durable.
 
 use super::damage::Durability;
-use coordinator_core::machine::{Limits, Machine, StateSummary};
+use coordinator_core::machine::{Limits, Machine, Revocations, StateSummary};
 use coordinator_core::receipts::Receipts;
 use parking_lot::{Mutex, RwLock};
 use std::sync::Arc;
+use tokio::sync::watch;
 
 /// What the machine's settings and summary were after the last batch.
 #[derive(Debug, Default)]
 pub struct Settings {
     limits: RwLock<Arc<Limits>>,
     summary: RwLock<StateSummary>,
+    pub(crate) revocations: watch::Sender<Arc<Revocations>>,
     pub(crate) durability: Durability,
     pub(crate) receipts: Mutex<Receipts>,
 }
@@ -29,6 +32,9 @@ impl Settings {
     /// Takes them over if they changed.
     pub fn publish(&self, machine: &Machine) {
         *self.summary.write() = machine.summary();
+        if !Arc::ptr_eq(&self.revocations.borrow(), machine.revocations()) {
+            self.revocations.send_replace(Arc::clone(machine.revocations()));
+        }
         let limits = machine.limits();
         if **self.limits.read() != *limits {
             *self.limits.write() = Arc::new(limits.clone());

@@ -159,7 +159,7 @@ fn write_all(
     let name = files.write_machine(&mut machine).map_err(|e| BackupError::Refused(e.to_string()))?;
     let from = files.path(&name.file).unwrap_or_default();
     let (mut effects, mut finished_tasks) = (Some(machine.effects_for_rebuild()), 0);
-    let last_seq = machine.last_seq();
+    let (last_seq, revocations) = (machine.last_seq(), machine.revocations().clone());
     drop(machine);
     // Dropped in the opposite order: the old files are back before another process may take a directory.
     let (mut locks, mut replaced) = (Vec::new(), Vec::new());
@@ -172,6 +172,7 @@ fn write_all(
         replaced.push(set_aside(config, &manifest)?);
         coordinator_store::failpoint!("restore_after_clear");
         write_log(config, &founding, &name, &from)?;
+        crate::revoked_tokens::write_copy(data_dir, name.index, &revocations).map_err(io(data_dir))?;
         coordinator_store::failpoint!("restore_after_log");
         match effects.take() {
             Some(effects) => {

@@ -58,9 +58,7 @@ impl Dispatch {
         if self.node().machine().version() >= HOLDS_SINCE {
             return Ok(false);
         }
-        let members = self.node().member_standings().into_iter();
-        let behind: Vec<_> =
-            members.filter(|it| it.machine_version < Some(HOLDS_SINCE)).map(|it| it.node_id).collect();
+        let behind = self.node().members_before(HOLDS_SINCE);
         if behind.is_empty() { Ok(true) } else { Err(HoldsUnavailable::Members(behind)) }
     }
 

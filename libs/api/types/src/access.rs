@@ -97,3 +97,83 @@ pub struct NodeAccess {
     #[serde(default)]
     pub rules: std::collections::BTreeMap<String, String>,
 }
+
+/// A node's keys, each named by a short hash.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct KeyIds {
+    /// The token secrets. The first signs.
+    pub token: Vec<String>,
+    /// The cluster secrets. The node proves itself with the first.
+    pub cluster: Vec<String>,
+    /// The certificates in `ca_path`.
+    pub authorities: Vec<String>,
+    /// The node's own certificate; none without TLS.
+    pub certificate: Option<String>,
+    /// The public keys of the authorities, which stay the same when an authority's certificate is renewed.
+    pub authority_keys: Vec<String>,
+    /// Those of `authority_keys` that vouch for the node's own certificate.
+    pub issuer_keys: Vec<String>,
+}
+
+/// `GET /api/auth/keys`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct NodeKeys {
+    /// The keys in force.
+    #[serde(flatten)]
+    pub current: KeyIds,
+    /// What a restart would bring.
+    pub next_start: NextStart,
+}
+
+/// How a node would start from the files that are on its disk now.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct NextStart {
+    /// Why it would not start, or why no peer would accept its certificate.
+    pub fault: Option<String>,
+    /// Its keys; none if they can't be read.
+    pub keys: Option<KeyIds>,
+    /// Whether it would refuse this request for its token, or for the lack of one.
+    pub refuses_caller: bool,
+}
+
+/// `POST /api/auth/revocations`. Exactly one field must be set.
+#[derive(Clone, Default, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RevokeToken {
+    /// The token itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
+    /// Its id, the `jti` claim.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
+}
+
+impl std::fmt::Debug for RevokeToken {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("RevokeToken").finish_non_exhaustive()
+    }
+}
+
+/// A revoked token.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct Revocation {
+    /// The token's id, its `jti` claim.
+    pub id: String,
+    /// The token's owner; none if it was revoked by its id.
+    pub subject: Option<String>,
+    /// Who revoked it.
+    pub by: String,
+    /// When it was revoked.
+    #[schema(value_type = String, format = DateTime)]
+    pub revoked_at: jiff::Timestamp,
+    /// When the token expires; the latest possible time if it was revoked by its id.
+    #[schema(value_type = String, format = DateTime)]
+    pub expires_at: jiff::Timestamp,
+}
+
+/// `GET /api/auth/revocations`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct RevocationList {
+    /// The revoked tokens, sorted by id.
+    pub revocations: Vec<Revocation>,
+}

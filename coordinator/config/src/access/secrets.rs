@@ -1,0 +1,86 @@
+//! The token secrets and cluster secrets in force, which follow their keyring files.
+//!
+//! Invariant: a file that can't be used changes nothing. A change counts once two reads in a row agree, so a file that
+//! is being rewritten in place does not drop a secret.
+
+use super::AccessError;
+use super::peers::PeerSecret;
+use node_config::keyring::Keyring;
+use parking_lot::RwLock;
+use program::condition::Reason;
+use std::sync::Arc;
+use std::time::Duration;
+use tokens::{Tokens, key_id};
+
+const READ_INTERVAL: Duration = Duration::from_millis(400);
+
+/// A keyring, and what was built from it.
+pub(super) struct Secrets<T> {
+    keyring: RwLock<Keyring>,
+    pub(super) built: T,
+    rebuild: fn(&T, &Keyring),
+}
+
+pub(super) type TokenSecrets = Secrets<RwLock<Arc<Tokens>>>;
+pub(super) type ClusterSecrets = Secrets<Arc<PeerSecret>>;
+
+pub(super) fn for_tokens(keyring: Keyring) -> Arc<TokenSecrets> {
+    let built = RwLock::new(tokens(&keyring));
+    Arc::new(TokenSecrets {
+        keyring: RwLock::new(keyring),
+        built,
+        rebuild: |built, keyring| *built.write() = tokens(keyring),
+    })
+}
+
+pub(super) fn for_peers(keyring: Keyring) -> Result<Arc<ClusterSecrets>, AccessError> {
+    let built = Arc::new(PeerSecret::new(keyring.first())?);
+    built.replace(&keyring);
+    Ok(Arc::new(ClusterSecrets {
+        keyring: RwLock::new(keyring),
+        built,
+        rebuild: |built, keyring| built.replace(keyring),
+    }))
+}
+
+fn tokens(keyring: &Keyring) -> Arc<Tokens> {
+    let others = keyring.secrets().iter().skip(1).map(String::as_bytes);
+    Arc::new(others.fold(Tokens::new(keyring.first().as_bytes()), Tokens::accepting))
+}
+
+impl<T> Secrets<T> {
+    pub(super) fn keyring(&self) -> Keyring {
+        self.keyring.read().clone()
+    }
+
+    pub(super) fn ids(&self) -> Vec<String> {
+        self.keyring.read().secrets().iter().map(|secret| key_id(secret.as_bytes())).collect()
+    }
+}
+
+/// Follows the keyring's file for ever. Returns at once if there is none.
+pub(super) async fn watch<T>(secrets: Option<&Secrets<T>>, purpose: &str) {
+    let Some(secrets) = secrets else { return };
+    let at_start = secrets.keyring();
+    let Some((key, path)) = at_start.file() else { return };
+    let mut previous = Ok(at_start.clone());
+    loop {
+        tokio::time::sleep(READ_INTERVAL).await;
+        let path = path.to_owned();
+        let Ok(read) = tokio::task::spawn_blocking(move || Keyring::read(key, &path)).await else { return };
+        let read = read.map_err(|error| {
+            format!("can't use the changed keyring; still using the previous secrets: {error}")
+        });
+        if read != previous {
+            previous = read;
+            continue;
+        }
+        Reason::FileUnusable.about(key).set(read.as_ref().err(), "Correct the file. No restart is needed.");
+        if let Some(keyring) = read.ok().filter(|keyring| *keyring != secrets.keyring()) {
+            // The ids change last: whoever sees them may rely on the new secrets.
+            (secrets.rebuild)(&secrets.built, &keyring);
+            *secrets.keyring.write() = keyring;
+            tracing::info!(count = secrets.ids().len(), "reloaded the {purpose} secrets from `{key}`");
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! Notices an edit of a keyring after which a peer refuses this node's proof.
+//!
+//! Open connections are not proved again, so the cluster would otherwise look healthy until one of them breaks.
+
+use coordinator_config::access::Access;
+use coordinator_config::access::outbound::PeerError;
+use coordinator_node::Node;
+use coordinator_node::raft::bootstrap::IDENTITY_PATH;
+use futures_util::future::join_all;
+use program::condition::Reason;
+use std::time::Duration;
+
+const INTERVAL: Duration = Duration::from_secs(3);
+const REMEDY: &str =
+    "Put the first secret of each node into the keyring of every other. Restart no node until then.";
+
+/// Keeps proving this node to its connected peers, if its cluster secrets come from a keyring.
+pub async fn run(node: Node, access: Access) {
+    let Some(Ok(outbound)) = access.rereads_cluster_secrets().then(|| access.outbound()) else { return };
+    let (outbound, mut before) = (&outbound, Vec::new());
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let asked = node.peers().into_iter().filter(|peer| peer.reachable).map(|peer| async move {
+            match outbound.get(&peer.address, IDENTITY_PATH, Some(INTERVAL)).await {
+                // Read to its end, so that the connection can be used again.
+                Ok(answer) => drop(client::body::excerpt(answer).await),
+                Err(PeerError::Unproved { .. }) => return Some(peer.node_id),
+                Err(_) => {}
+            }
+            None
+        });
+        let refusing = Vec::from_iter(join_all(asked).await.into_iter().flatten());
+        // A peer that restarts between challenge and proof refuses once.
+        before.retain(|peer| refusing.contains(peer));
+        let message = (!before.is_empty()).then(|| {
+            format!(
+                "this node's first cluster secret is refused by {}; only open connections still work",
+                before.join(", ")
+            )
+        });
+        Reason::FileUnusable.about("cluster secrets").set(message, REMEDY);
+        before = refusing;
+    }
+}

@@ -1,0 +1,89 @@
+//! The tokens that this node refuses: those in its machine, and those in a copy on its disk.
+//!
+//! A node answers requests before it has replayed its log, and also if it can't read it. The copy covers those times.
+//!
+//! Invariant: an id leaves the copy only when a machine that is at least as new as the copy lacks it.
+
+use coordinator_core::machine::Revocations;
+use coordinator_node::Node;
+use coordinator_node::raft::data_dir::REVOKED_TOKENS;
+use parking_lot::RwLock;
+use program::condition::Reason;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// How soon a copy that could not be written, or was removed by a repair, is written again.
+const RETRY: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Saved {
+    /// The applied index at which the ids were copied.
+    index: u64,
+    ids: BTreeSet<String>,
+}
+
+/// Gives a restored node its copy, so that it refuses these tokens before it has read its snapshot.
+pub(crate) fn write_copy(data_dir: &Path, index: u64, revocations: &Revocations) -> std::io::Result<()> {
+    let saved = Saved { index, ids: revocations.ids().cloned().collect() };
+    if saved.ids.is_empty() {
+        return Ok(());
+    }
+    program::durable::replace(&data_dir.join(REVOKED_TOKENS), &serde_json::to_vec(&saved)?)
+}
+
+pub struct RevokedTokens {
+    applied: watch::Receiver<Arc<Revocations>>,
+    saved: RwLock<Saved>,
+    file: PathBuf,
+}
+
+impl RevokedTokens {
+    /// Reads the copy. One that is damaged is ignored, and later replaced from the machine.
+    pub fn open(node: &Node, data_dir: &Path) -> RevokedTokens {
+        let file = data_dir.join(REVOKED_TOKENS);
+        let saved = std::fs::read(&file).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        RevokedTokens { applied: node.revocations(), saved: RwLock::new(saved.unwrap_or_default()), file }
+    }
+
+    pub fn contains(&self, id: &str) -> bool {
+        self.applied.borrow().contains(id) || self.saved.read().ids.contains(id)
+    }
+
+    /// Keeps the copy current until it is aborted.
+    pub async fn run(self: Arc<Self>, node: Node) {
+        let mut applied = self.applied.clone();
+        loop {
+            let _ = tokio::time::timeout(RETRY, applied.changed()).await;
+            let (tokens, node) = (Arc::clone(&self), node.clone());
+            let Ok(saved) = tokio::task::spawn_blocking(move || tokens.save(&node)).await else { return };
+            Reason::CannotTidy.about("revoked tokens").set(
+                saved.err().map(|error| format!("can't write {}: {error}", self.file.display())),
+                "Fix what the error names. Until then, a restart admits newly revoked tokens while the log is replayed.",
+            );
+        }
+    }
+
+    fn save(&self, node: &Node) -> std::io::Result<()> {
+        let (index, revocations) = {
+            let machine = node.machine();
+            (machine.applied_index(), Arc::clone(machine.revocations()))
+        };
+        let old = self.saved.read().clone();
+        let not_yet_applied = old.ids.iter().filter(|_| index < old.index);
+        let new = Saved {
+            index: index.max(old.index),
+            ids: revocations.ids().chain(not_yet_applied).cloned().collect(),
+        };
+        let is_current = new.ids == old.ids && (new.ids.is_empty() || self.file.exists());
+        // A data directory that was emptied must stay empty, or it would seem to hold a node's state.
+        if !is_current && self.file.with_file_name("identity.json").exists() {
+            program::durable::replace(&self.file, &serde_json::to_vec(&new)?)?;
+            *self.saved.write() = new;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,111 @@
+//! `holdfast token revoke` and `holdfast token revoked`.
+
+use super::{HiddenInput, MAX_INPUT_BYTES};
+use crate::{CliError, ClusterArgs, print};
+use api::ErrorCode;
+use api::access::{Revocation, RevocationList, RevokeToken};
+use client::{ClientError, Repeat};
+use std::io::{BufRead, IsTerminal, Read};
+use std::path::{Path, PathBuf};
+
+const PATH: &str = "/api/auth/revocations";
+
+#[derive(Debug, clap::Subcommand)]
+pub enum RevocationCommand {
+    /// Make every node refuse one token. This needs the admin role, and can't be undone.
+    Revoke {
+        /// File with the token to revoke; without it, or with `-`, standard input.
+        #[arg(value_name = "FILE")]
+        file: Option<PathBuf>,
+        /// The token's id instead: its `jti` claim, which `token --json` prints as `id`.
+        #[arg(long, conflicts_with = "file")]
+        id: Option<String>,
+        #[command(flatten)]
+        cluster: ClusterArgs,
+    },
+    /// List the revoked tokens.
+    Revoked {
+        #[command(flatten)]
+        cluster: ClusterArgs,
+    },
+}
+
+impl RevocationCommand {
+    pub async fn run(self) -> Result<u8, CliError> {
+        match self {
+            RevocationCommand::Revoke { file, id, cluster } => {
+                let client = cluster.client()?;
+                let token = id.is_none().then(|| read_token(file.as_deref())).transpose()?;
+                let done: Revocation = client
+                    .post(PATH, &RevokeToken { token, id }, Repeat::Idempotent)
+                    .await
+                    .map_err(explain)?;
+                if cluster.json {
+                    print::json(&done);
+                } else {
+                    let owner = done.subject.map(|subject| format!(" of {subject}")).unwrap_or_default();
+                    print::out(&print::visible(&format!("token {}{owner} is revoked", done.id)));
+                }
+            }
+            RevocationCommand::Revoked { cluster } => {
+                let list: RevocationList = cluster.client()?.get(PATH).await.map_err(explain)?;
+                if cluster.json {
+                    print::json(&list);
+                } else if list.revocations.is_empty() {
+                    print::out("no token is revoked");
+                } else {
+                    print::table(
+                        ["ID", "SUBJECT", "REVOKED", "BY", "EXPIRES"],
+                        list.revocations.into_iter().map(row),
+                    );
+                }
+            }
+        }
+        Ok(0)
+    }
+}
+
+fn row(Revocation { id, subject, by, revoked_at, expires_at }: Revocation) -> [String; 5] {
+    let expires = subject.as_ref().map(|_| format!("{expires_at:.0}"));
+    [id, print::or_dash(subject), format!("{revoked_at:.0}"), by, print::or_dash(expires)]
+}
+
+fn explain(error: ClientError) -> CliError {
+    match error.code() {
+        Some(ErrorCode::UnknownEndpoint) => CliError::NotSo(
+            "a node of an earlier release can't revoke tokens: upgrade every node first".into(),
+        ),
+        _ => error.into(),
+    }
+}
+
+fn read_token(file: Option<&Path>) -> Result<String, CliError> {
+    let (place, text) = match file.filter(|file| *file != Path::new("-")) {
+        // Every token begins so, and an error must not repeat one.
+        Some(file) if file.to_string_lossy().contains("eyJ") && !file.exists() => {
+            return Err(CliError::Usage(
+                "give the token in a file or on standard input: other users can see arguments".into(),
+            ));
+        }
+        Some(file) => (file.display().to_string(), program::input::read_text(file)),
+        None => ("standard input".into(), read_standard_input()),
+    };
+    let text =
+        text.map_err(|source| CliError::Io { what: format!("read the token from {place}"), source })?;
+    match program::input::unquoted(&text) {
+        "" => Err(CliError::Usage(format!("{place} is empty: give the token to revoke, or its --id"))),
+        token => Ok(token.to_owned()),
+    }
+}
+
+fn read_standard_input() -> std::io::Result<String> {
+    let (mut input, mut bytes) = (std::io::stdin().lock().take(MAX_INPUT_BYTES), Vec::new());
+    if input.get_ref().is_terminal() {
+        print::say("Paste the token to revoke, and press Enter:");
+        let _hidden = HiddenInput::begin();
+        input.read_until(b'\n', &mut bytes)?;
+    } else {
+        input.read_to_end(&mut bytes)?;
+    }
+    Ok(program::input::decode_lossy(&bytes)?.into_owned())
+}
