@@ -4,6 +4,8 @@
 //! The next node is restarted only after this one runs as a new process, has caught up and has its history.
 //! Followers come first; the leader transfers leadership and comes last.
 
+mod next_start;
+
 use super::members::of_leader;
 use super::{CliError, ClusterArgs, long_work, print};
 use api::cluster::{CanLose, Leadership, Member, Status, Transfer};
@@ -24,7 +26,8 @@ const LOOK_LIMIT: Duration = Duration::from_secs(3);
 /// With --command the given shell command restarts each node; {node} and {host} in it are replaced by the
 /// node's id and host, e.g. --command 'ssh {host} sudo systemctl restart holdfast-coordinator@node'. Without
 /// --command, it names the node to restart by hand and waits until that has happened. Exit code 0: all were
-/// restarted. 1: a command failed, or a node can't complete its history. 2: a node did not come back in time.
+/// restarted. 1: a command failed, a node can't complete its history, or a node was left running because it would not
+/// start again or its keys would not match. 2: a node did not come back in time.
 #[derive(Debug, clap::Args)]
 pub struct RollingRestartCommand {
     /// Command that restarts one node; {node} and {host} are replaced.
@@ -60,7 +63,11 @@ impl RollingRestartCommand {
         }
         let mut restarted = Vec::new();
         for node in &nodes {
-            let seconds = self.restart(&client, node).await?;
+            let seconds =
+                restart_member(&client, node, Duration::from_secs(self.timeout_seconds), async || {
+                    self.restart(node).await
+                })
+                .await?;
             restarted.push(json!({ "node_id": node.node_id, "seconds": seconds }));
         }
         match self.cluster.json {
@@ -70,81 +77,98 @@ impl RollingRestartCommand {
         Ok(0)
     }
 
-    async fn restart(&self, client: &Client, node: &Member) -> Result<f64, CliError> {
-        let address = node.address.clone().unwrap_or_default();
-        self.wait(&format!("the cluster can lose {}", node.node_id), || can_lose(client, &node.node_id))
-            .await?;
-        let before = look(client, &address).await.map_err(|why| {
-            CliError::CouldNotTell(format!("{} at {address} does not report its status: {why}", node.node_id))
-        })?;
-        if before.current_leader.as_ref() == Some(&node.node_id) && before.voters.len() > 1 {
-            print::say(&format!("{} is the leader: transferring leadership first", node.node_id));
-            self.wait("another node is the leader", || async {
-                let moved = client.with_deadline(LOOK_LIMIT);
-                let moved: Leadership = moved
-                    .post("/api/cluster/transfer", &Transfer::default(), Repeat::Never)
-                    .await
-                    .map_err(|e| e.to_string())?;
-                match moved.leader {
-                    Some(leader) if leader != node.node_id => Ok(()),
-                    other => Err(format!("leader is {other:?}")),
-                }
-            })
-            .await?;
-        }
-        let history_before = storage::history(&long_work::report(&client.at(&address)).await?);
-        let started = Instant::now();
+    async fn restart(&self, node: &Member) -> Result<(), CliError> {
+        let address = node.address.as_deref().unwrap_or_default();
         match &self.command {
-            Some(command) => run(command, &node.node_id, &address).await?,
+            Some(command) => run(command, &node.node_id, address).await?,
             None => {
                 print::say(&format!("restart {} (at {address}) now; waiting until it is back", node.node_id))
             }
         }
-        self.wait(&format!("{} is back and has caught up", node.node_id), || async {
-            let now = look(client, &address).await?;
-            if now.boot_nonce == before.boot_nonce {
-                return Err("it has not been restarted yet".into());
-            }
-            has_caught_up(client, &now).await
-        })
-        .await?;
-        self.await_history(&client.at(&address), &node.node_id, &history_before).await?;
-        let seconds = started.elapsed().as_secs_f64();
-        print::say(&format!("{} is back after {seconds:.1} s", node.node_id));
-        Ok(seconds)
-    }
-
-    /// Waits while the node copies its history. One that was blocked or lost before the restart stops nothing.
-    async fn await_history(&self, node: &Client, name: &str, before: &HistoryStatus) -> Result<(), CliError> {
-        let history = long_work::settled_history(node, Duration::from_secs(self.timeout_seconds)).await?;
-        if storage::needs_operator(&history) && history.state != before.state {
-            let (what, instruction) =
-                (storage::describe(name, &history), history.instruction.unwrap_or_default());
-            return Err(CliError::NotSo(format!(
-                "{what}; the nodes after it were not restarted. {instruction}"
-            )));
-        }
         Ok(())
     }
+}
 
-    /// Looks until it is so; what was seen last goes into the error.
-    async fn wait<F>(&self, what: &str, mut so: impl FnMut() -> F) -> Result<(), CliError>
-    where
-        F: Future<Output = Result<(), String>>,
-    {
-        let started = Instant::now();
-        let mut waiting = print::WaitNotice::default();
-        loop {
-            let Err(why) = so().await else { return Ok(()) };
-            waiting.tell(format!("waiting until {what}: {why}"));
-            if started.elapsed() >= Duration::from_secs(self.timeout_seconds) {
-                return Err(CliError::CouldNotTell(format!(
-                    "timed out after {} s (--timeout-seconds), waiting until {what}: {why}",
-                    self.timeout_seconds
-                )));
+/// Calls `restart` once the cluster can lose the node, the node would come back, and it no longer leads. Then waits
+/// until it is back, and returns the seconds that this took. `timeout` applies to each wait.
+pub(crate) async fn restart_member(
+    client: &Client,
+    node: &Member,
+    timeout: Duration,
+    restart: impl AsyncFnOnce() -> Result<(), CliError>,
+) -> Result<f64, CliError> {
+    let address = node.address.clone().unwrap_or_default();
+    wait(timeout, &format!("the cluster can lose {}", node.node_id), || can_lose(client, &node.node_id))
+        .await?;
+    let before = look(client, &address).await.map_err(|why| {
+        CliError::CouldNotTell(format!("{} at {address} does not report its status: {why}", node.node_id))
+    })?;
+    next_start::check(client, &address, &before).await?;
+    if before.current_leader.as_ref() == Some(&node.node_id) && before.voters.len() > 1 {
+        print::say(&format!("{} is the leader: transferring leadership first", node.node_id));
+        wait(timeout, "another node is the leader", || async {
+            let moved = client.with_deadline(LOOK_LIMIT);
+            let moved: Leadership = moved
+                .post("/api/cluster/transfer", &Transfer::default(), Repeat::Never)
+                .await
+                .map_err(|e| e.to_string())?;
+            match moved.leader {
+                Some(leader) if leader != node.node_id => Ok(()),
+                other => Err(format!("leader is {other:?}")),
             }
-            tokio::time::sleep(PAUSE).await;
+        })
+        .await?;
+    }
+    let history_before = storage::history(&long_work::report(&client.at(&address)).await?);
+    let started = Instant::now();
+    restart().await?;
+    wait(timeout, &format!("{} is back and has caught up", node.node_id), || async {
+        let now = look(client, &address).await?;
+        if now.boot_nonce == before.boot_nonce {
+            return Err("it has not been restarted yet".into());
         }
+        has_caught_up(client, &now).await
+    })
+    .await?;
+    await_history(timeout, &client.at(&address), &node.node_id, &history_before).await?;
+    let seconds = started.elapsed().as_secs_f64();
+    print::say(&format!("{} is back after {seconds:.1} s", node.node_id));
+    Ok(seconds)
+}
+
+/// Waits while the node copies its history. One that was blocked or lost before the restart stops nothing.
+async fn await_history(
+    timeout: Duration,
+    node: &Client,
+    name: &str,
+    before: &HistoryStatus,
+) -> Result<(), CliError> {
+    let history = long_work::settled_history(node, timeout).await?;
+    if storage::needs_operator(&history) && history.state != before.state {
+        let (what, instruction) =
+            (storage::describe(name, &history), history.instruction.unwrap_or_default());
+        return Err(CliError::NotSo(format!("{what}; the nodes after it were not restarted. {instruction}")));
+    }
+    Ok(())
+}
+
+/// Looks until it is so; what was seen last goes into the error.
+async fn wait<F>(timeout: Duration, what: &str, mut so: impl FnMut() -> F) -> Result<(), CliError>
+where
+    F: Future<Output = Result<(), String>>,
+{
+    let started = Instant::now();
+    let mut waiting = print::WaitNotice::default();
+    loop {
+        let Err(why) = so().await else { return Ok(()) };
+        waiting.tell(format!("waiting until {what}: {why}"));
+        if started.elapsed() >= timeout {
+            return Err(CliError::CouldNotTell(format!(
+                "timed out after {} s (--timeout-seconds), waiting until {what}: {why}",
+                timeout.as_secs()
+            )));
+        }
+        tokio::time::sleep(PAUSE).await;
     }
 }
 
