@@ -1,6 +1,7 @@
 //! A cluster with TLS and tokens, by real processes: nodes, worker, submit, monitor, recovery; a
 //! certificate that is renewed while it works; and what strangers get.
 
+mod keys;
 mod login;
 
 mod daemons;
