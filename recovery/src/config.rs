@@ -226,7 +226,7 @@ impl LoadedConfig {
 
 impl Config {
     /// The files without which the daemon can't start, with the keys that name them.
-    pub fn needed_files(&self) -> [(&'static str, Option<&Path>); 9] {
+    pub fn needed_files(&self) -> [(&'static str, Option<&Path>); 10] {
         [
             ("token_file", self.token_file.as_deref()),
             ("ca_path", self.ca_path.as_deref()),
@@ -235,6 +235,7 @@ impl Config {
             ("cert_path", self.cert_path.as_deref()),
             ("key_path", self.key_path.as_deref()),
             ("webhook_token_file", self.webhook_token_file.as_deref()),
+            ("alerts.ca_path", self.alerts.ca_path.as_deref()),
             ("alerts.token_file", self.alerts.token_file.as_deref()),
             ("alerts.webhook_url_file", self.alerts.webhook_url_file.as_deref()),
         ]

@@ -81,7 +81,11 @@ pub fn start(
     let config = &loaded.config.alerts;
     let folder = loaded.config.recovery_dir.join("alerts");
     let setup = |why: String| RecoveryError::Setup { what: "alerts", why };
-    let access = Access::load(config.token_file.as_deref(), None, None).map_err(|e| setup(e.to_string()))?;
+    let load = |token_file| {
+        let access = Access::load(token_file, None, config.ca_path.as_deref());
+        access.and_then(Access::with_system_authorities).map_err(|e| setup(e.to_string()))
+    };
+    let access = load(config.token_file.as_deref())?;
     let mut receivers = Vec::new();
     if let Some(url) = config.webhook().map_err(setup)? {
         receivers
@@ -89,7 +93,7 @@ pub fn start(
     }
     for url in config.alertmanagers().map_err(setup)? {
         let way = AlertChannel::Alertmanager { labels: config.labels.clone() };
-        let receiver = Receiver::new(way, config.links(), url, Access::default(), &folder);
+        let receiver = Receiver::new(way, config.links(), url, load(None)?, &folder);
         receivers.push(receiver.map_err(setup)?);
     }
     if !receivers.is_empty() {

@@ -22,6 +22,9 @@ pub struct AlertsConfig {
     /// Every Alertmanager of a group, by its address as Prometheus knows it.
     #[serde(default)]
     pub alertmanager_urls: Vec<String>,
+    /// Authorities to trust for the receivers, besides the system's.
+    #[serde(default)]
+    pub ca_path: Option<PathBuf>,
     /// Labels that alerts to Alertmanager get, such as `cluster`.
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
