@@ -155,6 +155,8 @@ fn complete(worker_id: &str, done: FinishedAttempt, tests: Option<TestTally>) ->
 pub(crate) struct Draining {
     worker_id: String,
     draining: bool,
+    /// How many tasks the worker still has.
+    running: usize,
     index: u64,
 }
 
@@ -182,7 +184,8 @@ pub(crate) async fn drain(
         applied = app.propose(gone).await?;
     }
     app.dispatch.worker_changed(&worker_id);
-    Ok(Json(Draining { worker_id, draining: true, index: applied.index }))
+    let running = app.node.machine().leases_of(&worker_id).len();
+    Ok(Json(Draining { worker_id, draining: true, running, index: applied.index }))
 }
 
 pub(crate) async fn list(
