@@ -126,7 +126,9 @@ pub fn to_nodes(
     ca: Option<&Path>,
 ) -> Result<Access, CliError> {
     let own = profile_if(|own| own.has_nodes(addresses))?;
-    let access = load(token_file, variable(TOKEN_VARIABLE).or(own.token), ca.or(own.ca_path.as_deref()))?;
+    let token = variable(TOKEN_VARIABLE);
+    let own_file = own.token_file.as_deref().filter(|_| token.is_none());
+    let access = load(token_file.or(own_file), token.or(own.token), ca.or(own.ca_path.as_deref()))?;
     Ok(access.with_logins_of(addresses))
 }
 
@@ -149,7 +151,7 @@ pub fn to_daemon(
     // Any local program could listen at the default address.
     let takes_cluster_token = is_order && token.is_none() && (is_own || url.starts_with("https://"));
     let other_file = local_stack::recovery_token_file(url.trim_start_matches("http://"))
-        .or_else(|| file_variable("HOLDFAST_TOKEN_FILE").filter(|_| takes_cluster_token));
+        .or_else(|| file_variable("HOLDFAST_TOKEN_FILE").or(own.token_file).filter(|_| takes_cluster_token));
     let ca = ca.or(own.ca_path.as_deref()).filter(|_| url.starts_with("https"));
     load(token_file.or(other_file.as_deref()), token.or(own.token.filter(|_| is_order)), ca)
 }

@@ -72,6 +72,9 @@ impl LoginCommand {
             if connection::uses_profile() { profile::current()? } else { profile::current().ok().flatten() };
         let last = last.filter(|last| last.has_nodes(&self.cluster.coordinators));
         let mut profile = last.cloned().unwrap_or_default();
+        if let Some(file) = profile.token_file.take() {
+            profile.token = Access::load(Some(&file), None, None).ok().and_then(|access| access.token());
+        }
         if !connection::uses_profile() {
             let given = self.cluster.coordinators.iter().flat_map(|text| list(text));
             profile.coordinators =

@@ -21,6 +21,8 @@ pub struct Profile {
     /// Whose password the next login asks for.
     pub user: Option<String>,
     pub token: Option<String>,
+    /// A file with the token, which wins over `token`. A command that runs for long follows its changes.
+    pub token_file: Option<PathBuf>,
     pub monitor: Option<String>,
     pub monitor_ca_path: Option<PathBuf>,
     pub monitor_token: Option<String>,
@@ -71,7 +73,7 @@ pub fn is_same(one: &str, other: &str) -> bool {
 }
 
 impl Profile {
-    fn read(path: &Path) -> Result<Profile, String> {
+    pub fn read(path: &Path) -> Result<Profile, String> {
         let invalid = |why: String| format!("{}: {why}", path.display());
         let object = program::config::read_object(path).map_err(|e| program::error_chain(&e))?;
         let mut profile: Profile =
@@ -86,7 +88,10 @@ impl Profile {
             client::http::Access::load(None, token.clone(), None)
                 .map_err(|_| invalid(format!("`{key}` is not a token")))?;
         }
-        for file in [&mut profile.ca_path, &mut profile.monitor_ca_path].into_iter().flatten() {
+        for file in [&mut profile.ca_path, &mut profile.token_file, &mut profile.monitor_ca_path]
+            .into_iter()
+            .flatten()
+        {
             *file = path.with_file_name(&*file);
         }
         Ok(profile)
