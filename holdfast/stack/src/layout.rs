@@ -1,6 +1,6 @@
 //! The layout: folders, ports and config files of a cluster on this machine.
 
-use crate::Error;
+use crate::{Error, configs};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -56,21 +56,11 @@ impl NodePlace {
     }
 
     fn config_json(&self, all: &[NodePlace]) -> serde_json::Value {
-        let peers: Vec<_> = all
-            .iter()
-            .filter(|other| other.id != self.id)
-            .map(|other| json!({"id": other.id, "host": "127.0.0.1", "port": other.port}))
-            .collect();
-        json!({
-            "node_id": self.id,
-            "host": "127.0.0.1",
-            "port": self.port,
-            "data_dir": self.data_dir,
-            "enable_redundancy": !peers.is_empty(),
-            "peers": peers,
-            "enable_prometheus": true,
-            "prometheus_port": self.prometheus_port,
-        })
+        configs::node(&self.member(), all.iter().map(NodePlace::member), self.prometheus_port)
+    }
+
+    fn member(&self) -> configs::Node<'_> {
+        configs::Node { id: &self.id, host: "127.0.0.1", port: self.port, data_dir: &self.data_dir }
     }
 }
 
@@ -185,31 +175,20 @@ impl Layout {
             .node_places()
             .into_iter()
             .map(|node| {
-                json!({
-                    "id": node.id,
-                    "host": "127.0.0.1",
-                    "port": node.port,
-                    "data_dir": node.data_dir,
-                    "config": node.config,
-                    "actuator": {
-                        "type": "process",
-                        "command": [coordinator, "--config", node.config],
-                        "log_file": node.log_file,
-                    },
-                })
+                let mut entry = json!(node.member());
+                entry["config"] = json!(node.config);
+                entry["actuator"] = json!({
+                    "type": "process",
+                    "command": [coordinator, "--config", node.config],
+                    "log_file": node.log_file,
+                });
+                entry
             })
             .collect();
-        let mut config = json!({
-            "nodes": nodes,
-            "recovery_dir": self.data.join("recovery"),
-            "recovery_options": {
-                "auto_restart": true,
-                "max_restart_attempts": 5,
-                "restart_cooldown": 5,
-            },
-            "monitor_url": self.monitor_url(""),
-            "listen": format!("127.0.0.1:{}", self.recovery_port()),
-        });
+        let listen = format!("127.0.0.1:{}", self.recovery_port());
+        let mut config = configs::daemon(&nodes, &self.data.join("recovery"), &listen, &self.monitor_url(""));
+        config["recovery_options"]["max_restart_attempts"] = json!(5);
+        config["recovery_options"]["restart_cooldown"] = json!(5);
         if let Some(file) = token_file {
             config["webhook_token_file"] = json!(file);
             // If Alertmanager wakes the daemon, the daemon also tells it what needs an operator.

@@ -17,6 +17,7 @@ macro_rules! say {
 
 pub mod announcement;
 pub mod binaries;
+pub mod configs;
 pub mod damage;
 mod data_dir;
 pub mod down;

@@ -4,19 +4,10 @@
 //! what names a place is replaced: targets, receivers, the token.
 
 use crate::Error;
+use crate::configs::{self, RULES, TEMPLATE};
 use crate::layout::Layout;
 use std::path::{Path, PathBuf};
 
-pub const RULES: [(&str, &str); 6] = [
-    ("availability.yml", include_str!("../../../alerts/rules/availability.yml")),
-    ("faults.yml", include_str!("../../../alerts/rules/faults.yml")),
-    ("operations.yml", include_str!("../../../alerts/rules/operations.yml")),
-    ("resources.yml", include_str!("../../../alerts/rules/resources.yml")),
-    ("slo.yml", include_str!("../../../alerts/rules/slo.yml")),
-    ("work.yml", include_str!("../../../alerts/rules/work.yml")),
-];
-const ALERTMANAGER: &str = include_str!("../../../alerts/alertmanager.yml");
-const TEMPLATE: &str = include_str!("../../../alerts/holdfast.tmpl");
 const PROMETHEUS: &str = include_str!("../../../deploy/prometheus.yml");
 
 #[derive(Debug, Clone)]
@@ -89,7 +80,7 @@ pub fn write_files(layout: &Layout, recovery: bool, pager: Option<u16>) -> Resul
     }
     write(&folder.join("holdfast.tmpl"), TEMPLATE)?;
     write(&folder.join("prometheus.yml"), &prometheus_config(layout, recovery, pager)?)?;
-    write(&folder.join("alertmanager.yml"), &alertmanager_config(layout, recovery, pager)?)
+    write(&folder.join("alertmanager.yml"), &alertmanager_config(layout, recovery, pager))
 }
 
 /// Changes every file that Prometheus and Alertmanager read.
@@ -188,47 +179,22 @@ fn prometheus_config(layout: &Layout, recovery: bool, pager: Option<u16>) -> Res
 }
 
 /// The shipped routes and inhibitions, with receivers of this machine: the daemon, and the pager.
-fn alertmanager_config(layout: &Layout, recovery: bool, pager: Option<u16>) -> Result<String, Error> {
-    let mut text = String::new();
-    let (mut in_receivers, mut named) = (false, 0);
-    for line in ALERTMANAGER.lines() {
-        if !line.starts_with([' ', '#']) && !line.is_empty() {
-            in_receivers = line == "receivers:";
+fn alertmanager_config(layout: &Layout, recovery: bool, pager: Option<u16>) -> String {
+    configs::alertmanager(|name| match (name, pager) {
+        ("recovery", _) if recovery => {
+            Some(configs::daemon_receiver(&[layout.recovery_url("")], &configs::bearer(&token_file(layout))))
         }
-        if in_receivers && line.starts_with("  ") && !line.starts_with("  - name:") {
-            continue;
+        ("people" | "people-urgent", Some(port)) => {
+            Some(configs::webhook_receiver(&format!("http://127.0.0.1:{port}/{name}")))
         }
-        text.push_str(line);
-        text.push('\n');
-        if in_receivers && let Some(name) = line.strip_prefix("  - name: ") {
-            named += 1;
-            match (name, pager) {
-                ("recovery", _) if recovery => text.push_str(&daemon_receiver(layout)),
-                ("people" | "people-urgent", Some(port)) => text.push_str(&format!(
-                    "    webhook_configs:\n      - url: http://127.0.0.1:{port}/{name}\n"
-                )),
-                _ => {}
-            }
-        }
-    }
-    if named == 0 {
-        return Err(Error::Setting("the shipped alertmanager.yml names no receivers".into()));
-    }
-    Ok(text)
-}
-
-fn daemon_receiver(layout: &Layout) -> String {
-    format!(
-        "    webhook_configs:\n      - url: http://127.0.0.1:{}/alertmanager\n        max_alerts: 0\n        \
-         http_config:\n          authorization:\n            type: Bearer\n            credentials_file: {}\n",
-        layout.recovery_port(),
-        token_file(layout).display()
-    )
+        _ => None,
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::configs::ALERTMANAGER;
     use std::collections::BTreeSet;
 
     fn layout() -> Layout {
@@ -265,16 +231,16 @@ mod tests {
 
     #[test]
     fn routes_stay_and_receivers_are_of_this_machine() {
-        let config = alertmanager_config(&layout(), true, None).unwrap();
+        let config = alertmanager_config(&layout(), true, None);
         let routes = |text: &str| text[..text.find("\nreceivers:").unwrap()].to_owned();
         assert_eq!(routes(&config), routes(ALERTMANAGER));
         let tail = |text: &str| text[text.find("\ninhibit_rules:").unwrap()..].to_owned();
         assert_eq!(tail(&config), tail(ALERTMANAGER));
-        assert_eq!(config.matches("url: ").count(), 1, "{config}");
-        assert!(config.contains("url: http://127.0.0.1:8091/alertmanager"), "{config}");
+        assert_eq!(config.matches("http://").count(), 1, "{config}");
+        assert!(config.contains("http://127.0.0.1:8091/alertmanager"), "{config}");
         assert_eq!(config.matches("- name: ").count(), ALERTMANAGER.matches("- name: ").count());
-        assert!(!alertmanager_config(&layout(), false, None).unwrap().contains("webhook_configs"));
-        let paged = alertmanager_config(&layout(), false, Some(77)).unwrap();
-        assert_eq!(paged.matches("url: http://127.0.0.1:77/people").count(), 2, "{paged}");
+        assert!(!alertmanager_config(&layout(), false, None).contains("webhook_configs"));
+        let paged = alertmanager_config(&layout(), false, Some(77));
+        assert_eq!(paged.matches("http://127.0.0.1:77/people").count(), 2, "{paged}");
     }
 }
