@@ -15,8 +15,8 @@
 use super::pager::Page;
 use crate::Error;
 use crate::layout::Layout;
-use crate::observability::RULES;
 use crate::prometheus::Prometheus;
+use stack::configs::RULES;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 

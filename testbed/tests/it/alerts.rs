@@ -1,8 +1,8 @@
 //! Every alert is complete: labels, texts, a test that it fires and one that it does not, a runbook.
 
+use stack::configs::RULES;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use testbed::observability::RULES;
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")

@@ -97,7 +97,7 @@ fn no_overlap(name: &str, places: &[(Value, String)]) {
 fn the_dashboards_that_alerts_name_exist() {
     let uids: BTreeSet<String> =
         dashboards::all().iter().map(|(_, b)| b["uid"].as_str().unwrap().to_owned()).collect();
-    for (file, text) in testbed::observability::RULES {
+    for (file, text) in stack::configs::RULES {
         let is_alias = |line: &str| line.contains("dashboard_url: *");
         for line in text.lines().filter(|line| line.trim().starts_with("dashboard_url: ") && !is_alias(line))
         {

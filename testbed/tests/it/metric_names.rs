@@ -81,10 +81,7 @@ fn every_recorded_series_in_a_dashboard_is_recorded() {
     for (place, query) in testbed::dashboards::queries() {
         for (name, _) in testbed::dashboards::selectors(&query).filter(|(name, _)| name.contains(':')) {
             let rule = format!("- record: {name}\n");
-            assert!(
-                testbed::observability::RULES.iter().any(|(_, text)| text.contains(&rule)),
-                "{place}: {name}"
-            );
+            assert!(stack::configs::RULES.iter().any(|(_, text)| text.contains(&rule)), "{place}: {name}");
         }
     }
 }

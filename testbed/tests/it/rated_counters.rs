@@ -4,10 +4,10 @@
 
 use api::metrics::{ALL, Kind};
 use rustix::process::Signal;
+use stack::configs::RULES;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use testbed::full_product::FullProduct;
-use testbed::observability::RULES;
 use testbed::scrape::Samples;
 use testbed::{dashboards, runtime, wait};
 

@@ -1,9 +1,9 @@
 //! The SLO's figures against what a client outside the cluster measures.
 
 use serde_json::json;
+use stack::configs::RULES;
 use std::time::Duration;
 use testbed::cluster::READY_LIMIT;
-use testbed::observability::RULES;
 use testbed::scrape::Samples;
 use testbed::{Cluster, runtime, wait};
 

@@ -3,20 +3,7 @@
 use crate::Error;
 pub use stack::damage::newest_log;
 use stack::damage::{flip, written};
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::time::SystemTime;
-
-/// Tells a file from another of the same name; a number alone may be given out again.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct FileMark(u64, Option<SystemTime>);
-
-impl FileMark {
-    pub(super) fn of(path: &Path) -> std::io::Result<FileMark> {
-        let file = path.metadata()?;
-        Ok(FileMark(file.ino(), file.created().ok()))
-    }
-}
 
 /// What happens to a file that a process has open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! Injects faults into three running coordinators, and lifts them.
 
-use super::damage::{Damage, FileMark, newest_log};
+use super::damage::{Damage, newest_log};
 use super::limits::{self, CpuQuota};
 use crate::binaries::Binaries;
 use crate::chaos::memory;
@@ -216,8 +216,8 @@ impl Injector {
             Injection::PauseLeaders => self.depose_leaders(Injection::Pause).await?,
             Injection::CutLeaders => self.depose_leaders(Injection::CutOff).await?,
             Injection::Database(how) => {
-                let damaged = self.damage_database(place, how, None).await?;
-                self.damage_database(place, how, Some(damaged)).await?;
+                let rebuilds = self.damage_database(place, how, None).await?;
+                self.damage_database(place, how, Some(rebuilds)).await?;
             }
             Injection::Log(how) => {
                 how.does(&newest_log(&place.data_dir.join("raft"))?)?;
@@ -333,29 +333,30 @@ impl Injector {
         tokio::spawn(order.send());
     }
 
-    /// Damages the database under the process, once it is another file than the one `damaged` before. The
-    /// first time the node repairs it by itself, perhaps before it is observed twice; then it pauses before
-    /// it tries again.
+    /// Damages the database under the process, once the node has rebuilt it more than `earlier` times, and returns
+    /// that count. The first repair may end before it is observed twice; before the next, the node pauses.
     async fn damage_database(
         &self,
         place: &NodePlace,
         how: Damage,
-        damaged: Option<FileMark>,
-    ) -> Result<FileMark, Error> {
+        earlier: Option<usize>,
+    ) -> Result<usize, Error> {
         let file = place.data_dir.join("coordinator.duckdb");
         let url = place.url("/api/health/db");
         let found = wait::until("the database to be there and sound", LIMIT, || async {
+            // A new file proves no repair: the check that finds a deletion creates an empty one.
+            let log = std::fs::read_to_string(&place.log_file).map_err(|e| e.to_string())?;
+            let rebuilds = log.matches("the database was rebuilt from memory").count();
             let health: PartHealth = wait::get(&self.http, &url).await?;
-            let mark = FileMark::of(&file).map_err(|e| e.to_string())?;
-            match health.healthy && damaged != Some(mark) {
-                true => Ok(mark),
+            match health.healthy && Some(rebuilds) > earlier {
+                true => Ok(rebuilds),
                 false => Err(format!("{:?}", health.details)),
             }
         });
-        let mark = found.await?;
+        let rebuilds = found.await?;
         how.does(&file)?;
         self.verify(place);
-        Ok(mark)
+        Ok(rebuilds)
     }
 
     /// A waiting task's command becomes another in this node's memory.
