@@ -1,0 +1,254 @@
+//! PURE. What a bundle would change on a host, or why the host must not take it.
+
+use crate::bundle::{Action, Bundle, File, Service};
+use crate::{DATA_DIR, RECORD, digest};
+use node_config::{KEYS, Reload};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Certificates are valid from a day before they are issued.
+const MAX_SKEW_HOURS: u64 = 12;
+/// What the site leaves in `/etc/default` when it gives Prometheus or Alertmanager up.
+pub const NO_FLAGS: &[u8] = b"ARGS=\"\"\n";
+
+/// What a host remembers of the bundles that it has installed.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Record {
+    pub site_id: String,
+    pub host: String,
+    pub revision: String,
+    pub cluster_id: Option<String>,
+    /// The paths of each service's files.
+    pub services: BTreeMap<Service, BTreeSet<String>>,
+    /// The digests that each file may have unless someone edited it: more than one while it is being replaced.
+    pub digests: BTreeMap<String, BTreeSet<String>>,
+    /// The actions that have been begun, but are not known to have succeeded.
+    pub pending: BTreeMap<Service, Action>,
+}
+
+impl Record {
+    pub fn wrote(&self, path: &str, content: &[u8]) -> bool {
+        self.digests.get(path).is_some_and(|known| known.contains(&digest(content)))
+    }
+
+    /// Notes an action before any of its files is written.
+    pub fn begin(&mut self, service: Service, action: Action, files: &[File]) {
+        self.pending.insert(service, action);
+        for file in files {
+            self.services.entry(service).or_default().insert(file.path.clone());
+            self.digests.entry(file.path.clone()).or_default().insert(digest(&file.content));
+        }
+    }
+
+    /// Notes that the service runs with these files or, if there are none, has stopped.
+    pub fn finish(&mut self, service: Service, files: &[File]) {
+        self.pending.remove(&service);
+        self.digests.extend(files.iter().map(|file| (file.path.clone(), [digest(&file.content)].into())));
+        if files.is_empty() {
+            self.services.remove(&service);
+        }
+    }
+}
+
+/// A host, as far as a bundle concerns it.
+#[derive(Default)]
+pub struct Host {
+    pub record: Option<Record>,
+    pub files: BTreeMap<String, Present>,
+    /// The units that are installed.
+    pub units: BTreeMap<Service, Unit>,
+    pub identity: Option<Identity>,
+    pub now_s: u64,
+}
+
+/// A file on the host.
+pub struct Present {
+    pub content: Vec<u8>,
+    /// Whether it is as its package installed it.
+    pub is_pristine: bool,
+    /// Whether it has the owner, group and mode that the bundle asks for.
+    pub has_access: bool,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Unit {
+    pub is_active: bool,
+    pub is_enabled: bool,
+    /// Whether its program has been replaced since it started.
+    pub is_outdated: bool,
+    /// One of its ports that something else listens on.
+    pub taken_port: Option<u16>,
+}
+
+/// Whose data the node's directory holds. A field is empty if the directory does not say.
+#[derive(Debug, Clone, Default)]
+pub struct Identity {
+    pub node_id: Option<String>,
+    pub cluster_id: Option<String>,
+}
+
+/// A host's answer to a bundle.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Findings {
+    pub changes: BTreeMap<Service, Change>,
+    /// Whether the host has recorded the bundle's revision, or has no part in the site.
+    pub has_revision: bool,
+    /// The cluster of the host's node, if that has data.
+    pub cluster_id: Option<String>,
+    /// The site's cluster by the host's record. An early copy of the folder does not know it.
+    pub recorded_cluster_id: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Change {
+    pub action: Action,
+    /// The paths of the files to write.
+    pub files: Vec<String>,
+}
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    #[error(
+        "it belongs to another site. Check the host's name, or take it out of that site first (see {RECORD})"
+    )]
+    OtherSite,
+    #[error(
+        "this machine is {0}, but the bundle is for another host. Check the bundle, and that no two names lead to one machine"
+    )]
+    OtherName(String),
+    #[error(
+        "this copy of the site is stale: the host has a revision that it lacks. Use the folder that was applied last, or a new bundle from it. If that is lost, add --accept-stale"
+    )]
+    Stale,
+    #[error(
+        "by its clock, the site's certificates were issued {0} hours in the future. Correct the clock there, or on the machine with the site's folder"
+    )]
+    Clock(u64),
+    #[error("{} is missing or masked. Install the package {}, or unmask the unit", .0.unit(), .0.package())]
+    NoPackage(Service),
+    #[error("another program listens on port {0}, which the {1} needs. Stop it; `ss -ltnp` names it")]
+    PortTaken(u16, Service),
+    #[error(
+        "{DATA_DIR} holds the data of {0}. Check the host's name, or move that folder away. After a restore, add --new-cluster"
+    )]
+    OtherData(String),
+    #[error("someone else wrote or edited {}. Move the changes into site.json, then add --overwrite, which keeps a copy", .0.join(", "))]
+    Edited(Vec<String>),
+}
+
+impl Host {
+    /// Whether the file exists, and is neither the site's nor its package's.
+    pub fn is_edited(&self, path: &str) -> bool {
+        let is_ours =
+            |file: &Present| self.record.as_ref().is_some_and(|record| record.wrote(path, &file.content));
+        self.files
+            .get(path)
+            .is_some_and(|file| !file.is_pristine && file.content != NO_FLAGS && !is_ours(file))
+    }
+
+    pub fn compare(&self, bundle: &Bundle, overwrite: bool) -> Result<Findings, Refusal> {
+        // A host that has left its site is free for any.
+        let record =
+            self.record.as_ref().filter(|it| !it.services.is_empty() || it.site_id == bundle.site_id);
+        match record {
+            Some(record) if record.site_id != bundle.site_id => return Err(Refusal::OtherSite),
+            Some(record) if record.host != bundle.host && !record.services.is_empty() => {
+                return Err(Refusal::OtherName(record.host.clone()));
+            }
+            Some(record) if !bundle.revisions.contains(&record.revision) => return Err(Refusal::Stale),
+            _ => {}
+        }
+        if let hours @ MAX_SKEW_HOURS.. = bundle.issued_s.saturating_sub(self.now_s) / 3600 {
+            return Err(Refusal::Clock(hours));
+        }
+        let installed = BTreeSet::from_iter(record.iter().flat_map(|record| record.services.keys().copied()));
+        let cluster_id = self.cluster_id(bundle, installed.contains(&Service::Node))?;
+        let (mut changes, mut edited) = (BTreeMap::new(), BTreeSet::new());
+        for (&service, files) in &bundle.services {
+            let replaced = files.iter().filter(|file| !self.has_content(file)).map(|file| file.path.as_str());
+            let displaced = service.displaced_config().filter(|_| !installed.contains(&service));
+            edited.extend(replaced.chain(displaced).filter(|path| self.is_edited(path)).map(str::to_owned));
+            let pending = record.and_then(|record| record.pending.get(&service).copied());
+            let adoption = (!installed.contains(&service)).then_some(Action::Update);
+            changes
+                .extend(self.change(service, files, pending.or(adoption))?.map(|change| (service, change)));
+        }
+        if !overwrite && !edited.is_empty() {
+            return Err(Refusal::Edited(Vec::from_iter(edited)));
+        }
+        let unwanted = installed.into_iter().filter(|service| !bundle.services.contains_key(service));
+        changes.extend(unwanted.map(|service| (service, Change { action: Action::Stop, files: Vec::new() })));
+        let has_revision =
+            record.map_or(changes.is_empty(), |record| Some(&record.revision) == bundle.revisions.last());
+        Ok(Findings {
+            changes,
+            has_revision,
+            cluster_id,
+            recorded_cluster_id: record.and_then(|record| record.cluster_id.clone()),
+        })
+    }
+
+    /// The cluster of the node's data, if the bundle's node may run on it.
+    fn cluster_id(&self, bundle: &Bundle, has_our_node: bool) -> Result<Option<String>, Refusal> {
+        let Some(found) = self.identity.as_ref().filter(|_| bundle.services.contains_key(&Service::Node))
+        else {
+            return Ok(None);
+        };
+        let whose = match (&found.cluster_id, &bundle.cluster_id, &found.node_id) {
+            (Some(found), Some(ours), _) if found != ours => format!("another cluster, {found}"),
+            (Some(found), None, _) if !has_our_node => format!("another cluster, {found}"),
+            (_, _, Some(node)) if *node != bundle.host => format!("another node, {node:?}"),
+            (None, _, None) if !has_our_node => "an unknown cluster".to_owned(),
+            _ => return Ok(found.cluster_id.clone()),
+        };
+        Err(Refusal::OtherData(whose))
+    }
+
+    fn has_content(&self, file: &File) -> bool {
+        self.files.get(&file.path).is_some_and(|present| present.content == file.content.as_bytes())
+    }
+
+    fn change(
+        &self,
+        service: Service,
+        files: &[File],
+        pending: Option<Action>,
+    ) -> Result<Option<Change>, Refusal> {
+        let unit = self.units.get(&service).ok_or(Refusal::NoPackage(service))?;
+        if let Some(port) = unit.taken_port {
+            return Err(Refusal::PortTaken(port, service));
+        }
+        let needs = |file: &File| match self.files.get(&file.path) {
+            Some(old) if self.has_content(file) => (!old.has_access).then_some(Action::Update),
+            Some(old) if file.path == Service::Node.config() && can_reload(&old.content, &file.content) => {
+                Some(Action::Reload)
+            }
+            _ => Some(file.needs),
+        };
+        let of_unit = [
+            (!unit.is_enabled).then_some(Action::Update),
+            unit.is_outdated.then_some(Action::Restart),
+            (!unit.is_active).then_some(Action::Start),
+            pending.map(|action| action.min(Action::Restart)),
+        ];
+        let action = files.iter().map(needs).chain(of_unit).flatten().max();
+        // A node that is in no cluster yet serves nothing, and reads its peers only when it starts.
+        let is_waiting = service == Service::Node
+            && self.identity.as_ref().is_some_and(|it| it.node_id.is_some() && it.cluster_id.is_none());
+        let action =
+            action.map(|action| if is_waiting && action > Action::Update { Action::Start } else { action });
+        let files = files.iter().filter(|file| needs(file).is_some()).map(|file| file.path.clone()).collect();
+        Ok(action.map(|action| Change { action, files }))
+    }
+}
+
+/// Whether two configs of a node differ only in keys that a running node can take.
+fn can_reload(old: &[u8], new: &str) -> bool {
+    let fixed_keys = |text| {
+        let mut config: Map<String, Value> = serde_json::from_slice(text).ok()?;
+        config.retain(|name, _| !KEYS.iter().any(|key| key.name == name && key.reload == Reload::Live));
+        Some(config)
+    };
+    fixed_keys(old) == fixed_keys(new.as_bytes())
+}

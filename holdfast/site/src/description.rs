@@ -1,0 +1,151 @@
+//! PURE. The two files of a site that an operator may edit.
+
+use crate::Error;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use stack::layout::MAX_NODES;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// With fewer, no node can be restarted without an outage.
+const MIN_NODES: usize = 3;
+/// A host's name is also the id of its node and its worker.
+const MAX_HOST_BYTES: usize = 64;
+
+/// `site.json`: which host does what.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Description {
+    /// The label `cluster` of metrics and alerts.
+    pub name: String,
+    pub nodes: Vec<String>,
+    /// The host of the monitor and the nightly backup.
+    pub monitor: String,
+    pub workers: Vec<String>,
+    /// Whether the site runs Debian's Prometheus and Alertmanager on the monitor's host.
+    pub prometheus: bool,
+    pub ssh_user: Option<String>,
+    /// The zone of each node that has one.
+    pub zones: BTreeMap<String, String>,
+    /// The options of each worker that needs others than `--slots auto`.
+    pub worker_arguments: BTreeMap<String, String>,
+    pub node_config: Map<String, Value>,
+    pub recovery_config: Map<String, Value>,
+    pub monitor_config: Map<String, Value>,
+}
+
+/// `receivers.json`: where alerts go. It is a file of its own, because these addresses are secrets.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub struct Receivers {
+    /// A URL that the daemons call without Alertmanager.
+    pub webhook: Option<String>,
+    /// Alertmanager's receivers: each is a webhook's URL, or an object with integrations such as `slack_configs`.
+    pub people: Value,
+    pub people_urgent: Value,
+    pub dead_mans_switch: Value,
+}
+
+impl Description {
+    /// Every host once: the nodes, the monitor, the workers.
+    pub fn hosts(&self) -> Vec<&String> {
+        let mut seen = BTreeSet::new();
+        self.nodes
+            .iter()
+            .chain([&self.monitor])
+            .chain(&self.workers)
+            .filter(|host| seen.insert(*host))
+            .collect()
+    }
+
+    pub fn check(&self) -> Result<(), Error> {
+        let invalid = |why: String| Err(Error::Invalid(why));
+        if !is_word(&self.name, "-_.") {
+            return invalid(format!(
+                "the `name` {:?} must consist of letters, digits, `-`, `_` and `.`",
+                self.name
+            ));
+        }
+        if let Some(user) = self.ssh_user.as_ref().filter(|user| !is_word(user, "-_.@")) {
+            return invalid(format!("`ssh_user` {user:?} is not a user name"));
+        }
+        if !(MIN_NODES..=MAX_NODES).contains(&self.nodes.len()) {
+            return invalid(format!(
+                "a site has {MIN_NODES} to {MAX_NODES} `nodes`, not {}",
+                self.nodes.len()
+            ));
+        }
+        let monitor = std::slice::from_ref(&self.monitor);
+        for (key, hosts) in [("nodes", &self.nodes[..]), ("monitor", monitor), ("workers", &self.workers)] {
+            let mut seen = BTreeSet::new();
+            for host in hosts {
+                check_host(host).map_err(|why| Error::Invalid(format!("`{key}`: {why}")))?;
+                if !seen.insert(host) {
+                    return invalid(format!("`{key}` lists {host} twice"));
+                }
+            }
+        }
+        for (key, by_host, list, hosts) in [
+            ("zones", &self.zones, "nodes", &self.nodes),
+            ("worker_arguments", &self.worker_arguments, "workers", &self.workers),
+        ] {
+            for (host, value) in by_host {
+                if !hosts.contains(host) {
+                    return invalid(format!("`{key}` names {host:?}, which is not in `{list}`"));
+                }
+                if value.contains(char::is_control) {
+                    return invalid(format!("`{key}` of {host} must be one line"));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Receivers {
+    pub(crate) fn of_alertmanager(&self) -> [(&'static str, &Value); 3] {
+        [
+            ("people", &self.people),
+            ("people-urgent", &self.people_urgent),
+            ("dead-mans-switch", &self.dead_mans_switch),
+        ]
+    }
+
+    pub fn check(&self) -> Result<(), Error> {
+        let is_url =
+            |text| reqwest::Url::parse(text).is_ok_and(|url| matches!(url.scheme(), "http" | "https"));
+        let webhook = Value::from(self.webhook.clone());
+        for (key, value) in self.of_alertmanager().into_iter().chain([("webhook", &webhook)]) {
+            if !(value.is_null() || value.is_object() || value.as_str().is_some_and(is_url)) {
+                return Err(Error::Invalid(format!("the receiver `{key}` is not an http or https URL")));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn is_word(text: &str, signs: &str) -> bool {
+    text.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || signs.contains(c))
+}
+
+/// Accepts only what means the same host to ssh, in a URL and in a certificate.
+pub fn check_host(host: &str) -> Result<(), String> {
+    let in_url = reqwest::Url::parse(&format!("https://{host}"));
+    let why = if host.contains('@') {
+        "has a user; set `ssh_user` instead".into()
+    } else if host.contains(':') {
+        "must have no scheme or port; set an ssh port in ~/.ssh/config, and give an IPv6 address a name"
+            .into()
+    } else if host.len() > MAX_HOST_BYTES {
+        format!("is longer than {MAX_HOST_BYTES} characters")
+    } else if host == "localhost" || host.starts_with("127.") {
+        "can't be reached from the other hosts; for one machine, use `holdfast up`".into()
+    } else if !host.split('.').all(|label| is_word(label, "-") && !label.ends_with('-'))
+        || !in_url.is_ok_and(|url| url.host_str() == Some(host))
+    {
+        "is not a lower-case host name or an IPv4 address".into()
+    } else {
+        return Ok(());
+    };
+    Err(format!("{host:?} {why}"))
+}

@@ -1,0 +1,267 @@
+//! A site's secrets, the credentials issued with them, and their rotation.
+
+use crate::certificates::{Authority, DAY_S};
+use crate::description::Description;
+use crate::{Error, digest};
+use api::access::Role;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokens::{Caller, Tokens};
+
+const LIFE_S: u64 = 365 * DAY_S;
+/// A certificate or token is replaced once it has less than this left.
+const RENEWAL_S: u64 = 120 * DAY_S;
+/// The passwords are random, so a slow hash would add nothing.
+const BCRYPT_COST: u32 = 6;
+
+/// What can be rotated.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum Kind {
+    /// The secret that signs tokens, and every token.
+    TokenSecret,
+    /// The secret by which the nodes know each other.
+    ClusterSecret,
+    /// Both certificate authorities, and every certificate.
+    Ca,
+    /// The admin's password, and those that the monitoring programs use with each other.
+    Passwords,
+}
+
+/// A step of a rotation. Hosts that are one step apart accept each other.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Phase {
+    Add,
+    Use,
+    Remove,
+}
+
+/// The key in use and, during a rotation, another that is accepted.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Ring<T> {
+    pub used: T,
+    other: Option<T>,
+}
+
+impl<T> Ring<T> {
+    fn new(used: T) -> Self {
+        Ring { used, other: None }
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = &T> {
+        std::iter::once(&self.used).chain(&self.other)
+    }
+
+    fn enter(&mut self, phase: Phase, fresh: T) {
+        match phase {
+            Phase::Add => self.other = Some(fresh),
+            Phase::Use => self.other.iter_mut().for_each(|other| std::mem::swap(other, &mut self.used)),
+            Phase::Remove => self.other = None,
+        }
+    }
+}
+
+impl Ring<String> {
+    pub(crate) fn text(&self) -> String {
+        self.all().flat_map(|secret| [secret, "\n"]).collect()
+    }
+}
+
+impl Ring<Authority> {
+    pub(crate) fn text(&self) -> String {
+        self.all().map(|authority| authority.certificate.as_str()).collect()
+    }
+}
+
+/// The secrets of programs that accept only one at a time.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Passwords {
+    pub admin: String,
+    pub admin_argon2: String,
+    pub admin_bcrypt: String,
+    /// With which programs call Prometheus and Alertmanager.
+    pub programs: String,
+    pub programs_bcrypt: String,
+    /// With which programs read from the monitor.
+    pub monitor: String,
+    /// With which Alertmanager calls the daemons.
+    pub daemons: String,
+}
+
+impl Passwords {
+    fn new() -> Result<Passwords, Error> {
+        let bcrypt = |text: &str| bcrypt::hash(text, BCRYPT_COST).map_err(|e| Error::Password(e.to_string()));
+        let (admin, programs) = (random(), random());
+        Ok(Passwords {
+            admin_argon2: listener::passwords::hash(&admin).map_err(Error::Password)?,
+            admin_bcrypt: bcrypt(&admin)?,
+            programs_bcrypt: bcrypt(&programs)?,
+            admin,
+            programs,
+            monitor: secret(),
+            daemons: secret(),
+        })
+    }
+}
+
+/// A certificate or a token.
+#[derive(Clone, Serialize, Deserialize)]
+struct Credential {
+    id: String,
+    text: String,
+    /// The digest of the key that signed it.
+    signer: String,
+    end_s: u64,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Keys {
+    pub(crate) tokens: Ring<String>,
+    pub(crate) cluster: Ring<String>,
+    /// Whatever it signs counts as a node.
+    pub(crate) nodes_ca: Ring<Authority>,
+    pub(crate) monitor_ca: Ring<Authority>,
+    pub(crate) passwords: Passwords,
+    issued: BTreeMap<String, Credential>,
+}
+
+impl Keys {
+    pub fn new(now_s: u64) -> Result<Keys, Error> {
+        Ok(Keys {
+            tokens: Ring::new(secret()),
+            cluster: Ring::new(secret()),
+            nodes_ca: Ring::new(Authority::new("nodes", now_s)?),
+            monitor_ca: Ring::new(Authority::new("monitor", now_s)?),
+            passwords: Passwords::new()?,
+            issued: BTreeMap::new(),
+        })
+    }
+
+    /// Takes the step of a rotation that follows `last`, and returns it.
+    pub fn rotate(&mut self, kind: Kind, last: Option<Phase>, now_s: u64) -> Result<Phase, Error> {
+        let phase = match last {
+            _ if kind == Kind::Passwords => Phase::Remove,
+            None | Some(Phase::Remove) => Phase::Add,
+            Some(Phase::Add) => Phase::Use,
+            Some(Phase::Use) => Phase::Remove,
+        };
+        match kind {
+            Kind::TokenSecret => self.tokens.enter(phase, secret()),
+            Kind::ClusterSecret => self.cluster.enter(phase, secret()),
+            Kind::Ca => {
+                self.nodes_ca.enter(phase, Authority::new("nodes", now_s)?);
+                self.monitor_ca.enter(phase, Authority::new("monitor", now_s)?);
+            }
+            Kind::Passwords => self.passwords = Passwords::new()?,
+        }
+        Ok(phase)
+    }
+
+    /// Issues the credentials that are missing, expire soon, are `revoked`, or were signed by a key no longer in use.
+    /// Returns the ids of the tokens that are revoked, or whose host has lost its role.
+    pub fn renew(
+        &mut self,
+        site: &Description,
+        revoked: &BTreeSet<String>,
+        now_s: u64,
+    ) -> Result<Vec<String>, Error> {
+        let good_ends = now_s + RENEWAL_S..now_s + LIFE_S + DAY_S / 2;
+        let mut issued = BTreeMap::new();
+        let mut keep = |name: String, key: &str, issue: &dyn Fn(&str) -> Result<String, Error>| {
+            let (id, signer) = (random(), digest(key));
+            let credential = match self.issued.get(&name) {
+                Some(old)
+                    if old.signer == signer
+                        && good_ends.contains(&old.end_s)
+                        && !revoked.contains(&old.id) =>
+                {
+                    old.clone()
+                }
+                _ => Credential { text: issue(&id)?, id, signer, end_s: now_s + LIFE_S },
+            };
+            issued.insert(name, credential);
+            Ok::<(), Error>(())
+        };
+        let servers = site.nodes.iter().map(|host| ("node.pem", host, &self.nodes_ca.used));
+        for (file, host, authority) in servers.chain([("monitor.pem", &site.monitor, &self.monitor_ca.used)])
+        {
+            keep(format!("{file}@{host}"), &authority.key, &|_| authority.issue(host, now_s, LIFE_S))?;
+        }
+        let callers = [
+            ("admin", &site.name, Role::Admin),
+            ("prometheus", &site.name, Role::Viewer),
+            ("monitor", &site.monitor, Role::Viewer),
+            ("backup", &site.monitor, Role::Operator),
+        ];
+        let daemons = site.nodes.iter().map(|host| ("recovery", host, Role::Operator));
+        let workers = site.workers.iter().map(|host| ("worker", host, Role::Worker));
+        for (name, place, role) in callers.into_iter().chain(daemons).chain(workers) {
+            let worker_id = (role == Role::Worker).then(|| place.clone());
+            let caller = Caller { subject: format!("{name}@{place}"), role, worker_id };
+            keep(caller.subject.clone(), &self.tokens.used, &|id| {
+                self.sign(&caller, Duration::from_secs(LIFE_S), now_s, id)
+            })?;
+        }
+        let is_of_host = |name: &str| {
+            ["monitor@", "backup@", "recovery@", "worker@"].iter().any(|it| name.starts_with(it))
+        };
+        let old = std::mem::replace(&mut self.issued, issued).into_iter();
+        Ok(old
+            .filter(|(name, token)| {
+                revoked.contains(&token.id) || (is_of_host(name) && !self.issued.contains_key(name))
+            })
+            .map(|(_, token)| token.id)
+            .collect())
+    }
+
+    pub(crate) fn last_issue_s(&self) -> u64 {
+        self.issued
+            .values()
+            .map(|credential| credential.end_s.saturating_sub(LIFE_S))
+            .max()
+            .unwrap_or_default()
+    }
+
+    /// An admin's token for one command, which thus works even if the stored one has expired or is revoked.
+    pub fn temporary_token(&self, now_s: u64) -> Result<String, Error> {
+        let caller = Caller { subject: "holdfast site".into(), role: Role::Admin, worker_id: None };
+        self.sign(&caller, tokens::LOGIN_LIFE, now_s, &random())
+    }
+
+    fn sign(&self, caller: &Caller, life: Duration, now_s: u64, id: &str) -> Result<String, Error> {
+        Ok(Tokens::new(self.tokens.used.as_bytes()).issue(caller, life, now_s, id.to_owned())?.0)
+    }
+
+    /// A credential that [`Keys::renew`] has issued.
+    pub(crate) fn credential(&self, name: &str, place: &str) -> &str {
+        &self.issued[&format!("{name}@{place}")].text
+    }
+
+    /// Whether a node has these keys in force, by its answer to `/api/auth/keys`. With its `host`, also its certificate.
+    pub fn are_in_force(&self, host: Option<&str>, answer: &serde_json::Value) -> bool {
+        use crate::certificates::ids;
+        let of =
+            |ring: &Ring<String>| Vec::from_iter(ring.all().map(|secret| tokens::key_id(secret.as_bytes())));
+        let lists = [
+            ("token", of(&self.tokens)),
+            ("cluster", of(&self.cluster)),
+            ("authorities", ids(&self.nodes_ca.text())),
+        ];
+        lists.into_iter().all(|(field, ids)| answer[field] == serde_json::json!(ids))
+            && host.is_none_or(|host| {
+                answer["certificate"] == serde_json::json!(ids(self.credential("node.pem", host)).first())
+            })
+    }
+}
+
+/// 128 bits from a cryptographic generator.
+pub(crate) fn random() -> String {
+    format!("{:032x}", rand::random::<u128>())
+}
+
+fn secret() -> String {
+    random() + &random()
+}

@@ -1,0 +1,148 @@
+//! PURE. Orders the hosts' changes so that the cluster keeps serving.
+//!
+//! Nodes come before they go, every program learns the new addresses before an old one goes, and the leader is
+//! restarted last. A plan follows only from what the hosts have now, so it also finishes an interrupted one.
+
+use crate::bundle::{Action, Service};
+use crate::compare::Findings;
+use crate::folder::Site;
+use api::cluster::Member;
+use stack::layout::MAX_NODES;
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Step {
+    Install(Service, Action),
+    /// Write only the files that the node rereads while it runs.
+    WriteCredentials,
+    /// Wait until the node votes, and has caught up.
+    AwaitVote,
+    RemoveMember,
+}
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    #[error("{0}: site.json no longer lists it{1}. Put it back, or add `--remove {0}`")]
+    Unlisted(String, &'static str),
+    #[error("{0}: to remove it, first take it out of site.json")]
+    StillListed(String),
+    #[error(
+        "none of the nodes in site.json has the data of cluster {0}, so they would found an empty one. To move the cluster, keep an old node until the new ones have joined. If the data is lost, add --new-cluster, and then restore a backup"
+    )]
+    NoData(String),
+    #[error(
+        "{0} and {1} hold the data of different clusters. Finish the restore on every node, with the same --restore-id"
+    )]
+    TwoClusters(String, String),
+    #[error("{0}: it can't be removed while no leader answers. `holdfast status` shows why")]
+    NoLeader(String),
+    #[error(
+        "new nodes join before old ones leave, and a cluster has at most {MAX_NODES} voters. First apply the removal alone"
+    )]
+    TooMany,
+}
+
+/// The steps, each with its host. `members` is empty if no leader answers, and `hosts` lacks those that are skipped.
+pub fn plan(
+    site: &Site,
+    hosts: &BTreeMap<String, Findings>,
+    members: &[Member],
+    remove: &[String],
+    is_new_cluster: bool,
+) -> Result<Vec<(String, Step)>, Refusal> {
+    let action = |host: &String, service| Some(hosts.get(host)?.changes.get(&service)?.action);
+    let member = |host: &String| members.iter().find(|member| member.node_id == *host);
+    let nodes = &site.description.nodes;
+    let stopping = hosts.keys().filter(|host| action(host, Service::Node) == Some(Action::Stop));
+    let unlisted = members.iter().map(|member| &member.node_id).filter(|id| !nodes.contains(id));
+    let leaving = BTreeSet::from_iter(stopping.chain(unlisted));
+    let has_data = has_data(hosts)?;
+    let known = site
+        .state
+        .cluster_id
+        .iter()
+        .chain(hosts.values().flat_map(|found| &found.recorded_cluster_id))
+        .next();
+    if let Some(id) = known.filter(|_| !has_data && !is_new_cluster) {
+        return Err(Refusal::NoData(id.clone()));
+    }
+    check_removals(site, &leaving, remove)?;
+    if let Some(host) = remove.first().filter(|_| members.is_empty() && has_data && !is_new_cluster) {
+        return Err(Refusal::NoLeader(host.clone()));
+    }
+    if nodes.len() + leaving.iter().filter(|host| member(host).is_some_and(|it| it.voter)).count() > MAX_NODES
+    {
+        return Err(Refusal::TooMany);
+    }
+
+    let install =
+        |host: &String, service| Some((host.clone(), Step::Install(service, action(host, service)?)));
+    let mut nodes = Vec::from_iter(nodes.iter().filter(|host| hosts.contains_key(*host)));
+    nodes.sort_by_key(|host| member(host).is_some_and(|member| member.leader));
+    // The steps of the nodes, in three rounds.
+    let (mut steps, mut joins, mut restarts) = (Vec::new(), Vec::new(), Vec::new());
+    for host in nodes {
+        let (action, step) = (action(host, Service::Node), install(host, Service::Node));
+        match action {
+            // Without a leader, the nodes may all need to start or to get a new certificate before any wait can end.
+            Some(Action::Restart) if members.is_empty() => {
+                steps.push((host.clone(), Step::WriteCredentials));
+                restarts.extend(step);
+            }
+            Some(Action::Start) if !members.is_empty() => joins.extend(step),
+            Some(Action::Reload | Action::Restart) if !members.is_empty() => restarts.extend(step),
+            _ => steps.extend(step),
+        }
+        let is_voter = member(host).is_some_and(|member| member.voter);
+        if action == Some(Action::Start) || (!is_voter && action != Some(Action::Restart)) {
+            joins.push((host.clone(), Step::AwaitVote));
+        }
+    }
+    steps.extend(joins);
+    // A dead voter counts against every restart, so it goes first.
+    let dead = leaving.iter().filter(|host| member(host).is_some_and(|member| !member.reachable));
+    steps.extend(dead.map(|&host| (host.clone(), Step::RemoveMember)).chain(restarts));
+
+    let changes = hosts.iter().flat_map(|(host, found)| {
+        found.changes.iter().map(move |(service, change)| (*service, host, change.action))
+    });
+    let (stops, others): (BTreeSet<_>, BTreeSet<_>) = changes
+        .filter(|(service, ..)| *service != Service::Node)
+        .partition(|(.., action)| *action == Action::Stop);
+    steps.extend(
+        others.iter().chain(stops.iter().rev()).filter_map(|(service, host, _)| install(host, *service)),
+    );
+    let mut leaving = Vec::from_iter(leaving);
+    leaving.sort_by_key(|host| member(host).map(|member| member.leader));
+    for host in leaving {
+        steps.extend(
+            member(host).filter(|member| member.reachable).map(|_| (host.clone(), Step::RemoveMember)),
+        );
+        steps.extend(install(host, Service::Node));
+    }
+    Ok(steps)
+}
+
+/// Whether any node has data. All of it must be one cluster's.
+fn has_data(hosts: &BTreeMap<String, Findings>) -> Result<bool, Refusal> {
+    let mut clusters = hosts.iter().filter_map(|(host, found)| Some((host, found.cluster_id.as_ref()?)));
+    let Some((host, cluster)) = clusters.next() else { return Ok(false) };
+    clusters
+        .find(|(_, id)| *id != cluster)
+        .map_or(Ok(true), |(other, _)| Err(Refusal::TwoClusters(host.clone(), other.clone())))
+}
+
+/// A line that is lost in an edit, or an old site.json, must not cost a host.
+fn check_removals(site: &Site, leaving: &BTreeSet<&String>, remove: &[String]) -> Result<(), Refusal> {
+    let listed = BTreeSet::from_iter(site.description.hosts());
+    if let Some(host) = remove.iter().find(|host| site.description.nodes.contains(host)) {
+        return Err(Refusal::StillListed(host.clone()));
+    }
+    let dropped = site.state.hosts.iter().filter(|host| !listed.contains(host));
+    match dropped.chain(leaving.iter().copied()).find(|host| !remove.contains(host)) {
+        Some(host) => {
+            Err(Refusal::Unlisted(host.clone(), if listed.contains(host) { " as a node" } else { "" }))
+        }
+        None => Ok(()),
+    }
+}

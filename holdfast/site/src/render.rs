@@ -1,0 +1,234 @@
+//! PURE. Turns a site into the ordinary files of its hosts and its operator.
+//!
+//! Invariant: a service gets only the credentials that it uses, and no authority's key leaves the site's folder.
+
+use crate::bundle::Action::Restart;
+use crate::bundle::Readers::{Everybody, Holdfast, Root};
+use crate::bundle::{
+    ALERTMANAGER_PORT, Bundle, DAEMON_PORT, File, METRICS_PORT, MONITOR_PORT, NODE_PORT, Service,
+};
+use crate::folder::Site;
+use crate::{DATA_DIR, Error, HOST_PROFILE, json_text};
+use serde_json::{Map, Value, json};
+use stack::configs;
+use std::collections::BTreeMap;
+use std::path::Path;
+
+/// The user as which programs call Prometheus and Alertmanager.
+pub(crate) const PROGRAMS_USER: &str = "holdfast";
+
+fn etc(name: &str) -> String {
+    format!("/etc/holdfast/site/{name}")
+}
+
+fn member(host: &str) -> configs::Node<'_> {
+    configs::Node { id: host, host, port: NODE_PORT, data_dir: Path::new(DATA_DIR) }
+}
+
+impl Site {
+    /// The bundle of `host`. That of a host which is not described is empty, and so stops its services.
+    pub fn bundle(&self, host: &str) -> Result<Bundle, Error> {
+        let site = &self.description;
+        let mut services = BTreeMap::new();
+        if site.nodes.iter().any(|node| node == host) {
+            services.extend([(Service::Node, self.node(host)?), (Service::Recovery, self.daemon()?)]);
+        }
+        if site.monitor == host {
+            services.extend([(Service::Monitor, self.monitor()?), (Service::Backup, self.backup())]);
+            if site.prometheus {
+                services.extend([
+                    (Service::Prometheus, self.prometheus()),
+                    (Service::Alertmanager, self.alertmanager()),
+                ]);
+            }
+        }
+        if site.workers.iter().any(|worker| worker == host) {
+            services.insert(Service::Worker, self.worker(host));
+        }
+        Ok(Bundle {
+            site_id: self.state.id.clone(),
+            host: host.to_owned(),
+            revisions: self.state.revisions.clone(),
+            cluster_id: self.state.cluster_id.clone(),
+            issued_s: self.state.keys.last_issue_s(),
+            services,
+        })
+    }
+
+    /// The address of this port on each node's host.
+    pub fn urls(&self, port: u16) -> Vec<String> {
+        self.description.nodes.iter().map(|host| format!("https://{host}:{port}")).collect()
+    }
+
+    pub fn monitor_url(&self) -> String {
+        format!("https://{}:{MONITOR_PORT}", self.description.monitor)
+    }
+
+    /// The credentials of the operator, by file name.
+    pub fn client_files(&self) -> [(&'static str, String); 5] {
+        let keys = &self.state.keys;
+        [
+            ("nodes-ca.pem", keys.nodes_ca.text()),
+            ("monitor-ca.pem", keys.monitor_ca.text()),
+            ("admin.token", format!("{}\n", keys.credential("admin", &self.description.name))),
+            ("admin.password", format!("{}\n", keys.passwords.admin)),
+            ("token.keyring", keys.tokens.text()),
+        ]
+    }
+
+    /// A profile for commands, which lies beside the authorities and `token_file`.
+    pub fn profile(&self, token_file: &str) -> String {
+        json_text(&json!({
+            "coordinators": self.urls(NODE_PORT),
+            "daemons": self.urls(DAEMON_PORT),
+            "ca_path": "nodes-ca.pem",
+            "token_file": token_file,
+            "monitor": self.monitor_url(),
+            "monitor_ca_path": "monitor-ca.pem",
+            "monitor_token": self.state.keys.passwords.monitor,
+        }))
+    }
+
+    fn nodes_ca(&self) -> File {
+        File::new(etc("nodes-ca.pem"), Everybody, self.state.keys.nodes_ca.text())
+    }
+
+    fn users(&self) -> Value {
+        json!([{"username": "admin", "role": "admin", "password_hash": self.state.keys.passwords.admin_argon2}])
+    }
+
+    fn node(&self, host: &str) -> Result<Vec<File>, Error> {
+        let (site, keys) = (&self.description, &self.state.keys);
+        let base = configs::node(&member(host), site.nodes.iter().map(|host| member(host)), METRICS_PORT);
+        let own = json!({
+            "enable_auth": true,
+            "auth_users": self.users(),
+            "jwt_keyring_file": etc("token.keyring"),
+            "cluster_keyring_file": etc("cluster.keyring"),
+            "zone": site.zones.get(host),
+        });
+        let config = config([base, own, tls("node.pem")], "node_config", &site.node_config)?;
+        Ok(vec![
+            self.nodes_ca(),
+            File::new(etc("node.pem"), Holdfast, keys.credential("node.pem", host)),
+            File::new(etc("token.keyring"), Holdfast, keys.tokens.text()),
+            File::new(etc("cluster.keyring"), Holdfast, keys.cluster.text()),
+            // The checks before a restart of the node use the daemon's token.
+            File::new(etc("recovery.token"), Root, keys.credential("recovery", host)),
+            File::new(HOST_PROFILE, Root, self.profile("recovery.token")),
+            File::new(Service::Node.config(), Holdfast, config).needs(Restart),
+        ])
+    }
+
+    fn daemon(&self) -> Result<Vec<File>, Error> {
+        let (site, keys) = (&self.description, &self.state.keys);
+        let nodes = Vec::from_iter(site.nodes.iter().map(|host| member(host)));
+        let folder = Path::new("/var/lib/holdfast/recovery");
+        let base = configs::daemon(&nodes, folder, &format!("0.0.0.0:{DAEMON_PORT}"), &self.monitor_url());
+        let mut alerts = json!({"labels": {"cluster": site.name}, "webhook_url": self.receivers.webhook});
+        if site.prometheus {
+            let login = format!("{PROGRAMS_USER}:{}", keys.passwords.programs);
+            alerts["alertmanager_urls"] =
+                json!([format!("https://{login}@{}:{ALERTMANAGER_PORT}", site.monitor)]);
+            alerts["ca_path"] = json!(etc("monitor-ca.pem"));
+        }
+        alerts["cluster_view"] = json!(self.monitor_url());
+        let own = json!({
+            "token_file": etc("recovery.token"),
+            "webhook_token_file": etc("daemons.password"),
+            "monitor_token_file": etc("to-monitor.password"),
+            "monitor_ca_path": etc("monitor-ca.pem"),
+            "alerts": alerts,
+        });
+        let config = config([base, own, tls("node.pem")], "recovery_config", &site.recovery_config)?;
+        Ok(vec![
+            File::new(etc("monitor-ca.pem"), Everybody, keys.monitor_ca.text()),
+            File::new(etc("daemons.password"), Root, &keys.passwords.daemons),
+            File::new(etc("to-monitor.password"), Root, &keys.passwords.monitor),
+            File::new(Service::Recovery.config(), Root, config).needs(Restart),
+        ])
+    }
+
+    fn monitor(&self) -> Result<Vec<File>, Error> {
+        let (site, keys) = (&self.description, &self.state.keys);
+        let own = json!({
+            "nodes": self.urls(NODE_PORT),
+            "output_dir": "/var/lib/holdfast/monitor",
+            "listen": format!("0.0.0.0:{MONITOR_PORT}"),
+            "cluster_view": self.monitor_url(),
+            "token_file": etc("monitor.token"),
+            "enable_auth": true,
+            "auth_users": self.users(),
+            "access_token_file": etc("monitor.password"),
+        });
+        let config = config([own, tls("monitor.pem")], "monitor_config", &site.monitor_config)?;
+        Ok(vec![
+            self.nodes_ca(),
+            File::new(etc("monitor.pem"), Holdfast, keys.credential("monitor.pem", &site.monitor)),
+            File::new(etc("monitor.token"), Holdfast, keys.credential("monitor", &site.monitor)),
+            File::new(etc("monitor.password"), Holdfast, &keys.passwords.monitor).needs(Restart),
+            File::new(Service::Monitor.config(), Holdfast, config).needs(Restart),
+        ])
+    }
+
+    fn backup(&self) -> Vec<File> {
+        let token = self.state.keys.credential("backup", &self.description.monitor);
+        let variables = self.variables(&[("HOLDFAST_TOKEN_FILE", &etc("backup.token"))]);
+        // A restart takes a backup, which shows that the new token works.
+        vec![
+            File::new(etc("backup.token"), Holdfast, token).needs(Restart),
+            File::new(Service::Backup.config(), Root, variables),
+        ]
+    }
+
+    fn worker(&self, host: &str) -> Vec<File> {
+        let arguments = self.description.worker_arguments.get(host).map_or("--slots auto", String::as_str);
+        let token = self.state.keys.credential("worker", host);
+        let variables = self.variables(&[("HOLDFAST_TOKEN", token), ("WORKER_ARGUMENTS", arguments)]);
+        vec![self.nodes_ca(), File::new(Service::Worker.config(), Root, variables).needs(Restart)]
+    }
+
+    /// An environment file for a client of the cluster. Within one line, systemd quotes as JSON does.
+    fn variables(&self, own: &[(&str, &str)]) -> String {
+        let (nodes, authority) = (self.urls(NODE_PORT).join(","), etc("nodes-ca.pem"));
+        let common = [("HOLDFAST_COORDINATORS", nodes.as_str()), ("HOLDFAST_CA", &authority)];
+        common.iter().chain(own).map(|(name, value)| format!("{name}={}\n", json!(value))).collect()
+    }
+}
+
+/// The value of a variable in an environment file that was rendered here.
+pub fn variable(file: &str, name: &str) -> Option<String> {
+    file.lines().find_map(|line| serde_json::from_str(line.strip_prefix(name)?.strip_prefix('=')?).ok())
+}
+
+fn tls(file: &str) -> Value {
+    json!({"enable_tls": true, "cert_path": etc(file), "key_path": etc(file), "ca_path": etc("nodes-ca.pem")})
+}
+
+/// The text of a config that has the site's `parts` and the operator's `additions`, which stand under `key`.
+fn config(
+    parts: impl IntoIterator<Item = Value>,
+    key: &str,
+    additions: &Map<String, Value>,
+) -> Result<String, Error> {
+    let mut config = json!({});
+    for part in parts.into_iter().chain([json!(additions)]) {
+        merge(&mut config, part, key)?;
+    }
+    Ok(json_text(&config))
+}
+
+fn merge(config: &mut Value, addition: Value, key: &str) -> Result<(), Error> {
+    let name = key.rsplit('.').next().unwrap_or(key);
+    match (config, addition) {
+        (Value::Object(config), Value::Object(addition)) => {
+            for (name, value) in addition.into_iter().filter(|(_, value)| !value.is_null()) {
+                merge(config.entry(&name).or_insert(Value::Null), value, &format!("{key}.{name}"))?;
+            }
+        }
+        (Value::Array(list), Value::Array(more)) if !matches!(name, "nodes" | "peers") => list.extend(more),
+        (value, addition) if value.is_null() || name == "cluster_view" => *value = addition,
+        _ => return Err(Error::Invalid(format!("the site sets `{key}` itself; remove it from site.json"))),
+    }
+    Ok(())
+}
