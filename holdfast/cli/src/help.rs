@@ -13,7 +13,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
     ),
     ("Tests and tasks", &["test", "runs", "submit", "tasks", "worker", "workers"]),
     ("A stack on this machine", &["up", "down"]),
-    ("Setup", &["login", "logout", "token", "hash-password", "health", "completions"]),
+    ("Setup", &["site", "login", "logout", "token", "hash-password", "health", "completions"]),
 ];
 
 /// The subcommand that each of these commands runs if none is named. All of them only read.

@@ -30,6 +30,7 @@ mod run_record;
 mod runs;
 mod secrets;
 mod settings;
+mod site;
 mod snapshot;
 pub mod submit;
 mod tasks;
@@ -109,6 +110,9 @@ pub enum Command {
     Snapshot(snapshot::SnapshotCommand),
     /// Restart the coordinators one after another, while the cluster keeps its quorum.
     RollingRestart(rolling_restart::RollingRestartCommand),
+    /// Set up a secure production site, change it, and rotate its keys.
+    #[command(subcommand)]
+    Site(site::SiteCommand),
     /// Log in to a cluster, so that the other commands need no flags or variables.
     ///
     /// The addresses, authorities and tokens are kept in `~/.config/holdfast/profile.json`, or in the file that
@@ -171,10 +175,11 @@ impl Command {
             Command::Health(command) => command.run().await,
             Command::Snapshot(command) => command.run().await,
             Command::RollingRestart(command) => command.run().await,
+            Command::Site(command) => command.run().await,
             Command::Login(command) => command.run().await,
             Command::Logout => login::log_out(),
             Command::HashPassword(command) => command.run(),
-            Command::Token(command) => command.run(),
+            Command::Token(command) => command.run().await,
             Command::Completions { shell } => Ok(process::print_completions(shell)),
         };
         exit(outcome)

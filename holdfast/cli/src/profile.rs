@@ -49,10 +49,13 @@ pub fn path() -> Option<PathBuf> {
     Some(config.join("holdfast/profile.json"))
 }
 
-/// This user's profile, read once. A missing file is an error only if [`VARIABLE`] names it.
+/// This user's profile, or else the host's, read once. A missing file is an error only if [`VARIABLE`] names it.
 pub fn current() -> Result<Option<&'static Profile>, CliError> {
     static READ: LazyLock<Result<Option<Profile>, String>> = LazyLock::new(|| {
-        let path = path().filter(|path| path.exists() || file_variable(VARIABLE).is_some());
+        let is_named = file_variable(VARIABLE).is_some();
+        let of_host =
+            || Some(site::HOST_PROFILE.into()).filter(|path| !is_named && std::fs::File::open(path).is_ok());
+        let path = path().filter(|path| path.exists() || is_named).or_else(of_host);
         path.map(|path| Profile::read(&path)).transpose()
     });
     READ.as_ref().map(Option::as_ref).map_err(|why| {

@@ -115,9 +115,9 @@ fn role(text: &str) -> Result<Role, String> {
 }
 
 impl TokenCommand {
-    pub fn run(self) -> Result<u8, CliError> {
+    pub async fn run(self) -> Result<u8, CliError> {
         if let Some(command) = self.revocations {
-            return tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(command.run()));
+            return command.run().await;
         }
         let role = self.role.ok_or_else(|| CliError::Usage("--role is required".into()))?;
         if self.worker_id.is_some() && role != Role::Worker {

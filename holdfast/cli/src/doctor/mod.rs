@@ -8,7 +8,7 @@
 mod archive;
 mod collect;
 mod diagnose;
-mod protection;
+pub mod protection;
 mod records;
 
 use super::submit::target::Target;

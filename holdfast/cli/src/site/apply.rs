@@ -1,0 +1,312 @@
+//! `holdfast site apply`: asks every host what would change, and then takes the plan's steps in turn.
+//!
+//! Invariant: nothing is saved or changed until every host has accepted its bundle.
+
+use super::ssh::{self, HostError};
+use super::{install, rotate, summary, wait};
+use crate::members::of_leader;
+use crate::rolling_restart::has_caught_up;
+use crate::{CliError, print};
+use api::cluster::{Member, MemberChanged, Role, Status};
+use client::{Client, ClientError, Repeat, http::Access};
+use futures_util::StreamExt;
+use serde_json::{Value, json};
+use site::bundle::{NODE_PORT, Service};
+use site::compare::Findings;
+use site::folder::{Folder, Site};
+use site::plan::{Step, plan};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::time::Duration;
+
+const REVOCATIONS: &str = "/api/auth/revocations";
+const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+/// A jump host's sshd begins to refuse connections at ten.
+const HOSTS_AT_ONCE: usize = 8;
+
+#[derive(Debug, Default, clap::Args)]
+pub struct ApplyCommand {
+    /// The site's folder.
+    pub folder: PathBuf,
+    /// Show the plan, and change nothing.
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Also replace files that someone else wrote or edited. A copy of each is kept beside it.
+    #[arg(long)]
+    pub overwrite: bool,
+    /// Confirm that these hosts or nodes, which site.json no longer lists, are to leave. Their data stays.
+    #[arg(long, value_delimiter = ',', value_name = "HOST,…")]
+    pub remove: Vec<String>,
+    /// Leave these hosts as they are, for example while they are down.
+    #[arg(long, value_delimiter = ',', value_name = "HOST,…")]
+    pub skip: Vec<String>,
+    /// Accept that the nodes hold a restored cluster, or have all lost their data.
+    #[arg(long)]
+    pub new_cluster: bool,
+    /// Apply this folder although a newer copy was applied, if no key has been rotated since.
+    #[arg(long)]
+    pub accept_stale: bool,
+    /// How long each wait may take. A worker's tasks and a backup have their own limits.
+    #[arg(long, value_name = "N", default_value_t = 300)]
+    pub timeout_seconds: u64,
+}
+
+impl ApplyCommand {
+    pub async fn run(self) -> Result<u8, CliError> {
+        let mut run = Run::open(self)?;
+        let has_changed = run.converge().await?;
+        if !has_changed {
+            print::out("Nothing to change.");
+        }
+        if let Some((kind, _)) = run.site.state.rotation {
+            print::out(&rotate::unfinished(&run.options.folder, kind));
+        }
+        if run.options.dry_run { Ok(0) } else { summary::show(&run).await }
+    }
+}
+
+/// One command's work on a site.
+pub struct Run {
+    pub options: ApplyCommand,
+    pub folder: Folder,
+    pub site: Site,
+}
+
+impl Run {
+    pub fn open(options: ApplyCommand) -> Result<Run, CliError> {
+        let (folder, mut site) = Folder::open(&options.folder, tokens::now_s())?;
+        let is_known =
+            |host: &String| site.description.hosts().contains(&host) || site.state.hosts.contains(host);
+        if let Some(host) = options.skip.iter().find(|host| !is_known(host)) {
+            return Err(CliError::Usage(format!("--skip: {host:?} is not a host of this site")));
+        }
+        if options.new_cluster {
+            site.state.cluster_id = None;
+        }
+        Ok(Run { options, folder, site })
+    }
+
+    pub fn limit(&self) -> Duration {
+        Duration::from_secs(self.options.timeout_seconds)
+    }
+
+    /// A client with the keys as they are now.
+    pub fn client(&self) -> Result<Client, CliError> {
+        let token = self.site.state.keys.temporary_token(tokens::now_s())?;
+        let access = Access::load(None, Some(token), Some(&self.folder.save_authorities(&self.site)?));
+        let client = Client::with_access(self.site.urls(NODE_PORT), access.map_err(ClientError::from)?)?;
+        Ok(client.with_deadline(ANSWER_LIMIT))
+    }
+
+    /// Returns the members, or none if no leader answers. Replaces the site's tokens that the cluster has revoked.
+    pub async fn ask_cluster(&mut self) -> Result<Vec<Member>, CliError> {
+        let client = self.client()?;
+        if self.options.accept_stale
+            && !client
+                .get("/api/auth/keys")
+                .await
+                .is_ok_and(|answer| self.site.state.keys.are_in_force(None, &answer))
+        {
+            return Err(refused(&["--accept-stale: no node confirms that this folder has the keys in force, and others would split the cluster".into()]));
+        }
+        let members = members(&client).await.unwrap_or_default();
+        if !members.is_empty() {
+            self.site.refresh(&revoked(&client).await?, tokens::now_s())?;
+        }
+        Ok(members)
+    }
+
+    /// Brings every host to the site's present revision. Returns whether that took any step.
+    pub async fn converge(&mut self) -> Result<bool, CliError> {
+        let members = self.ask_cluster().await?;
+        // A host that was down when it was removed may be back. A member that was added by hand may have any id.
+        let removed = self.options.remove.iter().filter(|host| site::description::check_host(host).is_ok());
+        let all = BTreeSet::from_iter(
+            self.site.description.hosts().into_iter().chain(&self.site.state.hosts).chain(removed),
+        );
+        let hosts =
+            self.ask(all.into_iter().filter(|host| !self.options.skip.contains(host)), "--dry-run").await?;
+        let steps = plan(&self.site, &hosts, &members, &self.options.remove, self.options.new_cluster)
+            .map_err(|why| refused(&[why.to_string()]))?;
+        let lines = Vec::from_iter(steps.iter().map(|(host, step)| match step {
+            Step::Install(service, _) => {
+                format!("{host}: {}", install::describe(*service, &hosts[host].changes[service]))
+            }
+            Step::WriteCredentials => format!("{host}: update the node's credentials"),
+            Step::AwaitVote => format!("{host}: wait until the node votes"),
+            Step::RemoveMember => format!("{}: remove the node from the cluster", print::name(host)),
+        }));
+        if !lines.is_empty() {
+            print::out(&format!("Plan for {}:\n  {}", self.site.description.name, lines.join("\n  ")));
+        }
+        if self.options.dry_run {
+            return Ok(!steps.is_empty());
+        }
+        self.site.state.hosts.extend(hosts.keys().cloned());
+        self.site.state.cluster_id = hosts.values().find_map(|found| found.cluster_id.clone());
+        self.folder.save(&self.site)?;
+        // Of two copies of the folder that are applied at once, the first host admits only one.
+        let mut behind = hosts.iter().filter(|(_, found)| !found.has_revision).map(|(host, _)| host);
+        self.ask(behind.next().into_iter(), "--only").await?;
+        self.ask(behind, "--only").await?;
+        for (index, ((host, step), line)) in steps.iter().zip(&lines).enumerate() {
+            print::say(&format!("[{}/{}] {line}", index + 1, steps.len()));
+            self.take(host, step).await.map_err(|error| {
+                let text = format!("{host}: {error}\nThe later steps were not taken. Fix the cause, and run the same command again.");
+                if matches!(error, CliError::CouldNotTell(_)) { CliError::CouldNotTell(text) } else { CliError::NotSo(text) }
+            })?;
+        }
+        self.follow_up(&steps, &hosts).await?;
+        self.site.state.hosts = self.site.description.hosts().into_iter().cloned().collect();
+        self.folder.save(&self.site)?;
+        Ok(!steps.is_empty())
+    }
+
+    /// Revokes the retired tokens, and gives a restored cluster its first backup.
+    async fn follow_up(
+        &self,
+        steps: &[(String, Step)],
+        hosts: &BTreeMap<String, Findings>,
+    ) -> Result<(), CliError> {
+        let (client, host) = (self.client()?, &self.site.description.monitor);
+        for id in self.site.state.retired.difference(&revoked(&client).await?) {
+            let body = json!({"id": id});
+            if let Err(error) = client.post::<_, Value>(REVOCATIONS, &body, Repeat::Idempotent).await {
+                print::say(&format!("warning: a retired token stays valid until the next apply: {error}"));
+            }
+        }
+        for (host, _) in
+            steps.iter().filter(|(host, step)| *step == Step::RemoveMember && !hosts.contains_key(host))
+        {
+            print::out(&format!(
+                "{} still has a node's keys. If others could get at its disk, rotate them all.",
+                print::name(host)
+            ));
+        }
+        if self.options.new_cluster
+            && hosts.contains_key(host)
+            && client.get::<Status>("/api/status").await?.restored_from.is_some()
+        {
+            print::say(&format!("{host}: back the restored cluster up"));
+            if let Err(error) = self.install(host, "--back-up --only backup").await? {
+                print::say(&format!("warning: {host}: {error}"));
+            }
+        }
+        Ok(())
+    }
+
+    async fn install(&self, host: &str, flags: &str) -> Result<Result<Findings, HostError>, CliError> {
+        let overwrite = if self.options.overwrite { "--overwrite" } else { "" };
+        let stale = if self.options.accept_stale { "--accept-stale" } else { "" };
+        let flags = format!("--timeout-seconds {} {overwrite} {stale} {flags}", self.options.timeout_seconds);
+        Ok(ssh::install(self.site.description.ssh_user.as_deref(), &self.site.bundle(host)?, &flags).await)
+    }
+
+    /// Sends several hosts their bundles at once, with flags that change no service. The error names every failure.
+    async fn ask(
+        &self,
+        hosts: impl Iterator<Item = &String>,
+        flags: &str,
+    ) -> Result<BTreeMap<String, Findings>, CliError> {
+        let asked = hosts.map(|host| async move { (host, self.install(host, flags).await) });
+        let answers: Vec<_> = futures_util::stream::iter(asked).buffered(HOSTS_AT_ONCE).collect().await;
+        let (mut found, mut faults) = (BTreeMap::new(), Vec::new());
+        for (host, answer) in answers {
+            match answer? {
+                Ok(findings) => drop(found.insert(host.clone(), findings)),
+                Err(error) if !self.site.description.hosts().contains(&host) && error.is_absence() => {
+                    print::say(&format!("warning: {host}: {error}\n    If it comes back, apply with `--remove {host}` again, which stops its services."));
+                }
+                Err(error @ HostError::Unreachable(_)) => faults.push(format!(
+                    "{host}: {error}\n    Check the name, and that `ssh {host}` asks no question. If the host is down, `holdfast site apply` takes `--skip {host}`."
+                )),
+                Err(error) => faults.push(format!("{host}: {error}")),
+            }
+        }
+        if faults.is_empty() { Ok(found) } else { Err(refused(&faults)) }
+    }
+
+    async fn take(&mut self, host: &str, step: &Step) -> Result<(), CliError> {
+        let client = self.client()?;
+        match step {
+            Step::Install(service, _) => match self.install(host, &format!("--only {service}")).await? {
+                // The five questions report it. It must not keep a leaked key in force.
+                Err(error @ HostError::Failed(_)) if *service == Service::Backup => {
+                    print::say(&format!("warning: {host}: {error}"));
+                    Ok(())
+                }
+                installed => installed.map(drop).map_err(|error| CliError::NotSo(error.to_string())),
+            },
+            Step::WriteCredentials => {
+                let installed = self.install(host, "--credentials --only node").await?;
+                installed.map(drop).map_err(|error| CliError::NotSo(error.to_string()))
+            }
+            Step::AwaitVote => {
+                let status = await_vote(&client, host, self.limit()).await?;
+                self.site.state.cluster_id = self.site.state.cluster_id.take().or(status.cluster_id);
+                Ok(self.folder.save(&self.site)?)
+            }
+            Step::RemoveMember => {
+                let path = format!("/api/cluster/members?node={}", program::percent_encode(host));
+                // The leader refuses until the others are a healthy majority, and one of them has the whole history.
+                wait("the cluster can do without it", self.limit(), async || {
+                    if members(&client).await?.iter().any(|member| member.node_id == host) {
+                        let call = client.call::<(), MemberChanged>(
+                            reqwest::Method::DELETE,
+                            &path,
+                            None,
+                            Repeat::Never,
+                        );
+                        call.await.map_err(|e| e.to_string())?;
+                    }
+                    Ok(())
+                })
+                .await
+            }
+        }
+    }
+}
+
+fn refused(faults: &[String]) -> CliError {
+    CliError::NotSo(format!("no service was changed:\n  {}", faults.join("\n  ")))
+}
+
+/// The ids of the revoked tokens. Nodes of an earlier release have none.
+async fn revoked(client: &Client) -> Result<BTreeSet<String>, ClientError> {
+    match client.get::<api::access::RevocationList>(REVOCATIONS).await {
+        Err(error) if error.code() == Some(api::ErrorCode::UnknownEndpoint) => Ok(BTreeSet::new()),
+        list => Ok(list?.revocations.into_iter().map(|revocation| revocation.id).collect()),
+    }
+}
+
+/// The members, if they have a leader.
+async fn members(client: &Client) -> Result<Vec<Member>, String> {
+    let members = of_leader(client).await.map_err(|e| e.to_string())?.members;
+    if members.iter().any(|member| member.leader) { Ok(members) } else { Err("there is no leader".into()) }
+}
+
+async fn await_vote(client: &Client, host: &str, limit: Duration) -> Result<Status, CliError> {
+    let address = format!("{host}:{NODE_PORT}");
+    let status = wait("the node votes", limit, async || {
+        let asked = client.at(&address).get::<Status>("/api/status").await;
+        let status =
+            asked.map_err(|error| format!("this machine must reach its port {NODE_PORT}: {error}"))?;
+        match status.role {
+            Role::Leader | Role::Follower => has_caught_up(client, &status).await.map(|()| status),
+            Role::Removed | Role::Failed => Ok(status),
+            Role::Joining if members(client).await.is_err() => Err("there is no leader to admit it. Bring the other nodes back; if most have lost their data, see Restore in docs/site.md".into()),
+role => Err(format!("its role is {role}. {}", status.role_detail.unwrap_or_default())),
+        }
+    })
+    .await?;
+    match status.role {
+        Role::Removed => Err(CliError::NotSo(format!(
+            "it has the data of a removed member. Run `holdfast node rejoin https://{address}` on that host, as root"
+        ))),
+        Role::Failed => Err(CliError::NotSo(format!(
+            "the node has failed: {}",
+            print::visible(&status.role_detail.unwrap_or_default())
+        ))),
+        _ => Ok(status),
+    }
+}

@@ -1,0 +1,194 @@
+//! `holdfast site`: carries out what the crate `site` renders and plans.
+//!
+//! [`apply`] runs on the operator's machine. Through [`ssh`], it runs [`install`] on each host, which looks at the host
+//! through [`system`].
+
+mod apply;
+mod install;
+mod rotate;
+mod ssh;
+mod summary;
+mod system;
+
+use crate::{CliError, print};
+use site::description::{Description, Receivers};
+use site::folder::{Folder, Site};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+/// The pager's URL is a secret, so it is no argument.
+const PAGER_VARIABLE: &str = "HOLDFAST_PAGER_URL";
+
+#[derive(Debug, clap::Subcommand)]
+pub enum SiteCommand {
+    /// Write a new site's description and keys into a folder. No host is contacted.
+    ///
+    /// Alerts go to the webhook in the variable HOLDFAST_PAGER_URL; change that later in receivers.json.
+    Init(InitCommand),
+    /// Make the hosts match the description, one at a time, over ssh.
+    ///
+    /// It also renews certificates and tokens, and restarts programs whose package was upgraded. After an interruption,
+    /// run it again. Exit code 0: done. 1: it was refused, a step failed, or a safeguard is broken. 2: the site's files
+    /// are invalid, or a wait timed out.
+    Apply(apply::ApplyCommand),
+    /// Replace a key while the cluster serves: add the new one, use it, and remove the old one.
+    ///
+    /// After an interruption, run it again.
+    Rotate(rotate::RotateCommand),
+    /// Write one host's files as a bundle, for a tool such as Ansible or cloud-init.
+    Bundle(BundleCommand),
+    /// Install a bundle on this host and start its services, as root.
+    Install(install::InstallCommand),
+}
+
+#[derive(Debug, clap::Args)]
+pub struct InitCommand {
+    /// The new folder; its name is also the site's.
+    folder: PathBuf,
+    /// The hosts of the coordinators, by the names under which ssh and the other hosts reach them.
+    #[arg(long, required = true, num_args = 1.., value_delimiter = ',', value_name = "HOST")]
+    nodes: Vec<String>,
+    /// The host of the monitor and the nightly backup.
+    #[arg(long, value_name = "HOST")]
+    monitor: String,
+    /// The hosts that run tests.
+    #[arg(long, num_args = 1.., value_delimiter = ',', value_name = "HOST")]
+    workers: Vec<String>,
+    /// Set up Debian's Prometheus and Alertmanager on the monitor's host.
+    #[arg(long)]
+    prometheus: bool,
+    /// The user on the hosts: root, or one with sudo and no password prompt. By default, ssh chooses.
+    #[arg(long, value_name = "NAME")]
+    ssh_user: Option<String>,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct BundleCommand {
+    /// The site's folder.
+    folder: PathBuf,
+    /// A host of the description. For one that has left it, the bundle stops its services.
+    host: String,
+    /// Where to write the bundle, which holds the host's secrets. By default, bundles/HOST.json in the site's folder.
+    #[arg(long, value_name = "FILE")]
+    out: Option<PathBuf>,
+    /// Ask the cluster which of the site's tokens are revoked, and issue new ones.
+    #[arg(long)]
+    replace_revoked: bool,
+}
+
+impl From<site::Error> for CliError {
+    fn from(error: site::Error) -> CliError {
+        CliError::Usage(error.to_string())
+    }
+}
+
+impl SiteCommand {
+    pub async fn run(self) -> Result<u8, CliError> {
+        match self {
+            SiteCommand::Init(command) => command.run(),
+            SiteCommand::Apply(command) => command.run().await,
+            SiteCommand::Rotate(command) => command.run().await,
+            SiteCommand::Bundle(command) => command.run().await,
+            SiteCommand::Install(command) => command.run().await,
+        }
+    }
+}
+
+impl InitCommand {
+    fn run(self) -> Result<u8, CliError> {
+        let InitCommand { folder: path, nodes, monitor, workers, prometheus, ssh_user } = self;
+        let name =
+            program::input::full_path(&path).file_name().unwrap_or_default().to_string_lossy().into_owned();
+        let description =
+            Description { name, nodes, monitor, workers, prometheus, ssh_user, ..Description::default() };
+        let pager = std::env::var(PAGER_VARIABLE)
+            .ok()
+            .map(|url| program::input::unquoted(&url).to_owned())
+            .filter(|url| !url.is_empty());
+        let mut receivers = Receivers { webhook: pager.clone(), ..Receivers::default() };
+        receivers
+            .check()
+            .map_err(|_| CliError::Usage(format!("{PAGER_VARIABLE} is not an http or https URL")))?;
+        if prometheus {
+            receivers.people = receivers.webhook.take().into();
+            receivers.people_urgent = receivers.people.clone();
+        }
+        let site = Site::new(description, receivers, tokens::now_s())?;
+        Folder::create(&path, &site)?.save_profile(&site)?;
+        print::out(&format!(
+            "Wrote {}. The folder has the only copy of the site's keys: keep it private, and back it up.",
+            word(&path.join("site.json"))
+        ));
+        if pager.is_none() {
+            print::out(&format!(
+                "Alerts reach nobody until you name a receiver in {}.",
+                word(&path.join("receivers.json"))
+            ));
+        }
+        print::out(&format!("Next: holdfast site apply {}", word(&path)));
+        Ok(0)
+    }
+}
+
+impl BundleCommand {
+    async fn run(self) -> Result<u8, CliError> {
+        let mut run =
+            apply::Run::open(apply::ApplyCommand { folder: self.folder.clone(), ..Default::default() })?;
+        if self.replace_revoked && run.ask_cluster().await?.is_empty() {
+            return Err(CliError::CouldNotTell(
+                "no leader answers, so the revoked tokens are unknown".into(),
+            ));
+        }
+        let apply::Run { folder, mut site, .. } = run;
+        let bundle = site.bundle(&self.host)?;
+        if site.state.hosts.insert(self.host.clone()) && bundle.services.is_empty() {
+            return Err(CliError::Usage(format!("{:?} is not a host in site.json", self.host)));
+        }
+        let out = self.out.unwrap_or_else(|| self.folder.join(format!("bundles/{}.json", self.host)));
+        let is_bundle =
+            |old: Vec<u8>| old.is_empty() || site::parse::<site::bundle::Bundle>("", &old).is_ok();
+        let can_replace =
+            !out.exists() || (out.is_file() && !out.is_symlink() && std::fs::read(&out).is_ok_and(is_bundle));
+        if out == Path::new("-") || !can_replace {
+            return Err(CliError::Usage(format!(
+                "--out {}: name a new file or an earlier bundle",
+                word(&out)
+            )));
+        }
+        folder.save(&site)?;
+        folder.save_profile(&site)?;
+        let created = out.parent().map_or(Ok(()), std::fs::create_dir_all);
+        let written =
+            created.and_then(|()| program::durable::replace(&out, site::json_text(&bundle).as_bytes()));
+        written.map_err(site::Error::file("write", &out))?;
+        print::out(&format!("Wrote {}. On {}, run: sudo holdfast site install FILE", word(&out), self.host));
+        Ok(0)
+    }
+}
+
+fn word(path: &Path) -> String {
+    program::shell_word(&path.to_string_lossy())
+}
+
+/// Looks until `what` is so. The error has what was seen last.
+async fn wait<T>(
+    what: &str,
+    limit: Duration,
+    mut look: impl AsyncFnMut() -> Result<T, String>,
+) -> Result<T, CliError> {
+    let (began, mut notice) = (Instant::now(), print::WaitNotice::default());
+    loop {
+        let text = match look().await {
+            Ok(found) => return Ok(found),
+            Err(why) => format!("waiting until {what}: {}", print::visible(&why)),
+        };
+        if began.elapsed() >= limit {
+            return Err(CliError::CouldNotTell(format!(
+                "timed out after {} s (--timeout-seconds), {text}",
+                limit.as_secs()
+            )));
+        }
+        notice.still(&text);
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+}

@@ -1,0 +1,124 @@
+//! This host's files, units and packages, as far as a bundle concerns them.
+
+use crate::CliError;
+use serde_json::Value;
+use site::bundle::{Bundle, File, Service};
+use site::compare::{Host, Identity, Present, Unit};
+use site::{DATA_DIR, Error, RECORD};
+use std::collections::BTreeMap;
+use std::fs::Permissions;
+use std::io::{ErrorKind, Write};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+/// Runs a program, and returns its output. The error has all that it printed.
+pub fn run(words: &[&str]) -> Result<String, String> {
+    let output = Command::new(words[0]).args(&words[1..]).stdin(Stdio::null()).output();
+    let output = output.map_err(|error| format!("can't run {}: {error}", words[0]))?;
+    let [out, errors] =
+        [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
+    if output.status.success() { Ok(out) } else { Err((out + &errors).trim().to_owned()) }
+}
+
+/// The content of a file, if it exists.
+pub fn read(path: &str) -> Result<Option<Vec<u8>>, Error> {
+    match std::fs::read(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        content => content.map(Some).map_err(Error::file("read", path)),
+    }
+}
+
+pub fn observe(bundle: &Bundle) -> Result<Host, CliError> {
+    let record = read(RECORD)?.map(|bytes| site::parse(RECORD, &bytes)).transpose()?;
+    let mut host = Host { record, identity: identity()?, now_s: tokens::now_s(), ..Host::default() };
+    for (&service, files) in &bundle.services {
+        let unit = unit(service).map_err(|why| CliError::NotSo(format!("a site needs systemd: {why}")))?;
+        host.units.extend(unit.map(|unit| (service, unit)));
+        let wanted = files.iter().map(|file| (file.path.as_str(), has_access(file)));
+        let packaged = run(&["dpkg-query", "--show", "--showformat=${Conffiles}", service.package()])
+            .unwrap_or_default();
+        for (path, has_access) in wanted.chain(service.displaced_config().map(|path| (path, true))) {
+            let Some(content) = read(path)? else { continue };
+            let checksum =
+                packaged.lines().find_map(|line| line.trim().strip_prefix(path)?.strip_prefix(' '));
+            let is_pristine =
+                checksum.is_some_and(|known| run(&["md5sum", path]).is_ok_and(|sum| sum.starts_with(known)));
+            host.files.insert(path.to_owned(), Present { content, is_pristine, has_access });
+        }
+    }
+    Ok(host)
+}
+
+fn identity() -> Result<Option<Identity>, Error> {
+    let Some(bytes) = read(&format!("{DATA_DIR}/identity.json"))? else {
+        let has_data =
+            ["raft", "coordinator.duckdb"].iter().any(|name| Path::new(DATA_DIR).join(name).exists());
+        return Ok(has_data.then(Identity::default));
+    };
+    let file: Value = serde_json::from_slice(&bytes).unwrap_or_default();
+    let text = |pointer| Some(file.pointer(pointer)?.as_str()?.to_owned());
+    Ok(Some(Identity {
+        node_id: text("/node_id"),
+        cluster_id: text("/founding/cluster_id").or(text("/rejoins")),
+    }))
+}
+
+/// The state of a service's unit, if that is installed.
+pub fn unit(service: Service) -> Result<Option<Unit>, String> {
+    let shown = run(&[
+        "systemctl",
+        "show",
+        "--property=LoadState,ActiveState,UnitFileState,MainPID",
+        service.unit(),
+    ])?;
+    let properties: BTreeMap<_, _> = shown.lines().filter_map(|line| line.split_once('=')).collect();
+    let property = |name| properties.get(name).copied().unwrap_or_default();
+    let program = std::fs::read_link(format!("/proc/{}/exe", property("MainPID")));
+    let is_down = matches!(property("ActiveState"), "inactive" | "failed");
+    let is_taken = |port: &u16| {
+        std::net::TcpListener::bind(("0.0.0.0", *port)).is_err_and(|e| e.kind() == ErrorKind::AddrInUse)
+    };
+    Ok((property("LoadState") == "loaded").then(|| Unit {
+        is_active: matches!(property("ActiveState"), "active" | "reloading"),
+        is_enabled: property("UnitFileState") == "enabled",
+        is_outdated: program.is_ok_and(|path| path.to_string_lossy().ends_with(" (deleted)")),
+        taken_port: service.ports().iter().copied().filter(|_| is_down).find(is_taken),
+    }))
+}
+
+fn group_id(name: &str) -> Option<u32> {
+    run(&["getent", "group", name]).ok()?.split(':').nth(2)?.parse().ok()
+}
+
+fn has_access(file: &File) -> bool {
+    let (group, mode) = file.readers.group_and_mode();
+    std::fs::metadata(&file.path)
+        .is_ok_and(|it| it.uid() == 0 && it.mode() & 0o7777 == mode && Some(it.gid()) == group_id(group))
+}
+
+/// Replaces a file in one step, if `check` accepts the draft at the path that it is given.
+pub fn write(file: &File, check: impl FnOnce(&str) -> Result<(), CliError>) -> Result<(), CliError> {
+    let (draft, failed) = (format!("{}.part", file.path), Error::file("write", &file.path));
+    let folder = Path::new(&file.path).parent().unwrap_or(Path::new("/"));
+    let checked =
+        write_draft(file, folder, &draft).map_err(|e| failed(e).into()).and_then(|()| check(&draft));
+    checked.inspect_err(|_| drop(std::fs::remove_file(&draft)))?;
+    Ok(std::fs::rename(&draft, &file.path)
+        .and_then(|()| std::fs::File::open(folder)?.sync_all())
+        .map_err(failed)?)
+}
+
+fn write_draft(file: &File, folder: &Path, path: &str) -> std::io::Result<()> {
+    let (group, mode) = file.readers.group_and_mode();
+    let group = group_id(group).ok_or_else(|| std::io::Error::other(format!("there is no group {group}")))?;
+    if !folder.exists() {
+        // This process's umask would close the folders to the services.
+        run(&["install", "-d", &folder.to_string_lossy()]).map_err(std::io::Error::other)?;
+    }
+    let mut draft = std::fs::File::create(path)?;
+    std::os::unix::fs::fchown(&draft, Some(0), Some(group))?;
+    draft.set_permissions(Permissions::from_mode(mode))?;
+    draft.write_all(file.content.as_bytes())?;
+    draft.sync_all()
+}
