@@ -247,9 +247,13 @@ tests:
               runbook_url: ''
               summary: 'No task is accepted: too few coordinators answer for a quorum.'
 
-  - name: 'HoldfastCrashLoop: one dies every 45 s, another is restarted on purpose'
+  - name: 'HoldfastCrashLoop: one dies every 45 s, another dies once and is then restarted on purpose'
     interval: 15s
     input_series:
+      - series: 'holdfast_monitor_incident_start_timestamp_seconds{cluster="c1", job="monitor", kind="process_crash", node="node-2", id="2"}'
+        values: '_x9 135x9 stale'
+      - series: 'holdfast_monitor_incident_start_timestamp_seconds{cluster="c1", job="monitor", kind="process_crash", node="node-1", id="3"}'
+        values: '_x12 180x8 stale'
       - series: 'holdfast_uptime_seconds{cluster="c1", job="coordinator", instance="a:9090", node="node-1"}'
         values: '900+15x8 4 19 34 4 19 34 4 19 34 4+15x60'
       - series: 'holdfast_uptime_seconds{cluster="c1", job="coordinator", instance="b:9090", node="node-2"}'
