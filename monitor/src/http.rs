@@ -57,7 +57,7 @@ pub fn router(shared: Arc<Shared>) -> Router {
     Router::new()
         .fallback_service(routes)
         .layer(axum::middleware::from_fn_with_state(shared, proxy::follow_public_url))
-        .layer(axum::middleware::from_fn(listener::compress::compress))
+        .layer(listener::compress::layer())
         .layer(axum::middleware::from_fn(listener::scrapes::note))
 }
 

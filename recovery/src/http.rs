@@ -113,7 +113,7 @@ impl Api {
             .layer(from_fn_with_state(self.clone(), once_and_in_time))
             .layer(from_fn_with_state(MAX_BODY_BYTES, listener::body::whole))
             .layer(from_fn_with_state(self.clone(), check))
-            .layer(axum::middleware::from_fn(listener::compress::compress))
+            .layer(listener::compress::layer())
 .layer(axum::middleware::from_fn(listener::scrapes::note))
 .layer(axum::middleware::from_fn(note_alertmanager))
             .with_state(self)

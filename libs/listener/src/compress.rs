@@ -1,46 +1,43 @@
-//! Answers go out compressed if the client takes that: a page that is asked for every other second is mostly
-//! the same markup, and metrics are mostly the same names.
+//! Compresses responses for clients that accept gzip. Pages and metrics are mostly the same text over and over.
 
-use crate::answer::refuse;
-use api::{ErrorCode, Problem};
-use axum::body::{Body, HttpBody};
-use axum::extract::Request;
-use axum::http::header::{self, HeaderValue};
-use axum::middleware::Next;
-use axum::response::{IntoResponse, Response};
-use flate2::Compression;
-use flate2::write::GzEncoder;
-use std::io::Write;
+use axum::body::HttpBody;
+use axum::http::Response;
+use tower_http::compression::{CompressionLayer, CompressionLevel, Predicate};
 
-/// What is shorter fits into one packet anyway.
+/// A shorter body fits into one packet anyway.
 const LEAST_BYTES: u64 = 1_400;
 
-/// Compresses an answer that is whole; streams pass as they are.
-pub async fn compress(request: Request, next: Next) -> Response {
-    let accepted = request.headers().get(header::ACCEPT_ENCODING).and_then(|value| value.to_str().ok());
-    let takes_gzip = accepted.is_some_and(|names| names.split(',').any(|name| name.trim() == "gzip"));
-    let response = next.run(request).await;
-    // A stream does not know its length.
-    let is_long = response.body().size_hint().exact().is_some_and(|bytes| bytes >= LEAST_BYTES);
-    if !takes_gzip || !is_long {
-        return response;
+/// Selects long responses of a known length. A stream's events must not wait in the compressor.
+#[derive(Debug, Clone, Copy)]
+pub struct LongAndWhole;
+
+impl Predicate for LongAndWhole {
+    fn should_compress<B: HttpBody>(&self, response: &Response<B>) -> bool {
+        response.body().size_hint().exact().is_some_and(|bytes| bytes >= LEAST_BYTES)
     }
-    let (mut parts, body) = response.into_parts();
-    let compressed = match axum::body::to_bytes(body, usize::MAX).await {
-        Ok(whole) => tokio::task::spawn_blocking(move || gzip(&whole)).await,
-        Err(error) => return refuse(&Problem::new(ErrorCode::Internal, error.to_string())),
-    };
-    let Ok(Ok(compressed)) = compressed else {
-        return refuse(&Problem::new(ErrorCode::Internal, "the answer can't be compressed"));
-    };
-    parts.headers.remove(header::CONTENT_LENGTH);
-    parts.headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-    parts.headers.insert(header::VARY, HeaderValue::from_static("accept-encoding"));
-    (parts, Body::from(compressed)).into_response()
 }
 
-fn gzip(whole: &[u8]) -> std::io::Result<Vec<u8>> {
-    let mut encoder = GzEncoder::new(Vec::with_capacity(whole.len() / 4), Compression::fast());
-    encoder.write_all(whole)?;
-    encoder.finish()
+pub fn layer() -> CompressionLayer<LongAndWhole> {
+    CompressionLayer::new().quality(CompressionLevel::Fastest).compress_when(LongAndWhole)
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::{Router, body::Body, http::Request, routing::get};
+    use tower::ServiceExt;
+
+    #[tokio::test]
+    async fn the_weights_in_accept_encoding_count() {
+        for (accepted, bytes, expected) in [
+            ("gzip", 2000, true),
+            ("br, gzip;q=1", 2000, true),
+            ("gzip;q=0", 2000, false),
+            ("gzip", 20, false),
+        ] {
+            let router = Router::new().route("/", get("x".repeat(bytes))).layer(super::layer());
+            let request = Request::get("/").header("accept-encoding", accepted).body(Body::empty()).unwrap();
+            let response = router.oneshot(request).await.unwrap();
+            assert_eq!(response.headers().contains_key("content-encoding"), expected, "{accepted}");
+        }
+    }
 }

@@ -17,7 +17,7 @@ pub fn router(telemetry: Telemetry) -> axum::Router {
     axum::Router::new()
         .route("/metrics", axum::routing::get(render))
         .fallback(unknown)
-        .layer(axum::middleware::from_fn(listener::compress::compress))
+        .layer(listener::compress::layer())
 }
 
 fn scrape(telemetry: &Telemetry, headers: &HeaderMap) -> Response {
