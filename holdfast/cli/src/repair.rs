@@ -100,9 +100,7 @@ pub struct DaemonArgs {
 
 /// Reads a duration such as `90m` as whole seconds.
 pub(crate) fn seconds(text: &str) -> Result<u32, String> {
-    let span = text.parse::<jiff::Span>().ok();
-    let duration = span.and_then(|span| span.to_duration(jiff::SpanRelativeTo::days_are_24_hours()).ok());
-    let seconds = duration.and_then(|duration| u32::try_from(duration.as_secs()).ok());
+    let seconds = listener::time::duration_seconds(text).and_then(|seconds| u32::try_from(seconds).ok());
     seconds.filter(|seconds| *seconds > 0).ok_or_else(|| "expected a time such as 90s, 30m, 2h or 1d".into())
 }
 

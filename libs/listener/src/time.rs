@@ -1,4 +1,4 @@
-//! Times in queries.
+//! Times and durations in queries and arguments.
 
 use jiff::Timestamp;
 
@@ -11,8 +11,21 @@ pub fn parse(text: &str) -> Option<Timestamp> {
         .find_map(|text| text.parse().ok())
 }
 
+/// A duration such as `90s`, `1h30m` or `1w`, in whole seconds. Months and years have no fixed length, and are refused.
+pub fn duration_seconds(text: &str) -> Option<u64> {
+    let duration =
+        text.parse::<jiff::Span>().ok()?.to_duration(jiff::SpanRelativeTo::days_are_24_hours()).ok()?;
+    u64::try_from(duration.as_secs()).ok()
+}
+
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn a_duration_has_units_up_to_weeks() {
+        let read = ["90s", "1h30m", "1w", "1mo", "-1h", "90"].map(super::duration_seconds);
+        assert_eq!(read, [Some(90), Some(5_400), Some(604_800), None, None, None]);
+    }
+
     #[test]
     fn an_offset_is_read_with_its_plus_or_without() {
         for text in [

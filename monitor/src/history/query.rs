@@ -165,16 +165,9 @@ fn step(text: &str) -> Result<u64, String> {
     })
 }
 
-/// `90`, `90s`, `15m`, `2h`, `7d`.
+/// A number of seconds, or a duration with units.
 fn duration_seconds(text: &str) -> Option<u64> {
-    let (number, unit) = match text.char_indices().next_back()? {
-        (at, 's') => (&text[..at], 1),
-        (at, 'm') => (&text[..at], 60),
-        (at, 'h') => (&text[..at], 3_600),
-        (at, 'd') => (&text[..at], 86_400),
-        _ => (text, 1),
-    };
-    number.parse::<u64>().ok()?.checked_mul(unit)
+    text.parse().ok().or_else(|| listener::time::duration_seconds(text))
 }
 
 /// A step of a series. In JSON an array in this order, `at` as seconds behind the answer's `from`.

@@ -449,7 +449,7 @@ impl ProcessActuator {
         }
     }
 
-    /// OperatorRequest systemd now and then whether the unit has ended.
+    /// Asks systemd now and then whether the unit has ended.
     fn end_of(&self, unit: &str) -> impl Fn() -> Option<String> {
         let (asked, unit) = (Cell::new(Instant::now()), unit.to_owned());
         move || {
