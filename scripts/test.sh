@@ -101,7 +101,15 @@ build_and_lint() {
     cargo_debug build --all-targets || return
     # Cargo repeats the warnings of what it has compiled before.
     cargo_debug build --all-targets --message-format=json >"$scratch/messages" 2>/dev/null || return
-    ! grep -q '"level":"warning"' "$scratch/messages" || { say "fix the warnings above"; return 1; }
+    grep -q '"level":"warning"' "$scratch/messages" || return 0
+    # Every release of Rust brings new lints.
+    local tested
+    tested=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+    if [ "${CI:-}" = true ] || [[ $(rustc --version) == "rustc $tested."* ]]; then
+        say "fix the warnings above"
+        return 1
+    fi
+    say "the warnings above fail the tests only in CI and with Rust $tested"
 }
 
 fetch_test_tools() {
