@@ -16,6 +16,8 @@ use std::time::Duration;
 pub const DEBIAN: &str = "localhost/holdfast-test/debian:12";
 /// The same with systemd, for `/sbin/init`.
 pub const DEBIAN_WITH_SYSTEMD: &str = "localhost/holdfast-test/systemd:12";
+/// The same with sshd, sudo and Python. Prometheus and Alertmanager are in its cache of packages.
+pub const DEBIAN_WITH_SSH: &str = "localhost/holdfast-test/sshd:12";
 const BOOT_LIMIT: Duration = Duration::from_secs(60);
 /// Debian's packages, and a file of each.
 const NEEDED: [(&str, &str); 7] = [
@@ -42,6 +44,16 @@ mirror=$(sed -n 's/^URIs: //p' /etc/apt/sources.list.d/*.sources 2>/dev/null | h
 debootstrap --variant=minbase bookworm "$1/root" $mirror >&2
 tar -C "$1/root" -c . | podman import --change 'ENV PATH=/usr/sbin:/usr/bin:/sbin:/bin' - "$2""#;
 const ADD_SYSTEMD: &str = "RUN apt-get install -y --no-install-recommends systemd systemd-sysv dbus procps iproute2 curl ca-certificates && apt-get clean\n";
+const ADD_SSH: &str = "RUN apt-get install -y --no-install-recommends openssh-server openssh-client sudo python3-minimal libpython3-stdlib \
+    && apt-get clean && apt-get install -y --no-install-recommends --download-only prometheus prometheus-alertmanager\n";
+
+/// The Debian package that `./dev release` has built.
+pub fn package() -> Result<PathBuf, String> {
+    let files = std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("release"));
+    let mut paths = files.into_iter().flatten().flatten().map(|entry| entry.path());
+    let found = paths.find(|path| path.extension().is_some_and(|kind| kind == "deb"));
+    found.ok_or_else(|| "there is no release/*.deb; ./dev release --profile debug makes one".to_owned())
+}
 
 /// Why there can be no containers here, if there can't.
 pub fn lacking() -> Option<String> {
@@ -111,9 +123,12 @@ impl Podman {
             script.args(["-c", MAKE_DEBIAN, "sh"]).arg(folder).arg(DEBIAN);
             process::run(&mut script).map_err(Error::Setting)?;
         }
-        if image == DEBIAN_WITH_SYSTEMD && is_missing(image) {
+        let layers =
+            [(DEBIAN, DEBIAN_WITH_SYSTEMD, ADD_SYSTEMD), (DEBIAN_WITH_SYSTEMD, DEBIAN_WITH_SSH, ADD_SSH)];
+        let needed = layers.into_iter().take_while(|(base, ..)| *base != image);
+        for (base, image, addition) in needed.filter(|(_, image, _)| is_missing(image)) {
             let file = folder.join("Containerfile");
-            std::fs::write(&file, format!("FROM {DEBIAN}\n{ADD_SYSTEMD}"))
+            std::fs::write(&file, format!("FROM {base}\n{addition}"))
                 .map_err(Error::io("write a Containerfile"))?;
             self.build(image, &file, folder, &[])?;
         }
@@ -149,7 +164,7 @@ impl Podman {
         options: &[&str],
         command: &[&str],
     ) -> Result<Container, Error> {
-        if image == DEBIAN || image == DEBIAN_WITH_SYSTEMD {
+        if [DEBIAN, DEBIAN_WITH_SYSTEMD, DEBIAN_WITH_SSH].contains(&image) {
             self.have_image(image)?;
         }
         let container = Container { podman: self.clone(), name: format!("{}-{name}", self.prefix) };
@@ -166,10 +181,20 @@ impl Podman {
 
     /// Boots a machine with systemd that sees these files: path here, path there.
     pub async fn boot(self: &Arc<Podman>, name: &str, files: &[(PathBuf, &str)]) -> Result<Container, Error> {
+        self.boot_from(DEBIAN_WITH_SYSTEMD, name, files).await
+    }
+
+    /// As [`Podman::boot`], from another image.
+    pub async fn boot_from(
+        self: &Arc<Podman>,
+        image: &str,
+        name: &str,
+        files: &[(PathBuf, &str)],
+    ) -> Result<Container, Error> {
         // Root of a machine may do that: systemd shows services the file system as their units say, and processes of
-        // other users can be looked into.
-        let options = ["--systemd=always", "--cap-add=SYS_ADMIN,SYS_PTRACE"];
-        let machine = self.start(name, DEBIAN_WITH_SYSTEMD, files, &options, &["/sbin/init"])?;
+        // other users can be looked into. sshd and sudo need the other two.
+        let options = ["--systemd=always", "--cap-add=SYS_ADMIN,SYS_PTRACE,SYS_CHROOT,AUDIT_WRITE"];
+        let machine = self.start(name, image, files, &options, &["/sbin/init"])?;
         machine.has_booted().await?;
         Ok(machine)
     }

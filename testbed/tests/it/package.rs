@@ -4,9 +4,9 @@
 //! test says so and ends.
 
 use serde_json::json;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
-use testbed::containers::{Container, Podman, lacking};
+use testbed::containers::{Container, Podman, lacking, package};
 use testbed::wait;
 
 const LIMIT: Duration = Duration::from_secs(90);
@@ -19,12 +19,6 @@ const MAKE_NEXT: &str = "dpkg-deb -R \"$1\" next && sed -i 's/^Version: .*/Versi
 struct Hosts {
     all: Vec<Container>,
     _packages: tempfile::TempDir,
-}
-
-fn package() -> Option<PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../release").canonicalize().ok()?;
-    let mut files = std::fs::read_dir(folder).ok()?.filter_map(|entry| Some(entry.ok()?.path()));
-    files.find(|path| path.extension().is_some_and(|kind| kind == "deb"))
 }
 
 impl Hosts {
@@ -224,9 +218,7 @@ mod slow {
 
     #[test]
     fn the_package_runs_a_cluster_of_three_machines() {
-        let package = package()
-            .ok_or_else(|| "there is no release/*.deb; ./dev release --profile debug makes one".to_owned());
-        let package = match (lacking(), package) {
+        let package = match (lacking(), package()) {
             (None, Ok(package)) => package,
             (Some(why), _) | (_, Err(why)) => {
                 println!("SKIPPED: {why}");

@@ -1,0 +1,11 @@
+//! `holdfast site` by the commands of its page in the manual.
+//!
+//! The slow tests need `./dev release --profile debug`, root and Podman. Without them, they say so and end.
+
+mod lab;
+mod offline;
+
+mod slow {
+    mod bad_input;
+    mod changes;
+}
