@@ -23,6 +23,7 @@ pub mod late_proxy;
 pub mod links;
 pub mod log_tampering;
 pub mod ports;
+pub mod released;
 pub mod scrape;
 
 pub use cluster::Cluster;

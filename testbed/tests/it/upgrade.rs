@@ -1,7 +1,4 @@
 //! A rolling upgrade from the last release, under load, watched by this version's monitor and recovery daemon.
-//!
-//! `HOLDFAST_RELEASED_PROGRAMS` names a folder with the release's programs. Without it, they are built once from the
-//! repository's history into `.tools`.
 
 mod with_history;
 
@@ -16,38 +13,12 @@ use testbed::cluster::Cluster;
 use testbed::load::Writers;
 use testbed::ports::Ports;
 use testbed::process::{self, ChildProcess, Lifetime};
+use testbed::released::released_programs;
 use testbed::{judge, wait};
 
-const RELEASE: &str = "b4aa6a8";
 const LIMIT: Duration = Duration::from_secs(120);
 /// Rounds of the monitor under each leader: more than a detector needs to name a slow node.
 const ROUNDS: u64 = 22;
-
-/// The release's programs; none if this copy of the source lacks the history.
-fn released_programs() -> Option<PathBuf> {
-    if let Some(folder) = std::env::var_os("HOLDFAST_RELEASED_PROGRAMS") {
-        return Some(std::path::absolute(folder).unwrap());
-    }
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    let source = root.join(format!(".tools/released-{RELEASE}"));
-    let programs = source.join("target/debug");
-    if ["coordinator", "holdfast"].iter().all(|name| programs.join(name).is_file()) {
-        return Some(programs);
-    }
-    std::fs::create_dir_all(&source).unwrap();
-    let archive = source.join("source.tar");
-    if let Err(why) =
-        process::run(Command::new("git").current_dir(root).args(["archive", RELEASE, "-o"]).arg(&archive))
-    {
-        println!("SKIPPED: set HOLDFAST_RELEASED_PROGRAMS, or fetch the history: {why}");
-        return None;
-    }
-    process::run(Command::new("tar").current_dir(&source).arg("xf").arg(&archive)).unwrap();
-    let mut build = Command::new(source.join("dev"));
-    build.args(["build", "--profile", "debug"]).env("CARGO_TARGET_DIR", source.join("target"));
-    process::run(build.env_remove("RUSTC_WORKSPACE_WRAPPER")).unwrap();
-    Some(programs)
-}
 
 /// Replaces the programs in `folder` as a package manager does: running processes keep the old ones.
 fn install(programs: &Binaries, folder: &Path) {

@@ -8,4 +8,5 @@ mod offline;
 mod slow {
     mod bad_input;
     mod changes;
+    mod life;
 }
