@@ -8,16 +8,18 @@ use crate::members::of_leader;
 use crate::rolling_restart::has_caught_up;
 use crate::{CliError, print};
 use api::cluster::{Member, MemberChanged, Role, Status};
+use api::protection::Answer;
 use client::{Client, ClientError, Repeat, http::Access};
 use futures_util::StreamExt;
 use serde_json::{Value, json};
-use site::bundle::{NODE_PORT, Service};
+use site::bundle::{Action, NODE_PORT, Service};
 use site::compare::Findings;
 use site::folder::{Folder, Site};
 use site::plan::{Step, plan};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
+use triage::protection::Protection;
 
 const REVOCATIONS: &str = "/api/auth/revocations";
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
@@ -162,7 +164,7 @@ impl Run {
         Ok(!steps.is_empty())
     }
 
-    /// Revokes the retired tokens, and gives a restored cluster its first backup.
+    /// Revokes the retired tokens, and takes a backup if there is no evidence of one.
     async fn follow_up(
         &self,
         steps: &[(String, Step)],
@@ -183,16 +185,36 @@ impl Run {
                 print::name(host)
             ));
         }
-        if self.options.new_cluster
-            && hosts.contains_key(host)
-            && client.get::<Status>("/api/status").await?.restored_from.is_some()
-        {
-            print::say(&format!("{host}: back the restored cluster up"));
+        let has_tried = steps
+            .iter()
+            .any(|(_, step)| matches!(step, Step::Install(Service::Backup, Action::Start | Action::Restart)));
+        if !has_tried && hosts.contains_key(host) && self.lacks_backup(&client).await? {
+            print::say(&format!("{host}: take a backup, because no node knows of one"));
             if let Err(error) = self.install(host, "--back-up --only backup").await? {
                 print::say(&format!("warning: {host}: {error}"));
             }
         }
         Ok(())
+    }
+
+    /// Only the node that served a backup remembers it, so a removal, a rebuild or a restore can lose the evidence.
+    async fn lacks_backup(&self, client: &Client) -> Result<bool, CliError> {
+        let cluster_id = self.site.state.cluster_id.as_ref();
+        let round =
+            crate::verdict::look_through(client, client.addresses().to_vec(), cluster_id, Duration::ZERO)
+                .await?;
+        // The backup of an empty cluster would pass for the newest, just before the operator picks one to restore.
+        if self.options.new_cluster
+            && round.view.reporting().all(|(_, report)| report.status.restored_from.is_none())
+        {
+            return Ok(false);
+        }
+        let is_complete = round.view.reporting().count() == self.site.description.nodes.len();
+        let questions = Protection::new(&round.view, &round.incidents).questions;
+        Ok(is_complete
+            && questions
+                .iter()
+                .any(|it| it.id == "restore" && !matches!(it.answer, Answer::Yes | Answer::No)))
     }
 
     async fn install(&self, host: &str, flags: &str) -> Result<Result<Findings, HostError>, CliError> {
