@@ -3,7 +3,7 @@
 use super::coverage::CoverageFile;
 use super::error::StoreContext;
 use super::files::{
-    APPLICATION, contents_of, link_target, mark_path, owned_and_free, set_aside, take_mark, with_suffix,
+    APPLICATION, WALS, contents_of, link_target, mark_path, owned_and_free, set_aside, take_mark, with_suffix,
 };
 use super::select::number;
 use super::table::TABLES;
@@ -124,6 +124,9 @@ pub(super) fn open(
     let attempt = || {
         migration::finish_move(path)?;
         let moved_at = migration::begin(path, options, coverage)?;
+        if !path.try_exists().map_err(|e| StoreError::io("inspect", path, e))? {
+            create(&link_target(path), options)?;
+        }
         let connection = connect(path, options, Access::Write, ours)?;
         let tables = "SELECT count(*) FROM duckdb_tables() WHERE NOT temporary AND NOT internal";
         if number(&connection, tables)? == 0 {
@@ -150,6 +153,25 @@ pub(super) fn open(
         written.map_err(|e| StoreError::io("write", &mark_path, e))?;
     }
     Ok(open)
+}
+
+/// Makes an empty database under another name, and renames it. DuckDB writes a new file's headers in several steps, so
+/// a kill or a full disk would leave a file that looks damaged.
+fn create(file: &Path, options: &StoreOptions) -> Result<(), StoreError> {
+    let draft = with_suffix(file, ".creating");
+    // DuckDB would replay the write-ahead logs of a deleted database into the new one.
+    for left in
+        WALS.map(|suffix| with_suffix(file, suffix)).iter().chain([&draft]).filter(|left| left.exists())
+    {
+        std::fs::remove_file(left).map_err(|e| StoreError::io("delete", left, e))?;
+    }
+    let created = connect(&draft, options, Access::Write, true).map(drop).and_then(|()| {
+        File::open(&draft)
+            .and_then(|written| written.sync_all())
+            .and_then(|()| std::fs::rename(&draft, file))
+            .map_err(|e| StoreError::io("create", file, e))
+    });
+    created.inspect_err(|_| drop(std::fs::remove_file(&draft)))
 }
 
 /// Opens the file as the database `history`. Closing it writes no checkpoint, so a damaged file stays as it is.

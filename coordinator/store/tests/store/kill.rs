@@ -71,3 +71,20 @@ fn a_killed_writer_leaves_rows_and_index_in_step() {
         last = index;
     }
 }
+
+#[test]
+fn a_new_database_appears_only_with_its_headers() {
+    const HEADER_BYTES: u64 = 3 * 4096;
+    for _ in 0..10 {
+        let folder = tempfile::tempdir().unwrap();
+        let (path, draft) = (folder.path().join("db.duckdb"), folder.path().join("db.duckdb.creating"));
+        std::fs::write(&draft, "left by a start that was killed").unwrap();
+        std::thread::scope(|scope| {
+            let opening = scope.spawn(|| open(&path).0);
+            while !opening.is_finished() && !path.exists() {}
+            assert!(path.metadata().unwrap().len() >= HEADER_BYTES);
+            assert_eq!(opening.join().unwrap().health().quarantined, None);
+        });
+        assert!(!draft.exists());
+    }
+}
