@@ -92,7 +92,7 @@ fn live_bytes(connection: &Connection) -> Result<Option<u64>, StoreError> {
     Ok((live_bytes < file_bytes * (1.0 - LEAST_WASTE)).then_some(live_bytes as u64))
 }
 
-fn free_bytes(file: &Path) -> u64 {
+pub(super) fn free_bytes(file: &Path) -> u64 {
     rustix::fs::statvfs(file).map_or(0, |disk| disk.f_bavail * disk.f_frsize)
 }
 

@@ -27,11 +27,22 @@ pub(super) fn set_aside(
     coverage: &CoverageFile,
     why: &str,
 ) -> Result<PathBuf, StoreError> {
+    set_files_aside(&contents_of(path), path, options, coverage, why)
+}
+
+/// Works like [`set_aside`] for only these `files` of the database at `path`.
+pub(super) fn set_files_aside(
+    files: &[PathBuf],
+    path: &Path,
+    options: &StoreOptions,
+    coverage: &CoverageFile,
+    why: &str,
+) -> Result<PathBuf, StoreError> {
     let root = quarantine_root(path, options);
     let label = path.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
     coverage.doubt(|coverage| coverage.set_aside.push(root.clone()))?;
     failpoint!("database_before_move");
-    let moved = quarantine(&contents_of(path), &root, &label, why);
+    let moved = quarantine(files, &root, &label, why);
     let folder = moved.map_err(|e| StoreError::io("move into quarantine", path, e))?;
     failpoint!("database_after_move");
     coverage.change(|coverage| {
@@ -59,7 +70,7 @@ pub fn paths_of(path: &Path) -> Vec<PathBuf> {
 /// The file, and what DuckDB, a migration and a compaction write beside it. A link is not among them: it has to stay, so that
 /// the next database is on the same disk.
 pub(super) fn contents_of(path: &Path) -> Vec<PathBuf> {
-    let others = [".tmp", ".migrating", ".migrating.wal", ".compacting", ".compacting.wal"];
+    let others = [".tmp", ".migrating", ".migrating.wal", ".compacting", ".compacting.wal", ".unlinked"];
     let sidecars = || WALS.into_iter().chain(others);
     let file = link_target(path);
     let mut all = vec![file.clone()];

@@ -45,6 +45,7 @@ mod source;
 mod table;
 mod texts;
 mod transaction;
+mod unlinked;
 mod writer;
 
 pub use content::{TaskFingerprint, prints_of};
@@ -221,6 +222,8 @@ struct Shared {
     status: Mutex<Status>,
     /// For queries; none while the file is not open.
     reader: Mutex<Option<Connection>>,
+    /// The file that `reader` reads.
+    file: Mutex<std::sync::Weak<std::fs::File>>,
     /// Read-locked by each extra connection; write-locked to close the file.
     exports: RwLock<()>,
     /// Held by a query over many runs: several at once could leave the writer no memory.
@@ -247,6 +250,7 @@ impl Store {
         let reader = open.reader()?;
         let status = Status { rows: open.rows.clone(), quarantined, ..Status::default() };
         let shared = Arc::new(Shared::new(path, options, coverage, index, status, Some(reader)));
+        *shared.file.lock() = Arc::downgrade(&open.file);
         let writer = writer::Writer::new(Arc::clone(&shared), Some(open));
         let thread = writer::spawn(writer)?;
         Ok((Store { shared, thread: Mutex::new(Some(thread)) }, index))
@@ -521,6 +525,7 @@ impl Shared {
             durable: AtomicU64::new(index),
             status: Mutex::new(status),
             reader: Mutex::new(reader),
+            file: Mutex::default(),
             exports: RwLock::new(()),
             ended: AtomicBool::new(false),
         }

@@ -132,6 +132,7 @@ impl Writer {
         let Some(open) = &self.open else {
             return Err(StoreError::Absent { why: "the file is not open".into() });
         };
+        self.save_if_unlinked()?;
         let written = {
             // An open transaction of a reader would make the checkpoint fail.
             let _alone = (self.shared.exports.write(), self.shared.reader.lock());

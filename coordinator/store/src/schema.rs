@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// Version of the tables.
 pub const SCHEMA_VERSION: u32 = 3;
@@ -42,6 +43,8 @@ pub(super) struct OpenDatabase {
     /// The number of the next piece in `texts`.
     pub(super) next_piece: u64,
     pub(super) rows: BTreeMap<String, u64>,
+    /// The database's file, wherever it is by now. Closing it also releases DuckDB's lock, so it outlives `connection`.
+    pub(super) file: Arc<File>,
     /// Locked while it lives.
     mark: File,
 }
@@ -78,6 +81,7 @@ pub(super) fn open_or_quarantine(
     coverage: &CoverageFile,
 ) -> Result<(OpenDatabase, Option<PathBuf>), StoreError> {
     migration::finish_move(path)?;
+    super::unlinked::set_copy_aside(path, options, coverage)?;
     if !path.exists() && contents_of(path).iter().any(|file| file.exists()) && owned_and_free(path).is_ok() {
         // DuckDB would delete these, or replay them into the new file.
         set_aside(path, options, coverage, "the database that these files belong to was deleted")?;
@@ -284,5 +288,6 @@ fn load(connection: Connection, path: &Path, mark: File) -> Result<OpenDatabase,
     }
     let merged_index = number(&connection, "SELECT merged_index FROM meta")?;
     let next_piece = number(&connection, "SELECT max(piece) + 1 FROM texts")?;
-    Ok(OpenDatabase { connection, applied_index, merged_index, next_piece, rows, mark })
+    let file = File::open(path).map(Arc::new).map_err(|e| StoreError::io("open", path, e))?;
+    Ok(OpenDatabase { connection, applied_index, merged_index, next_piece, rows, file, mark })
 }

@@ -253,6 +253,8 @@ impl Writer {
     /// Closes every connection and opens the file again, as is needed after a fatal error. Queries wait meanwhile.
     pub(super) fn reopen(&mut self, while_closed: impl FnOnce()) -> Result<(), StoreError> {
         let shared = Arc::clone(&self.shared);
+        // After a fatal error the file has to be closed, even without a copy.
+        let _ = self.save_if_unlinked();
         let _alone = shared.exports.write();
         let mut reader = shared.reader.lock();
         (*reader, self.open) = (None, None);
@@ -266,9 +268,11 @@ impl Writer {
                 return Err(StoreError::Corrupt { path: shared.path.clone(), why });
             }
             *reader = Some(open.reader()?);
+            *shared.file.lock() = Arc::downgrade(&open.file);
             shared.status.lock().rows.clone_from(&open.rows);
             self.open = Some(open);
-            Ok(())
+            // No rebuild follows if the file was replaced by one that is up to date.
+            super::unlinked::set_copy_aside(&shared.path, &shared.options, &shared.coverage)
         });
         opened.inspect_err(|error| self.failed(error))
     }
@@ -300,9 +304,11 @@ impl Writer {
         coverage.doubt(|_| ())?;
         // A fault may have ended DuckDB's instance.
         if job.mode != Rebuild::Merge || shared.status.lock().fault.is_some() {
+            let _ = self.save_if_unlinked();
             let _alone = shared.exports.write();
             (*shared.reader.lock(), self.open) = (None, None);
         }
+        super::unlinked::set_copy_aside(path, options, coverage)?;
         if let Rebuild::Fresh { why } = &job.mode
             && path.exists()
         {
@@ -318,6 +324,7 @@ impl Writer {
                     shared.status.lock().quarantined = quarantined;
                 }
                 *shared.reader.lock() = Some(open.reader()?);
+                *shared.file.lock() = Arc::downgrade(&open.file);
                 closed.insert(open)
             }
         };

@@ -163,6 +163,27 @@ async fn history_that_every_node_has_lost_is_counted_and_comes_back_from_a_backu
 }
 
 #[tokio::test]
+async fn a_sole_node_keeps_the_history_of_a_database_that_is_deleted_while_open() {
+    let mut cluster = Cluster::prepare(1, Binaries::find().unwrap(), "coordinator").unwrap();
+    cluster.start_all().await.unwrap();
+    let (client, workload) = (cluster.client().unwrap(), Workload { profile: Profile::Builds, tasks: 1_500 });
+    history::age(&client, workload).await.unwrap();
+    let data_dir = &cluster.place(0).data_dir;
+    let mut remove = std::process::Command::new("sh");
+    testbed::process::run(remove.args(["-c", "rm coordinator.duckdb*"]).current_dir(data_dir)).unwrap();
+    wait::until("a new database", LIMIT, || async {
+        data_dir.join("coordinator.duckdb").metadata().map_err(|error| error.to_string())
+    })
+    .await
+    .unwrap();
+    wait::until("every result", LIMIT, || async {
+        history::check(&client, workload).await.map_err(|error| error.to_string())
+    })
+    .await
+    .unwrap();
+}
+
+#[tokio::test]
 async fn the_comparison_names_a_missing_result() {
     let cluster = Cluster::start(1).await.unwrap();
     let client = cluster.client().unwrap();

@@ -12,6 +12,7 @@
 //! damaged log stops voting if it may, as it would after a restart.)
 
 mod database;
+mod deletion;
 mod duty_cycle;
 mod log_files;
 
@@ -319,6 +320,8 @@ impl Integrity {
                 integrity.check(Part::Machine, brisk, stop, &drop);
             }
         });
+        let mut missed = 0;
+        self.spawn("deletion", &stop, move |integrity, stop| integrity.watch_for_deletion(&mut missed, stop));
         let mut pruned = Instant::now();
         self.spawn("retention", &stop, move |integrity, stop| {
             if doubted.is_none_or(|at| at.elapsed() >= DOUBT_PAUSE)

@@ -233,3 +233,19 @@ fn a_database_behind_a_link_is_rebuilt_behind_it() {
     let (kept, _) = manifest_of(&data.path().join("quarantine"));
     assert!(kept.join("db.duckdb").symlink_metadata().unwrap().is_file());
 }
+
+#[test]
+fn a_deleted_file_stays_open_until_it_can_be_saved() {
+    let folder = tempfile::tempdir().unwrap();
+    let (store, _) = open(&filled(folder.path()));
+    std::fs::remove_dir_all(folder.path()).unwrap();
+    assert!(!store.reopen(LIMIT).unwrap_err().is_damage());
+    assert!(store.is_unlinked() && results(&store) == 4);
+
+    std::fs::create_dir(folder.path()).unwrap();
+    assert!(store.reopen(LIMIT).unwrap_err().is_damage());
+    drop(store);
+    drop(open(&folder.path().join("db.duckdb")));
+    let (kept, _) = manifest_of(&folder.path().join("quarantine"));
+    assert_eq!(results(&open(&kept.join("db.duckdb.unlinked")).0), 4);
+}

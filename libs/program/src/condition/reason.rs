@@ -57,6 +57,7 @@ reasons! {
     CallsFail "calls_fail" Cluster 20 NOTE "The cluster does not answer a worker, or refuses its calls.";
     WorkerIdTaken "worker_id_taken" Other 20 NOTE "Two worker processes have one id.";
     CannotSave "cannot_save" Host 15 PAGES "A file can't be written.";
+    DatabaseDeleted "database_deleted" Host 15 PAGES "A node's open database was deleted, and is not saved yet.";
     CannotTidy "cannot_tidy" Host 15 NOTE "Upkeep fails, such as a snapshot or the deletion of old data.";
     CannotMeasure "cannot_measure" Host 20 NOTE "The program can't measure its process or its disk.";
     CannotAccept "cannot_accept" Host 15 PAGES "The program can't accept connections.";
