@@ -32,6 +32,7 @@ use crate::raft::identity::{Founding, Identity};
 use crate::raft::limits::RaftLimits;
 use crate::raft::log::WriterProgress;
 use crate::raft::log_end::{self, LogEnd};
+use crate::raft::log_error::LogReadError;
 use crate::raft::member_directory::MemberDirectory;
 use crate::raft::publish::RaftView;
 use crate::raft::self_check::SelfCheck;
@@ -382,8 +383,9 @@ impl Node {
     }
 
     /// Entries from `from` on as the log holds them (index, term, kind, data), at most `limit`.
-    pub fn log_entries(&self, from: u64, limit: usize) -> Result<Vec<RawEntry>, String> {
-        let log = self.shared.life.member(|member| member.log.clone()).ok_or("the log is not open")?;
+    pub fn log_entries(&self, from: u64, limit: usize) -> Result<Vec<RawEntry>, LogReadError> {
+        let log = self.shared.life.member(|member| member.log.clone());
+        let log = log.ok_or_else(|| LogReadError::Unavailable("the log is not open".into()))?;
         let entries = log.page(from, limit)?;
         Ok(entries
             .into_iter()

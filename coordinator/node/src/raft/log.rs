@@ -14,6 +14,7 @@
 use super::DataError;
 use super::bootstrap::Bootstrap;
 use super::disk_watch::{DiskState, LogFiles, write_obstacle};
+use super::log_error::LogReadError;
 use super::snapshots::SnapshotName;
 use super::whole_reads::WholeReads;
 use crate::capacity::Capacity;
@@ -121,6 +122,13 @@ thread_local! {
 
 impl OlderEntries for RaftLog {
     fn fetch(&self, low: u64, high: u64, max_bytes: u64) -> Result<Vec<Entry>, String> {
+        self.entries(low, high, max_bytes)
+            .map_err(|e| format!("reading entries {low}..{high} of the log: {e}"))
+    }
+}
+
+impl RaftLog {
+    fn entries(&self, low: u64, high: u64, max_bytes: u64) -> Result<Vec<Entry>, LogReadError> {
         let mut out = Vec::new();
         let max = usize::try_from(max_bytes).unwrap_or(usize::MAX).max(1);
         let first = self.engine.first_index(GROUP).unwrap_or(u64::MAX);
@@ -129,13 +137,10 @@ impl OlderEntries for RaftLog {
         if low >= high {
             return Ok(out);
         }
-        self.reading(|engine| engine.fetch_entries_to::<Entries>(GROUP, low, high, Some(max), &mut out))
-            .map_err(|e| format!("reading entries {low}..{high} of the log: {e}"))?;
+        self.reading(|engine| engine.fetch_entries_to::<Entries>(GROUP, low, high, Some(max), &mut out))?;
         Ok(out)
     }
-}
 
-impl RaftLog {
     /// Opens the log in `folder`; any record that is bad is an error.
     pub fn open(folder: &Path) -> Result<RaftLog, DataError> {
         super::data_dir::create_volume(folder)
@@ -158,7 +163,7 @@ impl RaftLog {
     fn reading<T: Send>(
         &self,
         read: impl FnOnce(&Engine) -> raft_engine::Result<T> + Send,
-    ) -> Result<T, String> {
+    ) -> Result<T, LogReadError> {
         let had = READS.replace(self.number);
         let outcome = if had == 0 || had == self.number {
             read(&self.engine)
@@ -169,11 +174,7 @@ impl RaftLog {
                 read.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
             })
         };
-        outcome.inspect_err(|error| self.doubt(error)).map_err(|error| match error {
-            // The engine would print it in its debug form.
-            raft_engine::Error::Io(error) => error.to_string(),
-            other => other.to_string(),
-        })
+        outcome.inspect_err(|error| self.doubt(error)).map_err(LogReadError::from)
     }
 
     /// What was compacted meanwhile is no damage.
@@ -238,8 +239,8 @@ impl RaftLog {
     }
 
     /// Entries from `from` on, at most `limit`, for people.
-    pub fn page(&self, from: u64, limit: usize) -> Result<Vec<Entry>, String> {
-        self.fetch(from, from.saturating_add(limit as u64), 4 * 1024 * 1024)
+    pub fn page(&self, from: u64, limit: usize) -> Result<Vec<Entry>, LogReadError> {
+        self.entries(from, from.saturating_add(limit as u64), 4 * 1024 * 1024)
     }
 
     /// Index bounds (first, last) of what the disk holds.
@@ -647,7 +648,10 @@ mod tests {
         for length in [80, 0] {
             std::fs::File::options().write(true).open(&file).unwrap().set_len(length).unwrap();
             let why = log.page(1, 10).unwrap_err();
-            assert!(why.ends_with("log: a log file is shorter than what was written to it"), "{why}");
+            assert_eq!(
+                why,
+                LogReadError::Damaged("a log file is shorter than what was written to it".into())
+            );
             assert!(log.take_doubt());
         }
     }

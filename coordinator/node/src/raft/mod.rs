@@ -38,6 +38,7 @@ pub mod join;
 pub mod limits;
 pub mod log;
 pub mod log_end;
+pub mod log_error;
 pub mod member_directory;
 pub mod peer_http;
 mod peer_status;

@@ -88,7 +88,8 @@ pub fn replay(
     }
     while machine.applied_index() < end {
         let next = machine.applied_index() + 1;
-        let entries = log.page(next, PAGE_ENTRIES)?;
+        let entries =
+            log.page(next, PAGE_ENTRIES).map_err(|e| format!("reading the log from entry {next} on: {e}"))?;
         if entries.first().is_none_or(|entry| entry.index != next) {
             return Err(format!("entry {next} of the log is missing"));
         }

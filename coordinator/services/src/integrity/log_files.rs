@@ -10,6 +10,7 @@ use api::cluster::Role;
 use coordinator_core::machine::checksum::chain;
 use coordinator_node::Node;
 use coordinator_node::raft::log_end;
+use coordinator_node::raft::log_error::LogReadError;
 use coordinator_node::raft::snapshots::SnapshotError;
 use rustix::io::Errno;
 use std::io::ErrorKind;
@@ -84,7 +85,8 @@ pub(super) fn check(folder: &Path, node: &Node, pace: DutyCycle, stop: &Cancella
         Err(why) if !unread.is_empty() => {
             Outcome::CouldNotRun(checked, format!("{}; {why}", unread.join("; ")))
         }
-        Err(why) => {
+        Err(LogReadError::Unavailable(why)) => Outcome::CouldNotRun(checked, why),
+        Err(LogReadError::Damaged(why)) => {
             Outcome::Damaged(checked, format!("{why}; to replace the log: {}", node.command("force-sync")))
         }
     }
@@ -125,7 +127,7 @@ fn read(file: &Path, writing: impl Fn() -> Duration, stop: &CancellationToken) -
 }
 
 /// Hashes the entries between the remembered checkpoints again. None if `stop` was cancelled.
-fn follow_chain(node: &Node, pace: DutyCycle, stop: &CancellationToken) -> Result<Option<u64>, String> {
+fn follow_chain(node: &Node, pace: DutyCycle, stop: &CancellationToken) -> Result<Option<u64>, LogReadError> {
     let first = node.view().first_index;
     let points: Vec<_> = {
         let machine = node.machine();
@@ -141,7 +143,13 @@ fn follow_chain(node: &Node, pace: DutyCycle, stop: &CancellationToken) -> Resul
             Err(_) if node.view().first_index > index + 1 || node.view().role == Role::Failed => {
                 return Ok(Some(entries));
             }
-            Err(why) => return Err(format!("entries from {} on can't be read: {why}", index + 1)),
+            Err(LogReadError::Damaged(why)) => {
+                return Err(LogReadError::Damaged(format!(
+                    "entries from {} on can't be read: {why}",
+                    index + 1
+                )));
+            }
+            Err(unavailable) => return Err(unavailable),
         };
         if page.first().is_none_or(|(at, ..)| *at != index + 1) {
             return Ok(Some(entries));
@@ -150,9 +158,9 @@ fn follow_chain(node: &Node, pace: DutyCycle, stop: &CancellationToken) -> Resul
             hash = chain(hash, at, term, &data);
             (index, entries) = (at, entries + 1);
             if points.iter().any(|point| point.index == at && point.log_chain != hash) {
-                return Err(format!(
+                return Err(LogReadError::Damaged(format!(
                     "the entries up to index {at} are not those that were applied: their log chain does not match"
-                ));
+                )));
             }
         }
         if !pace.pause(began.elapsed(), stop) {
