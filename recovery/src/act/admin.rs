@@ -84,13 +84,15 @@ impl AdminCalls {
                     call: AdminCall { epoch: None, ..call(step, by) },
                     containment: step.containment(present),
                 };
-                answers.push(self.post(address_of(node)?, path, &json!(order), step).await);
+                answers.push(self.send(address_of(node)?, path, &json!(order), step).await);
             }
-            let unanswered = answers
-                .into_iter()
-                .collect::<Result<Vec<_>, _>>()?
-                .into_iter()
-                .find(|text| text.starts_with("no answer"));
+            let mut unanswered = None;
+            for answer in answers {
+                let answer = answer?;
+                let is_silent = matches!(answer, Answer::Silent(_));
+                let text = answer.of(step)?;
+                unanswered = unanswered.or(is_silent.then_some(text));
+            }
             return Ok(unanswered.unwrap_or_else(|| format!("done: {step}")));
         }
         let own = address_of(&step.node)?;

@@ -84,7 +84,7 @@ impl<O: OlderEntries> Driver<O> {
             )
         });
         if let Some(why) = explained.as_ref().filter(|_| explained != waiting.held)
-            && why.contains(BACK_UP_FIRST)
+            && self.replica.held().is_some_and(|held| self.next_step(held).is_some())
         {
             program::diagnosed!(
                 "log_damaged",
