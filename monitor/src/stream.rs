@@ -65,7 +65,7 @@ struct State {
     drawn_at: Option<std::time::Instant>,
 }
 
-/// Keeps what is drawn, and wakes who watches.
+/// Stores the rendered fragments and notifies subscribers.
 #[derive(Debug)]
 pub struct Hub {
     boot: String,

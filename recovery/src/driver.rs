@@ -308,7 +308,7 @@ impl Driver {
     }
 
     fn pause(&self, pace: CheckUrgency) -> Duration {
-        self.timing().pause(pace)
+        self.timing().look_interval(pace)
     }
 
     fn timing(&self) -> Timing {

@@ -19,12 +19,12 @@ pub struct Timing {
 }
 
 impl Timing {
-    /// The pause before the next look.
-    pub fn pause(self, pace: CheckUrgency) -> Duration {
+    /// The time from one look at the cluster to the next.
+    pub fn look_interval(self, pace: CheckUrgency) -> Duration {
         let pause = match pace {
             CheckUrgency::Calm => self.interval,
             CheckUrgency::Watching => self.interval.min(WATCH_PAUSE),
-            CheckUrgency::Confirming => self.pause(CheckUrgency::Watching) / 2,
+            CheckUrgency::Confirming => self.look_interval(CheckUrgency::Watching) / 2,
             CheckUrgency::Verifying => VERIFY_PAUSE.min(self.interval),
         };
         pause.max(MIN_PAUSE)
@@ -33,16 +33,16 @@ impl Timing {
     /// From one look to the next it takes a pause, and as long as a silent node is waited for. Evidence may
     /// be twice as old.
     pub fn max_evidence_age_ms(self) -> u64 {
-        ((self.pause(CheckUrgency::Watching) + MAX_ANSWER) * 2).as_millis() as u64
+        ((self.look_interval(CheckUrgency::Watching) + MAX_ANSWER) * 2).as_millis() as u64
     }
 
     /// Looks closer together than this count as one round.
     pub fn round_gap_ms(self) -> u64 {
-        (self.pause(CheckUrgency::Watching) * 4 / 5).as_millis() as u64
+        (self.look_interval(CheckUrgency::Watching) * 4 / 5).as_millis() as u64
     }
 
     /// The same for a death that the host proves.
     pub fn proven_gap_ms(self) -> u64 {
-        (self.pause(CheckUrgency::Confirming) * 4 / 5).as_millis() as u64
+        (self.look_interval(CheckUrgency::Confirming) * 4 / 5).as_millis() as u64
     }
 }

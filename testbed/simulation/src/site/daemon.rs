@@ -436,7 +436,7 @@ impl World {
             format!("f{number}-{ids:06}")
         });
         mind.wants_lease = decision.wants_lease() && !dry_run;
-        mind.next_look = now + (timing.pause(decision.pace).as_millis() as u64 / STEP_MS).max(1);
+        mind.next_look = now + (timing.look_interval(decision.pace).as_millis() as u64 / STEP_MS).max(1);
         let epoch = lease.epoch();
         for record in &decision.records {
             self.site.tally.alerts += u64::from(record.phase == Phase::NeedsPerson);
