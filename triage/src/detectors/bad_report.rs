@@ -85,16 +85,18 @@ fn answers_in_turn(address: &str, now: &ClusterView, window: &Window, limits: &L
 }
 
 /// Major and minor version.
-fn release(version: &str) -> &str {
-    let end = version.match_indices('.').nth(1).map_or(version.len(), |(at, _)| at);
-    &version[..end]
+fn release(version: &str) -> Option<(u64, u64)> {
+    let mut numbers = version.split('.').map(|number| number.parse().ok());
+    Some((numbers.next()??, numbers.next()??))
 }
 
-/// Nodes of another release than this observer.
+/// Nodes of a release that this observer does not know. It reads the reports of every earlier one.
 fn other_release(now: &ClusterView, window: &Window, limits: &Limits) -> Option<Finding> {
     let others = |s: &ClusterView| -> Vec<(String, String)> {
         s.reporting()
-            .filter(|(_, r)| release(&r.status.version) != release(api::VERSION))
+            .filter(|(_, r)| {
+                release(&r.status.version).is_none_or(|theirs| Some(theirs) > release(api::VERSION))
+            })
             .map(|(n, r)| (n.name().to_owned(), crate::evidence::report::shorten(&r.status.version, 40)))
             .collect()
     };

@@ -48,8 +48,9 @@ fn two_nodes_behind_one_address_are_named() {
 }
 
 #[test]
-fn a_node_of_another_release_is_told() {
+fn only_a_node_of_a_later_release_is_told() {
     let mut scene = Scene::new(3);
+    assert!(scene.rounds(3, |a| a.report(2).status.version = "0.1.1".into()).1.is_empty());
     let (_, findings) = scene.rounds(2, |a| a.report(2).status.version = "9.4.1".into());
     let found = only(&findings, FaultKind::BadReport);
     assert_eq!((found.nodes.as_slice(), found.severity), (["node-2".to_owned()].as_slice(), Severity::Info));
