@@ -40,6 +40,32 @@ fn name_of(daemon: &DaemonContact) -> String {
     format!("{} ({})", daemon.check_in.host, daemon.check_in.listen.trim_start_matches("https://"))
 }
 
+/// The part of a check-in that follows from the plans: the confirmed incidents and the suspected ones.
+pub fn incidents_to_share(plans: &[PlanView], history: &IncidentHistory) -> DaemonState {
+    let lasting = plans.iter().filter(|plan| !plan.is_over);
+    let (confirmed, suspected): (Vec<_>, _) = lasting.partition(|plan| history.open.contains_key(&plan.id));
+    let held = |plan: &PlanView| {
+        let instruction =
+            if plan.needs_operator && plan.instruction.is_empty() { &plan.why } else { &plan.instruction };
+        Some(HeldIncident {
+            id: plan.incident.clone(),
+            cause: plan.cause?.as_str().to_owned(),
+            nodes: plan.nodes.clone(),
+            evidence: one_line(plan.evidence.first()?, MAX_NOTE_CHARS - 1),
+            instruction: one_line(instruction, MAX_NOTE_CHARS - 1),
+            needs_operator: plan.needs_operator,
+            alerted: false,
+        })
+    };
+    let named = |plan: &PlanView| {
+        let (id, cause) = (plan.incident.clone(), plan.cause?.as_str().to_owned());
+        Some(HeldIncident { id, cause, nodes: plan.nodes.clone(), ..HeldIncident::default() })
+    };
+    let incidents = confirmed.into_iter().filter_map(held).take(MAX_NOTES).collect();
+    let suspected = suspected.into_iter().filter_map(named).take(MAX_NOTES).collect();
+    DaemonState { incidents, suspected, ..DaemonState::default() }
+}
+
 /// What the API shows.
 #[derive(Debug, Default)]
 pub struct PublishedStatus {
@@ -182,31 +208,7 @@ impl PublishedStatus {
 
     /// Publishes the daemon's state after a round. `state` has what the round does not decide.
     pub fn show_state(&mut self, state: DaemonState, history: &IncidentHistory, observation: &Observation) {
-        let lasting = self.plans.iter().filter(|plan| !plan.is_over);
-        let (confirmed, suspected): (Vec<_>, _) =
-            lasting.partition(|plan| history.open.contains_key(&plan.id));
-        let held = |plan: &PlanView| {
-            let instruction = if plan.needs_operator && plan.instruction.is_empty() {
-                &plan.why
-            } else {
-                &plan.instruction
-            };
-            Some(HeldIncident {
-                id: plan.incident.clone(),
-                cause: plan.cause?.as_str().to_owned(),
-                nodes: plan.nodes.clone(),
-                evidence: one_line(plan.evidence.first()?, MAX_NOTE_CHARS - 1),
-                instruction: one_line(instruction, MAX_NOTE_CHARS - 1),
-                needs_operator: plan.needs_operator,
-                alerted: false,
-            })
-        };
-        let named = |plan: &PlanView| {
-            let (id, cause) = (plan.incident.clone(), plan.cause?.as_str().to_owned());
-            Some(HeldIncident { id, cause, nodes: plan.nodes.clone(), ..HeldIncident::default() })
-        };
-        let incidents = confirmed.into_iter().filter_map(held).take(MAX_NOTES).collect();
-        let suspected = suspected.into_iter().filter_map(named).take(MAX_NOTES).collect();
+        let DaemonState { incidents, suspected, .. } = incidents_to_share(&self.plans, history);
         let moved_leadership_ms =
             history.moved_leadership_ms.map(|at_ms| observation.at_ms.saturating_sub(at_ms));
         self.round_state =

@@ -8,11 +8,13 @@ use super::operator::config;
 use super::orders::Order;
 use super::relay::CHECK_IN_STEPS;
 use super::report::address;
+use super::witness::ProbeStreaks;
 use super::{Focus, STEP_MS, name, place_of, time};
 use crate::clients::SITE_TAGS;
 use crate::random::Random;
 use crate::world::World;
 use api::holds::Holds;
+use api::witness::DaemonState;
 use coordinator_core::command::{Command, Reply};
 use coordinator_core::fence::LEASE;
 use recovery::RecoveryError;
@@ -92,6 +94,9 @@ struct VolatileState {
     history: IncidentHistory,
     tracker: Tracker,
     detector: Detector,
+    probes: ProbeStreaks,
+    /// The incidents that its check-ins carry.
+    state: DaemonState,
     lease: Requests,
     wants_lease: bool,
     lease_call: Option<LeaseCall>,
@@ -124,6 +129,19 @@ struct Look {
 }
 
 impl Daemon {
+    /// What it tells the nodes in a check-in at the step `now`.
+    pub fn state(&self, now: u64) -> DaemonState {
+        let Some(mind) = &self.mind else { return DaemonState::default() };
+        DaemonState {
+            guards: self.local.iter().copied().map(name).collect(),
+            moved_leadership_ms: mind
+                .history
+                .moved_leadership_ms
+                .map(|at_ms| unix_ms(now).saturating_sub(at_ms)),
+            ..mind.state.clone()
+        }
+    }
+
     /// One daemon on the host of all nodes, a second one that only looks, two that share the hosts, or one on each.
     pub fn draw(size: usize, spare: Option<usize>, omission: Omission, random: &mut Random) -> Vec<Daemon> {
         let all: Vec<usize> = (0..size).collect();
@@ -187,6 +205,8 @@ impl Daemon {
             generation: history.generation,
             history,
             detector: detector(Default::default()),
+            probes: ProbeStreaks::default(),
+            state: DaemonState::default(),
             lease: Requests::default(),
             wants_lease: false,
             lease_call: None,
@@ -286,7 +306,7 @@ impl World {
         let seen = mind.seen.take();
         daemon.mind = Some(mind);
         if seen.is_some() || (now + number as u64).is_multiple_of(CHECK_IN_STEPS) {
-            self.check_in(daemon);
+            self.check_in(number, daemon);
         }
         if let Some((look, glimpses)) = seen {
             // Between a look and what follows from it the process may get no time.
@@ -350,11 +370,11 @@ impl World {
             }
             let glimpse = self.glimpse(at, outcome.is_ok());
             let report = NodeReport {
-                witness: None,
+                witness: outcome.as_ref().ok().map(|report| self.witness(at, report)),
                 access: None,
                 stated: None,
                 expected: Some(name(at)),
-                probe: None,
+                probe: Some(mind.probes.record(at, self.failing_phase(&outcome), now)),
                 address: address(at),
                 at: time(now),
                 took_ms: 1.0,
@@ -435,6 +455,7 @@ impl World {
             *ids += 1;
             format!("f{number}-{ids:06}")
         });
+        mind.state = recovery::status::incidents_to_share(&decision.plans, &mind.history);
         mind.wants_lease = decision.wants_lease() && !dry_run;
         mind.next_look = now + (timing.look_interval(decision.pace).as_millis() as u64 / STEP_MS).max(1);
         let epoch = lease.epoch();

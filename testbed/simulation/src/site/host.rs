@@ -75,6 +75,8 @@ pub struct Host {
     pub files: StartFiles,
     /// The holds that the node relays; they survive its process.
     pub holds: api::holds::Holds,
+    /// What each daemon has last told its process, and at which step.
+    pub check_ins: std::collections::BTreeMap<String, (api::witness::DaemonState, u64)>,
     /// Its disk is nearly full.
     pub short_of_disk: bool,
     /// Its process leaks memory, until it ends.
@@ -112,6 +114,7 @@ impl World {
             host.failed_starts = (host.failed_starts.0 + 1, now);
         }
         (host.process, host.stuck, host.diverged) = (Process::Dead, false, false);
+        host.check_ins.clear();
         // What it worked on has ended with it.
         (host.work, host.repaired_since) = (None, None);
         (host.leaks, host.containment, host.restarted_by) = (false, None, None);

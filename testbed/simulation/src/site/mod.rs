@@ -19,6 +19,7 @@ pub mod report;
 pub mod restarts;
 pub mod spare;
 pub mod trouble;
+pub mod witness;
 
 use crate::random::Random;
 use crate::world::World;

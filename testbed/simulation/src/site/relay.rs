@@ -13,12 +13,15 @@ pub const CHECK_IN_STEPS: u64 = 10;
 
 impl World {
     /// The daemon checks in at every node that it reaches, and reads the files of the silent nodes on its host.
-    pub fn check_in(&mut self, daemon: &mut Daemon) {
+    pub fn check_in(&mut self, number: usize, daemon: &mut Daemon) {
         let Some(own) = daemon.history().map(|history| history.holds()) else { return };
         for at in 0..self.nodes.len() {
             let host = &mut self.site.hosts[at];
             let listens = matches!(host.process, Process::Up | Process::Failed | Process::Stray { .. });
             let answers = listens && self.nodes[at].paused_until <= self.now && !daemon.deaf.contains(&at);
+            if answers && !daemon.dry_run {
+                host.check_ins.insert(format!("daemon-{number}"), (daemon.state(self.now), self.now));
+            }
             if answers && !daemon.dry_run && host.holds != own {
                 host.holds.merge(&own);
             }

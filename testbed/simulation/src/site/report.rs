@@ -8,7 +8,7 @@ use crate::node::RunningNode;
 use crate::world::World;
 use api::cluster::*;
 use api::performance::{Latency, Performance};
-use api::service::{Containment, Service};
+use api::service::{CheckIn, Containment, DaemonContact, Service};
 use coordinator_core::replica::Place;
 use raft::StateRole;
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,7 +49,12 @@ impl World {
             ttl_ms: until.saturating_sub(self.now) * super::STEP_MS,
             ..containment
         };
+        let contact = |(id, (_, since)): (&String, &(_, u64))| DaemonContact {
+            check_in: CheckIn { id: id.clone(), host: id.clone(), ..CheckIn::default() },
+            age_ms: (self.now - since) * super::STEP_MS,
+        };
         Service {
+            daemons: self.site.hosts[at].check_ins.iter().map(contact).collect(),
             containment: self.site.hosts[at].containment.map(left),
             election_timeout_ms: 10 * super::STEP_MS,
             held_client_data: !matches!(
