@@ -9,4 +9,5 @@ mod slow {
     mod bad_input;
     mod changes;
     mod life;
+    mod usage;
 }

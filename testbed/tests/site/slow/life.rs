@@ -2,6 +2,7 @@
 //!
 //! `HOLDFAST_SEED` repeats a life.
 
+use super::usage::Usage;
 use crate::lab::{APPLY, INSTALL, Lab, manual};
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{SeedableRng, rngs::StdRng};
@@ -47,7 +48,7 @@ fn draw(random: &mut StdRng) -> Vec<Event> {
     events
 }
 
-/// Installs a host's bundle with the release's servers, and without the keys that those don't know.
+/// Installs a host's bundle with the release's programs, and without the keys that those don't know.
 fn install_release(lab: &Lab, host: &str, programs: &Path) {
     for name in ["coordinator", "monitor", "recovery"] {
         lab.hosts[host].copy(&programs.join(name), &format!("/usr/bin/{name}")).unwrap();
@@ -55,6 +56,8 @@ fn install_release(lab: &Lab, host: &str, programs: &Path) {
     let bundle = lab
         .run(&format!("holdfast site bundle prod {host}.example --out bundle >/dev/null; cat bundle"))
         .unwrap();
+    // The release's worker does not take its id from its token.
+    let bundle = bundle.replace("--slots auto", "--slots auto --id w1.example");
     let mut bundle: Value = serde_json::from_str(&bundle.replace("_keyring_file", "_secret_file")).unwrap();
     if let Some(file) =
         bundle.pointer_mut("/services/recovery").and_then(|files| files.as_array_mut()?.last_mut())
@@ -67,18 +70,28 @@ fn install_release(lab: &Lab, host: &str, programs: &Path) {
     }
     lab.hosts[host].write("/bundle", &bundle.to_string()).unwrap();
     lab.root(host, "holdfast site install /bundle --only node monitor recovery worker");
+    if host == "w1" {
+        lab.hosts[host].copy(&programs.join("holdfast"), "/released").unwrap();
+        lab.root(host, "mv /released /usr/bin/holdfast; systemctl restart 'holdfast-worker*'");
+    }
 }
 
 struct Life {
     lab: Lab,
     nodes: Vec<String>,
     hosts_added: usize,
+    usage: Usage,
 }
 
 impl Life {
     async fn begin() -> Option<Life> {
         let (programs, lab) = (released_programs()?, Lab::start().await?);
-        let life = Life { lab, nodes: ["a", "b", "c"].map(String::from).into(), hosts_added: 0 };
+        let life = Life {
+            lab,
+            nodes: ["a", "b", "c"].map(String::from).into(),
+            hosts_added: 0,
+            usage: Usage::default(),
+        };
         let (lab, hosts) = (&life.lab, ["a", "b", "c", "ops", "w1"]);
         lab.hosts["desk"]
             .copy(&Binaries::find().unwrap().path("testbed").unwrap(), "/usr/bin/testbed")
@@ -137,16 +150,8 @@ impl Life {
         match event {
             Event::Crash => self.break_node(&host, "pkill -KILL -x coordinator", "Started").await,
             Event::Hang => self.break_node(&host, "pkill -STOP -x coordinator", "Started").await,
-            // A node keeps using a deleted database until its next scrub, which the command brings forward.
             Event::LostDatabase => {
-                self.break_node(
-                    &host,
-                    &format!(
-                        "rm {DATA}/coordinator.duckdb; holdfast node verify {host}.example:8080 || true"
-                    ),
-                    "was rebuilt",
-                )
-                .await
+                self.break_node(&host, &format!("rm {DATA}/coordinator.duckdb"), "was rebuilt").await
             }
             Event::LostLog => self.break_node(&host, &format!("rm {DATA}/raft/*.raftlog"), "join").await,
             Event::PowerCut => lab.hosts[&host].reboot().await.unwrap(),
@@ -194,15 +199,11 @@ impl Life {
         lab.start_load();
     }
 
-    /// Waits for full protection, compares every node's history, and prints what each program uses.
-    async fn check(&self) {
+    /// Waits for full protection, compares every node's history, and measures what each program uses.
+    async fn check(&mut self) {
         self.lab.is_protected().await;
         self.lab.ok(&self.history("check"));
-        for host in self.nodes.iter().map(String::as_str).chain(["ops", "w1"]) {
-            let usage = "for pid in $(pgrep -x 'coordinator|monitor|recovery|holdfast'); do
-                printf '%s KiB %s descriptors, ' \"$(echo $(ps -o comm=,rss= $pid))\" $(ls /proc/$pid/fd | wc -l); done; du -sm /var/lib/holdfast || true";
-            print!("usage on {host}: {}", self.lab.root(host, usage));
-        }
+        self.usage.measure(&self.lab);
     }
 }
 
@@ -221,4 +222,5 @@ async fn a_cluster_keeps_its_results_and_its_protection() {
     }
     life.lab.end_load();
     assert_eq!(life.lab.pages(), "", "none of these events needs a person");
+    life.usage.assert_level();
 }
