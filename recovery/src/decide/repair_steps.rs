@@ -63,7 +63,8 @@ pub fn remedy(id: &str, incident: &Incident, input: &PlanInput<'_>) -> Remedy {
     let observation = input.observation;
     if let Proof::Replaced { known, found } = &incident.proof {
         return blocked(format!(
-            "cluster replaced: {known} is gone and {found} stands in its place; nothing is started or repaired; if the data of {known} still exists (a disk that is not mounted, a moved folder), stop the nodes, put it back and start them, otherwise restore a backup; to keep {found}: holdfast repair ack {id}"
+            "cluster replaced: {known} is gone and {found} stands in its place; nothing is started or repaired. {} To take it over at this daemon: holdfast repair ack {id}",
+            ClusterReplaced.instruction()
         ));
     }
     if let Some(step) =

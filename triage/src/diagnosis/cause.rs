@@ -103,7 +103,7 @@ struct Row {
 causes! {
     ClusterReplaced "cluster_replaced" SplitBrain Cluster "cluster replaced"
         "These nodes belonged to another cluster, whose data they no longer have."
-        "If the old data still exists, stop the nodes, put it back and start them; otherwise restore a backup. To keep the new cluster, delete cluster.json in the monitor's output directory and restart the monitor."
+        "If the old data still exists, stop the nodes, put it back and start them; otherwise restore a backup. To keep the new cluster, take this incident over at each recovery daemon, then stop the monitor, delete cluster.json in its output directory and start it."
         CRITICAL | STOPS | HAS_STEPS | BLOCKS_ELECTION,
         explains [SLOWNESS, NETWORK, &[StrayCluster, TwoClusters, StaleLeader, StateDiffers]];
     NotMember "not_member" NotMember Cluster "not a member"

@@ -112,8 +112,7 @@ fn spare(quorum: &Quorum) -> String {
 pub(super) fn advice(view: &ClusterView) -> String {
     let quorum = &view.quorum;
     if view.lost_cluster.is_some() {
-        return "Stop the nodes. If their old data still exists, put it back and start them; otherwise restore a backup."
-            .to_owned();
+        return crate::Cause::ClusterReplaced.instruction().to_owned();
     }
     if view.service.state == super::ServiceState::Maintenance {
         return String::new();
