@@ -11,6 +11,7 @@ use crate::evidence::sentences;
 use api::cluster::Role;
 use api::service::IncidentNote;
 use api::worker::WorkerState;
+use program::shell_word;
 
 /// A limit that was set very low is not merely doubled: it would be reached again at once.
 const LEAST_RAISED_LIMIT: u64 = 10_000;
@@ -142,19 +143,11 @@ fn about_history(finding: &Finding, view: &ClusterView) -> Option<String> {
     }
 }
 
-/// One word for a shell.
-fn quoted(word: &str) -> String {
-    match word.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:/,=".contains(c)) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
-    }
-}
-
 /// The arguments of a command about one node. An id that looks like an option goes last, after `--`.
 fn node_and_options(id: &str, options: &str) -> String {
     match id.starts_with('-') {
-        true => format!("{options} -- {}", quoted(id)),
-        false => format!("{} {options}", quoted(id)),
+        true => format!("{options} -- {}", shell_word(id)),
+        false => format!("{} {options}", shell_word(id)),
     }
 }
 
@@ -166,10 +159,10 @@ fn with_command(finding: &Finding, view: &ClusterView) -> Option<(String, String
     // Sorted, so that every observer prints the same command.
     let mut urls: Vec<String> = members.take(7).map(url).collect();
     urls.sort();
-    let cluster = format!("--coordinators {}", quoted(&urls.join(",")));
+    let cluster = format!("--coordinators {}", shell_word(&urls.join(",")));
     let name = finding.nodes.first().map_or("", String::as_str);
     let node = view.node(name);
-    let on_node = |verb: &str| Some(format!("node {verb} {}", quoted(&url(node?))));
+    let on_node = |verb: &str| Some(format!("node {verb} {}", shell_word(&url(node?))));
     let (text, command) = match finding.cause {
         StrayCluster | TwoClusters => {
             let stray = defectors.first()?;
@@ -177,7 +170,7 @@ fn with_command(finding: &Finding, view: &ClusterView) -> Option<(String, String
                 "Merge nothing. If the majority's cluster is the one to keep, move the data of {} into quarantine and let it rejoin",
                 stray.name()
             );
-            (text, format!("node set-aside {} {cluster}", quoted(&url(stray))))
+            (text, format!("node set-aside {} {cluster}", shell_word(&url(stray))))
         }
         DataRemoved | LogDamaged if node?.role() != Some(Role::Failed) => {
             let text = format!(
@@ -221,7 +214,7 @@ fn about_the_cluster(finding: &Finding, view: &ClusterView, cluster: &str) -> Op
     let (text, command) = match finding.cause {
         TaskLimit => {
             let (setting, limit) = sentences::reached_limit(finding.evidence.first()?)?;
-            let raised = quoted(&format!("{setting}={}", limit.saturating_mul(2).max(LEAST_RAISED_LIMIT)));
+            let raised = format!("{}={}", shell_word(setting), limit.saturating_mul(2).max(LEAST_RAISED_LIMIT));
             (
                 "Stop the submitter if it has run away, add workers or cancel tasks. If the nodes have memory to spare, raise the limit".into(),
                 format!("settings set {raised} {cluster}"),
