@@ -27,9 +27,14 @@ fn fake_node() {
     let lock =
         OpenOptions::new().create(true).truncate(false).write(true).open(data_dir.join("LOCK")).unwrap();
     if std::env::var("FAKE_WITHOUT_LOCK").is_err() {
-        if lock.try_lock().is_err() {
-            eprintln!("the data directory is in use");
-            std::process::exit(4);
+        // Like a real node, it waits for a daemon that shares the lock to test it.
+        while lock.try_lock().is_err() {
+            if lock.try_lock_shared().is_err() {
+                eprintln!("the data directory is in use");
+                std::process::exit(4);
+            }
+            lock.unlock().unwrap();
+            std::thread::yield_now();
         }
         lock.set_len(0).unwrap();
         writeln!(&lock, "{}", std::process::id()).unwrap();
