@@ -61,5 +61,10 @@ fn parse<'a>(certificates: &'a [CertificateDer<'_>]) -> Vec<X509Certificate<'a>>
 
 /// States the expiry of a program's own certificate until the next round of checks.
 pub fn state_certificate(name: &str, not_after_s: i64) {
-    state_expiry(name, not_after_s, "Renew the certificate. No restart is needed.", 3 * INTERVAL);
+    state_expiry(
+        name,
+        not_after_s,
+        "Renew the certificate. No restart is needed. If holdfast site issued it, apply the site instead.",
+        3 * INTERVAL,
+    );
 }

@@ -222,7 +222,7 @@ causes! {
         explains [SLOWNESS, NETWORK, &[Certificate, BadReport, Unguarded]];
     Certificate "certificate" BadReport Credentials "invalid certificate"
         "The node runs, but its TLS certificate has expired or is not trusted, so nothing can connect to it."
-        "Renew the certificate of NODE, or correct what the evidence names. A node loads the new files without a restart."
+        "Renew the certificate of NODE, or correct what the evidence names. A node loads the new files without a restart. If holdfast site issued it, apply the site instead."
         STOPS | BLOCKS_ELECTION | JOINED,
         explains [SLOWNESS, NETWORK, &[BadReport, Unguarded]];
     SecretDiffers "secret_differs" NetworkPartition Credentials "cluster secret differs"
@@ -338,11 +338,11 @@ causes! {
         explains [&[TokenRefused]];
     TokenRefused "token_refused" BadReport Credentials "token refused"
         "The nodes refuse the token of the monitor, a recovery daemon or this command."
-        "Create a new token on a node's host with `holdfast token --config node.json --role viewer` (operator for a recovery daemon) and write it to the file that --token-file or token_file names. No restart is needed."
+        "Create a new token on a node's host with `holdfast token --config node.json --role viewer` (operator for a recovery daemon) and write it to the file that --token-file or token_file names. No restart is needed. If holdfast site issued it, apply the site instead."
         JOINED;
     TokenExpiring "token_expiring" BadReport Credentials "token expires soon"
         "The token of the monitor or of a recovery daemon expires within two weeks."
-        "Create a new token on a node's host with `holdfast token --config node.json --role viewer` (operator for a recovery daemon) and write it to the token file. No restart is needed."
+        "Create a new token on a node's host with `holdfast token --config node.json --role viewer` (operator for a recovery daemon) and write it to the token file. No restart is needed. If holdfast site issued it, apply the site instead."
         NONE;
     BadReport "bad_report" BadReport Watcher "bad report"
         "The node answers with something that is not its report."

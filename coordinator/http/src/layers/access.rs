@@ -122,7 +122,7 @@ fn note_expiry(access: &Access, headers: &HeaderMap, whose: &str, kept: Duration
     let subject = program::shell_word(&subject);
     let worker = worker_id.map(|id| format!(" --worker-id {}", program::shell_word(&id))).unwrap_or_default();
     let remedy = format!(
-        "Replace it with one from `holdfast token --role {role} --subject {subject}{worker} --config NODE_CONFIG`."
+        "Replace it with one from `holdfast token --role {role} --subject {subject}{worker} --config NODE_CONFIG`. If holdfast site issued it, apply the site instead."
     );
     program::checks::state_expiry(&format!("{whose} token (subject {subject})"), end_s, &remedy, kept);
 }
