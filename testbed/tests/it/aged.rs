@@ -184,6 +184,25 @@ async fn a_sole_node_keeps_the_history_of_a_database_that_is_deleted_while_open(
 }
 
 #[tokio::test]
+async fn superseded_databases_leave_the_quarantine_without_another_repair() {
+    let mut cluster = Cluster::start(1).await.unwrap();
+    cluster.stop_node(0).unwrap();
+    let root = cluster.place(0).data_dir.join("quarantine");
+    for second in 10..25 {
+        let entry = root.join(format!("20260131T1200{second}-coordinator.duckdb"));
+        std::fs::create_dir_all(&entry).unwrap();
+        std::fs::write(entry.join("coordinator.duckdb"), "").unwrap();
+    }
+    cluster.start_all().await.unwrap();
+    wait::until("ten entries", LIMIT, || async {
+        let count = root.read_dir().unwrap().count();
+        if count == 10 { Ok(()) } else { Err(format!("{count} entries")) }
+    })
+    .await
+    .unwrap();
+}
+
+#[tokio::test]
 async fn the_comparison_names_a_missing_result() {
     let cluster = Cluster::start(1).await.unwrap();
     let client = cluster.client().unwrap();

@@ -67,6 +67,9 @@ impl Round<'_> {
                 program::passing!(warn, %error, entry = %entry.display(), "can't mark a quarantined database as superseded");
             }
         }
+        let mut roots: Vec<_> = kept.iter().filter_map(|entry| entry.parent()).collect();
+        roots.dedup();
+        roots.into_iter().for_each(quarantine::prune_and_log);
         let Some(original) = self.store.original() else { return Ok(()) };
         let age = self.store.migration_age().unwrap_or_default();
         let are_upgraded =
