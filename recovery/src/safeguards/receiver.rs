@@ -172,9 +172,14 @@ impl Endpoint {
     }
 
     async fn keep_probing(&self, shared: &Shared) {
-        let mut pause = checks::INTERVAL;
+        let (mut pause, began) = (checks::INTERVAL, Instant::now());
         loop {
             tokio::time::sleep(pause).await;
+            // A daemon that starts during an incident is about to send an alert, which tests a webhook better.
+            if self.is_webhook && began.elapsed() < PROBE_INTERVAL && shared.published.read().has_incidents()
+            {
+                continue;
+            }
             let probe = self.probe().await.map_err(|failure| failure.why);
             if probe.is_ok() && !self.is_webhook {
                 self.state_empty_receivers().await;
