@@ -28,7 +28,7 @@ tool() { # NAME DEBIAN-PACKAGE
 }
 
 # Podman and what it needs. These are the only packages that the tests install on the system.
-container_packages=(podman podman-compose runc netavark aardvark-dns iptables catatonit debootstrap)
+container_packages=(iproute2 podman podman-compose runc netavark aardvark-dns iptables catatonit debootstrap)
 container_tools() {
     [ "$(id -u)" = 0 ] && command -v dpkg apt-get >/dev/null || return 1
     dpkg -s "${container_packages[@]}" >/dev/null 2>&1 && return

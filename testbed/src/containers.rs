@@ -20,7 +20,8 @@ pub const DEBIAN_WITH_SYSTEMD: &str = "localhost/holdfast-test/systemd:12";
 pub const DEBIAN_WITH_SSH: &str = "localhost/holdfast-test/sshd:12";
 const BOOT_LIMIT: Duration = Duration::from_secs(60);
 /// Debian's packages, and a file of each.
-const NEEDED: [(&str, &str); 7] = [
+const NEEDED: [(&str, &str); 8] = [
+    ("iproute2", "/bin/ip"),
     ("podman", "/usr/bin/podman"),
     ("runc", "/usr/sbin/runc"),
     ("netavark", "/usr/lib/podman/netavark"),
@@ -195,8 +196,17 @@ impl Podman {
         // other users can be looked into. sshd and sudo need the other two.
         let options = ["--systemd=always", "--cap-add=SYS_ADMIN,SYS_PTRACE,SYS_CHROOT,AUDIT_WRITE"];
         let machine = self.start(name, image, files, &options, &["/sbin/init"])?;
+        self.pin_gateway().map_err(Error::Setting)?;
         machine.has_booted().await?;
         Ok(machine)
+    }
+
+    /// A bridge takes the lowest hardware address of its ports, unless it is given one. When a machine came or went, the
+    /// others would lose their gateway, which is also their resolver.
+    fn pin_gateway(&self) -> Result<(), String> {
+        let bridge = self.run(&["network", "inspect", "--format={{.NetworkInterface}}", &self.prefix])?;
+        let script = r#"ip link set "$1" address "$(cat "/sys/class/net/$1/address")""#;
+        process::run(Command::new("sh").args(["-c", script, "sh", bridge.trim()])).map(drop)
     }
 }
 
