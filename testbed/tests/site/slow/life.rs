@@ -7,13 +7,16 @@ use crate::lab::{APPLY, INSTALL, Lab, manual};
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{SeedableRng, rngs::StdRng};
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use testbed::{binaries::Binaries, released::released_programs, wait};
 
 const EVENTS: usize = 30;
 const HISTORY: &str =
     "builds --tasks 2000 --token-file prod/client/admin.token --ca prod/client/nodes-ca.pem";
+/// Two crashes of one node within this time can be a crash loop, which does need a person.
+const CRASH_SPACING: Duration = Duration::from_secs(600);
 const UNIT: &str = "holdfast-coordinator@node";
 const DATA: &str = "/var/lib/holdfast/node";
 
@@ -81,6 +84,7 @@ struct Life {
     nodes: Vec<String>,
     hosts_added: usize,
     usage: Usage,
+    crashed_at: BTreeMap<String, Instant>,
 }
 
 impl Life {
@@ -91,6 +95,7 @@ impl Life {
             nodes: ["a", "b", "c"].map(String::from).into(),
             hosts_added: 0,
             usage: Usage::default(),
+            crashed_at: BTreeMap::new(),
         };
         let (lab, hosts) = (&life.lab, ["a", "b", "c", "ops", "w1"]);
         lab.hosts["desk"]
@@ -143,6 +148,15 @@ impl Life {
         wait::until(repair, Duration::from_secs(180), || async { self.lab.hosts[host].sh(&look) })
             .await
             .unwrap();
+    }
+
+    /// Puts the node first whose last crash is the longest ago, and waits until another would be no crash loop.
+    async fn space_crashes(&mut self) {
+        self.nodes.sort_by_key(|node| self.crashed_at.get(node).copied());
+        if let Some(last) = self.crashed_at.get(&self.nodes[0]) {
+            tokio::time::sleep(CRASH_SPACING.saturating_sub(last.elapsed())).await;
+        }
+        self.crashed_at.insert(self.nodes[0].clone(), Instant::now());
     }
 
     async fn meet(&mut self, event: Event) {
@@ -215,6 +229,9 @@ async fn a_cluster_keeps_its_results_and_its_protection() {
     life.check().await;
     for (index, event) in draw(&mut random).into_iter().enumerate() {
         life.nodes.shuffle(&mut random);
+        if matches!(event, Event::Crash | Event::PowerCut) {
+            life.space_crashes().await;
+        }
         println!("\n=== seed {seed}, event {}: {event:?} at {}", index + 1, life.nodes[0]);
         life.meet(event).await;
         life.check().await;
