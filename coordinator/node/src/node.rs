@@ -171,7 +171,7 @@ impl Node {
         });
         let end = checked.await.map_err(|e| e.to_string()).and_then(|c| c.map_err(|e| e.to_string()));
         let suspect = match end {
-            Ok(LogEnd::Whole) => false,
+            Ok(LogEnd::Whole) => folder.join(log_end::SUSPECT_MARK).exists(),
             Ok(LogEnd::Torn { file, offset, cut_bytes }) => {
                 program::diagnosed!("log_damaged", warn, file = %file.display(), offset, cut_bytes, "the log's last record was torn and has been truncated; the node does not vote until it has caught up");
                 true

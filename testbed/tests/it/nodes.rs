@@ -123,8 +123,13 @@ fn a_power_loss_with_torn_ends_everywhere_loses_nothing_acknowledged() {
             std::fs::write(&file, bytes).unwrap();
         }
         // Two could elect each other, but the third may hold what both of them lost: they say so.
-        cluster.start_node(0).unwrap();
-        cluster.start_node(1).unwrap();
+        // A second start finds a log that looks whole, and must not forget that.
+        for index in 0..2 {
+            cluster.start_node(index).unwrap();
+            crate::node_calls::reports(&cluster, index, "/status/role", "suspect").await;
+            cluster.kill9(index);
+            cluster.start_node(index).unwrap();
+        }
         let third = cluster.place(2).id.clone();
         wait::until("both nodes to say whom they wait for", LIMIT, || async {
             for index in 0..2 {
@@ -147,6 +152,12 @@ fn a_power_loss_with_torn_ends_everywhere_loses_nothing_acknowledged() {
         judge::await_all_equal(&cluster).await.unwrap();
         for index in 0..3 {
             assert_ne!(cluster.status(index).await.unwrap().role, Role::Suspect);
+            let mark = cluster.place(index).data_dir.join("raft/suspect");
+            wait::until("the mark to go", LIMIT, || async {
+                if mark.exists() { Err("it is there".into()) } else { Ok(()) }
+            })
+            .await
+            .unwrap();
         }
     });
 }

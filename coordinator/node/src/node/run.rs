@@ -8,15 +8,18 @@ use crate::raft::handover::Fitness;
 use crate::raft::identity::{Founding, Member};
 use crate::raft::inbox::{Inbox, Outbox, inbox};
 use crate::raft::log::RaftLog;
+use crate::raft::log_end::SUSPECT_MARK;
 use crate::raft::publish::Publisher;
 use crate::raft::pulse::Pulse;
 use crate::raft::transport::{LocalPeer, Transport};
+use api::cluster::Role;
 use coordinator_config::Config;
 use coordinator_core::replica::{LogWrite, RecoveredLog, Replica, ReplicaConfig};
 use coordinator_core::stall::Stall;
 use coordinator_store::Store;
 use coordinator_telemetry::{Telemetry, raft_lines};
 use crossbeam_channel::Sender;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -88,6 +91,10 @@ impl Node {
         )?;
         self.members_changed(&self.shared.machine.read().members().clone(), &transport, raft_id);
         tokio::spawn(end.clone().run_until_cancelled_owned(self.clone().find_moved_members()));
+        if suspect {
+            let mark = config.data_dir.join("raft").join(SUSPECT_MARK);
+            tokio::spawn(end.clone().run_until_cancelled_owned(self.clone().unmark_once_sound(mark)));
+        }
         let fail: Arc<dyn Fn(String) + Send + Sync> = Arc::new({
             let node = self.clone();
             move |why| drop(node.fail(why))
@@ -95,6 +102,15 @@ impl Node {
         let run = Run { node: self.clone(), raft_id, log, inbox, transport, store, telemetry, fail };
         run.start_threads(config, replica, outbox, snapshot_index, replay_until, &end)
             .map_err(|e| format!("can't start a thread: {e}"))
+    }
+
+    /// Deletes the mark of a cut log once the replica has made up for the cut.
+    async fn unmark_once_sound(self, mark: PathBuf) {
+        let sound = [Role::Leader, Role::Follower, Role::Candidate, Role::Learner];
+        if self.watch().wait_for(|view| sound.contains(&view.role)).await.is_ok() {
+            // A mark that stays only has the next start catch up before it votes.
+            let _ = tokio::fs::remove_file(mark).await;
+        }
     }
 
     fn replica(

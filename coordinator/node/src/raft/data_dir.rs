@@ -72,7 +72,10 @@ pub fn own_files(volume: &Path) -> std::io::Result<Vec<PathBuf>> {
         Err(e) => return Err(e),
     };
     files.retain(|path| {
-        log_end::is_log_file(path) || snapshots::is_snapshot_file(path) || path.ends_with("LOCK")
+        log_end::is_log_file(path)
+            || snapshots::is_snapshot_file(path)
+            || path.ends_with("LOCK")
+            || path.ends_with(log_end::SUSPECT_MARK)
     });
     files.sort();
     Ok(files)

@@ -8,7 +8,7 @@
 //!   never written; it is cut when the log is opened);
 //! - torn: the last record of the last file is bad and nothing valid follows. Either it was never synced, or
 //!   it was acknowledged and is damaged; there is no way to tell. It is cut, a copy is kept, and the replica
-//!   is *suspect*;
+//!   is *suspect*, also after further restarts;
 //! - damaged: a bad record with a valid one behind it, or in any file but the last. The replica
 //!   must not vote on it; the node is *failed*.
 //!
@@ -26,6 +26,8 @@ const FORMAT: u64 = 1;
 const FILE_HEADER_BYTES: usize = FILE_MAGIC.len() + 8;
 const RECORD_HEADER_BYTES: usize = 16;
 const CRC_BYTES: usize = 4;
+/// The file in the log's folder that says that its end was cut and is not made up yet. The cut log itself looks whole.
+pub const SUSPECT_MARK: &str = "suspect";
 
 /// What the check found.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -124,6 +126,7 @@ fn examine(folder: &Path, quarantine: Option<&Path>) -> Result<LogEnd, DataError
         for (file, offset, tail) in &torn {
             coordinator_store::failpoint!("cut_before_copy");
             keep_copy(file, tail, quarantine).map_err(engine)?;
+            program::durable::replace(&folder.join(SUSPECT_MARK), b"").map_err(engine)?;
             coordinator_store::failpoint!("cut_before");
             cut(file, *offset).map_err(engine)?;
             coordinator_store::failpoint!("cut_after");

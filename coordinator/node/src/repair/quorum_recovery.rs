@@ -113,7 +113,7 @@ pub fn examine(data_dir: &Path) -> Result<ExaminedSurvivor, RecoverError> {
         last_term: recovered.last.term,
         last_index: recovered.last.index,
         commit_index: recovered.hard_state.commit,
-        torn: end != LogEnd::Whole,
+        torn: end != LogEnd::Whole || data_dir.join("raft").join(log_end::SUSPECT_MARK).exists(),
         tasks: machine.task_counts().values().sum(),
         members,
     };
