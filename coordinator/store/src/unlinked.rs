@@ -39,6 +39,15 @@ impl Store {
 }
 
 impl Writer {
+    /// Saves a deleted file that has no copy yet. After a fatal error the file has to be closed even if this fails.
+    pub(super) fn save_before_close(&self) {
+        if !copy_path(&self.shared.path).is_file()
+            && let Err(error) = self.save_if_unlinked()
+        {
+            program::passing!(error, %error, "closing the deleted database without a copy; its history must come from a peer or a backup");
+        }
+    }
+
     /// Copies the open file if it no longer has a name.
     pub(super) fn save_if_unlinked(&self) -> Result<(), StoreError> {
         let Some(open) = self.open.as_ref().filter(|open| is_unlinked(&open.file)) else { return Ok(()) };

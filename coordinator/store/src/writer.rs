@@ -253,8 +253,7 @@ impl Writer {
     /// Closes every connection and opens the file again, as is needed after a fatal error. Queries wait meanwhile.
     pub(super) fn reopen(&mut self, while_closed: impl FnOnce()) -> Result<(), StoreError> {
         let shared = Arc::clone(&self.shared);
-        // After a fatal error the file has to be closed, even without a copy.
-        let _ = self.save_if_unlinked();
+        self.save_before_close();
         let _alone = shared.exports.write();
         let mut reader = shared.reader.lock();
         (*reader, self.open) = (None, None);
@@ -304,7 +303,7 @@ impl Writer {
         coverage.doubt(|_| ())?;
         // A fault may have ended DuckDB's instance.
         if job.mode != Rebuild::Merge || shared.status.lock().fault.is_some() {
-            let _ = self.save_if_unlinked();
+            self.save_before_close();
             let _alone = shared.exports.write();
             (*shared.reader.lock(), self.open) = (None, None);
         }

@@ -184,6 +184,25 @@ async fn a_sole_node_keeps_the_history_of_a_database_that_is_deleted_while_open(
 }
 
 #[tokio::test]
+async fn a_node_that_cannot_save_its_deleted_database_warns_against_a_restart() {
+    let cluster = Cluster::start(1).await.unwrap();
+    let place = cluster.place(0);
+    std::fs::create_dir(place.data_dir.join("coordinator.duckdb.unlinked")).unwrap();
+    std::fs::remove_file(place.data_dir.join("coordinator.duckdb")).unwrap();
+    let (http, url) = (crate::patient_http(), place.url("/api/report"));
+    wait::until("the warning", LIMIT, || async {
+        let text = wait::get::<serde_json::Value>(&http, &url).await?.to_string();
+        if text.contains("database_deleted") && text.contains("Don't restart it") {
+            Ok(())
+        } else {
+            Err(text)
+        }
+    })
+    .await
+    .unwrap();
+}
+
+#[tokio::test]
 async fn superseded_databases_leave_the_quarantine_without_another_repair() {
     let mut cluster = Cluster::start(1).await.unwrap();
     cluster.stop_node(0).unwrap();
