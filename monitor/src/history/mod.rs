@@ -41,6 +41,7 @@ use parking_lot::Mutex;
 use sample::Sample;
 use serde::Serialize;
 use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -182,6 +183,7 @@ struct CommittedState {
     names: Arc<BTreeMap<u64, String>>,
     held: Option<[tier::TierRange; tier::COUNT]>,
     rows: u64,
+    inode: Option<u64>,
 }
 
 impl Shared {
@@ -195,6 +197,23 @@ impl Shared {
         }
         known.held = Some(open.held);
         known.rows = open.rows.iter().sum();
+        known.inode = open.inode;
+    }
+
+    /// What to tell an operator if the open file is no longer at its path. The file stays open: it may be the only
+    /// copy, and a restore may still be writing the new one.
+    fn displacement(&self) -> Option<String> {
+        let (path, inode) = (self.path.as_ref()?, self.known.lock().inode?);
+        let is_gone = match path.metadata() {
+            Ok(found) => found.ino() != inode,
+            Err(error) => error.kind() == std::io::ErrorKind::NotFound,
+        };
+        is_gone.then(|| {
+            format!(
+                "{} was deleted, moved or replaced while it was open; save what you need from /export, then restart the monitor",
+                path.display()
+            )
+        })
     }
 
     fn series(&self) -> Arc<schema::SeriesIds> {
@@ -460,7 +479,7 @@ impl History {
             oldest: oldest_ms.filter(|ms| *ms > i64::MIN).and_then(|ms| Timestamp::from_millisecond(ms).ok()),
             rounds_written: shared.rounds_written.load(Ordering::Relaxed),
             rounds_lost: shared.rounds_lost.load(Ordering::Relaxed),
-            error: shared.error.lock().clone(),
+            error: shared.displacement().or_else(|| shared.error.lock().clone()),
             put_aside,
             salvage,
         }

@@ -8,6 +8,7 @@ use super::salvage;
 use super::tier::{self, TierRange};
 use duckdb::{Config, Connection, Row};
 use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// Version of the tables.
@@ -32,6 +33,8 @@ pub(super) struct OpenDatabase {
     pub(super) rows: [u64; tier::COUNT],
     /// The newest sample.
     pub(super) newest_ms: i64,
+    /// The file's inode; none in memory.
+    pub(super) inode: Option<u64>,
 }
 
 /// Opens the file, or memory.
@@ -111,7 +114,8 @@ fn open_file(path: &Path, memory_limit_mb: u64) -> Result<OpenDatabase, Refusal>
     if let Some(why) = foreign {
         return Err(Refusal::Unusable(why));
     }
-    prepare(connection).map_err(Refusal::of)
+    let inode = path.metadata().map_err(Refusal::of)?.ino();
+    Ok(OpenDatabase { inode: Some(inode), ..prepare(connection).map_err(Refusal::of)? })
 }
 
 /// Why the file is not ours, if it is not.
@@ -193,6 +197,7 @@ pub(super) fn prepare(connection: Connection) -> Result<OpenDatabase, HistoryErr
         held: [TierRange { from_ms: 0, to_ms: 0 }; tier::COUNT],
         rows: [0; tier::COUNT],
         newest_ms: i64::MIN,
+        inode: None,
         connection,
     };
     read_series(&mut open).tried("read the series")?;

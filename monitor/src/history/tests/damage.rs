@@ -104,3 +104,25 @@ fn a_lack_of_memory_or_space_is_no_damage() {
         assert!(!error::shows_damage(&format!("Failure while replaying WAL file: {cause}")));
     }
 }
+
+#[tokio::test]
+async fn a_file_that_is_deleted_moved_or_replaced_while_open_is_reported_and_stays_readable() {
+    for command in ["rm $0", "rm -r ../data", "mv $0 ..", "cp $0 copy; mv copy $0"] {
+        let folder = tempfile::tempdir().unwrap();
+        let data = folder.path().join("data");
+        let history = open(&data.join(FILE));
+        fill(&history, 7..8);
+        assert!(
+            std::process::Command::new("sh")
+                .args(["-c", command, FILE])
+                .current_dir(&data)
+                .status()
+                .unwrap()
+                .success()
+        );
+        assert!(shown(&history).contains("was deleted, moved or replaced"), "{command}");
+        assert_eq!(ask(&history, 7, 8, 1).await.series[0].points[0].mean, 7.0, "{command}");
+        history.close();
+        assert_eq!(shown(&open(&data.join(FILE))), "", "{command}");
+    }
+}
