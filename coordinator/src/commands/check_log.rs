@@ -1,6 +1,7 @@
 //! `coordinator check-log`: would this data directory's node vote after a restart?
 
 use cli::CliError;
+use coordinator_node::raft::log_end::SUSPECT_MARK;
 use coordinator_node::repair::restart_check;
 use std::path::PathBuf;
 
@@ -21,6 +22,12 @@ impl CheckLogCommand {
             "the log in {} is whole, and the node would load its state up to index {index}",
             folder.display()
         ));
+        // Not a failure: such a node has no vote that a restart could cost.
+        if folder.join(SUSPECT_MARK).exists() {
+            cli::print::out(
+                "a torn record was cut from it earlier, so the node won't vote until it has caught up",
+            );
+        }
         Ok(0)
     }
 }

@@ -187,3 +187,13 @@ fn a_sole_node_that_lost_its_log_keeps_its_snapshot_and_refuses_to_rejoin() {
         assert_eq!(snapshots(&data_dir), before);
     });
 }
+
+#[tokio::test]
+async fn check_log_says_that_a_node_with_a_cut_log_will_not_vote_yet() {
+    let mut cluster = Cluster::start(1).await.unwrap();
+    cluster.stop_node(0).unwrap();
+    let data_dir = &cluster.place(0).data_dir;
+    assert!(!check_log(data_dir).unwrap().contains("won't vote"));
+    std::fs::write(data_dir.join("raft/suspect"), "").unwrap();
+    assert!(check_log(data_dir).unwrap().contains("won't vote until it has caught up"));
+}
