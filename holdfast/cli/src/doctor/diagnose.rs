@@ -6,6 +6,7 @@ use api::task::TaskState;
 use api::worker::WorkerState;
 use serde::Serialize;
 use std::collections::BTreeSet;
+use triage::evidence::cluster_view::Standing;
 use triage::evidence::storage;
 use triage::observer::Round;
 use triage::verdict::{IncidentSummary, Verdict};
@@ -130,11 +131,11 @@ fn signs(round: &Round, is_named: impl Fn(&str) -> bool + Copy) -> impl Iterator
     let sign = move |node: &NodeView| {
         let Some(report) = node.report.as_ref().filter(|_| node.takes_part()) else {
             let detail = node.report.as_ref().and_then(|report| report.status.role_detail.as_ref());
-            return Some(format!(
-                "is {}{}",
-                view.standing(node).as_str(),
-                detail.map(|why| format!(": {why}")).unwrap_or_default()
-            ));
+            let detail = detail.map(|why| format!(": {why}")).unwrap_or_default();
+            return Some(match (view.standing(node), &node.failure) {
+                (Standing::Unknown, Some(failure)) => format!("gave no report: {failure}"),
+                (standing, _) => format!("is {}{detail}", standing.as_str()),
+            });
         };
         let check = report.health.checks.iter().find(|check| {
             check.status != HealthStatus::Ok

@@ -224,3 +224,13 @@ fn a_config_that_was_not_taken_is_said() {
     let found = changed(|nodes| report(nodes, 1).config.last_reload = reload(&[], &["port"]));
     assert_eq!(found[0].severity, Severity::Note);
 }
+
+#[test]
+fn a_node_that_misses_one_round_is_named_with_the_reason() {
+    let mut answers = triage::fixture::Answers::healthy(3, 1, 3, 0.0);
+    answers.fail(3, ScrapeFailure::TimedOut { connected: false, waited_ms: 800 });
+    let mut observer = Observer::new(triage::detectors::Limits::default(), 1.0).of_running_cluster();
+    let round = observer.take(&answers.0, answers.0[0].at);
+    let found: Vec<_> = signs(&round, |_| false).map(|(_, sign)| sign).collect();
+    assert_eq!(found, ["gave no report: no connection within 800 ms"]);
+}
