@@ -47,6 +47,7 @@ pub struct StartedRun {
     client: Client,
     /// What people and tasks call it.
     pub number: u64,
+    request: NewRun,
 }
 
 impl StartedRun {
@@ -58,7 +59,19 @@ impl StartedRun {
         screen: &Screen,
     ) -> Result<StartedRun, ClientError> {
         let started: RunStarted = until_taken(client, "/api/runs", run, give_up, screen).await?;
-        Ok(StartedRun { client: client.clone(), number: started.run })
+        Ok(StartedRun { client: client.clone(), number: started.run, request: run.clone() })
+    }
+
+    /// Resumes the run if the cluster finished it for being idle, and returns whether it did so. A run that someone
+    /// has ended or cancelled stays over.
+    pub async fn resume(&self, give_up: Duration, screen: &Screen) -> Result<bool, ClientError> {
+        let (path, body) = (format!("/api/runs/{}/attend", self.number), json!({}));
+        let standing = || until_taken::<_, RunStanding>(&self.client, &path, &body, give_up, screen);
+        if standing().await?.state != RunState::Finished {
+            return Ok(false);
+        }
+        Self::start(&self.client, &self.request, give_up, screen).await?;
+        Ok(standing().await?.state == RunState::Running)
     }
 
     /// Keeps signalling that its client is alive. Returns why the run is over if it was ended from elsewhere.

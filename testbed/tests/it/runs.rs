@@ -1,12 +1,14 @@
 //! A suite's worth of batches on a real cluster that loses its leader: each test has one verdict, and the right one.
 
-use api::run::{NewRun, RunRecord, RunStarted, RunTestPage};
+use api::run::{NewRun, RunRecord, RunStarted, RunState, RunTestPage};
 use client::{Client, Repeat};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
+use testbed::binaries::Binaries;
 use testbed::{Cluster, wait};
 
 const BATCHES: usize = 60;
@@ -153,4 +155,36 @@ fn every_test_has_its_one_verdict_though_the_leader_dies() {
             assert!(verdicts(&client.at(&address), run).await == expected, "{address} has other verdicts");
         }
     });
+}
+
+#[tokio::test]
+async fn a_submission_that_was_held_up_resumes_its_run_unless_someone_ended_it() {
+    let cluster = Cluster::start(1).await.unwrap();
+    let (client, list) = (cluster.client().unwrap(), cluster.folder().join("tasks.txt"));
+    std::fs::write(&list, "true\ntrue\n").unwrap();
+    for (run, end) in [(1, None), (2, Some(json!({}))), (3, Some(json!({"cancelled_because": "a mistake"})))]
+    {
+        let path = format!("/api/runs/{run}");
+        let record = || async { client.get::<RunRecord>(&path).await.map_err(|error| error.to_string()) };
+        post(&client, "/api/settings", json!({"unfinished_tasks": 1})).await;
+        let mut submit = tokio::process::Command::new(Binaries::find().unwrap().path("holdfast").unwrap());
+        submit.arg("submit").arg(&list).env("HOLDFAST_COORDINATORS", &cluster.addresses()[0]);
+        let mut submit = submit.kill_on_drop(true).spawn().unwrap();
+        let pid = Pid::from_raw(submit.id().unwrap() as i32).unwrap();
+        wait::until("the run", LIMIT, record).await.unwrap();
+        // A running client keeps its run from ending.
+        kill_process(pid, Signal::STOP).unwrap();
+        if let Some(end) = &end {
+            post(&client, &format!("{path}/end"), end.clone()).await;
+        }
+        wait::until("its end", LIMIT, || async {
+            (record().await?.state != RunState::Running).then_some(()).ok_or("it runs".to_owned())
+        })
+        .await
+        .unwrap();
+        post(&client, "/api/settings", json!({"unfinished_tasks": 100})).await;
+        kill_process(pid, Signal::CONT).unwrap();
+        let outcome = (submit.wait().await.unwrap().success(), record().await.unwrap().tasks.waiting);
+        assert_eq!(outcome, if end.is_none() { (true, 2) } else { (false, 0) }, "{end:?}");
+    }
 }

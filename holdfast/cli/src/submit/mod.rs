@@ -246,12 +246,12 @@ impl SubmitCommand {
         let give_up = Duration::from_secs(self.give_up_seconds);
         let started = StartedRun::start(client, &record, give_up, run.screen).await;
         let total = run.jobs.len();
-        run.number =
-            started.map_err(|source| SendError { sent: SendOutcome::default(), total, source })?.number;
+        let started = started.map_err(|source| SendError { sent: SendOutcome::default(), total, source })?;
+        run.number = started.number;
         for job in &mut run.jobs {
             job.body.run = Some(run.number);
         }
-        send::send(client, &run.jobs, give_up, run.screen).await
+        send::send(client, &run.jobs, Some(&started), give_up, run.screen).await
     }
 
     fn template(&self) -> Result<Option<Template>, CliError> {

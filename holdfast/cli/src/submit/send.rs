@@ -5,6 +5,7 @@
 //! until no node has answered within the limit.
 
 use super::screen::Screen;
+use crate::run_record::StartedRun;
 use api::ErrorCode;
 use api::task::{BatchSubmitted, NewTask};
 use client::{Client, ClientError, Repeat};
@@ -54,9 +55,11 @@ struct Batch<'a> {
     tasks: Vec<&'a NewTask>,
 }
 
+/// Sends all jobs. `unattended` is their run if the cluster may take it for finished while a batch is held up.
 pub async fn send(
     client: &Client,
     jobs: &[OutgoingTask],
+    unattended: Option<&StartedRun>,
     give_up: Duration,
     screen: &Screen,
 ) -> Result<SendOutcome, SendError> {
@@ -64,13 +67,31 @@ pub async fn send(
     for part in batches(jobs) {
         screen.doing(format!("{} of {} tasks submitted", sent.taken, jobs.len()));
         let batch = Batch { tasks: part.iter().map(|job| &job.body).collect() };
-        let answer =
-            until_taken::<_, BatchSubmitted>(client, "/api/tasks/batch", &batch, give_up, screen).await;
+        let answer = send_batch(client, &batch, unattended, give_up, screen).await;
         let answer = answer.map_err(|source| SendError { sent, total: jobs.len(), source })?;
         sent.taken += part.len();
         sent.known_before += part.len().saturating_sub(answer.accepted);
     }
     Ok(sent)
+}
+
+async fn send_batch(
+    client: &Client,
+    batch: &Batch<'_>,
+    unattended: Option<&StartedRun>,
+    give_up: Duration,
+    screen: &Screen,
+) -> Result<BatchSubmitted, ClientError> {
+    let started = Instant::now();
+    let left = || give_up.saturating_sub(started.elapsed());
+    loop {
+        let answer = until_taken(client, "/api/tasks/batch", batch, left(), screen).await;
+        let is_over = answer.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::InvalidState));
+        match unattended.filter(|_| is_over && !left().is_zero()) {
+            Some(run) if run.resume(left(), screen).await? => {}
+            _ => return answer,
+        }
+    }
 }
 
 /// Sends what may be sent twice, until the cluster takes or refuses it.

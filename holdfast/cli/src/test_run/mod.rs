@@ -255,7 +255,7 @@ impl TestCommand {
         known.say_what_to_know(&screen);
         run.say_differences(&known.listing, batches.len());
         if self.detach {
-            run.send_all(&known.listing, batches).await?;
+            run.send_all(&record, &known.listing, batches).await?;
             record.end(None).await?;
             trace.end(&known.project, record.number, 0).await;
             return Ok(0);

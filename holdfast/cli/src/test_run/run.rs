@@ -11,6 +11,7 @@ use super::history::History;
 use super::plan::{PlannedTest, plan, plan_in_order};
 use super::report::Report;
 use super::unfinished_batches::Batch;
+use crate::run_record::StartedRun;
 use crate::submit::screen::Screen;
 use crate::submit::send::{self, OutgoingTask};
 use crate::submit::waiting::WorkerNeeds;
@@ -303,7 +304,7 @@ impl<'a> Run<'a> {
             })
             .collect();
         // It only saves time: whatever is wrong shows when the batches are sent.
-        let _ = send::send(self.client, &jobs, PREPARE_LIMIT, &Screen::new(true)).await;
+        let _ = send::send(self.client, &jobs, None, PREPARE_LIMIT, &Screen::new(true)).await;
     }
 
     fn names(&self) -> Vec<String> {
@@ -368,11 +369,16 @@ impl<'a> Run<'a> {
     }
 
     /// Sends the batches and leaves them to the cluster.
-    pub async fn send_all(&mut self, listing: &Listing, plan: Vec<Vec<ListedTest>>) -> Result<(), CliError> {
+    pub async fn send_all(
+        &mut self,
+        record: &StartedRun,
+        listing: &Listing,
+        plan: Vec<Vec<ListedTest>>,
+    ) -> Result<(), CliError> {
         let limit = self.command.stuck_after_seconds;
         let job = |(at, batch): (usize, &Batch)| self.job(&format!("{:05}", at + 1), batch, listing, limit);
         let jobs: Vec<OutgoingTask> = self.batches(plan).iter().enumerate().map(job).collect();
-        let sent = send::send(&self.traced, &jobs, GIVE_UP, self.screen).await;
+        let sent = send::send(&self.traced, &jobs, Some(record), GIVE_UP, self.screen).await;
         sent.map(drop).map_err(|source| CliError::NotSubmitted {
             advice: format!("To end the rest: holdfast runs cancel {}", self.number),
             run_id: self.run_id.clone(),
@@ -466,7 +472,7 @@ impl<'a> Run<'a> {
             };
             let jobs: Vec<OutgoingTask> =
                 present.map(|worker| worker.worker_id).enumerate().map(job).collect();
-            send::send(self.client, &jobs, RELEASE_LIMIT, &Screen::new(true)).await.ok()
+            send::send(self.client, &jobs, None, RELEASE_LIMIT, &Screen::new(true)).await.ok()
         };
         let _ = tokio::time::timeout(RELEASE_LIMIT, tell).await;
     }
@@ -489,7 +495,7 @@ impl<'a> Run<'a> {
         self.open.extend(ids.clone().enumerate().map(|(at, id)| (first + at, id)));
         watch.add(ids);
         queue.sent.extend(batches.into_iter().map(Some));
-        let sent = send::send(&self.traced, &jobs, GIVE_UP_RUNNING, self.screen).await;
+        let sent = send::send(&self.traced, &jobs, None, GIVE_UP_RUNNING, self.screen).await;
         sent.map_err(|error| error.to_string())?;
         Ok(())
     }
