@@ -8,11 +8,14 @@ use client::{Client, ClientError, Repeat};
 use program::secrets::without_login;
 use runners::checkout;
 use serde_json::json;
+use std::convert::Infallible;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Between two signs of life: several fit into the time after which a silent client's run is cancelled.
 const SIGN_INTERVAL: Duration = Duration::from_secs(12);
+/// The same for an unattended run, which the cluster finishes after ten idle seconds.
+const KEEP_OPEN_INTERVAL: Duration = Duration::from_secs(3);
 /// How long the cluster may take to learn that a run is over: its client has what it wanted.
 pub const END_LIMIT: Duration = Duration::from_secs(1);
 /// The monitor's default port.
@@ -62,15 +65,26 @@ impl StartedRun {
         Ok(StartedRun { client: client.clone(), number: started.run, request: run.clone() })
     }
 
+    /// Keeps an unattended run from being finished for being idle. Starting it again counts as a sign of life.
+    pub async fn keep_open(&self) -> Infallible {
+        loop {
+            tokio::time::sleep(KEEP_OPEN_INTERVAL).await;
+            // Whatever fails here also fails the submission, which reports it.
+            let _ = self.client.post::<_, RunStarted>("/api/runs", &self.request, Repeat::Idempotent).await;
+        }
+    }
+
     /// Resumes the run if the cluster finished it for being idle, and returns whether it did so. A run that someone
-    /// has ended or cancelled stays over.
+    /// ended or cancelled while it was running stays over.
     pub async fn resume(&self, give_up: Duration, screen: &Screen) -> Result<bool, ClientError> {
         let (path, body) = (format!("/api/runs/{}/attend", self.number), json!({}));
-        let standing = || until_taken::<_, RunStanding>(&self.client, &path, &body, give_up, screen);
+        let began = Instant::now();
+        let left = || give_up.saturating_sub(began.elapsed());
+        let standing = || until_taken::<_, RunStanding>(&self.client, &path, &body, left(), screen);
         if standing().await?.state != RunState::Finished {
             return Ok(false);
         }
-        Self::start(&self.client, &self.request, give_up, screen).await?;
+        Self::start(&self.client, &self.request, left(), screen).await?;
         Ok(standing().await?.state == RunState::Running)
     }
 

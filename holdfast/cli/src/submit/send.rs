@@ -85,11 +85,15 @@ async fn send_batch(
     let started = Instant::now();
     let left = || give_up.saturating_sub(started.elapsed());
     loop {
-        let answer = until_taken(client, "/api/tasks/batch", batch, left(), screen).await;
+        let sending = until_taken(client, "/api/tasks/batch", batch, left(), screen);
+        let Some(run) = unattended else { return sending.await };
+        let answer = tokio::select! {
+            answer = sending => answer,
+            never = run.keep_open() => match never {},
+        };
         let is_over = answer.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::InvalidState));
-        match unattended.filter(|_| is_over && !left().is_zero()) {
-            Some(run) if run.resume(left(), screen).await? => {}
-            _ => return answer,
+        if !is_over || left().is_zero() || !run.resume(left(), screen).await? {
+            return answer;
         }
     }
 }
