@@ -76,8 +76,10 @@ async fn the_log_can_be_looked_at() {
     live.noop("seen").await;
     let page = live.get("/api/debug/raft_log?limit=1000").await.body;
     let entries = page["entries"].as_array().unwrap();
-    let submit = entries.iter().find(|e| e["commands"][0]["command"] == "submit");
-    assert!(submit.is_some_and(|e| e.to_string().contains("seen")), "{page}");
+    // The leader's own commands, such as a checkpoint, can share an entry with the submission.
+    let submit =
+        entries.iter().flat_map(|e| e["commands"].as_array().unwrap()).find(|c| c["command"] == "submit");
+    assert!(submit.is_some_and(|c| c.to_string().contains("seen")), "{page}");
     assert_eq!(live.get("/api/debug/raft_log?limit=0").await.status, 422);
     let members = live.get("/api/cluster/members").await.body;
     assert_eq!(members["members"][0]["node_id"], "n1");
