@@ -1,4 +1,5 @@
 mod damage;
+mod slow;
 
 use super::sample::Value;
 use super::*;
