@@ -111,7 +111,7 @@ fn raft(view: &ClusterView, report: &Report) -> FactGroup {
     let status = &report.status;
     // Of a node that is down, it is known how far behind it was.
     let newest = match view.reporting().any(|(node, _)| node.name() == status.node_id) {
-        true => view.highest_commit,
+        true => view.commit_index_for(report),
         false => status.commit_index,
     };
     let mut facts = vec![fact("Role", status.role)];

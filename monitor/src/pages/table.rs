@@ -66,7 +66,7 @@ fn state(standing: Standing) -> Mark {
 
 fn figures(view: &ClusterView, node: &NodeView, report: &Report) -> NodeFigures {
     let status = &report.status;
-    let behind = view.highest_commit.saturating_sub(status.applied_index);
+    let behind = view.commit_index_for(report).saturating_sub(status.applied_index);
     // Seconds of an old process would only make the table change all the time.
     let uptime_seconds = match status.uptime_seconds {
         seconds if seconds < 60.0 => seconds.round(),

@@ -132,7 +132,9 @@ pub(super) fn slow_node(node: &str, cause: Cause, input: &PlanInput<'_>) -> Reme
         (observation.report_of(node), observation.leader().filter(|leader| *leader != node))
     {
         let status = &report.status;
-        if observation.commit_index().saturating_sub(status.applied_index) >= SNAPSHOT_LAG_ENTRIES {
+        if observation.cluster.commit_index_for(report).saturating_sub(status.applied_index)
+            >= SNAPSHOT_LAG_ENTRIES
+        {
             steps.push(Step::new(Action::Snapshot, leader));
         }
         // It has the entries, and neither its link, its disk nor its CPU keeps it from applying them.

@@ -188,6 +188,7 @@ fn is_healing(observation: &Observation, open: &OpenIncident, last_ms: u64) -> b
             action: Action::Release,
             votes: false,
             commit_index,
+            by_cluster: Default::default(),
             deadline_ms: last_ms + HEALING_MS,
         };
         matches!(verify::judge(&target, observation), verify::Judgement::Wait(_))

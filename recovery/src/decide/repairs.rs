@@ -52,6 +52,7 @@ impl Repair {
             action: step.action,
             votes,
             commit_index: round.observation.commit_index(),
+            by_cluster: round.observation.commit_indexes(),
             deadline_ms: round.now_ms() + verify::limit_ms(step.action),
         };
         Repair {

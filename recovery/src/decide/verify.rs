@@ -29,8 +29,10 @@ pub struct Target {
     pub action: Action,
     /// It had a vote.
     pub votes: bool,
-    /// The cluster's commit index at the time of the step.
+    /// The highest commit index at the time of the step.
     pub commit_index: u64,
+    /// The same by cluster id. It takes precedence once the node says which cluster it is in.
+    pub by_cluster: BTreeMap<String, u64>,
     /// When waiting ends, Unix milliseconds on the daemon's steady clock.
     pub deadline_ms: u64,
 }
@@ -80,8 +82,11 @@ pub fn judge(target: &Target, observation: &Observation) -> Judgement {
         return wait(why);
     }
     let applied = report.status.applied_index;
-    if applied < target.commit_index {
-        return wait(format!("applied {applied} of {}", target.commit_index));
+    // A stray must not pass by being caught up with itself.
+    let cluster = report.status.cluster_id.as_ref().filter(|_| target.action != Action::SetAside);
+    let committed = *cluster.and_then(|id| target.by_cluster.get(id)).unwrap_or(&target.commit_index);
+    if applied < committed {
+        return wait(format!("applied {applied} of {committed}"));
     }
     match compare(&target.node, report, observation) {
         Comparison::Equal { index, with } => Judgement::Repaired(format!(

@@ -173,6 +173,14 @@ impl Observation {
         triage::evidence::cluster_view::highest_commit(self.reports().map(|(_, report)| report))
     }
 
+    /// The commit index of each cluster that a node names. After a restore, old nodes may still be running.
+    pub fn commit_indexes(&self) -> BTreeMap<String, u64> {
+        let of = |report: &Report| {
+            Some((report.status.cluster_id.clone()?, self.cluster.commit_index_for(report)))
+        };
+        self.reports().filter_map(|(_, report)| of(report)).collect()
+    }
+
     /// Whether the cluster is in maintenance, as the node says that has applied most. One whose applier hangs
     /// remembers for ever what it was told last.
     pub fn maintenance(&self) -> bool {

@@ -298,6 +298,22 @@ fn a_repair_counts_when_the_node_is_ready_caught_up_and_equal() {
     assert!(matches!(gone, Judgement::Failed(why) if why.contains("ended again")));
 }
 
+#[test]
+fn a_restarted_node_catches_up_with_its_own_cluster() {
+    let old = || {
+        crate::sample::reporting("n3", |r| {
+            (r.status.cluster_id, r.status.commit_index) = (Some("old".into()), 9_000)
+        })
+    };
+    let before = look(0, [well("n1"), dead(), old()]);
+    let target =
+        verify::Target { by_cluster: before.commit_indexes(), ..target(before.commit_index(), 30_000) };
+    let judge = |node| verify::judge(&target, &look(1, [well("n1"), node, old()]));
+    assert!(matches!(judge(well("n2")), Judgement::Repaired(_)));
+    let behind = crate::sample::reporting("n2", |r| r.status.applied_index = 99);
+    assert_eq!(judge(behind), Judgement::Wait("applied 99 of 100".into()));
+}
+
 /// Its name is gone until the next pod is there, which looks like a broken network.
 #[test]
 fn a_pod_that_is_replaced_is_neither_stopped_nor_cut_off() {

@@ -161,7 +161,14 @@ pub fn diagnose(look: &Observation) -> Vec<Incident> {
 
 /// What `n2` has to reach.
 pub fn target(commit_index: u64, deadline_ms: u64) -> Target {
-    Target { node: "n2".into(), action: Action::StartProcess, votes: true, commit_index, deadline_ms }
+    Target {
+        node: "n2".into(),
+        action: Action::StartProcess,
+        votes: true,
+        commit_index,
+        by_cluster: Default::default(),
+        deadline_ms,
+    }
 }
 
 /// A fault on this look for which nothing was done yet.

@@ -73,7 +73,7 @@ fn lags(name: &str, now: &ClusterView, window: &Window, limits: &Limits) -> Opti
     let limit = limits.lag_entries;
     let evidence = vec![
         format!("{name} is {lag} entries behind, limit {limit}, for {}", window.lasted(held)),
-        format!("applied {applied}, committed {}", now.highest_commit),
+        format!("applied {applied}, committed {}", applied + lag),
     ];
     Some((held, evidence))
 }

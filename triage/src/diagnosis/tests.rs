@@ -446,3 +446,21 @@ fn a_node_that_lost_its_secret_with_its_authentication_has_one_incident() {
     assert_eq!(with_open_node(&[(SecretDiffers, "node-1")]), [SecretDiffers, AuthenticationOff]);
     assert_eq!(with_open_node(&[(Partition, "node-3")]), [Partition, AuthenticationOff]);
 }
+
+/// Three of five nodes were restored from an old backup, and the other two were left running.
+fn restore_after_growth() -> (ClusterView, Vec<Finding>) {
+    Scene::new(5).calm(2).rounds(15, |a| {
+        for n in 1..=3 {
+            let status = &mut a.report(n).status;
+            status.restored_from = status.cluster_id.replace("restored".into());
+            status.voters.truncate(3);
+            status.peers.truncate(2);
+        }
+        (4..=5).for_each(|n| a.report(n).status.commit_index += 1_000_000);
+    })
+}
+
+#[test]
+fn a_restored_node_is_not_behind_the_cluster_that_it_replaced() {
+    assert_eq!(restore_after_growth().0.lag_entries("node-3"), Some(0));
+}

@@ -499,9 +499,18 @@ impl ClusterView {
         self.quorum.voters.iter().any(|v| v == name)
     }
 
-    /// How many entries a reporting node's state machine is behind the highest reported commit index.
+    /// The highest commit index in the cluster that a report is from. Indexes of two clusters can't be compared.
+    pub fn commit_index_for(&self, report: &Report) -> u64 {
+        let cluster = &report.status.cluster_id;
+        if self.cluster_ids.len() <= 1 || cluster.is_none() {
+            return self.highest_commit;
+        }
+        highest_commit(self.reporting().map(|(_, r)| r).filter(|r| r.status.cluster_id == *cluster))
+    }
+
+    /// How many entries a reporting node's state machine is behind its cluster's commit index.
     pub fn lag_entries(&self, name: &str) -> Option<u64> {
-        self.report_of(name).map(|r| self.highest_commit.saturating_sub(r.status.applied_index))
+        self.report_of(name).map(|r| self.commit_index_for(r).saturating_sub(r.status.applied_index))
     }
 
     /// The same picture without what only this round needs: long lists are cut, free-form details
