@@ -113,17 +113,17 @@ causes! {
         explains [ALL_BELOW];
     StrayCluster "stray_cluster" SplitBrain Cluster "stray cluster"
         "A member founded an empty cluster of its own beside the real one."
-        "Restart and merge nothing. Keep every data directory, and find out which processes run on which data."
+        "Do not restart or merge anything. Keep every data directory, and find out which processes run on which data."
         CRITICAL | STOPS | HAS_STEPS,
         explains [SLOWNESS, NETWORK, &[TwoClusters, StaleLeader, StateDiffers]];
     TwoClusters "two_clusters" SplitBrain Cluster "split brain"
         "The nodes belong to different clusters, each of which may hold tasks."
-        "Restart and merge nothing. Keep every data directory, and find out which processes run on which data."
+        "Do not restart or merge anything. Keep every data directory, and find out which processes run on which data."
         CRITICAL | STOPS | HAS_STEPS | BLOCKS_ELECTION,
         explains [SLOWNESS, NETWORK, &[StaleLeader, StateDiffers]];
     TwoLeaders "two_leaders" SplitBrain Cluster "split brain"
         "Two nodes led one term, or two processes run on copies of one data directory."
-        "Restart and merge nothing. Keep every data directory, and find out which processes run on which data."
+        "Do not restart or merge anything. Keep every data directory, and find out which processes run on which data."
         CRITICAL | STOPS | HAS_STEPS | BLOCKS_ELECTION | UNSETTLES,
         explains [SLOWNESS, NETWORK, &[StaleLeader, StateDiffers, Cloned]];
     CannotStart "cannot_start" ProcessCrash Process "blocked start"

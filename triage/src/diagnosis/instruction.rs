@@ -25,6 +25,7 @@ pub(crate) fn of(finding: &Finding, view: &ClusterView, retry: Option<String>) -
     }
     if let Some(text) = from_nodes(finding, view)
         .or_else(|| about_history(finding, view))
+        .or_else(|| after_restore(finding, view))
         .or_else(|| start_at_this_site(finding, view))
         .or_else(|| finding.daemon_instruction.clone())
     {
@@ -141,6 +142,22 @@ fn about_history(finding: &Finding, view: &ClusterView) -> Option<String> {
         )),
         _ => None,
     }
+}
+
+/// Names the nodes that a restore left running. If they are members of the other cluster, a command sets them aside.
+fn after_restore(finding: &Finding, view: &ClusterView) -> Option<String> {
+    if finding.cause != TwoClusters || view.cluster_ids.len() != 2 || !view.defectors().is_empty() {
+        return None;
+    }
+    let mut origins = view.reporting().filter_map(|(_, report)| report.status.restored_from.as_ref());
+    let origin = origins.find(|origin| view.cluster_ids.contains(origin))?;
+    let old = view.reporting().filter(|(_, report)| report.status.cluster_id.as_ref() == Some(origin));
+    let mut names: Vec<&str> = old.map(|(node, _)| node.name()).collect();
+    names.sort_unstable();
+    let names = names.join(", ");
+    Some(format!(
+        "The cluster from before the restore still runs on {names}, and may have newer tasks. If the restored one is the one to keep, back up the old one if it still serves, then stop {names} and move the data directories aside. Delete nothing."
+    ))
 }
 
 /// The arguments of a command about one node. An id that looks like an option goes last, after `--`.

@@ -464,3 +464,11 @@ fn restore_after_growth() -> (ClusterView, Vec<Finding>) {
 fn a_restored_node_is_not_behind_the_cluster_that_it_replaced() {
     assert_eq!(restore_after_growth().0.lag_entries("node-3"), Some(0));
 }
+
+#[test]
+fn the_nodes_that_a_restore_left_running_are_named() {
+    let (view, findings) = restore_after_growth();
+    let incidents = diagnose(&view, findings);
+    let split = incidents.iter().find(|incident| incident.finding.cause == TwoClusters).unwrap();
+    assert!(split.instruction.contains("stop node-4, node-5 and move the data"), "{split:?}");
+}
