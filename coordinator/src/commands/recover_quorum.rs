@@ -17,7 +17,7 @@ const ASK_LIMIT: Duration = Duration::from_secs(2);
 /// Without --found, it changes nothing: run it on every survivor (or give it all their directories) and
 /// compare where their logs end; the best is the one with the highest last term, then index. With --found
 /// that survivor becomes the only node of a new cluster. Data that only the lost nodes had is lost. Start it,
-/// then start the others with empty data directories and their configs as they are: they join it.
+/// then move the others' data directories aside and start them with their configs as they are: they join it.
 ///
 /// It refuses while a member of the old cluster is running. If a host does not respond, that is unknown: the
 /// new cluster then starts in maintenance mode. Exit code 0: done. 1: refused. 2: unknown.
@@ -74,7 +74,7 @@ impl RecoverQuorumCommand {
                 print::json(&json!({ "node_id": survivor.node_id, "cluster_id": new_id, "from": survivor }))
             }
             false => print::out(&format!(
-                "{} is the only node of the new cluster {new_id}, with everything up to index {} of term {}.\nStart it; then start the others with empty data directories: they join it.",
+                "{} is the only node of the new cluster {new_id}, with everything up to index {} of term {}.\nStart it; then move the others' data directories aside and start them: they join it.",
                 survivor.node_id, survivor.last_index, survivor.last_term
             )),
         }

@@ -205,7 +205,7 @@ impl ProcessActuator {
             Lock::Unclear(why) => return ProcessState::Unclear { why },
             Lock::Missing => {
                 let why = format!(
-                    "{} holds no data of a node: it was never started here, or its disk is not mounted; mount the disk, and start the node by hand once (if its data is gone for good, it rejoins from the other nodes)",
+                    "{} holds no data of a node: it was never started here, or its disk is not mounted; mount the disk, and start the node by hand once (if its data is gone for good, it rejoins once the others have a leader)",
                     self.spec.data_dir.display()
                 );
                 return match (processes::find(&self.spec), self.lost_data()) {

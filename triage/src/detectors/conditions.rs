@@ -53,7 +53,8 @@ fn finding(now: &ClusterView, statement: &Statement, condition: &Condition) -> F
             );
             let remedy = format!(
                 "If the data directory of {who} was moved or is not mounted, stop {who}, put it back and start it. \
-                 Otherwise bring the other voters back. Empty no other node."
+                 Otherwise bring back any voter that is down. Empty no other node. \
+                 If a majority's data is gone for good, see `coordinator recover-quorum --help`."
             );
             (remedy, Vec::new())
         }

@@ -241,6 +241,10 @@ fn about_the_cluster(finding: &Finding, view: &ClusterView, cluster: &str) -> Op
             "Keep the leader's log for a bug report, and move leadership".into(),
             format!("transfer {cluster}"),
         ),
+        ForgottenVoter if !view.has_majority() => {
+            let text = format!("Start {name} and name it in `peers`. Only a majority can remove it. If a majority is gone for good");
+            return Some((text, "coordinator recover-quorum --help".into()));
+        }
         ForgottenVoter => (
             format!("Start {name} and name it in `peers`. If it is not coming back"),
             format!("members remove {}", node_and_options(name, cluster)),

@@ -225,7 +225,7 @@ pub fn forgotten<'a>(config: &Config, members: &'a [MemberStatus]) -> Vec<&'a Me
 /// What to say of one, with the command that takes it out.
 pub fn forgotten_text(member: &MemberStatus) -> String {
     format!(
-        "{} is still a voter, but it is unreachable and this node's config does not name it: it still counts toward the quorum. If it is not coming back: coordinator members remove {}",
+        "{} is still a voter, but it is unreachable and this node's config does not name it: it still counts toward the quorum, and only a quorum can remove it. If it is not coming back: coordinator members remove {}",
         member.node_id, member.node_id
     )
 }

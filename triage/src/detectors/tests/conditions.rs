@@ -134,6 +134,7 @@ fn an_emptied_voter_that_the_cluster_needs_is_named() {
     let emptied = only(incidents.into_iter().filter(|incident| incident.cause != "crashed").collect());
     assert_eq!((emptied.summary.as_str(), emptied.needs_operator), ("data removed on node-2", true));
     assert!(emptied.instruction.contains("put it back"), "{emptied:?}");
+    assert!(emptied.instruction.contains("coordinator recover-quorum"), "{emptied:?}");
 }
 
 #[test]

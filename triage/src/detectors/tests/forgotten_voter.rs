@@ -47,3 +47,14 @@ fn a_cluster_whose_configs_name_nobody_says_nothing() {
     });
     assert!(findings.iter().all(|finding| finding.kind != FaultKind::ForgottenVoter), "{findings:?}");
 }
+
+#[test]
+fn no_removal_is_advised_without_a_majority() {
+    let (view, findings) = Scene::new(3).calm(2).rounds(3, |a| {
+        gone(a, 60_000, &[1, 2]);
+        a.kill(2);
+    });
+    let incidents = crate::diagnose(&view, findings);
+    let forgotten = incidents.iter().find(|it| it.finding.kind == FaultKind::ForgottenVoter).unwrap();
+    assert!(forgotten.instruction.ends_with("`coordinator recover-quorum --help`"), "{forgotten:?}");
+}
