@@ -24,8 +24,11 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
     let is_recovering = window.recent(now, HOLD_SECONDS).any(|then| has_improved(then, now))
         || !has_obstacle(now) && window.recent(now, HOLD_SECONDS / 4.0).any(has_obstacle)
         || !now.quorum.is_met() && now.nodes.iter().any(|node| node.starting_since.is_some());
+    // A voter that goes down takes its findings with it, and its crash is not confirmed yet.
+    let mut unconfirmed = window.back_from(now).take(limits.confirmations.saturating_sub(1) as usize);
+    let is_changing = is_recovering || unconfirmed.any(|then| has_lost_voter(then, now));
     let seconds = if has_served { HOLD_SECONDS } else { RETURN_SECONDS };
-    if held.at_least(limits.confirmations, seconds) && !is_recovering && !now.quorum.voters.is_empty() {
+    if held.at_least(limits.confirmations, seconds) && !is_changing && !now.quorum.voters.is_empty() {
         let errors = now.nodes.iter().filter_map(error_of).take(8);
         let evidence = std::iter::once(now.service.headline.clone()).chain(errors).collect();
         return vec![Finding::new(Cause::Unknown, Severity::Critical, held, Vec::new(), evidence)];
@@ -60,6 +63,14 @@ fn has_obstacle(at: &ClusterView) -> bool {
     at.acting_leader()
         .and_then(|(leader, _)| leader.service.as_ref())
         .is_some_and(|service| service.refuses.is_some())
+}
+
+/// Whether a voter has gone down since `then`.
+fn has_lost_voter(then: &ClusterView, now: &ClusterView) -> bool {
+    let is_down = |at: &ClusterView, voter: &str| {
+        at.node(voter).is_some_and(|node| matches!(node.state, NodeState::Down { .. }))
+    };
+    now.quorum.voters.iter().any(|voter| is_down(now, voter) && !is_down(then, voter))
 }
 
 /// Whether a voter has come back since `then`, or one that the quorum lacked is on its way.

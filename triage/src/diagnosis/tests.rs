@@ -472,3 +472,15 @@ fn the_nodes_that_a_restore_left_running_are_named() {
     let split = incidents.iter().find(|incident| incident.finding.cause == TwoClusters).unwrap();
     assert!(split.instruction.contains("stop node-4, node-5 and move the data"), "{split:?}");
 }
+
+#[test]
+fn an_outage_does_not_lose_its_cause_when_the_nodes_at_fault_go_down() {
+    let mut scene = Scene::new(3);
+    scene.calm(2).rounds(15, |a| (2..=3).for_each(|n| fill_disk(a, n)));
+    for _ in 0..4 {
+        let (view, findings) = scene.round(|a| _ = a.kill(2).kill(3));
+        assert!(view.service.is_out());
+        let incidents = diagnose(&view, findings);
+        assert!(incidents.iter().all(|incident| incident.finding.cause != Unknown), "{incidents:#?}");
+    }
+}
