@@ -57,6 +57,9 @@ pub fn run(data: &Path) -> Result<(), Error> {
     for process in &ended {
         say!("stopped {} (pid {})", process.name, process.pid);
     }
-    say!("nothing is running from {} any more; logs and data are kept", data.display());
+    say!(
+        "nothing that `holdfast up` started is running from {} any more; logs and data are kept",
+        data.display()
+    );
     Ok(())
 }
