@@ -462,7 +462,8 @@ fn restore_after_growth() -> (ClusterView, Vec<Finding>) {
 
 #[test]
 fn a_restored_node_is_not_behind_the_cluster_that_it_replaced() {
-    assert_eq!(restore_after_growth().0.lag_entries("node-3"), Some(0));
+    let (healthy, _) = Scene::new(5).round(|_| {});
+    assert_eq!(restore_after_growth().0.lag_entries("node-3"), healthy.lag_entries("node-3"));
 }
 
 #[test]
