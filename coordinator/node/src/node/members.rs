@@ -114,6 +114,12 @@ impl Node {
         standings
     }
 
+    /// The same for a check of the quorum. Only a leader knows the others' logs, and it may be deposed during a request.
+    pub fn standings_as_leader(&self) -> Result<Vec<MemberStatus>, NodeError> {
+        let standings = self.member_standings();
+        if self.leads() { Ok(standings) } else { Err(NodeError::NotLeader) }
+    }
+
     /// The members that are not known to support this machine version.
     pub fn members_before(&self, version: u32) -> Vec<String> {
         let members = self.member_standings().into_iter();
@@ -147,7 +153,7 @@ impl Node {
     /// As [`Node::take_out`], unless another change is under way.
     pub(crate) async fn take_out_now(&self, node_id: &str) -> Result<u64, MembershipError> {
         let looked_at = self.applied_index();
-        let (members, membership) = (self.member_standings(), self.membership());
+        let (members, membership) = (self.standings_as_leader()?, self.membership());
         if membership.joint() {
             return Err(NodeError::ChangePending.into());
         }

@@ -112,9 +112,9 @@ impl Publisher {
         awaited: &[u64],
         held: Option<String>,
     ) {
-        if self.matched != matched {
-            self.matched = matched.to_vec();
-            self.transport.set_matched(matched);
+        // The peers' indexes are there for as long as the view says that this node leads.
+        if standing.role == StateRole::Leader {
+            self.publish_matched(matched);
         }
         let changed_leader = standing.leader != 0 && standing.leader != self.last_leader;
         if changed_leader {
@@ -157,5 +157,13 @@ impl Publisher {
             view.leader_changes += u64::from(changed_leader);
             told
         });
+        self.publish_matched(matched);
+    }
+
+    fn publish_matched(&mut self, matched: &[(u64, u64)]) {
+        if self.matched != matched {
+            self.matched = matched.to_vec();
+            self.transport.set_matched(matched);
+        }
     }
 }
