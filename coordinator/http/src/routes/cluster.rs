@@ -263,7 +263,7 @@ pub(crate) async fn can_lose(
 ) -> ApiResult<Json<CanLose>> {
     // A node that wrongly believes it leads must not say which nodes can be spared.
     app.catch_up(crate::read::Consistency::Linearizable, None).await?;
-    let members = app.node.standings_as_leader().map_err(|e| of_change(&app, &e.into()))?;
+    let members = app.node.standings_as_leader().await.map_err(|e| of_change(&app, &e.into()))?;
     let mut verdict = checks::can_lose(&members, &query.node).ok_or_else(|| unknown_member(&query.node))?;
     if verdict.can_lose && app.node.membership().joint() {
         verdict.can_lose = false;

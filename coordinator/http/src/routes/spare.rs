@@ -34,7 +34,7 @@ pub(crate) async fn replace_member(
     }
     app.admit(&call, true).await?;
     let members =
-        app.node.standings_as_leader().map_err(|e| problem::of_proposal(&e, app.leader_address()))?;
+        app.node.standings_as_leader().await.map_err(|e| problem::of_proposal(&e, app.leader_address()))?;
     let spare = checks::may_replace(&members, &voter, &spare)
         .map_err(|why| ApiError::new(ErrorCode::InvalidState, format!("{why}; nothing was done")))?;
     let order = AddMember { address: spare.address.clone(), replaces: Some(voter), learner: false };
