@@ -9,6 +9,7 @@ use super::step::{Action, Step};
 use crate::audit::incident_history::START_WINDOW_MS;
 use crate::observe::observation::Observation;
 use api::probe::Phase;
+use std::collections::BTreeMap;
 use triage::NodeView;
 
 /// How long a move may take to show in the reports.
@@ -19,15 +20,20 @@ const FAILING_MS: u64 = 1_500;
 /// What a daemon has seen of leaders and of service.
 #[derive(Debug, Default)]
 pub(super) struct MoveBudget {
-    /// The present term, and when this daemon first saw it.
-    term: (u64, u64),
+    /// The highest term by cluster id: a restored cluster may count from a lower one.
+    terms: BTreeMap<Option<String>, u64>,
+    /// When this daemon last saw a new term.
+    new_term_ms: u64,
     served_at_ms: u64,
 }
 
 impl MoveBudget {
     pub(super) fn learn(&mut self, observation: &Observation) {
-        if observation.cluster.highest_term > self.term.0 {
-            self.term = (observation.cluster.highest_term, observation.at_ms);
+        for (_, report) in observation.reports() {
+            let highest = self.terms.entry(report.status.cluster_id.clone()).or_default();
+            if report.status.term > *highest {
+                (*highest, self.new_term_ms) = (report.status.term, observation.at_ms);
+            }
         }
         if observation.cluster.service.state.accepts_tasks() {
             self.served_at_ms = observation.at_ms;
@@ -43,7 +49,7 @@ impl MoveBudget {
         });
         of_others.chain(round.history.moved_leadership_ms).max().is_none_or(|moved_ms| {
             let age_ms = now_ms.saturating_sub(moved_ms);
-            let came_to_nothing = age_ms >= SETTLING_MS && self.term.1 + SETTLING_MS < moved_ms;
+            let came_to_nothing = age_ms >= SETTLING_MS && self.new_term_ms + SETTLING_MS < moved_ms;
             self.served_at_ms > moved_ms || came_to_nothing || age_ms >= START_WINDOW_MS
         })
     }

@@ -24,6 +24,15 @@ fn outage(witnesses: usize, phase: Phase) -> Observation {
     look
 }
 
+fn set_term(look: &mut Observation, cluster: &str, term: u64) {
+    Arc::make_mut(&mut look.cluster).highest_term = term;
+    for node in look.nodes.values_mut() {
+        let status = &mut node.report.as_mut().unwrap().status;
+        (status.cluster_id, status.term) = (Some(cluster.into()), term);
+        status.restored_from = (cluster != "c").then(|| "c".into());
+    }
+}
+
 fn moves_in(daemon: &mut Daemon, seconds: std::ops::Range<u64>, look: &Observation) -> usize {
     let before = daemon.steps.len();
     daemon.watch(seconds, look);
@@ -46,21 +55,37 @@ fn leadership_moves_only_if_two_witnesses_see_service_fail_at_the_leader() {
 fn a_move_that_did_not_help_is_not_repeated_even_after_a_restart_of_the_daemon() {
     let (mut daemon, mut failing) = (Daemon::repairing(), outage(3, Phase::Forward));
     assert_eq!(moves_in(&mut daemon, 1..4, &failing), 1);
-    Arc::make_mut(&mut failing.cluster).highest_term += 1;
+    set_term(&mut failing, "c", 4);
     assert_eq!(moves_in(&mut daemon, 4..300, &failing), 0);
     assert_eq!(moves_in(&mut daemon.restarted(), 300..590, &failing), 0);
+}
+
+fn outage_after_a_move(moved_ms: u64) -> Observation {
+    let mut failing = outage(3, Phase::Forward);
+    let node = &mut Arc::make_mut(&mut failing.cluster).nodes[1];
+    let check_in = CheckIn { id: "other".into(), ..CheckIn::default() };
+    node.service.as_mut().unwrap().daemons.push(DaemonContact { check_in, age_ms: 100 });
+    let state = DaemonState { moved_leadership_ms: Some(moved_ms), ..DaemonState::default() };
+    node.witness.get_or_insert_default().daemons.insert("other".into(), state);
+    failing
 }
 
 #[test]
 fn a_move_of_another_daemon_counts_against_the_budget() {
     for (moved_ms, moves) in [(20_000, 0), (700_000, 1)] {
-        let mut failing = outage(3, Phase::Forward);
-        let node = &mut Arc::make_mut(&mut failing.cluster).nodes[1];
-        let check_in = CheckIn { id: "other".into(), ..CheckIn::default() };
-        node.service.as_mut().unwrap().daemons.push(DaemonContact { check_in, age_ms: 100 });
-        let state = DaemonState { moved_leadership_ms: Some(moved_ms), ..DaemonState::default() };
-        node.witness.get_or_insert_default().daemons.insert("other".into(), state);
-        assert_eq!(moves_in(&mut Daemon::repairing(), 1_000..1_004, &failing), moves);
+        assert_eq!(moves_in(&mut Daemon::repairing(), 1_000..1_004, &outage_after_a_move(moved_ms)), moves);
+    }
+}
+
+#[test]
+fn the_budget_holds_in_a_restored_cluster_with_a_lower_term() {
+    for (moved_ms, moves) in [(20_000, 0), (700_000, 1)] {
+        let (mut daemon, mut before) = (Daemon::repairing(), look(0, ["n1", "n2", "n3"].map(well)));
+        set_term(&mut before, "c", 500);
+        daemon.watch(1..3, &before);
+        let mut failing = outage_after_a_move(moved_ms);
+        set_term(&mut failing, "restored", 3);
+        assert_eq!(moves_in(&mut daemon, 1_000..1_006, &failing), moves);
     }
 }
 
