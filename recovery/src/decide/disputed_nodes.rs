@@ -15,11 +15,19 @@ use triage::FaultKind;
 #[derive(Debug, Default)]
 pub struct DisputedNodes {
     /// Nodes whose data may differ from the majority's, and the index from which on an agreement clears them.
-    nodes: BTreeMap<String, u64>,
+    nodes: BTreeMap<String, Since>,
     /// A disagreement with no known culprit, and the index from which an agreeing majority ends it.
-    undecided: Option<(FaultKind, u64)>,
+    undecided: Option<(FaultKind, Since)>,
     /// What an earlier daemon left open. It counts as seen in the first look.
     inherited: Vec<(FaultKind, Vec<String>)>,
+}
+
+/// The commit indexes at which a difference showed. Those of one cluster say nothing about another.
+#[derive(Debug, Clone)]
+struct Since {
+    by_cluster: BTreeMap<String, u64>,
+    /// For a cluster that did not report then.
+    highest: u64,
 }
 
 fn is_disagreement(kind: FaultKind) -> bool {
@@ -42,11 +50,14 @@ impl DisputedNodes {
         }
         if !self.nodes.is_empty() {
             let agreed = agreements(observation);
-            self.nodes.retain(|node, since| {
-                observation.nodes.contains_key(node)
-                    && agreed.get(node.as_str()).is_none_or(|index| index < since)
-            });
-            self.undecided.take_if(|(_, since)| agreed.values().any(|index| index >= since));
+            let agrees = |node: &str, since: &Since| {
+                let cluster =
+                    observation.report_of(node).and_then(|report| report.status.cluster_id.as_ref());
+                let from = cluster.and_then(|id| since.by_cluster.get(id)).unwrap_or(&since.highest);
+                agreed.get(node).is_some_and(|index| index >= from)
+            };
+            self.nodes.retain(|node, since| observation.nodes.contains_key(node) && !agrees(node, since));
+            self.undecided.take_if(|(_, since)| agreed.keys().any(|node| agrees(node, since)));
         }
         let inherited = std::mem::take(&mut self.inherited);
         for (kind, nodes) in observation
@@ -56,12 +67,13 @@ impl DisputedNodes {
             .chain(inherited)
             .filter(|(kind, _)| is_disagreement(*kind))
         {
-            let since = observation.commit_index();
+            let since =
+                Since { by_cluster: observation.commit_indexes(), highest: observation.commit_index() };
             if nodes.is_empty() {
-                self.undecided = Some((kind, since));
-                self.nodes.extend(observation.nodes.keys().map(|node| (node.clone(), since)));
+                self.undecided = Some((kind, since.clone()));
+                self.nodes.extend(observation.nodes.keys().map(|node| (node.clone(), since.clone())));
             }
-            self.nodes.extend(nodes.iter().map(|node| (node.clone(), since)));
+            self.nodes.extend(nodes.iter().map(|node| (node.clone(), since.clone())));
         }
     }
 
@@ -72,7 +84,7 @@ impl DisputedNodes {
 
     /// The disagreement that has no known culprit.
     pub fn undecided(&self) -> Option<FaultKind> {
-        self.undecided.map(|(kind, _)| kind)
+        self.undecided.as_ref().map(|(kind, _)| *kind)
     }
 }
 

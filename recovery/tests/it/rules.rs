@@ -400,3 +400,18 @@ fn rule_10_where_nobody_can_say_who_is_right_nothing_is_replaced() {
     let cut_off = |at_ms| with(at_ms, [silent(), silent(), silent()], &[(Deadlock, &["n2"])]);
     assert!(steps_of(&mut Daemon::repairing(), 1..100, cut_off).is_empty());
 }
+
+/// A node of another cluster, whose log is much longer.
+fn left_running(node: &str) -> NodeView {
+    reporting(node, |r| (r.status.cluster_id, r.status.commit_index) = (Some("old".into()), 9_000))
+}
+
+#[test]
+fn a_doubt_ends_at_the_index_of_its_own_cluster() {
+    for differ in [&[][..], &["n1"]] {
+        let mut daemon = Daemon::repairing();
+        daemon.sees(&with(1_000, [well("n1"), well("n2"), left_running("n3")], &[(StateDivergence, differ)]));
+        let steps = steps_of(&mut daemon, 2..8, |at_ms| with(at_ms, all_well(), &[(Deadlock, &["n2"])]));
+        assert_eq!(steps, ["restart the process of n2"], "{differ:?}");
+    }
+}
