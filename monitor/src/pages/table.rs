@@ -67,6 +67,10 @@ fn state(standing: Standing) -> Mark {
 fn figures(view: &ClusterView, node: &NodeView, report: &Report) -> NodeFigures {
     let status = &report.status;
     let behind = view.commit_index_for(report).saturating_sub(status.applied_index);
+    let is_outdated = view.reporting().any(|(_, other)| {
+        let is_peer = status.cluster_id.is_none() || other.status.cluster_id == status.cluster_id;
+        is_peer && other.status.term > status.term
+    });
     // Seconds of an old process would only make the table change all the time.
     let uptime_seconds = match status.uptime_seconds {
         seconds if seconds < 60.0 => seconds.round(),
@@ -80,10 +84,7 @@ fn figures(view: &ClusterView, node: &NodeView, report: &Report) -> NodeFigures 
             false => String::new(),
         },
         disk: share(report.resources.disk_usage, report.resources.disk_free_bytes >= DISK_PLENTY_BYTES),
-        term: Mark::new(
-            if status.term == view.highest_term { Tone::Idle } else { Tone::Warn },
-            grouped(status.term),
-        ),
+        term: Mark::new(if is_outdated { Tone::Warn } else { Tone::Idle }, grouped(status.term)),
         applied: grouped(status.applied_index),
         checksum: checksum(view, report),
         memory: memory(node, &report.resources),
