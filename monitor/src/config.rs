@@ -47,7 +47,7 @@ pub struct Flags {
     /// A Prometheus-compatible server that scrapes the coordinators: history is read from it.
     #[arg(long, value_name = "URL")]
     pub prometheus: Option<String>,
-    /// The address under which people open the pages through a reverse proxy, such as https://ops.example/holdfast/.
+    /// The address under which people open the pages through a reverse proxy, such as `https://ops.example/holdfast/`.
     #[arg(long, value_name = "URL")]
     pub public_url: Option<String>,
     /// The address of this monitor's pages in the links of alerts. [default: --public-url]

@@ -1,6 +1,6 @@
 //! The monitor: one request a node a round, joined into one picture of the cluster.
 //!
-//! [`observe`] asks the nodes, joins their answers into a picture and names what is wrong in it;
+//! [`triage`] asks the nodes, joins their answers into a picture and names what is wrong in it;
 //! this crate keeps its rounds going ([`rounds`]), remembers them ([`history`], [`journal`]) and shows
 //! them ([`pages`], [`http`], [`metrics`]).
 

@@ -4,7 +4,7 @@
 //! an earlier release stores and replicates the keys without diverging. Each node keeps its own receipts, and knows
 //! from which index on they are complete.
 //!
-//! Layout of a context: [`TAG`], the number of keys (4 bytes), each command's position (4) and key (8), and then the
+//! Layout of a context: `TAG`, the number of keys (4 bytes), each command's position (4) and key (8), and then the
 //! entry's trace context. Numbers are little-endian.
 
 use crate::command::Reply;

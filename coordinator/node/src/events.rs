@@ -3,7 +3,7 @@
 //! Two sources meet here. What is in the log (maintenance, workers, members, settings, named leases) comes
 //! from the applier as the very [`Effect::Event`]s that DuckDB's table `events` records, so every node
 //! reports it with the same index. What a node notices by itself (who leads, its role, its disk, its peers,
-//! its database) comes from the [`watch`]: differences between two looks.
+//! its database) comes from the service `event_watch`: differences between two looks.
 //!
 //! There is one bounded ring and no queue per listener: a listener remembers how far it has read, and reads
 //! on when it is woken. A slow one therefore costs nothing; when the ring has passed it, it is told about the

@@ -3,11 +3,11 @@
 //! The child leads its own process group. Whatever ends it (itself, the time limit, a cancellation, the
 //! worker's end), the whole group is killed before the child is reaped, so nothing that a task started
 //! outlives it, and a forgotten grandchild that holds the output pipe open can delay the result by
-//! [`PIPE_GRACE`] at most. Only a child that ends by itself may leave [`Leftovers`], if its [`Spec`] says so.
+//! [`PIPE_GRACE`] at most. Only a child that ends by itself may leave `Leftovers`, if its [`Spec`] says so.
 //!
 //! Invariant: nothing of a task runs before the guard knows its group. The child says that it is there and
 //! waits for a word before its program begins; a worker that is killed before it gave the word closes the
-//! connection, and the child ends without having begun ([`hold`]).
+//! connection, and the child ends without having begun (`hold`).
 //!
 //! Invariant: there is no shell between the worker and the program. Shells drop variables whose names they
 //! can't use, and set some of their own.

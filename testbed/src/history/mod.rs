@@ -1,5 +1,5 @@
 //! A cluster that has been in use: a [`Workload`] says which tasks it ran, [`fill`] runs them through its API,
-//! [`check`] compares every result on every node, and [`bench`] measures the whole product at that size.
+//! [`check`] compares every result on every node, and [`mod@bench`] measures the whole product at that size.
 //!
 //! Invariant: a task's config and result follow from its profile and number alone, so a check needs no record of the fill.
 

@@ -1,7 +1,7 @@
 //! Plays recorded incidents to a real Prometheus and Alertmanager, faster than they were.
 //!
 //! Each recording is a separate cluster, whose programs are paths of one small server. Before it begins, its
-//! first values are held for [`LEAD_S`]: rules that look back must find what they would find in a cluster
+//! first values are held for `LEAD_S`: rules that look back must find what they would find in a cluster
 //! that has run for long. Counters grow before and after it as they did at its ends: a flat one would suggest
 //! a stalled program.
 

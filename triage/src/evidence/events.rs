@@ -1,7 +1,7 @@
 //! PURE. What happened between two rounds, in sentences.
 //!
 //! A leader that is away for an election is one thing that happened, not an alarm: it is told here
-//! and judged by the detectors. The last [`MAX_EVENTS`] are kept in memory.
+//! and judged by the detectors.
 
 use crate::detectors::finding::{FaultKind, Finding, Severity};
 use crate::evidence::cluster_view::{ClusterView, NodeState, Standing};

@@ -10,7 +10,7 @@
 //! nonce. A stranger is refused before anything of it is parsed.
 //!
 //! Messages may be lost (a full queue, a broken connection): Raft repeats what matters. Some overtake
-//! others ([`super::queue`]), and those who send them wait behind no client ([`crate::threads`]).
+//! others (`super::queue`), and those who send them wait behind no client ([`crate::threads`]).
 //!
 //! Who the peers are follows the log ([`Transport::follow_roster`]): a connection begins when a
 //! member comes and ends when it is taken out. A process that comes back after that, or on a

@@ -11,7 +11,7 @@
 //!   by the check that reads share, or by an `Assign` of its own term that was applied after the
 //!   call came. A deposed leader therefore extends nothing and cancels nothing.
 //! - One `Assign` is in flight at most. Tasks that arrive meanwhile share the next one.
-//! - A lease goes to the process that its worker's id belongs to ([`instances`]), and to no other one.
+//! - A lease goes to the process that its worker's id belongs to (`instances`), and to no other one.
 //! - Nothing in the tracker is needed for safety. Losing it costs only a delay: leases live in the
 //!   machine, and only a logged command ends one.
 

@@ -1,12 +1,12 @@
 //! Keeps the history of finished tasks whole.
 //!
 //! A snapshot holds only what is in memory. Older tasks exist only in the members' databases, so a node that was rebuilt,
-//! or that missed part of the log, has a gap. A [`round`] counts what is missing and adds it: from the database of an
+//! or that missed part of the log, has a gap. A `round` counts what is missing and adds it: from the database of an
 //! earlier release, from peers, and from a file that the node has set aside.
 //!
 //! Invariants:
 //! - Rows are only added, and only the missing ones, so any step may be repeated and two partial copies make one.
-//! - The history is whole only by a count of its tasks ([`census`]), never because a copy has ended.
+//! - The history is whole only by a count of its tasks (`census`), never because a copy has ended.
 //! - Raft waits for none of this.
 
 pub(crate) mod census;

@@ -9,7 +9,7 @@
 //! - The machine, the log and the vote are never touched. What they say is decided with the others
 //!   ([`coordinator_node::repair::force_sync`]).
 //! - What is replaced goes into quarantine, and what replaces it is durable before the log names it.
-//! - Attempts have a growing pause and an end ([`Attempts`]); then an operator or the recovery daemon
+//! - Attempts have a growing pause and an end (`Attempts`); then an operator or the recovery daemon
 //!   is notified, and the node stops retrying.
 
 mod attempts;

@@ -3,7 +3,7 @@
 //! The run gets an id before anything is sent, and every task an id made of it and its number.
 //! That makes sending repeatable (`send`), following cheap (`watch`) and the JUnit report
 //! complete (`junit`): a task that was sent is in it once, whatever happened to it or to us.
-//! However the run ends, by itself, by an error or by a signal, [`Run::conclude`] reports it.
+//! However the run ends, by itself, by an error or by a signal, `Run::conclude` reports it.
 
 mod failing_workers;
 mod input;
