@@ -44,6 +44,28 @@ async fn write(cluster: &Cluster, task_id: &str) -> Duration {
 mod slow {
     use super::*;
 
+    /// The far voter has not answered the new leader yet, and the quorum needs it.
+    #[test]
+    fn a_removal_right_after_a_transfer_is_not_refused() {
+        testbed::runtime().block_on(async {
+            let (cluster, links) = start().await.unwrap();
+            (0..3).for_each(|node| links.set_node(node, State::Open));
+            // More entries than a voter may lag by.
+            for count in 0..1_010 {
+                write(&cluster, &format!("task-{count}")).await;
+            }
+            let old = cluster.leader(LIMIT).await.unwrap();
+            let (new, far) = ((old + 1) % 3, (old + 2) % 3);
+            links.set_way(far, new, State::Long(Duration::from_millis(250)));
+            let (old, new, http) = (cluster.place(old), cluster.place(new), crate::patient_http());
+            let transfer = http.post(old.url("/api/cluster/transfer")).json(&json!({"to": new.id}));
+            transfer.send().await.unwrap().error_for_status().unwrap();
+            let removal = http.delete(new.url(&format!("/api/cluster/members?node={}", old.id)));
+            let answer = removal.send().await.unwrap();
+            assert!(answer.status().is_success(), "{}", answer.text().await.unwrap());
+        });
+    }
+
     #[test]
     fn any_of_three_regions_can_be_lost() {
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();

@@ -76,6 +76,7 @@ pub(crate) async fn add(
     State(app): State<App>,
     JsonBody(body): JsonBody<AddMember>,
 ) -> ApiResult<(StatusCode, Json<MemberChanged>)> {
+    app.node.await_first_answers().await;
     let changed = add_member(&app, body, None).await?;
     Ok((if changed.index.is_some() { StatusCode::CREATED } else { StatusCode::OK }, Json(changed)))
 }
@@ -123,6 +124,7 @@ pub(super) async fn add_member(app: &App, body: AddMember, raft_id: Option<u64>)
 
 /// Removes a member. A leader transfers leadership first.
 pub(crate) async fn remove(State(app): State<App>, Id(node_id): Id) -> ApiResult<Json<MemberChanged>> {
+    app.node.await_first_answers().await;
     let index = app.node.take_out(&node_id).await.map_err(|e| of_change(&app, &e))?;
     Ok(Json(MemberChanged { node_id, index: Some(index) }))
 }
@@ -261,9 +263,10 @@ pub(crate) async fn can_lose(
     State(app): State<App>,
     Params(query): Params<WithoutNode>,
 ) -> ApiResult<Json<CanLose>> {
+    app.node.await_first_answers().await;
     // A node that wrongly believes it leads must not say which nodes can be spared.
     app.catch_up(crate::read::Consistency::Linearizable, None).await?;
-    let members = app.node.standings_as_leader().await.map_err(|e| of_change(&app, &e.into()))?;
+    let members = app.node.standings_as_leader().map_err(|e| of_change(&app, &e.into()))?;
     let mut verdict = checks::can_lose(&members, &query.node).ok_or_else(|| unknown_member(&query.node))?;
     if verdict.can_lose && app.node.membership().joint() {
         verdict.can_lose = false;

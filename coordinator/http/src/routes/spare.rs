@@ -29,12 +29,13 @@ pub(crate) async fn replace_member(
     State(app): State<App>,
     JsonBody(ReplaceMember { call, voter, spare }): JsonBody<ReplaceMember>,
 ) -> ApiResult<Json<MemberChanged>> {
+    app.node.await_first_answers().await;
     if app.node.view().role != Role::Leader {
         return Err(problem::of_proposal(&coordinator_node::NodeError::NotLeader, app.leader_address()));
     }
     app.admit(&call, true).await?;
     let members =
-        app.node.standings_as_leader().await.map_err(|e| problem::of_proposal(&e, app.leader_address()))?;
+        app.node.standings_as_leader().map_err(|e| problem::of_proposal(&e, app.leader_address()))?;
     let spare = checks::may_replace(&members, &voter, &spare)
         .map_err(|why| ApiError::new(ErrorCode::InvalidState, format!("{why}; nothing was done")))?;
     let order = AddMember { address: spare.address.clone(), replaces: Some(voter), learner: false };

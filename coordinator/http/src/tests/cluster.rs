@@ -162,3 +162,12 @@ async fn a_newer_machine_version_in_the_log_stops_the_node() {
     assert_eq!(live.get("/api/tasks/before").await.status, 503);
     live.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_leader_judges_the_members() {
+    let live = Live::idle();
+    assert!(matches!(live.app.node.standings_as_leader(), Err(coordinator_node::NodeError::NotLeader)));
+    let live = live.started().await;
+    assert_eq!(live.app.node.standings_as_leader().unwrap().len(), 1);
+    live.end().await;
+}

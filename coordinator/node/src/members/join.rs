@@ -37,7 +37,7 @@ impl Node {
     async fn take_in_now(&self, request: &JoinRequest, terms: &Terms) -> Result<Welcome, MembershipError> {
         let id = self.check_request(request)?;
         let looked_at = self.applied_index();
-        let (members, membership) = (self.member_standings(), self.membership());
+        let (members, membership) = (self.standings_as_leader()?, self.membership());
         let known = members.iter().find(|m| m.raft_id == id);
         let named = match &terms.replaces {
             None => None,

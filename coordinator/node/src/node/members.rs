@@ -10,6 +10,7 @@ use crate::raft::transport::{Listener, RefusalEffect, Transport};
 use coordinator_core::machine::members::{MemberChange, MemberRecord, MemberStep, Membership};
 use coordinator_core::machine::version::{MACHINE_VERSION, MEMBERS_SINCE};
 use coordinator_core::members::MemberStatus;
+use coordinator_core::members::checks::MAX_SILENCE_MS;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
@@ -20,7 +21,7 @@ const OTHER_CHANGE_LIMIT: Duration = Duration::from_secs(5);
 /// Between two looks whether the change before it is done.
 const OTHER_CHANGE_STEP: Duration = Duration::from_millis(20);
 
-/// How long a check of the quorum waits for the voters to answer a new leader.
+/// How long a check of the quorum waits for the members to answer a new leader.
 const FIRST_ANSWER_LIMIT: Duration = Duration::from_millis(500);
 
 /// The pause before the members are asked about their histories again.
@@ -118,22 +119,23 @@ impl Node {
     }
 
     /// The same for a check of the quorum. Only a leader knows the others' logs, and it may be deposed during a request.
-    pub async fn standings_as_leader(&self) -> Result<Vec<MemberStatus>, NodeError> {
-        let deadline = Instant::now() + FIRST_ANSWER_LIMIT;
-        while self.awaits_first_answer() && Instant::now() < deadline {
-            tokio::time::sleep(OTHER_CHANGE_STEP).await;
-        }
-        let standings = self.member_standings();
-        if self.leads() { Ok(standings) } else { Err(NodeError::NotLeader) }
+    pub fn standings_as_leader(&self) -> Result<Vec<MemberStatus>, NodeError> {
+        let standings = self.leads().then(|| self.member_standings());
+        standings.filter(|_| self.leads()).ok_or(NodeError::NotLeader)
     }
 
-    /// Whether a connected voter has yet to answer this leader. Until then, it seems to lack the whole log.
-    fn awaits_first_answer(&self) -> bool {
-        let voters = self.membership().voters;
-        let peers = self.transport().map(|t| t.health()).unwrap_or_default();
-        peers
-            .iter()
-            .any(|p| p.reachable && !p.damaged && p.match_index == Some(0) && voters.contains(&p.raft_id))
+    /// Gives connected members a moment to answer a new leader. Until then, each seems to lack the whole log.
+    ///
+    /// Call it before any check of leadership or of an epoch, which the wait would make stale.
+    pub async fn await_first_answers(&self) {
+        let is_awaited = |peer: &PeerHealth| {
+            peer.match_index == Some(0) && peer.reachable && !peer.damaged && peer.silent_ms <= MAX_SILENCE_MS
+        };
+        let deadline = Instant::now() + FIRST_ANSWER_LIMIT;
+        while self.transport().is_some_and(|t| t.health().iter().any(is_awaited)) && Instant::now() < deadline
+        {
+            tokio::time::sleep(OTHER_CHANGE_STEP).await;
+        }
     }
 
     /// The members that are not known to support this machine version.
@@ -169,7 +171,7 @@ impl Node {
     /// As [`Node::take_out`], unless another change is under way.
     pub(crate) async fn take_out_now(&self, node_id: &str) -> Result<u64, MembershipError> {
         let looked_at = self.applied_index();
-        let (members, membership) = (self.standings_as_leader().await?, self.membership());
+        let (members, membership) = (self.standings_as_leader()?, self.membership());
         if membership.joint() {
             return Err(NodeError::ChangePending.into());
         }
