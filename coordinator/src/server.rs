@@ -10,7 +10,7 @@ use coordinator_node::raft::{data_dir, start_over};
 use coordinator_node::repair::{force_sync, state_recovery};
 use coordinator_services::dispatch::Dispatch;
 use coordinator_services::health::{self, Sampler};
-use coordinator_services::{event_watch, keyring_watch};
+use coordinator_services::{backup, event_watch, keyring_watch};
 use coordinator_store::{OnWritten, Store, StoreOptions};
 use coordinator_telemetry::Telemetry;
 use coordinator_telemetry::ring::LogRing;
@@ -307,7 +307,7 @@ fn start_maintenance(
     store: &Arc<Store>,
     config: &Arc<Config>,
     ending: &CancellationToken,
-) -> [JoinHandle<()>; 8] {
+) -> [JoinHandle<()>; 9] {
     let interval = Duration::from_secs(config.scrub_interval_seconds);
     let share = config.scrub_cpu_percent as f64 / 100.0;
     app.integrity.spawn_scrub(interval, share, ending.clone());
@@ -325,6 +325,7 @@ fn start_maintenance(
         tokio::spawn(Arc::clone(&app.keeper).run(ending.clone())),
         tokio::spawn(app.safeguards().run()),
         tokio::spawn(app.access.clone().watch_keyrings()),
+        tokio::spawn(backup::last::tell_members(node.clone(), app.config.data_dir.clone())),
         tokio::spawn(keyring_watch::run(node.clone(), app.access.clone())),
         tokio::spawn(Arc::clone(&app.revoked_tokens).run(node.clone())),
         tokio::spawn(naming),

@@ -32,3 +32,27 @@ async fn a_bare_cluster_is_calm_and_is_protected_once_it_declares_what_it_lacks(
     let answer = r#"holdfast health "$HOLDFAST_MONITOR/metrics" | grep 'question="restore".* 1$'"#;
     operator.sees(answer, &["holdfast_monitor_protection", r#"answer="yes""#]).await;
 }
+
+#[tokio::test]
+async fn a_backup_is_remembered_when_each_node_loses_its_data_in_turn() {
+    let mut cluster = calm_cluster(3).await;
+    let operator = Operator::of(&cluster);
+    operator.run(BACKUP).await.exits(0);
+    let records =
+        [0, 1, 2].map(|node| format!("'{}/last_backup.json'", cluster.place(node).data_dir.display()));
+    let count = format!("echo $(grep -ls verified {} | wc -l) nodes", records.join(" "));
+    for node in 0..3 {
+        operator.sees(&count, &["3 nodes"]).await;
+        operator
+            .sees(
+                "echo $(holdfast members | grep -c voter) of $(holdfast members | grep -c 'voter\\|learner')",
+                &["3 of 3"],
+            )
+            .await;
+        cluster.stop_node(node).unwrap();
+        std::fs::remove_dir_all(&cluster.place(node).data_dir).unwrap();
+        cluster.start_node(node).unwrap();
+        cluster.wait_all_ready(testbed::cluster::READY_LIMIT).await.unwrap();
+    }
+    operator.sees(STRICT, &["was stored and verified"]).await;
+}

@@ -2,13 +2,14 @@
 
 use super::{Content, Endpoint, PEERS, get, post};
 use crate::routes::tasks::Nothing;
-use crate::routes::{divergence, peers, probe};
+use crate::routes::{backup, divergence, peers, probe};
 use api::ErrorCode::{BodyTooLarge, ChangePending, InvalidState, StaleEpoch, Unavailable};
 use coordinator_node::raft::bootstrap::{FOUND_PATH, IDENTITY_PATH};
 use coordinator_node::raft::join::JOIN_PATH;
 use coordinator_node::raft::snapshots::SNAPSHOT_PATH;
 use coordinator_node::raft::transport::CONNECT_PATH;
 use coordinator_node::repair::force_sync::SNAPSHOT_NOW_PATH;
+use coordinator_services::backup::last::TELL_PATH;
 use coordinator_services::divergence::SAMPLE_PATH;
 use coordinator_services::probe::ROUND_PATH;
 
@@ -38,6 +39,11 @@ pub(super) fn all() -> Vec<Endpoint> {
         post(ROUND_PATH, PEERS, "Exchanges several packets with the leader.", probe::echo)
             .takes_json()
             .answers(200, "Padding.", Content::AnyJson),
+        post(TELL_PATH, PEERS, "Tells this node of the last backup.", backup::told).takes_json().answers(
+            204,
+            "Noted.",
+            Content::Empty,
+        ),
         post(JOIN_PATH, PEERS, "Asks to join the cluster.", peers::join)
             .takes_json()
             .answers(200, "The node was added.", Content::AnyJson)

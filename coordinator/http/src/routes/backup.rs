@@ -14,7 +14,7 @@ use api::cluster::Operations;
 use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::{HeaderMap, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::Response;
 use coordinator_core::members::MemberStatus;
 use coordinator_node::HistoryGap;
@@ -80,6 +80,16 @@ pub(crate) async fn receipt(
         .await
         .map_err(|e| ApiError::new(ErrorCode::Internal, format!("the receipt was not recorded: {e}")))?;
     Ok(Json(BackupReceipt { created_at }))
+}
+
+pub(crate) async fn told(
+    State(app): State<App>,
+    JsonBody(told): JsonBody<last::LastBackup>,
+) -> ApiResult<StatusCode> {
+    tokio::task::spawn_blocking(move || last::learn(&app.config.data_dir, told, &app.telemetry))
+        .await
+        .map_err(|e| ApiError::new(ErrorCode::Internal, format!("the backup was not recorded: {e}")))?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 /// Streams an archive. By default it holds every write that was acknowledged before the request.

@@ -1,27 +1,41 @@
-//! When the last whole backup was taken through this node: kept beside the data, so that a restart does not make the
-//! cluster look as if it had never been backed up.
+//! When the last whole backup was taken. Each node keeps it beside its data and tells the other members, so that
+//! neither a restart nor the loss of a node makes the cluster look as if it had never been backed up.
 //!
 //! A backup of `coordinator backup` counts once the command has stored and verified it. A plain download counts
 //! once it was sent, because the node learns nothing more about it. Only the former answers "Could we restore?".
 
 use api::protection::{Answer, BACKUP_TOKEN, Safeguard};
+use coordinator_config::access::outbound::PeerError;
+use coordinator_node::Node;
 use coordinator_telemetry::Telemetry;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use program::checks;
 use serde::{Deserialize, Serialize};
-use std::path::Path;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 const FILE: &str = "last_backup.json";
 
-#[derive(Serialize, Deserialize)]
-struct LastBackup {
+/// Where a peer tells this node of a backup.
+pub const TELL_PATH: &str = "/raft/last_backup";
+const TELL_INTERVAL: Duration = Duration::from_secs(1);
+const TELL_LIMIT: Duration = Duration::from_secs(5);
+/// A backup from further in the future was dated by a wrong clock.
+const CLOCK_MARGIN: SignedDuration = SignedDuration::from_mins(5);
+
+/// Held from reading the file until it is replaced.
+static WRITING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
+
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub struct LastBackup {
     created_at: Timestamp,
     /// The last backup with a receipt, which may be an earlier one.
     verified: Option<Verified>,
 }
 
 /// A backup that its taker has stored and verified.
-#[derive(Clone, Copy, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct Verified {
     pub created_at: Timestamp,
     /// When the taker's token expires. It is used only once a night, so it has to be remembered.
@@ -63,10 +77,56 @@ pub fn recall(data_dir: &Path, telemetry: &Telemetry) {
 
 /// Records a whole backup of the state at `created_at`.
 pub fn record(data_dir: &Path, created_at: Timestamp, verified: Option<Verified>, telemetry: &Telemetry) {
+    let _alone = WRITING.lock();
     verified.iter().for_each(Verified::state);
-    telemetry.backup_known(unix_ms(created_at));
-    if let Err(error) = write(data_dir, created_at, verified) {
-        program::passing!(warn, %error, "can't record that a backup was sent; the record is lost at the next restart");
+    let verified = verified.or_else(|| read(data_dir)?.verified);
+    keep(data_dir, LastBackup { created_at, verified }, telemetry);
+}
+
+/// Records what a peer knows, where that is newer. A time in the future would silence the alert, so it never spreads.
+pub fn learn(data_dir: &Path, told: LastBackup, telemetry: &Telemetry) {
+    let latest = Timestamp::now() + CLOCK_MARGIN;
+    let is_plausible =
+        |it: &LastBackup| it.created_at <= latest && it.verified.is_none_or(|it| it.created_at <= latest);
+    if !is_plausible(&told) {
+        return;
+    }
+    let _alone = WRITING.lock();
+    let known = read(data_dir).filter(is_plausible);
+    let merged = known.map_or(told, |known| LastBackup {
+        created_at: known.created_at.max(told.created_at),
+        verified: told.verified.into_iter().chain(known.verified).max_by_key(|it| it.created_at),
+    });
+    if known != Some(merged) {
+        merged.verified.iter().for_each(Verified::state);
+        keep(data_dir, merged, telemetry);
+    }
+}
+
+/// Tells each member of the last backup: once, and again after it was unreachable.
+pub async fn tell_members(node: Node, data_dir: PathBuf) {
+    let mut told = BTreeMap::new();
+    loop {
+        tokio::time::sleep(TELL_INTERVAL).await;
+        let folder = data_dir.clone();
+        let Ok(Some(last)) = tokio::task::spawn_blocking(move || read(&folder)).await else { continue };
+        let Ok(outbound) = node.outbound() else { continue };
+        let mut members = node.member_standings();
+        members.retain(|member| member.reachable && !member.own);
+        told.retain(|id, what| *what == last && members.iter().any(|member| member.raft_id == *id));
+        members.retain(|member| !told.contains_key(&member.raft_id));
+        for member in members {
+            // Releases up to 0.1.1 lack the route: they answer 404, and without a proof.
+            let is_done = match outbound.post(&member.address, TELL_PATH, &last, Some(TELL_LIMIT)).await {
+                Ok(answer) => {
+                    answer.status().is_success() || answer.status() == reqwest::StatusCode::NOT_FOUND
+                }
+                Err(error) => matches!(error, PeerError::Unproved { .. }),
+            };
+            if is_done {
+                told.insert(member.raft_id, last);
+            }
+        }
     }
 }
 
@@ -74,14 +134,16 @@ fn unix_ms(at: Timestamp) -> u64 {
     u64::try_from(at.as_millisecond()).unwrap_or(0)
 }
 
-fn write(data_dir: &Path, created_at: Timestamp, verified: Option<Verified>) -> std::io::Result<()> {
-    // Two backups may end at once; one after the other, so that no half file gets the name.
-    static WRITING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
-    let _alone = WRITING.lock();
-    let path = data_dir.join(FILE);
-    let verified =
-        verified.or_else(|| serde_json::from_slice::<LastBackup>(&std::fs::read(&path).ok()?).ok()?.verified);
-    program::durable::replace(&path, &serde_json::to_vec(&LastBackup { created_at, verified })?)
+fn read(data_dir: &Path) -> Option<LastBackup> {
+    serde_json::from_slice(&std::fs::read(data_dir.join(FILE)).ok()?).ok()
+}
+
+fn keep(data_dir: &Path, last: LastBackup, telemetry: &Telemetry) {
+    telemetry.backup_known(unix_ms(last.created_at));
+    let write = || program::durable::replace(&data_dir.join(FILE), &serde_json::to_vec(&last)?);
+    if let Err(error) = write() {
+        program::passing!(warn, %error, "can't record that a backup was sent; the record is lost at the next restart");
+    }
 }
 
 #[cfg(test)]
@@ -106,6 +168,29 @@ mod tests {
         recall(folder.path(), &restarted);
         assert!(shown(&restarted).ends_with(" 1700000000.5"), "{}", shown(&restarted));
         assert_eq!(shown(&telemetry), shown(&restarted));
+    }
+
+    #[test]
+    fn a_peer_s_record_counts_where_it_is_newer_and_not_in_the_future() {
+        let (folder, telemetry) = (tempfile::tempdir().unwrap(), Telemetry::new("n1").unwrap());
+        let at = |second| Timestamp::from_second(second).unwrap();
+        let backup = |(sent, verified): (i64, Option<i64>)| LastBackup {
+            created_at: at(sent),
+            verified: verified.map(|second| Verified { created_at: at(second), token_expires_at: None }),
+        };
+        let future = Timestamp::now().as_second() + 86_400;
+        record(folder.path(), at(future), None, &telemetry);
+        for (told, kept) in [
+            ((20, Some(20)), (20, Some(20))),
+            ((10, Some(10)), (20, Some(20))),
+            ((40, None), (40, Some(20))),
+            ((30, Some(30)), (40, Some(30))),
+            ((future, None), (40, Some(30))),
+            ((50, Some(future)), (40, Some(30))),
+        ] {
+            learn(folder.path(), backup(told), &telemetry);
+            assert!(read(folder.path()) == Some(backup(kept)), "{told:?}");
+        }
     }
 
     #[test]

@@ -197,7 +197,7 @@ impl Run {
         Ok(())
     }
 
-    /// Only the node that served a backup remembers it, so a removal, a rebuild or a restore can lose the evidence.
+    /// A restored cluster knows of no backup.
     async fn lacks_backup(&self, client: &Client) -> Result<bool, CliError> {
         let cluster_id = self.site.state.cluster_id.as_ref();
         let round =

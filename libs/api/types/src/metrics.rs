@@ -150,7 +150,7 @@ metrics! {
     INTEGRITY_LAST_CHECK = Gauge "holdfast.integrity.last.check.timestamp" "s" ["part"] "Unix time of the last whole check of this part, 0 before any.";
     MENDS = Counter "holdfast.mends" "{repair}" ["part", "outcome"] "Repairs the node made to its own database (db) or newest snapshot file (snapshot), by outcome: mended (repaired), failed.";
     BACKUPS = Counter "holdfast.backups" "{backup}" ["outcome"] "Backups asked of this node by outcome: sent (the archive went out whole), failed.";
-    BACKUP_LAST = Gauge "holdfast.backup.last.timestamp" "s" [] "Unix time of the state in the last backup that this node sent whole; 0 before any. It outlives restarts.";
+    BACKUP_LAST = Gauge "holdfast.backup.last.timestamp" "s" [] "Unix time of the state in the last whole backup that this node knows of; 0 before any. It outlives restarts.";
     STORE_APPLIED_INDEX = Gauge "holdfast.store.applied.index" "{entry}" [] "Highest log index whose effects DuckDB holds.";
     STORE_LAG = Gauge "holdfast.store.lag" "{entry}" [] "Entries DuckDB is behind the machine.";
     STORE_BATCH = Histogram "holdfast.store.batch" "{effect}" [] "Effects written to DuckDB in one transaction.", COUNT;

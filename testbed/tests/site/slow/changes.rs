@@ -61,15 +61,9 @@ async fn a_site_changes_under_load_without_a_failed_command_or_a_page() {
     lab.edit("prod/site.json", "it['nodes'] += ['d.example', 'e.example']");
     lab.ok(APPLY);
     assert_eq!(lab.ok("holdfast members").matches("voter").count(), 5);
-    let knows_backup =
-        |host: &&str| lab.hosts[*host].sh("ls /var/lib/holdfast/node/last_backup.json").is_ok();
-    let rebuilt = Vec::from_iter(["a", "b", "c"].into_iter().filter(knows_backup));
-    assert!(!rebuilt.is_empty());
-    for host in rebuilt {
-        lab.root(host, "systemctl stop holdfast-recovery holdfast-coordinator@node");
-        lab.add(host).await;
-        lab.ok(APPLY);
-    }
+    lab.root("a", "systemctl stop holdfast-recovery holdfast-coordinator@node");
+    lab.add("a").await;
+    lab.ok(APPLY);
     lab.is_protected().await;
     lab.edit("prod/site.json", "del it['nodes'][3:]");
     lab.ok(&format!("{APPLY} --remove d.example,e.example"));
