@@ -92,10 +92,11 @@ test("every incident is there once, with the seconds that a client lost", { skip
   for (const [title, measured] of expected) {
     await page.goto(site.url);
     await follow(page, `#day a::-p-text(${title})`);
-    const [, minutes = 0, seconds = 0] = (await textOf(page, "#impact")).match(/^(?:up to |under )?(?:(\d+)m )?(?:(\d+) ?s )?without writes/);
+    const [text, minutes = 0, seconds = 0] = (await textOf(page, "#impact")).match(/^(?:up to |under |none seen )?(?:(\d+)m )?(?:(\d+) ?s )?without writes/);
     const shown = 60 * minutes + Number(seconds);
-    t.diagnostic(`${title}: ${shown} s on the page, ${measured.toFixed(1)} s at the client`);
-    assert.ok(Math.abs(shown - measured) <= 2, title);
+    t.diagnostic(`${title}: ${text} on the page, ${measured.toFixed(1)} s at the client`);
+    // "Under" names the monitor's resolution, which is 3 s here.
+    assert.ok(text.startsWith("under") ? measured < shown && shown <= 3 : Math.abs(shown - measured) <= 2, title);
     assert.match(await textOf(page, "#evidence"), /Log lines of all nodes \([1-9]/);
     await look(title.split(" ")[0].toLowerCase(), new URL(page.url()).pathname);
   }
