@@ -111,6 +111,7 @@ test("every incident is there once, with the seconds that a client lost", { skip
   await file.goto(`file://${site.path("night.html")}`);
   await shot(file, "night-file");
   const told = await file.$$eval(".story", (stories) => stories.map((story) => story.innerText.replace(/\s+/g, " ")));
+  await file.close();
   const list = holdfast("incidents");
   for (const { id, title, shown } of await site.incidents()) {
     await page.goto(`${site.url}/incidents/${id}`);
