@@ -177,13 +177,17 @@ groups:
 
       - alert: HoldfastCrashLoop
         # Each time it is started again within seconds, and no alert on its death has time to fire. Restarts on purpose are
-        # no crash: the monitor has no incident on that node. One repaired crash is exported for six half minutes at most.
+        # no crash: the monitor has no incident on that node. One repaired crash is exported for three minutes at most.
+        # Timestamps measure that, because a series that ends while Prometheus is down lingers for five minutes.
         expr: |
           resets(holdfast_uptime_seconds[10m]) >= 3
             and on (cluster)
           sum by (cluster) (increase(holdfast_monitor_detection_delay_seconds_count{kind="process_crash"}[10m])) > 0
             and on (cluster, node)
-          max by (cluster, node) (sum without (id) (count_over_time(holdfast_monitor_incident_start_timestamp_seconds{kind="process_crash"}[10m:30s]))) > 6
+          max by (cluster, node) (sum without (id) (
+            max_over_time(timestamp(holdfast_monitor_incident_start_timestamp_seconds{kind="process_crash"})[10m:30s])
+              - min_over_time(timestamp(holdfast_monitor_incident_start_timestamp_seconds{kind="process_crash"})[10m:30s]) + 30
+          )) > 195
             unless on (cluster, node)
           last_over_time(ALERTS{alertname="HoldfastProcessCrash", alertstate="firing"}[10m])
         # If the daemon gives up meanwhile, the incident's alert says more.

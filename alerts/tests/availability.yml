@@ -287,6 +287,20 @@ tests:
         alertname: HoldfastCrashLoop
         exp_alerts: []
 
+  - name: 'HoldfastCrashLoop: Prometheus restarts after one crash, so the incident gets no stale marker'
+    interval: 15s
+    input_series:
+      - series: 'holdfast_monitor_incident_start_timestamp_seconds{cluster="c1", job="monitor", kind="process_crash", node="node-1", id="1"}'
+        values: '_x9 135x8'
+      - series: 'holdfast_uptime_seconds{cluster="c1", job="coordinator", instance="a:9090", node="node-1"}'
+        values: '900+15x8 4 19 34 4 19 34 4+15x30'
+      - series: 'holdfast_monitor_detection_delay_seconds_count{cluster="c1", job="monitor", instance="m:9090", kind="process_crash"}'
+        values: '0x8 1x36'
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: HoldfastCrashLoop
+        exp_alerts: []
+
   - name: 'HoldfastScrapesFail: the token of Prometheus expires; another cluster is stopped in maintenance'
     interval: 15s
     input_series:

@@ -153,7 +153,10 @@ spec:
               and on (cluster)
             sum by (cluster) (increase(holdfast_monitor_detection_delay_seconds_count{kind="process_crash"}[10m])) > 0
               and on (cluster, node)
-            max by (cluster, node) (sum without (id) (count_over_time(holdfast_monitor_incident_start_timestamp_seconds{kind="process_crash"}[10m:30s]))) > 6
+            max by (cluster, node) (sum without (id) (
+              max_over_time(timestamp(holdfast_monitor_incident_start_timestamp_seconds{kind="process_crash"})[10m:30s])
+                - min_over_time(timestamp(holdfast_monitor_incident_start_timestamp_seconds{kind="process_crash"})[10m:30s]) + 30
+            )) > 195
               unless on (cluster, node)
             last_over_time(ALERTS{alertname="HoldfastProcessCrash", alertstate="firing"}[10m])
           for: 1m
