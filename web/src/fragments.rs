@@ -51,6 +51,11 @@ impl Mark {
     pub fn is_bad(&self) -> bool {
         self.tone == Tone::Bad
     }
+
+    /// Whether the text is a quantity, and not a word like "unknown".
+    pub fn has_number(&self) -> bool {
+        self.text.contains(|c: char| c.is_ascii_digit())
+    }
 }
 
 /// A moment: the machine-readable time and what people read.

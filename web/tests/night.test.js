@@ -92,7 +92,7 @@ test("every incident is there once, with the seconds that a client lost", { skip
   for (const [title, measured] of expected) {
     await page.goto(site.url);
     await follow(page, `#day a::-p-text(${title})`);
-    const [text, minutes = 0, seconds = 0] = (await textOf(page, "#impact")).match(/^(?:up to |under |none seen )?(?:(\d+)m )?(?:(\d+) ?s )?without writes/);
+    const [text, minutes = 0, seconds = 0] = (await textOf(page, "#impact")).match(/^time without writes: none seen|^(?:up to |under )?(?:(\d+)m )?(?:(\d+) ?s )?without writes/);
     const shown = 60 * minutes + Number(seconds);
     t.diagnostic(`${title}: ${text} on the page, ${measured.toFixed(1)} s at the client`);
     // "Under" names the monitor's resolution, which is 3 s here.

@@ -487,3 +487,20 @@ fn pages_show_a_copy_and_a_check_that_could_not_run() {
     assert!(page(1).contains("<dd>could not run: Out of Memory</dd>") && !page(1).contains("copied"));
     assert!(page(3).contains("<dd>partial: copied 5 of 9 tasks</dd>"));
 }
+
+#[test]
+fn the_time_without_writes_reads_well_with_and_without_a_number() {
+    for (lost, unobserved, words) in [
+        (0.0, 0.0, r#"<li>time without writes: <strong class="good">none seen</strong></li>"#),
+        (0.0, 9.0, r#"<li>time without writes: <strong class="idle">unknown</strong></li>"#),
+        (9.0, 0.0, r#"<li><strong class="bad">9 s</strong> without writes</li>"#),
+    ] {
+        let mut record = Arc::unwrap_or_clone(seen_crash().records.remove(0));
+        (record.impact.seconds_without_writes, record.impact.unobserved_seconds) = (lost, unobserved);
+        let report = IncidentReport { record, timeline: vec![], logs: vec![], truncated: false };
+        let page =
+            incident::page(&seen(), &report, Range::default(), &Err("busy".into()), &Default::default());
+        let html = page.render().unwrap();
+        assert!(html.contains(words), "{words} is missing in {html}");
+    }
+}
