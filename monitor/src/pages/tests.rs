@@ -504,3 +504,15 @@ fn the_time_without_writes_reads_well_with_and_without_a_number() {
         assert!(html.contains(words), "{words} is missing in {html}");
     }
 }
+
+#[test]
+fn a_term_is_outdated_only_within_its_cluster() {
+    let (view, _) = Scene::new(3).round(|a| {
+        a.report(1).status.term += 1;
+        a.report(3).status.term += 50;
+        a.report(3).status.cluster_id = Some("another".into());
+    });
+    let rows = table::nodes(&PageModel { view: Arc::new(view), ..seen() }).rows;
+    let tones = Vec::from_iter(rows.into_iter().map(|row| row.figures.unwrap().term.tone.class()));
+    assert_eq!(tones, ["idle", "warn", "idle"]);
+}
