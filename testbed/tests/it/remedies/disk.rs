@@ -48,10 +48,9 @@ async fn a_snapshot_and_a_lower_retention_give_the_space_back() {
     is_truncated.await.unwrap();
 
     // During a checkpoint, `du` can miss the rows that move between files.
-    // They hold 18 MB of random bytes, which no compression shrinks.
     let is_filled = wait::until("the database to show its size", LIMIT, || async {
         let size = kibibytes(&operator, ".duckdb").await;
-        if size > 17_000 { Ok(()) } else { Err(format!("{size} KiB")) }
+        if size > 20_000 { Ok(()) } else { Err(format!("{size} KiB")) }
     });
     is_filled.await.unwrap();
     assert_eq!(
