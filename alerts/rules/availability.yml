@@ -179,10 +179,16 @@ groups:
         # Each time it is started again within seconds, and no alert on its death has time to fire. Restarts on purpose are
         # no crash: the monitor has no incident on that node. One repaired crash is exported for three minutes at most.
         # Timestamps measure that, because a series that ends while Prometheus is down lingers for five minutes.
+        # A slow repair lasts longer, so a monitor must also have counted two crashes. It counts crashes that are seconds
+        # apart as one; an uptime that stays low shows those.
         expr: |
-          resets(holdfast_uptime_seconds[10m]) >= 3
-            and on (cluster)
-          sum by (cluster) (increase(holdfast_monitor_detection_delay_seconds_count{kind="process_crash"}[10m])) > 0
+          (
+            resets(holdfast_uptime_seconds[10m]) >= 3
+              and on (cluster)
+            increase(holdfast_monitor_detection_delay_seconds_count{kind="process_crash"}[10m]) > 1.5
+              or
+            resets(holdfast_uptime_seconds[10m]) >= 3 and max_over_time(holdfast_uptime_seconds[3m]) < 30
+          )
             and on (cluster, node)
           max by (cluster, node) (sum without (id) (
             max_over_time(timestamp(holdfast_monitor_incident_start_timestamp_seconds{kind="process_crash"})[10m:30s])

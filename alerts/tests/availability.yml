@@ -261,7 +261,7 @@ tests:
       - series: 'holdfast_monitor_incident_start_timestamp_seconds{cluster="c1", job="monitor", kind="process_crash", node="node-1", id="1"}'
         values: '_x9 135x17 stale'
       - series: 'holdfast_monitor_detection_delay_seconds_count{cluster="c1", job="monitor", instance="m:9090", kind="process_crash"}'
-        values: '_x9 1x3 2x3 3x3 4x60'
+        values: '0x8 1x3 2x3 3x3 4x60'
       - series: 'holdfast_uptime_seconds{cluster="c2", job="coordinator", instance="c:9090", node="node-3"}'
         values: '900+15x8 4 19 34 4 19 34 4 19 34 4+15x60'
     alert_rule_test:
@@ -300,6 +300,38 @@ tests:
       - eval_time: 9m
         alertname: HoldfastCrashLoop
         exp_alerts: []
+
+  - name: 'HoldfastCrashLoop: two monitors see one crash with a slow repair, and two planned restarts follow'
+    interval: 15s
+    input_series:
+      - series: 'holdfast_monitor_incident_start_timestamp_seconds{cluster="c1", job="monitor", kind="process_crash", node="node-1", id="1"}'
+        values: '_x9 135x17 stale'
+      - series: 'holdfast_uptime_seconds{cluster="c1", job="coordinator", instance="a:9090", node="node-1"}'
+        values: '900+15x8 _x8 4 19 34 4 19 34 4+15x30'
+      - series: 'holdfast_monitor_detection_delay_seconds_count{cluster="c1", job="monitor", instance="m:9090", kind="process_crash"}'
+        values: '0x8 1x44'
+      - series: 'holdfast_monitor_detection_delay_seconds_count{cluster="c1", job="monitor", instance="n:9090", kind="process_crash"}'
+        values: '0x8 1x44'
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: HoldfastCrashLoop
+        exp_alerts: []
+
+  - name: 'HoldfastCrashLoop: crashes seconds apart are one finding'
+    interval: 15s
+    input_series:
+      - series: 'holdfast_monitor_incident_start_timestamp_seconds{cluster="c1", job="monitor", kind="process_crash", node="node-1", id="1"}'
+        values: '_x9 135x30'
+      - series: 'holdfast_uptime_seconds{cluster="c1", job="coordinator", instance="a:9090", node="node-1"}'
+        values: '900+15x8 2 3 1 2 3 1 2 3 1 2 3 1 2 3 1 2 3 1 2 3'
+      - series: 'holdfast_monitor_detection_delay_seconds_count{cluster="c1", job="monitor", instance="m:9090", kind="process_crash"}'
+        values: '0x8 1x30'
+    promql_expr_test:
+      - expr: count by (node) (ALERTS{alertname="HoldfastCrashLoop", alertstate="firing"})
+        eval_time: 7m
+        exp_samples:
+          - labels: '{node="node-1"}'
+            value: 1
 
   - name: 'HoldfastScrapesFail: the token of Prometheus expires; another cluster is stopped in maintenance'
     interval: 15s

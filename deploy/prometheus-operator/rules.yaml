@@ -149,9 +149,13 @@ spec:
             incident_url: *incident
         - alert: HoldfastCrashLoop
           expr: |
-            resets(holdfast_uptime_seconds[10m]) >= 3
-              and on (cluster)
-            sum by (cluster) (increase(holdfast_monitor_detection_delay_seconds_count{kind="process_crash"}[10m])) > 0
+            (
+              resets(holdfast_uptime_seconds[10m]) >= 3
+                and on (cluster)
+              increase(holdfast_monitor_detection_delay_seconds_count{kind="process_crash"}[10m]) > 1.5
+                or
+              resets(holdfast_uptime_seconds[10m]) >= 3 and max_over_time(holdfast_uptime_seconds[3m]) < 30
+            )
               and on (cluster, node)
             max by (cluster, node) (sum without (id) (
               max_over_time(timestamp(holdfast_monitor_incident_start_timestamp_seconds{kind="process_crash"})[10m:30s])
