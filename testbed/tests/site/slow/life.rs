@@ -2,7 +2,7 @@
 //!
 //! `HOLDFAST_SEED` repeats a life.
 
-use super::usage::Usage;
+use super::usage::{Usage, fill_snapshots};
 use crate::lab::{APPLY, INSTALL, Lab, manual};
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{SeedableRng, rngs::StdRng};
@@ -107,6 +107,7 @@ impl Life {
         // These are the oldest results, which retention deletes.
         lab.ok("yes {} | head -n 200 | holdfast submit --type noop --id-prefix oldest --wait --quiet");
         lab.ok(&life.history("fill"));
+        fill_snapshots(lab);
         lab.start_load();
         lab.root("a", "holdfast repair pause --recovery 127.0.0.1:8070 --token-file /etc/holdfast/site/daemons.password");
         for host in hosts {
