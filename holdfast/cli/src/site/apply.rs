@@ -23,6 +23,8 @@ use triage::protection::Protection;
 
 const REVOCATIONS: &str = "/api/auth/revocations";
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+/// For a request that needs a leader and whose failure ends the command. An election may follow a node's restart.
+const LEADER_LIMIT: Duration = Duration::from_secs(30);
 /// A jump host's sshd begins to refuse connections at ten.
 const HOSTS_AT_ONCE: usize = 8;
 
@@ -295,7 +297,7 @@ fn refused(faults: &[String]) -> CliError {
 
 /// The ids of the revoked tokens. Nodes of an earlier release have none.
 async fn revoked(client: &Client) -> Result<BTreeSet<String>, ClientError> {
-    match client.get::<api::access::RevocationList>(REVOCATIONS).await {
+    match client.with_deadline(LEADER_LIMIT).get::<api::access::RevocationList>(REVOCATIONS).await {
         Err(error) if error.code() == Some(api::ErrorCode::UnknownEndpoint) => Ok(BTreeSet::new()),
         list => Ok(list?.revocations.into_iter().map(|revocation| revocation.id).collect()),
     }
@@ -317,7 +319,7 @@ async fn await_vote(client: &Client, host: &str, limit: Duration) -> Result<Stat
             Role::Leader | Role::Follower => has_caught_up(client, &status).await.map(|()| status),
             Role::Removed | Role::Failed => Ok(status),
             Role::Joining if members(client).await.is_err() => Err("there is no leader to admit it. Bring the other nodes back; if most have lost their data, see Restore in docs/site.md".into()),
-role => Err(format!("its role is {role}. {}", status.role_detail.unwrap_or_default())),
+            role => Err(format!("its role is {role}. {}", status.role_detail.unwrap_or_default())),
         }
     })
     .await?;
@@ -330,5 +332,25 @@ role => Err(format!("its role is {role}. {}", status.role_detail.unwrap_or_defau
             print::visible(&status.role_detail.unwrap_or_default())
         ))),
         _ => Ok(status),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::{BufRead, BufReader, Write};
+
+    #[tokio::test]
+    async fn the_revoked_tokens_may_take_longer_than_other_answers() {
+        let node = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let client = Client::new([node.local_addr().unwrap().to_string()]).unwrap();
+        std::thread::spawn(move || {
+            for mut stream in node.incoming().flatten() {
+                BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
+                std::thread::sleep(Duration::from_millis(200));
+                let _ = write!(stream, "HTTP/1.0 200 OK\r\n\r\n{}", json!({"revocations": []}));
+            }
+        });
+        assert_eq!(revoked(&client.with_deadline(Duration::from_millis(10))).await.unwrap(), BTreeSet::new());
     }
 }
