@@ -10,7 +10,7 @@ const MEASURE: &str = r#"for pid in $(pgrep -P 1 -x 'coordinator|monitor|recover
     echo "$(ls /proc/$pid/fd | wc -l) $name: descriptors"
 done 2>/dev/null
 cd /var/lib/holdfast
-[ ! -e monitor/snapshots.jsonl.4 ] || echo "$(($(cat monitor/snapshots.jsonl* | wc -c) >> 20)) snapshots.jsonl: MiB of disk"
+[ ! -d monitor ] || echo "$(($(cat monitor/snapshots.jsonl* | wc -c) >> 20)) snapshots.jsonl: MiB of disk"
 du -sm --exclude=quarantine --exclude='backups*' --exclude='snapshots.jsonl*' * 2>/dev/null | sed 's/\t/ /; s/$/: MiB of disk/'"#;
 /// The manual's limit for `snapshots.jsonl` and its rotated files.
 const SNAPSHOTS_MIB: u64 = 50;
