@@ -42,8 +42,13 @@ def assert_equal_and_sound(cluster: Cluster) -> None:
         sums = [cluster.ask(node, "/api/health/state_checksum") for node in NODES]
         return sums if len({one["applied_index"] for one in sums}) == 1 else []
 
+    def histories_are_whole() -> bool:
+        return all(cluster.ask(node, "/api/health/db")["details"]["history"]["state"] == "whole" for node in NODES)
+
     sums = until("all nodes to reach one index", at_one_index)
     assert len({(one["checksum"], one["log_chain"]) for one in sums}) == 1, sums
+    # A database can't be verified while its node is still copying history.
+    until("every history to be whole", histories_are_whole)
     for node in NODES:
         verified = cluster.ask(node, "/api/admin/verify", {})
         assert verified["sound"], verified
