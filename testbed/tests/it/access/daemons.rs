@@ -134,6 +134,8 @@ async fn any_verified_daemon_takes_an_order_and_no_other_gets_the_token() {
     site.kill("daemon-1");
     site.start_daemon(1, Some("node"));
     site.shows("/actions/pause", &format!("--recovery https://{}", site.address(1))).await;
+    // The order reaches the other daemons through the cluster.
+    site.shows("/metrics", r#"holdfast_monitor_service{state="serving"} 1"#).await;
     site.act("pause", "Automatic repair is paused").await;
     site.shows(&format!("https://{}/api/health", site.address(1)), "reaches the monitor").await;
     site.start_daemon(2, Some("node"));
