@@ -19,7 +19,7 @@ use crate::decide::holds;
 use crate::error::RecoveryError;
 use crate::paths;
 use jiff::Timestamp;
-use rustix::fs::OFlags;
+use rustix::fs::{FallocateFlags, OFlags};
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{ErrorKind, Write};
@@ -30,6 +30,8 @@ use std::path::{Path, PathBuf};
 pub const MAX_TAIL: usize = 2_000;
 /// Bytes of the file before a new one is begun.
 const MAX_FILE_BYTES: u64 = 8 * 1024 * 1024;
+/// Disk space that is allocated beyond the file's end: enough for about a thousand records.
+const RESERVE_BYTES: u64 = 1024 * 1024;
 /// Old files that are kept, and torn ends too.
 const MAX_OLD_FILES: usize = 8;
 
@@ -65,6 +67,7 @@ impl Audit {
         let damage = past.damaged.map(|(line, hash)| (line, Some(format!("{hash:016x}"))));
         let damage = damage.filter(|(_, hash)| past.records.iter().all(|record| record.damage != *hash));
         let mut audit = Audit::remember(dir, past, Some(file));
+        audit.reserve();
         if let Some((line, damage)) = damage {
             let why = format!(
                 "audit line {line} can't be read, so attempts and brakes before it are not known; look, then `holdfast repair resume`"
@@ -122,7 +125,16 @@ impl Audit {
         if self.file.is_some() && self.bytes > self.max_bytes {
             self.rotate(at)?;
         }
+        self.reserve();
         Ok(())
+    }
+
+    /// Allocates space for the next records, so that the daemon still works once the disk is full. Where that
+    /// fails, a full disk fails the write itself.
+    fn reserve(&self) {
+        if let Some(file) = &self.file {
+            let _ = rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, self.bytes, RESERVE_BYTES);
+        }
     }
 
     /// Whether something else, such as logrotate, has moved, deleted or cut the file. A restart would then forget
@@ -277,6 +289,24 @@ mod tests {
             Audit::open(dir.path(), at(start)).unwrap();
         }
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), MAX_OLD_FILES + 1);
+    }
+
+    #[test]
+    fn space_for_the_next_records_is_allocated_ahead() {
+        let dir = tempfile::tempdir().unwrap();
+        let probe = tempfile::tempfile_in(&dir).unwrap();
+        let _ = rustix::fs::fallocate(&probe, FallocateFlags::KEEP_SIZE, 0, RESERVE_BYTES);
+        if probe.metadata().unwrap().blocks() * 512 < RESERVE_BYTES {
+            return println!("SKIPPED: this file system can't allocate ahead");
+        }
+        let mut audit = Audit::open(dir.path(), at(1)).unwrap();
+        audit.max_bytes = 4_000;
+        for ms in 1..60 {
+            let file = path(dir.path()).metadata().unwrap();
+            assert_eq!(file.len(), audit.bytes);
+            assert!(file.blocks() * 512 >= file.len() + RESERVE_BYTES, "before record {ms}");
+            audit.write(crash(ms, Phase::Seen)).unwrap();
+        }
     }
 
     #[test]
