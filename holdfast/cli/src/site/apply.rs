@@ -7,7 +7,7 @@ use super::{install, rotate, summary, wait};
 use crate::members::of_leader;
 use crate::rolling_restart::has_caught_up;
 use crate::{CliError, print};
-use api::cluster::{Member, MemberChanged, Role, Status};
+use api::cluster::{Member, MemberChanged, Members, Role, Status};
 use api::protection::Answer;
 use client::{Client, ClientError, Repeat, http::Access};
 use futures_util::StreamExt;
@@ -23,7 +23,7 @@ use triage::protection::Protection;
 
 const REVOCATIONS: &str = "/api/auth/revocations";
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
-/// For a request that needs a leader and whose failure ends the command. An election may follow a node's restart.
+/// For a request that needs a leader. An election may follow a node's restart.
 const LEADER_LIMIT: Duration = Duration::from_secs(30);
 /// A jump host's sshd begins to refuse connections at ten.
 const HOSTS_AT_ONCE: usize = 8;
@@ -113,7 +113,7 @@ impl Run {
         {
             return Err(refused(&["--accept-stale: no node confirms that this folder has the keys in force, and others would split the cluster".into()]));
         }
-        let members = members(&client).await.unwrap_or_default();
+        let members = members_after_election(async || of_leader(&client).await).await;
         if !members.is_empty() {
             self.site.refresh(&revoked(&client).await?, tokens::now_s())?;
         }
@@ -173,9 +173,10 @@ impl Run {
         hosts: &BTreeMap<String, Findings>,
     ) -> Result<(), CliError> {
         let (client, host) = (self.client()?, &self.site.description.monitor);
+        let patient = client.with_deadline(LEADER_LIMIT);
         for id in self.site.state.retired.difference(&revoked(&client).await?) {
             let body = json!({"id": id});
-            if let Err(error) = client.post::<_, Value>(REVOCATIONS, &body, Repeat::Idempotent).await {
+            if let Err(error) = patient.post::<_, Value>(REVOCATIONS, &body, Repeat::Idempotent).await {
                 print::say(&format!("warning: a retired token stays valid until the next apply: {error}"));
             }
         }
@@ -309,6 +310,22 @@ async fn members(client: &Client) -> Result<Vec<Member>, String> {
     if members.iter().any(|member| member.leader) { Ok(members) } else { Err("there is no leader".into()) }
 }
 
+/// The members, or none if they have no leader. Waits for one only while a majority is there to elect it.
+async fn members_after_election(mut ask: impl AsyncFnMut() -> Result<Members, CliError>) -> Vec<Member> {
+    let elected = wait("the cluster has a leader", LEADER_LIMIT, async || {
+        let members = ask().await.map(|list| list.members).unwrap_or_default();
+        let voters = || members.iter().filter(|member| member.voter);
+        if members.iter().any(|member| member.leader) {
+            Ok(members)
+        } else if 2 * voters().filter(|voter| voter.reachable).count() > voters().count() {
+            Err("most voters respond, but none leads".into())
+        } else {
+            Ok(Vec::new())
+        }
+    });
+    elected.await.unwrap_or_default()
+}
+
 async fn await_vote(client: &Client, host: &str, limit: Duration) -> Result<Status, CliError> {
     let address = format!("{host}:{NODE_PORT}");
     let status = wait("the node votes", limit, async || {
@@ -339,6 +356,20 @@ async fn await_vote(client: &Client, host: &str, limit: Duration) -> Result<Stat
 mod tests {
     use super::*;
     use std::io::{BufRead, BufReader, Write};
+
+    #[tokio::test]
+    async fn an_election_is_waited_for_and_an_outage_is_not() {
+        for (reachable, expected) in [(2, 3), (1, 0)] {
+            let mut has_leader = [false, true].into_iter();
+            let members = members_after_election(async || {
+                let has_leader = has_leader.next().unwrap();
+                let member = |n| json!({"node_id": format!("n{n}"), "voter": true, "leader": has_leader && n == 1, "reachable": n <= reachable});
+                let members = [1, 2, 3].map(member);
+                Ok(serde_json::from_value(json!({"members": members})).unwrap())
+            });
+            assert_eq!(members.await.len(), expected, "{reachable} of 3 voters respond");
+        }
+    }
 
     #[tokio::test]
     async fn the_revoked_tokens_may_take_longer_than_other_answers() {
