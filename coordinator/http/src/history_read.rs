@@ -7,6 +7,7 @@ use crate::App;
 use crate::problem::{ApiError, ApiResult};
 use crate::relay::{PARTIAL, Relay};
 use api::ErrorCode;
+use api::history::HistoryState;
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use coordinator_node::HistoryGap;
@@ -17,6 +18,15 @@ use std::time::{Duration, Instant};
 const COPY_WAIT: Duration = Duration::from_secs(3);
 /// How often it checks meanwhile.
 const COPY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// What a query gets while the node migrates its database and no peer has a whole one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WhileMigrating {
+    /// A 503. A program written for the earlier release ignores the mark, and would take the part for the whole.
+    Refuse,
+    /// A partial answer, because test runs need one to go on.
+    Answer,
+}
 
 /// A JSON answer with the field `partial`, if it may lack finished tasks.
 pub(crate) fn json<T: Serialize>(answer: T, partial: Option<&str>) -> Response {
@@ -41,6 +51,7 @@ impl App {
     pub(crate) async fn read_history<T>(
         &self,
         relay: &Relay,
+        while_migrating: WhileMigrating,
         local: impl Future<Output = ApiResult<T>>,
         render: fn(T, Option<&str>) -> Response,
     ) -> ApiResult<Response> {
@@ -55,6 +66,13 @@ impl App {
             }
             tokio::time::sleep(COPY_INTERVAL).await;
             before = self.store_gap();
+        }
+        if let Some(gap @ HistoryGap::Incomplete(history)) = &before
+            && history.state == HistoryState::Migrating
+            && while_migrating == WhileMigrating::Refuse
+        {
+            let why = format!("{}. Try again once the migration has ended", self.partial_note(gap));
+            return Err(ApiError::new(ErrorCode::Unavailable, why));
         }
         let answer = local.await;
         // The database may have failed or been replaced during the query.

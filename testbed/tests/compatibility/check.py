@@ -100,8 +100,8 @@ def interrupted(cluster: Cluster, expected: Any) -> None:
     cluster.serve("node-1", "node-2")
     cluster.serve("node-3")
     assert cluster.ask("node-1", "/api/status")["snapshot_index"] > 0
-    assert cluster.status_code("node-2", "/api/tasks/uncommitted") == 404
     assert_equal_and_sound(cluster)
+    assert cluster.status_code("node-2", "/api/tasks/uncommitted") == 404
     assert_whole(cluster, "node-2", expected)
 
 

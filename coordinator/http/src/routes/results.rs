@@ -3,7 +3,7 @@
 use super::tasks::{TaskOrder, page_limit};
 use crate::App;
 use crate::extract::Params;
-use crate::history_read::{json, marked};
+use crate::history_read::{WhileMigrating, json, marked};
 use crate::problem::{ApiError, ApiResult};
 use crate::read::Consistency;
 use crate::relay::Relay;
@@ -87,13 +87,16 @@ pub(crate) async fn list(
     };
     match query.format {
         Format::Json => {
-            app.read_history(&relay, app.ask_store_at(index, move |store| store.results(&filter)), json).await
+            let stored = app.ask_store_at(index, move |store| store.results(&filter));
+            app.read_history(&relay, WhileMigrating::Refuse, stored, json).await
         }
         Format::Parquet if query.limit.is_some() => {
             let why = "a Parquet file holds all matching results: omit `limit`, and use `from`, `to` or `after` to get fewer";
             Err(ApiError::new(ErrorCode::Validation, why))
         }
-        Format::Parquet => app.read_history(&relay, parquet(&app, index, filter), marked).await,
+        Format::Parquet => {
+            app.read_history(&relay, WhileMigrating::Refuse, parquet(&app, index, filter), marked).await
+        }
     }
 }
 

@@ -5,7 +5,7 @@
 
 use super::tasks::{Nothing, invalid, page_limit, unexpected};
 use crate::extract::{Id, JsonBody, OptionalJson, Params};
-use crate::history_read::json;
+use crate::history_read::{WhileMigrating, json};
 use crate::problem::{ApiError, ApiResult};
 use crate::read::{Consistency, Freshness};
 use crate::relay::Relay;
@@ -155,7 +155,9 @@ pub(crate) async fn list(
     if filter.name.is_none() || page.next.is_some() {
         return Ok(json(page, None));
     }
-    let answer = app.read_history(&relay, with_history(&app, filter, page.runs.clone()), json).await;
+    let answer = app
+        .read_history(&relay, WhileMigrating::Answer, with_history(&app, filter, page.runs.clone()), json)
+        .await;
     // The runs in memory are still found while no database is available.
     Ok(answer
         .unwrap_or_else(|error| json(page, Some(&format!("the history is partial: {}", error.0.detail)))))
@@ -191,7 +193,7 @@ pub(crate) async fn show(
         let record = app.ask_store(move |store| store.run(number)).await?;
         record.ok_or_else(|| unknown(&name))
     };
-    app.read_history(&relay, stored, json).await
+    app.read_history(&relay, WhileMigrating::Refuse, stored, json).await
 }
 
 /// The number of a run that a path names: by its number or, if none in memory has that, by its client's id.
@@ -220,6 +222,11 @@ async fn stored_number(app: &App, name: &str) -> ApiResult<u64> {
     }
     let id = name.to_owned();
     app.ask_store(move |store| store.run_of_id(&id)).await?.ok_or_else(|| unknown(name))
+}
+
+/// The command that started a run reads its tests while the run is still in memory.
+fn while_migrating(app: &App, name: &str) -> WhileMigrating {
+    if in_memory(app, name).is_some() { WhileMigrating::Answer } else { WhileMigrating::Refuse }
 }
 
 fn unknown(name: &str) -> ApiError {
@@ -321,7 +328,7 @@ pub(crate) async fn tests(
         }
         Ok(page)
     };
-    app.read_history(&relay, stored, json).await
+    app.read_history(&relay, while_migrating(&app, &name), stored, json).await
 }
 
 pub(crate) async fn workers(
@@ -337,7 +344,7 @@ pub(crate) async fn workers(
         let workers = app.ask_store(move |store| store.run_workers(run, PAGE_MAX)).await?;
         Ok(RunWorkers { workers })
     };
-    app.read_history(&relay, stored, json).await
+    app.read_history(&relay, while_migrating(&app, &name), stored, json).await
 }
 
 /// Query of `tests`.
@@ -363,7 +370,7 @@ pub(crate) async fn find(
     let FindQuery { find, project, .. } = query;
     let found =
         app.ask_store_at(index, move |store| store.find_tests(find.as_deref(), project.as_deref(), limit));
-    app.read_history(&relay, found, json).await
+    app.read_history(&relay, WhileMigrating::Refuse, found, json).await
 }
 
 /// The order of the history of tests.
@@ -426,7 +433,8 @@ pub(crate) async fn history(
         limit,
         after: query.after.unwrap_or(0),
     };
-    app.read_history(&relay, app.ask_store_at(index, move |store| store.test_history(&filter)), json).await
+    let stored = app.ask_store_at(index, move |store| store.test_history(&filter));
+    app.read_history(&relay, WhileMigrating::Answer, stored, json).await
 }
 
 pub(crate) async fn running(State(app): State<App>, Id(name): Id) -> ApiResult<Json<RunningBatches>> {

@@ -1,7 +1,7 @@
 //! Tasks: submit, list, show, cancel, retry, and the result of an attempt.
 
 use crate::extract::{Id, JsonBody, OptionalJson, Params, speaks_for};
-use crate::history_read::json;
+use crate::history_read::{WhileMigrating, json};
 use crate::layers::idempotency::{self, KeyedBody, KeyedOptional};
 use crate::problem::{ApiError, ApiResult};
 use crate::read::{Consistency, Freshness};
@@ -219,7 +219,7 @@ pub(crate) async fn show(
     let in_memory = app.node.machine().task(&task_id);
     match in_memory {
         Some(record) => Ok(Json(record).into_response()),
-        None => app.read_history(&relay, stored(&app, &task_id, index), json).await,
+        None => app.read_history(&relay, WhileMigrating::Refuse, stored(&app, &task_id, index), json).await,
     }
 }
 

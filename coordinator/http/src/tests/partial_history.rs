@@ -3,6 +3,7 @@
 use super::backup::{bytes_of, long_busy, options};
 use super::*;
 use crate::relay::PARTIAL;
+use api::history::{HistoryState, HistoryStatus};
 use coordinator_services::backup::{Contents, Stage, restore};
 use coordinator_store::Rebuild;
 
@@ -51,6 +52,37 @@ async fn every_answer_from_the_database_says_that_it_is_partial() {
         let answer = live.get(path).await;
         assert!(answer.status == 200 && !answer.headers.contains_key(PARTIAL), "{path}");
     }
+    live.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_migration_refuses_what_a_test_run_does_not_need() {
+    let live = rebuilt().await;
+    let store = &live.app.store;
+    let migrating = HistoryStatus::new(HistoryState::Migrating, "copied 2 of 3 rows");
+    until("the migration", || async {
+        store.update_history(store.generation(), migrating.clone(), |_| {}).is_ok()
+    })
+    .await;
+    let refused = [
+        "results",
+        "results?format=parquet",
+        "tests",
+        "tasks/gone",
+        "runs/99",
+        "runs/99/tests",
+        "runs/99/workers",
+    ];
+    let answered = ["runs?name=suite", "runs/ci/tests", "runs/ci/workers", "tests/history"];
+    futures_util::future::join_all(refused.iter().chain(&answered).map(async |path| {
+        let Answer { status, body, .. } = live.get(&format!("/api/{path}")).await;
+        assert_eq!(status, if refused.contains(path) { 503 } else { 200 }, "{path}: {body}");
+        assert!(
+            body.to_string().contains("partial: n1 is still copying its history (copied 2 of 3 rows)"),
+            "{path}: {body}"
+        );
+    }))
+    .await;
     live.end().await;
 }
 
