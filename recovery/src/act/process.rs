@@ -534,8 +534,8 @@ impl ProcessActuator {
             }
             Err(TryLockError::Error(e)) => return Err(RecoveryError::file("can't lock", path, e)),
         }
-        let written = file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id()));
-        written.map_err(|e| RecoveryError::file("can't write", path, e))?;
+        // On a full disk, the lock works without it.
+        let _ = file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id()));
         Ok(file)
     }
 

@@ -112,6 +112,7 @@ impl Audit {
             if let Err(e) = file.write_all(&line).and_then(|()| file.sync_data()) {
                 // What was written of it must not glue itself to the next record.
                 let _ = file.set_len(before);
+                self.reserve();
                 return Err(RecoveryError::file("can't write", &path, e));
             }
             self.bytes += line.len() as u64;
