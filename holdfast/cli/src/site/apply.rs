@@ -173,11 +173,13 @@ impl Run {
         hosts: &BTreeMap<String, Findings>,
     ) -> Result<(), CliError> {
         let (client, host) = (self.client()?, &self.site.description.monitor);
-        let patient = client.with_deadline(LEADER_LIMIT);
+        let mut patient = client.with_deadline(LEADER_LIMIT);
         for id in self.site.state.retired.difference(&revoked(&client).await?) {
             let body = json!({"id": id});
             if let Err(error) = patient.post::<_, Value>(REVOCATIONS, &body, Repeat::Idempotent).await {
                 print::say(&format!("warning: a retired token stays valid until the next apply: {error}"));
+                // Without a quorum, each further token would wait as long.
+                patient = client.clone();
             }
         }
         for (host, _) in
