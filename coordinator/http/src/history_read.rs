@@ -7,7 +7,6 @@ use crate::App;
 use crate::problem::{ApiError, ApiResult};
 use crate::relay::{PARTIAL, Relay};
 use api::ErrorCode;
-use api::history::HistoryState;
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use coordinator_node::HistoryGap;
@@ -24,7 +23,7 @@ const COPY_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) enum WhileMigrating {
     /// A 503. A program written for the earlier release ignores the mark, and would take the part for the whole.
     Refuse,
-    /// A partial answer, because test runs need one to go on.
+    /// What the database has, because running work needs it. A 503 takes the place of a 404.
     Answer,
 }
 
@@ -67,14 +66,17 @@ impl App {
             tokio::time::sleep(COPY_INTERVAL).await;
             before = self.store_gap();
         }
-        if let Some(gap @ HistoryGap::Incomplete(history)) = &before
-            && history.state == HistoryState::Migrating
-            && while_migrating == WhileMigrating::Refuse
-        {
+        let refusal = before.as_ref().filter(|_| self.store.is_migrating()).map(|gap| {
             let why = format!("{}. Try again once the migration has ended", self.partial_note(gap));
-            return Err(ApiError::new(ErrorCode::Unavailable, why));
-        }
-        let answer = local.await;
+            ApiError::new(ErrorCode::Unavailable, why)
+        });
+        let answer = match refusal {
+            Some(refusal) if while_migrating == WhileMigrating::Refuse => return Err(refusal),
+            Some(refusal) => {
+                local.await.map_err(|error| if error.0.code.status() == 404 { refusal } else { error })
+            }
+            None => local.await,
+        };
         // The database may have failed or been replaced during the query.
         let after = self.store_gap();
         let has_failed = answer.as_ref().is_err_and(|error| error.0.code == ErrorCode::Unavailable);

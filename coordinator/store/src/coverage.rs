@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::SystemTime;
 
 /// The task numbers that share one digest.
@@ -72,6 +72,8 @@ pub(super) struct CoverageFile {
     database: PathBuf,
     /// Locked while a file is written.
     coverage: Mutex<Coverage>,
+    /// Whether `coverage` has a migration, for readers that must not wait for its lock.
+    is_migrating: AtomicBool,
     status: Mutex<HistoryStatus>,
     /// Grows whenever a gap may have arisen.
     generation: AtomicU64,
@@ -87,6 +89,7 @@ impl CoverageFile {
         let status = Mutex::new(if is_wanted { uncounted(&coverage) } else { HistoryStatus::default() });
         CoverageFile {
             database: database.to_owned(),
+            is_migrating: coverage.migration.is_some().into(),
             coverage: Mutex::new(coverage),
             status,
             generation: 0.into(),
@@ -106,6 +109,7 @@ impl CoverageFile {
         if changed != *coverage {
             let write = || program::durable::replace(&path, &serde_json::to_vec(&changed)?);
             write().map_err(|error| StoreError::io("write", &path, error))?;
+            self.is_migrating.store(changed.migration.is_some(), Ordering::Release);
             *coverage = changed;
         }
         Ok(())
@@ -144,6 +148,11 @@ impl Store {
     /// Whether finished tasks may be missing.
     pub fn history_wanted(&self) -> bool {
         !self.history().is_whole()
+    }
+
+    /// Whether the database of an earlier release is not yet copied, even if the copy has stalled. Never waits for the disk.
+    pub fn is_migrating(&self) -> bool {
+        self.shared.coverage.is_migrating.load(Ordering::Acquire)
     }
 
     pub fn coverage(&self) -> Coverage {

@@ -30,7 +30,16 @@ def assert_contains(found: Any, released: Any, where: str) -> None:
         assert found == released, f"{where} is {found!r}, not {released!r}"
 
 
+def await_history(cluster: Cluster, node: str) -> None:
+    """A database can't be verified or read in full while its node is still copying history."""
+    until(
+        f"the history of {node} to be whole",
+        lambda: cluster.ask(node, "/api/health/db")["details"]["history"]["state"] == "whole",
+    )
+
+
 def assert_whole(cluster: Cluster, node: str, expected: Any) -> None:
+    await_history(cluster, node)
     for path, answer in expected["answers"].items():
         assert_contains(cluster.ask(node, path), answer, path)
     settings = {one["name"]: one["value"] for one in cluster.ask(node, "/api/settings")["settings"]}
@@ -42,14 +51,10 @@ def assert_equal_and_sound(cluster: Cluster) -> None:
         sums = [cluster.ask(node, "/api/health/state_checksum") for node in NODES]
         return sums if len({one["applied_index"] for one in sums}) == 1 else []
 
-    def histories_are_whole() -> bool:
-        return all(cluster.ask(node, "/api/health/db")["details"]["history"]["state"] == "whole" for node in NODES)
-
     sums = until("all nodes to reach one index", at_one_index)
     assert len({(one["checksum"], one["log_chain"]) for one in sums}) == 1, sums
-    # A database can't be verified while its node is still copying history.
-    until("every history to be whole", histories_are_whole)
     for node in NODES:
+        await_history(cluster, node)
         verified = cluster.ask(node, "/api/admin/verify", {})
         assert verified["sound"], verified
         assert not list((cluster.folder / node).glob("quarantine/*")), f"{node} has put files into quarantine"

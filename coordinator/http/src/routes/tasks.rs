@@ -219,7 +219,7 @@ pub(crate) async fn show(
     let in_memory = app.node.machine().task(&task_id);
     match in_memory {
         Some(record) => Ok(Json(record).into_response()),
-        None => app.read_history(&relay, WhileMigrating::Refuse, stored(&app, &task_id, index), json).await,
+        None => app.read_history(&relay, WhileMigrating::Answer, stored(&app, &task_id, index), json).await,
     }
 }
 

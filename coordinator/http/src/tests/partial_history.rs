@@ -59,9 +59,13 @@ async fn every_answer_from_the_database_says_that_it_is_partial() {
 async fn a_migration_refuses_what_a_test_run_does_not_need() {
     let live = rebuilt().await;
     let store = &live.app.store;
-    let migrating = HistoryStatus::new(HistoryState::Migrating, "copied 2 of 3 rows");
+    let stalled = HistoryStatus::new(HistoryState::Blocked, "copied 2 of 3 rows");
     until("the migration", || async {
-        store.update_history(store.generation(), migrating.clone(), |_| {}).is_ok()
+        store
+            .update_history(store.generation(), stalled.clone(), |coverage| {
+                coverage.migration = Some(Default::default())
+            })
+            .is_ok()
     })
     .await;
     let refused = [
@@ -78,7 +82,7 @@ async fn a_migration_refuses_what_a_test_run_does_not_need() {
         let Answer { status, body, .. } = live.get(&format!("/api/{path}")).await;
         assert_eq!(status, if refused.contains(path) { 503 } else { 200 }, "{path}: {body}");
         assert!(
-            body.to_string().contains("partial: n1 is still copying its history (copied 2 of 3 rows)"),
+            body.to_string().contains("partial: n1 lacks part of its history (copied 2 of 3 rows)"),
             "{path}: {body}"
         );
     }))
