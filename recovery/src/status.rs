@@ -162,7 +162,21 @@ impl PublishedStatus {
                 ..HeldIncident::default()
             })
         });
-        state.suspected = asking.chain(state.suspected).take(MAX_NOTES).collect();
+        // An alert stops asking while its node is down or restarts, and another daemon would then send it again.
+        let has_plan_here = |node: &String| {
+            state.guards.contains(node) && self.notes.iter().any(|(note, _)| note.nodes.contains(node))
+        };
+        let hidden =
+            self.alerted.iter().filter(|sent| matches!(&sent.nodes[..], [node] if has_plan_here(node)));
+        // Without an id, which a later incident could inherit.
+        let hidden = hidden.filter_map(|sent| {
+            Some(HeldIncident {
+                cause: sent.cause?.as_str().to_owned(),
+                nodes: sent.nodes.clone(),
+                ..HeldIncident::default()
+            })
+        });
+        state.suspected = asking.chain(state.suspected).chain(hidden).take(MAX_NOTES).collect();
         for held in state.incidents.iter_mut().chain(&mut state.suspected) {
             let Some(subject) = Subject::parse(&held.cause, &held.nodes) else { continue };
             let mut told = self.alerted.iter().filter_map(Alert::subject);

@@ -106,6 +106,8 @@ mod tests {
     use super::Turn::*;
     use super::*;
     use crate::act::outbox::tests::alert;
+    use crate::status::PublishedStatus;
+    use api::service::IncidentNote;
 
     fn on(nodes: &[&str]) -> Alert {
         Alert { nodes: nodes.iter().map(|node| node.to_string()).collect(), ..alert("a", Some(0)) }
@@ -144,6 +146,27 @@ mod tests {
         assert_eq!(turns(&on(&["n4"]), 0, |_, _| {}), [Own, Others, Others], "the lowest id");
         let apart = turns(&on(&["n2"]), 0, |n, state| state.webhook = Some(format!("chat {}", n / 3)));
         assert_eq!(apart, [Others, Own, Own]);
+    }
+
+    #[test]
+    fn an_alert_is_not_sent_again_while_its_sender_repairs_the_node() {
+        let turn = |guarded: &str, planned: &str| {
+            let state = DaemonState { guards: vec![guarded.into()], ..DaemonState::default() };
+            let note = IncidentNote { nodes: vec![planned.into()], ..IncidentNote::default() };
+            let sender = PublishedStatus {
+                round_state: Some((state, std::time::Instant::now())),
+                notes: vec![(note, 0)],
+                alerted: vec![on(&["n2"])],
+                webhook: Some("chat".into()),
+                ..PublishedStatus::default()
+            };
+            let mut senders = Senders { own_id: "d1".into(), ..Senders::default() };
+            senders.learn("chat", &[("d2".into(), sender.state())].into());
+            senders.turn(&on(&["n2"]))
+        };
+        assert_eq!(turn("n2", "n2"), Others);
+        assert_eq!(turn("n2", "n3"), Own, "the sender has no plan for it");
+        assert_eq!(turn("n3", "n2"), Own, "the sender may have lost sight of another host's node");
     }
 
     #[test]
