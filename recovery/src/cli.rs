@@ -132,6 +132,8 @@ async fn work(arguments: Arguments) -> anyhow::Result<u8> {
         (Audit::look(dir)?, None)
     } else {
         let only_one = take_instance_lock(dir)?;
+        // A full disk has no room for a new folder. If this fails, the start that needs the folder says why.
+        let _ = paths::folder(&paths::logs(dir));
         (Audit::open(dir, clock.now())?, Some(only_one))
     };
     let id = if arguments.dry_run { None } else { Some(daemon_id(&loaded)?) };

@@ -146,6 +146,11 @@ pub fn folder(path: &Path) -> Result<()> {
     program::private::folder(guarded(path)?.as_deref().unwrap_or(path))
 }
 
+/// The default folder for the logs of the processes that the daemon starts.
+pub fn logs(recovery_dir: &Path) -> PathBuf {
+    recovery_dir.join("logs")
+}
+
 /// Removes the files in `folder` whose names fit, but for the last `keep` in the order of their names.
 pub fn keep_newest(folder: &Path, keep: usize, fits: impl Fn(&str) -> bool) {
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();

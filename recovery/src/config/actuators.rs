@@ -159,7 +159,7 @@ impl NodeConfig {
             env: wish.env,
             log_file: match wish.log_file {
                 Some(file) => absolute(&file),
-                None => recovery_dir.join("logs").join(format!("{}.log", self.id)),
+                None => crate::paths::logs(recovery_dir).join(format!("{}.log", self.id)),
             },
         };
         match self.actuator.as_ref().map(|actuator| actuator.kind.as_str()) {

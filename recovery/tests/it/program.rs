@@ -273,6 +273,14 @@ fn a_second_daemon_and_a_broken_config_are_refused() {
 }
 
 #[test]
+fn the_folder_for_logs_is_made_before_a_full_disk_can_prevent_it() {
+    let fakes = Fakes::start();
+    let _daemon = Daemon::start(&fakes.config(60.0, &[]));
+    wait_for("the folder", || fakes.recovery_dir().join("logs").is_dir());
+    assert_eq!(NODES.map(|node| fakes.starts(node)), [1; 3]);
+}
+
+#[test]
 fn an_audit_that_can_not_be_written_stops_repairs() {
     let fakes = Fakes::start();
     let config = fakes.config(60.0, &[]);
