@@ -459,6 +459,8 @@ impl History {
 
     pub fn standing(&self) -> HistoryStatus {
         let shared = &self.shared;
+        // The writer clears the error last. Reading it first keeps an empty, just reopened file from passing for sound.
+        let error = shared.displacement().or_else(|| shared.error.lock().clone());
         let bytes = |path: &Path| std::fs::metadata(path).map_or(0, |found| found.len());
         let file_bytes = shared
             .path
@@ -479,7 +481,7 @@ impl History {
             oldest: oldest_ms.filter(|ms| *ms > i64::MIN).and_then(|ms| Timestamp::from_millisecond(ms).ok()),
             rounds_written: shared.rounds_written.load(Ordering::Relaxed),
             rounds_lost: shared.rounds_lost.load(Ordering::Relaxed),
-            error: shared.displacement().or_else(|| shared.error.lock().clone()),
+            error,
             put_aside,
             salvage,
         }
