@@ -21,6 +21,7 @@ pub mod files;
 pub mod http;
 pub mod member;
 pub mod order;
+mod pieces;
 mod proxy;
 
 pub use program::{error_chain, last_link};

@@ -155,7 +155,6 @@ impl RunningNode {
 
 impl World {
     /// Starts a node on what its disk holds.
-    #[expect(clippy::too_many_lines, reason = "everything that a start sets up")]
     pub fn start(&mut self, at: usize) {
         let founders = founders(&self.founders);
         let (seed, origin) = (self.random.next(), self.random.below(1_000_000));

@@ -159,7 +159,6 @@ async fn submit(client: &Client, id: &str) {
     let _: Value = client.post("/api/tasks", &task, Repeat::Idempotent).await.unwrap();
 }
 
-#[expect(clippy::too_many_lines, reason = "one story, told in order")]
 #[test]
 fn a_cluster_with_tls_and_tokens_serves_every_program_and_renews_its_certificate() {
     runtime().block_on(async {

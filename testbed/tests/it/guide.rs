@@ -358,7 +358,6 @@ fn what_our_documents_have_people_type_works(hosts: &Hosts, names: &[(String, St
     assert!(pages > 0, "no page has a block that is marked `sh run`");
 }
 
-#[expect(clippy::too_many_lines, reason = "one story, told in order")]
 #[test]
 fn peers_are_checked_and_the_doctor_packs_what_it_saw() {
     runtime().block_on(async {

@@ -131,7 +131,6 @@ async fn of_node(cluster: &Cluster, index: usize) -> Samples {
     Samples::of(&crate::patient_http(), &url).await.unwrap()
 }
 
-#[expect(clippy::too_many_lines, reason = "one story, told in order")]
 #[test]
 fn metrics_are_measured() {
     runtime().block_on(async {

@@ -51,7 +51,6 @@ async fn with_log_files() -> (Cluster, Vec<PathBuf>) {
     (cluster, files)
 }
 
-#[expect(clippy::too_many_lines, reason = "one story, told in order")]
 #[test]
 fn one_task_and_one_election_can_be_followed_through_the_logs_of_all_nodes() {
     runtime().block_on(async {
@@ -413,7 +412,6 @@ async fn reload(cluster: &Cluster, settings: Value) {
 
 /// Keys that apply at once do more than appear in a report: each is changed in a node that leads, and its
 /// effect is waited for.
-#[expect(clippy::too_many_lines, reason = "one story, told in order")]
 #[test]
 fn what_a_reload_takes_has_its_effect() {
     runtime().block_on(async {

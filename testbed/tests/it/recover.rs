@@ -24,7 +24,6 @@ async fn recover(arguments: &[&str]) -> (Output, String) {
 
 /// One node is dead for good, one comes back with an empty disk: the third alone must not continue, the wiped
 /// one must not found anything, and an operator can start over from what is left.
-#[expect(clippy::too_many_lines, reason = "one story, told in order")]
 #[test]
 fn one_dead_and_one_wiped_stops_writes_and_recover_quorum_begins_anew() {
     runtime().block_on(async {

@@ -108,7 +108,6 @@ async fn dawdle_beside(cluster: &Cluster, ports: &Ports) -> Vec<(ChildProcess, J
 }
 
 /// Slow clients take every place of the leader, and are cut off by name; it leads on.
-#[expect(clippy::too_many_lines, reason = "one story, told in order")]
 fn take_all_places(beginnings: &[(&'static str, &'static str)]) {
     runtime().block_on(async {
         let mut cluster = Cluster::prepare(3, Binaries::find().unwrap(), "coordinator").unwrap();

@@ -120,7 +120,6 @@ impl Audit {
         }
     }
 
-    #[expect(clippy::too_many_lines, reason = "one arm for each command")]
     fn command(&mut self, step: &Step) -> Option<Command> {
         let task = |n: &u8| format!("t{n}");
         let worker = |n: &u8| format!("w{n}");

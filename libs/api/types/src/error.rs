@@ -90,6 +90,8 @@ error_codes! {
     ChangePending,
     /// The recovery daemon has no open incident or audit record with this id.
     UnknownFault,
+    /// No node that answers has this piece of a tree. The client of the run may still send it.
+    UnknownPiece,
 }
 
 impl ErrorCode {
@@ -100,7 +102,8 @@ impl ErrorCode {
             MalformedJson => 400,
             Unauthorized => 401,
             ForbiddenOrigin | Forbidden => 403,
-            UnknownEndpoint | UnknownTask | UnknownWorker | UnknownMember | UnknownRun | UnknownFault => 404,
+            UnknownEndpoint | UnknownTask | UnknownWorker | UnknownMember | UnknownRun | UnknownFault
+            | UnknownPiece => 404,
             MethodNotAllowed => 405,
             TaskIdTaken | WorkerIdTaken | StaleToken | InvalidState | LeaseHeld | StaleEpoch
             | ChangePending => 409,
@@ -157,6 +160,7 @@ impl ErrorCode {
             Unauthorized => "The credentials are missing or wrong",
             IdempotencyKeyReused => "The Idempotency-Key belongs to another request",
             UnknownFault => "No such fault",
+            UnknownPiece => "No such piece",
             ChangePending => "Another change of the membership is under way",
         }
     }

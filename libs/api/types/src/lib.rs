@@ -31,6 +31,7 @@ pub mod protection;
 pub mod run;
 pub mod service;
 pub mod task;
+pub mod tree;
 pub mod unique;
 pub mod witness;
 pub mod work;

@@ -177,6 +177,11 @@ metrics! {
     DISK_FREE = Gauge "holdfast.disk.free" "By" [] "Free bytes on the data directory's file system.";
     DISK_SIZE = Gauge "holdfast.disk.size" "By" [] "Size of the data directory's file system, without what is reserved for the superuser.";
     DATA_SIZE = Gauge "holdfast.data.size" "By" [] "Bytes in the data directory.";
+    PIECE_CACHE_SIZE = Gauge "holdfast.piece.cache.size" "By" [] "Size of the pieces of projects that this node keeps for the workers.";
+    PIECE_CACHE_LIMIT = Gauge "holdfast.piece.cache.limit" "By" [] "The most that the piece cache may hold (piece_cache_mb).";
+    PIECE_TRAFFIC = Counter "holdfast.piece.traffic" "By" ["direction"] "Bytes of pieces moved, by direction: from_client, to_worker, from_peer, to_peer.";
+    PIECES_DROPPED = Counter "holdfast.pieces.dropped" "{piece}" ["reason"] "Pieces removed from the cache, by reason: expired, full, full_in_use (a run still needed it), damaged, disk_low.";
+    PIECES_REFUSED = Counter "holdfast.pieces.refused" "{piece}" ["reason"] "Pieces that this node did not store, by reason: damaged, no_room.";
     MONITOR_SCRAPE_DURATION = Histogram "holdfast.monitor.scrape.duration" "s" ["node"] "Time to scrape one node.", LATENCY;
     MONITOR_SCRAPE_FAILURES = Counter "holdfast.monitor.scrape.failures" "{scrape}" ["node", "kind"] "Failed scrapes by node and kind of failure.";
     MONITOR_EVIDENCE = Gauge "holdfast.monitor.evidence" "{anomaly}" ["kind", "node", "evidence"] "1 for each finding, with what was seen when it began.";
@@ -205,6 +210,8 @@ metrics! {
     WORKER_TASK_DURATION = Histogram "holdfast.worker.task.duration" "s" ["type"] "Time from the start of a task on this worker to its end.", WORK;
     WORKER_CAPACITY = Gauge "holdfast.worker.capacity" "{slot}" ["state"] "Slots of this worker: busy, free.";
     WORKER_CONNECTED = Gauge "holdfast.worker.connected" "{worker}" [] "1 while the cluster answers this worker's heartbeats.";
+    WORKER_PREPARE_DURATION = Histogram "holdfast.worker.prepare.duration" "s" ["outcome"] "Time that this worker took to get a run's files ready, by outcome: own (it uses its own folders), copy, failed.", WORK;
+    WORKER_FETCHED = Counter "holdfast.worker.fetched" "By" [] "Bytes of pieces that this worker has fetched from the nodes.";
     RECOVERY_ATTEMPTS = Counter "holdfast.recovery.attempts" "{repair}" ["kind"] "Repairs begun, by kind of fault.";
     RECOVERY_OUTCOMES = Counter "holdfast.recovery.outcomes" "{repair}" ["kind", "outcome"] "Repairs ended, by outcome: repaired, failed, gone, dry_run.";
     RECOVERY_DURATION = Histogram "holdfast.recovery.duration" "s" ["kind"] "From the first sight of a fault to its verified repair.", DURATION;

@@ -99,6 +99,8 @@ impl Change {
             {
                 None
             }
+            // A piece is named by its content, so a late or repeated copy changes nothing.
+            ("pieces" | "trees", ..) => None,
             ("tasks", None | Some("batch"), None) | ("runs", None, None) => Some(Change::Submission),
             (
                 "tasks" | "runs" | "work" | "workers" | "maintenance" | "cluster" | "leases" | "settings",

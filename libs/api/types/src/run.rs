@@ -13,6 +13,13 @@ pub const MAX_ORIGIN_BYTES: usize = 64 * 1024;
 /// Seconds after which a run whose client has gone is cancelled, unless it says otherwise.
 pub const DEFAULT_GRACE_SECONDS: f64 = 60.0;
 
+/// The label of a run that names the git branch of its project.
+pub const BRANCH_LABEL: &str = "branch";
+/// The label of a run whose project differs from its commit. It names the files, as in `cart.py and 2 more`.
+pub const UNCOMMITTED_LABEL: &str = "uncommitted";
+/// The label of a run that says how many seconds it took to get its files to the workers.
+pub const PREPARING_LABEL: &str = "preparing_seconds";
+
 /// `POST /api/runs`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]

@@ -115,6 +115,17 @@ pub struct Registered {
     pub lost_after_ms: u64,
 }
 
+/// The whole answer to a registration.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct Welcome {
+    /// The times to keep.
+    #[serde(flatten)]
+    pub registered: Registered,
+    /// Whether the leader respects the label `holdfast/only`. Earlier releases give such a worker any task.
+    #[serde(default)]
+    pub respects_only_label: bool,
+}
+
 /// `POST /api/workers/{id}/heartbeat`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -337,6 +348,15 @@ pub fn held_text(worker_id: &str, why: &str) -> String {
 /// The label that every worker has of itself: its id. Tasks can ask for one worker by it, or for any but one.
 pub const ID_LABEL: &str = "worker";
 
+/// The label of a worker that takes only some tasks. Its value names another label of that worker, which a task must
+/// require. With `holdfast/only=job` and `job=17`, the worker takes the tasks that require `job=17`.
+pub const ONLY_LABEL: &str = "holdfast/only";
+
+/// Whether a worker's [`ONLY_LABEL`], if it has one, lets it take a task that requires these labels.
+pub fn is_within_limit(required: &BTreeMap<String, String>, labels: &BTreeMap<String, String>) -> bool {
+    labels.get(ONLY_LABEL).is_none_or(|key| required.contains_key(key))
+}
+
 /// Whether a worker with these labels and resources could ever take the task.
 pub fn satisfies(
     requirements: &Requirements,
@@ -345,6 +365,7 @@ pub fn satisfies(
 ) -> bool {
     let carries = |set: &BTreeMap<String, String>| set.iter().all(|(k, v)| labels.get(k) == Some(v));
     carries(&requirements.labels)
+        && is_within_limit(&requirements.labels, labels)
         && (requirements.any_of.is_empty() || requirements.any_of.iter().any(carries))
         && requirements.resources.iter().all(|(k, n)| resources.get(k).is_some_and(|have| have >= n))
 }

@@ -59,6 +59,8 @@ reasons! {
     CannotSave "cannot_save" Host 15 PAGES "A file can't be written.";
     DatabaseDeleted "database_deleted" Host 15 PAGES "A node's open database was deleted, and is not saved yet.";
     CannotTidy "cannot_tidy" Host 15 NOTE "Upkeep fails, such as a snapshot or the deletion of old data.";
+    CacheTooSmall "cache_too_small" Other 0 NOTE "A node's cache refuses pieces of projects, or drops some that a run still needs.";
+    CannotPrepare "cannot_prepare" Other 0 NOTE "A worker can't make its copy of a project.";
     CannotMeasure "cannot_measure" Host 20 NOTE "The program can't measure its process or its disk.";
     CannotAccept "cannot_accept" Host 15 PAGES "The program can't accept connections.";
     Impaired "impaired" Host 15 PAGES "A part of the program does not work.";

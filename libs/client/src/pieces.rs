@@ -1,0 +1,118 @@
+//! The calls that move pieces of trees (`api::tree`).
+//!
+//! Any node serves them, and none needs a leader. So unlike other calls they are spread over the given addresses,
+//! which keeps large transfers from all passing through the leader. Each call tries every address once, and its caller
+//! decides how long to keep trying.
+
+use crate::candidates::Candidate;
+use crate::{Client, ClientError, Told, body, error_chain};
+use api::tree::{CONTENT_TYPE, MissingPieces, PieceList};
+use api::{ErrorCode, Problem};
+use reqwest::{Method, RequestBuilder};
+use std::time::Instant;
+
+/// Why one node did not serve a call.
+enum Failure {
+    Refused(Problem),
+    NoAnswer(String),
+}
+
+impl Client {
+    /// Stores a packed piece. The client's deadline applies to each address.
+    pub async fn put_piece(&self, piece: &str, packed: &[u8]) -> Result<(), ClientError> {
+        let with_piece =
+            |request: RequestBuilder| request.header("content-type", CONTENT_TYPE).body(packed.to_vec());
+        self.ask_any_node(Method::PUT, &format!("/api/pieces/{piece}"), piece, with_piece).await.map(drop)
+    }
+
+    /// Asks which of these pieces of a tree have to be sent.
+    pub async fn missing_pieces(&self, tree: &str, list: &PieceList) -> Result<MissingPieces, ClientError> {
+        let path = format!("/api/trees/{tree}/missing");
+        let answer = self.ask_any_node(Method::POST, &path, tree, |request| request.json(list)).await?;
+        serde_json::from_slice(&answer)
+            .map_err(|error| ClientError::Malformed { address: path, why: error.to_string() })
+    }
+
+    /// Fetches a packed piece for the worker that holds the lease `token`. `was_damaged` makes the node check its copy.
+    pub async fn get_piece(
+        &self,
+        worker_id: &str,
+        token: u64,
+        piece: &str,
+        was_damaged: bool,
+    ) -> Result<Vec<u8>, ClientError> {
+        let worker = program::percent_encode(worker_id);
+        let path = format!("/api/workers/{worker}/pieces?token={token}&piece={piece}&damaged={was_damaged}");
+        self.ask_any_node(Method::GET, &path, piece, |request| request).await
+    }
+
+    /// Returns the body of the first success. `hash` chooses the node that is asked first.
+    ///
+    /// The error is [`ErrorCode::UnknownEndpoint`] only if every address belongs to an earlier release.
+    async fn ask_any_node(
+        &self,
+        method: Method,
+        path: &str,
+        hash: &str,
+        complete: impl Fn(RequestBuilder) -> RequestBuilder,
+    ) -> Result<Vec<u8>, ClientError> {
+        let started = Instant::now();
+        let mut told = Told::default();
+        let mut refusal = None;
+        let mut of_earlier_release = None;
+
+        for node in self.nodes_in_turn(hash) {
+            let url = format!("{}://{}{path}", crate::http::scheme(self.secure), node.address);
+            let http = node.record.as_ref().map_or(&self.http, |(_, http)| http);
+            let request = complete(self.access.authorize(http.request(method.clone(), url)));
+            match read_answer(request.timeout(self.deadline)).await {
+                Ok(body) => return Ok(body),
+                Err(Failure::Refused(problem)) => match problem.code {
+                    // An earlier release checks the content type before it looks for the route.
+                    ErrorCode::UnknownEndpoint | ErrorCode::UnsupportedMediaType => {
+                        of_earlier_release = Some(Problem::new(ErrorCode::UnknownEndpoint, problem.detail));
+                    }
+                    // The node has asked its peers, so another one would answer the same.
+                    ErrorCode::UnknownPiece => return Err(ClientError::Problem(problem)),
+                    _ => refusal = Some(problem),
+                },
+                Err(Failure::NoAnswer(why)) => {
+                    self.shared.candidates.failed(&node, true);
+                    told.note(&node.address, &why, false);
+                    self.resolve(&node.address).await;
+                }
+            }
+        }
+
+        let refusal = if told.0.is_empty() { refusal.or(of_earlier_release) } else { refusal };
+        Err(refusal.map_or_else(|| self.unreachable(&told, started), ClientError::Problem))
+    }
+
+    /// The given addresses and then their DNS records. Those that failed a moment ago come last.
+    fn nodes_in_turn(&self, hash: &str) -> Vec<Candidate> {
+        let [mut nodes, records, _members] = self.shared.candidates.lists();
+        let first = hash.bytes().map(usize::from).sum::<usize>() % nodes.len();
+        nodes.rotate_left(first);
+        nodes.extend(records);
+        nodes.sort_by_key(|node| self.shared.candidates.avoids(node));
+        nodes
+    }
+}
+
+async fn read_answer(request: RequestBuilder) -> Result<Vec<u8>, Failure> {
+    let response =
+        request.send().await.map_err(|error| Failure::NoAnswer(error_chain(&error.without_url())))?;
+    let status = response.status();
+    let body = body::read(response, body::MAX_BYTES).await;
+    let body = body.map_err(|error| Failure::NoAnswer(error.to_string()))?;
+    if status.is_success() {
+        return Ok(body);
+    }
+
+    match serde_json::from_slice(&body) {
+        Ok(problem) => Err(Failure::Refused(problem)),
+        Err(_) => Err(Failure::NoAnswer(format!(
+            "status {status}, not from a coordinator: a proxy in front of it must pass on bodies of 5 MiB"
+        ))),
+    }
+}
