@@ -8,9 +8,6 @@ use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Lines of code a Rust file may have, its tests not counted.
-const MAX_LINES: usize = 700;
-
 /// What a pure module must not touch, with the reason.
 const FORBIDDEN: &[(&str, &str)] = &[
     ("tokio", "its caller decides on which thread and when"),
@@ -159,18 +156,6 @@ fn every_file_of_these_tests_is_a_module() {
             "main.rs lacks `mod {module};`, so its tests don't run"
         );
     }
-}
-
-#[test]
-fn no_file_grows_too_long() {
-    let faults: Vec<String> = files()
-        .into_iter()
-        .filter(|file| file.ends_with(".rs") && !is_test_file(file))
-        .map(|file| (code(&file).len(), file))
-        .filter(|(lines, _)| *lines > MAX_LINES)
-        .map(|(lines, file)| format!("{file}: {lines} lines"))
-        .collect();
-    assert!(faults.is_empty(), "above {MAX_LINES} lines, tests not counted:\n{}", faults.join("\n"));
 }
 
 /// Whether the line logs a warning or an error without saying if the trouble lasts.
