@@ -6,6 +6,7 @@
 mod client_7f9347b;
 #[macro_use]
 mod client_d1965f2;
+mod client_32810c5;
 mod client_b4aa6a8;
 mod client_f4b3bc8;
 
@@ -56,6 +57,7 @@ release!(release_f4b3bc8, "f4b3bc8");
 release!(release_7f9347b, "7f9347b");
 release!(release_d1965f2, "d1965f2");
 release!(release_b4aa6a8, "b4aa6a8");
+release!(release_32810c5, "32810c5");
 
 #[tokio::test]
 async fn the_rust_client_of_each_release_works() {
@@ -64,4 +66,5 @@ async fn the_rust_client_of_each_release_works() {
     client_7f9347b::run(cluster.addresses()).await.unwrap();
     client_d1965f2::run(cluster.addresses()).await.unwrap();
     client_b4aa6a8::run(cluster.addresses()).await.unwrap();
+    client_32810c5::run(cluster.addresses()).await.unwrap();
 }

@@ -10,7 +10,8 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
-use testbed::{binaries::Binaries, released::released_programs, wait};
+use testbed::released::{BEFORE_HISTORY_MIGRATION, released_programs};
+use testbed::{binaries::Binaries, wait};
 
 const EVENTS: usize = 30;
 const HISTORY: &str =
@@ -89,7 +90,8 @@ struct Life {
 
 impl Life {
     async fn begin() -> Option<Life> {
-        let (programs, lab) = (released_programs()?, Lab::start().await?);
+        let programs = released_programs(BEFORE_HISTORY_MIGRATION)?;
+        let lab = Lab::start().await?;
         let life = Life {
             lab,
             nodes: ["a", "b", "c"].map(String::from).into(),
