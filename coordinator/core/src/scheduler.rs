@@ -19,6 +19,8 @@
 //! A worker that is held back gets one task when it is due for another try, before all others. One with a hold also
 //! gets the tasks that ask for it by name.
 //!
+//! A worker that is limited to a label gets only the tasks that require this label, and no other task waits for it.
+//!
 //! The plan is a wish. The machine checks every pair again when it applies the `Assign`.
 
 use crate::machine::fleet::Fleet;
@@ -265,7 +267,7 @@ struct Class<'a> {
 
 impl<'a> Class<'a> {
     fn new(demand: &'a Demand, terms: &'a Terms, machine: &'a Machine, now_log_ms: u64) -> Self {
-        let another_could = !terms.tried.is_empty() && machine.another_could_run(demand, &terms.tried);
+        let another_could = !terms.tried.is_empty() && machine.another_would_take(demand, &terms.tried);
         let (lanes, others_first, could_run) = (Vec::new(), Vec::new(), BTreeMap::new());
         let has_no_seat = false;
         Class {
@@ -301,19 +303,19 @@ impl<'a> Class<'a> {
         let is_tried = |id: &str| self.terms.tried.iter().any(|tried| **tried == *id);
         if let Some(hold) = self.machine.hold_of(seat.worker.id()) {
             let may_take = if self.demand.names_workers() {
-                !self.machine.another_could_run(self.demand, &[])
+                !self.machine.another_would_take(self.demand, &[])
             } else {
                 // No task is delayed by more than one trial.
                 let has_retry = self.machine.pending().has_retry(self.next_seq[lane]);
                 self.terms.tried.is_empty()
                     && hold.trials.is_some_and(|trials| trials.due_ms(has_retry) <= self.now_log_ms)
             };
-            return may_take && seat.worker.could_run(self.demand);
+            return may_take && seat.worker.spec().would_take(self.demand);
         }
         // To try a worker that is held back, what it could not run is as good as any.
         if self.others_first[lane] && seat.worker.probe_at_ms().is_none() && is_tried(seat.worker.id()) {
             return false;
         }
-        *self.could_run.entry(at).or_insert_with(|| seat.worker.could_run(self.demand))
+        *self.could_run.entry(at).or_insert_with(|| seat.worker.spec().would_take(self.demand))
     }
 }

@@ -6,7 +6,7 @@
 use api::name;
 use api::run::{MAX_ORIGIN_BYTES, NewRun, NotCollected, TESTS, TestBatch, TestOutcome};
 use api::task::{self, CommandConfig, CommandLine, NewTask, TaskState};
-use api::worker::{MAX_SLOTS, MAX_TYPES, Register};
+use api::worker::{MAX_SLOTS, MAX_TYPES, ONLY_LABEL, Register};
 use coordinator_core::command::{RetryFilter, RunSpec, TaskSpec, WorkerSpec};
 use coordinator_core::machine::Limits;
 use serde::de::DeserializeOwned;
@@ -176,6 +176,12 @@ pub fn worker(register: Register) -> Result<WorkerSpec, Faults> {
     let mut faults = Faults::default();
     text("worker_id", &register.worker_id, task::MAX_TASK_ID_BYTES, &mut faults);
     pairs("labels", &register.labels, &mut faults);
+    if let Some(key) = register.labels.get(ONLY_LABEL)
+        && (key == ONLY_LABEL || !register.labels.contains_key(key))
+    {
+        let why = format!("is `{}`; must be the key of another label of this worker", shown(key));
+        faults.add(format!("labels.{ONLY_LABEL}"), why);
+    }
     amounts("resources", &register.resources, &mut faults);
     if register.slots == 0 || register.slots > MAX_SLOTS {
         faults.add("slots", format!("is {}; must be 1 to {MAX_SLOTS}", register.slots));

@@ -9,7 +9,7 @@ use super::queue::Demand;
 use super::workers::WorkerView;
 use api::cluster::Unplaceable;
 use api::task::TaskState;
-use api::worker::{ID_LABEL, WorkerRecord, WorkerState, misfit, wanted};
+use api::worker::{ID_LABEL, WorkerRecord, WorkerState, is_within_limit, misfit, wanted};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -89,19 +89,22 @@ impl Backlog {
         let (former, compared) =
             (Fleet::new(gone.iter().map(|worker| &*worker.spec)), self.kinds_of_worker());
         let explained = misfits.into_iter().filter_map(|(demand, tasks)| {
-            let fitted = former.find(demand).map(|at| vec![gone[at].record()]);
-            Some(Unplaceable {
-                tasks,
-                why: misfit(&demand.kind, &demand.requirements(), fitted.as_ref().unwrap_or(&compared))?,
-            })
+            let why = match former.find(demand) {
+                Some(at) => misfit(&demand.kind, &demand.requirements(), &[gone[at].record()]),
+                None => why_none_fits(demand, &compared),
+            };
+            Some(Unplaceable { tasks, why: why? })
         });
         explained.collect()
     }
 
-    /// Running workers that differ in more than their names.
+    /// Running workers that differ in more than their names. The limited ones come last, so they crowd out no other.
     fn kinds_of_worker(&self) -> Vec<WorkerRecord> {
+        let mut running: Vec<_> = self.workers.iter().filter(is_running).collect();
+        running.sort_by_key(|worker| worker.spec.is_limited());
+
         let mut kinds = BTreeSet::new();
-        let different = self.workers.iter().filter(is_running).filter(|worker| {
+        let different = running.into_iter().filter(|worker| {
             let spec = &*worker.spec;
             let labels = spec.labels.iter().filter(|(key, _)| ![ID_LABEL, "host"].contains(&key.as_str()));
             self.workers.len() <= MAX_COMPARED
@@ -127,6 +130,20 @@ impl Backlog {
         let free_slot = self.pending.saturating_sub(self.not_due + waiting.no_worker);
         Waiting { retry_time: self.not_due, free_slot, ..waiting }
     }
+}
+
+/// Compares a demand with the running workers. One that is limited to other tasks may have all that the demand asks
+/// for, so naming it as the closest would explain nothing.
+fn why_none_fits(demand: &Demand, running: &[WorkerRecord]) -> Option<String> {
+    let requirements = demand.requirements();
+    let within_limit = running.iter().filter(|worker| is_within_limit(&demand.labels, &worker.labels));
+    let candidates: Vec<WorkerRecord> = within_limit.cloned().collect();
+
+    if candidates.is_empty() && !running.is_empty() {
+        let asked_for = wanted(&demand.kind, &requirements);
+        return Some(format!("no worker takes {asked_for}: every running worker is limited to other tasks"));
+    }
+    misfit(&demand.kind, &requirements, &candidates)
 }
 
 fn is_running(worker: &&WorkerView) -> bool {

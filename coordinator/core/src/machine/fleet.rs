@@ -1,7 +1,12 @@
-//! Which worker could run a demand, found without comparing every demand with every worker.
+//! Which worker would take a demand, found without comparing every demand with every worker.
+//!
+//! Invariant: `apply` asks only [`WorkerSpec::could_run`], which ignores the label that limits a worker. Earlier releases
+//! don't know that label, and every node must reach the same state. What the leader plans or reports asks
+//! [`WorkerSpec::would_take`].
 
 use super::queue::Demand;
 use crate::command::WorkerSpec;
+use api::worker::{ONLY_LABEL, is_within_limit};
 use std::cell::OnceCell;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -27,9 +32,9 @@ impl<'a> Fleet<'a> {
         Fleet { workers: workers.collect(), index: OnceCell::new() }
     }
 
-    /// The position of a worker that could run the demand. Only those with its rarest trait are examined.
+    /// The position of a worker that would take the demand. Only those with its rarest trait are examined.
     pub(crate) fn find(&self, demand: &'a Demand) -> Option<usize> {
-        let fits = |at: &usize| self.workers[*at].could_run(demand);
+        let fits = |at: &usize| self.workers[*at].would_take(demand);
         let first = (0..self.workers.len().min(TRIED_FIRST)).find(fits);
         if first.is_some() || self.workers.len() <= TRIED_FIRST {
             return first;
@@ -84,6 +89,16 @@ impl WorkerSpec {
             && (demand.any_of.is_empty() || demand.any_of.iter().any(carries))
             && demand.resources.iter().all(|(name, amount)| self.resources.get(name) >= Some(amount))
     }
+
+    /// Whether it could run the demand, and is not limited to other tasks.
+    pub(crate) fn would_take(&self, demand: &Demand) -> bool {
+        self.could_run(demand) && is_within_limit(&demand.labels, &self.labels)
+    }
+
+    /// Whether it takes only the tasks that require one of its labels, as the worker of a CI job does.
+    pub(crate) fn is_limited(&self) -> bool {
+        self.labels.contains_key(ONLY_LABEL)
+    }
 }
 
 #[cfg(test)]
@@ -117,7 +132,7 @@ mod tests {
         fn the_index_agrees_with_a_full_scan(workers in vec(demand().prop_map(offering), 0..60), demands in vec(demand(), 30)) {
             let fleet = Fleet::new(workers.iter());
             for demand in &demands {
-                prop_assert_eq!(fleet.find(demand).is_some(), workers.iter().any(|worker| worker.could_run(demand)));
+                prop_assert_eq!(fleet.find(demand).is_some(), workers.iter().any(|worker| worker.would_take(demand)));
             }
         }
     }

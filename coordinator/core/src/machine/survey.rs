@@ -105,11 +105,19 @@ pub(crate) struct SurveyedWorker {
     pub(crate) is_full: bool,
     pub(crate) oldest: Option<RunningAttempt>,
     pub(crate) newest: Option<RunningAttempt>,
+    /// When it last reported progress in preparing a project's files; 0 if it never has.
+    pub(crate) preparing_ms: u64,
 }
 
 impl SurveyedWorker {
     pub(crate) fn is_active(&self) -> bool {
         self.standing == WorkerStatus::Active
+    }
+
+    /// When it last started or finished a task, or made progress in preparing one. None if it is idle.
+    pub(crate) fn last_activity_ms(&self) -> Option<u64> {
+        let started_ms = self.newest.as_ref()?.assigned_ms;
+        Some(started_ms.max(self.form.last_ended_ms).max(self.preparing_ms))
     }
 }
 
@@ -126,6 +134,21 @@ pub struct Survey {
     /// The demand of the task that was submitted last, if it waits.
     pub(crate) newest_demand: Option<Arc<Demand>>,
     pub(crate) automatic_off: bool,
+}
+
+impl Survey {
+    /// Whether the machine still has a record of this worker.
+    pub fn has_worker(&self, worker_id: &str) -> bool {
+        self.workers.contains_key(worker_id)
+    }
+
+    /// Counts this log time as activity of a worker, which was preparing a project's files. Only the leader knows that,
+    /// from the worker's heartbeats.
+    pub fn note_preparing(&mut self, worker_id: &str, at_ms: u64) {
+        if let Some(worker) = self.workers.get_mut(worker_id) {
+            worker.preparing_ms = at_ms;
+        }
+    }
 }
 
 impl Machine {
@@ -191,6 +214,7 @@ impl Machine {
             is_full: worker.free_slots() == 0,
             oldest: worker.leases.first().and_then(running),
             newest: worker.leases.last().and_then(running),
+            preparing_ms: 0,
         }
     }
 

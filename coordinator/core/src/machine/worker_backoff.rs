@@ -48,6 +48,18 @@ impl Machine {
         workers.any(|w| w.standing == WorkerStatus::Active && !tried.contains(&w.id) && w.could_run(demand))
     }
 
+    /// Like [`Machine::another_could_run`], but leaves out the workers that are limited to other tasks.
+    ///
+    /// Only the scheduler asks this. `apply` may pass a task on because of a limited worker, and the scheduler then returns
+    /// it at once to a worker that has tried it.
+    pub(crate) fn another_would_take(&self, demand: &Demand, tried: &[Arc<str>]) -> bool {
+        self.workers.values().any(|worker| {
+            worker.standing == WorkerStatus::Active
+                && !tried.contains(&worker.id)
+                && worker.spec.would_take(demand)
+        })
+    }
+
     /// Whether another worker gets the task at once, as this one could not run it. A task given to a worker
     /// only as a trial is always passed on.
     pub(super) fn passes_on(&self, task: &Task, worker_id: &Arc<str>) -> bool {

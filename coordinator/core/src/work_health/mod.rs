@@ -98,8 +98,12 @@ fn why_needed(
         || record.and_then(|record| record.charge.as_ref()).is_some_and(|charge| charge.confirmed);
     let shortage = |demand: Option<&Demand>| {
         let fits = |other: &SurveyedWorker| {
-            matches!(other.standing, WorkerStatus::Active | WorkerStatus::Held)
-                && demand.is_none_or(|demand| other.spec.could_run(demand))
+            let is_in_pool = match demand {
+                Some(demand) => other.spec.would_take(demand),
+                // A limited worker can't stand in for one that takes any task.
+                None => worker.spec.is_limited() || !other.spec.is_limited(),
+            };
+            is_in_pool && matches!(other.standing, WorkerStatus::Active | WorkerStatus::Held)
         };
         let (mut out, mut left, mut spare_slots) = (0, 0, 0_i64);
         for other in held.iter().filter_map(|id| survey.workers.get(*id)).filter(|other| fits(other)) {
@@ -124,6 +128,6 @@ fn why_needed(
     let running = worker.oldest.iter().chain(&worker.newest).map(|it| Arc::clone(&it.task.spec.demand));
     let demands: BTreeSet<Arc<Demand>> = recent.chain(running).chain(survey.due.keys().cloned()).collect();
     let mut demands =
-        demands.iter().filter(|demand| !demand.names_workers() && worker.spec.could_run(demand));
+        demands.iter().filter(|demand| !demand.names_workers() && worker.spec.would_take(demand));
     shortage(None).or_else(|| demands.find_map(|demand| shortage(Some(demand))))
 }

@@ -204,7 +204,7 @@ impl<'a> Comparison<'a> {
     /// Long jobs look the same until they end, so this is never more than a suspicion.
     fn hanging(&self, id: &Arc<str>, worker: &SurveyedWorker) -> Option<Charge> {
         let (oldest, newest) = (worker.oldest.as_ref()?, worker.newest.as_ref()?);
-        let quiet_ms = self.age_ms(newest.assigned_ms.max(worker.form.last_ended_ms));
+        let quiet_ms = self.age_ms(worker.last_activity_ms()?);
         let was_released = self.records.get(id).is_some_and(|record| record.released_ms > oldest.assigned_ms);
         if quiet_ms < HANG_MS || was_released || worker.running < worker.spec.slots.max(2) {
             return None;
@@ -281,8 +281,15 @@ impl<'a> Comparison<'a> {
         })
     }
 
+    /// When the peers started the tasks of this kind that they still run. A peer that had to fetch files for its task is
+    /// left out, because the task's age then says nothing about how long it runs.
     fn starts_of_peers(&self, id: &str, like: Likeness) -> impl Iterator<Item = u64> {
-        let peers = self.runners().get(&like).into_iter().flatten().filter(move |(peer, _)| *peer != id);
+        let has_prepared_since = |peer: &str, started_ms: u64| {
+            self.survey.workers.get(peer).is_some_and(|worker| worker.preparing_ms > started_ms)
+        };
+        let runners = self.runners().get(&like).into_iter().flatten();
+        let peers =
+            runners.filter(move |(peer, started_ms)| *peer != id && !has_prepared_since(peer, *started_ms));
         peers.take(MAX_PEERS).map(|(_, started_ms)| *started_ms)
     }
 }

@@ -19,10 +19,9 @@ fn active(survey: &Survey) -> impl Iterator<Item = &SurveyedWorker> {
     survey.workers.values().filter(|worker| worker.is_active())
 }
 
-/// For how long a worker has neither started nor finished a task; none if it is idle or that is too short to matter.
+/// For how long a worker has shown no activity; none if it is idle or that is too short to matter.
 fn quiet_ms(worker: &SurveyedWorker, survey: &Survey) -> Option<u64> {
-    let moved_ms = worker.newest.as_ref()?.assigned_ms.max(worker.form.last_ended_ms);
-    Some(survey.now_ms.saturating_sub(moved_ms)).filter(|ms| *ms >= STALL_MS)
+    Some(survey.now_ms.saturating_sub(worker.last_activity_ms()?)).filter(|ms| *ms >= STALL_MS)
 }
 
 /// The stall of all workers, or else that of the pool which has been quiet longest.
@@ -37,12 +36,16 @@ pub(super) fn stall(survey: &Survey) -> Option<Stall> {
 
 fn stall_of(demand: &Demand, waiting: u64, survey: &Survey) -> Option<Stall> {
     let (mut least_ms, mut oldest) = (u64::MAX, Vec::new());
-    for worker in active(survey).filter(|worker| worker.spec.could_run(demand)) {
+    for worker in active(survey).filter(|worker| worker.spec.would_take(demand)) {
         let has_no_room = worker.is_full || !demand.resources.is_empty();
         least_ms = least_ms.min(quiet_ms(worker, survey).filter(|_| has_no_room)?);
         oldest.push((worker, worker.oldest.as_ref()?));
     }
-    let is_everyone = oldest.len() == active(survey).count() && active(survey).all(|worker| worker.is_full);
+    // An idle worker that is limited to other tasks makes the stall no smaller.
+    let is_everyone = active(survey).all(|worker| {
+        let is_stalled = worker.is_full && worker.spec.would_take(demand);
+        is_stalled || (worker.spec.is_limited() && worker.running == 0)
+    });
     oldest.sort_by_key(|(_, attempt)| attempt.assigned_ms);
     let shown = oldest.iter().take(SHOWN_TASKS).map(|(worker, attempt)| LongTask {
         task_id: attempt.task.spec.id.to_string(),
@@ -58,21 +61,24 @@ fn stall_of(demand: &Demand, waiting: u64, survey: &Survey) -> Option<Stall> {
 pub(super) fn backlog(survey: &Survey) -> Option<Backlog> {
     let waited_ms = survey.now_ms.saturating_sub(survey.waits_since_ms?);
     let waiting = survey.due.values().sum();
-    let has_worker = |demand| active(survey).any(|worker| worker.spec.could_run(demand));
+    let has_worker = |demand| active(survey).any(|worker| worker.spec.would_take(demand));
     (waited_ms >= BACKLOG_MS && waiting > 0 && survey.due.keys().map(|demand| &**demand).all(has_worker))
         .then_some(Backlog { waiting, waited_ms, owner: None })
 }
 
 /// Only the newest task counts, so that an old one with a typo does not make every idle moment an outage.
+///
+/// Limited workers come and go with their CI jobs. So one that joins replaces nobody, and one that left is not missed.
 pub(super) fn mismatch(survey: &Survey) -> Option<Mismatch> {
     let demand =
         survey.newest_demand.as_ref().filter(|demand| !survey.due.is_empty() && !demand.names_workers())?;
     let is_old = |log_ms: u64| survey.now_ms.saturating_sub(log_ms) >= MISMATCH_MS;
     let is_idle = |worker: &SurveyedWorker| worker.running == 0 && is_old(worker.form.last_ended_ms);
-    let joined_ms = active(survey).map(|worker| worker.changed_ms).max()?;
+    let unlimited = active(survey).filter(|worker| !worker.spec.is_limited());
+    let joined_ms = unlimited.map(|worker| worker.changed_ms).max()?;
     if !is_old(survey.waits_since_ms?)
         || !survey.workers.values().all(is_idle)
-        || active(survey).any(|worker| worker.spec.could_run(demand))
+        || active(survey).any(|worker| worker.spec.would_take(demand))
     {
         return None;
     }
@@ -84,7 +90,7 @@ pub(super) fn mismatch(survey: &Survey) -> Option<Mismatch> {
             .former
             .iter()
             .chain(was_replaced.then_some(&worker.spec))
-            .any(|spec| spec.could_run(demand))
+            .any(|spec| !spec.is_limited() && spec.could_run(demand))
     });
     Some(Mismatch {
         requirement: wanted(&demand.kind, &demand.requirements()),

@@ -81,6 +81,7 @@ scripts!(
     held_workers,
     idempotency,
     lifecycle,
+    limited_workers,
     lists,
     lost_workers,
     maintenance,

@@ -3,11 +3,12 @@
 mod farm;
 
 use api::task::TaskState::{Completed, Failed, Pending};
-use coordinator_core::command::{HoldChange, Reply};
-use farm::End::{self, Fail, Pass, Tests};
+use coordinator_core::command::{Command, HoldChange, Reply};
+use farm::End::{self, Fail, NotRun, Pass, Tests};
 use farm::Farm;
 
 const THREE: &[&str] = &["a", "b", "c"];
+const LIMITED: &str = "ci labels=holdfast/only:job,job:17";
 
 /// The workers whose ids start with `a` behave in one way, and the others in another.
 fn on_a(there: End, elsewhere: End) -> impl Fn(&str, u64) -> End {
@@ -306,4 +307,115 @@ fn a_worker_that_fails_only_one_kind_of_task_is_confirmed() {
         farm.run(1, 0, |worker, task| if (task - 1) % 12 < 6 { Pass(200) } else { broken(worker, task) });
     }
     assert_eq!(Vec::from_iter(farm.ever_confirmed), ["a"]);
+}
+
+#[test]
+fn an_idle_limited_worker_changes_nothing_about_a_stall() {
+    let mut farm = Farm::of(&["a", LIMITED]);
+    farm.submit(5);
+    farm.run(35, 0, |_, _| Pass(900_000));
+
+    let stall = farm.work.stall.take().unwrap();
+    assert_eq!((stall.requirement, stall.waiting), (None, 3));
+    assert!(farm.work.mismatch.is_none() && farm.ever_named.is_empty());
+}
+
+#[test]
+fn tasks_that_only_a_limited_worker_could_run_have_no_worker() {
+    let mut farm = Farm::of(&["a", LIMITED]);
+    farm.lose("a");
+    farm.submit(3);
+    farm.run(61, 0, sound);
+    assert_eq!(farm.work, api::work::Work::default(), "the limited worker did not replace the other one");
+    assert_eq!(farm.machine.backlog(0).waiting().no_worker, 3);
+
+    let mut farm = Farm::of(&[LIMITED]);
+    farm.submit(3);
+    let why = &farm.machine.backlog(0).unplaceable()[0].why;
+    assert!(why.ends_with("every running worker is limited to other tasks"), "{why}");
+}
+
+#[test]
+fn limited_workers_that_have_left_are_not_missed() {
+    let mut farm = Farm::of(&["a"]);
+    farm.task = "labels=job:17";
+    for number in 0..24 {
+        let worker_id = format!("ci-{number}");
+        farm.register(&format!("{worker_id} labels=holdfast/only:job,job:17"));
+        farm.submit(2);
+        farm.run(1, 0, sound);
+        farm.apply(Command::DrainWorker { worker_id: worker_id.clone(), hand_back: Vec::new() });
+        farm.lose(&worker_id);
+    }
+    assert_eq!(farm.count(Completed), 48);
+    assert_eq!(farm.work, api::work::Work::default());
+
+    // Naming a former worker would make the finding critical.
+    farm.submit(1);
+    farm.run(20, 0, sound);
+    assert_eq!(farm.work.mismatch.take().unwrap().formerly_met_by, None);
+    assert!(farm.ever_named.is_empty());
+}
+
+#[test]
+fn limited_workers_do_not_count_for_the_half_that_stays_in_service() {
+    let mut farm = Farm::of(&["a", "b", LIMITED]);
+    farm.run(20, 10, broken);
+    assert_eq!(farm.verdicts(), ["a bad, held"]);
+
+    farm.lose("b");
+    farm.run(1, 0, broken);
+    assert_eq!(farm.verdicts(), ["a bad, it is the last worker"]);
+}
+
+#[test]
+fn a_worker_that_is_preparing_is_neither_stalled_nor_hanging() {
+    let mut farm = Farm::of(&["a"]);
+    farm.preparing = &["a"];
+    farm.submit(5);
+    farm.run(40, 0, |_, _| Pass(900_000));
+    assert_eq!(farm.work.stall, None);
+    farm.preparing = &[];
+    farm.run(1, 0, |_, _| Pass(900_000));
+    assert!(farm.work.stall.is_some());
+
+    let mut farm = Farm::of(THREE);
+    farm.preparing = &["a"];
+    farm.submit(6);
+    farm.run(40, 3, on_a(Pass(900_000), Pass(200)));
+    assert!(farm.ever_named.is_empty());
+    farm.preparing = &[];
+    farm.run(1, 3, on_a(Pass(900_000), Pass(200)));
+    assert_eq!(farm.verdicts(), ["a suspected, held"]);
+}
+
+#[test]
+fn quick_failures_prove_nothing_while_the_peers_are_still_preparing() {
+    for preparing in [&[][..], &["b", "c"]] {
+        let mut farm = Farm::of(THREE);
+        farm.preparing = preparing;
+        farm.submit(200);
+        farm.run(4, 0, on_a(Fail(0), Fail(900_000)));
+        assert_eq!(farm.ever_named.contains("a"), preparing.is_empty());
+    }
+}
+
+#[test]
+fn a_run_that_no_worker_can_prepare_holds_nobody() {
+    let mut farm = Farm::of(&["a labels=worker:a", "b labels=worker:b", "c labels=worker:c", LIMITED]);
+    farm.submit(40);
+    farm.run(20, 0, |_, _| NotRun);
+    assert_eq!(farm.count(Failed), 40);
+
+    // The tasks that begin a run are pinned to a worker. They count for nothing, even if they fail on only one.
+    for pinned in ["labels=worker:a", "labels=worker:b", "labels=worker:c"] {
+        farm.task = pinned;
+        farm.submit(20);
+    }
+    farm.run(20, 0, broken);
+    assert_eq!(farm.count(Failed), 60);
+
+    farm.task = "";
+    farm.run(5, 10, sound);
+    assert!(farm.ever_named.is_empty() && farm.machine.held_workers().is_empty());
 }

@@ -8,7 +8,8 @@ use crate::{App, validate};
 use api::ErrorCode;
 use api::worker::{
     Drain, FinishedAttempt, Heartbeat, HeartbeatAnswer, LeaseAnswer, LeaseRequest, MAX_LEASE_WAIT_MS,
-    MAX_RESULTS, MAX_SLOTS, Register, Registered, ResultBatch, ResultVerdict, ResultVerdicts, WorkerList,
+    MAX_RESULTS, MAX_SLOTS, Register, Registered, ResultBatch, ResultVerdict, ResultVerdicts, Welcome,
+    WorkerList,
 };
 use axum::Extension;
 use axum::Json;
@@ -27,7 +28,7 @@ pub(crate) async fn register(
     State(app): State<App>,
     Extension(caller): Extension<Caller>,
     JsonBody(body): JsonBody<Register>,
-) -> ApiResult<Json<Registered>> {
+) -> ApiResult<Json<Welcome>> {
     speaks_for(&caller, &body.worker_id)?;
     let worker = validate::worker(body).map_err(invalid)?;
     let worker_id = worker.worker_id.clone();
@@ -36,21 +37,36 @@ pub(crate) async fn register(
     app.dispatch.registered(&worker_id);
     let machine = app.node.machine();
     let limits = machine.limits();
-    Ok(Json(Registered {
+    let registered = Registered {
         worker_id,
         heartbeat_interval_ms: limits.heartbeat_interval_ms,
         lease_ttl_ms: limits.lease_ttl_ms,
         lost_after_ms: limits.worker_lost_ms,
-    }))
+    };
+    Ok(Json(Welcome { registered, respects_only_label: true }))
+}
+
+/// Query of a heartbeat. Earlier releases ignore the query, while they refuse an unknown field in the body. Unknown
+/// parameters are still ignored, for the sake of later workers.
+#[derive(Debug, serde::Deserialize, utoipa::IntoParams)]
+pub struct HeartbeatQuery {
+    /// The worker is preparing a project's files, and has made progress since its last heartbeat.
+    #[serde(default)]
+    preparing: bool,
 }
 
 pub(crate) async fn heartbeat(
     State(app): State<App>,
     Id(worker_id): Id,
+    Params(query): Params<HeartbeatQuery>,
     OptionalJson(body): OptionalJson<Heartbeat>,
 ) -> ApiResult<Json<HeartbeatAnswer>> {
     check_tokens(&body.tokens)?;
-    app.dispatch.heartbeat(&worker_id, &body).await.map(Json).map_err(|e| of_dispatch(&app, e))
+    let answer = app.dispatch.heartbeat(&worker_id, &body).await.map_err(|e| of_dispatch(&app, e))?;
+    if query.preparing {
+        app.dispatch.worker_is_preparing(&worker_id);
+    }
+    Ok(Json(answer))
 }
 
 pub(crate) async fn lease(

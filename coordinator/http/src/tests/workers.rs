@@ -188,3 +188,41 @@ async fn a_worker_that_has_stopped_is_shown_so_and_leaves_its_id() {
     assert_eq!(live.get("/api/workers").await.body["workers"][0]["instance"], "2-b");
     live.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_limited_worker_gets_only_its_tasks_and_must_have_the_label_that_limits_it() {
+    let live = Live::leading().await;
+    let register = async |only: &str| {
+        let labels = json!({"job": "17", "holdfast/only": only, "holdfast/trees": "yes"});
+        let worker = json!({"worker_id": "ci", "slots": 2, "types": ["noop"], "labels": labels});
+        live.post("/api/workers/register", worker).await
+    };
+    for wrong in ["jbo", "", "holdfast/only"] {
+        let refused = register(wrong).await;
+        assert_eq!(refused.status, 422, "{}", refused.body);
+        assert!(refused.body["detail"].as_str().unwrap().contains("the key of another label"));
+    }
+    let welcome = register("job").await.body;
+    assert_eq!(welcome["respects_only_label"], true, "{welcome}");
+    assert_eq!(welcome["worker_id"], "ci");
+
+    live.noop("foreign").await;
+    let own = json!({"task_id": "own", "type": "noop", "requirements": {"labels": {"job": "17"}}});
+    assert_eq!(live.post("/api/tasks", own).await.status, 201);
+    let leased = live.lease("ci", 2, 10_000, &[]).await;
+    assert_eq!(tokens(&leased).len(), 1);
+    assert_eq!(leased.body["tasks"][0]["task_id"], "own");
+    live.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_heartbeat_may_say_that_the_worker_is_preparing() {
+    let live = Live::leading().await;
+    live.register("w", 1).await;
+    for (query, status) in [("preparing=true", 200), ("of_a_later_release=1", 200), ("preparing=maybe", 422)]
+    {
+        let answer = live.post(&format!("/api/workers/w/heartbeat?{query}"), json!({})).await;
+        assert_eq!(answer.status, status, "{query}: {}", answer.body);
+    }
+    live.end().await;
+}

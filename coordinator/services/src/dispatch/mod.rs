@@ -114,6 +114,8 @@ struct Dispatcher {
     store: std::sync::OnceLock<std::sync::Weak<coordinator_store::Store>>,
     /// What the last review of this term found.
     reviewed: Mutex<api::work::Work>,
+    /// By worker: the log time at which it last reported progress in preparing a project's files.
+    preparing: Mutex<HashMap<String, u64>>,
 }
 
 impl Dispatch {
@@ -132,6 +134,7 @@ impl Dispatch {
             wake: Notify::new(),
             store: Default::default(),
             reviewed: Mutex::default(),
+            preparing: Mutex::default(),
         };
         Dispatch { inner: Arc::new(inner) }
     }
@@ -319,6 +322,7 @@ impl Dispatch {
 
     fn close(&self, term: u64) {
         *self.inner.reviewed.lock() = api::work::Work::default();
+        self.inner.preparing.lock().clear();
         let mut state = self.inner.state.lock();
         if state.tracker.as_ref().is_some_and(|tracker| tracker.term() <= term) {
             state.tracker = None;

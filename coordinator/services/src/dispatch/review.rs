@@ -6,6 +6,7 @@
 use super::Dispatch;
 use api::work::{MAX_NAMED_WORKERS, Work};
 use coordinator_core::command::Command;
+use coordinator_core::machine::Survey;
 use coordinator_core::machine::version::HOLDS_SINCE;
 use coordinator_core::work_health::{Review, Reviewer};
 use coordinator_node::NodeError;
@@ -46,6 +47,22 @@ impl Dispatch {
         Work { stall, backlog, mismatch, ..work }
     }
 
+    /// Records that a worker is making progress in preparing a project's files, so that it is not taken for stalled.
+    pub fn worker_is_preparing(&self, worker_id: &str) {
+        let log_ms = self.node().machine().log_ms();
+        let now_log_ms = self.now_log_ms(log_ms);
+        self.inner.preparing.lock().insert(worker_id.to_owned(), now_log_ms);
+    }
+
+    /// Adds those records to a survey, and drops the ones of workers that the machine has forgotten.
+    fn add_preparing_workers(&self, survey: &mut Survey) {
+        let mut preparing = self.inner.preparing.lock();
+        preparing.retain(|worker_id, _| survey.has_worker(worker_id));
+        for (worker_id, at_ms) in preparing.iter() {
+            survey.note_preparing(worker_id, *at_ms);
+        }
+    }
+
     /// Raises the cluster's machine version to the one that has holds, unless it is there already.
     pub async fn enable_holds(&self) -> Result<(), HoldsUnavailable> {
         if self.must_raise_version()? {
@@ -73,7 +90,8 @@ impl Dispatch {
             let log_ms = self.node().machine().log_ms();
             let now_log_ms = self.now_log_ms(log_ms);
             let started = Instant::now();
-            let survey = self.node().machine().survey(now_log_ms, reviewer.endings_seen());
+            let mut survey = self.node().machine().survey(now_log_ms, reviewer.endings_seen());
+            self.add_preparing_workers(&mut survey);
             // Off this task, which also assigns tasks and expires leases.
             let review = tokio::task::spawn_blocking(move || {
                 let keeps_way_back = store.is_some_and(|store| store.original().is_some());

@@ -16,6 +16,8 @@ const STEP_MS: u64 = 50;
 pub enum End {
     Pass(u64),
     Fail(u64),
+    /// The worker reports at once that it can't run the task.
+    NotRun,
     /// A batch of ten tests, this many of which fail, in 200 ms.
     Tests(i32),
 }
@@ -32,6 +34,8 @@ pub struct Farm {
     pub retries: u32,
     /// Why the cluster can't hold workers yet.
     pub obstacle: Option<&'static str>,
+    /// The workers that keep reporting progress in preparing a project's files.
+    pub preparing: &'static [&'static str],
     pub work: Work,
     pub ever_named: BTreeSet<String>,
     pub ever_confirmed: BTreeSet<String>,
@@ -104,6 +108,7 @@ impl Farm {
             let (status, ms, tests) = match end(&lease.worker_id, lease.task_id.parse().unwrap()) {
                 End::Pass(ms) => (ReportedStatus::Completed, ms, None),
                 End::Fail(ms) => (ReportedStatus::Failed, ms, None),
+                End::NotRun => (ReportedStatus::NotRun, 0, None),
                 End::Tests(failed) => (
                     ReportedStatus::Completed,
                     200,
@@ -128,9 +133,12 @@ impl Farm {
     }
 
     fn review(&mut self) {
-        let review = self
-            .reviewer
-            .review(&self.machine.survey(self.now_ms, self.reviewer.endings_seen()), self.obstacle);
+        let mut survey = self.machine.survey(self.now_ms, self.reviewer.endings_seen());
+        for worker_id in self.preparing {
+            survey.note_preparing(worker_id, self.now_ms);
+        }
+
+        let review = self.reviewer.review(&survey, self.obstacle);
         for change in review.changes {
             self.change(change);
         }
