@@ -11,6 +11,7 @@ use super::table::{RUNS, TESTS};
 use super::{Store, StoreError};
 use api::run::{
     RunRecord, RunTest, RunTestPage, RunWorker, TestHistory, TestHistoryPage, TestOutcome, TestResult,
+    UNCOMMITTED_LABEL,
 };
 use coordinator_core::machine::RunFilter;
 use duckdb::{Connection, Row, ToSql};
@@ -69,7 +70,7 @@ pub enum HistoryOrder {
     /// The longest first.
     #[default]
     Slow,
-    /// Those that were flaky most often first, then those that failed in some runs.
+    /// Those that were flaky most often first, then those that both failed and passed at one commit.
     Flaky,
     /// By name.
     Name,
@@ -84,6 +85,8 @@ pub struct HistoryFilter {
     pub last: u32,
     /// Only tests with this in their name, in upper or lower case.
     pub find: Option<String>,
+    /// Only tests that passed in a rerun, or that both failed and passed at one commit.
+    pub only_flaky: bool,
     pub order: HistoryOrder,
     /// The maximum number of tests.
     pub limit: usize,
@@ -262,25 +265,37 @@ impl Store {
              WHERE newer < {RECENT_VERDICTS}",
             condition.sql, filter.last
         );
+
+        let _alone = self.shared.wide_query.lock();
+        let mut same_code = Vec::new();
+        if filter.only_flaky || filter.order == HistoryOrder::Flaky {
+            same_code = self.apart(|connection| runs_of_same_code(connection, &runs, &condition))?;
+        }
+        let verdicts_differ = verdicts_differ_within(&same_code);
+
         condition.sql.clear();
         condition.and(FINDS, filter.find.clone());
-        let from = format!("FROM tests t WHERE t.run IN ({runs}){}", condition.sql);
+        let mut from = format!("FROM tests t WHERE t.run IN ({runs}){} GROUP BY t.test", condition.sql);
+        if filter.only_flaky {
+            from += &format!(" HAVING bool_or(t.again AND t.outcome = 'passed') OR {verdicts_differ}");
+        }
         let order = match filter.order {
-            HistoryOrder::Slow => "seconds DESC, test",
-            HistoryOrder::Flaky => "flaky DESC, (bad > flaky AND bad - flaky < runs) DESC, bad DESC, test",
-            HistoryOrder::Name => "test",
+            HistoryOrder::Slow => "seconds DESC, test".to_owned(),
+            HistoryOrder::Flaky if same_code.is_empty() => "flaky DESC, bad DESC, test".to_owned(),
+            HistoryOrder::Flaky => format!("flaky DESC, ({verdicts_differ}) DESC, bad DESC, test"),
+            HistoryOrder::Name => "test".to_owned(),
         };
+
         // A test has one row in a run, and another one for each time that it ran again because it had failed.
         let sql = format!(
             "SELECT t.test, count(*) FILTER (NOT t.again) AS runs,
                  count(*) FILTER (NOT t.again AND t.outcome IN ('failed', 'error')) AS bad,
                  count(*) FILTER (t.again AND t.outcome = 'passed') AS flaky,
                  coalesce(median(t.seconds) FILTER (NOT t.again AND t.outcome <> 'skipped'), 0) AS seconds,
-                 max(t.run), count(*) OVER (), max(t.rowid) {from} GROUP BY t.test ORDER BY {order} LIMIT {} OFFSET {}",
+                 max(t.run), count(*) OVER (), max(t.rowid) {from} ORDER BY {order} LIMIT {} OFFSET {}",
             filter.limit,
             offset(filter.after)
         );
-        let _alone = self.shared.wide_query.lock();
         self.apart(|connection| {
             let mut statement = connection.prepare(&sql).tried("prepare the query of test history")?;
             let values = condition.values();
@@ -301,13 +316,56 @@ impl Store {
                 page.tests.push(test);
             }
             if page.tests.is_empty() && filter.after > 0 {
-                let sql = format!("SELECT count(DISTINCT t.test) {from}");
+                let sql = format!("SELECT count(*) FROM (SELECT t.test {from})");
                 let total = connection.query_row(&sql, values.as_slice(), |row| row.get(0));
                 page.total = total.tried("count tests")?;
             }
             Ok(page)
         })
     }
+}
+
+/// Groups the runs that the query `runs` selects by the commit that they tested, and returns the groups of two or more.
+///
+/// A run with uncommitted changes, or without a commit, is in no group: nothing shows that another run had its code.
+fn runs_of_same_code(
+    connection: &Connection,
+    runs: &str,
+    condition: &Condition,
+) -> Result<Vec<Vec<u64>>, StoreError> {
+    // Every row of a run has its commit and its labels.
+    let sql = format!("SELECT max(rowid) FROM runs WHERE run IN ({runs}) GROUP BY run");
+    let mut statement = connection.prepare(&sql).tried("prepare the search for the last runs")?;
+    let rows = statement.query_map(condition.values().as_slice(), |row| row.get(0));
+    let ids: Vec<u64> = rows.and_then(Iterator::collect).tried("search for the last runs")?;
+
+    let mut by_commit: BTreeMap<_, Vec<u64>> = BTreeMap::new();
+    each_packed(connection, RUNS, &one_of("rowid", &ids), |row| {
+        if let Some(RunRecord { run, spec, .. }) = run_record(&row.unpacked()?)
+            && let Some(commit) = spec.commit
+            && !spec.labels.contains_key(UNCOMMITTED_LABEL)
+        {
+            by_commit.entry((spec.project, commit)).or_default().push(run);
+        }
+        Ok(())
+    })?;
+    Ok(by_commit.into_values().filter(|runs| runs.len() > 1).collect())
+}
+
+/// An SQL condition on all rows of one test: within one of these groups of runs, it both failed and passed.
+fn verdicts_differ_within(groups: &[Vec<u64>]) -> String {
+    if groups.is_empty() {
+        return "false".to_owned();
+    }
+
+    let within = |runs: &Vec<u64>| {
+        let numbers: Vec<String> = runs.iter().map(u64::to_string).collect();
+        let is_in_group = format!("t.run IN ({})", numbers.join(", "));
+        let failed = format!("bool_or({is_in_group} AND t.outcome IN ('failed', 'error'))");
+        let passed = format!("bool_or({is_in_group} AND t.outcome = 'passed')");
+        format!("({failed} AND {passed})")
+    };
+    groups.iter().map(within).collect::<Vec<_>>().join(" OR ")
 }
 
 fn run_record(row: &row::Row) -> Option<RunRecord> {

@@ -380,7 +380,7 @@ pub enum HistoryOrderQuery {
     /// The longest first.
     #[default]
     Slow,
-    /// Those that were flaky most often first, then those that failed in some runs.
+    /// Those that were flaky most often first, then those that both failed and passed at one commit.
     Flaky,
     /// By name.
     Name,
@@ -397,6 +397,10 @@ pub struct HistoryQuery {
     last: Option<u32>,
     /// Any part of the name, in upper or lower case.
     find: Option<String>,
+    /// Only tests that passed in a rerun, or that both failed and passed at one commit. Runs with uncommitted changes
+    /// are not compared with others.
+    #[serde(default)]
+    only_flaky: bool,
     /// At most 200,000.
     limit: Option<usize>,
     after: Option<u64>,
@@ -425,6 +429,7 @@ pub(crate) async fn history(
         project: query.project,
         last,
         find: query.find,
+        only_flaky: query.only_flaky,
         order: match query.order {
             HistoryOrderQuery::Slow => HistoryOrder::Slow,
             HistoryOrderQuery::Flaky => HistoryOrder::Flaky,

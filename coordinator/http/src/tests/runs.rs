@@ -231,3 +231,25 @@ async fn a_run_that_has_left_memory_is_found_by_name() {
     }
     live.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_batch_that_is_cancelled_and_cut_again_leaves_no_mark_on_the_verdicts() {
+    let live = with_tests_worker(1).await;
+    start(&live, "ci/8", json!({"grace_seconds": 60, "labels": {"branch": "main"}})).await;
+    live.post("/api/tasks", batch("whole", 1, &["a", "b", "c"])).await;
+    assert_eq!(live.act("/api/tasks/whole/cancel").await.body["state"], "cancelled");
+
+    for test in ["a", "b", "c"] {
+        assert_eq!(live.post("/api/tasks", batch(test, 1, &[test])).await.status, 201);
+        let token = tokens(&live.lease("w", 1, 10_000, &[]).await)[0];
+        live.post(&format!("/api/tasks/{test}/result"), verdicts("w", token, &[(test, "passed")])).await;
+    }
+    assert_eq!(live.post("/api/runs/1/end", json!({})).await.body["state"], "finished");
+
+    let run = live.get("/api/runs/1").await.body;
+    assert_eq!(run["outcomes"], json!({"passed": 3, "failed": 0, "errors": 0, "skipped": 0, "flaky": 0}));
+    assert_eq!(run["spec"]["labels"]["branch"], "main");
+    assert_eq!(live.get("/api/runs/1/tests").await.body["total"], 3);
+    assert_eq!(live.get("/api/tests/history?order=flaky&only_flaky=true").await.body["total"], 0);
+    live.end().await;
+}

@@ -64,14 +64,13 @@ impl History {
     }
 
     pub fn start_run(&mut self, project: &str) {
+        self.start_run_like(RunSpec { project: Some(project.into()), ..RunSpec::default() });
+    }
+
+    /// Starts a run with the project, the commit and the labels of `spec`.
+    pub fn start_run_like(&mut self, spec: RunSpec) {
         let run_id = format!("r{}", self.index());
-        let run = RunSpec {
-            name: "n".into(),
-            run_id,
-            project: Some(project.into()),
-            tests: 9,
-            ..RunSpec::default()
-        };
+        let run = RunSpec { name: "n".into(), run_id, tests: 9, ..spec };
         self.apply(&Command::StartRun { run });
     }
 

@@ -1,8 +1,8 @@
 //! The tests of runs: pages, filters, repeated ones, history over runs.
 
 use crate::history::{History, LIMIT, open};
-use api::run::{RunTestPage, TestOutcome};
-use coordinator_core::command::Command;
+use api::run::{RunTestPage, TestOutcome, UNCOMMITTED_LABEL};
+use coordinator_core::command::{Command, RunSpec};
 use coordinator_store::{HistoryFilter, HistoryOrder, OutcomeFilter, Rebuild, Store, TestFilter, TestOrder};
 use std::time::Instant;
 
@@ -134,6 +134,63 @@ fn the_last_runs_of_a_project_say_how_long_a_test_takes_and_whether_it_is_flaky(
         let beyond = store.test_history(&HistoryFilter { after, ..filter.clone() }).unwrap();
         assert_eq!((beyond.tests.len(), beyond.total), (0, 5));
     }
+}
+
+#[test]
+fn a_test_is_flaky_only_if_its_verdict_changed_while_the_code_did_not() {
+    struct Run {
+        commit: Option<&'static str>,
+        is_edited: bool,
+        failing: &'static [&'static str],
+    }
+    let all = ["broken_by_commit", "broken_by_edit", "fixed_by_edit", "rerun", "unsteady", "without_git"];
+    let runs = [
+        Run { commit: Some("c1"), is_edited: false, failing: &["fixed_by_edit"] },
+        Run { commit: Some("c2"), is_edited: false, failing: &["fixed_by_edit", "broken_by_commit"] },
+        Run { commit: Some("c1"), is_edited: false, failing: &["fixed_by_edit", "unsteady"] },
+        Run { commit: Some("c1"), is_edited: true, failing: &["broken_by_edit", "rerun"] },
+        Run { commit: Some("c2"), is_edited: false, failing: &["fixed_by_edit", "broken_by_commit"] },
+        Run { commit: None, is_edited: false, failing: &["without_git"] },
+        Run { commit: None, is_edited: false, failing: &[] },
+    ];
+
+    let mut history = History::default();
+    history.register("w");
+    for (number, run) in (1..).zip(&runs) {
+        let mut spec = RunSpec { project: Some("shop".into()), ..RunSpec::default() };
+        spec.commit = run.commit.map(str::to_owned);
+        // The store packs a record of this size.
+        spec.origin = Some(format!("\"{}\"", "x".repeat(2_000)));
+        if run.is_edited {
+            spec.labels.insert(UNCOMMITTED_LABEL.into(), "cart.py".into());
+        }
+        history.start_run_like(spec);
+
+        let verdicts =
+            all.map(|test| (test, if run.failing.contains(&test) { "failed" } else { "passed" }, 0.1));
+        history.run_tests(number, &format!("b{number}"), None, &verdicts);
+    }
+    history.run_tests(4, "again", Some("failed"), &[("rerun", "passed", 0.1)]);
+
+    let folder = tempfile::tempdir().unwrap();
+    let store = filled(&history, &folder);
+    let found = |filter: &HistoryFilter| -> Vec<String> {
+        store.test_history(filter).unwrap().tests.into_iter().map(|test| test.test).collect()
+    };
+    let ordered = HistoryFilter {
+        project: Some("shop".into()),
+        last: 10,
+        order: HistoryOrder::Flaky,
+        limit: 100,
+        ..HistoryFilter::default()
+    };
+    assert_eq!(found(&ordered)[..3], ["rerun", "unsteady", "fixed_by_edit"]);
+
+    let only_flaky = HistoryFilter { only_flaky: true, ..ordered };
+    assert_eq!(found(&only_flaky), ["rerun", "unsteady"]);
+    assert_eq!(found(&HistoryFilter { find: Some("STEADY".into()), ..only_flaky.clone() }), ["unsteady"]);
+    assert_eq!(found(&HistoryFilter { last: 4, ..only_flaky.clone() }), ["rerun"]);
+    assert_eq!(store.test_history(&HistoryFilter { after: 9, ..only_flaky }).unwrap().total, 2);
 }
 
 #[test]
