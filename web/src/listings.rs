@@ -151,6 +151,8 @@ pub struct WorkerRow {
     /// The types it runs.
     pub types: String,
     pub labels: Vec<String>,
+    /// Which tasks it is limited to, in words.
+    pub limit: Option<String>,
     pub resources: String,
     pub host: String,
     pub registered: Moment,

@@ -37,7 +37,7 @@ pub struct RunRow {
     pub progress: Progress,
     /// What is not as it should be: failed tests, flaky ones.
     pub troubles: Vec<Mark>,
-    /// Whose tests, at which commit.
+    /// Whose tests, on which branch and at which commit.
     pub subject: String,
     /// Who started it; may be empty.
     pub by: String,
@@ -201,6 +201,10 @@ pub struct RunPage {
     pub run: RunRow,
     /// The whole of it in a sentence.
     pub summary: String,
+    /// The files that differed from the commit: `cart.py and 2 more`.
+    pub uncommitted: Option<String>,
+    /// How long it took to get the files to the workers.
+    pub preparing: Option<String>,
     /// Why tests are paused; empty if they are running.
     pub paused: String,
     /// The incidents of the last 24 hours that held it up.

@@ -8,7 +8,8 @@ use super::tasks::{task_href, task_rows};
 use super::test_results::{Context, failures, test_rows};
 use super::time_left::progress;
 use api::run::{
-    RunPage, RunRecord, RunState, RunTestPage, RunWorker, RunWorkers, RunningBatch, RunningBatches,
+    PREPARING_LABEL, RunPage, RunRecord, RunState, RunTestPage, RunWorker, RunWorkers, RunningBatch,
+    RunningBatches, UNCOMMITTED_LABEL,
 };
 use api::task::TaskPage;
 use triage::evidence::report::{Span, seconds_between, shorten};
@@ -203,6 +204,8 @@ pub fn run_page(
     web::runs::RunPage {
         frame,
         summary: summary(run, &shown),
+        uncommitted: run.spec.labels.get(UNCOMMITTED_LABEL).map(|files| shorten(files, 160)),
+        preparing: preparing(run),
         paused: paused(&model.view, &[run]),
         delayed_by: (model.records.iter().filter(|record| record.impact.runs_delayed.contains(&run.run)))
             .map(|record| super::incidents::row(record, model.view.at))
@@ -247,6 +250,12 @@ fn summary(run: &RunRecord, shown: &web::runs::RunRow) -> String {
             format!("after {}: {why}. {progress} had ended{bad}.", shown.took)
         }
     }
+}
+
+/// How long it took to get the run's files to the workers, if its client recorded that.
+fn preparing(run: &RunRecord) -> Option<String> {
+    let seconds: f64 = run.spec.labels.get(PREPARING_LABEL)?.parse().ok()?;
+    seconds.is_finite().then(|| Span(seconds).to_string())
 }
 
 /// How many tests ended how, the bad ones first.

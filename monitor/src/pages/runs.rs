@@ -6,7 +6,7 @@ use super::format::{LOCAL, grouped, moment, query};
 use super::last_known;
 use super::time_left::{about, progress, seconds_left};
 use api::cluster::Slots;
-use api::run::{RunPage, RunRecord, RunState};
+use api::run::{BRANCH_LABEL, RunPage, RunRecord, RunState};
 use api::worker::WorkerState;
 use triage::ClusterView;
 use triage::evidence::report::{Span, seconds_between, shorten};
@@ -147,6 +147,7 @@ pub(super) fn row(model: &PageModel, run: &RunRecord, others: &[RunRecord]) -> R
     };
     let spec = &run.spec;
     let project = spec.project.as_ref().map(|project| format!("Project {}", shorten(project, 80)));
+    let branch = spec.labels.get(BRANCH_LABEL).map(|branch| format!("branch {}", shorten(branch, 60)));
     let commit = spec.commit.as_ref().map(|commit| format!("commit {}", shorten(commit, 16)));
     let left = seconds_left(run, before(run, others), known_at).filter(|_| goes_on(&model.view));
     RunRow {
@@ -156,7 +157,7 @@ pub(super) fn row(model: &PageModel, run: &RunRecord, others: &[RunRecord]) -> R
         state: state(run, &model.view),
         progress: Progress { text, stretches: bar(run, all) },
         troubles: troubles(run),
-        subject: project.into_iter().chain(commit).collect::<Vec<_>>().join(", "),
+        subject: project.into_iter().chain(branch).chain(commit).collect::<Vec<_>>().join(", "),
         by: shorten(spec.started_by.as_deref().unwrap_or_default(), 60),
         started: moment(run.started_at, model.view.at),
         took: match run.finished_at {

@@ -424,6 +424,20 @@ fn without_a_leader_tasks_and_workers_are_a_memory_and_no_clock_runs() {
 }
 
 #[test]
+fn a_workers_limit_is_shown_in_words_and_holdfasts_own_labels_are_hidden() {
+    let list = json!({"workers": [{
+        "worker_id": "ci-1", "state": "active", "slots": 2, "running": 0, "types": ["tests"], "resources": {},
+        "labels": {"job": "17", "holdfast/only": "job", "holdfast/trees": "yes"},
+        "registered_at": "2026-09-21T13:00:01Z",
+    }]});
+    let page = workers::workers_page(&seen(), None, &answered(serde_json::from_value(list).unwrap()));
+    assert_eq!(page.workers.rows[0].labels, ["job=17"]);
+
+    let html = page.render().unwrap();
+    assert!(html.contains("Takes only tasks that require job=17"), "{html}");
+}
+
+#[test]
 fn a_report_is_drawn_also_of_nothing() {
     let html = report::of_nothing(Duration::from_secs(1)).unwrap();
     assert!(html.contains("before its first round was over") && html.contains("<style>"), "{html}");

@@ -3,7 +3,7 @@
 use super::cluster_lookup::{ClusterLookup, NO_LIST};
 use super::format::{grouped, moment, percent_of, query};
 use super::{PageModel, button};
-use api::worker::{WorkerList, WorkerRecord, WorkerState};
+use api::worker::{ONLY_LABEL, WorkerList, WorkerRecord, WorkerState};
 use triage::evidence::report::{Span, shorten};
 use web::fragments::{Button, Mark, Tone};
 use web::listings::{Choice, WorkerRow, Workers};
@@ -13,6 +13,8 @@ use web::pages::{NavSection, WorkersPage};
 const SHOWN_WORKERS: usize = 500;
 /// Labels of one worker.
 const SHOWN_LABELS: usize = 24;
+/// Labels that begin with this are for Holdfast's programs, not for people.
+const OWN_LABEL_PREFIX: &str = "holdfast/";
 
 fn href(state: Option<WorkerState>) -> String {
     format!("/workers{}", query(&[("state", state.map_or("", WorkerState::as_str))]))
@@ -95,8 +97,16 @@ fn buttons(model: &PageModel, worker: &WorkerRecord) -> Vec<Button> {
     hold.into_iter().chain(release).collect()
 }
 
+/// Says which tasks a worker is limited to, if it is.
+fn limit(worker: &WorkerRecord) -> Option<String> {
+    let key = worker.labels.get(ONLY_LABEL)?;
+    let value = worker.labels.get(key)?;
+    Some(format!("Takes only tasks that require {}", shorten(&format!("{key}={value}"), 80)))
+}
+
 fn row(model: &PageModel, worker: &WorkerRecord) -> WorkerRow {
-    let labels = worker.labels.iter().take(SHOWN_LABELS).map(|(k, v)| shorten(&format!("{k}={v}"), 80));
+    let labels = worker.labels.iter().filter(|(key, _)| !key.starts_with(OWN_LABEL_PREFIX));
+    let labels = labels.take(SHOWN_LABELS).map(|(k, v)| shorten(&format!("{k}={v}"), 80));
     let resources: Vec<String> =
         worker.resources.iter().take(SHOWN_LABELS).map(|(k, n)| format!("{} {k}", grouped(*n))).collect();
     WorkerRow {
@@ -107,6 +117,7 @@ fn row(model: &PageModel, worker: &WorkerRecord) -> WorkerRow {
         percent: percent_of(u64::from(worker.running), u64::from(worker.slots)),
         types: shorten(&worker.types.join(", "), 160),
         labels: labels.collect(),
+        limit: limit(worker),
         remark: model
             .view
             .work_health()

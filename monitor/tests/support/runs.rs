@@ -41,7 +41,9 @@ pub fn staged(began: Timestamp, seconds: f64) -> Vec<Kept> {
     let running = json!({
         "outcomes": {"passed": passed, "failed": 20, "errors": 0, "skipped": 5, "flaky": 3},
         "tasks": {"waiting": 9, "running": 8, "completed": 14, "failed": 0, "cancelled": 0}});
-    let running = run(418, "checkout-main", 2_000, before(60), running);
+    let mut running = run(418, "checkout-main", 2_000, before(60), running);
+    running["spec"]["labels"] =
+        json!({"branch": "main", "uncommitted": "cart.py and 2 more", "preparing_seconds": "1.4"});
     let ended = json!({
         "state": "finished", "finished_at": before(720),
         "outcomes": {"passed": 393, "failed": 7, "errors": 0, "skipped": 0, "flaky": 0},

@@ -94,6 +94,45 @@ fn one_failed_test_of_many_thousand_is_seen() {
 }
 
 #[test]
+fn a_run_shows_its_branch_its_uncommitted_changes_and_the_time_spent_preparing() {
+    let html_with = |labels: serde_json::Value| {
+        let mut run = run(418, 300);
+        run.spec.labels = serde_json::from_value(labels).unwrap();
+        page_of(&seen(), &run, vec![]).render().unwrap()
+    };
+
+    let html =
+        html_with(json!({"branch": "main", "uncommitted": "cart.py and 2 more", "preparing_seconds": "1.4"}));
+    for part in [
+        "Project shop, branch main, commit 1a2b3c4d",
+        "Uncommitted changes in <bdi>cart.py and 2 more</bdi>.",
+        "Preparing the files took 1.4 s.",
+    ] {
+        assert!(html.contains(part), "{part} is missing in {html}");
+    }
+
+    let html = html_with(json!({}));
+    assert!(!html.contains("Uncommitted") && !html.contains("Preparing"), "{html}");
+    assert_harmless(&html_with(
+        json!({"branch": HOSTILE, "uncommitted": HOSTILE, "preparing_seconds": HOSTILE}),
+    ));
+}
+
+#[test]
+fn a_run_whose_batches_were_cancelled_and_cut_again_has_passed() {
+    let mut run = run(418, 300);
+    run.state = RunState::Finished;
+    run.finished_at = Some(at(51.0));
+    run.outcomes.passed = 300;
+    run.tasks = api::run::RunTasks { completed: 20, cancelled: 6, failed: 1, ..Default::default() };
+
+    let page = page_of(&seen(), &run, vec![]);
+    assert_eq!(page.run.state.text, "passed");
+    assert!(page.run.troubles.is_empty());
+    assert_eq!(Vec::from_iter(page.tally.iter().map(|mark| mark.text.as_str())), ["300 passed"]);
+}
+
+#[test]
 fn in_maintenance_a_run_is_paused_and_has_no_end() {
     let mut scene = Scene::new(3);
     let (view, _) = scene.rounds(2, |a| {
