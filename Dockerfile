@@ -8,6 +8,8 @@ COPY release/root/usr/lib/holdfast/ /usr/lib/holdfast/
 COPY deploy/as-holdfast /usr/bin/as-holdfast
 RUN groupadd --gid 10001 holdfast && useradd --uid 10001 --gid 10001 --no-create-home --home-dir /data holdfast \
     && install -d -o holdfast -g holdfast -m 700 /data
+# A container's default seccomp filter refuses namespaces, so a worker unpacks a project at the path that its client has.
+RUN install -d -o holdfast -g holdfast -m 755 /home /builds /workspace
 WORKDIR /data
 EXPOSE 8080 9090
 STOPSIGNAL SIGTERM

@@ -34,6 +34,8 @@ spec:
             requests:
               cpu: "1"
               memory: 1Gi
+              # Up to 10 GiB of projects (--cache-mb), and what the tests write.
+              ephemeral-storage: 12Gi
           securityContext:
             allowPrivilegeEscalation: false
             capabilities:
