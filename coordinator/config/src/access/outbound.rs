@@ -112,6 +112,13 @@ fn build(
     }
 }
 
+/// The body of a request.
+#[derive(Clone, Copy)]
+struct Payload<'a> {
+    content_type: &'static str,
+    bytes: &'a [u8],
+}
+
 /// What one node needs to speak to another. Cheap to clone.
 #[derive(Clone)]
 pub struct Outbound {
@@ -165,7 +172,20 @@ impl Outbound {
         limit: Option<Duration>,
     ) -> Result<reqwest::Response, PeerError> {
         let body = serde_json::to_vec(body).map_err(|e| PeerError::Own(e.to_string()))?;
-        self.ask(Method::POST, address, path, Some(body), limit).await
+        let payload = Payload { content_type: "application/json", bytes: &body };
+        self.ask(Method::POST, address, path, Some(payload), limit).await
+    }
+
+    /// PUT of bytes to a peer's path.
+    pub async fn put(
+        &self,
+        address: &str,
+        path: &str,
+        bytes: &[u8],
+        limit: Option<Duration>,
+    ) -> Result<reqwest::Response, PeerError> {
+        let payload = Payload { content_type: "application/octet-stream", bytes };
+        self.ask(Method::PUT, address, path, Some(payload), limit).await
     }
 
     /// Sends the request; if the peer wants a proof, gives one and demands one back. `limit` is for each of
@@ -175,17 +195,17 @@ impl Outbound {
         method: Method,
         address: &str,
         path: &str,
-        body: Option<Vec<u8>>,
+        body: Option<Payload<'_>>,
         limit: Option<Duration>,
     ) -> Result<reqwest::Response, PeerError> {
         let url = format!("{}://{address}{path}", self.client.scheme());
-        let request = |body: Option<Vec<u8>>| {
+        let request = |body: Option<Payload<'_>>| {
             let mut request = self.client.get().request(method.clone(), &url);
             if let Some(limit) = limit {
                 request = request.timeout(limit);
             }
             match body {
-                Some(body) => request.header("content-type", "application/json").body(body),
+                Some(body) => request.header("content-type", body.content_type).body(body.bytes.to_vec()),
                 None => request,
             }
         };
@@ -198,7 +218,7 @@ impl Outbound {
             return Ok(request.send().await?);
         };
         // Peer routes always need a proof: the first request only fetches the challenge.
-        let first = request(if of_peers { body.as_ref().map(|_| Vec::new()) } else { body.clone() });
+        let first = request(if of_peers { body.map(|body| Payload { bytes: &[], ..body }) } else { body });
         let first = first.send().await?;
         if !of_peers && first.status() != StatusCode::UNAUTHORIZED {
             return Ok(first);
@@ -211,7 +231,7 @@ impl Outbound {
         // Read to its end, so that the connection can be used again.
         client::body::excerpt(first).await;
         let (proof, number) = secret
-            .prove(&challenge, method.as_str(), path, &[body.as_deref().unwrap_or_default(), b""])
+            .prove(&challenge, method.as_str(), path, &[body.map(|body| body.bytes).unwrap_or_default(), b""])
             .map_err(|e| PeerError::Own(e.to_string()))?;
         let answer = request(body).header(PROOF, proof).send().await?;
         let ours = answer.headers().get(ANSWER_PROOF).and_then(|v| v.to_str().ok());

@@ -15,7 +15,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use node_config::keyring::Keyring;
 use parking_lot::{Mutex, RwLock};
 use sha2::{Digest, Sha256};
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::time::{Duration, Instant};
 
 /// Header of a 401 to a peer: prove that you know the secret over this.
@@ -27,8 +27,46 @@ pub const ANSWER_PROOF: &str = "x-holdfast-answer-proof";
 /// How long a challenge can be answered.
 pub const CHALLENGE_LIFE: Duration = Duration::from_secs(30);
 
+/// How the paths begin under which peers move pieces of projects.
+pub const PIECE_PATHS: &str = "/raft/pieces";
+
 /// Proofs that are remembered; only those of peers are.
 const MAX_USED: usize = 8192;
+/// The same for [`PIECE_PATHS`].
+const MAX_USED_FOR_PIECES: usize = 65_536;
+
+/// The numbers of the proofs that were accepted, until no challenge that they were used with is fresh.
+struct UsedProofs {
+    numbers: HashSet<String>,
+    oldest_first: VecDeque<(Instant, String)>,
+    limit: usize,
+}
+
+impl UsedProofs {
+    fn at_most(limit: usize) -> Mutex<UsedProofs> {
+        Mutex::new(UsedProofs { numbers: HashSet::new(), oldest_first: VecDeque::new(), limit })
+    }
+
+    fn use_up(&mut self, number: &str) -> Result<(), &'static str> {
+        let now = Instant::now();
+        while let Some((at, old)) = self.oldest_first.front()
+            && now.duration_since(*at) > CHALLENGE_LIFE
+        {
+            self.numbers.remove(old);
+            self.oldest_first.pop_front();
+        }
+
+        if self.numbers.contains(number) {
+            return Err("the proof has already been used");
+        }
+        if self.numbers.len() >= self.limit {
+            return Err("too many proofs in a short time; try again");
+        }
+        self.numbers.insert(number.to_owned());
+        self.oldest_first.push_back((now, number.to_owned()));
+        Ok(())
+    }
+}
 
 /// The cluster secrets, and a key that lives as long as the process.
 pub struct PeerSecret {
@@ -36,14 +74,22 @@ pub struct PeerSecret {
     keys: RwLock<Vec<[u8; 32]>>,
     boot_key: [u8; 32],
     origin: Instant,
-    used: Mutex<VecDeque<(Instant, String)>>,
+    used: Mutex<UsedProofs>,
+    /// Kept apart, so that a large transfer can't use up the proofs that Raft needs to connect.
+    used_for_pieces: Mutex<UsedProofs>,
 }
 
 impl PeerSecret {
     /// Round a secret.
     pub fn new(secret: &str) -> Result<PeerSecret, AccessError> {
         let keys = RwLock::new(vec![derive_key(secret)]);
-        Ok(PeerSecret { keys, boot_key: random()?, origin: Instant::now(), used: Mutex::default() })
+        Ok(PeerSecret {
+            keys,
+            boot_key: random()?,
+            origin: Instant::now(),
+            used: UsedProofs::at_most(MAX_USED),
+            used_for_pieces: UsedProofs::at_most(MAX_USED_FOR_PIECES),
+        })
     }
 
     /// Replaces the secrets. Challenges that are under way stay valid.
@@ -91,30 +137,14 @@ impl PeerSecret {
             |key: &[u8; 32]| same(&Self::over_request(key, challenge, number, method, path, signed), proof);
         let key = self.keys.read().iter().copied().find(fits).filter(|_| number.len() == 32);
         let key = key.ok_or("the proof is wrong: the cluster secrets differ")?;
-        self.use_up(number)?;
+        let used = if path.starts_with(PIECE_PATHS) { &self.used_for_pieces } else { &self.used };
+        used.lock().use_up(number)?;
         Ok(hex(&over_answer(&key, challenge, number)))
     }
 
     /// Whether the answer proves knowledge of a secret. Any counts, as their order may have changed since the request.
     pub fn is_answer(&self, challenge: &str, number: &str, proof: &str) -> bool {
         self.keys.read().iter().any(|key| same(&over_answer(key, challenge, number), proof))
-    }
-
-    /// Remembers a number until no challenge that it was used with is fresh.
-    fn use_up(&self, number: &str) -> Result<(), &'static str> {
-        let now = Instant::now();
-        let mut used = self.used.lock();
-        while used.front().is_some_and(|(at, _)| now.duration_since(*at) > CHALLENGE_LIFE) {
-            used.pop_front();
-        }
-        if used.iter().any(|(_, had)| had == number) {
-            return Err("the proof has already been used");
-        }
-        if used.len() >= MAX_USED {
-            return Err("too many proofs in a short time; try again");
-        }
-        used.push_back((now, number.to_owned()));
-        Ok(())
     }
 
     fn over_request(
@@ -243,6 +273,20 @@ mod tests {
         assert!(asking.is_answer(&challenge, &number, &asked.verify(&proof, "GET", "/x", &[]).unwrap()));
         asked.keys.write().pop();
         assert!(asked.verify(&proof, "GET", "/x", &[]).unwrap_err().contains("secrets differ"));
+    }
+
+    #[test]
+    fn a_flood_of_pieces_leaves_proofs_for_raft() {
+        let (mut asked, asking) = pair();
+        asked.used_for_pieces = UsedProofs::at_most(1);
+        let challenge = asked.challenge().unwrap();
+        let prove = |path| asking.prove(&challenge, "GET", path, &[]).unwrap().0;
+
+        let first = prove(PIECE_PATHS);
+        assert!(asked.verify(&first, "GET", PIECE_PATHS, &[]).is_ok());
+        assert!(asked.verify(&first, "GET", PIECE_PATHS, &[]).unwrap_err().contains("already been used"));
+        assert!(asked.verify(&prove(PIECE_PATHS), "GET", PIECE_PATHS, &[]).unwrap_err().contains("too many"));
+        assert!(asked.verify(&prove("/raft/connect"), "GET", "/raft/connect", &[]).is_ok());
     }
 
     #[test]
