@@ -307,7 +307,7 @@ fn start_maintenance(
     store: &Arc<Store>,
     config: &Arc<Config>,
     ending: &CancellationToken,
-) -> [JoinHandle<()>; 9] {
+) -> [JoinHandle<()>; 10] {
     let interval = Duration::from_secs(config.scrub_interval_seconds);
     let share = config.scrub_cpu_percent as f64 / 100.0;
     app.integrity.spawn_scrub(interval, share, ending.clone());
@@ -324,6 +324,7 @@ fn start_maintenance(
         tokio::spawn(Arc::clone(&app.start_watch).run(ending.clone())),
         tokio::spawn(Arc::clone(&app.keeper).run(ending.clone())),
         tokio::spawn(app.safeguards().run()),
+        tokio::spawn(Arc::clone(&app.piece_cache).run()),
         tokio::spawn(app.access.clone().watch_keyrings()),
         tokio::spawn(backup::last::tell_members(node.clone(), app.config.data_dir.clone())),
         tokio::spawn(keyring_watch::run(node.clone(), app.access.clone())),

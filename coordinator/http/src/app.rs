@@ -25,6 +25,7 @@ use coordinator_services::fence::Fence;
 use coordinator_services::health::{NodeHealth, Sampler};
 use coordinator_services::history::{HistoryKeeper, HistorySource};
 use coordinator_services::integrity::Integrity;
+use coordinator_services::piece_cache::PieceCache;
 use coordinator_services::probe::Probes;
 use coordinator_services::revoked_tokens::RevokedTokens;
 use coordinator_services::safeguards::Safeguards;
@@ -80,6 +81,7 @@ pub struct Parts {
     pub(crate) history: HistorySource,
     pub integrity: Integrity,
     pub keeper: Arc<HistoryKeeper>,
+    pub piece_cache: Arc<PieceCache>,
     pub(crate) probes: Arc<Probes>,
     pub revoked_tokens: Arc<RevokedTokens>,
     pub(crate) sampler: Sampler,
@@ -101,6 +103,8 @@ pub struct Parts {
     pub(crate) own_names: Arc<Names>,
     /// Why `/metrics` is not served, though it should be.
     pub metrics_warning: OnceLock<String>,
+    /// Where the requests that move pieces are served.
+    pub(crate) piece_threads: tokio::runtime::Handle,
     /// A permit for each database query that may wait or run.
     pub(crate) store_queries: Arc<Semaphore>,
 }
@@ -159,8 +163,26 @@ impl App {
             self_repair.clone(),
             live.clone(),
         );
-        let clean_up =
-            CleanUp::new(node.clone(), store.clone(), integrity.clone(), sampler.clone(), live.clone());
+
+        let piece_threads = coordinator_node::threads::pieces()?;
+        // Connections of its own, so that no other call to a peer depends on the threads that move pieces.
+        let outbound = access.outbound().map_err(|e| format!("can't create the client for pieces: {e}"))?;
+        let piece_cache = Arc::new(PieceCache::new(
+            node.clone(),
+            live.clone(),
+            outbound,
+            piece_threads.clone(),
+            telemetry.meter(),
+        ));
+        let clean_up = CleanUp::new(
+            node.clone(),
+            store.clone(),
+            integrity.clone(),
+            sampler.clone(),
+            piece_cache.clone(),
+            live.clone(),
+        );
+
         let app = App(Arc::new(Parts {
             clean_up: Arc::new(clean_up),
             comparisons: Arc::new(Comparisons::new(node.clone(), access.clone(), data_dir)),
@@ -187,6 +209,8 @@ impl App {
             admission,
             dispatch,
             integrity,
+            piece_cache,
+            piece_threads,
             sampler,
             self_repair,
             submissions,
@@ -221,6 +245,7 @@ impl App {
             live: self.live.clone(),
             access: self.access.clone(),
             sampler: self.sampler.clone(),
+            piece_cache: Arc::clone(&self.piece_cache),
             start_watch: Arc::clone(&self.start_watch),
         }
     }

@@ -45,12 +45,15 @@ pub fn served(app: App) -> Routes {
     let for_peers = |row: &Endpoint| row.allowed == RouteAccess::Peers;
     let around = from_fn_with_state(app.clone(), layers::of_this_node);
     let led = router_for(|row| row.led).layer(from_fn_with_state(app.clone(), layers::of_the_leader));
-    let own = router_for(|row| !row.led && !for_peers(row)).layer(around.clone());
-    let peers = router_for(for_peers)
+    let own = router_for(|row| !row.led && !for_peers(row) && !row.moves_pieces).layer(around.clone());
+    let pieces = router_for(|row| row.moves_pieces)
+        .layer(from_fn_with_state(app.clone(), layers::pieces::on_own_threads));
+    let peers = router_for(|row| for_peers(row) && !row.moves_pieces)
         .layer(from_fn_with_state(app.access.clone(), access::check))
         .layer(from_fn_with_state(app.clone(), guard::middleware));
     let router = led
         .merge(own)
+        .merge(pieces)
         .merge(peers)
         .fallback(unknown_endpoint.layer(around.clone()))
         .method_not_allowed_fallback(method_not_allowed.layer(around))

@@ -28,6 +28,7 @@ mod health;
 mod limits;
 mod orders;
 mod partial_history;
+mod pieces;
 mod refusals;
 mod runs;
 mod service;

@@ -15,6 +15,16 @@ static PEERS: LazyLock<std::io::Result<Runtime>> =
 static LARGE: LazyLock<std::io::Result<Runtime>> =
     LazyLock::new(|| Builder::new_multi_thread().thread_name("large-requests").enable_all().build());
 
+/// Few threads, because they bound the memory and the processor time that a transfer takes.
+static PIECES: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
+    Builder::new_multi_thread()
+        .worker_threads(1)
+        .max_blocking_threads(4)
+        .thread_name("pieces")
+        .enable_all()
+        .build()
+});
+
 /// Where messages to peers are sent.
 pub fn peers() -> Result<Handle, String> {
     handle(&PEERS)
@@ -23,6 +33,11 @@ pub fn peers() -> Result<Handle, String> {
 /// Where requests with a large body are worked on.
 pub fn large_requests() -> Result<Handle, String> {
     handle(&LARGE)
+}
+
+/// Where pieces of projects are checked, stored and passed on.
+pub fn pieces() -> Result<Handle, String> {
+    handle(&PIECES)
 }
 
 fn handle(runtime: &std::io::Result<Runtime>) -> Result<Handle, String> {

@@ -5,6 +5,7 @@
 
 use crate::health::{Sampler, disk_is_short};
 use crate::integrity::Integrity;
+use crate::piece_cache::PieceCache;
 use api::admin::CleanedUp;
 use api::service::Reason;
 use coordinator_config::Config;
@@ -49,14 +50,22 @@ pub struct CleanUp {
     store: Arc<Store>,
     integrity: Integrity,
     sampler: Sampler,
+    piece_cache: Arc<PieceCache>,
     /// The config at the start, which names the files in use.
     config: Arc<Config>,
     live: Live,
 }
 
 impl CleanUp {
-    pub fn new(node: Node, store: Arc<Store>, integrity: Integrity, sampler: Sampler, live: Live) -> CleanUp {
-        CleanUp { node, store, integrity, sampler, config: live.config(), live }
+    pub fn new(
+        node: Node,
+        store: Arc<Store>,
+        integrity: Integrity,
+        sampler: Sampler,
+        piece_cache: Arc<PieceCache>,
+        live: Live,
+    ) -> CleanUp {
+        CleanUp { node, store, integrity, sampler, piece_cache, config: live.config(), live }
     }
 
     /// Runs every step. `steps` lists what the caller has done already.
@@ -117,6 +126,20 @@ impl CleanUp {
 
     fn delete_files(&self) -> Vec<String> {
         let mut steps = Vec::new();
+        let is_full = self.node.disk_obstacle().is_some_and(|obstacle| obstacle.reason == Reason::DiskFull);
+        let needs_space = is_full || disk_is_short(&self.sampler.resources());
+
+        // The cache goes first, because clients can send all of it again.
+        if needs_space {
+            let freed_bytes = self.piece_cache.empty_for(self.node.capacity().fullest_folder());
+            if freed_bytes > 0 {
+                steps.push(format!(
+                    "emptied the cache of project files, which freed {}",
+                    mebibytes(freed_bytes)
+                ));
+            }
+        }
+
         for root in quarantines(&self.config) {
             match prune(&root) {
                 Ok(0) => {}
@@ -126,9 +149,9 @@ impl CleanUp {
                 Err(error) => steps.push(format!("quarantine: {error}")),
             }
         }
-        let full = self.node.disk_obstacle().is_some_and(|obstacle| obstacle.reason == Reason::DiskFull);
+
         if let Some(log_file) = &self.config.log_file
-            && (full || disk_is_short(&self.sampler.resources()))
+            && needs_space
         {
             let gone = delete_rotated(
                 log_file,

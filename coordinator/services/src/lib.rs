@@ -20,6 +20,7 @@ pub mod health;
 pub mod history;
 pub mod integrity;
 pub mod keyring_watch;
+pub mod piece_cache;
 pub mod probe;
 pub mod revoked_tokens;
 pub mod safeguards;

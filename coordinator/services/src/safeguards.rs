@@ -2,6 +2,7 @@
 
 use crate::growth::Growth;
 use crate::health::Sampler;
+use crate::piece_cache::PieceCache;
 use crate::start_watch::StartWatch;
 use api::protection::{Answer, Check, Safeguard};
 use coordinator_config::Config;
@@ -22,6 +23,7 @@ pub struct Safeguards {
     pub live: Live,
     pub access: Access,
     pub sampler: Sampler,
+    pub piece_cache: Arc<PieceCache>,
     pub start_watch: Arc<StartWatch>,
 }
 
@@ -87,7 +89,10 @@ impl Safeguards {
             format!("the disk of {id} has room now; a forecast needs an hour of uptime")
         };
         let check = Safeguard::Disk.check(id, Answer::Yes, evidence);
-        let left = growth.seconds_left(self.sampler.resources().disk_free_bytes, config.db_retention_days);
+
+        // The piece cache gives its space back as the history grows.
+        let free_bytes = self.sampler.resources().disk_free_bytes + self.piece_cache.bytes();
+        let left = growth.seconds_left(free_bytes, config.db_retention_days);
         match left.and_then(|seconds| Timestamp::now().checked_add(Duration::from_secs(seconds)).ok()) {
             Some(full) => {
                 check.at(full).remedy("Enlarge the disk, or lower `db_retention_days` on every node.")

@@ -53,6 +53,8 @@ config_keys! {
         disk_floor_percent: u64 = or(95), Live, recommended "90 to 97";
         /// Free space at which the node becomes read-only, MiB (at most a tenth of a small disk). A ballast file of this size is kept, and removed when the node must still write.
         disk_reserve_mb: u64 = or(64), Live, recommended "64 or more";
+        /// Disk space for the project files that clients send to workers, MiB. The node uses less if its disk runs low; 0 turns the cache off.
+        piece_cache_mb: u64 = or(4096), Live, recommended "twice the largest project with its environment, or more";
         /// Maximum number of open client connections; fewer if the process may open only few files. Beyond
         /// it, requests are refused (503).
         max_concurrent_connections: usize = or(10_000), Live, recommended "100 or more";

@@ -4,10 +4,11 @@ use crate::App;
 use crate::problem::{ApiError, ApiResult};
 use api::ErrorCode;
 use axum::extract::{Request, State};
-use axum::http::header;
+use axum::http::{Method, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use coordinator_config::Config;
+use coordinator_config::access::peers::PIECE_PATHS;
 
 /// Refuses a request with a foreign host or origin, or with the wrong content type.
 pub fn check(app: &App, request: &Request) -> ApiResult<()> {
@@ -19,7 +20,24 @@ pub fn check(app: &App, request: &Request) -> ApiResult<()> {
     // A probe that names no path may use any name, as those of health may.
     let is_probe = path == "/" && !by_page;
     listener::guard::check_source(request, |name| is_probe || app.own_names.has(name))?;
-    Ok(listener::guard::check_content_type(request)?)
+    check_content_type(request)
+}
+
+/// Every body is JSON, except a piece. That opens nothing to web pages, because a form can't send a PUT.
+fn check_content_type(request: &Request) -> ApiResult<()> {
+    let as_json = listener::guard::check_content_type(request);
+    let path = request.uri().path();
+    let is_piece = request.method() == Method::PUT
+        && (path.starts_with("/api/pieces/") || path.starts_with(PIECE_PATHS));
+    if !is_piece {
+        return Ok(as_json?);
+    }
+
+    let wanted = api::tree::CONTENT_TYPE;
+    if as_json.is_ok() || request.headers().get(header::CONTENT_TYPE).is_some_and(|given| given == wanted) {
+        return Ok(());
+    }
+    Err(ApiError::new(ErrorCode::UnsupportedMediaType, format!("send a piece with `content-type: {wanted}`")))
 }
 
 /// [`check`] as a middleware, for the peers' routes and the metrics port.

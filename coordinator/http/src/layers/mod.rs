@@ -15,6 +15,7 @@ pub mod guard;
 pub mod idempotency;
 pub mod orders;
 pub mod overflow;
+pub mod pieces;
 pub mod request_id;
 pub mod timing;
 pub mod traced;

@@ -5,6 +5,7 @@
 
 pub mod openapi;
 mod peer_rows;
+mod piece_rows;
 mod reference;
 mod rows;
 
@@ -108,6 +109,8 @@ pub struct Endpoint {
     pub errors: Vec<ErrorCode>,
     /// Only the leader answers it; others forward.
     pub led: bool,
+    /// It moves pieces of projects, and is served by [`crate::layers::pieces`].
+    pub moves_pieces: bool,
     /// What answers it.
     pub handler: MethodRouter<App>,
 }
@@ -137,6 +140,7 @@ impl Endpoint {
             answers: Vec::new(),
             errors: Vec::new(),
             led: false,
+            moves_pieces: false,
             handler,
         }
     }
@@ -162,6 +166,12 @@ impl Endpoint {
     /// A JSON body of any shape.
     pub fn takes_json(mut self) -> Endpoint {
         self.body = Some(Body { content: Content::AnyJson, required: true });
+        self
+    }
+
+    /// A body of this content type, which is not JSON.
+    pub fn takes_bytes(mut self, content_type: &'static str) -> Endpoint {
+        self.body = Some(Body { content: Content::Other(content_type), required: true });
         self
     }
 
@@ -341,7 +351,8 @@ mod tests {
             let changes_hold = row.path.ends_with("/hold") || row.path.ends_with("/release");
             let works = row.path.starts_with("/api/workers/") && !changes_hold
                 || ["/api/tasks/{id}/result", api::probe::FAILOVER_PATH].contains(&row.path);
-            let works = works && row.method == "POST" || row.path == api::order::LEADER_TICKET_PATH;
+            let works = works && row.method == "POST"
+                || [api::order::LEADER_TICKET_PATH, "/api/workers/{id}/pieces"].contains(&row.path);
             assert_eq!(row.allowed.allows(Role::Worker), works, "{name} for workers");
             let peers = row.path.starts_with("/raft/");
             assert_eq!(row.allowed.allows(Role::Admin), !peers, "{name} for admins");

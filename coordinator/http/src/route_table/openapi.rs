@@ -225,6 +225,8 @@ fn about(tag: &str) -> Option<&'static str> {
         "runs" => "Runs: what people start and wait for, with their tests.",
         "tests" => "Tests over all runs.",
         "workers" => "The worker protocol.",
+        "pieces" => "The files of a project, cut into pieces. Nodes keep them in a cache for the workers.",
+        "trees" => "A tree lists the pieces of one version of a project.",
         "work" => "Whether work gets done.",
         "maintenance" => "Maintenance mode, in which no new tasks are accepted or assigned.",
         "cluster" => "Members and leadership.",

@@ -37,6 +37,7 @@ pub(super) fn all() -> Vec<Endpoint> {
         of_containment(),
         of_settings(),
         access_and_description(),
+        super::piece_rows::all(),
         super::peer_rows::all(),
         history_copies(),
     ]
@@ -262,7 +263,7 @@ fn of_workers() -> Vec<Endpoint> {
             .refuses(&[Unavailable]),
         post("/api/workers/register", WORK, "Registers a worker and what it can run.", workers::register)
             .takes::<worker::Register>()
-            .gives::<worker::Registered>(200, "The intervals and timeouts for the worker.")
+            .gives::<worker::Welcome>(200, "The intervals and timeouts for the worker.")
             .led()
             .refuses(&[WorkerIdTaken]),
         post(
@@ -271,6 +272,7 @@ fn of_workers() -> Vec<Endpoint> {
             "Renews the worker's leases; the answer carries cancellations.",
             workers::heartbeat,
         )
+        .query::<workers::HeartbeatQuery>()
         .may_take::<worker::Heartbeat>()
         .gives::<worker::HeartbeatAnswer>(200, "The attempts to stop.")
         .led()

@@ -17,6 +17,7 @@ pub mod maintenance;
 pub mod metrics;
 pub mod named_leases;
 pub mod peers;
+pub mod pieces;
 pub mod probe;
 pub mod results;
 pub mod revocations;

@@ -40,6 +40,8 @@ const STATE: [&str; 13] = [
 pub const VOLUMES: [&str; 2] = ["raft", "snapshots"];
 /// What may stay when the state goes.
 const WORKING: [&str; 4] = ["LOCK", "ballast", "tmp", "quarantine"];
+/// The cache of project files. It is no state, and a node starts even if it can't be read.
+pub const PIECES: &str = "pieces";
 
 /// Every path that a node's state is in, its database among them, whether it is there or not.
 pub fn state(config: &Config) -> Vec<PathBuf> {
@@ -131,7 +133,7 @@ pub fn tidy(config: &Config) {
 
 /// The same with what comes and goes beside it: every name that a node writes.
 pub fn names(config: &Config) -> Vec<PathBuf> {
-    WORKING.iter().map(|name| config.data_dir.join(name)).chain(state(config)).collect()
+    WORKING.iter().chain(&[PIECES]).map(|name| config.data_dir.join(name)).chain(state(config)).collect()
 }
 
 /// Whether the path is a file, or a folder with more than a new volume has.

@@ -6,6 +6,7 @@
 
 use api::cluster::Resources;
 use coordinator_node::Node;
+use coordinator_node::raft::data_dir::PIECES;
 use parking_lot::Mutex;
 use procfs::{Current, WithCurrentSystemInfo};
 use program::condition::Reason;
@@ -266,7 +267,10 @@ fn percent(part: u64, whole: u64) -> f64 {
 }
 
 /// Bytes of the files under `path`. What vanishes meanwhile counts nothing.
+///
+/// The piece cache is left out: it has its own figure, and its many files would use up [`WALK_FILES`].
 fn dir_bytes(path: &Path) -> u64 {
+    let piece_cache = path.join(PIECES);
     let mut folders = vec![path.to_owned()];
     let (mut bytes, mut files) = (0, 0);
     while let Some(folder) = folders.pop() {
@@ -277,10 +281,10 @@ fn dir_bytes(path: &Path) -> u64 {
             if files > WALK_FILES {
                 return bytes;
             }
-            if metadata.is_dir() {
-                folders.push(entry.path());
-            } else {
+            if !metadata.is_dir() {
                 bytes += metadata.len();
+            } else if entry.path() != piece_cache {
+                folders.push(entry.path());
             }
         }
     }
@@ -340,6 +344,8 @@ mod tests {
         std::fs::create_dir(folder.path().join("deep")).unwrap();
         std::fs::write(folder.path().join("deep/file"), [0; 1000]).unwrap();
         std::fs::write(folder.path().join("file"), [0; 500]).unwrap();
+        std::fs::create_dir(folder.path().join(PIECES)).unwrap();
+        std::fs::write(folder.path().join(PIECES).join("piece"), [0; 200]).unwrap();
         assert_eq!(dir_bytes(folder.path()), 1500);
         let sample = DiskSample::measure(folder.path(), 1500);
         assert!(sample.usable_bytes > 0 && sample.free_bytes <= sample.usable_bytes, "{sample:?}");

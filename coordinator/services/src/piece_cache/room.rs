@@ -1,0 +1,88 @@
+//! How much the cache may hold: its configured size, and what the disk can spare.
+//!
+//! Invariant: the cache stops well before any disk warning. A warning makes the recovery daemon clean up, which empties
+//! the cache, which the clients then fill again.
+
+use api::cluster::DISK_PLENTY_BYTES;
+use coordinator_config::Config;
+use coordinator_node::capacity::CapacityLimits;
+use std::path::Path;
+
+// A disk counts as low when less than 15 % and less than `DISK_PLENTY_BYTES` are free. The monitor's warning ends only
+// at 18 %, or at a fifth more than those bytes. Either of these two bounds keeps the disk clear of both.
+const KEEP_FREE_PERCENT: u64 = 20;
+const KEEP_FREE_BYTES: u64 = DISK_PLENTY_BYTES + DISK_PLENTY_BYTES / 4;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Room {
+    /// `piece_cache_mb`.
+    pub(super) limit_bytes: u64,
+    pub(super) free_bytes: u64,
+    /// How much of the disk the cache must leave free.
+    pub(super) keep_free_bytes: u64,
+}
+
+impl Room {
+    /// Measures the disk of `folder`, which need not exist yet. Only the limit counts if the disk can't be measured.
+    pub(super) fn measure(config: &Config, folder: &Path) -> Room {
+        let limit_bytes = limit_bytes(config);
+        let place = if folder.exists() { folder } else { &config.data_dir };
+        let Ok(disk) = rustix::fs::statvfs(place) else {
+            return Room { limit_bytes, free_bytes: u64::MAX, keep_free_bytes: 0 };
+        };
+
+        let usable_bytes = (disk.f_blocks - disk.f_bfree + disk.f_bavail) * disk.f_frsize;
+        let floor_bytes = CapacityLimits::of(config).headroom(place).map_or(0, |(_, kept_bytes)| kept_bytes);
+        Room {
+            limit_bytes,
+            free_bytes: disk.f_bavail * disk.f_frsize,
+            keep_free_bytes: keep_free_bytes(usable_bytes, floor_bytes),
+        }
+    }
+
+    /// The most that the disk allows a cache which holds `held_bytes` now.
+    pub(super) fn disk_allows_bytes(&self, held_bytes: u64) -> u64 {
+        self.free_bytes.saturating_add(held_bytes).saturating_sub(self.keep_free_bytes)
+    }
+}
+
+pub(super) fn limit_bytes(config: &Config) -> u64 {
+    config.piece_cache_mb.saturating_mul(1 << 20)
+}
+
+/// `floor_bytes` is the free space that the node needs to keep accepting tasks.
+fn keep_free_bytes(usable_bytes: u64, floor_bytes: u64) -> u64 {
+    let clear_of_warnings = (usable_bytes / 100 * KEEP_FREE_PERCENT).min(KEEP_FREE_BYTES);
+    let clear_of_floor = floor_bytes + floor_bytes / 4;
+    clear_of_warnings.max(clear_of_floor)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use api::cluster::Resources;
+
+    #[test]
+    fn a_full_cache_leaves_every_disk_clear_of_warnings_and_of_the_floor() {
+        for usable_bytes in [64 << 20, 1 << 30, 20 << 30, 40 << 30, 4 << 40] {
+            let free_bytes = keep_free_bytes(usable_bytes, 0);
+            let resources = Resources {
+                cpu_usage: 0.0,
+                memory_usage: 0.0,
+                disk_usage: 100.0 - free_bytes as f64 / usable_bytes as f64 * 100.0,
+                memory_bytes: 0,
+                memory_total_bytes: 0,
+                disk_free_bytes: free_bytes,
+                disk_total_bytes: usable_bytes,
+                data_dir_bytes: 0,
+                open_fds: 0,
+                max_fds: 0,
+                threads: 0,
+            };
+            assert!(!crate::health::disk_is_short(&resources), "{usable_bytes}");
+
+            let high_floor_bytes = usable_bytes / 2;
+            assert!(keep_free_bytes(usable_bytes, high_floor_bytes) > high_floor_bytes);
+        }
+    }
+}
