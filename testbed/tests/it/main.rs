@@ -38,6 +38,7 @@ mod operator;
 mod orders;
 mod package;
 mod pager;
+mod pieces;
 mod promises;
 mod queries;
 mod rated_counters;
