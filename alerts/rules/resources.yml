@@ -50,11 +50,14 @@ groups:
           dashboard_url: &raft '{{ with or $externalLabels.grafana (printf "cluster:holdfast_links{cluster=%q} or on () vector(0)" $labels.cluster | query | first | label "grafana") }}{{ . }}/d/holdfast-raft?var-cluster={{ $labels.cluster | urlquery }}&from={{ printf "1000 * (min(holdfast_monitor_incident_start_timestamp_seconds{cluster=%q, kind=%q, node=%q}) - 600 or vector(time() - 3600))" $labels.cluster $labels.kind $labels.node | query | first | value | printf "%.0f" }}&to=now{{ end }}'
           incident_url: *incident
 
+      # Growth of the piece cache does not count, because the cache stops by itself before the disk is low.
       - alert: HoldfastDiskFillsUp
         expr: |
           predict_linear(holdfast_disk_free_bytes[1h], 4 * 3600) < 0
             and
           holdfast_disk_free_bytes / holdfast_disk_size_bytes < 0.5
+            unless
+          predict_linear(holdfast_disk_free_bytes[1h], 4 * 3600) + predict_linear(holdfast_piece_cache_size_bytes[1h], 4 * 3600) >= 0
             unless on (cluster, instance)
           ALERTS{alertname="HoldfastDiskNearlyFull", alertstate="firing"}
             unless on (cluster, node)

@@ -195,6 +195,20 @@ tests:
               runbook_url: ''
               summary: 'The disk of node-1 will be full within 4 hours.'
 
+  - name: 'HoldfastDiskFillsUp: only the piece cache grows'
+    interval: 15s
+    input_series:
+      - series: 'holdfast_disk_free_bytes{cluster="c1", job="coordinator", instance="a:9090", node="node-1"}'
+        values: '9000000000-25000000x160'
+      - series: 'holdfast_piece_cache_size_bytes{cluster="c1", job="coordinator", instance="a:9090", node="node-1"}'
+        values: '0+25000000x160'
+      - series: 'holdfast_disk_size_bytes{cluster="c1", job="coordinator", instance="a:9090", node="node-1"}'
+        values: '20000000000x160'
+    alert_rule_test:
+      - eval_time: 40m
+        alertname: HoldfastDiskFillsUp
+        exp_alerts: []
+
   - name: 'HoldfastDiskFillsUp: it loses 1 GB an hour'
     interval: 15s
     input_series:

@@ -1068,6 +1068,8 @@ spec:
             predict_linear(holdfast_disk_free_bytes[1h], 4 * 3600) < 0
               and
             holdfast_disk_free_bytes / holdfast_disk_size_bytes < 0.5
+              unless
+            predict_linear(holdfast_disk_free_bytes[1h], 4 * 3600) + predict_linear(holdfast_piece_cache_size_bytes[1h], 4 * 3600) >= 0
               unless on (cluster, instance)
             ALERTS{alertname="HoldfastDiskNearlyFull", alertstate="firing"}
               unless on (cluster, node)
