@@ -1,1 +1,87 @@
-//! Trees.
+//! Trees: the files that a run needs, and how they get from the developer's machine to a worker.
+//!
+//! A tree has several [`Root`]s: the project, and for example its virtual environment. The worker shows each root to
+//! the tests at the path that it has on the client, so nothing in the files has to be rewritten.
+//!
+//! | On | Step | Module |
+//! |---|---|---|
+//! | the client | find the project and list the files of each root | [`project`], `walk` |
+//! | the client | cut the list into pieces and hash them | [`snapshot`], `format` |
+//! | the wire | describe the result in a variable of each task | [`files`] |
+//! | a worker | compare its own folders with that description | [`compare`] |
+//! | a worker | claim a private copy, and bring it up to date | [`cache`], `unpack` |
+//! | a worker | show the copies at the client's paths | [`namespace`] |
+//!
+//! This crate uses no network. Its callers move the pieces.
+//!
+//! Invariant: no link is followed, except to reach a root itself. So a link can't make the client send a file from
+//! outside the tree, and no path or link in a tree can make a worker write outside its copy.
+
+pub mod cache;
+pub mod compare;
+pub mod files;
+mod format;
+mod hash_memory;
+mod ignores;
+pub mod namespace;
+mod parallel;
+pub mod project;
+mod rules;
+pub mod snapshot;
+mod unpack;
+mod walk;
+
+#[cfg(test)]
+mod tests;
+
+pub use files::{Files, Role, Root, Selection};
+pub use format::{FormatError, Index};
+pub use ignores::{Ignores, is_ignored};
+pub use rules::Rules;
+pub use snapshot::Snapshot;
+pub use unpack::UnpackError;
+
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+/// Marks a folder as a cache, which backup programs and our own listing leave out.
+const CACHE_TAG: &str = "CACHEDIR.TAG";
+
+/// Where this user's copies and remembered hashes are kept by default. None if no place can be written.
+pub fn default_cache_folder() -> Option<PathBuf> {
+    let variable = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
+    let user = rustix::process::geteuid().as_raw();
+    let places = [
+        variable("XDG_CACHE_HOME").map(|cache| cache.join("holdfast")),
+        variable("HOME").map(|home| home.join(".cache/holdfast")),
+        Some(std::env::temp_dir().join(format!("holdfast-cache-{user}"))),
+    ];
+
+    // Anybody can create a folder in /tmp, and `sudo` may keep another user's HOME.
+    let is_ours = |folder: &Path| folder.symlink_metadata().is_ok_and(|found| found.uid() == user);
+    let may_create = |folder: &Path| {
+        let nearest = folder.ancestors().find(|above| above.exists());
+        nearest.is_some_and(|above| is_ours(above) || above == std::env::temp_dir())
+    };
+    let is_usable =
+        |folder: &PathBuf| may_create(folder) && create_cache_folder(folder).is_ok() && is_ours(folder);
+    places.into_iter().flatten().find(is_usable)
+}
+
+fn create_cache_folder(folder: &Path) -> std::io::Result<()> {
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+    let tag = folder.join(CACHE_TAG);
+    if tag.exists() {
+        return Ok(());
+    }
+    std::fs::write(tag, "Signature: 8a477f597d28d172789f06886806bc55\n")
+}
+
+/// A number of bytes for people: `512 B`, `3.4 MiB`.
+pub fn size(bytes: u64) -> String {
+    let units = [(30, "GiB"), (20, "MiB"), (10, "KiB")];
+    match units.into_iter().find(|(shift, _)| bytes >> shift > 0) {
+        Some((shift, unit)) => format!("{:.1} {unit}", bytes as f64 / (1_u64 << shift) as f64),
+        None => format!("{bytes} B"),
+    }
+}

@@ -1,0 +1,164 @@
+//! PURE. What is inside the pieces of a tree.
+//!
+//! A piece is a list of [`Item`]s, encoded with postcard. The tree itself is an [`Index`], encoded as JSON.
+//!
+//! Invariant: [`decode`] returns only paths that stay inside their root.
+
+use crate::walk::{Entry, Kind, OWN_PREFIX};
+use pieces::PieceId;
+use serde::{Deserialize, Serialize, Serializer};
+use std::ffi::OsStr;
+use std::ops::Range;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// A piece ends after one path in this many, chosen by its hash. So adding a file changes only the piece that it falls
+/// into, and not all that follow.
+const PATHS_PER_PIECE: u64 = 64;
+/// A piece also ends at this size. It is small enough to cross a slow link within one request's time limit.
+pub(crate) const PIECE_BYTES: u64 = 1 << 20;
+/// What an item takes besides its path and content, at most.
+const ITEM_BYTES: u64 = 32;
+
+/// A file or a part of one, a link, or an empty folder.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Item<'a> {
+    #[serde(serialize_with = "as_bytes")]
+    pub path: &'a [u8],
+    pub body: Body,
+    /// The bytes of the file from its offset on, or the target of the link.
+    #[serde(serialize_with = "as_bytes")]
+    pub content: &'a [u8],
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Body {
+    /// `size` is that of the whole file.
+    File {
+        is_executable: bool,
+        size: u64,
+        offset: u64,
+    },
+    Link,
+    EmptyFolder,
+}
+
+/// The content of the piece that is the tree.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Index {
+    /// The pieces of all roots, root after root. Nodes read this field.
+    pub pieces: Vec<PieceId>,
+    /// How many of them belong to each root.
+    pub counts: Vec<usize>,
+}
+
+/// Why a piece can't be used although it has the right hash.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum FormatError {
+    #[error("a piece of the tree can't be read; if its client is newer, upgrade this worker")]
+    Malformed,
+    #[error("the tree has the path {0:?}, which would not stay inside its folder")]
+    BadPath(String),
+}
+
+/// The bytes of one entry that go into a piece.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Part {
+    /// The position in the listing.
+    pub entry: usize,
+    pub bytes: Range<u64>,
+}
+
+impl Item<'_> {
+    pub fn path(&self) -> &Path {
+        Path::new(OsStr::from_bytes(self.path))
+    }
+}
+
+impl Index {
+    /// Returns the pieces of each root, from the content of a tree that must have this many roots.
+    pub fn pieces_by_root(content: &[u8], roots: usize) -> Result<Vec<Vec<PieceId>>, FormatError> {
+        let index: Index = serde_json::from_slice(content).map_err(|_| FormatError::Malformed)?;
+        if index.counts.len() != roots {
+            return Err(FormatError::Malformed);
+        }
+
+        let mut rest = index.pieces.as_slice();
+        let mut by_root = Vec::new();
+        for count in index.counts {
+            let (own, others) = rest.split_at_checked(count).ok_or(FormatError::Malformed)?;
+            by_root.push(own.to_vec());
+            rest = others;
+        }
+        Ok(by_root)
+    }
+}
+
+/// Divides those entries of a sorted listing that are `chosen` into pieces.
+///
+/// A file that is larger than a piece gets pieces of its own. So every piece holds whole files or one file's part.
+pub(crate) fn cut(entries: &[Entry], chosen: impl Fn(&Entry) -> bool) -> Vec<Vec<Part>> {
+    let mut pieces = Vec::new();
+    let mut open = Vec::new();
+    let mut open_bytes = 0;
+
+    for (position, entry) in entries.iter().enumerate().filter(|(_, entry)| chosen(entry)) {
+        let path = entry.path.as_os_str().as_bytes();
+        let size = entry.stamp.size;
+        if size > PIECE_BYTES && matches!(entry.kind, Kind::File { .. }) {
+            for start in (0..size).step_by(PIECE_BYTES as usize) {
+                pieces.push(vec![Part { entry: position, bytes: start..size.min(start + PIECE_BYTES) }]);
+            }
+        } else {
+            open.push(Part { entry: position, bytes: 0..size });
+            open_bytes += size + path.len() as u64 + ITEM_BYTES;
+        }
+
+        let is_boundary = xxh3_64(path).is_multiple_of(PATHS_PER_PIECE) || open_bytes >= PIECE_BYTES;
+        if is_boundary && !open.is_empty() {
+            pieces.push(std::mem::take(&mut open));
+            open_bytes = 0;
+        }
+    }
+
+    if !open.is_empty() {
+        pieces.push(open);
+    }
+    pieces
+}
+
+/// Appends an item to the content of a piece.
+pub(crate) fn append(content: &mut Vec<u8>, item: &Item<'_>) {
+    postcard::to_io(item, content).expect("a vector takes every write");
+}
+
+pub(crate) fn decode(mut content: &[u8]) -> Result<Vec<Item<'_>>, FormatError> {
+    let mut items = Vec::new();
+    while !content.is_empty() {
+        let (item, rest): (Item<'_>, _) =
+            postcard::take_from_bytes(content).map_err(|_| FormatError::Malformed)?;
+        content = rest;
+
+        let is_plain = |name: &[u8]| {
+            !matches!(name, b"" | b"." | b"..")
+                && !name.contains(&0)
+                && !name.starts_with(OWN_PREFIX.as_bytes())
+        };
+        if !item.path.split(|byte| *byte == b'/').all(is_plain) {
+            return Err(FormatError::BadPath(String::from_utf8_lossy(item.path).into_owned()));
+        }
+        if let Body::File { size, offset, .. } = item.body
+            && offset.checked_add(item.content.len() as u64).is_none_or(|end| end > size)
+        {
+            return Err(FormatError::Malformed);
+        }
+        items.push(item);
+    }
+    Ok(items)
+}
+
+/// Without this, serde would write a slice one byte at a time.
+fn as_bytes<S: Serializer>(bytes: &&[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_bytes(bytes)
+}
