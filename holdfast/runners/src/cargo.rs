@@ -6,10 +6,12 @@
 //! its program and itself: `bytes::test_bytes roundtrip`. Tests in documentation are compiled while they run, and only
 //! `cargo test --doc` runs them. A program with `harness = false` that lists no tests is one test, judged by its exit code.
 
+mod loaded;
+
 use super::outcomes::conclude;
 use super::{
     BatchContext, CollectionError, ListError, ListRequest, ListedTest, Listing, RunnerExit, Start,
-    Supplement, end_of, environment, last_lines, mentions, project_files, read_toml,
+    Supplement, View, end_of, environment, last_lines, mentions, project_files, read_toml,
 };
 use api::run::{BatchResult, TestBatch, TestOutcome, TestResult};
 use serde::Deserialize;
@@ -49,6 +51,7 @@ const CHOOSE: [&str; 10] = [
 ];
 /// Options of the programs without which some of their tests don't run.
 const IGNORED: [&str; 2] = ["--ignored", "--include-ignored"];
+const JSON_MESSAGES: &str = "--message-format=json-render-diagnostics";
 /// The exit code of a program in which a test has failed.
 const TEST_FAILED: i32 = 101;
 /// The crate behind `#[serial]`. Its locks work only within one process.
@@ -133,7 +136,7 @@ pub fn list(request: &ListRequest, folder: &Path) -> Result<Listing, ListError> 
     let option = |argument: &String| argument.split('=').next().unwrap_or_default().to_owned();
     let chooses = of_cargo.iter().any(|argument| CHOOSE.contains(&option(argument).as_str()));
     let built = Command::new(program)
-        .args(["test", "--no-fail-fast", "--message-format=json-render-diagnostics", "--config"])
+        .args(["test", "--no-fail-fast", JSON_MESSAGES, "--config"])
         .arg(format!("target.'cfg(all())'.runner=['/bin/sh','{}']", note.display()))
         .args((!chooses).then_some("--tests"))
         .args(arguments)
@@ -159,16 +162,24 @@ pub fn list(request: &ListRequest, folder: &Path) -> Result<Listing, ListError> 
         }
         programs.insert(built.executable.clone(), built);
     }
+    let mut messages = String::from_utf8_lossy(&built.stdout).into_owned();
+
     // `cargo test` fails if an example does not compile, but `--tests` builds none.
     if !chooses && programs.values().any(BuildArtifact::has_examples) {
         let mut build = Command::new(program);
-        let built =
-            build.args(["test", "--no-run"]).args(of_cargo).current_dir(cwd).output().map_err(start)?;
+        let built = build
+            .args(["test", "--no-run", JSON_MESSAGES])
+            .args(of_cargo)
+            .current_dir(cwd)
+            .output()
+            .map_err(start)?;
         if !built.status.success() {
             let (ended, output) = (built.status.to_string(), end_of(&built.stderr));
             return Err(ListError::Refused { program: name(), ended, output });
         }
+        messages.push_str(&String::from_utf8_lossy(&built.stdout));
     }
+
     let entries = std::fs::read_dir(folder).map_err(start)?.flatten().map(|entry| entry.path());
     let mut noted: Vec<PathBuf> = entries.filter(|path| path.is_dir()).collect();
     noted.sort();
@@ -181,7 +192,8 @@ pub fn list(request: &ListRequest, folder: &Path) -> Result<Listing, ListError> 
         noted.iter().map(|at| ProgramInvocation::read(at)).collect();
     let noted = noted.map_err(start)?;
     add_tests(&mut listing, &noted, &programs).map_err(start)?;
-    add_lanes(&mut listing, request, &noted, &String::from_utf8_lossy(&built.stdout));
+    add_lanes(&mut listing, request, &noted, &messages);
+    listing.built.roots = loaded::by(&noted, &messages).roots().map_err(start)?;
     Ok(listing)
 }
 
@@ -303,8 +315,9 @@ impl ProgramInvocation {
     fn failed_and_changed(&self) -> Option<String> {
         let since = self.began_at.filter(|_| self.code != "0")?;
         let changed = project_files::changed_since(Path::new(&self.cwd), since);
-        let file =
-            changed.iter().find(|file| !project_files::is_among(file, &project_files::open_in_pipeline()))?;
+        let file = changed
+            .iter()
+            .find(|file| !project_files::is_among(file, &project_files::written_by_pipeline()))?;
         Some(format!("with --list it failed (exit code {}) and changed {}", self.code, file.display()))
     }
 
@@ -341,14 +354,14 @@ fn environment_of(program: &Path) -> PathBuf {
 
 /// One program after the other, each with its tests; what they print goes into a file each. One test runs at a time,
 /// since a batch has one slot, and since libtest then says which one it is.
-pub fn start(batch: &TestBatch, folder: &Path) -> io::Result<Start> {
+pub fn start(batch: &TestBatch, folder: &Path, view: &View) -> io::Result<Start> {
     let of_programs = batch.arguments.iter().skip_while(|argument| *argument != "--");
     let ignored = of_programs.filter(|argument| IGNORED.contains(&argument.as_str()));
     let ignored: String = ignored.map(|argument| format!("{argument} ")).collect();
     let mut script = String::from("export CARGO_TERM_COLOR=never\n");
     for (at, (program, tests)) in by_place(&BatchContext::widen(batch)).into_iter().enumerate() {
         let kept = environment_of(Path::new(program));
-        if !kept.is_file() {
+        if !view.locate(&kept).is_file() {
             let why = format!(
                 "{program} is not here: workers need the programs that were built where the run was started"
             );
@@ -620,7 +633,12 @@ test result: FAILED. 2 passed; 1 failed; 1 ignored; 0 measured; 0 filtered out; 
         let mut batch = batch(&["one", "it's"]);
         batch.arguments = ["name", "--", "--ignored", "--nocapture"].map(str::to_owned).into();
         batch.places = ["x", "y"].map(|name| folder.path().join(name).display().to_string()).into();
-        assert!(start(&batch, folder.path()).unwrap_err().to_string().contains("/x is not here"));
+        assert!(
+            start(&batch, folder.path(), &View::default())
+                .unwrap_err()
+                .to_string()
+                .contains("/x is not here")
+        );
         for program in &batch.places {
             let environment = "OUT_DIR=a'b\0PATH=/x\0odd.name=1".into();
             let noted = ProgramInvocation {
@@ -633,7 +651,7 @@ test result: FAILED. 2 passed; 1 failed; 1 ignored; 0 measured; 0 filtered out; 
             let kept = std::fs::read_to_string(format!("{program}.environment")).unwrap();
             assert_eq!(kept, "cd '/p'\nexport OUT_DIR='a'\\''b'\n");
         }
-        let start = start(&batch, folder.path()).unwrap();
+        let start = start(&batch, folder.path(), &View::default()).unwrap();
         let script = std::fs::read_to_string(&start.command[1]).unwrap();
         for said in
             ["/x' --exact --color never --test-threads 1 --ignored 'one') >", r"--ignored 'it'\''s') >"]

@@ -1,7 +1,7 @@
-//! Which files are tested: what git knows of a folder.
+//! What git knows of a project: its commit, its branch and its edits.
 //!
-//! A worker tests the files that it has at the client's path. On another machine those may be of another commit, or
-//! lack an edit. Verdicts on them would be about other code, and a broken commit would pass.
+//! Earlier releases compare only this before they test a worker's own folder, so it is still sent to their workers and
+//! checked for their clients. Today's programs compare all files (see the crate `trees`).
 
 use api::run::Checkout;
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,6 +65,23 @@ pub fn of(cwd: &Path) -> Option<Checkout> {
     let (tree, folder, commit) = (Path::new(lines.next()?), Path::new(lines.next()?), lines.next()?);
     let changes = hashes(tree, changed(tree)?.chunks(MAX_CHANGES).next().unwrap_or_default())?;
     Some(Checkout { commit: commit.to_owned(), changes, place: place_of(folder)? })
+}
+
+/// The branch that is checked out; none if HEAD is detached.
+pub fn branch(cwd: &Path) -> Option<String> {
+    git(cwd, &["symbolic-ref", "--quiet", "--short", "HEAD"]).map(|name| name.trim_end().to_owned())
+}
+
+/// The files that are edited, deleted or not yet known to git, as absolute paths. A new folder is one entry.
+pub fn uncommitted(cwd: &Path) -> Vec<PathBuf> {
+    let Some(top) = work_tree(cwd) else { return Vec::new() };
+    let status = git(
+        top,
+        &["--no-optional-locks", "status", "--porcelain", "-z", "--no-renames", "--untracked-files=normal"],
+    );
+    let status = status.unwrap_or_default();
+    // Each entry is two letters, a space and the path.
+    status.split_terminator('\0').filter_map(|entry| entry.get(3..)).map(|path| top.join(path)).collect()
 }
 
 fn place_of(git_folder: &Path) -> Option<String> {

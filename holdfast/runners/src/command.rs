@@ -11,14 +11,15 @@ use super::junit::{self, JunitReport, ReportedCase};
 use super::outcomes::{Numbering, account_for_exit, is_new_failure, settle, shown};
 use super::result::{MAX_RESULT_BYTES, MAX_TEXT_BYTES, bare_bytes};
 use super::{
-    BatchContext, ListError, ListedTest, Listing, RunnerExit, Start, Supplement, command_list, environment,
-    placeholder,
+    BatchContext, ListError, ListedTest, Listing, Needs, RunnerExit, Start, Supplement, View, command_list,
+    environment, placeholder,
 };
 use api::run::{BatchResult, Case, TestBatch, TestOutcome, TestResult};
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use trees::{Role, Root, Rules, Selection};
 
 /// The placeholder in `--run` for the batch's tests, each as a separate argument.
 const TESTS: &str = "{tests}";
@@ -113,6 +114,18 @@ pub fn list(shell: &Path, arguments: &[String], cwd: &Path) -> Result<Listing, L
     Ok(listing)
 }
 
+/// The `node_modules` folders of the project, without the caches that tools keep in them.
+pub fn needs(project: &Path, rules: &Rules) -> Needs {
+    let mut needs = Needs::default();
+    for folder in trees::project::node_modules_in(project, rules) {
+        needs
+            .exclude
+            .extend([".cache", ".vite*"].map(|cache| format!("{}/{cache}", Rules::literal(&folder))));
+        needs.roots.push(Root::new(folder, Role::Environment, Selection::Everything));
+    }
+    needs
+}
+
 /// Whether the command line or Vitest's configuration file turns `fileParallelism` off.
 fn is_serial_vitest(run: &str, cwd: &Path) -> bool {
     let turns_off = |text: &str| {
@@ -155,11 +168,12 @@ pub fn read(
     batch: &TestBatch,
     folder: &Path,
     ended: &RunnerExit,
+    view: &View,
     supplement: &mut Supplement,
 ) -> BatchResult {
     let whole = BatchContext::widen(batch);
     let mut found = BatchReports::new(batch, &whole);
-    let (torn, may_hide_failure) = found.take_all(folder, supplement);
+    let (torn, may_hide_failure) = found.take_all(folder, view, supplement);
     let how =
         format!("{} {}", if ended.code.is_some() { "ended with" } else { "did not finish:" }, ended.text);
     let unexplained = match &found.stray_failure {
@@ -248,13 +262,13 @@ fn read_file(file: &Path) -> io::Result<JunitReport> {
 }
 
 /// Reports that were written since the batch began: one of an earlier run says nothing about this one.
-fn reports(batch: &TestBatch, folder: &Path) -> BTreeSet<PathBuf> {
+fn reports(batch: &TestBatch, folder: &Path, view: &View) -> BTreeSet<PathBuf> {
     let Ok(options) = options(&batch.arguments) else { return BTreeSet::new() };
     let modified = |file: &Path| file.metadata().and_then(|found| found.modified()).ok();
     let began = modified(&folder.join(BEGAN));
     let patterns = options.reports.iter().map(|pattern| {
         let pattern = pattern.replace(BATCH, &glob::Pattern::escape(&folder.to_string_lossy()));
-        Path::new(&batch.cwd).join(pattern).display().to_string()
+        view.locate(&Path::new(&batch.cwd).join(pattern)).display().to_string()
     });
     let files = patterns.flat_map(|pattern| glob::glob(&pattern).into_iter().flatten().flatten());
     files
@@ -319,8 +333,13 @@ impl<'a> BatchReports<'a> {
     }
 
     /// Takes every report. Returns why one of them is unreadable, and whether that may hide a failure of this batch.
-    fn take_all(&mut self, folder: &Path, supplement: &mut Supplement) -> (Option<String>, bool) {
-        let files = reports(self.batch, folder);
+    fn take_all(
+        &mut self,
+        folder: &Path,
+        view: &View,
+        supplement: &mut Supplement,
+    ) -> (Option<String>, bool) {
+        let files = reports(self.batch, folder, view);
         let mut torn =
             (files.len() > MAX_REPORTS).then(|| format!("there are more than {MAX_REPORTS} reports"));
         let mut may_hide_failure = torn.is_some();

@@ -13,7 +13,7 @@ fn batch(tests: &[&str], cwd: &Path) -> TestBatch {
 }
 
 fn read(batch: &TestBatch, folder: &Path, ended: &RunnerExit) -> BatchResult {
-    super::read(batch, folder, ended, &mut Supplement::default())
+    super::read(batch, folder, ended, &View::default(), &mut Supplement::default())
 }
 
 fn ended(code: i32) -> RunnerExit {

@@ -3,6 +3,7 @@
 //! Older coordinators and workers reject unknown fields in a batch, so this travels as one of its variables.
 
 use crate::ListedTest;
+use crate::needs::Environment;
 use api::run::TestBatch;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -36,6 +37,10 @@ pub struct BatchContext {
     /// [`Errand::Release`] comes. With 0, they end with their batch.
     pub linger_seconds: u64,
     pub errand: Option<Errand>,
+    /// What a worker checks before it uses an environment.
+    pub environment: Environment,
+    /// The part of the task's time limit that is meant for fetching files, and that the tests don't get.
+    pub preparing_seconds: f64,
 }
 
 /// What a batch without tests asks of its worker.

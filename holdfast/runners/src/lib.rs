@@ -10,12 +10,14 @@
 //!
 //! Invariant: a test that has no verdict is never taken for one that passed.
 
+mod built;
 mod cargo;
 pub mod checkout;
 mod command;
 mod command_list;
 mod context;
 mod junit;
+pub mod needs;
 mod nextest;
 mod nextest_config;
 mod outcomes;
@@ -23,15 +25,17 @@ mod placeholder;
 pub mod program;
 pub mod project_files;
 mod pytest;
+pub mod python;
 mod result;
 pub mod secrets;
 pub mod text;
 
 pub use context::{BatchContext, Errand};
+pub use needs::{Needs, View};
 pub use outcomes::cause;
 pub use pytest::controller::{Conclusion, Controller};
 pub use pytest::{PAUSED, PID_FILE, RESUME};
-pub use result::{BatchReport, Properties, Supplement, TestDetails};
+pub use result::{BatchReport, Preparation, PreparedFiles, Properties, Supplement, TestDetails};
 
 use api::run::{BatchResult, Case, TestBatch, TestOutcome, TestResult};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -39,6 +43,7 @@ use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use trees::Rules;
 
 /// Bytes at the end of a report in which it says what runs now.
 const LAST_LINES_BYTES: u64 = 16 * 1024;
@@ -84,6 +89,8 @@ pub struct ListRequest {
     pub slot_count: u64,
     /// Whether the client ends before the tests do.
     pub is_detached: bool,
+    /// Whether the workers build the programs that they can build, so that none are collected for them.
+    pub builds_on_workers: bool,
     /// Whether only some of the listed tests will run, so that a coverage minimum does not apply.
     pub is_partial: bool,
 }
@@ -122,6 +129,10 @@ pub struct Listing {
     pub start: Option<Duration>,
     /// What the user should know of the list.
     pub remark: Option<&'static str>,
+    /// What went wrong while listing, without stopping the run.
+    pub warnings: Vec<String>,
+    /// The programs that were built for the tests.
+    pub built: Needs,
 }
 
 impl ListRequest {
@@ -307,6 +318,15 @@ impl Runner {
         Ok((listing, None))
     }
 
+    /// The environment that the tests need besides the `project`. What has to be built first is in [`Listing::built`].
+    pub fn environment(self, request: &ListRequest, project: &Path, rules: &Rules) -> Needs {
+        match self {
+            Runner::Pytest => python::needs(request, project).unwrap_or_default(),
+            Runner::Command => command::needs(project, rules),
+            Runner::Cargo | Runner::Nextest => Needs::default(),
+        }
+    }
+
     /// Whether a list may name files or packages, whose tests only the reports know.
     pub const fn finds_tests(self) -> bool {
         matches!(self, Runner::Command)
@@ -340,11 +360,18 @@ impl Runner {
 
     /// How to run a batch with `program`. `folder` is empty and lasts until the batch was read. No other running batch has
     /// the number `slot`.
-    pub fn start(self, batch: &TestBatch, program: &Path, folder: &Path, slot: u64) -> io::Result<Start> {
+    pub fn start(
+        self,
+        batch: &TestBatch,
+        program: &Path,
+        folder: &Path,
+        slot: u64,
+        view: &View,
+    ) -> io::Result<Start> {
         match self {
             Runner::Pytest => pytest::start(batch, program, folder, slot),
-            Runner::Nextest => nextest::start(batch, program, folder),
-            Runner::Cargo => cargo::start(batch, folder),
+            Runner::Nextest => nextest::start(batch, program, folder, view),
+            Runner::Cargo => cargo::start(batch, folder, view),
             Runner::Command => command::start(batch, program, folder),
         }
     }
@@ -374,13 +401,13 @@ impl Runner {
     }
 
     /// The verdicts of a batch whose process has ended or paused.
-    pub fn read(self, batch: &TestBatch, folder: &Path, ended: &RunnerExit) -> BatchReport {
+    pub fn read(self, batch: &TestBatch, folder: &Path, ended: &RunnerExit, view: &View) -> BatchReport {
         let mut supplement = Supplement::default();
         let mut result = match self {
             Runner::Pytest => pytest::read(batch, folder, ended, &mut supplement),
             Runner::Nextest => nextest::read(batch, folder, ended, &mut supplement),
             Runner::Cargo => cargo::read(batch, folder, ended, &mut supplement),
-            Runner::Command => command::read(batch, folder, ended, &mut supplement),
+            Runner::Command => command::read(batch, folder, ended, view, &mut supplement),
         };
         if result.error.is_some() && result.output.is_empty() {
             result.output.clone_from(&ended.output);
@@ -407,6 +434,7 @@ fn environment(batch: &TestBatch) -> BTreeMap<String, String> {
     let path: Vec<&str> = paths.filter(|folder| seen.insert(*folder)).collect();
     let mut env = batch.env.clone();
     env.remove(context::VARIABLE);
+    env.remove(api::tree::VARIABLE);
     env.insert("PATH".to_owned(), path.join(":"));
     env
 }

@@ -1,16 +1,17 @@
 //! `cargo nextest`: lists and runs the tests itself, one process a test.
 //!
-//! A test is named as nextest prints it: the binary's id and the test. Each worker builds what it lacks, since
-//! nextest does; on the machine where the suite was listed nothing is left to build. The events that nextest prints
+//! A test is named as nextest prints it: the binary's id and the test. A worker runs the programs that the client has
+//! built ([`prebuilt`]). Where that is not possible, its own nextest builds what it lacks. The events that nextest prints
 //! as JSON are read, so that a batch that was ended early leaves its verdicts and the test that ran.
 
 mod lanes;
+mod prebuilt;
 
 use super::cargo::panic_message;
 use super::nextest_config::Profile;
 use super::outcomes::conclude;
 use super::{
-    BatchContext, ListError, ListRequest, ListedTest, Listing, RunnerExit, Start, Supplement, end_of,
+    BatchContext, ListError, ListRequest, ListedTest, Listing, RunnerExit, Start, Supplement, View, end_of,
     environment, failed_command, last_lines,
 };
 use api::run::{BatchResult, TestBatch, TestOutcome, TestResult};
@@ -168,6 +169,15 @@ pub fn list(request: &ListRequest) -> Result<Listing, ListError> {
         ..Listing::default()
     };
     lanes::add(&mut listing, request, &profile, &suites)?;
+
+    if !request.builds_on_workers {
+        match prebuilt::needs(request) {
+            Ok(needs) => listing.built = needs,
+            Err(error) => {
+                listing.warnings.push(format!("workers have to build the tests themselves: {error}"))
+            }
+        }
+    }
     Ok(listing)
 }
 
@@ -224,7 +234,8 @@ fn max_failures(arguments: &[String]) -> usize {
 }
 
 /// Runs the batch's tests one after the other, unless the batch has its run to itself.
-pub fn start(batch: &TestBatch, program: &Path, folder: &Path) -> io::Result<Start> {
+pub fn start(batch: &TestBatch, program: &Path, folder: &Path, view: &View) -> io::Result<Start> {
+    let program = view.prebuilt.as_ref().map_or(program, |prebuilt| &prebuilt.nextest);
     let mut command: Vec<String> =
         vec!["/bin/sh".into(), "-c".into(), format!("exec \"$@\" >\"$0/{EVENTS}\" 2>\"$0/{LOG}\"")];
     command.push(folder.display().to_string());
@@ -245,7 +256,11 @@ pub fn start(batch: &TestBatch, program: &Path, folder: &Path) -> io::Result<Sta
     for filter in filters(&whole) {
         command.extend(["-E".to_owned(), filter]);
     }
-    let arguments = without(&batch.arguments, &OF_THE_WHOLE_RUN);
+
+    let mut arguments = without(&batch.arguments, &OF_THE_WHOLE_RUN);
+    if let Some(prebuilt) = &view.prebuilt {
+        arguments = prebuilt::arguments(prebuilt, &arguments);
+    }
     // Only their order tells the events of namesakes apart.
     let has_namesakes = by_event(&whole).values().any(|alike| alike.len() > 1);
     if BatchContext::of(batch).map_err(io::Error::other)?.is_alone && !has_namesakes {

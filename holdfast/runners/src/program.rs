@@ -1,5 +1,7 @@
 //! Which program is the runner: the one that the user's shell would start.
 
+use crate::{Runner, View};
+use api::run::TestBatch;
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::os::unix::fs::PermissionsExt;
@@ -12,17 +14,31 @@ const OWN: [&str; 3] = [".venv/bin", "venv/bin", "node_modules/.bin"];
 ///
 /// An active environment comes first in PATH, so it has precedence over a folder of the project.
 pub fn of_shell(name: &str, cwd: &Path, path: Option<&OsStr>) -> Option<PathBuf> {
-    in_path(name, cwd, path).or_else(|| of_project(name, cwd))
+    in_path(name, cwd, path).chain(of_project(name, cwd)).find(|file| is_program(file))
 }
 
-/// The program that a client named, if this machine has it; else this machine's own.
-pub fn on_worker(named: &str, cwd: &Path, path: Option<&OsStr>) -> Option<PathBuf> {
-    let named = Path::new(named);
-    if named.is_absolute() && is_program(named) {
-        return Some(named.to_owned());
+/// The runner of a batch on this worker: the program that the client named, else the project's, else the worker's own.
+pub fn on_worker(runner: Runner, batch: &TestBatch, view: &View) -> Result<PathBuf, String> {
+    // The test programs of cargo are started directly.
+    if runner == Runner::Cargo {
+        return Ok(PathBuf::from(&batch.program));
     }
+    let found = in_view(&batch.program, Path::new(&batch.cwd), std::env::var_os("PATH").as_deref(), view);
+    found.ok_or_else(|| {
+        format!(
+            "{} is not on this worker: neither at {}, nor in the project's folder, nor in PATH",
+            runner.program(),
+            batch.program
+        )
+    })
+}
+
+fn in_view(named: &str, cwd: &Path, path: Option<&OsStr>, view: &View) -> Option<PathBuf> {
+    let named = Path::new(named);
     let name = named.file_name()?.to_str()?;
-    of_project(name, cwd).or_else(|| in_path(name, cwd, path))
+    let as_named = named.is_absolute().then(|| named.to_owned());
+    let mut places = as_named.into_iter().chain(of_project(name, cwd)).chain(in_path(name, cwd, path));
+    places.find(|file| is_program(&view.locate(file)))
 }
 
 /// The variables that an activated environment has: a test that starts `python` gets the one beside its runner.
@@ -38,16 +54,17 @@ pub fn environment(program: &Path, path: Option<&OsStr>) -> BTreeMap<String, Str
     env
 }
 
-fn in_path(name: &str, cwd: &Path, path: Option<&OsStr>) -> Option<PathBuf> {
-    std::env::split_paths(path?).map(|folder| cwd.join(folder).join(name)).find(|file| is_program(file))
+fn in_path(name: &str, cwd: &Path, path: Option<&OsStr>) -> impl Iterator<Item = PathBuf> {
+    path.into_iter().flat_map(std::env::split_paths).map(move |folder| cwd.join(folder).join(name))
 }
 
 /// From the working directory upwards: a suite may be started in a folder of its project.
-fn of_project(name: &str, cwd: &Path) -> Option<PathBuf> {
-    cwd.ancestors().flat_map(|at| OWN.map(|own| at.join(own).join(name))).find(|file| is_program(file))
+fn of_project(name: &str, cwd: &Path) -> impl Iterator<Item = PathBuf> {
+    cwd.ancestors().flat_map(move |at| OWN.map(|own| at.join(own).join(name)))
 }
 
-fn is_program(file: &Path) -> bool {
+/// Whether this is a file that can be executed.
+pub fn is_program(file: &Path) -> bool {
     file.metadata().is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o111 != 0)
 }
 
@@ -74,8 +91,8 @@ mod tests {
         assert_eq!(of_shell("pytest", &cwd, Some(OsStr::new("/nowhere"))), Some(own.clone()));
         assert_eq!(of_shell("tox", &cwd, Some(path)), None);
         // A worker that lacks the client's path looks in its own tree before its PATH.
-        assert_eq!(on_worker("/elsewhere/bin/pytest", &cwd, Some(path)), Some(own));
-        assert_eq!(on_worker(active.to_str().unwrap(), &cwd, None), Some(active));
+        assert_eq!(in_view("/elsewhere/bin/pytest", &cwd, Some(path), &View::default()), Some(own));
+        assert_eq!(in_view(active.to_str().unwrap(), &cwd, None, &View::default()), Some(active));
     }
 
     #[test]

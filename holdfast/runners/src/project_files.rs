@@ -3,12 +3,14 @@
 //! A test that lacks its snapshot writes one and fails, and then passes for ever. So a rerun proves nothing once the
 //! project differs from what the first try saw. Caches, logs and whatever git ignores don't count.
 
-use crate::checkout::{git, work_tree};
+use crate::View;
+use crate::checkout::git;
 use std::collections::HashSet;
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
+use trees::Ignores;
 
 /// The most changes that are named.
 pub const MAX_CHANGES: usize = 200;
@@ -38,17 +40,27 @@ pub fn now() -> SystemTime {
 
 /// What was created or written since then in the project that `cwd` is in, and the tracked files that were deleted.
 pub fn changed_since(cwd: &Path, since: SystemTime) -> Vec<PathBuf> {
-    let mut root = work_tree(cwd).unwrap_or(cwd);
+    changed_below(&trees::project::top_of(cwd), since)
+}
+
+/// The same for a worker that may test a copy. The paths are those that the tests see.
+pub fn changed_in_view(cwd: &Path, view: &View, since: SystemTime) -> Vec<PathBuf> {
+    let Some((root, copy)) = view.copy_with(cwd) else { return changed_since(cwd, since) };
+    let changed = changed_below(copy, since);
+    changed.iter().map(|file| root.join(file.strip_prefix(copy).unwrap_or(file))).collect()
+}
+
+fn changed_below(root: &Path, since: SystemTime) -> Vec<PathBuf> {
+    // In a repository git decides, because it also knows which files it tracks in spite of a pattern.
+    let is_repository = root.join(".git").exists();
     let mut ignored = ignored_in(root);
-    // A project may lie in a folder that another repository ignores.
-    if cwd.ancestors().any(|folder| ignored.contains(folder)) {
-        (root, ignored) = (cwd, ignored_in(cwd));
-    }
     let is_recent = |path: &Path| path.symlink_metadata().is_ok_and(|found| changed_at(&found) >= since);
-    let mut changed = listed(root, &["ls-files", "-z", "--deleted"]);
+    let mut changed = if is_repository { listed(root, &["ls-files", "-z", "--deleted"]) } else { Vec::new() };
     changed.retain(|file| file.ancestors().find(|folder| folder.exists()).is_some_and(is_recent));
-    let (mut folders, mut seen) = (vec![root.to_owned()], 0);
-    while let Some(folder) = folders.pop().filter(|_| changed.len() < MAX_CHANGES) {
+
+    let mut folders = vec![(root.to_owned(), Ignores::default())];
+    let mut seen = 0;
+    while let Some((folder, above)) = folders.pop().filter(|_| changed.len() < MAX_CHANGES) {
         let entries: Vec<_> = std::fs::read_dir(&folder).into_iter().flatten().flatten().collect();
         let has = |name: &str| folder != root && entries.iter().any(|entry| entry.file_name() == name);
         seen += entries.len();
@@ -61,13 +73,17 @@ pub fn changed_since(cwd: &Path, since: SystemTime) -> Vec<PathBuf> {
         } else if entries.is_empty() && folder.metadata().is_ok_and(|found| created_at(&found) >= since) {
             changed.push(folder.clone());
         }
+
+        let patterns = if is_repository { above } else { above.within(&folder) };
         for entry in entries {
-            let (path, is_folder) = (entry.path(), entry.file_type().is_ok_and(|kind| kind.is_dir()));
-            if ignored.contains(&path) || is_by_product(&entry.file_name().to_string_lossy(), is_folder) {
+            let path = entry.path();
+            let is_folder = entry.file_type().is_ok_and(|kind| kind.is_dir());
+            let is_ignored = ignored.contains(&path) || patterns.covers(&path, is_folder);
+            if is_ignored || is_by_product(&entry.file_name().to_string_lossy(), is_folder) {
                 continue;
             }
             if is_folder {
-                folders.push(path);
+                folders.push((path, patterns.clone()));
             } else if is_recent(&path) {
                 changed.push(path);
             }
@@ -85,8 +101,8 @@ pub fn is_among(file: &Path, outputs: &[PathBuf]) -> bool {
     outputs.iter().any(|output| file.starts_with(output) || matches(output))
 }
 
-/// The files that this process and the rest of its pipeline have open, such as the file of `| tee`.
-pub fn open_in_pipeline() -> Vec<PathBuf> {
+/// The files that this process and the rest of its pipeline have open for writing, such as the file of `| tee`.
+pub fn written_by_pipeline() -> Vec<PathBuf> {
     let entries =
         |folder: PathBuf| std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
     let group_of = |process: &Path| {
@@ -96,12 +112,15 @@ pub fn open_in_pipeline() -> Vec<PathBuf> {
     let own = group_of(Path::new("/proc/self"));
     let pipeline = entries("/proc".into()).filter(|process| group_of(process) == own);
     let open = pipeline.flat_map(|process| entries(process.join("fd")));
-    open.filter_map(|link| link.read_link().ok()).filter(|file| file.is_file()).collect()
+    // The link's own mode shows how the file was opened.
+    let written = open.filter(|link| link.symlink_metadata().is_ok_and(|found| found.mode() & 0o200 != 0));
+    written.filter_map(|link| link.read_link().ok()).filter(|file| file.is_file()).collect()
 }
 
 fn is_by_product(name: &str, is_folder: bool) -> bool {
     let is_cache = name.starts_with(['.', '_']) && name.to_lowercase().contains("cache");
     is_cache
+        || trees::project::is_own_file(name)
         || match is_folder {
             true => OF_TOOLS.contains(&name),
             false => {
@@ -110,16 +129,14 @@ fn is_by_product(name: &str, is_folder: bool) -> bool {
         }
 }
 
-/// The files and folders below `root` that git ignores, or would ignore if `root` were a repository.
+/// The files and folders below `root` that git ignores, if it is a repository.
 fn ignored_in(root: &Path) -> HashSet<PathBuf> {
-    let list = ["ls-files", "-z", "--others", "--ignored", "--exclude-standard", "--directory"];
-    if root.join(".git").exists() {
-        return listed(root, &list).into_iter().collect();
+    if !root.join(".git").exists() {
+        return HashSet::new();
     }
-    let Ok(empty) = tempfile::Builder::new().prefix("holdfast-git-").tempdir() else { return HashSet::new() };
-    git(empty.path(), &["init", "--quiet", "--template="]);
-    let repository = format!("--git-dir={}/.git", empty.path().display());
-    listed(root, &[&[repository.as_str(), "--work-tree=."], &list[..]].concat()).into_iter().collect()
+    listed(root, &["ls-files", "-z", "--others", "--ignored", "--exclude-standard", "--directory"])
+        .into_iter()
+        .collect()
 }
 
 fn listed(root: &Path, arguments: &[&str]) -> Vec<PathBuf> {

@@ -15,7 +15,8 @@ pub mod controller;
 use super::outcomes::conclude;
 use super::result::MAX_RESULT_BYTES;
 use super::{
-    BatchContext, ListedTest, RunnerExit, Start, Supplement, environment, failed_command, last_lines, program,
+    BatchContext, ListRequest, ListedTest, RunnerExit, Start, Supplement, environment, failed_command,
+    last_lines, program,
 };
 use api::run::{BatchResult, TestBatch, TestResult};
 use rustix::fs::{FileType, Mode, OFlags};
@@ -37,6 +38,7 @@ const PLUGIN: &[(&str, &str)] = sources![
     "holdfast_plugin/artifacts.py",
     "holdfast_plugin/batch.py",
     "holdfast_plugin/controller.py",
+    "holdfast_plugin/environment.py",
     "holdfast_plugin/groups.py",
     "holdfast_plugin/identity.py",
     "holdfast_plugin/interruption.py",
@@ -168,7 +170,24 @@ pub fn start_session(batch: &TestBatch, program: &Path, folder: &Path) -> io::Re
     process(batch, program, folder, json!({ "role": "shared", "has_controller": has_controller }))
 }
 
-/// How to run a batch as a copy of that process.
+/// The process that describes the client's environment.
+pub fn describe_on_client(request: &ListRequest, folder: &Path) -> io::Result<Start> {
+    let job = json!({ "role": "describe", "modules": null });
+    let env = install(folder, job, request.variable("PYTHONPATH").as_deref())?;
+    Ok(Start { command: command(&request.program, &request.arguments), env })
+}
+
+/// The process that describes a worker's environment, and says where it finds these modules.
+pub fn describe_on_worker(
+    batch: &TestBatch,
+    program: &Path,
+    modules: Vec<&String>,
+    folder: &Path,
+) -> io::Result<Start> {
+    process(batch, program, folder, json!({ "role": "describe", "modules": modules }))
+}
+
+/// How to run a batch as a copy of the process that has collected.
 pub fn start_in(session: &Path, batch: &TestBatch, folder: &Path, slot: u64) -> io::Result<Start> {
     fifo(&folder.join(ENDED))?;
     let job = job(batch, folder, slot)?;

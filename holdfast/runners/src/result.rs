@@ -81,6 +81,34 @@ pub struct Supplement {
     pub has_leftovers: bool,
     /// Whether the worker repeats a test's batch in a rerun. One of an earlier release runs the test alone.
     pub repeats_batches: bool,
+    /// Which files the worker tests. None if the worker or the client is of an earlier release.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub preparation: Option<Preparation>,
+}
+
+/// What came of a worker's look at the files of a run.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Preparation {
+    pub files: PreparedFiles,
+    /// What the user should know, each as a sentence that follows the worker's name.
+    pub notes: Vec<String>,
+    /// Whether the worker should be told when the run is over.
+    pub wants_release: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PreparedFiles {
+    /// It tests the client's very own folder.
+    Shared,
+    /// It has the same files in a folder of its own.
+    Own,
+    /// It has fetched a copy of some root.
+    Copy,
+    /// It has other files, and no way to get the right ones. Nothing is wrong with the worker.
+    Refused(String),
+    /// It could not make a copy, although other workers may.
+    Failed(String),
 }
 
 /// Everything that a batch reports.

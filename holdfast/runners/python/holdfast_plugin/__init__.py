@@ -24,7 +24,13 @@ def pytest_plugin_registered(manager: Any) -> None:
     else:
         os.environ["PYTHONPATH"] = job["python_path"]
 
-    if job["role"] == "controller":
+    if job["role"] == "describe":
+        from .environment import describe
+
+        with open(os.path.join(job["folder"], "environment.json"), "w", encoding="utf-8") as file:
+            json.dump(describe(job["modules"]), file)
+        os._exit(0)
+    elif job["role"] == "controller":
         from .controller import Controller
 
         manager.register(Controller(job))

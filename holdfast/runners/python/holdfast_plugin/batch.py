@@ -104,9 +104,7 @@ class Batch:
         override(options, xmlpath=None, basetemp=None, durations=None, pastebin=None, clean_alluredir=False)
         override(options, log_file_mode="a")
         self.maxfail, options.maxfail = options.maxfail, 0
-        if "tests" in self.job and not self.run.get("collects_all"):
-            config.args = list(dict.fromkeys(test["place"] for test in self.job["tests"]))
-            options.pyargs = False
+        # Like an xdist worker, a batch collects the whole suite, because a test may rely on what another file imports.
         if not options.pyargs:
             # One path that is missing would keep pytest from running any test.
             config.args = [path for path in config.args if self.exists(str(path).partition("::")[0])]

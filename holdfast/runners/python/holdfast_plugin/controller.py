@@ -186,7 +186,8 @@ class Controller:
         has_session_setup = lifetime.has_session_setup(session)
         for fixture in lifetime.output_cleaners(session):
             fixture.func(config)
-        run.update(collects_all=has_session_setup and not self.job["is_detached"], has_cleaned=True)
+        # Without `collects_all`, a worker of an earlier release collects only the files of its batch.
+        run.update(collects_all=True, has_cleaned=True)
         listed = {
             "tests": tests,
             "run": encode({**run, **nodes.inputs()}),

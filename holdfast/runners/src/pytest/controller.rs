@@ -137,7 +137,8 @@ impl Controller {
     }
 
     fn spawn(request: &ListRequest, folder: TempDir) -> io::Result<Controller> {
-        let ListRequest { program, arguments, cwd, variables, slot_count, is_detached, is_partial } = request;
+        let ListRequest { program, arguments, cwd, variables, slot_count, is_detached, is_partial, .. } =
+            request;
         let python_path = request.variable("PYTHONPATH");
         let job = json!({
             "role": "controller", "worker_count": slot_count, "is_detached": is_detached, "is_partial": is_partial,

@@ -1,0 +1,135 @@
+//! The roots of a Rust run: the test programs that cargo has built, and what they load.
+//!
+//! A target folder is many times larger than that, so its root names single files. Their list is too long for a task.
+//! It is therefore written into the target folder, and travels as one of the files.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use trees::{Role, Root, Selection};
+use xxhash_rust::xxh3::xxh3_128;
+
+/// Our folder in a target folder.
+pub const OWN_FOLDER: &str = "holdfast";
+/// Files that cargo puts at the top of a target folder.
+const AT_THE_TOP: [&str; 2] = ["CACHEDIR.TAG", ".rustc_info.json"];
+/// Makes the folder of `CARGO_TARGET_TMPDIR` exist on the worker, without sending what is in it.
+const IN_TEMPORARY_FOLDER: &str = "tmp/.keep";
+/// The names of the libraries that a program loads stand near its start.
+const HEAD_BYTES: u64 = 1 << 20;
+/// A list or description that no run has used for this long is deleted.
+const KEPT_FOR: Duration = Duration::from_secs(7 * 86_400);
+
+/// What a build has left for the tests.
+#[derive(Debug, Default)]
+pub struct Built {
+    pub test_programs: Vec<PathBuf>,
+    /// Other programs, libraries, and the folders of build scripts. Those outside of a target folder are the system's.
+    pub others: Vec<PathBuf>,
+    /// The folders in which the programs look for libraries.
+    pub library_folders: BTreeSet<PathBuf>,
+}
+
+impl Built {
+    pub fn roots(self) -> io::Result<Vec<Root>> {
+        let mut roots = Vec::new();
+        let mut by_target: BTreeMap<PathBuf, BTreeSet<PathBuf>> = BTreeMap::new();
+        for program in &self.test_programs {
+            let folder = target_folder_of(program).or(program.parent()).unwrap_or(program);
+            by_target.entry(folder.to_owned()).or_default();
+        }
+
+        // The tests of a procedural macro, for example, load the toolchain's standard library.
+        let loads_std = self.test_programs.iter().any(|program| loads_standard_library(program));
+        let mut libraries = Vec::new();
+        for folder in &self.library_folders {
+            let names = libraries_in(folder);
+            if target_folder_of(folder).is_some() {
+                // Beside the programs lie the procedural macros, which only the compiler loads.
+                let is_beside_programs =
+                    self.test_programs.iter().any(|program| program.parent() == Some(folder));
+                if !is_beside_programs {
+                    libraries.extend(names.map(|name| folder.join(name)));
+                }
+            } else if loads_std {
+                let std: Vec<PathBuf> =
+                    names.filter(|name| name.to_string_lossy().starts_with("libstd-")).collect();
+                if !std.is_empty() && roots.is_empty() {
+                    roots.push(Root::new(folder, Role::Programs, Selection::Named(std)));
+                }
+            }
+        }
+
+        for path in self.test_programs.iter().chain(&self.others).chain(&libraries) {
+            let known = by_target.keys().rfind(|folder| path.starts_with(folder)).map(PathBuf::as_path);
+            let Some(folder) = target_folder_of(path).or(known).map(Path::to_owned) else { continue };
+            let relative = path.strip_prefix(&folder).unwrap_or(path).to_owned();
+            by_target.entry(folder).or_default().insert(relative);
+        }
+
+        for (folder, mut paths) in by_target {
+            let in_temporary = folder.join(IN_TEMPORARY_FOLDER);
+            if in_temporary.parent().is_some_and(Path::is_dir) {
+                std::fs::File::options().create(true).append(true).open(in_temporary)?;
+                paths.insert(IN_TEMPORARY_FOLDER.into());
+            }
+            let list = keep(&folder, &serde_json::to_vec(&paths)?)?;
+            let list = list.strip_prefix(&folder).unwrap_or(&list).to_owned();
+            roots.push(Root::new(folder, Role::Programs, Selection::NamedIn(list)));
+        }
+        Ok(roots)
+    }
+}
+
+/// Writes JSON into our folder in a target folder, and returns the file. It is named after its content, so runs at the
+/// same time don't disturb each other.
+pub fn keep(target_folder: &Path, json: &[u8]) -> io::Result<PathBuf> {
+    let folder = target_folder.join(OWN_FOLDER);
+    std::fs::create_dir_all(&folder)?;
+    let file = folder.join(format!("{:032x}.json", xxh3_128(json)));
+    if file.exists() {
+        // The time of access shows which files are still in use. Some file systems don't set it by themselves.
+        let used_now = std::fs::FileTimes::new().set_accessed(std::time::SystemTime::now());
+        let _ = std::fs::File::open(&file).and_then(|open| open.set_times(used_now));
+        return Ok(file);
+    }
+
+    delete_unused(&folder);
+    let mut draft = tempfile::NamedTempFile::new_in(&folder)?;
+    draft.write_all(json)?;
+    draft.persist(&file)?;
+    Ok(file)
+}
+
+fn delete_unused(folder: &Path) {
+    for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
+        let name = entry.file_name();
+        let hash = name.to_str().and_then(|name| name.strip_suffix(".json")).unwrap_or_default();
+        let is_ours = hash.len() == 32 && hash.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let unused_for =
+            entry.metadata().and_then(|found| found.accessed()).ok().and_then(|at| at.elapsed().ok());
+        if is_ours && unused_for.is_some_and(|time| time > KEPT_FOR) {
+            let _ = std::fs::remove_file(entry.path());
+        }
+    }
+}
+
+fn target_folder_of(path: &Path) -> Option<&Path> {
+    path.ancestors().skip(1).find(|folder| AT_THE_TOP.iter().any(|name| folder.join(name).is_file()))
+}
+
+fn libraries_in(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    let names = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.file_name());
+    names.filter(|name| is_library(&name.to_string_lossy())).map(PathBuf::from)
+}
+
+pub fn is_library(name: &str) -> bool {
+    name.ends_with(".so") || name.contains(".so.")
+}
+
+fn loads_standard_library(program: &Path) -> bool {
+    let mut head = Vec::new();
+    let _ = std::fs::File::open(program).and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head));
+    String::from_utf8_lossy(&head).contains("\0libstd-")
+}

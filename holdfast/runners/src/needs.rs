@@ -1,0 +1,71 @@
+//! What a suite needs on a worker besides its project, and where a worker keeps all that.
+
+use crate::python::Python;
+use serde::{Deserialize, Serialize};
+use std::path::{Path, PathBuf};
+use trees::Root;
+
+/// What a runner adds to the tree of a run.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Needs {
+    pub roots: Vec<Root>,
+    /// Patterns of files in those roots that no test needs.
+    pub exclude: Vec<String>,
+    pub environment: Environment,
+}
+
+/// What a worker checks before it uses the client's environment or its own. Every batch carries it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Environment {
+    /// The client's processor, such as `x86_64`. Its programs and packages run on no other.
+    pub architecture: String,
+    /// Whether the user wants the workers' own environments, whatever they hold.
+    pub is_workers_own: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub python: Option<Python>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub prebuilt: Option<Prebuilt>,
+}
+
+/// What nextest needs to run the client's test programs without cargo.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Prebuilt {
+    pub nextest: PathBuf,
+    pub binaries_metadata: PathBuf,
+    pub cargo_metadata: PathBuf,
+    /// The version of glibc that the programs were linked with. They may not start with an older one.
+    pub glibc: Option<(u32, u32)>,
+}
+
+/// How a worker sees the files of a run. The default is that of a worker which uses its own folders.
+#[derive(Debug, Clone, Default)]
+pub struct View {
+    /// Each root that is a copy, and where the worker itself finds it. A root comes before those inside it.
+    pub copies: Vec<(PathBuf, PathBuf)>,
+    /// Set if nextest runs the client's programs, instead of building its own.
+    pub prebuilt: Option<Prebuilt>,
+}
+
+impl View {
+    /// The innermost copy that holds this path of the tests.
+    pub fn copy_with(&self, path: &Path) -> Option<&(PathBuf, PathBuf)> {
+        self.copies.iter().rfind(|(root, _)| path.starts_with(root))
+    }
+
+    /// Where the worker finds what the tests see at this path.
+    pub fn locate(&self, path: &Path) -> PathBuf {
+        match self.copy_with(path) {
+            Some((root, copy)) => copy.join(path.strip_prefix(root).unwrap_or(path)),
+            None => path.to_owned(),
+        }
+    }
+}
+
+/// The version of this machine's glibc; none if it has another C library.
+pub fn glibc_version() -> Option<(u32, u32)> {
+    let output = std::process::Command::new("getconf").arg("GNU_LIBC_VERSION").output().ok()?;
+    let text = String::from_utf8(output.stdout).ok()?;
+    let mut numbers = text.trim().strip_prefix("glibc ")?.split('.');
+    Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
+}
