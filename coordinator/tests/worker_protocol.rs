@@ -31,6 +31,8 @@ impl Worker {
             slots,
             types: vec!["command".into(), "noop".into()],
             drain_report_limit: Duration::from_secs(1),
+            cache: None,
+            exit_when_done: None,
             tracer: otlp::Tracer::default(),
             meter: otlp::Export::off().meter().unwrap(),
         };

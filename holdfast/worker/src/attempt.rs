@@ -3,6 +3,7 @@
 use super::output;
 use super::process::{self, ProcessOutcome, Spec, Stop};
 use super::state::WorkerState;
+use super::workspace::{InUse, Request};
 use api::task::{CommandConfig, CommandLine, CommandOutput, ReportedStatus, timeout_source};
 use api::worker::{FinishedAttempt, LeasedTask};
 use jiff::Timestamp;
@@ -15,12 +16,16 @@ use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
+use trees::Files;
 
 /// A report's result may have this many bytes of JSON; a coordinator takes bodies of 8 MiB.
 const MAX_RESULT_BYTES: usize = 6 * 1024 * 1024;
 /// The longest error text, in bytes.
 pub(super) const MAX_ERROR_BYTES: usize = 4096;
+/// How long the files of a run of shell commands are kept for its next task.
+const COMMAND_LINGER: Duration = Duration::from_secs(10);
 
 /// Runs one lease to its end and delivers the result. Its log lines carry the task's place in its trace, even
 /// if this worker exports no spans.
@@ -44,10 +49,7 @@ async fn run_lease(
         "noop" => Some(AttemptReport { status: ReportedStatus::Completed, ..AttemptReport::failed(None) }),
         "command" => command(&worker, &task, place, &taken_back).await,
         api::run::TESTS => super::batch::run(&worker, &task, place, &taken_back).await,
-        other => {
-            let error = format!("this worker can't run tasks of type {other:?}");
-            Some(AttemptReport { status: ReportedStatus::NotRun, ..AttemptReport::failed(Some(error)) })
-        }
+        other => Some(AttemptReport::not_run(format!("this worker can't run tasks of type {other:?}"))),
     };
     worker.figures.ended(&task.kind, done.as_ref().map(|done| done.status), began.elapsed());
     if let (Some(span), Some(done)) = (&mut span, &done) {
@@ -102,6 +104,12 @@ pub(super) struct AttemptReport {
 }
 
 impl AttemptReport {
+    /// Another worker may have what is missing here.
+    pub(super) fn not_run(why: String) -> AttemptReport {
+        let why = output::shorten(&why, MAX_ERROR_BYTES).text;
+        AttemptReport { status: ReportedStatus::NotRun, ..AttemptReport::failed(Some(why)) }
+    }
+
     pub(super) fn failed(error: Option<String>) -> AttemptReport {
         AttemptReport {
             status: ReportedStatus::Failed,
@@ -120,19 +128,57 @@ async fn command(
     place: Option<Context>,
     taken_back: &CancellationToken,
 ) -> Option<AttemptReport> {
-    let spec = match spec(task, place) {
+    let mut spec = match spec(task, place) {
         Ok(spec) => spec,
         Err(error) => return Some(AttemptReport::failed(Some(error))),
     };
+    let files = match enter_folder(worker, task, &mut spec, taken_back).await? {
+        Ok(files) => files,
+        Err(why) => {
+            return Some(judge(ProcessOutcome { not_started: Some(why), ..Default::default() }, None, task));
+        }
+    };
+
     let ran = run_process(worker, task, &spec, taken_back).await;
     if ran.stopped {
         return None;
     }
+    if let Some(files) = &files
+        && let Err(why) = files.check_after_task().await
+    {
+        return Some(AttemptReport::not_run(why));
+    }
+
     let full = match ran.exit_code {
         None | Some(0) => None,
         Some(_) => full_disk(spec).await,
     };
     Some(judge(ran, full, task))
+}
+
+/// Gets the files that a command has sent, or else checks the worker's own folder. None when it was stopped meanwhile.
+async fn enter_folder(
+    worker: &WorkerState,
+    task: &LeasedTask,
+    spec: &mut Spec,
+    taken_back: &CancellationToken,
+) -> Option<Result<Option<InUse>, String>> {
+    let files = match Files::of(&spec.env) {
+        Ok(Some(files)) => Arc::new(files),
+        Ok(None) => {
+            let Some(cwd) = spec.cwd.clone() else { return Some(Ok(None)) };
+            let closed = spawn_blocking(move || process::closed(Path::new(&cwd))).await.ok()?;
+            let advice = "pass --send to `holdfast submit` to send the folder, or --cwd to name one that the workers have";
+            return Some(closed.map_or(Ok(None), |why| Err(format!("{why}; {advice}"))));
+        }
+        Err(error) => return Some(Err(error.to_string())),
+    };
+
+    spec.env.remove(api::tree::VARIABLE);
+    let request = Request { worker, task, taken_back, files, suite: None, linger: COMMAND_LINGER };
+    let entered = worker.workspaces.enter(&request).await?;
+    spec.namespace = entered.as_ref().ok().and_then(|files| files.workspace.namespace.clone());
+    Some(entered.map(Some).map_err(|error| error.to_string()))
 }
 
 /// Runs the task's process to its end, or until `stop`.
@@ -195,6 +241,7 @@ pub(super) fn process_of(
     Ok(Spec {
         argv,
         cwd,
+        namespace: None,
         env,
         output_limit_bytes: output::DEFAULT_LIMIT_BYTES,
         printed_bytes: Arc::default(),
@@ -210,7 +257,7 @@ async fn full_disk(spec: Spec) -> Option<String> {
     let temporary = spec.env.get("TMPDIR").map_or_else(std::env::temp_dir, PathBuf::from);
     let folders = [Some(temporary), spec.cwd.map(PathBuf::from)];
     let full = || folders.into_iter().flatten().find(|folder| is_full(folder));
-    tokio::task::spawn_blocking(full).await.ok().flatten().map(|folder| folder.display().to_string())
+    spawn_blocking(full).await.ok().flatten().map(|folder| folder.display().to_string())
 }
 
 /// Tries to write a little, into a file without a name.

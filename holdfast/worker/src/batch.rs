@@ -1,6 +1,6 @@
 //! A batch of tests: the runner as a process, its verdicts as the result.
 //!
-//! A batch goes to the runner that waits in its slot ([`super::run_remains`]), or to a copy of a process that has
+//! A batch first gets its files (`workspace`). Then it goes to the runner that waits in its slot ([`super::run_remains`]), or to a copy of a process that has
 //! collected the suite already ([`super::collections`]). Otherwise its runner is started afresh.
 
 use super::attempt::{self, AttemptReport, MAX_ERROR_BYTES};
@@ -9,11 +9,15 @@ use super::process::{self, Spec};
 use super::run_remains::RunRemains;
 use super::runner_process::{RunnerProcess, Turn};
 use super::state::{RunningBatch, WorkerState};
+use super::workspace::{InUse, PrepareError, Request, Suite, Workspace};
 use api::run::{BatchResult, TestBatch};
 use api::task::ReportedStatus;
 use api::worker::LeasedTask;
 use otlp::{Context, SpanKind};
-use runners::{BatchContext, BatchReport, Errand, Runner, Start, checkout, program};
+use runners::{
+    BatchContext, BatchReport, Errand, Preparation, PreparedFiles, Runner, Start, View, checkout, program,
+    project_files,
+};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,9 +25,12 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
+use trees::Files;
 
 /// The most tests of one batch that get their own span.
 const MAX_TEST_SPANS: usize = 50;
+/// The longest that a run's files are kept for its next batch.
+const MAX_LINGER_SECONDS: u64 = 3600;
 
 /// A batch that this worker can run.
 struct Batch<'a> {
@@ -33,7 +40,9 @@ struct Batch<'a> {
     runner: Runner,
     program: PathBuf,
     config: Arc<TestBatch>,
-    context: BatchContext,
+    context: Arc<BatchContext>,
+    /// None if the client is of an earlier release, and has not described its files.
+    files: Option<InUse>,
 }
 
 /// Runs a `tests` task. None when it was stopped from outside.
@@ -43,13 +52,7 @@ pub async fn run(
     place: Option<Context>,
     taken_back: &CancellationToken,
 ) -> Option<AttemptReport> {
-    // Another worker may have what is missing here.
-    match run_here(worker, task, place, taken_back).await {
-        Ok(done) => done,
-        Err(error) => {
-            Some(AttemptReport { status: ReportedStatus::NotRun, ..AttemptReport::failed(Some(error)) })
-        }
-    }
+    run_here(worker, task, place, taken_back).await.unwrap_or_else(|why| Some(AttemptReport::not_run(why)))
 }
 
 async fn run_here(
@@ -58,57 +61,123 @@ async fn run_here(
     place: Option<Context>,
     taken_back: &CancellationToken,
 ) -> Result<Option<AttemptReport>, String> {
-    let batch = Batch::prepare(worker, task, place)?;
-    if let Some(errand) = &batch.context.errand {
-        return Ok(batch.run_errand(errand).await);
+    let suite = suite_of(task)?;
+    if let Some(errand) = &suite.context.errand {
+        return Ok(run_errand(worker, errand).await);
     }
-    let only_begins = batch.config.tests.is_empty() && batch.context.whole_group.is_empty();
-    batch.has_the_files(only_begins).await?;
+
+    // A batch without tests only asks whether this worker can run them, and lets it get ready.
+    let only_asks = suite.batch.tests.is_empty() && suite.context.whole_group.is_empty();
+    let files = match Files::of(&suite.batch.env).map_err(|error| error.to_string())? {
+        None => None,
+        Some(files) => {
+            let linger = Duration::from_secs(suite.context.linger_seconds.min(MAX_LINGER_SECONDS));
+            let request = Request {
+                worker,
+                task,
+                taken_back,
+                files: Arc::new(files),
+                suite: Some(suite.clone()),
+                linger,
+            };
+            match worker.workspaces.enter(&request).await {
+                None => return Ok(None),
+                Some(Ok(files)) => Some(files),
+                Some(Err(error)) if only_asks => return Ok(Some(cannot_prepare(error))),
+                Some(Err(error)) => return Err(error.to_string()),
+            }
+        }
+    };
+
+    let batch = Batch::new(worker, task, place, suite, files)?;
+    if batch.files.is_none() {
+        batch.compare_checkout(only_asks).await?;
+    }
     let collection = batch.collection();
-    if only_begins {
-        return Ok(Some(judge(BatchReport::default(), None)));
+    if only_asks {
+        let mut report = BatchReport::default();
+        report.supplement.preparation = batch.preparation();
+        return Ok(Some(judge(report, None)));
     }
+
     let done = batch.run(collection, taken_back).await?;
-    if done.is_some() {
-        // A CI job may have checked out another commit meanwhile.
-        batch.has_the_files(false).await?;
+    // A CI job may have checked out another commit meanwhile.
+    match &batch.files {
+        _ if done.is_none() => {}
+        Some(files) => files.check_after_task().await?,
+        None => batch.compare_checkout(false).await?,
     }
     Ok(done)
 }
 
+fn suite_of(task: &LeasedTask) -> Result<Suite, String> {
+    let batch: TestBatch = serde_json::from_str(task.config.get())
+        .map_err(|e| format!("the config of this batch of tests can't be read: {e}"))?;
+    let runner = Runner::parse(&batch.runner)
+        .ok_or_else(|| format!("this worker does not know the test runner {:?}", batch.runner))?;
+    Ok(Suite { runner, context: Arc::new(BatchContext::of(&batch)?), batch: Arc::new(batch) })
+}
+
+/// The answer to a client that has asked. The task succeeds, because it has found out what it was meant to.
+fn cannot_prepare(error: PrepareError) -> AttemptReport {
+    let why = super::output::shorten(&error.to_string(), MAX_ERROR_BYTES).text;
+    let files = match error {
+        PrepareError::Refused(_) => PreparedFiles::Refused(why),
+        PrepareError::Failed(_) => PreparedFiles::Failed(why),
+    };
+    let mut report = BatchReport::default();
+    report.supplement.preparation = Some(Preparation { files, notes: Vec::new(), wants_release: false });
+    judge(report, None)
+}
+
+async fn run_errand(worker: &WorkerState, errand: &Errand) -> Option<AttemptReport> {
+    let report = match errand {
+        Errand::End(process) => worker.remains.end(*process).await,
+        Errand::Release(run) => {
+            worker.remains.release(run).await;
+            worker.workspaces.release(run).await;
+            None
+        }
+    };
+    spawn_blocking(move || judge(report.unwrap_or_default(), None)).await.ok()
+}
+
 impl<'a> Batch<'a> {
-    fn prepare(
+    fn new(
         worker: &'a WorkerState,
         task: &'a LeasedTask,
         place: Option<Context>,
+        suite: Suite,
+        files: Option<InUse>,
     ) -> Result<Batch<'a>, String> {
-        let config: TestBatch = serde_json::from_str(task.config.get())
-            .map_err(|e| format!("the config of this batch of tests can't be read: {e}"))?;
-        let runner = Runner::parse(&config.runner)
-            .ok_or_else(|| format!("this worker does not know the test runner {:?}", config.runner))?;
-        let cwd = Path::new(&config.cwd);
-        process::closed(cwd).map_or(Ok(()), Err)?;
-        let path = std::env::var_os("PATH");
-        let program = program::on_worker(&config.program, cwd, path.as_deref()).ok_or_else(|| {
-            format!(
-                "{} is not on this worker: neither at {}, nor in the project's folder, nor in PATH",
-                runner.program(),
-                config.program
-            )
-        })?;
-        Ok(Batch {
-            worker,
-            task,
-            place,
-            runner,
-            program,
-            context: BatchContext::of(&config)?,
-            config: Arc::new(config),
-        })
+        let Suite { runner, batch: mut config, context } = suite;
+        let program = match &files {
+            Some(InUse { workspace, .. }) => {
+                Arc::make_mut(&mut config).env.extend(workspace.variables.clone());
+                workspace.program.clone()
+            }
+            None => {
+                process::closed(Path::new(&config.cwd)).map_or(Ok(()), Err)?;
+                program::on_worker(runner, &config, &View::default())?
+            }
+        };
+        Ok(Batch { worker, task, place, runner, program, config, context, files })
     }
 
-    /// Fails if the files here are not the ones to be tested.
-    async fn has_the_files(&self, first: bool) -> Result<(), String> {
+    fn workspace(&self) -> Option<&Arc<Workspace>> {
+        self.files.as_ref().map(|files| &files.workspace)
+    }
+
+    /// What the client is told about the files.
+    fn preparation(&self) -> Option<Preparation> {
+        let workspace = self.workspace()?;
+        let wants_release =
+            workspace.files != PreparedFiles::Shared || self.worker.config.exit_when_done.is_some();
+        Some(Preparation { files: workspace.files.clone(), notes: workspace.notes.clone(), wants_release })
+    }
+
+    /// For a client of an earlier release: fails if git sees other files here than those to be tested.
+    async fn compare_checkout(&self, first: bool) -> Result<(), String> {
         let config = Arc::clone(&self.config);
         let theirs = self.context.fingerprints.clone();
         let look = move || {
@@ -118,30 +187,39 @@ impl<'a> Batch<'a> {
         difference.map_or(Ok(()), Err)
     }
 
+    fn temporary_folder(&self) -> PathBuf {
+        self.workspace().map_or_else(std::env::temp_dir, |workspace| workspace.temporary_folder())
+    }
+
+    /// An empty folder for the runner's job and reports.
+    fn folder(&self) -> Result<TempDir, String> {
+        let folder = TempDir::with_prefix_in("holdfast-tests-", self.temporary_folder());
+        folder.map_err(|e| format!("can't make a temporary folder: {e}"))
+    }
+
     fn spec(&self, start: std::io::Result<Start>) -> Result<Spec, String> {
         let start = start.map_err(|e| format!("can't prepare the batch: {e}"))?;
-        attempt::process_of(self.task, start.command, Some(self.config.cwd.clone()), start.env, self.place)
+        let spec = attempt::process_of(
+            self.task,
+            start.command,
+            Some(self.config.cwd.clone()),
+            start.env,
+            self.place,
+        )?;
+        Ok(Spec { namespace: self.workspace().and_then(|workspace| workspace.namespace.clone()), ..spec })
     }
 
     /// The process that has collected its suite, or does now.
     fn collection(&self) -> Option<Arc<Collection>> {
-        let name = self.config.session.as_deref().filter(|_| self.runner.has_sessions())?;
-        self.worker.collections.join(name, self.runner, |folder| {
+        if !self.runner.has_sessions() {
+            return None;
+        }
+        let name = self.files.as_ref().map(InUse::collection_name).or_else(|| self.config.session.clone())?;
+        self.worker.collections.join(&name, self.runner, &self.temporary_folder(), |folder| {
             let spec = self.spec(self.runner.start_session(&self.config, &self.program, folder))?;
             // It lasts as long as it is used.
             Ok(Spec { timeout: Duration::MAX, ..spec })
         })
-    }
-
-    async fn run_errand(&self, errand: &Errand) -> Option<AttemptReport> {
-        let report = match errand {
-            Errand::End(process) => self.worker.remains.end(*process).await,
-            Errand::Release(run) => {
-                self.worker.remains.release(run).await;
-                None
-            }
-        };
-        spawn_blocking(move || judge(report.unwrap_or_default(), None)).await.ok()
     }
 
     async fn run(
@@ -168,7 +246,7 @@ impl<'a> Batch<'a> {
             return Ok(self.follow(process, &run, slot.index, taken_back).await);
         }
         if let Some(collection) = collection.filter(|collection| !collection.has_ended()) {
-            let folder = folder()?;
+            let folder = self.folder()?;
             let start = self.runner.start_in(collection.folder(), &self.config, folder.path(), slot.number);
             let mut process = self.start(start, folder, slot.number)?;
             process.collection = Some(Arc::clone(&collection));
@@ -179,8 +257,9 @@ impl<'a> Batch<'a> {
                 () = collection.ended() => {}
             }
         }
-        let folder = folder()?;
-        let start = self.runner.start(&self.config, &self.program, folder.path(), slot.number);
+        let folder = self.folder()?;
+        let view = self.workspace().map(|workspace| workspace.view.clone()).unwrap_or_default();
+        let start = self.runner.start(&self.config, &self.program, folder.path(), slot.number, &view);
         let process = self.start(start, folder, slot.number)?;
         Ok(self.follow(process, &run, slot.index, taken_back).await)
     }
@@ -199,8 +278,11 @@ impl<'a> Batch<'a> {
             ..self.spec(start)?
         };
         let id = self.context.stays.then_some(self.task.token);
-        RunnerProcess::start(self.worker, self.runner, Arc::clone(&self.config), spec, folder, slot, id)
-            .map_err(|e| format!("can't prepare the batch: {e}"))
+        let started =
+            RunnerProcess::start(self.worker, self.runner, Arc::clone(&self.config), spec, folder, slot, id);
+        let mut process = started.map_err(|e| format!("can't prepare the batch: {e}"))?;
+        process.workspace = self.workspace().cloned();
+        Ok(process)
     }
 
     /// Waits until the process has run the batch, and reports on it.
@@ -216,7 +298,9 @@ impl<'a> Batch<'a> {
         tracing::info!(%task_id, worker_id, token, attempt, "starts");
         let (batch, folder) = (Arc::clone(&self.config), process.folder().to_owned());
         self.worker.batch_runs(*token, RunningBatch { runner: self.runner, batch, folder });
-        let limit = (seconds(self.task.timeout_seconds), attempt::timed_out(self.task, false));
+        let timeout_seconds = self.task.timeout_seconds - self.context.preparing_seconds;
+        let timed_out = attempt::timed_out(&LeasedTask { timeout_seconds, ..self.task.clone() }, false);
+        let limit = (seconds(timeout_seconds), timed_out);
         let turn = process.wait(limit, taken_back).await;
         self.worker.batch_ended(*token);
         let Some(Turn { mut report, error, resources, leftovers }) = turn else {
@@ -224,6 +308,15 @@ impl<'a> Batch<'a> {
             return None;
         };
         tracing::info!(%task_id, worker_id, token, error, "ended");
+
+        report.supplement.preparation = self.preparation();
+        if let Some(files) = &self.files
+            && report.result.tests.iter().any(|test| test.outcome.is_bad())
+        {
+            // A copy has no git to tell which of its files are gone.
+            report.supplement.changed.extend(files.deleted_files(Path::new(&self.config.cwd)).await);
+            report.supplement.changed.truncate(project_files::MAX_CHANGES);
+        }
         report.supplement.has_leftovers = run.keep(leftovers);
         if report.supplement.stays {
             run.pause(process, slot_index);
@@ -267,11 +360,6 @@ impl<'a> Batch<'a> {
 
 fn seconds(seconds: f64) -> Duration {
     Duration::try_from_secs_f64(seconds).unwrap_or_default()
-}
-
-fn folder() -> Result<TempDir, String> {
-    let folder = tempfile::Builder::new().prefix("holdfast-tests-").tempdir();
-    folder.map_err(|e| format!("can't make a temporary folder: {e}"))
 }
 
 /// A batch is completed when every test has a verdict, whichever it is: the run counts those.

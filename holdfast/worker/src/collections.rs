@@ -36,6 +36,8 @@ pub struct Collections {
 #[derive(Debug)]
 pub struct Collection {
     folder: TempDir,
+    /// Asks it to end although it was used a moment ago.
+    unwanted: CancellationToken,
     ended: CancellationToken,
 }
 
@@ -64,11 +66,12 @@ impl Collections {
         Collections { by_name: Mutex::default(), guard, kill }
     }
 
-    /// The collection of that name; `spec` says how to start it in a folder.
+    /// The collection of that name; `spec` says how to start it in a folder, which is made in `temporary`.
     pub fn join(
         self: &Arc<Self>,
         name: &str,
         runner: Runner,
+        temporary: &Path,
         spec: impl FnOnce(&Path) -> Result<Spec, String>,
     ) -> Option<Arc<Collection>> {
         let mut all = self.by_name.lock();
@@ -78,15 +81,29 @@ impl Collections {
         if all.len() >= MAX_COLLECTIONS {
             return None;
         }
-        let made = tempfile::Builder::new().prefix("holdfast-session-").tempdir().map_err(|e| e.to_string());
+        let made = tempfile::Builder::new()
+            .prefix("holdfast-session-")
+            .tempdir_in(temporary)
+            .map_err(|e| e.to_string());
         let made = made.and_then(|folder| Ok((spec(folder.path())?, folder)));
         let (spec, folder) = made
             .inspect_err(|error| program::passing!(warn, error, "can't collect a suite for several batches"))
             .ok()?;
-        let collection = Arc::new(Collection { folder, ended: CancellationToken::new() });
+        let collection = Arc::new(Collection {
+            folder,
+            unwanted: CancellationToken::new(),
+            ended: CancellationToken::new(),
+        });
         all.insert(name.to_owned(), collection.clone());
         tokio::spawn(keep(self.clone(), name.to_owned(), runner, collection.clone(), spec));
         Some(collection)
+    }
+
+    /// Ends the collection of that name, if there is one, and waits for that.
+    pub async fn end(&self, name: &str) {
+        let Some(collection) = self.by_name.lock().get(name).cloned() else { return };
+        collection.unwanted.cancel();
+        collection.ended().await;
     }
 }
 
@@ -105,12 +122,12 @@ async fn keep(all: Arc<Collections>, name: String, runner: Runner, collection: A
         );
     };
     tokio::pin!(running);
-    let unused = unused(&collection);
+    let unused = collection.unwanted.run_until_cancelled(unused(&collection));
     tokio::pin!(unused);
     tokio::select! {
         // The table keeps what was of no use as long, so that it is not tried again for each batch.
-        () = &mut running => unused.await,
-        () = &mut unused => {
+        () = &mut running => drop(unused.await),
+        _ = &mut unused => {
             all.by_name.lock().remove(&name);
             runner.end_session(collection.folder());
             if tokio::time::timeout(END_LIMIT, &mut running).await.is_err() {

@@ -16,6 +16,7 @@
 //! - Losing the cluster ends nothing. Work runs on, results wait; when the cluster is back it says
 //!   which leases still stand. What waits is bounded by the slots, as a lease keeps its slot until
 //!   its result is delivered.
+//! - A task that names its files runs on exactly those, or not at all (`workspace`).
 //! - No task is given a secret of the worker ([`secrets`]).
 //! - No process of a task outlives its lease's work ([`process`]) nor the worker ([`guard`]).
 //! - A worker that ends in order leaves no lease behind: what it did not finish it hands back.
@@ -24,6 +25,7 @@ pub mod attempt;
 mod batch;
 mod collections;
 mod conditions;
+mod done;
 pub mod first_process;
 pub mod guard;
 pub mod lease_set;
@@ -39,6 +41,7 @@ pub mod secrets;
 pub mod session;
 mod slot_numbers;
 pub mod state;
+mod workspace;
 
 use client::ClientError;
 use futures_util::stream::{self, Stream, StreamExt};
@@ -62,6 +65,10 @@ pub struct WorkerConfig {
     pub types: Vec<String>,
     /// How long undelivered results are kept after the last task of a drain has ended.
     pub drain_report_limit: Duration,
+    /// Where it keeps its copies of projects. Without a cache, it can only use its own folders.
+    pub cache: Option<trees::cache::Cache>,
+    /// If set, it exits when its work is done, or when no first task has come for this long.
+    pub exit_when_done: Option<Duration>,
     /// Takes a span of each task whose submission is traced.
     pub tracer: otlp::Tracer,
     /// Takes the worker's figures.
@@ -80,6 +87,11 @@ pub enum WorkerError {
     /// The worker was stopped before it had registered.
     #[error("stopped before any coordinator accepted the registration (tried {addresses})")]
     NeverRegistered { addresses: String },
+    /// The cluster would give it tasks that its label does not allow.
+    #[error(
+        "--only-label needs nodes newer than 0.2.0, and the leader is not: upgrade the nodes, or use --labels"
+    )]
+    LimitIgnored,
     /// Another process is this worker now.
     #[error("another process has replaced this worker, so its tasks were stopped: {by}")]
     Replaced { by: String },

@@ -10,6 +10,8 @@ use std::time::Duration;
 pub struct TaskMetrics {
     ended: Counter<u64>,
     run_time: Histogram<f64>,
+    prepare_time: Histogram<f64>,
+    pub fetched_bytes: Counter<u64>,
 }
 
 impl TaskMetrics {
@@ -18,7 +20,14 @@ impl TaskMetrics {
         TaskMetrics {
             ended: counter(meter, &metrics::WORKER_TASKS),
             run_time: histogram(meter, &metrics::WORKER_TASK_DURATION),
+            prepare_time: histogram(meter, &metrics::WORKER_PREPARE_DURATION),
+            fetched_bytes: counter(meter, &metrics::WORKER_FETCHED),
         }
+    }
+
+    /// The preparation of a run's files has ended.
+    pub fn prepared(&self, outcome: &'static str, took: Duration) {
+        self.prepare_time.record(took.as_secs_f64(), &[KeyValue::new("outcome", outcome)]);
     }
 
     /// A task has ended; without a status it was stopped from outside.

@@ -37,6 +37,7 @@ use tokio::process::{ChildStderr, ChildStdout};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
+use trees::namespace::Namespace;
 
 /// How long the output pipes may stay open after the child has ended.
 pub const PIPE_GRACE: Duration = Duration::from_secs(1);
@@ -51,6 +52,8 @@ pub struct Spec {
     pub argv: Vec<String>,
     /// Working directory; the worker's own by default.
     pub cwd: Option<String>,
+    /// The namespace in which it runs, and in which `cwd` and the program are looked up.
+    pub namespace: Option<Arc<Namespace>>,
     /// Variables added to the worker's environment, which is passed on without the worker's secrets.
     pub env: BTreeMap<String, String>,
     /// Bytes of each output stream that are kept.
@@ -182,8 +185,10 @@ pub(super) async fn running_time(limit: Duration) {
 /// Names what is wrong: the system's "No such file" does not say whether it means the program or
 /// the directory.
 fn cannot_start(spec: &Spec, error: &io::Error) -> String {
-    let closed = spec.cwd.as_deref().and_then(|cwd| closed(Path::new(cwd)));
-    closed.unwrap_or_else(|| {
+    // What the worker sees says nothing about a namespace.
+    let own_cwd = if spec.namespace.is_none() { spec.cwd.as_deref() } else { None };
+    let missing = own_cwd.map(Path::new).filter(|cwd| !cwd.join(".").is_dir());
+    missing.and_then(closed).unwrap_or_else(|| {
         let program = spec.argv.first().map_or("", String::as_str);
         let cause = match error.kind() {
             io::ErrorKind::NotFound => {
@@ -219,15 +224,19 @@ fn too_long(spec: &Spec) -> String {
 
 /// Why nothing can run in `folder` here; none if it can.
 pub(super) fn closed(folder: &Path) -> Option<String> {
-    // `.` has to be entered for it.
-    let error = std::fs::metadata(folder.join(".")).err()?;
     let at = folder.display();
+    // `.` has to be entered for it.
+    let Err(error) = std::fs::metadata(folder.join(".")) else {
+        let is_stale = trees::cache::is_in_a_copy(folder);
+        return is_stale
+            .then(|| format!("{at} on this worker only holds the files that another run has sent"));
+    };
+
+    // The folder in the way is often somebody's home. Advice to open it, or to run as its owner, would do harm.
     Some(match error.kind() {
         io::ErrorKind::NotFound => format!("the folder {at} does not exist on this worker"),
         io::ErrorKind::NotADirectory => format!("{at} is not a folder on this worker"),
-        _ => {
-            format!("can't open the folder {at} on this worker: {}", program::owner::explained(folder, error))
-        }
+        _ => format!("the worker's user can't open the folder {at}: {error}"),
     })
 }
 
@@ -238,7 +247,12 @@ fn command(spec: &Spec) -> io::Result<Command> {
     let mut command = Command::new(program);
     secrets::withhold(&mut command).args(arguments);
     if let Some(cwd) = &spec.cwd {
-        command.current_dir(cwd);
+        match &spec.namespace {
+            Some(namespace) => namespace.enter_with(&mut command, Path::new(cwd))?,
+            None => {
+                command.current_dir(cwd);
+            }
+        }
         // Programs trust it if it names the present directory; the worker's own does not.
         if Path::new(cwd).is_absolute() {
             command.env("PWD", cwd)

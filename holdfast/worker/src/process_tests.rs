@@ -7,6 +7,7 @@ fn shell(line: &str) -> Spec {
     Spec {
         argv: vec!["/bin/sh".into(), "-c".into(), line.into()],
         cwd: None,
+        namespace: None,
         env: BTreeMap::new(),
         output_limit_bytes: 1024 * 1024,
         printed_bytes: Arc::default(),

@@ -2,7 +2,7 @@
 
 use super::{Shutdown, WorkerConfig, conditions, random_part};
 use api::ErrorCode;
-use api::worker::{Drain, HEARTBEAT_INTERVAL_MS, ID_LABEL, Register, Registered};
+use api::worker::{Drain, HEARTBEAT_INTERVAL_MS, ID_LABEL, Register, Welcome};
 use client::{Client, ClientError, Repeat};
 use program::percent_encode;
 use std::sync::OnceLock;
@@ -56,9 +56,10 @@ impl Registration {
         self.drain_said.load(Ordering::Relaxed)
     }
 
-    pub async fn register(&self) -> Result<(), ClientError> {
+    pub async fn register(&self) -> Result<Welcome, ClientError> {
         let mut labels = self.config.labels.clone();
         labels.entry(ID_LABEL.to_owned()).or_insert_with(|| self.config.worker_id.clone());
+        labels.insert(api::tree::LABEL.to_owned(), api::tree::LABEL_VALUE.to_owned());
         let body = Register {
             worker_id: self.config.worker_id.clone(),
             instance: Some(self.instance.clone()),
@@ -68,13 +69,15 @@ impl Registration {
             types: self.config.types.clone(),
             host: Some(program::machine::host_name()),
         };
+
         let client = self.client.with_deadline(CALL_LIMIT);
-        let answer: Registered = client.post("/api/workers/register", &body, Repeat::Idempotent).await?;
-        self.heartbeat_interval_ms.store(answer.heartbeat_interval_ms.clamp(10, 60_000), Ordering::Relaxed);
+        let welcome: Welcome = client.post("/api/workers/register", &body, Repeat::Idempotent).await?;
+        let interval_ms = welcome.registered.heartbeat_interval_ms.clamp(10, 60_000);
+        self.heartbeat_interval_ms.store(interval_ms, Ordering::Relaxed);
         self.generation.fetch_add(1, Ordering::AcqRel);
         conditions::call_succeeded("register");
         tracing::info!(worker_id = %self.config.worker_id, slots = self.config.slots, "registered");
-        Ok(())
+        Ok(welcome)
     }
 
     /// How often it has registered, to be given to [`Self::register_again`].

@@ -115,12 +115,23 @@ impl Remains {
         paused.report.lock().clone()
     }
 
-    /// Ends the runners of a run, and then the processes that their fixtures may still have needed.
-    pub async fn release(&self, name: &str) {
+    /// Ends the runners of a run, and then the processes that their fixtures may still have needed. The runners' reports
+    /// stay.
+    pub async fn end_processes(&self, name: &str) {
         let Some(run) = self.0.lock().get(name).cloned() else { return };
         let paused: Vec<Arc<Paused>> = run.paused.lock().values().cloned().collect();
         join_all(paused.iter().map(|paused| paused.end())).await;
         run.leftovers.lock().clear();
+    }
+
+    /// Whether some run has a runner here, or the report of one, or processes that its tests have left.
+    pub fn has_processes(&self) -> bool {
+        self.0.lock().values().any(|run| !run.paused.lock().is_empty() || !run.leftovers.lock().is_empty())
+    }
+
+    /// Ends the processes of a run, and forgets it.
+    pub async fn release(&self, name: &str) {
+        self.end_processes(name).await;
         self.0.lock().remove(name);
     }
 

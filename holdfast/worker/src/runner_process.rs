@@ -8,8 +8,9 @@ use super::collections::Collection;
 use super::leftovers::Leftovers;
 use super::process::{self, ProcessOutcome, Spec, Stop};
 use super::state::WorkerState;
+use super::workspace::Workspace;
 use api::run::{DEFAULT_STUCK_AFTER_SECONDS, TestBatch};
-use runners::{BatchReport, PAUSED, RESUME, Runner, RunnerExit, project_files};
+use runners::{BatchReport, PAUSED, RESUME, Runner, RunnerExit, View, project_files};
 use rustix::fs::{FileType, Mode};
 use std::collections::BTreeMap;
 use std::io;
@@ -35,6 +36,8 @@ pub struct RunnerProcess {
     pub id: Option<u64>,
     /// The collection that it is a copy of, which must outlive it.
     pub collection: Option<Arc<Collection>>,
+    /// Set if the run has described its files. It keeps the temporary folders alive.
+    pub workspace: Option<Arc<Workspace>>,
     runner: Runner,
     /// Its current batch, or its last one.
     batch: Arc<TestBatch>,
@@ -77,6 +80,7 @@ impl RunnerProcess {
         Ok(RunnerProcess {
             id,
             collection: None,
+            workspace: None,
             runner,
             batch,
             slot,
@@ -163,15 +167,16 @@ impl RunnerProcess {
         let ended = RunnerExit { code, text, output: end_of(&ran) };
         let (runner, batch, at) = (self.runner, Arc::clone(&self.batch), self.folder().to_owned());
         let (had_failed, since) = (self.has_failed, self.started_at);
+        let view: View = self.workspace.as_ref().map(|workspace| workspace.view.clone()).unwrap_or_default();
         // Large reports and projects take long enough to hold up the worker's heartbeats.
         let read = move || {
-            let mut report = runner.read(&batch, &at, &ended);
+            let mut report = runner.read(&batch, &at, &ended, &view);
             let BatchReport { result, supplement } = &mut report;
             let has_failed =
                 supplement.joint_failure.is_some() || result.tests.iter().any(|test| test.outcome.is_bad());
             // Some plugins write their snapshots only when the process ends.
             if has_failed || (had_failed && !stays) {
-                supplement.changed = project_files::changed_since(Path::new(&batch.cwd), since);
+                supplement.changed = project_files::changed_in_view(Path::new(&batch.cwd), &view, since);
             }
             (report, has_failed)
         };

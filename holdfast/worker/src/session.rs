@@ -3,9 +3,9 @@
 use super::lease_set::Admission;
 use super::registration::{CALL_LIMIT, Registration};
 use super::state::WorkerState;
-use super::{Shutdown, WorkerConfig, WorkerError, attempt, conditions, metrics};
+use super::{Shutdown, WorkerConfig, WorkerError, attempt, conditions, done, metrics};
 use api::ErrorCode;
-use api::worker::{Heartbeat, HeartbeatAnswer, LeaseAnswer, LeaseRequest, LeasedTask};
+use api::worker::{Heartbeat, HeartbeatAnswer, LeaseAnswer, LeaseRequest, LeasedTask, ONLY_LABEL, Welcome};
 use client::{Client, ClientError, Repeat};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -48,8 +48,8 @@ impl Session {
     /// A session that has not begun.
     pub fn new(config: WorkerConfig, client: Client, shutdown: Shutdown) -> Arc<Session> {
         let session = Arc::new(Session {
-            registration: Registration::new(config.clone(), client, shutdown.clone()),
-            state: Arc::new(WorkerState::new(config, shutdown)),
+            registration: Registration::new(config.clone(), client.clone(), shutdown.clone()),
+            state: Arc::new(WorkerState::new(config, client, shutdown)),
             is_connected: AtomicBool::new(false),
             leader_lost: Notify::new(),
             told_to_drain: AtomicBool::new(false),
@@ -72,6 +72,12 @@ impl Session {
         let _ended = self.ended.clone().drop_guard();
         tokio::spawn(self.ended.clone().run_until_cancelled_owned(self.clone().publish_conditions()));
         self.first_registration().await?;
+        if let Some(first_task_limit) = self.state.config.exit_when_done {
+            let state = Arc::clone(&self.state);
+            let watching = async move { done::drain_when_done(&state, first_task_limit).await };
+            tokio::spawn(self.ended.clone().run_until_cancelled_owned(watching));
+        }
+
         let tracker = TaskTracker::new();
         let heartbeats = tokio::spawn(self.clone().heartbeats());
         let reports = tokio::spawn(self.clone().deliver_results());
@@ -106,7 +112,7 @@ impl Session {
         loop {
             let error = tokio::select! {
                 answer = self.registration.register() => match answer {
-                    Ok(()) => return Ok(()),
+                    Ok(welcome) => return self.check_limit(&welcome).await,
                     Err(error) => error,
                 },
                 () = self.state.shutdown.drain.cancelled() => {
@@ -123,6 +129,15 @@ impl Session {
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(LONGEST_PAUSE);
         }
+    }
+
+    /// A leader of an earlier release would give a worker that is limited to a label anybody's tasks.
+    async fn check_limit(&self, welcome: &Welcome) -> Result<(), WorkerError> {
+        if welcome.respects_only_label || !self.state.config.labels.contains_key(ONLY_LABEL) {
+            return Ok(());
+        }
+        self.registration.say_draining(Vec::new(), true).await;
+        Err(WorkerError::LimitIgnored)
     }
 
     /// Tells the cluster every interval that this worker lives and what it holds.
@@ -142,7 +157,9 @@ impl Session {
             };
             let client =
                 self.registration.client.with_deadline(interval.clamp(Duration::from_secs(1), CALL_LIMIT));
-            let path = self.registration.path("heartbeat");
+            // This is a query, because nodes of earlier releases refuse an unknown field in the body.
+            let call = if self.state.is_preparing() { "heartbeat?preparing=true" } else { "heartbeat" };
+            let path = self.registration.path(call);
             let answer = tokio::select! {
                 answer = client.post::<_, HeartbeatAnswer>(&path, &body, Repeat::Idempotent) => answer,
                 () = self.ended.cancelled() => return,
@@ -272,6 +289,7 @@ impl Session {
         let admission = self.state.leases.lock().admit(task.token, &task.task_id);
         match admission {
             Admission::Run(taken_back) => {
+                self.state.task_begins();
                 tracker.spawn(attempt::carry_out(self.state.clone(), task, taken_back));
             }
             Admission::Known => {

@@ -7,6 +7,7 @@ use super::metrics::TaskMetrics;
 use super::report::Reporter;
 use super::run_remains::Remains;
 use super::slot_numbers::SlotNumbers;
+use super::workspace::{Progress, Workspaces};
 use super::{Shutdown, WorkerConfig};
 use api::run::TestBatch;
 use parking_lot::Mutex;
@@ -14,9 +15,10 @@ use runners::Runner;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::Notify;
 
-/// The leases of a worker, and what runs them. It has no client: an attempt only queues its result.
+/// The leases of a worker, and what runs them. An attempt only queues its result, and the session delivers it.
 #[derive(Debug)]
 pub struct WorkerState {
     pub config: WorkerConfig,
@@ -27,6 +29,8 @@ pub struct WorkerState {
     pub collections: Arc<Collections>,
     /// What runs have left here between their batches.
     pub remains: Arc<Remains>,
+    /// The files in which runs work.
+    pub workspaces: Arc<Workspaces>,
     /// The worker ids that running batches of pytest have.
     pub slot_numbers: SlotNumbers,
     pub figures: TaskMetrics,
@@ -39,6 +43,21 @@ pub struct WorkerState {
     unfinished: Mutex<BTreeMap<u64, String>>,
     /// Batches of tests whose runners are at work, by token.
     batches: Mutex<BTreeMap<u64, RunningBatch>>,
+    /// Tasks that wait for their files, by token.
+    preparing: Mutex<BTreeMap<u64, Arc<Progress>>>,
+    tasks_begun: AtomicU64,
+}
+
+/// Keeps a task among those that are reported as preparing.
+pub struct Preparing<'a> {
+    worker: &'a WorkerState,
+    token: u64,
+}
+
+impl Drop for Preparing<'_> {
+    fn drop(&mut self) {
+        self.worker.preparing.lock().remove(&self.token);
+    }
 }
 
 /// A batch of tests whose runner is at work.
@@ -51,12 +70,19 @@ pub struct RunningBatch {
 }
 
 impl WorkerState {
-    pub fn new(config: WorkerConfig, shutdown: Shutdown) -> WorkerState {
+    pub fn new(config: WorkerConfig, client: client::Client, shutdown: Shutdown) -> WorkerState {
         let slots = usize::try_from(config.slots).unwrap_or(usize::MAX / 2);
         let guard = Arc::new(Guard::default());
+        let collections = Arc::new(Collections::new(guard.clone(), shutdown.kill.clone()));
+        let remains = Arc::<Remains>::default();
+        let workspaces = Workspaces::new(client, config.cache.clone(), collections.clone(), remains.clone());
+
         WorkerState {
-            collections: Arc::new(Collections::new(guard.clone(), shutdown.kill.clone())),
-            remains: Arc::default(),
+            collections,
+            remains,
+            workspaces: Arc::new(workspaces),
+            preparing: Mutex::default(),
+            tasks_begun: AtomicU64::new(0),
             slot_numbers: SlotNumbers::default(),
             figures: TaskMetrics::new(&config.meter),
             leases: Mutex::new(LeaseSet::new(slots)),
@@ -99,13 +125,34 @@ impl WorkerState {
         self.batches.lock().remove(&token);
     }
 
-    /// The test that runs now, by the token of its batch.
+    /// A task waits for its files until the returned value is dropped.
+    pub fn prepares(&self, token: u64, progress: Arc<Progress>) -> Preparing<'_> {
+        self.preparing.lock().insert(token, progress);
+        Preparing { worker: self, token }
+    }
+
+    /// Whether a preparation has made progress since this was asked last.
+    pub fn is_preparing(&self) -> bool {
+        self.preparing.lock().values().filter(|progress| progress.has_moved()).count() > 0
+    }
+
+    pub fn task_begins(&self) {
+        self.tasks_begun.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub fn tasks_begun(&self) -> u64 {
+        self.tasks_begun.load(Ordering::Relaxed)
+    }
+
+    /// The test that runs now, or how far its files are, by the token of its batch.
     pub fn running_tests(&self) -> BTreeMap<u64, String> {
         let batches = self.batches.lock();
         let running = |(token, running): (&u64, &RunningBatch)| {
             Some((*token, running.runner.running(&running.batch, &running.folder)?))
         };
-        batches.iter().filter_map(running).collect()
+        let preparing = self.preparing.lock();
+        let progress = preparing.iter().map(|(token, progress)| (*token, progress.describe()));
+        batches.iter().filter_map(running).chain(progress).collect()
     }
 
     /// Leases without a delivered result, and their tasks. A kill that came while the drain was being

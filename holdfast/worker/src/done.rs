@@ -1,0 +1,33 @@
+//! Ends a worker that was started for one run, such as a CI job, when its work is done.
+
+use super::state::WorkerState;
+use std::time::{Duration, Instant};
+
+const LOOK: Duration = Duration::from_millis(200);
+/// How long a worker waits for a further task once no run is open. Shell tasks don't say when their run is over.
+const QUIET: Duration = Duration::from_secs(5);
+
+/// Starts the worker's drain when it has worked and its runs are over, or if no task comes within `first_task_limit`.
+pub async fn drain_when_done(worker: &WorkerState, first_task_limit: Duration) {
+    let mut busy_at = Instant::now();
+    let mut seen_tasks = 0;
+    loop {
+        tokio::time::sleep(LOOK).await;
+        let tasks = worker.tasks_begun();
+        let is_working = tasks != seen_tasks || worker.leases.lock().len() > 0;
+        seen_tasks = tasks;
+        if is_working || worker.workspaces.has_open_run() || worker.remains.has_processes() {
+            busy_at = Instant::now();
+        }
+
+        if tasks > 0 && busy_at.elapsed() >= QUIET {
+            tracing::info!(tasks, "the work is done; exiting");
+            break;
+        }
+        if tasks == 0 && busy_at.elapsed() >= first_task_limit {
+            tracing::info!("no task came within --wait-seconds; exiting");
+            break;
+        }
+    }
+    worker.shutdown.drain.cancel();
+}

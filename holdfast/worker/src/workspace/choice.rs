@@ -1,0 +1,110 @@
+//! Decides for each root of a run whether the worker uses its own folder or a copy, and explains differences.
+
+use super::Suite;
+use crate::process;
+use runners::{Runner, checkout};
+use std::path::Path;
+use trees::compare::{self, OwnFolder};
+use trees::files::RootSummary;
+use trees::{Files, Role, Root};
+
+/// Where the files of a root come from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Source {
+    /// The worker's own folder, which has the client's files.
+    Own,
+    Copy,
+    /// Whatever environment the worker has in place of the client's.
+    Substitute,
+}
+
+/// The source of each root. With `cannot_copy_environment`, the client's environment is known not to work here.
+pub fn sources(
+    files: &Files,
+    own: &[OwnFolder],
+    suite: Option<&Suite>,
+    cannot_copy_environment: bool,
+) -> Vec<Source> {
+    let is_workers_own = suite.is_some_and(|suite| suite.context.environment.is_workers_own);
+    let trusts_unlisted = files.trusts_unlisted || own.contains(&OwnFolder::Shared);
+
+    let mut sources = Vec::new();
+    for (summary, own) in files.roots.iter().zip(own) {
+        let root = &summary.root;
+        let is_right = match own {
+            OwnFolder::Shared | OwnFolder::Equal(_) => true,
+            OwnFolder::NotCompared => trusts_unlisted,
+            OwnFolder::Different | OwnFolder::Absent => false,
+        };
+        // A copy hides the worker's own folders below it.
+        let mut outer = files.roots.iter().zip(&sources);
+        let is_hidden =
+            outer.any(|(outer, source)| *source == Source::Copy && root.path.starts_with(&outer.root.path));
+        let must_substitute =
+            has_substitute(root, suite) && (cannot_copy_environment || files.tree.is_none());
+
+        sources.push(if is_workers_own && root.role == Role::Environment {
+            Source::Substitute
+        } else if is_right && !is_hidden {
+            Source::Own
+        } else if must_substitute {
+            Source::Substitute
+        } else {
+            Source::Copy
+        });
+    }
+    sources
+}
+
+/// Whether the worker's own environment may stand in for this root without being asked to.
+pub fn has_substitute(root: &Root, suite: Option<&Suite>) -> bool {
+    let Some(suite) = suite else { return false };
+    match (suite.runner, root.role) {
+        // Python's packages are compared instead, and nextest builds from the right sources.
+        (Runner::Pytest, Role::Environment) | (Runner::Nextest, Role::Programs) => true,
+        // Node's packages can't be compared, but those for another processor are of no use.
+        (Runner::Command, Role::Environment) => {
+            suite.context.environment.architecture != std::env::consts::ARCH
+        }
+        _ => false,
+    }
+}
+
+/// Says how the worker's own folder differs from the client's.
+pub fn difference(files: &Files, summary: &RootSummary, own: &OwnFolder, suite: Option<&Suite>) -> String {
+    let root = &summary.root;
+    let path = root.path.display();
+    let hint = match root.role {
+        Role::Environment => "; to use the workers' packages anyway, pass --workers-environment",
+        Role::Programs => "; it needs the programs that were built where the run was started",
+        Role::Project | Role::Source => "",
+    };
+    let contents = match (own, &summary.contents) {
+        (OwnFolder::Different, Some(contents)) => contents,
+        (OwnFolder::NotCompared, _) => return format!("its {path} can't be compared with yours"),
+        _ => {
+            return process::closed(&root.path).unwrap_or_else(|| format!("it lacks the files of {path}"))
+                + hint;
+        }
+    };
+
+    if root.role == Role::Project
+        && let Some(suite) = suite
+        && checkout::of(&root.path).is_some()
+        && let Some(seen_by_git) = what_git_sees(suite)
+    {
+        return seen_by_git;
+    }
+    if let Some(file) = compare::sample_that_differs(root, contents) {
+        return format!("its {path} has other files than yours, such as {file}{hint}");
+    }
+    let newest = compare::newest_own_file(files, root)
+        .map(|file| format!(" (the newest there is {})", file.display()));
+    format!("its {path} has other files than yours{}{hint}", newest.unwrap_or_default())
+}
+
+/// The difference in commit, submodules or edits, if the client's project is a checkout.
+pub fn what_git_sees(suite: &Suite) -> Option<String> {
+    let fingerprints = suite.context.fingerprints.as_ref();
+    checkout::difference(Path::new(&suite.batch.cwd), suite.batch.checkout.as_ref()?, fingerprints, true)
+}

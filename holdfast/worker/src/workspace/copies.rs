@@ -1,0 +1,200 @@
+//! Gets copies of a run's roots, fetches what they lack, and puts them at the client's paths.
+
+use super::choice::Source;
+use super::fetch::Fetcher;
+use super::prepare::Request;
+use super::{RunFiles, Workspace, Workspaces};
+use runners::PreparedFiles;
+use std::fmt::Display;
+use std::path::PathBuf;
+use std::sync::Arc;
+use tempfile::TempDir;
+use tokio::sync::OwnedRwLockReadGuard;
+use tokio::task::spawn_blocking;
+use trees::cache::{Cache, CacheError, Copy, Placement};
+use trees::namespace::{Namespace, NamespaceError, Plan};
+use trees::{Files, Index};
+
+/// Why there are no copies.
+pub enum CopyError {
+    /// There are no namespaces, and a copy can't be put at its real path either.
+    NoPlace {
+        /// The position of the root, if the worker has other files there.
+        occupied: Option<usize>,
+        why: String,
+    },
+    Other(String),
+}
+
+/// Copies each root whose source is [`Source::Copy`].
+pub async fn make(
+    all: &Workspaces,
+    run: &Arc<RunFiles>,
+    request: &Request<'_>,
+    sources: &[Source],
+) -> Result<(Workspace, OwnedRwLockReadGuard<()>), CopyError> {
+    let Some(cache) = all.cache.clone() else {
+        return Err(other("this worker has no folder for its copies: start it with --cache-dir"));
+    };
+    let no_namespace = why_no_namespace(all).await?;
+    let placement = if no_namespace.is_some() { Placement::InPlace } else { Placement::InCache };
+    let positions: Vec<usize> =
+        (0..sources.len()).filter(|position| sources[*position] == Source::Copy).collect();
+
+    let claimed = claim(all, run, &cache, &request.files, &positions, placement).await?;
+    let (copies, user) = claimed.map_err(|error| explain(error, &request.files, no_namespace))?;
+
+    // The thread keeps the lock. If this task is stopped, the next one thus waits until nothing writes any more.
+    let fetcher = Fetcher::new(all.client.clone(), request);
+    let _stops_fetching = fetcher.stop_on_drop();
+    let files = Arc::clone(&request.files);
+    let sources = sources.to_vec();
+    let run = Arc::clone(run);
+    let work = move || {
+        update(&copies, &positions, &files, &fetcher, &run)?;
+
+        let mut workspace = Workspace::of(&run, PreparedFiles::Copy);
+        workspace.view.copies = copies.iter().map(|copy| (copy.root().to_owned(), copy.files())).collect();
+        if placement == Placement::InCache {
+            show_in_namespace(&mut workspace, &copies, &cache, &files, &sources)?;
+        }
+        Ok((workspace, user))
+    };
+    spawn_blocking(work).await.map_err(other)?
+}
+
+/// A refusal is not remembered, since an operator may lift it while the worker runs.
+async fn why_no_namespace(all: &Workspaces) -> Result<Option<NamespaceError>, CopyError> {
+    if all.has_namespaces.get().is_some() {
+        return Ok(None);
+    }
+    let refusal = spawn_blocking(|| Namespace::make(&Plan::default())).await.map_err(other)?.err();
+    if refusal.is_none() {
+        let _ = all.has_namespaces.set(());
+    }
+    Ok(refusal)
+}
+
+/// Claims the copies. If other runs of this worker are in the way, they give up theirs as soon as their tasks have ended.
+async fn claim(
+    all: &Workspaces,
+    run: &Arc<RunFiles>,
+    cache: &Cache,
+    files: &Arc<Files>,
+    positions: &[usize],
+    placement: Placement,
+) -> Result<Result<(Vec<Arc<Copy>>, OwnedRwLockReadGuard<()>), CacheError>, CopyError> {
+    let _only_claim = all.claiming.lock().await;
+    loop {
+        let cache = cache.clone();
+        let roots: Vec<_> = positions.iter().map(|position| files.roots[*position].clone()).collect();
+        let claim = move || cache.claim(&Vec::from_iter(&roots), placement);
+        let error = match spawn_blocking(claim).await.map_err(other)? {
+            Ok(copies) => {
+                let user = Arc::clone(&run.users).read_owned().await;
+                let copies: Vec<Arc<Copy>> = copies.into_iter().map(Arc::new).collect();
+                run.copies.lock().clone_from(&copies);
+                return Ok(Ok((copies, user)));
+            }
+            Err(error) => error,
+        };
+
+        let is_in_the_way = |other: &&Arc<RunFiles>| match &error {
+            CacheError::InUse { .. } => !other.copies.lock().is_empty(),
+            CacheError::PlaceInUse(path) => other.copies.lock().iter().any(|copy| copy.root() == path),
+            _ => false,
+        };
+        let others: Vec<Arc<RunFiles>> = all.runs.lock().values().filter(is_in_the_way).cloned().collect();
+        let Some(quietest) = others.iter().min_by_key(|other| *other.last_used.lock()) else {
+            return Ok(Err(error));
+        };
+        all.give_up_files(quietest).await;
+    }
+}
+
+fn explain(error: CacheError, files: &Files, no_namespace: Option<NamespaceError>) -> CopyError {
+    let Some(no_namespace) = no_namespace else { return other(error) };
+    let position_of = |path: &PathBuf| files.roots.iter().position(|summary| summary.root.path == *path);
+    match &error {
+        CacheError::Occupied(path) => CopyError::NoPlace {
+            occupied: position_of(path),
+            why: format!("{no_namespace}, and so can't show a copy in place of its own {}", path.display()),
+        },
+        CacheError::Io { path, .. } if position_of(path).is_some() => CopyError::NoPlace {
+            occupied: None,
+            why: format!(
+                "{no_namespace}, and {error}. Allow user namespaces there, or keep the project below a folder that the \
+                 worker may write to"
+            ),
+        },
+        _ => other(error),
+    }
+}
+
+fn update(
+    copies: &[Arc<Copy>],
+    positions: &[usize],
+    files: &Files,
+    fetcher: &Fetcher,
+    run: &RunFiles,
+) -> Result<(), CopyError> {
+    let tree = files.tree.ok_or_else(|| other("the files were not sent"))?;
+    let index = fetcher.content(tree).map_err(other)?;
+    let pieces = Index::pieces_by_root(&index, files.roots.len()).map_err(other)?;
+
+    let fetch = |id| fetcher.content(id);
+    for (copy, &position) in copies.iter().zip(positions) {
+        let summary = &files.roots[position];
+        copy.update(files, summary, &pieces[position], &fetch, &run.progress.written_bytes).map_err(other)?;
+    }
+    Ok(())
+}
+
+fn show_in_namespace(
+    workspace: &mut Workspace,
+    copies: &[Arc<Copy>],
+    cache: &Cache,
+    files: &Files,
+    sources: &[Source],
+) -> Result<(), CopyError> {
+    for (summary, source) in files.roots.iter().zip(sources) {
+        let path = &summary.root.path;
+        let is_inside = |wanted: Source| {
+            let mut outer = files.roots.iter().zip(sources).filter(|(outer, _)| outer.root.path != *path);
+            outer
+                .rfind(|(outer, _)| path.starts_with(&outer.root.path))
+                .is_some_and(|(_, source)| *source == wanted)
+        };
+
+        if *source == Source::Copy && is_inside(Source::Own) {
+            // With a real mount point, the worker's own project needs no cover, and stays an ordinary folder.
+            let _ = std::fs::create_dir_all(path);
+        }
+        let is_own_environment =
+            *source == Source::Substitute && summary.root.role == trees::Role::Environment;
+        if is_own_environment && is_inside(Source::Copy) && path.is_dir() {
+            // The worker's own `.venv` would otherwise be hidden by the copy of the project.
+            workspace.view.copies.push((path.clone(), path.clone()));
+        }
+    }
+    workspace.view.copies.sort();
+
+    let scratch = TempDir::with_prefix("holdfast-run-").map_err(other)?;
+    let plan = Plan {
+        binds: workspace.view.copies.iter().map(|(root, copy)| (copy.clone(), root.clone())).collect(),
+        covers: copies[0].fresh_covers().map_err(other)?,
+        keep: std::env::var_os("HOME")
+            .map(PathBuf::from)
+            .into_iter()
+            .chain([scratch.path().to_owned()])
+            .collect(),
+        hide: Some(cache.copies_folder()),
+    };
+    workspace.namespace = Some(Arc::new(Namespace::make(&plan).map_err(other)?));
+    workspace.scratch = Some(scratch);
+    Ok(())
+}
+
+fn other(cause: impl Display) -> CopyError {
+    CopyError::Other(cause.to_string())
+}

@@ -1,0 +1,131 @@
+//! Finds the runner in a workspace, and checks that the environment around it is the client's or as good.
+
+use super::choice::Source;
+use super::{Request, Suite, Workspace};
+use crate::attempt;
+use crate::process::{self, Spec, Stop};
+use runners::needs::glibc_version;
+use runners::python::{self, Python};
+use runners::{PreparedFiles, Runner, program};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use trees::Role;
+
+/// How long pytest may take to start and describe its environment.
+const DESCRIBE_LIMIT: Duration = Duration::from_secs(120);
+
+/// Why the client's environment can't run on this machine, if that is plain without trying.
+pub fn obstacle(suite: &Suite) -> Option<String> {
+    let clients = &suite.context.environment;
+    if clients.architecture != std::env::consts::ARCH {
+        return Some(format!(
+            "yours is for {}, and its processor is {}",
+            clients.architecture,
+            std::env::consts::ARCH
+        ));
+    }
+
+    if let Some(python) = &clients.python
+        && let Some(library) = python.system_library.as_ref().filter(|library| !library.exists())
+    {
+        let folder = library.parent().unwrap_or(library).display();
+        return Some(format!(
+            "yours needs the system's Python {}, and it has none in {folder}",
+            python.version
+        ));
+    }
+
+    let (major, minor) = clients.prebuilt.as_ref()?.glibc?;
+    let has_older_glibc = glibc_version().is_some_and(|own| own < (major, minor));
+    let installed = Runner::installed(std::env::var_os("PATH").as_deref());
+    let can_build = installed.iter().any(|(runner, _)| *runner == Runner::Nextest);
+    (has_older_glibc && can_build)
+        .then(|| format!("your programs were built for glibc {major}.{minor}, and it has an older one"))
+}
+
+/// Completes the workspace with its runner. The error says why the tests would not be about the client's code.
+pub async fn check(
+    workspace: &mut Workspace,
+    request: &Request<'_>,
+    suite: &Suite,
+    sources: &[Source],
+) -> Result<(), String> {
+    let clients = &suite.context.environment;
+    let is_shared = workspace.files == PreparedFiles::Shared;
+    let uses_substitute = sources.contains(&Source::Substitute);
+    if suite.runner == Runner::Cargo && clients.architecture != std::env::consts::ARCH {
+        return Err(format!("the test programs were built for {}", clients.architecture));
+    }
+    if !is_shared && !uses_substitute {
+        workspace.view.prebuilt.clone_from(&clients.prebuilt);
+    }
+
+    workspace.program = find_runner(workspace, request, suite)?;
+    let home = workspace.program.parent().and_then(Path::parent);
+    if let Some(home) = home.filter(|home| workspace.view.locate(&home.join("pyvenv.cfg")).is_file()) {
+        workspace.variables.insert("VIRTUAL_ENV".into(), home.display().to_string());
+    }
+
+    // On the client's own machine, an environment with the same files needs no second look.
+    let has_environment = request.files.roots.iter().any(|summary| summary.root.role == Role::Environment);
+    let is_known_equal = is_shared && has_environment && !uses_substitute;
+    if is_known_equal || clients.is_workers_own {
+        return Ok(());
+    }
+
+    let Some(python) = &clients.python else { return Ok(()) };
+    let own = describe(workspace, request, suite, python).await?;
+    let warnings = python.compare(&own).map_err(|conflict| {
+        format!("{conflict}: install the same there, or pass --workers-environment to accept what the workers have")
+    })?;
+    workspace.notes.extend(warnings);
+    Ok(())
+}
+
+fn find_runner(workspace: &Workspace, request: &Request<'_>, suite: &Suite) -> Result<PathBuf, String> {
+    let named = Path::new(&suite.batch.program);
+    if workspace.view.prebuilt.is_some() {
+        return Ok(named.to_owned());
+    }
+
+    // The client's shell may have found a shim, such as pyenv's, which was not sent. The script behind it was.
+    let is_sent =
+        |program: &Path| request.files.roots.iter().any(|summary| program.starts_with(&summary.root.path));
+    if let Some(python) = &suite.context.environment.python
+        && workspace.files != PreparedFiles::Shared
+        && !is_sent(named)
+        && is_sent(&python.program)
+        && program::is_program(&workspace.view.locate(&python.program))
+    {
+        return Ok(python.program.clone());
+    }
+    program::on_worker(suite.runner, &suite.batch, &workspace.view)
+}
+
+/// Starts pytest in the workspace, only to learn which packages and modules it sees.
+async fn describe(
+    workspace: &Workspace,
+    request: &Request<'_>,
+    suite: &Suite,
+    clients: &Python,
+) -> Result<Python, String> {
+    let folder = tempfile::TempDir::with_prefix_in("holdfast-describe-", workspace.temporary_folder());
+    let folder = folder.map_err(|error| format!("can't make a temporary folder: {error}"))?;
+    let start = python::describe(&suite.batch, &workspace.program, clients, folder.path());
+    let start = start.map_err(|error| format!("can't prepare pytest: {error}"))?;
+
+    let mut variables: BTreeMap<String, String> = workspace.variables.clone();
+    variables.extend(start.env);
+    let spec =
+        attempt::process_of(request.task, start.command, Some(suite.batch.cwd.clone()), variables, None)?;
+    let spec = Spec { timeout: DESCRIBE_LIMIT, namespace: workspace.namespace.clone(), ..spec };
+    let ran = process::run(&spec, &request.worker.guard, &Stop::default()).await;
+
+    python::described(folder.path()).ok_or_else(|| {
+        let last_words = ran.stderr.lines().rfind(|line| !line.trim().is_empty()).map(str::to_owned);
+        let why =
+            last_words.or_else(|| attempt::bad_exit(&ran, None)).unwrap_or_else(|| "it said nothing".into());
+        format!("{} does not start there: {why}", workspace.program.display())
+    })
+}

@@ -1,0 +1,339 @@
+//! The files in which a run's tasks work on this worker: its own folders if they are right, and otherwise copies.
+//!
+//! The first task of a run prepares a [`Workspace`] ([`prepare`]), and the others wait for it. It lasts until the client
+//! says that the run is over, until no task has come for a while, or until another run needs its room. In the last
+//! case, the run's next task prepares it again.
+//!
+//! Invariant: a copy is given up only when no task is using it, and after the run's waiting processes have ended.
+//!
+//! Invariant: a task that holds [`RunFiles::users`] never waits for [`Workspaces::claiming`]. So two runs that each need
+//! the other's room take turns, and can't block each other.
+
+mod choice;
+mod copies;
+mod environment;
+mod fetch;
+mod prepare;
+
+pub use prepare::{Request, Suite};
+
+use crate::collections::Collections;
+use crate::run_remains::Remains;
+use parking_lot::Mutex;
+use runners::{PreparedFiles, View, checkout};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+use tempfile::TempDir;
+use tokio::sync::{OwnedRwLockReadGuard, RwLock};
+use tokio::task::spawn_blocking;
+use trees::Files;
+use trees::cache::{Cache, Copy};
+use trees::compare::Stamps;
+use trees::namespace::Namespace;
+
+/// Between two looks at whether a run has gone quiet.
+const LOOK: Duration = Duration::from_secs(1);
+
+/// Why a task can't have its files here.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum PrepareError {
+    /// The worker has other files or packages, and can't replace them. That stays so for the whole run.
+    #[error("{0}")]
+    Refused(String),
+    /// Making a copy has failed. The next task tries again.
+    #[error("can't prepare the files: {0}")]
+    Failed(String),
+}
+
+/// The workspaces of a worker, by run.
+#[derive(Debug)]
+pub struct Workspaces {
+    client: client::Client,
+    /// None if the worker has no folder that it can write to.
+    cache: Option<Cache>,
+    collections: Arc<Collections>,
+    remains: Arc<Remains>,
+    runs: Mutex<BTreeMap<String, Arc<RunFiles>>>,
+    /// Held while one run claims copies, and perhaps takes them from others.
+    claiming: tokio::sync::Mutex<()>,
+    /// Set once a namespace has been made.
+    has_namespaces: std::sync::OnceLock<()>,
+}
+
+/// What one run has here.
+#[derive(Debug)]
+struct RunFiles {
+    name: String,
+    /// The last preparation, with the description that it was made for. Locked while the next one is under way.
+    prepared: tokio::sync::Mutex<Option<(Arc<Files>, Result<Arc<Workspace>, PrepareError>)>>,
+    /// Read-locked by whatever works in the files. Write-locked to give them up.
+    users: Arc<RwLock<()>>,
+    copies: Mutex<Vec<Arc<Copy>>>,
+    /// Grows whenever the files are given up, which outdates the workspace.
+    generation: AtomicU64,
+    progress: Arc<Progress>,
+    last_used: Mutex<Instant>,
+}
+
+/// How far the preparation of a run is.
+#[derive(Debug, Default)]
+pub struct Progress {
+    /// Bytes of the worker's own files that were compared.
+    read_bytes: AtomicU64,
+    written_bytes: AtomicU64,
+    /// The sum of both at the last heartbeat.
+    reported_bytes: AtomicU64,
+}
+
+/// The files of a run, ready for its tasks.
+#[derive(Debug)]
+pub struct Workspace {
+    pub files: PreparedFiles,
+    pub view: View,
+    /// None if the tests see the worker's own file system.
+    pub namespace: Option<Arc<Namespace>>,
+    /// The runner, as the tests see it.
+    pub program: PathBuf,
+    pub variables: BTreeMap<String, String>,
+    /// What the user should know, each as a sentence that follows the worker's name.
+    pub notes: Vec<String>,
+    /// A temporary folder that is visible in the namespace, even if that covers `/tmp`.
+    scratch: Option<TempDir>,
+    generation: u64,
+    /// The worker's own files that the run relies on, and their checkout with its commit.
+    own_files: Mutex<Stamps>,
+    own_commit: Option<(PathBuf, String)>,
+}
+
+/// One task's use of a workspace.
+#[derive(Debug)]
+pub struct InUse {
+    pub workspace: Arc<Workspace>,
+    run: Arc<RunFiles>,
+    _user: OwnedRwLockReadGuard<()>,
+}
+
+impl Workspaces {
+    pub fn new(
+        client: client::Client,
+        cache: Option<Cache>,
+        collections: Arc<Collections>,
+        remains: Arc<Remains>,
+    ) -> Workspaces {
+        Workspaces {
+            client,
+            cache,
+            collections,
+            remains,
+            runs: Mutex::default(),
+            claiming: tokio::sync::Mutex::default(),
+            has_namespaces: std::sync::OnceLock::new(),
+        }
+    }
+
+    /// Returns the workspace for a task, after preparing it if need be. None if the task was stopped meanwhile.
+    pub async fn enter(self: &Arc<Self>, request: &Request<'_>) -> Option<Result<InUse, PrepareError>> {
+        let run = self.of_run(&request.files.run, request.linger);
+        let _shown = request.worker.prepares(request.task.token, Arc::clone(&run.progress));
+        tokio::select! {
+            biased;
+            () = request.taken_back.cancelled() => None,
+            () = request.worker.shutdown.kill.cancelled() => None,
+            entered = self.enter_or_prepare(&run, request) => Some(entered),
+        }
+    }
+
+    async fn enter_or_prepare(
+        &self,
+        run: &Arc<RunFiles>,
+        request: &Request<'_>,
+    ) -> Result<InUse, PrepareError> {
+        let mut prepared = run.prepared.lock().await;
+        // A client describes its files a second time if they change while it lists the tests.
+        match prepared.as_ref().filter(|(files, _)| *files == request.files) {
+            Some((_, Ok(workspace))) => {
+                if let Some(in_use) = run.enter(workspace).await {
+                    return Ok(in_use);
+                }
+            }
+            Some((_, Err(refusal @ PrepareError::Refused(_)))) => return Err(refusal.clone()),
+            Some((_, Err(PrepareError::Failed(_)))) | None => {}
+        }
+
+        *prepared = None;
+        self.give_up_files(run).await;
+        let outcome = prepare::workspace(self, run, request).await;
+        *run.last_used.lock() = Instant::now();
+        match outcome {
+            Ok((workspace, user)) => {
+                let workspace = Arc::new(workspace);
+                *prepared = Some((Arc::clone(&request.files), Ok(Arc::clone(&workspace))));
+                Ok(InUse { workspace, run: Arc::clone(run), _user: user })
+            }
+            Err(error) => {
+                self.give_up_files(run).await;
+                *prepared = Some((Arc::clone(&request.files), Err(error.clone())));
+                Err(error)
+            }
+        }
+    }
+
+    /// Frees what a run has here, once its tasks have ended.
+    pub async fn release(&self, name: &str) {
+        let Some(run) = self.runs.lock().get(name).cloned() else { return };
+        self.give_up_files(&run).await;
+        self.runs.lock().retain(|_, other| !Arc::ptr_eq(other, &run));
+    }
+
+    /// Whether a run may still send tasks that would use its files here.
+    pub fn has_open_run(&self) -> bool {
+        let is_refused =
+            |run: &RunFiles| run.prepared.try_lock().is_ok_and(|it| matches!(*it, Some((_, Err(_)))));
+        self.runs.lock().values().any(|run| !is_refused(run))
+    }
+
+    /// What a run has here. It is released when no task has used it for `linger`.
+    fn of_run(self: &Arc<Self>, name: &str, linger: Duration) -> Arc<RunFiles> {
+        let mut runs = self.runs.lock();
+        if let Some(run) = runs.get(name) {
+            *run.last_used.lock() = Instant::now();
+            return Arc::clone(run);
+        }
+
+        let run = Arc::new(RunFiles {
+            name: name.to_owned(),
+            prepared: tokio::sync::Mutex::default(),
+            users: Arc::default(),
+            copies: Mutex::default(),
+            generation: AtomicU64::new(0),
+            progress: Arc::default(),
+            last_used: Mutex::new(Instant::now()),
+        });
+        runs.insert(name.to_owned(), Arc::clone(&run));
+
+        let all = Arc::clone(self);
+        let watched = Arc::downgrade(&run);
+        tokio::spawn(async move {
+            loop {
+                tokio::time::sleep(LOOK).await;
+                let Some(run) = watched.upgrade() else { return };
+                let is_unused = run.prepared.try_lock().is_ok() && run.users.try_write().is_ok();
+                if is_unused && run.last_used.lock().elapsed() > linger {
+                    return all.release(&run.name).await;
+                }
+            }
+        });
+        run
+    }
+
+    /// Waits for the tasks that use a run's files, ends the processes that they have left, and frees its copies.
+    async fn give_up_files(&self, run: &RunFiles) {
+        let _alone = run.users.write().await;
+        let generation = run.generation.fetch_add(1, Ordering::AcqRel);
+        self.collections.end(&collection_name(&run.name, generation)).await;
+        self.remains.end_processes(&run.name).await;
+        run.copies.lock().clear();
+    }
+}
+
+impl RunFiles {
+    /// None if the workspace is outdated.
+    async fn enter(self: &Arc<Self>, workspace: &Arc<Workspace>) -> Option<InUse> {
+        // While a task runs, its tests may be the ones who change files. Between tasks it must be somebody else.
+        let (user, is_between_tasks) = match Arc::clone(&self.users).try_write_owned() {
+            Ok(alone) => (alone.downgrade(), true),
+            Err(_) => (Arc::clone(&self.users).read_owned().await, false),
+        };
+        if workspace.generation != self.generation.load(Ordering::Acquire) {
+            return None;
+        }
+
+        let in_use = InUse { workspace: Arc::clone(workspace), run: Arc::clone(self), _user: user };
+        let workspace = Arc::clone(workspace);
+        let copies = self.copies.lock().clone();
+        let is_intact = move || {
+            let has_changed = is_between_tasks && workspace.own_files.lock().have_changed();
+            !has_changed && copies.iter().all(|copy| copy.is_there())
+        };
+        spawn_blocking(is_intact).await.unwrap_or(false).then_some(in_use)
+    }
+}
+
+impl InUse {
+    /// Processes that have collected the suite belong to one workspace, and are not used for the next.
+    pub fn collection_name(&self) -> String {
+        collection_name(&self.run.name, self.workspace.generation)
+    }
+
+    /// Fails if the files were replaced under a task that has just ended, whose result then means nothing.
+    pub async fn check_after_task(&self) -> Result<(), String> {
+        let workspace = Arc::clone(&self.workspace);
+        let copies = self.run.copies.lock().clone();
+        let check = move || {
+            if !copies.iter().all(|copy| copy.is_there()) {
+                return Err("this worker's copy of the files was deleted while the task ran".to_owned());
+            }
+
+            // Tests may change files. But a CI job that checks out another commit changes them too.
+            let mut own_files = workspace.own_files.lock();
+            let before = own_files.clone();
+            if own_files.have_changed()
+                && let Some((folder, commit)) = &workspace.own_commit
+                && commit_of(folder).as_ref() != Some(commit)
+            {
+                // With the old stamps, the next task notices the change as well.
+                *own_files = before;
+                return Err(format!(
+                    "another commit was checked out in {} while the task ran",
+                    folder.display()
+                ));
+            }
+            Ok(())
+        };
+        spawn_blocking(check).await.map_err(|error| error.to_string())?
+    }
+
+    /// The files that tasks have deleted from the copy that holds `cwd`.
+    pub async fn deleted_files(&self, cwd: &Path) -> Vec<PathBuf> {
+        let copy = self.run.copies.lock().iter().rfind(|copy| cwd.starts_with(copy.root())).cloned();
+        let Some(copy) = copy else { return Vec::new() };
+        spawn_blocking(move || copy.deleted_files()).await.unwrap_or_default()
+    }
+}
+
+impl Drop for InUse {
+    fn drop(&mut self) {
+        *self.run.last_used.lock() = Instant::now();
+    }
+}
+
+impl Workspace {
+    /// The folder in which the worker makes the temporary folders that it shares with the run's processes.
+    pub fn temporary_folder(&self) -> PathBuf {
+        self.scratch.as_ref().map_or_else(std::env::temp_dir, |scratch| scratch.path().to_owned())
+    }
+}
+
+impl Progress {
+    /// Whether anything was read or written since this was asked last.
+    pub fn has_moved(&self) -> bool {
+        let bytes = self.read_bytes.load(Ordering::Relaxed) + self.written_bytes.load(Ordering::Relaxed);
+        self.reported_bytes.swap(bytes, Ordering::Relaxed) != bytes
+    }
+
+    /// What a run's page shows in place of the running test.
+    pub fn describe(&self) -> String {
+        format!("preparing the files, {} fetched", trees::size(self.written_bytes.load(Ordering::Relaxed)))
+    }
+}
+
+fn collection_name(run: &str, generation: u64) -> String {
+    format!("{run}/{generation}")
+}
+
+fn commit_of(folder: &Path) -> Option<String> {
+    checkout::git(folder, &["rev-parse", "HEAD"])
+}

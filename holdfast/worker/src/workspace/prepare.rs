@@ -1,0 +1,266 @@
+//! Prepares a workspace: compares the worker's own folders, copies what is not right, and checks the environment.
+
+use super::choice::{self, Source};
+use super::copies::{self, CopyError};
+use super::{PrepareError, RunFiles, Workspace, Workspaces, commit_of, environment};
+use crate::state::WorkerState;
+use api::run::TestBatch;
+use api::worker::LeasedTask;
+use parking_lot::Mutex;
+use program::condition::Reason;
+use runners::{BatchContext, PreparedFiles, Runner, View};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+use tokio::sync::OwnedRwLockReadGuard;
+use tokio::task::spawn_blocking;
+use tokio_util::sync::CancellationToken;
+use trees::compare::{self, OwnFolder, Stamps};
+use trees::{Files, Role};
+
+/// How long a failed preparation is reported, unless another one succeeds.
+const FAILURE_SHOWN_FOR: Duration = Duration::from_secs(600);
+
+/// A task that needs files.
+pub struct Request<'a> {
+    pub worker: &'a WorkerState,
+    pub task: &'a LeasedTask,
+    pub taken_back: &'a CancellationToken,
+    pub files: Arc<Files>,
+    /// None for a shell command.
+    pub suite: Option<Suite>,
+    /// How long the files are kept for the run's next task.
+    pub linger: Duration,
+}
+
+/// What a batch of tests says about its runner.
+#[derive(Clone)]
+pub struct Suite {
+    pub runner: Runner,
+    pub batch: Arc<TestBatch>,
+    pub context: Arc<BatchContext>,
+}
+
+/// A workspace, with the lock that keeps other runs from taking its copies.
+type Prepared = (Workspace, OwnedRwLockReadGuard<()>);
+
+/// Why one choice of sources did not work.
+enum AttemptError {
+    /// The client's environment can't be used here, for this reason. The worker's own may do.
+    Environment(String),
+    Final(PrepareError),
+}
+
+pub(super) async fn workspace(
+    all: &Workspaces,
+    run: &Arc<RunFiles>,
+    request: &Request<'_>,
+) -> Result<Prepared, PrepareError> {
+    let began = Instant::now();
+    let outcome = compare_and_copy(all, run, request).await;
+
+    let figures = &request.worker.figures;
+    let trouble = Reason::CannotPrepare.about("");
+    match &outcome {
+        Ok((Workspace { files: PreparedFiles::Copy, .. }, _)) => {
+            figures.prepared("copy", began.elapsed());
+            trouble.clear();
+        }
+        Ok(_) => figures.prepared("own", began.elapsed()),
+        Err(PrepareError::Refused(_)) => figures.prepared("failed", began.elapsed()),
+        Err(failure @ PrepareError::Failed(_)) => {
+            figures.prepared("failed", began.elapsed());
+            let remedy = "Fix what the message names. Meanwhile, other workers run the tests if they can.";
+            trouble.recur(FAILURE_SHOWN_FOR, failure, remedy);
+        }
+    }
+    outcome
+}
+
+async fn compare_and_copy(
+    all: &Workspaces,
+    run: &Arc<RunFiles>,
+    request: &Request<'_>,
+) -> Result<Prepared, PrepareError> {
+    let files = Arc::clone(&request.files);
+    let suite = request.suite.clone();
+    let progress = Arc::clone(&run.progress);
+    let cache_folder = all.cache.as_ref().map(|cache| cache.folder.clone());
+    let look = move || {
+        let own_folder =
+            |summary| compare::own_folder(&files, summary, cache_folder.as_deref(), &progress.read_bytes);
+        let own: Vec<OwnFolder> = files.roots.iter().map(own_folder).collect();
+        (own, suite.as_ref().and_then(environment::obstacle))
+    };
+    let (own, obstacle) = blocking(look).await?;
+
+    // First with the client's environment, if it could run here at all, and then with the worker's own.
+    let mut why_own_environment = obstacle;
+    loop {
+        match attempt(all, run, request, &own, why_own_environment.as_deref()).await {
+            Ok(prepared) => return Ok(prepared),
+            Err(AttemptError::Final(error)) => return Err(error),
+            Err(AttemptError::Environment(why)) if why_own_environment.is_some() => {
+                return Err(PrepareError::Failed(why));
+            }
+            Err(AttemptError::Environment(why)) => why_own_environment = Some(why),
+        }
+        all.give_up_files(run).await;
+    }
+}
+
+/// Prepares the files in one way. With `why_own_environment`, no environment is copied.
+async fn attempt(
+    all: &Workspaces,
+    run: &Arc<RunFiles>,
+    request: &Request<'_>,
+    own: &[OwnFolder],
+    why_own_environment: Option<&str>,
+) -> Result<Prepared, AttemptError> {
+    let files = &request.files;
+    let sources = choice::sources(files, own, request.suite.as_ref(), why_own_environment.is_some());
+    let copied = || files.roots.iter().zip(&sources).filter(|(_, source)| **source == Source::Copy);
+    let copies_environment =
+        copied().any(|(summary, _)| choice::has_substitute(&summary.root, request.suite.as_ref()));
+
+    if files.tree.is_none()
+        && let Some(position) = sources.iter().position(|source| *source == Source::Copy)
+    {
+        return Err(refusal(request, own, position, None).await.into());
+    }
+
+    let (mut workspace, user) = if copied().next().is_none() {
+        let user = Arc::clone(&run.users).read_owned().await;
+        let is_shared = own.contains(&OwnFolder::Shared);
+        (Workspace::of(run, if is_shared { PreparedFiles::Shared } else { PreparedFiles::Own }), user)
+    } else {
+        match copies::make(all, run, request, &sources).await {
+            Ok(prepared) => prepared,
+            Err(CopyError::NoPlace { why, .. }) if copies_environment => {
+                return Err(AttemptError::Environment(why));
+            }
+            Err(CopyError::NoPlace { occupied: Some(position), why }) => {
+                return Err(refusal(request, own, position, Some(why)).await.into());
+            }
+            Err(CopyError::NoPlace { why, .. } | CopyError::Other(why)) => {
+                return Err(PrepareError::Failed(why).into());
+            }
+        }
+    };
+    note_own_folders(&mut workspace, request, own, &sources).await?;
+
+    if let Some(suite) = &request.suite {
+        let uses_substitute = sources.contains(&Source::Substitute);
+        let checked = environment::check(&mut workspace, request, suite, &sources).await;
+        let why_substitute = if uses_substitute { why_own_environment } else { None };
+        match (checked, why_substitute) {
+            (Ok(()), Some(why)) => {
+                workspace.notes.insert(0, format!("uses its own environment, because {why}"))
+            }
+            (Ok(()), None) => {}
+            (Err(why), _) if copies_environment => return Err(AttemptError::Environment(why)),
+            (Err(why), Some(cause)) => {
+                return Err(PrepareError::Refused(format!(
+                    "it can't use your environment, because {cause}. With its own, {why}"
+                ))
+                .into());
+            }
+            (Err(why), None) => return Err(PrepareError::Refused(why).into()),
+        }
+    }
+    Ok((workspace, user))
+}
+
+/// Remembers the own files that the run relies on, and says why others are not used.
+async fn note_own_folders(
+    workspace: &mut Workspace,
+    request: &Request<'_>,
+    own: &[OwnFolder],
+    sources: &[Source],
+) -> Result<(), PrepareError> {
+    for ((summary, own), source) in request.files.roots.iter().zip(own).zip(sources) {
+        let root = summary.root.clone();
+        let path = summary.root.path.display();
+        match (own, source) {
+            (OwnFolder::Equal(stamps), Source::Own) if workspace.files != PreparedFiles::Shared => {
+                workspace.own_files.get_mut().extend(stamps.clone());
+                if root.role == Role::Project {
+                    let commit = move || Some((root.path.clone(), commit_of(&root.path)?));
+                    workspace.own_commit = blocking(commit).await?;
+                }
+            }
+            (OwnFolder::NotCompared, Source::Own) if workspace.files != PreparedFiles::Shared => {
+                let suite = request.suite.clone();
+                if let Some(difference) = blocking(move || choice::what_git_sees(suite.as_ref()?)).await? {
+                    return Err(PrepareError::Refused(difference));
+                }
+                workspace
+                    .notes
+                    .push(format!("tests its own {path}, whose files were not compared with yours"));
+            }
+            (OwnFolder::Different, Source::Copy) if root.role == Role::Project => {
+                let files = Arc::clone(&request.files);
+                let copy = workspace.view.locate(&root.path);
+                let file = blocking(move || compare::file_that_differs(&files, &root, &copy)).await?;
+                let example = file.map(|file| format!(", such as {}", file.display())).unwrap_or_default();
+                workspace.notes.push(format!(
+                    "has other files in {path}{example}, so it tests a copy of yours, without .git and ignored files. \
+                     With --no-send, workers use only their own folders"
+                ));
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Says what is wrong with the worker's own folder for a root that can't be copied.
+async fn refusal(
+    request: &Request<'_>,
+    own: &[OwnFolder],
+    position: usize,
+    why_no_copy: Option<String>,
+) -> PrepareError {
+    let files = Arc::clone(&request.files);
+    let suite = request.suite.clone();
+    let own = own[position].clone();
+    let explain = move || choice::difference(&files, &files.roots[position], &own, suite.as_ref());
+    match (blocking(explain).await, why_no_copy) {
+        (Ok(difference), Some(why)) => PrepareError::Refused(format!("{difference}; {why}")),
+        (Ok(difference), None) => PrepareError::Refused(difference),
+        (Err(error), _) => error,
+    }
+}
+
+/// Reading folders takes long enough to hold up the worker's heartbeats.
+pub(super) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, PrepareError> {
+    spawn_blocking(work).await.map_err(|error| PrepareError::Failed(error.to_string()))
+}
+
+impl Workspace {
+    /// A workspace on the worker's own file system. The caller must hold the run's `users`.
+    pub(super) fn of(run: &RunFiles, files: PreparedFiles) -> Workspace {
+        Workspace {
+            files,
+            view: View::default(),
+            namespace: None,
+            program: PathBuf::new(),
+            variables: BTreeMap::new(),
+            notes: Vec::new(),
+            scratch: None,
+            generation: run.generation.load(Ordering::Acquire),
+            own_files: Mutex::new(Stamps::default()),
+            own_commit: None,
+        }
+    }
+}
+
+impl From<PrepareError> for AttemptError {
+    fn from(error: PrepareError) -> AttemptError {
+        AttemptError::Final(error)
+    }
+}
