@@ -8,6 +8,7 @@ mod cluster;
 mod connection;
 mod doctor;
 mod drill;
+mod files;
 mod health;
 mod help;
 mod history_read;

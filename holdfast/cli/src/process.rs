@@ -20,6 +20,7 @@ pub(crate) struct HoldfastArguments {
 /// The program `holdfast`.
 pub fn main() -> ExitCode {
     program::begin();
+    trees::namespace::serve_if_asked();
     let declared =
         connection::with_addresses(help::grouped(HoldfastArguments::command()), local_stack::addresses);
     parse_as::<HoldfastArguments>(declared).command.run_as_process()
@@ -35,6 +36,7 @@ pub(crate) fn print_completions(shell: clap_complete::Shell) -> u8 {
 
 /// The command line; a wrong one ends the process, and an old report with it.
 pub fn parse<Arguments: clap::Parser>() -> Arguments {
+    trees::namespace::serve_if_asked();
     let declared = Arguments::command();
     // A node's start must not depend on a home directory, so only subcommands read the profile.
     let is_subcommand =
@@ -45,7 +47,7 @@ pub fn parse<Arguments: clap::Parser>() -> Arguments {
 fn parse_as<Arguments: clap::Parser>(declared: clap::Command) -> Arguments {
     let declared = with_variables_as_meant(declared, &|name| std::env::var(name).ok());
     let words = help::with_default_subcommand(std::env::args_os().collect());
-    let words = crate::test_run::leave_reruns_to_pytest(words, &declared);
+    let words = crate::test_run::leave_options_to_runner(words, &declared);
     program::arguments::try_parse(declared, words).unwrap_or_else(|error| {
         if error.use_stderr() {
             let arguments: Vec<_> = std::env::args_os().collect();

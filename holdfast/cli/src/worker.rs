@@ -1,9 +1,12 @@
 //! `coordinator worker`.
 
 use super::{CliError, ClusterArgs, amount, pair};
-use api::worker::MAX_SLOTS;
+use api::worker::{MAX_SLOTS, ONLY_LABEL};
 use otlp::{Export, Origin};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
+use trees::cache::Cache;
 use worker::{KNOWN_TYPES, Shutdown, WorkerConfig};
 
 /// What it is called in its lines, figures and spans.
@@ -26,6 +29,21 @@ pub struct WorkerCommand {
     /// Labels of this worker, which tasks can require.
     #[arg(long, value_delimiter = ',', value_parser = pair, value_name = "KEY=VALUE,…")]
     pub labels: Vec<(String, String)>,
+    /// A further label, and the worker takes only the tasks that require it. For a CI job that serves one run.
+    #[arg(long, value_parser = pair, value_name = "KEY=VALUE")]
+    pub only_label: Option<(String, String)>,
+    /// Exit with 0 when the runs that it has served are over.
+    #[arg(long)]
+    pub exit_when_done: bool,
+    /// With --exit-when-done, also exit if no task has come within this time.
+    #[arg(long, default_value_t = 600, value_name = "SECONDS", requires = "exit_when_done")]
+    pub wait_seconds: u64,
+    /// Folder for the copies of projects; by default `holdfast` in $XDG_CACHE_HOME or ~/.cache.
+    #[arg(long, value_name = "DIRECTORY")]
+    pub cache_dir: Option<PathBuf>,
+    /// The most that those copies may take, in MiB. The least recently used are deleted first.
+    #[arg(long, default_value_t = 10_240, value_name = "MIB")]
+    pub cache_mb: u64,
     /// Resources of this worker, which tasks can reserve, in whole units.
     #[arg(long, value_delimiter = ',', value_parser = amount, value_name = "KEY=NUMBER,…")]
     pub resources: Vec<(String, u64)>,
@@ -88,14 +106,28 @@ impl WorkerCommand {
         let client = self.cluster.client()?;
         let shutdown = Shutdown::from_signals(self.drain_seconds.map(Duration::from_secs))
             .map_err(|source| CliError::Io { what: "listening for signals".into(), source })?;
+
+        let cache_folder = match &self.cache_dir {
+            Some(folder) => std::path::absolute(folder).ok(),
+            None => trees::default_cache_folder(),
+        };
+        let mut labels = BTreeMap::from_iter(self.labels);
+        if let Some((key, value)) = self.only_label {
+            labels.insert(ONLY_LABEL.to_owned(), key.clone());
+            labels.insert(key, value);
+        }
+
         let config = WorkerConfig {
             // The token may have arrived only now.
             worker_id: self.id.or_else(|| client.access().token_worker_id()).unwrap_or(worker_id),
-            labels: self.labels.into_iter().collect(),
+            labels,
             resources: self.resources.into_iter().collect(),
             slots: self.slots,
             types: self.types,
             drain_report_limit: Duration::from_secs(self.drain_report_seconds),
+            cache: cache_folder
+                .map(|folder| Cache { folder, limit_bytes: self.cache_mb.saturating_mul(1 << 20) }),
+            exit_when_done: self.exit_when_done.then(|| Duration::from_secs(self.wait_seconds)),
             tracer: export.tracer().clone(),
             meter: export.meter().map_err(|e| CliError::Usage(e.to_string()))?,
         };

@@ -6,8 +6,8 @@ use super::run_record::{PagesArgs, end, project_of};
 use super::test_run::origin::{Choice, Origin, RerunSelection};
 use super::{CliError, ClusterArgs, EXIT_NOT_SO, history_read, print};
 use api::run::{
-    RunPage, RunRecord, RunState, RunTest, RunTestPage, RunningBatches, TestBatch, TestHistory,
-    TestHistoryPage,
+    BRANCH_LABEL, PREPARING_LABEL, RunPage, RunRecord, RunState, RunTest, RunTestPage, RunningBatches,
+    TestBatch, TestHistory, TestHistoryPage, UNCOMMITTED_LABEL,
 };
 use api::task::{PAGE_MAX, TaskPage, TaskRecord, TaskStanding, TaskState};
 use client::{Client, Repeat};
@@ -189,6 +189,12 @@ fn took(run: &RunRecord) -> String {
     print::duration(lasted)
 }
 
+/// How long it took to get the run's files to the workers, if its client recorded that.
+fn preparing(run: &RunRecord) -> Option<String> {
+    let seconds: f64 = run.spec.labels.get(PREPARING_LABEL)?.parse().ok()?;
+    Duration::try_from_secs_f64(seconds).ok().map(print::duration)
+}
+
 impl ListCommand {
     async fn run(self) -> Result<u8, CliError> {
         let mut path = format!("/api/runs?limit={}", self.limit);
@@ -239,8 +245,11 @@ impl RunArgs {
             ),
             ("reason", print::or_dash(run.reason.as_ref())),
             ("project", print::or_dash(run.spec.project.as_ref())),
+            ("branch", print::or_dash(run.spec.labels.get(BRANCH_LABEL))),
             ("commit", print::or_dash(run.spec.commit.as_ref())),
+            ("changed", print::or_dash(run.spec.labels.get(UNCOMMITTED_LABEL))),
             ("started", format!("{} by {}", run.started_at, print::or_dash(run.spec.started_by.as_ref()))),
+            ("preparing", print::or_dash(preparing(&run).as_ref())),
             ("took", took(&run)),
         ];
         for (name, value) in rows.iter().filter(|(_, value)| value != "-") {
@@ -466,6 +475,21 @@ impl SlowCommand {
     }
 }
 
+/// The tests of the history at `path` whose verdict changed although the code did not.
+async fn flaky_tests(client: &Client, path: &str) -> Result<TestHistoryPage, CliError> {
+    match history_read::get(client, &format!("{path}&only_flaky=true")).await {
+        // A node of an earlier release refuses the parameter. It can't tell which runs had the same code, so only a
+        // pass in a rerun counts.
+        Err(CliError::Client(error)) if error.code() == Some(api::ErrorCode::Validation) => {
+            let mut page: TestHistoryPage = history_read::get(client, path).await?;
+            page.tests.retain(|test| test.flaky > 0);
+            page.total = page.tests.len() as u64;
+            Ok(page)
+        }
+        answer => answer,
+    }
+}
+
 impl FlakyCommand {
     async fn run(self) -> Result<u8, CliError> {
         let of_folder = || std::env::current_dir().map(|cwd| project_of(&cwd)).unwrap_or_default();
@@ -475,10 +499,7 @@ impl FlakyCommand {
             percent_encode(&project),
             self.last
         );
-        let mut page: TestHistoryPage = history_read::get(&self.cluster.client()?, &path).await?;
-        // One that failed in some runs only may have been broken and repaired, or need more than a second try.
-        page.tests.retain(|test| test.flaky > 0 || (test.failed > 0 && test.failed < test.runs));
-        page.total = page.tests.len() as u64;
+        let page = flaky_tests(&self.cluster.client()?, &path).await?;
         if self.cluster.json {
             print::json(&page);
             return Ok(0);

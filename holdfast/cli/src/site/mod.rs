@@ -9,6 +9,7 @@ mod rotate;
 mod ssh;
 mod summary;
 mod system;
+mod workers;
 
 use crate::{CliError, print};
 use site::description::{Description, Receivers};

@@ -1,7 +1,7 @@
-//! The end of an apply: the operator's profile, and the five questions.
+//! The end of an apply: the operator's profile, the five questions, and a task on each worker.
 
 use super::apply::Run;
-use super::{wait, word};
+use super::{wait, word, workers};
 use crate::profile::{self, Profile};
 use crate::verdict::ask_monitor;
 use crate::{CliError, EXIT_NOT_SO, print};
@@ -15,7 +15,14 @@ const WITHOUT: Duration = Duration::from_secs(25);
 
 /// Returns the command's exit code.
 pub async fn show(run: &Run) -> Result<u8, CliError> {
-    let (site, profile) = (&run.site, log_in(run)?);
+    let profile = log_in(run)?;
+    let code = show_protection(run, profile).await?;
+    workers::check(run).await?;
+    Ok(code)
+}
+
+async fn show_protection(run: &Run, profile: Profile) -> Result<u8, CliError> {
+    let site = &run.site;
     if run.options.skip.contains(&site.description.monitor) {
         print::out(
             "The monitor's host was skipped. `holdfast doctor` answers the five questions without it.",

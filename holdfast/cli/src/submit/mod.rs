@@ -18,6 +18,8 @@ mod task_outcome;
 pub(crate) mod waiting;
 pub(crate) mod watch;
 
+use super::files::supply::Supply;
+use super::files::{self, FileOptions, Sources};
 use super::run_record::{END_LIMIT, StartedRun, end, started_by};
 use super::{CliError, ClusterArgs, amount, pair, print};
 use api::name::one_line;
@@ -104,6 +106,11 @@ pub struct SubmitCommand {
     /// Working directory of the tasks; by default the current one.
     #[arg(long, value_name = "DIRECTORY")]
     pub cwd: Option<PathBuf>,
+    /// Send the project that the working directory is in, so that the workers need not have it.
+    #[arg(long)]
+    pub send: bool,
+    #[command(flatten)]
+    sent_files: FileOptions,
     /// An environment variable for the tasks.
     #[arg(long = "env", value_parser = pair, value_name = "KEY=VALUE")]
     pub env: Vec<(String, String)>,
@@ -160,6 +167,11 @@ impl SubmitCommand {
         let watching = |source| CliError::Io { what: "watching for signals".into(), source };
         let stop = Stop::listen().map_err(watching)?;
         let screen = Screen::new(self.quiet);
+        if self.sent_files.list_files {
+            let snapshot = Sources::of(Path::new(&self.cwd()?), &self.sent_files)?.snapshot(&screen).await?;
+            return files::list(&snapshot, self.sent_files.limits(), self.cluster.json);
+        }
+
         let mut run = Run::new(&self, &screen);
         let outcome = tokio::select! {
             // First: what ends this process may have cut off its input, too.
@@ -180,6 +192,20 @@ impl SubmitCommand {
             }
         }
         let client = self.cluster.client()?;
+        let supply = Supply::new(&client, run.screen);
+        tokio::select! {
+            never = supply.run() => match never {},
+            error = supply.failure() => Err(CliError::CouldNotTell(error.to_string())),
+            outcome = self.submit_input(run, &client, &supply) => outcome,
+        }
+    }
+
+    async fn submit_input(
+        &self,
+        run: &mut Run<'_>,
+        client: &Client,
+        supply: &Supply<'_>,
+    ) -> Result<(), CliError> {
         let template = self.template()?;
         let runs_pytest = template.as_ref().is_some_and(Template::runs_pytest);
         let mut input = self.read(run).await?;
@@ -197,7 +223,8 @@ impl SubmitCommand {
             .id_prefix
             .clone()
             .unwrap_or_else(|| format!("run-{}", ulid::Ulid::generate().to_string().to_lowercase()));
-        let jobs = self.jobs(&run_id, template.as_ref(), &chosen.lines)?;
+        let files = self.send_files(client, supply, &run_id, run.screen).await?;
+        let jobs = self.jobs(&run_id, template.as_ref(), &chosen.lines, files.as_ref())?;
         let wanted = WorkerNeeds {
             kind: self.kind.clone(),
             requirements: self.requirements(),
@@ -205,10 +232,10 @@ impl SubmitCommand {
         };
         if self.fail_if_unplaceable {
             run.screen.doing("waiting for a worker that can run the tasks");
-            wanted.is_offered(&client).await?;
+            wanted.is_offered(client, waiting::PATIENCE).await?;
         }
         run.begin(&run_id, jobs, &chosen.collection_errors);
-        let sent = self.send(&in_callers_trace(&client), run, &run_id).await;
+        let sent = self.send(&in_callers_trace(client), run, &run_id).await;
         let sent = sent.map_err(|source| CliError::NotSubmitted {
             advice: how_to_go_on(&run_id),
             run_id: run_id.clone(),
@@ -226,11 +253,42 @@ impl SubmitCommand {
         }
         run.wait();
         let ids: Vec<String> = run.jobs.iter().map(|job| job.task_id.clone()).collect();
-        let mut watch = Watch::new(&client, ids, wanted, self.fail_if_unplaceable);
+        let mut watch = Watch::new(client, ids, wanted, self.fail_if_unplaceable);
         watch.follow(Duration::from_secs(self.give_up_seconds), run).await?;
         // It would end by itself some seconds later.
-        let _ = tokio::time::timeout(END_LIMIT, end(&client, &run.number.to_string(), None)).await;
+        let _ = tokio::time::timeout(END_LIMIT, end(client, &run.number.to_string(), None)).await;
         Ok(())
+    }
+
+    /// With `--send`, sends the project and returns the variable that describes it.
+    async fn send_files(
+        &self,
+        client: &Client,
+        supply: &Supply<'_>,
+        run_id: &str,
+        screen: &Screen,
+    ) -> Result<Option<(String, String)>, CliError> {
+        if !self.send && self.sent_files != FileOptions::default() {
+            return Err(CliError::Usage("--include, --exclude and the --max-send limits need --send".into()));
+        }
+        if !self.send {
+            return Ok(None);
+        }
+        if self.kind != "command" {
+            return Err(CliError::Usage("--send is for tasks of type command".into()));
+        }
+
+        let mut sources = Sources::of(Path::new(&self.cwd()?), &self.sent_files)?;
+        sources.leave_out_outputs(self.junit.iter().filter_map(|file| std::path::absolute(file).ok()));
+        let snapshot = sources.snapshot(screen).await?;
+        if let Some(why) = files::why_withheld(client, &snapshot, self.sent_files.limits()).await {
+            return Err(CliError::Usage(format!("--send: {}", print::visible(&why.to_string()))));
+        }
+
+        let description = sources.describe(run_id, &snapshot, true);
+        supply.offer(Some(snapshot));
+        supply.deliver().await.map_err(|error| CliError::CouldNotTell(error.to_string()))?;
+        Ok(Some(description.variable()))
     }
 
     /// Starts the run and submits its tasks.
@@ -287,27 +345,35 @@ impl SubmitCommand {
         }
     }
 
-    /// The tasks, each with its id.
-    fn jobs(
-        &self,
-        run_id: &str,
-        template: Option<&Template>,
-        lines: &[&str],
-    ) -> Result<Vec<OutgoingTask>, CliError> {
+    /// The working directory of the tasks.
+    fn cwd(&self) -> Result<String, CliError> {
         let cwd = match &self.cwd {
+            // Links are not followed inside a tree, so a folder that is sent goes by its real path.
+            Some(cwd) if self.send || self.sent_files.list_files => cwd.canonicalize(),
             Some(cwd) => std::path::absolute(cwd),
             None => std::env::current_dir(),
         };
         let cwd =
             cwd.map_err(|source| CliError::Io { what: "finding the working directory".into(), source })?;
         let cwd = cwd.into_os_string().into_string();
-        let cwd = cwd.map_err(|d| CliError::Usage(format!("the working directory {d:?} is not UTF-8")))?;
+        cwd.map_err(|d| CliError::Usage(format!("the working directory {d:?} is not UTF-8")))
+    }
+
+    /// The tasks, each with its id. `files` is the variable that describes what was sent for them.
+    fn jobs(
+        &self,
+        run_id: &str,
+        template: Option<&Template>,
+        lines: &[&str],
+        files: Option<&(String, String)>,
+    ) -> Result<Vec<OutgoingTask>, CliError> {
+        let cwd = self.cwd()?;
         let width = lines.len().to_string().len().max(5);
         let numbered = lines.iter().enumerate();
         numbered
             .map(|(number, line)| {
                 let config = match self.kind.as_str() {
-                    "command" => self.command(&cwd, template, line)?,
+                    "command" => self.command(&cwd, template, line, files)?,
                     "noop" => RawValue::from_string("{}".into()).map_err(cannot_encode)?,
                     kind => serde_json::from_str(line).map_err(|e| {
                         CliError::Usage(format!(
@@ -323,12 +389,18 @@ impl SubmitCommand {
             .collect()
     }
 
-    fn command(&self, cwd: &str, template: Option<&Template>, line: &str) -> Result<Box<RawValue>, CliError> {
+    fn command(
+        &self,
+        cwd: &str,
+        template: Option<&Template>,
+        line: &str,
+        files: Option<&(String, String)>,
+    ) -> Result<Box<RawValue>, CliError> {
         let command = template.map_or_else(|| line.to_owned(), |t| t.render(line));
         let config = CommandConfig {
             command: CommandLine::Shell(command),
             cwd: Some(cwd.to_owned()),
-            env: self.env.iter().cloned().collect(),
+            env: self.env.iter().chain(files).cloned().collect(),
             output_limit_bytes: None,
         };
         if let Some(name) = config.dropped_variable() {
@@ -340,8 +412,10 @@ impl SubmitCommand {
     }
 
     fn requirements(&self) -> Requirements {
+        // A worker of an earlier release would ignore what was sent, and use its own folder.
+        let takes_files = self.send.then(|| (api::tree::LABEL.to_owned(), api::tree::LABEL_VALUE.to_owned()));
         Requirements {
-            labels: self.labels.iter().cloned().collect(),
+            labels: self.labels.iter().cloned().chain(takes_files).collect(),
             resources: self.resources.iter().cloned().collect(),
             any_of: self.any_labels.iter().map(|label| std::iter::once(label.clone()).collect()).collect(),
         }

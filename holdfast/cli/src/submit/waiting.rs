@@ -66,12 +66,12 @@ impl WorkerNeeds {
         format!("the workers that can run them are busy with other tasks ({busy})")
     }
 
-    /// Fails if no worker could take the tasks, and none arrives in time.
-    pub async fn is_offered(&self, client: &Client) -> Result<(), CliError> {
+    /// Fails if no worker could take the tasks, and none arrives within `patience`.
+    pub async fn is_offered(&self, client: &Client, patience: Duration) -> Result<(), CliError> {
         let started = Instant::now();
         // If the cluster does not answer, sending the tasks reports that.
         while let Ok(WaitReason::Unplaceable(why)) = self.why(client).await {
-            if started.elapsed() >= PATIENCE {
+            if started.elapsed() >= patience {
                 return Err(CliError::CouldNotTell(format!("nothing was submitted: {why}")));
             }
             tokio::time::sleep(PATIENCE / 10).await;

@@ -15,9 +15,12 @@ mod replay;
 mod report;
 mod run;
 mod run_span;
+mod suite_files;
 mod summary;
 mod unfinished_batches;
 
+use super::files::supply::Supply;
+use super::files::{FileOptions, hints};
 use super::run_record::{END_LIMIT, PagesArgs, StartedRun, project_of, started_by};
 use super::submit::junit::{Head, Junit};
 use super::submit::screen::Screen;
@@ -25,18 +28,21 @@ use super::submit::stop::Stop;
 use super::submit::writing;
 use super::{CliError, ClusterArgs, pair, print};
 use api::name::one_line;
-use api::run::{DEFAULT_GRACE_SECONDS, DEFAULT_STUCK_AFTER_SECONDS, NewRun, NotCollected, RunRecord};
+use api::run::{
+    DEFAULT_GRACE_SECONDS, DEFAULT_STUCK_AFTER_SECONDS, NewRun, NotCollected, PREPARING_LABEL, RunRecord,
+};
 use api::task::MAX_PRIORITY;
-use client::Client;
 use history::History;
 use origin::{Choice, Origin, RerunSelection};
 use report::Report;
 use run::{Run, RunOutcome};
 use run_span::RunSpan;
 use runners::{ALONE, Controller, ListRequest, Listing, Runner, program};
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
+use suite_files::{GitState, SuiteFiles};
 
 /// A batch that begins as a copy of a process that has collected costs this part of a start.
 const SHARE_OF_COPY: f64 = 0.1;
@@ -62,8 +68,8 @@ const OF_LIBTEST: [&str; 8] = [
 /// Run a project's test suite on the workers, with its own runner.
 ///
 /// Everything after the runner's name goes to the runner: paths, -k, -m, -x and so on. For runners that are not known,
-/// `command` takes --list CMD, --run 'CMD {tests}' and --report GLOB. Workers need the project at the same path. Exit
-/// code: 0 all passed, flaky or skipped; 1 a test failed or could not be collected; 2 unknown.
+/// `command` takes --list CMD, --run 'CMD {tests}' and --report GLOB. A worker that lacks your files
+/// gets a copy of the project and its environment. Exit code: 0 all passed, flaky or skipped; 1 a test failed or could not be collected; 2 unknown.
 ///
 /// Example: holdfast test pytest tests -k cart
 #[derive(Debug, clap::Args)]
@@ -93,6 +99,17 @@ pub struct TestCommand {
     /// Exit with an error if no worker can run the tests, instead of waiting for one.
     #[arg(long)]
     fail_if_unplaceable: bool,
+    /// Like --fail-if-unplaceable, but first wait this long for a worker to join, as CI jobs do.
+    #[arg(long, value_name = "SECONDS", conflicts_with = "detach")]
+    wait_for_workers: Option<u64>,
+    #[command(flatten)]
+    files: FileOptions,
+    /// Send no files. Only workers whose own folders have the same files run the tests.
+    #[arg(long)]
+    no_send: bool,
+    /// Use the packages and the interpreter that the workers have, instead of sending or comparing yours.
+    #[arg(long)]
+    workers_environment: bool,
     /// Exit with 1 if a test passed only at its second try.
     #[arg(long, conflicts_with = "detach")]
     fail_on_flaky: bool,
@@ -126,19 +143,34 @@ fn runner(text: &str) -> Result<Runner, String> {
     })
 }
 
-/// Puts `--` before a `--reruns` that is pytest's first argument. There it is the option of pytest-rerunfailures.
-pub fn leave_reruns_to_pytest(mut arguments: Vec<OsString>, program: &clap::Command) -> Vec<OsString> {
-    let is_reruns =
-        |word: &OsString| word.to_str().is_some_and(|word| word.split('=').next() == Some("--reruns"));
-    let begins_pytests = |before: &[OsString]| {
+/// Puts `--` before an option that directly follows the runner's name, if both Holdfast and the runner have it.
+///
+/// `--reruns` is an option of pytest-rerunfailures, and `--exclude` one of cargo. A project may also give pytest its own
+/// `--include` or `--exclude`, which is assumed if the value names no file.
+pub fn leave_options_to_runner(mut arguments: Vec<OsString>, program: &clap::Command) -> Vec<OsString> {
+    let runner_without_arguments = |before: &[OsString]| {
         let parsed = program.clone().try_get_matches_from(before).ok()?;
-        let test = parsed.subcommand_matches("test")?;
-        Some(test.get_one("runner") == Some(&Runner::Pytest) && !test.contains_id("arguments"))
+        let test = parsed.subcommand_matches("test").filter(|test| !test.contains_id("arguments"))?;
+        test.get_one::<Runner>("runner").copied()
     };
+    let is_runners = |at: usize| {
+        let word = arguments[at].to_str()?;
+        let next = arguments.get(at + 1).and_then(|next| next.to_str()).unwrap_or_default();
+        let (option, value) = word.split_once('=').unwrap_or((word, next));
+        if !["--reruns", "--include", "--exclude"].contains(&option) {
+            return None;
+        }
+        Some(match runner_without_arguments(&arguments[..at])? {
+            Runner::Pytest => {
+                option == "--reruns" || !FileOptions::matches_something(&std::env::current_dir().ok()?, value)
+            }
+            Runner::Cargo | Runner::Nextest => option == "--exclude",
+            Runner::Command => false,
+        })
+    };
+
     let mut own = 0..arguments.iter().position(|word| word == "--").unwrap_or(arguments.len());
-    if let Some(at) =
-        own.find(|at| is_reruns(&arguments[*at]) && begins_pytests(&arguments[..*at]) == Some(true))
-    {
+    if let Some(at) = own.find(|at| is_runners(*at) == Some(true)) {
         arguments.insert(at, "--".into());
     }
     arguments
@@ -155,11 +187,14 @@ struct RunSetup {
     pages: Option<String>,
     /// Tests that were to run again, and are not there any more.
     gone: Vec<String>,
+    /// The labels of the run's record.
+    labels: BTreeMap<String, String>,
 }
 
 impl RunSetup {
     fn say_what_to_know(&self, screen: &Screen) {
         self.listing.remark.into_iter().for_each(|remark| screen.remark(remark));
+        self.listing.warnings.iter().for_each(|warning| screen.remark(&print::visible(warning)));
         if self.gone.is_empty() {
             return;
         }
@@ -175,7 +210,21 @@ impl TestCommand {
         self.restore_separator();
         let cwd = std::env::current_dir()
             .map_err(|source| CliError::Io { what: "finding the working directory".into(), source })?;
+        if self.files.list_files {
+            return self.list_files(&cwd).await;
+        }
         self.run_in(&cwd, Choice::default(), None).await
+    }
+
+    async fn list_files(&self, cwd: &Path) -> Result<u8, CliError> {
+        let request = self.list_request(self.program(cwd)?, cwd, 0, false);
+        let mut files = SuiteFiles::of(self, cwd)?;
+        files.add_environment(&request).await?;
+        if matches!(self.runner, Runner::Cargo | Runner::Nextest) {
+            let (mut listing, ..) = self.list(request).await?;
+            files.add_built(&mut listing);
+        }
+        files.list(&Screen::new(false)).await
     }
 
     /// The parser drops a `--` that directly follows the runner's name, as in `cargo -- --ignored`.
@@ -211,7 +260,7 @@ impl TestCommand {
         if let Some(path) = &self.junit {
             reports.push(ReportFile::open(path).await?);
         }
-        let ended = self.run_to_its_end(cwd, choice, repeats, &mut reports).await;
+        let ended = self.run_with_supply(cwd, choice, repeats, &mut reports).await;
         if let Err(error) = &ended {
             // If that fails too, the exit code has to do.
             reports.iter().for_each(|file| drop(file.report.fail(&error.to_string())));
@@ -219,22 +268,52 @@ impl TestCommand {
         ended
     }
 
-    async fn run_to_its_end(
+    /// Runs the suite, and beside it sends whichever files the workers need.
+    async fn run_with_supply(
         &self,
         cwd: &Path,
         choice: Choice,
         repeats: Option<RerunSelection>,
         reports: &mut Vec<ReportFile>,
     ) -> Result<u8, CliError> {
+        let screen = Screen::new(false);
+        let client = self.cluster.client()?;
+        let supply = Supply::new(&client, &screen);
+        let run_id = format!("run-{}", ulid::Ulid::generate().to_string().to_lowercase());
+        let program = self.program(cwd)?.display().to_string();
+        let mut run = Run::new(self, &client, &screen, program, cwd.display().to_string(), run_id);
+
+        let ended = tokio::select! {
+            never = supply.run() => match never {},
+            ended = self.run_to_its_end(&mut run, &supply, choice, repeats, reports) => ended,
+        };
+        // Workers may have prepared for a run that then did not start.
+        if ended.is_err() {
+            run.release().await;
+        }
+        ended
+    }
+
+    async fn run_to_its_end(
+        &self,
+        run: &mut Run<'_>,
+        supply: &Supply<'_>,
+        choice: Choice,
+        repeats: Option<RerunSelection>,
+        reports: &mut Vec<ReportFile>,
+    ) -> Result<u8, CliError> {
         let watching = |source| CliError::Io { what: "watching for signals".into(), source };
         let mut stop = std::pin::pin!(Stop::listen().map_err(watching)?.received());
-        let (screen, started_at, began) = (Screen::new(false), jiff::Timestamp::now(), Instant::now());
-        let client = self.cluster.client()?;
-        let mut run = self.begin(&client, &screen, cwd)?;
+        let started_at = jiff::Timestamp::now();
+        let began = Instant::now();
+        let Run { client, screen, .. } = *run;
+        let cwd = PathBuf::from(&run.cwd);
+
+        let mut files = SuiteFiles::of(self, &cwd)?;
         let mut known = tokio::select! {
             biased;
             signal = &mut stop => return Err(CliError::CouldNotTell(format!("{signal} before any test ran"))),
-            known = self.look(&mut run, cwd, &choice) => known?,
+            known = self.look(run, &mut files, supply, &choice) => known?,
         };
         if let Some(path) = known.listing.junit.as_ref().filter(|_| !self.detach) {
             ReportFile::add_runners(path, reports).await?;
@@ -242,17 +321,19 @@ impl TestCommand {
         let mut report = Report::new(&known.listing);
         report.fails_on_flaky = self.fail_on_flaky;
         screen.say_all(report.collection_errors());
-        let record = self.record(&run, &known, repeats);
-        let record = StartedRun::start(&client, &record, run::GIVE_UP, &screen).await?;
+
+        let record = self.record(run, &known, repeats);
+        let record = StartedRun::start(client, &record, run::GIVE_UP, screen).await?;
         run.number = record.number;
         let page = known.pages.as_ref().map(|pages| format!("{pages}{}", record.number));
         let title = format!("run {}  {}", record.number, page.as_deref().unwrap_or_default());
         screen.remark(title.trim_end());
         let trace = RunSpan::begin(&run.run_id);
-        run.traced = trace.client(&client);
+        run.traced = trace.client(client);
+
         let batches = run.plan(&known.listing, &known.history, self.start_seconds(&known));
         screen.remark(&run.describe(&known.listing.tests, batches.len(), &known.history));
-        known.say_what_to_know(&screen);
+        known.say_what_to_know(screen);
         run.say_differences(&known.listing, batches.len());
         if self.detach {
             run.send_all(&record, &known.listing, batches).await?;
@@ -260,9 +341,12 @@ impl TestCommand {
             trace.end(&known.project, record.number, 0).await;
             return Ok(0);
         }
+
         screen.begin(known.listing.tests.len() as u64);
         let following = async {
-            let ended = run.follow(&known.listing, batches, &mut report, known.controller.as_ref()).await;
+            let ended = run
+                .follow(&known.listing, &known.history, batches, &mut report, known.controller.as_ref())
+                .await;
             replay::conclude(known.controller.as_mut(), ended, &mut report).await
         };
         let ended = tokio::select! {
@@ -270,11 +354,14 @@ impl TestCommand {
             signal = &mut stop => RunOutcome::Signal(signal),
             why = record.attend() => RunOutcome::Cancelled(why),
             ended = following => ended,
+            error = supply.failure() => RunOutcome::NotRun(error.to_string()),
             never = screen.break_silence() => match never {},
         };
+        let ended = explain(ended, run, &files, &mut report);
         let ended = finish(&record, ended, &report).await;
         run.release().await;
         screen.end();
+
         let took = began.elapsed();
         let again = report.retry_command(record.number);
         let out = self.printer(reports);
@@ -311,44 +398,90 @@ impl TestCommand {
         self.env.iter().cloned().chain(seed).collect()
     }
 
-    /// A run of which nothing has been sent.
-    fn begin<'a>(&'a self, client: &'a Client, screen: &'a Screen, cwd: &Path) -> Result<Run<'a>, CliError> {
+    /// The runner's program, as the user's shell would find it.
+    fn program(&self, cwd: &Path) -> Result<PathBuf, CliError> {
         let name = self.runner.program();
-        let program = program::of_shell(name, cwd, std::env::var_os("PATH").as_deref()).ok_or_else(|| {
+        program::of_shell(name, cwd, std::env::var_os("PATH").as_deref()).ok_or_else(|| {
             CliError::Usage(format!(
                 "{name} is neither in PATH nor in .venv or venv of this project: activate the environment that has it"
             ))
-        })?;
-        let run_id = format!("run-{}", ulid::Ulid::generate().to_string().to_lowercase());
-        Ok(Run::new(self, client, screen, program.display().to_string(), cwd.display().to_string(), run_id))
+        })
     }
 
-    /// Lists the tests, and meanwhile learns all that the cluster can tell and has the workers begin.
-    async fn look(&self, run: &mut Run<'_>, cwd: &Path, choice: &Choice) -> Result<RunSetup, CliError> {
-        let project = self.project.clone().unwrap_or_else(|| project_of(cwd));
-        run.note_checkout();
-        run.find_workers().await?;
-        let request = ListRequest {
-            program: PathBuf::from(&run.program),
+    fn list_request(&self, program: PathBuf, cwd: &Path, slot_count: u64, is_partial: bool) -> ListRequest {
+        ListRequest {
+            program,
             arguments: self.arguments.clone(),
             cwd: cwd.to_owned(),
             variables: [replay::terminal_variables(), self.variables()].concat(),
-            slot_count: run.context.slot_count,
+            slot_count,
             is_detached: self.detach,
-            is_partial: !choice.is_all(),
+            builds_on_workers: self.workers_environment,
+            is_partial,
+        }
+    }
+
+    /// Lists the tests, learns all that the cluster can tell, and has the workers get their files ready.
+    async fn look(
+        &self,
+        run: &mut Run<'_>,
+        files: &mut SuiteFiles<'_>,
+        supply: &Supply<'_>,
+        choice: &Choice,
+    ) -> Result<RunSetup, CliError> {
+        let Run { client, screen, .. } = *run;
+        let cwd = &PathBuf::from(&run.cwd);
+        let project = self.project.clone().unwrap_or_else(|| project_of(cwd));
+        run.find_workers().await?;
+        files.write_proof(&run.run_id);
+        let request =
+            self.list_request(PathBuf::from(&run.program), cwd, run.context.slot_count, !choice.is_all());
+
+        // pytest's workers collect the suite too, so they begin at once. The other runners build while they list.
+        let begins_early = self.runner.has_sessions();
+        let git = GitState::of(files.project().to_owned());
+        let begin = async {
+            let ((), environment) = tokio::join!(run.note_checkout(), async {
+                if begins_early { files.add_environment(&request).await } else { Ok(()) }
+            });
+            environment?;
+            if begins_early {
+                files.read(client, &run.run_id, screen).await?;
+                run.ask_workers(files, supply).await;
+            }
+            Ok::<(), CliError>(())
         };
-        let client = run.client;
-        let (listing, (), history, pages) = tokio::join!(
-            self.list(request),
-            run.prepare(),
+        let (listing, begun, git, history, pages) = tokio::join!(
+            self.list(request.clone()),
+            begin,
+            git,
             History::of(client, &project, self.runner),
             self.pages.find(client),
         );
         let (mut listing, controller, listed_in) = listing?;
+        begun?;
+
+        // Listing may have built or generated files, so only now is it certain what the tests need.
+        if !begins_early {
+            files.add_environment(&request).await?;
+        }
+        files.add_built(&mut listing);
+        if files.read(client, &run.run_id, screen).await? {
+            run.ask_workers(files, supply).await;
+        }
+        let slowest_worker = run.hear_workers(files, supply).await?;
+        if self.detach && files.sendable().is_some() {
+            supply.deliver().await.map_err(|error| CliError::CouldNotTell(error.to_string()))?;
+        }
+        let mut labels = files.labels(&git);
+        labels.insert(
+            PREPARING_LABEL.to_owned(),
+            format!("{:.1}", (files.read_in + slowest_worker).as_secs_f64()),
+        );
+
         if let Some(controller) = &controller {
             run.context.from_controller.clone_from(&controller.for_batches);
         }
-        run.leave_out_unable().await?;
         let history = if self.runner.finds_tests() { history.of_files(&listing.tests, cwd) } else { history };
         let choice = choice.clone().with_current_names(&listing);
         let gone = choice.gone(&listing.tests);
@@ -362,7 +495,7 @@ impl TestCommand {
             let which = if choice.is_all() { "no tests" } else { "none of these tests any more" };
             return Err(CliError::Usage(format!("{} found {which}", self.runner.name())));
         }
-        Ok(RunSetup { listing, listed_in, controller, history, project, pages, gone })
+        Ok(RunSetup { listing, listed_in, controller, history, project, pages, gone, labels })
     }
 
     /// What the cluster keeps of the run.
@@ -376,7 +509,7 @@ impl TestCommand {
             project: Some(known.project.clone()),
             commit: run.checkout.as_ref().map(|checkout| checkout.commit.clone()),
             started_by: started_by(),
-            labels: std::collections::BTreeMap::new(),
+            labels: known.labels.clone(),
             tests: known.listing.tests.len() as u32,
             not_collected: broken
                 .map(|broken| NotCollected { place: broken.place.clone(), message: broken.message.clone() })
@@ -405,6 +538,27 @@ impl TestCommand {
     }
 }
 
+/// Adds what the files have to do with a run's end: why they were not sent, or which ones its failures miss.
+fn explain(ended: RunOutcome, run: &Run<'_>, files: &SuiteFiles<'_>, report: &mut Report) -> RunOutcome {
+    if let Some(current) = &files.current
+        && run.notes.has_copy()
+    {
+        let texts = report.failures().flat_map(|failure| failure.message.iter().chain(&failure.output));
+        let hints = hints::unsent_files(
+            texts.map(String::as_str),
+            &current.snapshot,
+            Path::new(&run.cwd),
+            files.project(),
+        );
+        report.notes.extend(hints);
+    }
+
+    match (ended, files.why_not_sent()) {
+        (RunOutcome::NotRun(why), Some(not_sent)) => RunOutcome::NotRun(format!("{why}. {not_sent}")),
+        (ended, _) => ended,
+    }
+}
+
 /// Has the cluster end the run as it ended here. The process may be killed soon, so that takes a moment at most; what
 /// the cluster does not learn, it finds out by the client's silence.
 async fn finish(record: &StartedRun, ended: RunOutcome, report: &Report) -> RunOutcome {
@@ -414,7 +568,7 @@ async fn finish(record: &StartedRun, ended: RunOutcome, report: &Report) -> RunO
         RunOutcome::Complete => report.why_not_run().or(gate),
         RunOutcome::Enough => Some("enough tests have failed".to_owned()),
         RunOutcome::Signal(what) => Some(format!("its client was {what}")),
-        RunOutcome::ByTest(why) | RunOutcome::Cancelled(why) => Some(why.clone()),
+        RunOutcome::ByTest(why) | RunOutcome::Cancelled(why) | RunOutcome::NotRun(why) => Some(why.clone()),
 
         RunOutcome::Unknown(_) if gate.is_some() => gate,
         RunOutcome::Unknown(_) => return ended,

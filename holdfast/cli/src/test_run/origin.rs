@@ -2,6 +2,7 @@
 
 use super::TestCommand;
 use super::history::listed_name;
+use crate::files::FileOptions;
 use crate::run_record::PagesArgs;
 use crate::{CliError, ClusterArgs};
 use api::run::MAX_ORIGIN_BYTES;
@@ -150,6 +151,12 @@ pub struct Origin {
     /// Keeps numbered parameters on the same values when tests run again.
     #[serde(default)]
     hash_seed: Option<u32>,
+    #[serde(default)]
+    files: FileOptions,
+    #[serde(default)]
+    no_send: bool,
+    #[serde(default)]
+    workers_environment: bool,
     /// Set if it was started to run tests again.
     pub repeats: Option<RerunSelection>,
 }
@@ -169,6 +176,9 @@ impl Origin {
             fail_on_flaky: command.fail_on_flaky,
             reruns: Some(command.reruns),
             hash_seed: command.hash_seed,
+            files: command.files.clone(),
+            no_send: command.no_send,
+            workers_environment: command.workers_environment,
             repeats,
         }
     }
@@ -201,6 +211,10 @@ impl Origin {
             reruns: self.reruns.unwrap_or(1),
             hash_seed: self.hash_seed,
             fail_if_unplaceable: false,
+            wait_for_workers: None,
+            files: self.files,
+            no_send: self.no_send,
+            workers_environment: self.workers_environment,
             stuck_after_seconds: self.stuck_after_seconds,
             junit: None,
             summary: None,

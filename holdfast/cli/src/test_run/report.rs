@@ -492,17 +492,30 @@ impl Report {
             }
             RunOutcome::Enough => print::say("ended early: enough tests have failed"),
             RunOutcome::Signal(what) => print::say(&format!("{what}; what had not ended was cancelled")),
+            RunOutcome::NotRun(why) => print::say(&print::visible(why)),
             RunOutcome::Unknown(why) => print::say(&format!("the end of the run is unknown: {why}")),
         }
         match ended {
             RunOutcome::ByTest(_) if self.failed() > 0 => EXIT_NOT_SO,
-            RunOutcome::Signal(_)
+            RunOutcome::NotRun(_) if self.has_failure_of_a_test() => EXIT_NOT_SO,
+            RunOutcome::NotRun(_)
+            | RunOutcome::Signal(_)
             | RunOutcome::Unknown(_)
             | RunOutcome::ByTest(_)
             | RunOutcome::Cancelled(_) => EXIT_UNKNOWN,
             RunOutcome::Complete if self.is_green() => 0,
             RunOutcome::Complete | RunOutcome::Enough => EXIT_NOT_SO,
         }
+    }
+
+    /// Whether the run is red whatever the tests without a verdict would do.
+    fn has_failure_of_a_test(&self) -> bool {
+        self.in_order().any(ReportedTest::is_worth_a_try) || self.blamed.is_some() || !self.broken.is_empty()
+    }
+
+    /// Whether any worker has given a verdict.
+    pub fn has_verdicts(&self) -> bool {
+        self.blamed.is_some() || self.in_order().any(|seen| seen.batch > 0 && seen.worker != NOBODY)
     }
 
     /// Messages shared by too many tests to name them all, and how many failed with each.

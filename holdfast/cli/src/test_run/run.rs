@@ -4,7 +4,10 @@
 //! waits until no batch is out ([`rounds`]).
 
 mod batch_queue;
+mod recut;
 mod rounds;
+mod worker_notes;
+mod workers;
 
 use super::TestCommand;
 use super::history::History;
@@ -14,33 +17,31 @@ use super::unfinished_batches::Batch;
 use crate::run_record::StartedRun;
 use crate::submit::screen::Screen;
 use crate::submit::send::{self, OutgoingTask};
-use crate::submit::waiting::WorkerNeeds;
+use crate::submit::waiting::{PATIENCE, WorkerNeeds};
 use crate::submit::watch::{Watch, WatchError};
 use crate::verdict::VerdictArgs;
 use crate::{CliError, print};
 use api::run::{Checkout, TESTS, TestBatch};
-use api::task::{MAX_PRIORITY, NewTask, Requirements, TaskRecord, TaskStanding, TaskState};
-use api::worker::{ID_LABEL, WorkerList, WorkerState, satisfies};
+use api::task::{MAX_PRIORITY, NewTask, Requirements, TaskStanding, TaskState};
+use api::worker::{ID_LABEL, WorkerList, WorkerRecord, WorkerState};
 use batch_queue::BatchQueue;
 use client::{Client, Repeat};
-use futures_util::StreamExt;
-use runners::{ALONE, BatchContext, BatchReport, Controller, Errand, ListedTest, Listing, Runner, checkout};
+use runners::{ALONE, BatchContext, Controller, Errand, ListedTest, Listing, Runner, checkout};
 use serde_json::json;
 use serde_json::value::to_raw_value;
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use worker_notes::WorkerNotes;
+use workers::Question;
 
 /// How long a cluster that does not answer is asked to start a run.
 pub const GIVE_UP: Duration = Duration::from_secs(120);
 /// The same once tests run: without its client, the cluster would cancel the run when it is back.
 const GIVE_UP_RUNNING: Duration = Duration::from_secs(3600);
-/// How long it may take to have the workers collect a suite.
-const PREPARE_LIMIT: Duration = Duration::from_secs(2);
-/// How long a worker with a free slot may take to say whether it has the runner, and the time between two looks.
-const ANSWER_LIMIT: Duration = Duration::from_secs(2);
-const ANSWER_PAUSE: Duration = Duration::from_millis(20);
+/// Between two looks for workers that have joined.
+const JOINERS_EVERY: Duration = Duration::from_secs(1);
 /// How long it may take to tell the workers that the run is over.
 const RELEASE_LIMIT: Duration = Duration::from_millis(700);
 /// How long a worker that is not told keeps what the tests left running. Nobody tells the workers of a detached run.
@@ -50,8 +51,10 @@ const DETACHED_LINGER_SECONDS: u64 = 30;
 const MIN_STUCK_SECONDS: f64 = 60.0;
 /// The longest time limit that a task may have.
 const MAX_TIMEOUT_SECONDS: f64 = 604_800.0;
-/// Batches are planned for this many slots if there is no worker yet.
+/// The slots that a run counts on if there is no worker yet.
 const EXPECTED_SLOTS: usize = 2;
+/// Such a run is cut for more slots than that, because a batch that the first worker has taken can't be cut again.
+const POSSIBLE_SLOTS: usize = 8;
 /// Variables of the user's shell by which a runner finds, builds and judges code.
 const OF_SHELL: [&str; 14] = [
     "PATH",
@@ -69,8 +72,6 @@ const OF_SHELL: [&str; 14] = [
     "NEXTEST_PROFILE",
     "NEXTEST_TEST_THREADS",
 ];
-/// Workers that collect the suite before their first batch comes.
-const MAX_PREPARED: usize = 500;
 /// Workers that a batch may name: the cluster takes no more alternatives.
 const MAX_NAMED: usize = 16;
 /// Requests for single tasks under way at once.
@@ -81,15 +82,20 @@ pub struct Run<'a> {
     pub client: &'a Client,
     /// The same for what belongs to the run's trace.
     pub traced: Client,
-    screen: &'a Screen,
+    pub screen: &'a Screen,
     command: &'a TestCommand,
     pub program: String,
     pub cwd: String,
     /// The files in it, if git knows them.
     pub checkout: Option<Checkout>,
     pub context: BatchContext,
-    /// The workers that had no free slot when they were found.
-    busy: HashSet<String>,
+    /// The variable that describes the run's files.
+    files: Option<(String, String)>,
+    /// Every fitting worker that was found, as it was then.
+    seen: HashMap<String, WorkerRecord>,
+    pub notes: Rc<WorkerNotes<'a>>,
+    /// What a batch costs beside its tests.
+    start_seconds: f64,
     requirements: Requirements,
     /// The client's name for it, with which its tasks begin.
     pub run_id: String,
@@ -97,24 +103,17 @@ pub struct Run<'a> {
     pub number: u64,
     /// The workers that can run its tests, and their slots.
     workers: Vec<(String, usize)>,
-    /// What had the workers begin.
-    begun: Vec<RunnerProbe>,
+    /// The questions to the workers that may still be open, and how many were asked in all.
+    questions: Vec<Question>,
+    questions_asked: usize,
     /// Whether some of the workers can't run its tests.
     is_choosy: bool,
     /// The workers that are known to rerun a test without its batch.
     outdated: HashSet<String>,
     /// The tasks that were sent and have not ended, by their number.
     open: BTreeMap<usize, String>,
-    /// The workers on which processes of the run outlive their batches.
+    /// The workers that keep processes or files of the run until they hear that it is over.
     holders: Rc<RefCell<BTreeSet<String>>>,
-}
-
-/// A task by which a worker looks for the runner.
-struct RunnerProbe {
-    task_id: String,
-    worker: String,
-    /// It had no free slot, and will answer when it has one.
-    is_busy: bool,
 }
 
 /// How a run ended.
@@ -130,6 +129,8 @@ pub enum RunOutcome {
     Cancelled(String),
     /// A signal ended it, in words.
     Signal(&'static str),
+    /// Some tests could not be run on any worker: why.
+    NotRun(String),
     /// The cluster did not answer.
     Unknown(String),
 }
@@ -146,6 +147,7 @@ impl<'a> Run<'a> {
     ) -> Run<'a> {
         let labels = command.labels.iter().cloned().collect();
         let linger_seconds = if command.detach { DETACHED_LINGER_SECONDS } else { LINGER_SECONDS };
+        let holders = Rc::default();
         Run {
             client,
             traced: client.clone(),
@@ -155,28 +157,29 @@ impl<'a> Run<'a> {
             cwd,
             checkout: None,
             context: BatchContext { linger_seconds, ..BatchContext::default() },
-            busy: HashSet::new(),
+            files: None,
+            seen: HashMap::new(),
+            notes: Rc::new(WorkerNotes::new(screen, Rc::clone(&holders))),
+            start_seconds: 0.0,
             requirements: Requirements { labels, ..Requirements::default() },
             run_id,
             number: 0,
             workers: Vec::new(),
-            begun: Vec::new(),
+            questions: Vec::new(),
+            questions_asked: 0,
             is_choosy: false,
             outdated: HashSet::new(),
             open: BTreeMap::new(),
-            holders: Rc::default(),
+            holders,
         }
     }
 
-    /// Notes which files are tested, for the workers to compare.
-    pub fn note_checkout(&mut self) {
-        let cwd = std::path::Path::new(&self.cwd);
-        self.checkout = checkout::of(cwd);
-        self.context.fingerprints = checkout::fingerprints(cwd);
-        if self.context.fingerprints.is_none() && checkout::work_tree(cwd).is_some() {
-            self.screen
-                .remark("git can't read a commit in this folder, so workers may test other files unnoticed");
-        }
+    /// Notes the commit for the run's record, and for the workers of earlier releases, which compare nothing else.
+    pub async fn note_checkout(&mut self) {
+        let cwd = std::path::PathBuf::from(&self.cwd);
+        let ask_git = move || (checkout::of(&cwd), checkout::fingerprints(&cwd));
+        (self.checkout, self.context.fingerprints) =
+            tokio::task::spawn_blocking(ask_git).await.unwrap_or_default();
     }
 
     fn slots(&self) -> usize {
@@ -186,7 +189,41 @@ impl<'a> Run<'a> {
 
     /// The suite in batches. This also decides whether a slot's batches share one process.
     pub fn plan(&mut self, listing: &Listing, history: &History, start_seconds: f64) -> Vec<Vec<ListedTest>> {
-        let tests = &listing.tests;
+        self.start_seconds = start_seconds;
+        // A process that waits keeps its fixtures, which a serial suite must not have twice.
+        self.context.stays = listing.has_session_setup && listing.lanes.is_empty() && !self.command.detach;
+        let slots = if self.workers.is_empty() { POSSIBLE_SLOTS } else { self.slots() };
+        let batches = self.cut(&listing.tests, listing, history, slots, self.workers.is_empty());
+        self.context.stays &= batches.len() > 1;
+
+        let mut batch_of_group = BTreeMap::new();
+        let mut placed = batches
+            .iter()
+            .enumerate()
+            .flat_map(|(number, batch)| batch.iter().map(move |listed| (number, listed)));
+        let is_apart = |(number, listed): &(usize, &ListedTest)| {
+            let group = listing.company_of(&listed.test);
+            group.is_some_and(|group| batch_of_group.entry(group).or_insert(*number) != number)
+        };
+        if let Some((_, listed)) = placed.find(is_apart) {
+            let test = print::name(&listed.test);
+            let overlap = if self.command.detach { ", which may overlap with --detach" } else { "" };
+            self.screen.remark(&format!(
+                "the group of {test} is too large for one batch, so it runs in several processes{overlap}"
+            ));
+        }
+        batches
+    }
+
+    /// Divides tests into batches for this many slots. `is_for_joiners` if workers come for the sake of this run.
+    fn cut(
+        &self,
+        tests: &[ListedTest],
+        listing: &Listing,
+        history: &History,
+        slots: usize,
+        is_for_joiners: bool,
+    ) -> Vec<Vec<ListedTest>> {
         let expected: Vec<PlannedTest<'_>> = tests
             .iter()
             .map(|test| PlannedTest {
@@ -196,25 +233,17 @@ impl<'a> Run<'a> {
                 group: listing.company_of(&test.test),
             })
             .collect();
-        // A process that waits keeps its fixtures, which a serial suite must not have twice.
-        let may_stay = listing.has_session_setup && listing.lanes.is_empty() && !self.command.detach;
-        let plan = if may_stay { plan_in_order } else { plan };
-        let batches = plan(&expected, self.slots(), start_seconds);
-        self.context.stays = may_stay && batches.len() > 1;
-        let mut batch_of_group = BTreeMap::new();
-        let mut placed =
-            batches.iter().enumerate().flat_map(|(number, batch)| batch.iter().map(move |at| (number, *at)));
-        let is_apart = |(number, at): &(usize, usize)| {
-            expected[*at].group.is_some_and(|group| batch_of_group.entry(group).or_insert(*number) != number)
-        };
-        if let Some((_, at)) = placed.find(is_apart) {
-            let test = print::name(&tests[at].test);
-            let overlap = if self.command.detach { ", which may overlap with --detach" } else { "" };
-            self.screen.remark(&format!(
-                "the group of {test} is too large for one batch, so it runs in several processes{overlap}"
-            ));
+
+        // Without a history, tests are assumed to be too short to share out. But nobody starts workers for such a suite.
+        let mut start_seconds = self.start_seconds;
+        if is_for_joiners && !history.is_known() {
+            let total_seconds: f64 = expected.iter().map(|test| test.seconds).sum();
+            start_seconds = start_seconds.min(total_seconds / slots as f64);
         }
-        batches.into_iter().map(|batch| batch.into_iter().map(|at| tests[at].clone()).collect()).collect()
+
+        let plan = if self.context.stays { plan_in_order } else { plan };
+        let batches = plan(&expected, slots, start_seconds).into_iter();
+        batches.map(|batch| batch.into_iter().map(|at| tests[at].clone()).collect()).collect()
     }
 
     /// Says how this many batches differ from one start of the runner.
@@ -255,106 +284,8 @@ impl<'a> Run<'a> {
         format!("{tests} in {batches} on {workers} ({slots}){about}")
     }
 
-    /// Finds the workers that can run the tests.
-    pub async fn find_workers(&mut self) -> Result<(), CliError> {
-        let WorkerList { mut workers, .. } = self.client.get("/api/workers").await?;
-        workers.retain(|worker| {
-            matches!(worker.state, WorkerState::Active | WorkerState::Busy)
-                && worker.types.iter().any(|kind| kind == TESTS)
-        });
-        workers.sort_by(|a, b| a.worker_id.cmp(&b.worker_id));
-        // All workers count, whatever their labels, so that runs at the same time agree on the numbers of the slots.
-        let mut count = 0;
-        for worker in workers {
-            let numbers = count..count + u64::from(worker.slots);
-            count = numbers.end;
-            if satisfies(&self.requirements, &worker.labels, &worker.resources) {
-                if self.command.runner == Runner::Pytest && self.workers.len() < MAX_PREPARED {
-                    self.context.slots.insert(worker.worker_id.clone(), numbers);
-                }
-                self.busy.extend((worker.state == WorkerState::Busy).then(|| worker.worker_id.clone()));
-                self.workers.push((worker.worker_id, worker.slots as usize));
-            }
-        }
-        self.context.slot_count = count.max(self.slots() as u64);
-        Ok(())
-    }
-
-    /// Has each worker look for the runner, and collect the suite, while it is listed here.
-    pub async fn prepare(&mut self) {
-        let task = |(number, (worker, _)): (usize, &(String, usize))| {
-            let mut job = self.job(
-                &format!("begin-{number}"),
-                &Batch::default(),
-                &Listing::default(),
-                self.command.stuck_after_seconds,
-            );
-            let mut requirements = self.requirements.clone();
-            requirements.labels.insert(ID_LABEL.to_owned(), worker.clone());
-            job.body.requirements = Some(requirements);
-            job
-        };
-        let jobs: Vec<OutgoingTask> = self.workers.iter().take(MAX_PREPARED).enumerate().map(task).collect();
-        let begun = jobs.iter().zip(self.names());
-        self.begun = begun
-            .map(|(job, worker)| RunnerProbe {
-                task_id: job.task_id.clone(),
-                is_busy: self.busy.contains(&worker),
-                worker,
-            })
-            .collect();
-        // It only saves time: whatever is wrong shows when the batches are sent.
-        let _ = send::send(self.client, &jobs, None, PREPARE_LIMIT, &Screen::new(true)).await;
-    }
-
     fn names(&self) -> Vec<String> {
         self.workers.iter().map(|(worker, _)| worker.clone()).collect()
-    }
-
-    /// Names the workers that say that they can't run these tests. They get no batch.
-    pub async fn leave_out_unable(&mut self) -> Result<(), CliError> {
-        let begun = std::mem::take(&mut self.begun);
-        let (client, began) = (self.client, Instant::now());
-        let asked =
-            futures_util::stream::iter(begun).map(|RunnerProbe { task_id, worker, is_busy }| async move {
-                let path = format!("/api/tasks/{}", program::percent_encode(&task_id));
-                let record = loop {
-                    let record = client.get::<TaskRecord>(&path).await.ok()?;
-                    if record.state.is_final() || is_busy || began.elapsed() >= ANSWER_LIMIT {
-                        break record;
-                    }
-                    tokio::time::sleep(ANSWER_PAUSE).await;
-                };
-                if !record.state.is_final() {
-                    // Its worker is busy, and collects with its first batch.
-                    cancel(client, &task_id).await;
-                }
-                Some((worker, record))
-            });
-        let answers: Vec<_> =
-            asked.buffer_unordered(MAX_CONCURRENT).filter_map(std::future::ready).collect().await;
-        let mut unable = BTreeMap::new();
-        for (worker, record) in answers {
-            let report = record.result.as_ref().and_then(|text| BatchReport::decode(text.get()));
-            self.outdated.extend(report.filter(|it| !it.supplement.repeats_batches).map(|_| worker.clone()));
-            unable
-                .extend(record.error.filter(|_| record.state == TaskState::Failed).map(|why| (worker, why)));
-        }
-        if unable.is_empty() {
-            return Ok(());
-        }
-        for (worker, why) in &unable {
-            self.screen.remark(&format!("{} gets no tests: {}", print::visible(worker), print::visible(why)));
-        }
-        self.workers.retain(|(worker, _)| !unable.contains_key(worker));
-        self.is_choosy = true;
-        match unable.first_key_value().filter(|_| self.workers.is_empty()) {
-            // The report of a CI job has this line only.
-            Some((worker, why)) => {
-                Err(CliError::CouldNotTell(format!("no worker can run these tests; {worker}: {why}")))
-            }
-            None => Ok(()),
-        }
     }
 
     /// These workers, for a batch; none if there are too many to name.
@@ -390,6 +321,7 @@ impl<'a> Run<'a> {
     pub async fn follow(
         &mut self,
         listing: &Listing,
+        history: &History,
         plan: Vec<Vec<ListedTest>>,
         report: &mut Report,
         controller: Option<&Controller>,
@@ -399,20 +331,34 @@ impl<'a> Run<'a> {
             requirements: self.requirements.clone(),
             monitor: VerdictArgs::at(self.command.pages.monitor.clone()),
         };
-        if self.command.fail_if_unplaceable
-            && let Err(error) = wanted.is_offered(self.client).await
-        {
-            return RunOutcome::Unknown(error.to_string());
+        let patience = self.command.wait_for_workers.map(Duration::from_secs);
+        let patience = patience.or(self.command.fail_if_unplaceable.then_some(PATIENCE));
+        if let Some(patience) = patience {
+            self.screen.doing("waiting for a worker that can run the tests");
+            if let Err(error) = wanted.is_offered(self.client, patience).await {
+                return RunOutcome::Unknown(error.to_string());
+            }
         }
-        let mut watch =
-            Watch::new(self.client, [], wanted, self.command.fail_if_unplaceable).of_run(self.number);
+
+        let mut watch = Watch::new(self.client, [], wanted, patience.is_some()).of_run(self.number);
         let mut queue = BatchQueue::new(self, listing, report, controller);
         queue.next = self.batches(plan);
+        let mut looks = tokio::time::interval_at(tokio::time::Instant::now() + JOINERS_EVERY, JOINERS_EVERY);
+        looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             if let Err(error) = self.send(&mut watch, &mut queue).await {
                 return RunOutcome::Unknown(error);
             }
-            let followed = watch.follow(GIVE_UP_RUNNING, &mut queue).await;
+
+            let known = self.seen.keys().cloned().collect();
+            let mut joiners = Vec::new();
+            let followed = tokio::select! {
+                followed = watch.follow(GIVE_UP_RUNNING, &mut queue) => followed,
+                found = workers::joiners(self.client, &self.requirements, known, &mut looks) => {
+                    joiners = found;
+                    Ok(())
+                }
+            };
             self.open.retain(|number, _| queue.sent[*number].is_some());
             match followed {
                 Ok(()) => {}
@@ -436,23 +382,30 @@ impl<'a> Run<'a> {
                 let freed = self.cancel_bound(&queue).await;
                 queue.free(freed);
             }
+            if !joiners.is_empty() {
+                self.welcome(joiners, &mut queue, history).await;
+            }
             if self.open.is_empty() && queue.next.is_empty() {
                 queue.next_round().await;
                 if queue.next.is_empty() {
-                    return RunOutcome::Complete;
+                    return queue.outcome();
                 }
             }
         }
     }
 
-    /// Tells the workers that still have processes of the run to end them. They also do so by themselves, much later.
+    /// Tells the workers that still have processes or files of the run to free them. They also do so by themselves,
+    /// much later.
     pub async fn release(&mut self) {
+        self.holders.borrow_mut().extend(self.questions.iter().map(|question| question.worker.clone()));
+        let _ = tokio::time::timeout(RELEASE_LIMIT, self.withdraw_questions()).await;
         let holders = self.holders.take();
         if holders.is_empty() {
             return;
         }
         // These tasks are no part of the run, which takes no more.
         self.number = 0;
+        self.files = None;
         self.context =
             BatchContext { errand: Some(Errand::Release(self.run_id.clone())), ..BatchContext::default() };
         let tell = async {
@@ -513,7 +466,9 @@ impl<'a> Run<'a> {
     fn job(&self, name: &str, batch: &Batch, listing: &Listing, stuck_after_seconds: f64) -> OutgoingTask {
         let task_id = format!("{}-{name}", self.run_id);
         let of_shell = |name: &&str| Some(((*name).to_owned(), std::env::var(name).ok()?));
-        let given = self.command.variables().into_iter().chain([self.context_of(batch, listing).variable()]);
+        let context = self.context_of(batch, listing);
+        let given =
+            self.command.variables().into_iter().chain([context.variable()]).chain(self.files.clone());
         let has_places = batch.tests.iter().any(|listed| listed.place != listed.test);
         let config = TestBatch {
             runner: self.command.runner.name().to_owned(),
@@ -534,7 +489,8 @@ impl<'a> Run<'a> {
         };
         let requirements = self.requirements_of(batch);
         // Each test may take its whole time; what ends a batch is that nothing happens in it.
-        let timeout_seconds = stuck_after_seconds * (batch.runs().len() + 1) as f64;
+        let timeout_seconds =
+            stuck_after_seconds * (batch.runs().len() + 1) as f64 + context.preparing_seconds;
         let body = NewTask {
             task_id: Some(task_id.clone()),
             kind: TESTS.to_owned(),
@@ -577,10 +533,11 @@ impl<'a> Run<'a> {
     }
 }
 
-/// Cancels a task. One that has just ended can't be cancelled, and the next look at it shows that.
-async fn cancel(client: &Client, task_id: &str) {
+/// Cancels a task, and returns its state then. One that has just ended can't be cancelled, and the next look at it shows
+/// that.
+async fn cancel(client: &Client, task_id: &str) -> Option<TaskState> {
     let path = format!("/api/tasks/{}/cancel", program::percent_encode(task_id));
-    if let Err(error) = client.post::<_, TaskStanding>(&path, &json!({}), Repeat::Idempotent).await {
-        tracing::debug!(%error, task_id, "the task was not cancelled");
-    }
+    let answer = client.post::<_, TaskStanding>(&path, &json!({}), Repeat::Idempotent).await;
+    let standing = answer.inspect_err(|error| tracing::debug!(%error, task_id, "the task was not cancelled"));
+    standing.ok().map(|standing| standing.state)
 }

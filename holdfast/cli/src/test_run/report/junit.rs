@@ -14,7 +14,9 @@ impl Report {
             RunOutcome::Enough => "no result: enough other tests had failed".to_owned(),
             RunOutcome::Signal(what) => format!("no result: the run was {what}"),
             RunOutcome::Cancelled(why) => format!("no result: the run was cancelled: {why}"),
-            RunOutcome::ByTest(why) | RunOutcome::Unknown(why) => format!("no result: {why}"),
+            RunOutcome::ByTest(why) | RunOutcome::NotRun(why) | RunOutcome::Unknown(why) => {
+                format!("no result: {why}")
+            }
         };
         junit.suites.clone_from(&self.suites);
         for property in self.conclusion.iter().flat_map(|conclusion| &conclusion.properties) {

@@ -1,7 +1,8 @@
 //! What follows from each batch that ends: its verdicts, and batches for the tests that it left.
 
 use super::rounds::Rounds;
-use super::{GIVE_UP_RUNNING, MAX_NAMED, Run};
+use super::worker_notes::WorkerNotes;
+use super::{GIVE_UP_RUNNING, MAX_NAMED, Run, RunOutcome};
 use crate::print;
 use crate::submit::screen::Screen;
 use crate::submit::watch::{Observer, RunningTasks, WatchOutcome};
@@ -10,7 +11,6 @@ use crate::test_run::unfinished_batches::Batch;
 use api::run::TestResult;
 use api::task::{AttemptOutcome, TaskRecord, TaskState};
 use runners::{ALONE, BatchReport, Controller, Listing, RUNNER_ENDED, Runner, Supplement};
-use std::cell::RefCell;
 use std::collections::{BTreeSet, HashSet};
 use std::rc::Rc;
 use std::time::Duration;
@@ -45,7 +45,9 @@ pub struct BatchQueue<'a> {
     why_idle: Option<String>,
     pub controller: Option<&'a Controller>,
     pub rounds: Rounds,
-    holders: Rc<RefCell<BTreeSet<String>>>,
+    pub notes: Rc<WorkerNotes<'a>>,
+    /// Why the first batch that no worker could run was given up.
+    why_not_run: Option<String>,
     /// The groups and lanes of the batches that are out, and the batches that wait for one of them.
     busy_groups: HashSet<usize>,
     waiting: Vec<Batch>,
@@ -78,7 +80,8 @@ impl<'a> BatchQueue<'a> {
             why_idle: None,
             controller,
             rounds: Rounds::new(run),
-            holders: Rc::clone(&run.holders),
+            notes: Rc::clone(&run.notes),
+            why_not_run: None,
             busy_groups: HashSet::new(),
             waiting: Vec::new(),
             dead_starts: 0,
@@ -120,6 +123,35 @@ impl<'a> BatchQueue<'a> {
         let absent: HashSet<&String> = waited_for.flat_map(|batch| &batch.only).collect();
         self.workers.retain(|worker| !absent.contains(worker));
         self.freed.extend(freed);
+    }
+
+    /// Takes note of workers that have joined.
+    pub fn set_workers(&mut self, workers: Vec<String>, slots: usize) {
+        self.workers = workers;
+        self.slots = slots;
+    }
+
+    /// Whether the batch is a first try of tests that need not stay together.
+    pub fn may_be_cut(&self, number: usize) -> bool {
+        self.sent[number].as_ref().is_some_and(|batch| {
+            let is_first_try = batch.repeats.is_none() && batch.in_vain == 0 && !batch.tests.is_empty();
+            is_first_try && self.groups_of(batch).is_empty()
+        })
+    }
+
+    /// If one of these batches turns out to be cancelled, it is sent again, because the run itself has asked for that.
+    pub fn expect_cancelled(&mut self, numbers: &[usize]) {
+        self.freed.extend(numbers);
+    }
+
+    /// How a run ends that has no batch left.
+    pub fn outcome(&self) -> RunOutcome {
+        // If the runner never got as far as a test, the errors are about the workers and not about the code.
+        let never_began = if self.report.has_verdicts() { None } else { self.report.why_not_run() };
+        match self.why_not_run.clone().or(never_began) {
+            Some(why) => RunOutcome::NotRun(why),
+            None => RunOutcome::Complete,
+        }
     }
 
     /// Whether the batch waits for certain workers, and any other could take their place.
@@ -190,8 +222,11 @@ impl<'a> BatchQueue<'a> {
             Some(report) => report.result.error.clone(),
             None => Some(task.error.unwrap_or_else(|| format!("the batch was {}", task.state))),
         };
-        if result.as_ref().is_some_and(|it| it.supplement.stays || it.supplement.has_leftovers) {
-            self.holders.borrow_mut().insert(worker.clone());
+        // The end of a runner says nothing about the files.
+        if let Some(report) = &result
+            && batch.ends.is_none()
+        {
+            self.notes.take(&worker, &report.supplement);
         }
         if result.as_ref().is_some_and(|it| !it.supplement.repeats_batches) {
             self.note_outdated(&worker, batch);
@@ -235,7 +270,7 @@ impl<'a> BatchQueue<'a> {
         let again = batch.again(missing.clone(), is_lost, self.runner, self.slots, self.listing);
         let always_dies = self.dead_starts >= MAX_DEAD_STARTS && self.report.counts().passed == 0;
         match again.filter(|_| self.vain_in_a_row < MAX_VAIN_BATCHES && !always_dies) {
-            Some(again) if has_deferred => self.next.extend(again),
+            Some(again) if has_deferred || last == Some(AttemptOutcome::NotRun) => self.next.extend(again),
             Some(again) => {
                 let place = if worker.is_empty() { String::new() } else { format!("{worker}: ") };
                 self.screen.remark(&format!("{place}{}; they run again", print::name(&error)));
@@ -243,6 +278,10 @@ impl<'a> BatchQueue<'a> {
             }
             // A test that failed keeps its first verdict.
             None if batch.repeats.is_some() => {}
+            // The workers have declined these tests, which therefore get no verdict at all.
+            None if last == Some(AttemptOutcome::NotRun) => {
+                self.why_not_run.get_or_insert(format!("no worker can run these tests; {worker}: {error}"));
+            }
             None => self.screen.say_all(self.report.give_up(&missing, runners::cause(&error))),
         }
     }

@@ -80,10 +80,15 @@ impl Rounds {
         self.changed.extend(changed);
     }
 
-    /// Why a second try would prove nothing: a file that the run has changed here or on a worker.
-    async fn why_easier(&mut self, outputs: &[PathBuf]) -> Option<String> {
-        let (cwd, since) = (self.cwd.clone(), self.began_at);
-        let look = move || (project_files::changed_since(&cwd, since), project_files::open_in_pipeline());
+    /// Why a second try would prove nothing: a file that the run has changed on a worker, or in this folder if a worker
+    /// `may_share` it. Otherwise the user is free to edit.
+    async fn why_easier(&mut self, outputs: &[PathBuf], may_share: bool) -> Option<String> {
+        let cwd = self.cwd.clone();
+        let since = self.began_at;
+        let look = move || {
+            let changed = if may_share { project_files::changed_since(&cwd, since) } else { Vec::new() };
+            (changed, project_files::written_by_pipeline())
+        };
         let (changed, mut own) = tokio::task::spawn_blocking(look).await.unwrap_or_default();
         self.note_changes(changed);
         own.extend_from_slice(outputs);
@@ -134,7 +139,7 @@ impl BatchQueue<'_> {
 
     /// Whether second tries would prove nothing. The report then says why.
     async fn is_easier(&mut self) -> bool {
-        let why = self.rounds.why_easier(&self.listing.outputs).await;
+        let why = self.rounds.why_easier(&self.listing.outputs, self.notes.may_share_folder()).await;
         why.map(|why| self.report.notes.insert(why)).is_some()
     }
 

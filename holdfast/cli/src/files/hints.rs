@@ -1,0 +1,91 @@
+//! Finds files that a failure mentions, which exist on this machine but were not sent.
+
+use super::options::without_dots;
+use crate::print;
+use std::collections::HashSet;
+use std::path::{Path, PathBuf};
+use trees::Snapshot;
+
+const MAX_HINTS: usize = 3;
+/// Words that are looked up on the disk.
+const MAX_WORDS: usize = 2000;
+/// Parts of paths that every run mentions, and that no test needs from this machine.
+const CACHES: [&str; 3] = ["__pycache__", ".pytest_cache", "/target/nextest"];
+
+/// A line for each such file in these texts.
+pub fn unsent_files<'a>(
+    texts: impl Iterator<Item = &'a str>,
+    snapshot: &Snapshot,
+    cwd: &Path,
+    project: &Path,
+) -> Vec<String> {
+    // Outside the project, only the user's own files are of interest. The worker has a system of its own.
+    let home = std::env::var_os("HOME").map(PathBuf::from).filter(|home| home.parent().is_some());
+    let beside_project = project.parent().filter(|parent| parent.components().count() > 2);
+    let may_be_needed = |path: &Path| {
+        let places = [Some(project), beside_project, home.as_deref()];
+        let is_cache = CACHES.iter().any(|cache| path.to_string_lossy().contains(cache));
+        !is_cache && places.into_iter().flatten().any(|place| path.starts_with(place))
+    };
+
+    let mut seen = HashSet::new();
+    let mut unsent: Vec<PathBuf> = Vec::new();
+    for word in texts.flat_map(paths_in).filter(|word| seen.insert(*word)).take(MAX_WORDS) {
+        let mut candidates = [cwd, project].into_iter().map(|base| without_dots(&base.join(word)));
+        let Some(path) = candidates.find(|path| path.exists()) else { continue };
+        // A link that was sent may lead to something that was not.
+        let path =
+            if may_be_needed(&path) && !path.is_symlink() && snapshot.has(&path) { path } else { real(path) };
+        if may_be_needed(&path) && !snapshot.has(&path) && !unsent.contains(&path) {
+            unsent.push(path);
+        }
+    }
+
+    let hint = |path: &PathBuf| {
+        let shown = path.strip_prefix(cwd).unwrap_or(path).to_string_lossy();
+        let argument = print::visible(&program::shell_word(&shown));
+        format!("{argument} exists here, but was not sent: if the tests need it, pass --include {argument}")
+    };
+    unsent.iter().take(MAX_HINTS).map(hint).collect()
+}
+
+fn real(path: PathBuf) -> PathBuf {
+    path.canonicalize().unwrap_or(path)
+}
+
+/// What could be a path: anything between quotes, and words with a slash or a dot.
+fn paths_in(text: &str) -> impl Iterator<Item = &str> {
+    let quoted = text
+        .lines()
+        .flat_map(|line| ['\'', '"'].into_iter().flat_map(|quote| line.split(quote).skip(1).step_by(2)));
+    let words = text.split(|c: char| c.is_whitespace() || "'\"`:,;()<>=".contains(c));
+    let words = words.map(|word| word.trim_end_matches('.')).filter(|word| word.contains(['/', '.']));
+    quoted.chain(words).filter(|word| word.len() < 1024 && word.contains(char::is_alphanumeric))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::atomic::AtomicU64;
+    use trees::{Role, Root, Rules, Selection};
+
+    #[test]
+    fn only_a_file_that_exists_and_was_not_sent_is_suggested() {
+        let folder = tempfile::tempdir().unwrap();
+        let project = folder.path().canonicalize().unwrap();
+        std::fs::create_dir(project.join("data")).unwrap();
+        for name in [".gitignore", "shop.py", ".env", "data/big file.bin"] {
+            std::fs::write(project.join(name), "data/\n").unwrap();
+        }
+        let root = Root::new(&project, Role::Project, Selection::Source);
+        let snapshot = Snapshot::take(vec![root], &Rules::default(), None, &AtomicU64::new(0));
+        let hints = |text: &str| unsent_files([text].into_iter(), &snapshot, &project, &project);
+
+        assert_eq!(hints("shop.py:3: the data are wrong in /usr/bin/env and gone.txt"), [""; 0]);
+        assert!(
+            hints("No such file or directory: 'data/big file.bin'")[0]
+                .ends_with("--include 'data/big file.bin'")
+        );
+        assert!(hints(&format!("can't open {}/.env.", project.display()))[0].ends_with("--include .env"));
+    }
+}

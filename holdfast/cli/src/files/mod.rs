@@ -1,0 +1,144 @@
+//! The client's side of a tree: which files a run has, whether they may be sent, and what the user is told.
+
+pub mod hints;
+mod options;
+pub mod supply;
+
+pub use options::FileOptions;
+
+use crate::submit::screen::Screen;
+use crate::{CliError, print};
+use api::ErrorCode;
+use api::tree::PieceList;
+use client::Client;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use trees::snapshot::{Limits, Refusal};
+use trees::{Files, Role, Root, Rules, Selection, Snapshot};
+
+/// Between two lines about a long transfer.
+const PROGRESS_EVERY: Duration = Duration::from_secs(3);
+
+/// The roots of a run, and the rules for listing them.
+#[derive(Debug, Clone)]
+pub struct Sources {
+    /// The top folder of the project.
+    pub project: PathBuf,
+    pub roots: Vec<Root>,
+    pub rules: Rules,
+}
+
+/// Why the files of a run stay at home. Workers can then use only their own folders.
+#[derive(Debug, thiserror::Error)]
+pub enum Withheld {
+    #[error("--no-send was given")]
+    OnPurpose,
+    #[error("the nodes are of an earlier release: upgrade them")]
+    OlderNodes,
+    #[error("the nodes keep no files (piece_cache_mb is 0)")]
+    NoCache,
+    #[error(transparent)]
+    Refused(Refusal),
+}
+
+impl Sources {
+    /// The project that `cwd` is in, with what the options add and leave out.
+    pub fn of(cwd: &Path, options: &FileOptions) -> Result<Sources, CliError> {
+        let project = trees::project::top_of(cwd);
+        let mut sources = Sources {
+            roots: vec![Root::new(&project, Role::Project, Selection::Source)],
+            project,
+            rules: Rules::default(),
+        };
+        options.apply(cwd, &mut sources)?;
+
+        // As in `| tee run.log`.
+        sources.leave_out_outputs(runners::project_files::written_by_pipeline());
+        Ok(sources)
+    }
+
+    /// Leaves out files that the run itself writes, so that a worker's checkout does not differ for lack of them.
+    pub fn leave_out_outputs(&mut self, files: impl IntoIterator<Item = PathBuf>) {
+        let in_project = files.into_iter().filter(|file| file.starts_with(&self.project));
+        self.rules.outputs.extend(in_project.map(|file| Rules::literal(&file)));
+        self.rules.outputs.sort();
+        self.rules.outputs.dedup();
+    }
+
+    /// Lists and hashes the files, and says so if that takes long.
+    pub async fn snapshot(&self, screen: &Screen) -> Result<Arc<Snapshot>, CliError> {
+        let Sources { roots, rules, .. } = self.clone();
+        let read_bytes = Arc::new(AtomicU64::new(0));
+        let progress = Arc::clone(&read_bytes);
+        let take = move || Snapshot::take(roots, &rules, trees::default_cache_folder().as_deref(), &progress);
+
+        let mut taking = tokio::task::spawn_blocking(take);
+        loop {
+            if let Ok(taken) = tokio::time::timeout(PROGRESS_EVERY, &mut taking).await {
+                return taken.map(Arc::new).map_err(|error| CliError::CouldNotTell(error.to_string()));
+            }
+            screen.remark(&format!(
+                "reading the files: {} so far",
+                trees::size(read_bytes.load(Ordering::Relaxed))
+            ));
+        }
+    }
+
+    /// What the tasks of a run say about these files.
+    pub fn describe(&self, run_id: &str, snapshot: &Snapshot, may_be_sent: bool) -> Files {
+        Files {
+            run: run_id.to_owned(),
+            tree: may_be_sent.then_some(snapshot.tree),
+            roots: snapshot.summaries(!may_be_sent),
+            rules: self.rules.clone(),
+            proof: None,
+            trusts_unlisted: false,
+        }
+    }
+}
+
+/// Why these files can't be sent to this cluster; none if they can.
+pub async fn why_withheld(client: &Client, snapshot: &Snapshot, limits: Limits) -> Option<Withheld> {
+    if let Some(refusal) = snapshot.refusal(limits) {
+        return Some(Withheld::Refused(refusal));
+    }
+    match client.missing_pieces(&snapshot.tree.to_string(), &PieceList::default()).await {
+        Ok(answer) if answer.cache_bytes == 0 => Some(Withheld::NoCache),
+        Err(error) if error.code() == Some(ErrorCode::UnknownEndpoint) => Some(Withheld::OlderNodes),
+        // Any other error shows again when something is sent, and may have passed by then.
+        _ => None,
+    }
+}
+
+/// Prints what would be sent, one path a line, and returns the exit code.
+pub fn list(snapshot: &Snapshot, limits: Limits, as_json: bool) -> Result<u8, CliError> {
+    let paths = snapshot.roots.iter().flat_map(|root| root.paths());
+    let paths = paths.map(|path| path.to_string_lossy().into_owned());
+    if as_json {
+        print::json(&serde_json::json!({ "files": paths.collect::<Vec<_>>() }));
+    } else {
+        paths.for_each(|path| print::out(&print::name(&path)));
+    }
+
+    snapshot.roots.iter().filter_map(describe_root).for_each(|line| print::say(&line));
+    match snapshot.refusal(limits) {
+        Some(refusal) => Err(CliError::Usage(format!(
+            "these files can't be sent: {}",
+            print::visible(&refusal.to_string())
+        ))),
+        None => Ok(0),
+    }
+}
+
+/// `/home/anna/shop (214 files, 1.2 MiB)`; none if the root has no files.
+fn describe_root(root: &trees::snapshot::RootSnapshot) -> Option<String> {
+    let contents = root.contents.as_ref().filter(|contents| contents.entries > 0)?;
+    let path = print::visible(&root.root.path.to_string_lossy());
+    Some(format!(
+        "{path} ({}, {})",
+        print::counted(contents.entries as usize, "file"),
+        trees::size(contents.bytes)
+    ))
+}

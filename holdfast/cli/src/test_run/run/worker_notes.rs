@@ -1,0 +1,80 @@
+//! What the workers say about the files that they test. Each thing is shown once.
+
+use crate::print;
+use crate::submit::screen::Screen;
+use runners::{PreparedFiles, Supplement};
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeSet, HashMap};
+use std::rc::Rc;
+
+/// Workers that are named with the same note. A fleet from one image would otherwise fill the screen.
+const NAMED_WITH_ONE_NOTE: usize = 3;
+const OF_EARLIER_RELEASE: &str = "is of an earlier release, so it tests its own folder. Only its commit and its edits \
+    to tracked files were compared with yours, and nothing if there is no git: upgrade it";
+
+pub struct WorkerNotes<'a> {
+    screen: &'a Screen,
+    /// The workers that have said each note.
+    said: RefCell<HashMap<String, BTreeSet<String>>>,
+    /// The workers that want to hear when the run is over.
+    holders: Rc<RefCell<BTreeSet<String>>>,
+    has_copy: Cell<bool>,
+    may_share_folder: Cell<bool>,
+}
+
+impl<'a> WorkerNotes<'a> {
+    pub fn new(screen: &'a Screen, holders: Rc<RefCell<BTreeSet<String>>>) -> WorkerNotes<'a> {
+        WorkerNotes {
+            screen,
+            said: RefCell::default(),
+            holders,
+            has_copy: Cell::new(false),
+            may_share_folder: Cell::new(false),
+        }
+    }
+
+    /// Takes what a worker has reported with a batch, or in answer to the question whether it can run the tests.
+    pub fn take(&self, worker: &str, supplement: &Supplement) {
+        let wants_release =
+            supplement.preparation.as_ref().is_some_and(|preparation| preparation.wants_release);
+        if wants_release || supplement.stays || supplement.has_leftovers {
+            self.holders.borrow_mut().insert(worker.to_owned());
+        }
+
+        let Some(preparation) = &supplement.preparation else {
+            self.may_share_folder.set(true);
+            return self.say(worker, OF_EARLIER_RELEASE);
+        };
+        match preparation.files {
+            PreparedFiles::Shared => self.may_share_folder.set(true),
+            PreparedFiles::Copy => self.has_copy.set(true),
+            PreparedFiles::Own | PreparedFiles::Refused(_) | PreparedFiles::Failed(_) => {}
+        }
+        preparation.notes.iter().for_each(|note| self.say(worker, note));
+    }
+
+    /// Whether some worker tests a copy, which lacks the files that were not sent.
+    pub fn has_copy(&self) -> bool {
+        self.has_copy.get()
+    }
+
+    /// Whether changes to the folder on this machine can reach the tests.
+    pub fn may_share_folder(&self) -> bool {
+        self.may_share_folder.get()
+    }
+
+    fn say(&self, worker: &str, note: &str) {
+        let mut said = self.said.borrow_mut();
+        let workers = said.entry(note.to_owned()).or_default();
+        if !workers.insert(worker.to_owned()) {
+            return;
+        }
+
+        let line = print::visible(&format!("{worker} {note}"));
+        if workers.len() < NAMED_WITH_ONE_NOTE {
+            self.screen.remark(&line);
+        } else if workers.len() == NAMED_WITH_ONE_NOTE {
+            self.screen.remark(&format!("{line} (further such workers are not named)"));
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! The files of a suite: the project, and what its runner needs besides.
+
+use super::TestCommand;
+use crate::files::{self, Sources, Withheld};
+use crate::submit::screen::Screen;
+use crate::{CliError, print};
+use api::name::one_line;
+use api::run::{BRANCH_LABEL, UNCOMMITTED_LABEL};
+use client::Client;
+use runners::needs::Environment;
+use runners::{ListRequest, Listing, Needs, checkout};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::task::spawn_blocking;
+use trees::project::Proof;
+use trees::{Files, Role, Selection, Snapshot};
+
+/// A label has at most 256 bytes, and a character has at most four.
+const MAX_LABEL_CHARS: usize = 55;
+
+pub struct SuiteFiles<'a> {
+    command: &'a TestCommand,
+    sources: Sources,
+    pub environment: Environment,
+    proof: Option<Proof>,
+    /// None until the files have been read.
+    pub current: Option<Described>,
+    /// The time that reading them has taken.
+    pub read_in: Duration,
+}
+
+/// The files as they were last read.
+pub struct Described {
+    pub snapshot: Arc<Snapshot>,
+    pub files: Files,
+    pub withheld: Option<Withheld>,
+}
+
+/// What git says about the project.
+#[derive(Default)]
+pub struct GitState {
+    branch: Option<String>,
+    uncommitted: Vec<PathBuf>,
+}
+
+impl<'a> SuiteFiles<'a> {
+    /// The project alone, of which nothing has been read.
+    pub fn of(command: &'a TestCommand, cwd: &Path) -> Result<SuiteFiles<'a>, CliError> {
+        let mut sources = Sources::of(cwd, &command.files)?;
+        sources.leave_out_outputs(command.junit.iter().chain(&command.summary).map(|file| cwd.join(file)));
+        let environment = Environment {
+            architecture: std::env::consts::ARCH.to_owned(),
+            is_workers_own: command.workers_environment,
+            ..Environment::default()
+        };
+        Ok(SuiteFiles { command, sources, environment, proof: None, current: None, read_in: Duration::ZERO })
+    }
+
+    pub fn project(&self) -> &Path {
+        &self.sources.project
+    }
+
+    /// Lets workers that share the project's folder recognize it.
+    pub fn write_proof(&mut self, run_id: &str) {
+        self.proof = Proof::write(&self.sources.project, run_id);
+        if self.command.detach {
+            self.proof.iter_mut().for_each(Proof::outlast_client);
+        }
+    }
+
+    /// Adds the environment that the runner finds for this request.
+    pub async fn add_environment(&mut self, request: &ListRequest) -> Result<(), CliError> {
+        let runner = self.command.runner;
+        let request = request.clone();
+        let Sources { project, rules, .. } = self.sources.clone();
+        let found = spawn_blocking(move || runner.environment(&request, &project, &rules)).await;
+        self.add(found.map_err(|error| CliError::CouldNotTell(error.to_string()))?);
+        Ok(())
+    }
+
+    /// Adds the programs that were built for a listing.
+    pub fn add_built(&mut self, listing: &mut Listing) {
+        self.add(std::mem::take(&mut listing.built));
+    }
+
+    fn add(&mut self, needs: Needs) {
+        for mut root in needs.roots {
+            // The root stays, without any files, so that a worker knows which of its own folders the tests need.
+            if self.command.workers_environment && root.role == Role::Environment {
+                root.selection = Selection::Named(Vec::new());
+            }
+            self.sources.roots.push(root);
+        }
+        self.sources.rules.exclude.extend(needs.exclude);
+        self.environment.python = needs.environment.python.or(self.environment.python.take());
+        self.environment.prebuilt = needs.environment.prebuilt.or(self.environment.prebuilt.take());
+    }
+
+    /// Prints the files instead of running the tests.
+    pub async fn list(&self, screen: &Screen) -> Result<u8, CliError> {
+        let snapshot = self.sources.snapshot(screen).await?;
+        files::list(&snapshot, self.command.files.limits(), self.command.cluster.json)
+    }
+
+    /// Reads the files. Returns whether they differ from the last time, in which case the workers have to be asked.
+    pub async fn read(&mut self, client: &Client, run_id: &str, screen: &Screen) -> Result<bool, CliError> {
+        let began = Instant::now();
+        let snapshot = self.sources.snapshot(screen).await?;
+        self.read_in += began.elapsed();
+        if self.current.as_ref().is_some_and(|current| current.snapshot.tree == snapshot.tree) {
+            return Ok(false);
+        }
+
+        let withheld = if self.command.no_send {
+            Some(Withheld::OnPurpose)
+        } else {
+            files::why_withheld(client, &snapshot, self.command.files.limits()).await
+        };
+        let files = Files {
+            proof: self.proof.as_ref().map(|proof| proof.file().to_owned()),
+            // A home folder is never listed. If it is a checkout, git can still compare it.
+            trusts_unlisted: self.command.no_send || self.sources.project.join(".git").exists(),
+            ..self.sources.describe(run_id, &snapshot, withheld.is_none())
+        };
+        self.current = Some(Described { snapshot, files, withheld });
+        Ok(true)
+    }
+
+    /// The tree that the workers may fetch.
+    pub fn sendable(&self) -> Option<Arc<Snapshot>> {
+        let current = self.current.as_ref().filter(|current| current.withheld.is_none())?;
+        Some(Arc::clone(&current.snapshot))
+    }
+
+    /// A sentence that says why nothing is sent, if that is so.
+    pub fn why_not_sent(&self) -> Option<String> {
+        let why = self.current.as_ref()?.withheld.as_ref()?;
+        Some(format!("Your files were not sent, because {}", print::visible(&why.to_string())))
+    }
+
+    /// The labels that say which version of the project a run tests.
+    pub fn labels(&self, git: &GitState) -> BTreeMap<String, String> {
+        let mut labels = BTreeMap::new();
+        if let Some(branch) = &git.branch {
+            labels.insert(BRANCH_LABEL.to_owned(), one_line(branch, MAX_LABEL_CHARS));
+        }
+
+        // A file that stays at home, such as the run's own report, is no change to what is tested.
+        let is_tested = |path: &&PathBuf| {
+            let is_deleted = path.symlink_metadata().is_err();
+            is_deleted || self.current.as_ref().is_some_and(|current| current.snapshot.has(path))
+        };
+        let mut changed = git.uncommitted.iter().filter(is_tested);
+        if let Some(first) = changed.next() {
+            let name = one_line(
+                &first.strip_prefix(self.project()).unwrap_or(first).to_string_lossy(),
+                MAX_LABEL_CHARS,
+            );
+            let text = match changed.count() {
+                0 => name,
+                more => format!("{name} and {} more", print::grouped(more)),
+            };
+            labels.insert(UNCOMMITTED_LABEL.to_owned(), text);
+        }
+        labels
+    }
+}
+
+impl GitState {
+    pub async fn of(project: PathBuf) -> GitState {
+        if !project.join(".git").exists() {
+            return GitState::default();
+        }
+        let ask = move || GitState {
+            branch: checkout::branch(&project),
+            uncommitted: checkout::uncommitted(&project),
+        };
+        spawn_blocking(ask).await.unwrap_or_default()
+    }
+}
