@@ -317,7 +317,7 @@ pub struct Resources {
     pub disk_free_bytes: u64,
     /// Its size without what is reserved for the superuser, bytes.
     pub disk_total_bytes: u64,
-    /// Bytes in the data directory.
+    /// Bytes in the data directory, without the piece cache.
     pub data_dir_bytes: u64,
     /// Open file descriptors.
     pub open_fds: u64,
