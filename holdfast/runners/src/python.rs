@@ -19,6 +19,8 @@ const INSTALLERS: [&str; 4] = ["pip", "setuptools", "uv", "wheel"];
 /// The parts of an interpreter's folder that tests don't need. In conda's, `pkgs` and `envs` hold other environments.
 const NOT_NEEDED: [&str; 7] =
     ["lib/python*/test", "lib/python*/config-*/*.a", "lib/*.a", "share/man", "share/doc", "pkgs", "envs"];
+/// What belongs to a virtual environment itself.
+const ENVIRONMENT_PARTS: [&str; 6] = ["bin", "include", "lib", "lib64", "pyvenv.cfg", "share"];
 /// Packages that a warning names.
 const SHOWN: usize = 3;
 
@@ -88,7 +90,12 @@ fn read(folder: &Path) -> Option<Description> {
 
 impl Description {
     fn needs(self, project: &Path) -> Needs {
-        let whole = |path: &PathBuf| Root::new(path, Role::Environment, Selection::Everything);
+        let whole = |path: &PathBuf| {
+            // After `python -m venv ~/work`, the environment's folder also holds the user's other projects.
+            let parts = Selection::Named(ENVIRONMENT_PARTS.map(PathBuf::from).into());
+            let selection = if project.starts_with(path) { parts } else { Selection::Everything };
+            Root::new(path, Role::Environment, selection)
+        };
         let environments = self.virtual_environment.iter().chain(&self.interpreters).chain(&self.installed);
         let mut roots: Vec<Root> = environments.map(whole).collect();
 
@@ -107,7 +114,10 @@ impl Description {
         }
 
         let unused_packages = (!self.uses_interpreters_packages).then_some("lib/python*/site-packages");
-        let mut exclude = Vec::new();
+        // pip keeps its checkouts in `src`, and the address of one may hold a token.
+        let checkouts =
+            self.virtual_environment.iter().map(|path| format!("{}/src/*/.git", Rules::literal(path)));
+        let mut exclude: Vec<String> = checkouts.collect();
         for interpreter in &self.interpreters {
             let parts = NOT_NEEDED.into_iter().chain(unused_packages);
             exclude.extend(parts.map(|part| format!("{}/{part}", Rules::literal(interpreter))));

@@ -4,10 +4,10 @@
 //! files. The files lie there too, unless the copy is *in place*: at the root's real path, for a worker that can't use
 //! namespaces. Several workers of one user can share a cache.
 //!
-//! Invariant: a folder outside the cache is written or deleted only if it was missing or empty when we took it, and
-//! still has the marker that we put there.
+//! What may be done with a real path is the business of [`crate::place`].
 
 use crate::files::{Contents, RootSummary};
+use crate::place::{self, Place};
 use crate::unpack::{self, Fetch, Job, Record, UnpackError};
 use crate::{Files, Root, size};
 use cap_std::ambient_authority;
@@ -21,8 +21,6 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, SystemTime};
 
-/// The file that marks a folder as a copy in place.
-pub(crate) const MARKER: &str = ".holdfast-copy";
 const COPY_PREFIX: &str = "copy-";
 /// Unused copies that are kept of one root, and of all.
 const MAX_SPARE_OF_ROOT: usize = 3;
@@ -68,22 +66,20 @@ struct Facts {
     created: Option<PathBuf>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
-struct Marker {
-    /// A marker that was copied elsewhere with its folder does not count there.
-    folder: PathBuf,
-    /// Whether the tree has a `.git`. One that appears later shows that somebody has made a checkout here.
-    has_git: bool,
-}
-
 /// A copy that nobody else uses until this is dropped.
 #[derive(Debug)]
 pub struct Copy {
     folder: PathBuf,
     facts: Facts,
     last_used: SystemTime,
-    lock: File,
+    /// For a copy in place that is in use, unless it lies in another copy of its run.
+    place: Option<Place>,
+    _lock: Lock,
 }
+
+/// A lock on a file or folder, which ends when this is dropped.
+#[derive(Debug)]
+pub(crate) struct Lock(pub File);
 
 impl Cache {
     /// Claims a copy for each root, in their order, and deletes unused ones to make room. The copies are not up to date.
@@ -141,7 +137,9 @@ impl Cache {
         }
 
         for copy in &mut claimed {
-            copy.take_place()?;
+            let path = copy.root();
+            let is_inner = roots.iter().any(|it| path != it.root.path && path.starts_with(&it.root.path));
+            copy.take_place(is_inner)?;
             copy.save_facts().map_err(failed_at(&copy.folder))?;
         }
         Ok(claimed)
@@ -153,14 +151,14 @@ impl Cache {
     }
 
     /// Waits until no other worker is claiming copies.
-    fn lock(&self) -> io::Result<Unlocks> {
+    fn lock(&self) -> io::Result<Lock> {
         crate::create_cache_folder(&self.folder)?;
-        fs::create_dir_all(self.copies_folder())?;
+        crate::create_cache_folder(&self.copies_folder())?;
         // The folder above may be one that the operator has made, and open to all.
         fs::set_permissions(self.copies_folder(), fs::Permissions::from_mode(0o700))?;
         let lock = File::create(self.copies_folder().join("lock"))?;
         lock.lock()?;
-        Ok(Unlocks(lock))
+        Ok(Lock(lock))
     }
 
     /// Locks the unused copies and returns them, the most recently used first, with the facts of the others.
@@ -183,7 +181,7 @@ impl Cache {
                 in_use.extend(facts);
             } else if let Some(facts) = facts {
                 let last_used = facts_file.metadata()?.modified()?;
-                spare.push(Copy { folder, facts, last_used, lock });
+                spare.push(Copy { folder, facts, last_used, place: None, _lock: Lock(lock) });
             } else {
                 // A claim has failed, or its worker was killed, before the facts were written.
                 let _ = delete_folder(&folder);
@@ -198,7 +196,7 @@ impl Cache {
         let lock = File::create(folder.join("lock"))?;
         lock.lock()?;
         let facts = Facts { root: root.path.clone(), placement, bytes: 0, created: None };
-        Ok(Copy { folder, facts, last_used: SystemTime::now(), lock })
+        Ok(Copy { folder, facts, last_used: SystemTime::now(), place: None, _lock: Lock(lock) })
     }
 }
 
@@ -284,28 +282,22 @@ impl Copy {
         Ok(())
     }
 
-    /// Makes sure that a copy in place may use its path.
-    fn take_place(&mut self) -> Result<(), CacheError> {
+    /// Makes sure that a copy in place may use its path. An inner one is covered by the lock of the copy around it.
+    fn take_place(&mut self, is_inner: bool) -> Result<(), CacheError> {
         let root = &self.facts.root;
-        if self.facts.placement == Placement::InCache || is_in_a_copy(root) {
+        if self.facts.placement == Placement::InCache || is_inner {
             return Ok(());
-        }
-        if is_occupied(root) {
-            return Err(CacheError::Occupied(root.clone()));
         }
 
         let missing = root.ancestors().take_while(|folder| !folder.exists());
-        self.facts.created = missing.last().map(Path::to_owned);
-        fs::create_dir_all(root).and_then(|()| self.mark()).map_err(failed_at(root))
+        let created = missing.last().map(Path::to_owned);
+        self.place = Some(Place::take(root)?);
+        self.facts.created = created.or(self.facts.created.take());
+        Ok(())
     }
 
     fn mark(&self) -> io::Result<()> {
-        if self.facts.placement == Placement::InCache {
-            return Ok(());
-        }
-        let root = &self.facts.root;
-        let marker = Marker { folder: root.clone(), has_git: root.join(".git").exists() };
-        Dir::open_ambient_dir(root, ambient_authority())?.write(MARKER, serde_json::to_vec(&marker)?)
+        if self.facts.placement == Placement::InPlace { place::mark(&self.facts.root) } else { Ok(()) }
     }
 
     /// Its time of modification says when the copy was last used.
@@ -314,74 +306,19 @@ impl Copy {
     }
 
     fn delete(self) -> io::Result<()> {
-        let root = &self.facts.root;
-        if self.facts.placement == Placement::InPlace && is_marked(root) {
-            // The marker goes last, so that a deletion which is interrupted can be finished.
-            open_up(root)?;
-            for entry in fs::read_dir(root)? {
-                let entry = entry?;
-                if entry.file_type()?.is_dir() {
-                    delete_folder(&entry.path())?;
-                } else if entry.file_name() != MARKER {
-                    fs::remove_file(entry.path())?;
-                }
-            }
-            fs::remove_file(root.join(MARKER))?;
-
-            // Folders that we created go too, unless something else is in them by now.
-            let is_created =
-                |folder: &&Path| self.facts.created.as_ref().is_some_and(|top| folder.starts_with(top));
-            let _ = root.ancestors().take_while(is_created).try_for_each(fs::remove_dir);
+        if self.facts.placement == Placement::InPlace {
+            place::vacate(&self.facts.root, self.facts.created.as_deref())?;
         }
         delete_folder(&self.folder.join("files"))?;
         delete_folder(&self.folder)
     }
 }
 
-impl Drop for Copy {
+impl Drop for Lock {
     /// Closing the file is not enough: a child that has not begun its program yet holds it open too.
-    fn drop(&mut self) {
-        let _ = self.lock.unlock();
-    }
-}
-
-/// A lock that is released for the same reason as that of a [`Copy`].
-struct Unlocks(File);
-
-impl Drop for Unlocks {
     fn drop(&mut self) {
         let _ = self.0.unlock();
     }
-}
-
-/// Whether this path lies in a copy in place, which holds the files of whichever run came last.
-pub fn is_in_a_copy(path: &Path) -> bool {
-    for folder in path.ancestors() {
-        if is_marked(folder) {
-            return true;
-        }
-        // Somebody's checkout is theirs, wherever it lies.
-        if folder.join(".git").exists() {
-            return false;
-        }
-    }
-    false
-}
-
-/// Whether a copy in place would replace something that is not ours.
-pub fn is_occupied(path: &Path) -> bool {
-    let is_free = match fs::read_dir(path) {
-        Ok(mut entries) => entries.next().is_none(),
-        Err(_) => path.symlink_metadata().is_err(),
-    };
-    !is_free && !is_in_a_copy(path)
-}
-
-fn is_marked(folder: &Path) -> bool {
-    let file = folder.join(MARKER);
-    let text = if file.is_file() { fs::read(file).unwrap_or_default() } else { Vec::new() };
-    let Ok(marker) = serde_json::from_slice::<Marker>(&text) else { return false };
-    marker.folder == folder && (marker.has_git || !folder.join(".git").exists())
 }
 
 fn disk_bytes(contents: &Contents) -> u64 {
@@ -389,7 +326,7 @@ fn disk_bytes(contents: &Contents) -> u64 {
 }
 
 /// Deletes a folder that is ours, even if a test has closed parts of it. Links are not followed.
-fn delete_folder(folder: &Path) -> io::Result<()> {
+pub(crate) fn delete_folder(folder: &Path) -> io::Result<()> {
     match fs::remove_dir_all(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
@@ -407,7 +344,7 @@ fn delete_folder(folder: &Path) -> io::Result<()> {
 }
 
 /// Gives the owner back the rights to a folder, if a test has taken them away.
-fn open_up(folder: &Path) -> io::Result<()> {
+pub(crate) fn open_up(folder: &Path) -> io::Result<()> {
     let mode = folder.metadata()?.permissions().mode();
     if mode & 0o700 == 0o700 {
         return Ok(());
@@ -415,6 +352,6 @@ fn open_up(folder: &Path) -> io::Result<()> {
     fs::set_permissions(folder, fs::Permissions::from_mode(mode | 0o700))
 }
 
-fn failed_at(path: &Path) -> impl FnOnce(io::Error) -> CacheError {
+pub(crate) fn failed_at(path: &Path) -> impl FnOnce(io::Error) -> CacheError {
     move |source| CacheError::Io { path: path.to_owned(), source }
 }

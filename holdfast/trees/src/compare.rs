@@ -3,7 +3,7 @@
 use crate::files::{Contents, RootSummary};
 use crate::snapshot::RootSnapshot;
 use crate::walk::{self, Entry, Kind, Listing, Stamp};
-use crate::{Files, Role, Root, Selection, cache};
+use crate::{Files, Role, Root, Selection, place};
 use pieces::PieceId;
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -38,14 +38,16 @@ impl Stamps {
         self.0.extend(other.0);
     }
 
-    /// Looks at the files again, and returns whether any was written or deleted since the last look.
-    pub fn have_changed(&mut self) -> bool {
-        let mut has_changed = false;
+    /// Looks at the files again, and returns those that were written or deleted since the last look.
+    pub fn take_changes(&mut self) -> Vec<PathBuf> {
+        let mut changed = Vec::new();
         for (path, stamp) in &mut self.0 {
             let now = path.symlink_metadata().ok().as_ref().map(Stamp::of);
-            has_changed |= std::mem::replace(stamp, now) != now;
+            if std::mem::replace(stamp, now) != now {
+                changed.push(path.clone());
+            }
         }
-        has_changed
+        changed
     }
 }
 
@@ -61,7 +63,7 @@ pub fn own_folder(
         return OwnFolder::Shared;
     }
     let Ok(mut children) = std::fs::read_dir(&root.path) else { return OwnFolder::Absent };
-    if cache::is_in_a_copy(&root.path) {
+    if place::is_in_a_copy(&root.path) {
         return OwnFolder::Absent;
     }
     let Some(contents) = &summary.contents else { return OwnFolder::NotCompared };

@@ -132,7 +132,7 @@ impl Root {
     }
 
     /// Whether only files that were chosen one by one belong to it.
-    pub(crate) fn names_its_files(&self) -> bool {
+    pub fn names_its_files(&self) -> bool {
         matches!(self.selection, Selection::Named(_) | Selection::NamedIn(_))
     }
 

@@ -1,6 +1,6 @@
 //! What git ignores and what it tracks.
 //!
-//! The `.gitignore` files are read here, so they count without git and outside of a repository too. Git is only asked
+//! The `.gitignore` files are read here, so they count without git and outside of a repository too. Git is asked
 //! for its index, because a file that it tracks belongs to the project even if a pattern matches it.
 
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
@@ -41,8 +41,11 @@ impl Ignores {
         let mut patterns = self.0.clone();
         // The patterns of an outer repository end where a submodule begins.
         if let Some(git_folder) = common_git_folder(folder) {
-            let of_user = GitignoreBuilder::new(folder).build_global().0;
-            patterns = vec![Rc::new(of_user)];
+            let of_user = match excludes_file(folder) {
+                Some(file) => read(folder, &file),
+                None => Some(Rc::new(GitignoreBuilder::new(folder).build_global().0)),
+            };
+            patterns = Vec::from_iter(of_user);
             patterns.extend(read(folder, &git_folder.join("info/exclude")));
         }
         patterns.extend(read(folder, &folder.join(".gitignore")));
@@ -98,14 +101,26 @@ fn common_git_folder(folder: &Path) -> Option<PathBuf> {
 pub(crate) fn tracked_in(folder: &Path) -> Vec<PathBuf> {
     let Some(top) = work_tree(folder) else { return Vec::new() };
 
-    // Naming the repository skips git's check of its owner, which in CI is often another user. That is safe here,
-    // because this command starts no program of the repository's choosing.
-    let mut git = Command::new("git");
-    git.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
-    git.env("GIT_DIR", top.join(".git")).env("GIT_WORK_TREE", top).current_dir(folder);
-    git.args(["-c", "core.fsmonitor=false", "ls-files", "-z"]).stdin(Stdio::null()).stderr(Stdio::null());
-
-    let listed = git.output().map(|output| output.stdout).unwrap_or_default();
+    let listed = ask_git(top, folder, &["ls-files", "-z"]);
     let names = listed.split(|byte| *byte == 0).filter(|name| !name.is_empty());
     names.map(|name| PathBuf::from(OsStr::from_bytes(name))).collect()
+}
+
+/// The user's file of patterns, if one is set. Only git knows all the places where that can be done.
+fn excludes_file(top: &Path) -> Option<PathBuf> {
+    let answer = ask_git(top, top, &["config", "-z", "--path", "core.excludesFile"]);
+    Some(top.join(OsStr::from_bytes(answer.strip_suffix(b"\0")?)))
+}
+
+/// What git prints in `folder` of the work tree at `top`.
+fn ask_git(top: &Path, folder: &Path, arguments: &[&str]) -> Vec<u8> {
+    let kept = ["PATH", "HOME", "XDG_CONFIG_HOME", "GIT_CONFIG_GLOBAL"];
+    let mut git = Command::new("git");
+    git.env_clear().envs(kept.into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
+
+    // Naming the repository skips git's check of its owner, which in CI is often another user. That is safe here,
+    // because our commands start no program of the repository's choosing.
+    git.env("GIT_DIR", top.join(".git")).env("GIT_WORK_TREE", top).current_dir(folder);
+    git.args(["-c", "core.fsmonitor=false"]).args(arguments).stdin(Stdio::null()).stderr(Stdio::null());
+    git.output().map(|output| output.stdout).unwrap_or_default()
 }

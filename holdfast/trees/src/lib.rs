@@ -25,6 +25,7 @@ mod hash_memory;
 mod ignores;
 pub mod namespace;
 mod parallel;
+mod place;
 pub mod project;
 mod rules;
 pub mod snapshot;
@@ -37,6 +38,7 @@ mod tests;
 pub use files::{Files, Role, Root, Selection};
 pub use format::{FormatError, Index};
 pub use ignores::{Ignores, is_ignored};
+pub use place::is_in_a_copy;
 pub use rules::Rules;
 pub use snapshot::Snapshot;
 pub use unpack::UnpackError;
@@ -70,11 +72,11 @@ pub fn default_cache_folder() -> Option<PathBuf> {
 
 fn create_cache_folder(folder: &Path) -> std::io::Result<()> {
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-    let tag = folder.join(CACHE_TAG);
-    if tag.exists() {
+    // Backups skip a folder with this tag, so one that holds other things must not get it.
+    if std::fs::read_dir(folder)?.next().is_some() {
         return Ok(());
     }
-    std::fs::write(tag, "Signature: 8a477f597d28d172789f06886806bc55\n")
+    std::fs::write(folder.join(CACHE_TAG), "Signature: 8a477f597d28d172789f06886806bc55\n")
 }
 
 /// A number of bytes for people: `512 B`, `3.4 MiB`.

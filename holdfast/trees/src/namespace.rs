@@ -32,6 +32,8 @@ const ARGUMENT: &str = "--make-namespace";
 pub struct Plan {
     /// Each copy, and the path at which it is shown. A root comes before those inside it.
     pub binds: Vec<(PathBuf, PathBuf)>,
+    /// Those of the paths where the copy holds single files, and must not hide the worker's other files.
+    pub merged: Vec<PathBuf>,
     /// An empty folder for the mount points that the worker can't create at their real paths.
     pub covers: PathBuf,
     /// Folders that must stay visible, even below a folder that can't be listed.
@@ -189,7 +191,13 @@ fn mount_all(plan: &Plan) -> Result<(), NamespaceError> {
                 }
                 fs::create_dir_all(target)?;
             }
-            Ok(mount_bind_recursive(copy.path(), target)?)
+
+            let own = if plan.merged.contains(target) { Some(Handle::of(target)?) } else { None };
+            mount_bind_recursive(copy.path(), target)?;
+            if let Some(own) = own {
+                bind_back(&own.path(), target, &names_in(&own.path(), target, plan, &[]));
+            }
+            Ok(())
         };
         bind().map_err(failed_at(target))?;
     }
@@ -239,7 +247,8 @@ fn names_in(hidden: &Path, folder: &Path, plan: &Plan, left_out: &[OsString]) ->
     names
 }
 
-/// Makes these entries of `from` appear in `to`. One that has just been deleted, as happens in /tmp, is skipped.
+/// Makes these entries of `from` appear in `to`. One that `to` has already is skipped, and so is one that has just been
+/// deleted, as happens in /tmp.
 fn bind_back(from: &Path, to: &Path, names: &[OsString]) {
     for name in names {
         let source = from.join(name);

@@ -32,6 +32,8 @@ const MAX_THREADS: usize = 8;
 const LARGEST_FOLDERS: usize = 5;
 /// Files in [`Contents::newest`].
 const NEWEST_FILES: usize = 8;
+/// What every worker has its own of.
+const SYSTEM_FOLDERS: [&str; 8] = ["/bin", "/dev", "/etc", "/lib", "/nix", "/proc", "/sys", "/usr"];
 
 #[derive(Debug)]
 pub struct Snapshot {
@@ -72,15 +74,15 @@ pub struct Limits {
 pub enum Refusal {
     #[error(
         "{} is a home folder or above one, and may hold much that is private: start from the project's own folder, or \
-         use the workers' folders with --no-send",
+         use the workers' folders (`test --no-send`, or `submit` without --send)",
         .0.display()
     )]
     HomeFolder(PathBuf),
     #[error("{} can't be read ({cause}): make it readable, or leave it out with --exclude", .path.display())]
     Unreadable { path: PathBuf, cause: String },
     #[error(
-        "there are {files} files with {}, and at most {} files with {} may be sent. Leave some out with --exclude, or \
-         raise --max-send-mb or --max-send-files. The largest folders: {largest}",
+        "there are {files} files ({}), and at most {} files or {} may be sent. Leave some out with --exclude, or \
+         raise --max-send-mb or --max-send-files. The largest: {largest}",
         size(*.bytes), .limits.files, size(.limits.bytes)
     )]
     TooLarge { files: u64, bytes: u64, limits: Limits, largest: String },
@@ -197,6 +199,26 @@ impl Snapshot {
             Ok(relative) => snapshot.has(relative),
             Err(_) => snapshot.root.path.starts_with(path),
         })
+    }
+
+    /// The files that nothing ignores, and that stay at home only because they may hold secrets.
+    pub fn possible_secrets(&self) -> impl Iterator<Item = &PathBuf> {
+        self.roots.iter().flat_map(|root| &root.listing.possible_secrets)
+    }
+
+    /// The links among the sources whose targets exist, but are neither in the tree nor the system's. Each with its target.
+    pub fn links_leading_out(&self) -> Vec<(PathBuf, PathBuf)> {
+        let mut found = Vec::new();
+        for snapshot in self.roots.iter().filter(|it| matches!(it.root.role, Role::Project | Role::Source)) {
+            for entry in snapshot.listing.entries.iter().filter(|entry| entry.kind == Kind::Link) {
+                let link = snapshot.root.path.join(&entry.path);
+                let Ok(target) = link.canonicalize() else { continue };
+                if !self.has(&target) && !SYSTEM_FOLDERS.iter().any(|folder| target.starts_with(folder)) {
+                    found.push((link, target));
+                }
+            }
+        }
+        found
     }
 
     /// Why the tree must not be sent, if there is a reason.

@@ -249,12 +249,12 @@ fn an_own_folder_is_used_only_if_it_has_the_same_files() {
     fs::create_dir(scene.project.join("empty")).unwrap();
     scene.write("__pycache__/a.pyc", "");
     let OwnFolder::Equal(mut stamps) = look(&files) else { panic!("it differs") };
-    assert!(!stamps.have_changed());
+    assert!(stamps.take_changes().is_empty());
 
     let (copy, _) = scene.copy();
     scene.write("b.py", "B.py");
     let RootSummary { root, contents } = files.roots[0].clone();
-    assert!(stamps.have_changed());
+    assert_eq!(stamps.take_changes(), [scene.project.join("b.py")]);
     assert_eq!(look(&files), OwnFolder::Different);
     assert_eq!(compare::sample_that_differs(&root, contents.as_ref().unwrap()), Some("b.py"));
     assert_eq!(compare::file_that_differs(&files, &root, &copy.files()), Some("b.py".into()));
@@ -304,6 +304,59 @@ fn a_copy_in_place_replaces_only_what_is_ours() {
     assert!(matches!(unpack(&place), Err(CacheError::Occupied(_))));
     assert!(matches!(unpack(&scene.folder.path().join("home")), Err(CacheError::Occupied(_))));
     assert!(place.join(".git").exists() && place.join("a.py").exists());
+}
+
+#[test]
+fn a_copy_in_place_follows_no_link_and_spares_a_later_checkout_but_not_one_of_its_tests() {
+    let mut scene = Scene::with("a.py");
+    let precious = scene.folder.path().join("precious");
+    fs::create_dir_all(precious.join("inside")).unwrap();
+    symlink(&precious, scene.project.join("link")).unwrap();
+    let snapshot = scene.snapshot();
+    let place = scene.folder.path().join("place");
+
+    let (copy, _) = scene.unpack(&snapshot, &place, Placement::InPlace).unwrap();
+    fs::create_dir_all(place.join("of_a_test/.git")).unwrap();
+    // This is another worker, which knows nothing of the first one's copies.
+    scene.cache.folder.set_file_name("other-cache");
+    let unpack = |path: &Path| scene.unpack(&snapshot, path, Placement::InPlace).map(drop);
+    assert!(matches!(unpack(&place), Err(CacheError::PlaceInUse(_))));
+    assert!(matches!(unpack(&place.join("link")), Err(CacheError::PlaceInUse(_))));
+    drop(copy);
+
+    unpack(&place.join("link")).unwrap();
+    unpack(&place).unwrap();
+    assert!(precious.join("inside").exists() && !place.join("of_a_test").exists());
+
+    // The clock that stamps files has to move on.
+    std::thread::sleep(std::time::Duration::from_millis(50));
+    fs::create_dir_all(place.join("theirs/.git")).unwrap();
+    assert!(matches!(unpack(&place), Err(CacheError::Occupied(_))));
+    assert!(matches!(
+        unpack(scene.folder.path().join("place/theirs").as_path()),
+        Err(CacheError::Occupied(_))
+    ));
+    assert!(place.join("theirs/.git").exists());
+}
+
+#[test]
+fn a_file_of_patterns_that_the_repository_names_counts() {
+    let scene = Scene::with("a.py secret.key");
+    fs::write(scene.folder.path().join("patterns"), "*.key\n").unwrap();
+    scene.git("init -q");
+    scene.git("config core.excludesFile ../patterns");
+    assert_eq!(scene.listed(), "a.py");
+}
+
+#[test]
+fn links_to_what_is_not_sent_are_found() {
+    let scene = Scene::with("a.py");
+    let library = scene.folder.path().canonicalize().unwrap().join("library");
+    fs::create_dir(&library).unwrap();
+    for (link, target) in [("in", "a.py"), ("out", "../library"), ("broken", "gone"), ("shell", "/bin/sh")] {
+        symlink(target, scene.project.join(link)).unwrap();
+    }
+    assert_eq!(scene.snapshot().links_leading_out(), [(scene.project.join("out"), library)]);
 }
 
 /// Paths that collide often, and some that try to leave.

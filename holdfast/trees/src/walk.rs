@@ -30,7 +30,7 @@ const OF_TOOLS: [&str; 12] = [
     "node_modules",
 ];
 /// Entries that mark their folder as a cache, an environment, or a worker's copy of another root.
-const MARKS: [&str; 4] = [CACHE_TAG, "pyvenv.cfg", "conda-meta", crate::cache::MARKER];
+const MARKS: [&str; 4] = [CACHE_TAG, "pyvenv.cfg", "conda-meta", crate::place::MARKER];
 
 /// A file, link or empty folder.
 #[derive(Debug, Clone)]
@@ -65,6 +65,8 @@ pub(crate) struct Listing {
     pub unreadable: Vec<(PathBuf, io::Error)>,
     /// The `node_modules` folders that were left out, by their absolute path.
     pub node_modules: Vec<PathBuf>,
+    /// The files that were left out only because they may hold secrets, by their absolute path.
+    pub possible_secrets: Vec<PathBuf>,
 }
 
 impl Stamp {
@@ -221,6 +223,11 @@ impl Walk<'_> {
         if !is_folder {
             if is_taken || is_included || is_asked {
                 self.file(child, relative);
+            } else if let Scope::Unignored(ignores) = scope
+                && may_hold_secrets(&name)
+                && !ignores.covers(&absolute, false)
+            {
+                self.listing.possible_secrets.push(absolute);
             }
         } else if is_included || (is_asked && !self.is_source) {
             self.folder(&relative, Scope::All);
@@ -256,7 +263,11 @@ impl Walk<'_> {
 /// Whether an untracked entry of this name is a tool's state, or may hold secrets.
 fn stays_at_home(name: &str, is_folder: bool) -> bool {
     let is_coverage = name == ".coverage" || name.starts_with(".coverage.");
-    name.starts_with(".env") || OF_TOOLS.contains(&name) || (is_coverage && !is_folder)
+    may_hold_secrets(name) || OF_TOOLS.contains(&name) || (is_coverage && !is_folder)
+}
+
+fn may_hold_secrets(name: &str) -> bool {
+    name.starts_with(".env")
 }
 
 /// Builds write such files into the source folders, and git ignores them, but the code can't run without them.

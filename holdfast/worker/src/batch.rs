@@ -1,7 +1,8 @@
 //! A batch of tests: the runner as a process, its verdicts as the result.
 //!
-//! A batch first gets its files (`workspace`). Then it goes to the runner that waits in its slot ([`super::run_remains`]), or to a copy of a process that has
-//! collected the suite already ([`super::collections`]). Otherwise its runner is started afresh.
+//! A batch first gets its files (`workspace`). Then it goes to the runner that waits in its slot
+//! ([`super::run_remains`]), or to a copy of a process that has collected the suite already ([`super::collections`]).
+//! Otherwise its runner is started afresh.
 
 use super::attempt::{self, AttemptReport, MAX_ERROR_BYTES};
 use super::collections::Collection;

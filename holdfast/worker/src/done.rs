@@ -14,7 +14,7 @@ pub async fn drain_when_done(worker: &WorkerState, first_task_limit: Duration) {
     loop {
         tokio::time::sleep(LOOK).await;
         let tasks = worker.tasks_begun();
-        let is_working = tasks != seen_tasks || worker.leases.lock().len() > 0;
+        let is_working = tasks != seen_tasks || !worker.leases.lock().is_empty();
         seen_tasks = tasks;
         if is_working || worker.workspaces.has_open_run() || worker.remains.has_processes() {
             busy_at = Instant::now();

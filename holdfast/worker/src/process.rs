@@ -227,7 +227,7 @@ pub(super) fn closed(folder: &Path) -> Option<String> {
     let at = folder.display();
     // `.` has to be entered for it.
     let Err(error) = std::fs::metadata(folder.join(".")) else {
-        let is_stale = trees::cache::is_in_a_copy(folder);
+        let is_stale = trees::is_in_a_copy(folder);
         return is_stale
             .then(|| format!("{at} on this worker only holds the files that another run has sent"));
     };

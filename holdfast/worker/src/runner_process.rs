@@ -174,9 +174,11 @@ impl RunnerProcess {
             let BatchReport { result, supplement } = &mut report;
             let has_failed =
                 supplement.joint_failure.is_some() || result.tests.iter().any(|test| test.outcome.is_bad());
-            // Some plugins write their snapshots only when the process ends.
-            if has_failed || (had_failed && !stays) {
-                supplement.changed = project_files::changed_in_view(Path::new(&batch.cwd), &view, since);
+            // Some plugins write their snapshots only when the process ends. And what is written in a copy is lost, which
+            // the user has to learn even if every test passes.
+            let cwd = Path::new(&batch.cwd);
+            if has_failed || (had_failed && !stays) || view.copy_with(cwd).is_some() {
+                supplement.changed = project_files::changed_in_view(cwd, &view, since);
             }
             (report, has_failed)
         };

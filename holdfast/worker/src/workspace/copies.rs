@@ -13,7 +13,7 @@ use tokio::sync::OwnedRwLockReadGuard;
 use tokio::task::spawn_blocking;
 use trees::cache::{Cache, CacheError, Copy, Placement};
 use trees::namespace::{Namespace, NamespaceError, Plan};
-use trees::{Files, Index};
+use trees::{Files, Index, Role};
 
 /// Why there are no copies.
 pub enum CopyError {
@@ -53,7 +53,7 @@ pub async fn make(
     let work = move || {
         update(&copies, &positions, &files, &fetcher, &run)?;
 
-        let mut workspace = Workspace::of(&run, PreparedFiles::Copy);
+        let mut workspace = Workspace::of(&run, &files, PreparedFiles::Copy);
         workspace.view.copies = copies.iter().map(|copy| (copy.root().to_owned(), copy.files())).collect();
         if placement == Placement::InCache {
             show_in_namespace(&mut workspace, &copies, &cache, &files, &sources)?;
@@ -170,8 +170,7 @@ fn show_in_namespace(
             // With a real mount point, the worker's own project needs no cover, and stays an ordinary folder.
             let _ = std::fs::create_dir_all(path);
         }
-        let is_own_environment =
-            *source == Source::Substitute && summary.root.role == trees::Role::Environment;
+        let is_own_environment = *source == Source::Substitute && summary.root.role == Role::Environment;
         if is_own_environment && is_inside(Source::Copy) && path.is_dir() {
             // The worker's own `.venv` would otherwise be hidden by the copy of the project.
             workspace.view.copies.push((path.clone(), path.clone()));
@@ -180,7 +179,10 @@ fn show_in_namespace(
     workspace.view.copies.sort();
 
     let scratch = TempDir::with_prefix("holdfast-run-").map_err(other)?;
+    let roots = files.roots.iter().map(|summary| &summary.root);
+    let single_files = roots.filter(|root| root.role == Role::Source && root.names_its_files());
     let plan = Plan {
+        merged: single_files.map(|root| root.path.clone()).collect(),
         binds: workspace.view.copies.iter().map(|(root, copy)| (copy.clone(), root.clone())).collect(),
         covers: copies[0].fresh_covers().map_err(other)?,
         keep: std::env::var_os("HOME")

@@ -61,6 +61,14 @@ pub async fn check(
         workspace.view.prebuilt.clone_from(&clients.prebuilt);
     }
 
+    // Copies of different branches appear at one path, so in a shared folder cargo could mistake one's build for another's.
+    if suite.runner == Runner::Nextest
+        && workspace.view.prebuilt.is_none()
+        && let Some((project, _)) = workspace.view.copy_with(Path::new(&suite.batch.cwd))
+    {
+        workspace.variables.insert("CARGO_TARGET_DIR".into(), project.join("target").display().to_string());
+    }
+
     workspace.program = find_runner(workspace, request, suite)?;
     let home = workspace.program.parent().and_then(Path::parent);
     if let Some(home) = home.filter(|home| workspace.view.locate(&home.join("pyvenv.cfg")).is_file()) {

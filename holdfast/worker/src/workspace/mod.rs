@@ -13,14 +13,16 @@ mod choice;
 mod copies;
 mod environment;
 mod fetch;
+mod own_files;
 mod prepare;
 
 pub use prepare::{Request, Suite};
 
 use crate::collections::Collections;
 use crate::run_remains::Remains;
+use own_files::OwnFiles;
 use parking_lot::Mutex;
-use runners::{PreparedFiles, View, checkout};
+use runners::{PreparedFiles, View};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -31,7 +33,6 @@ use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 use tokio::task::spawn_blocking;
 use trees::Files;
 use trees::cache::{Cache, Copy};
-use trees::compare::Stamps;
 use trees::namespace::Namespace;
 
 /// Between two looks at whether a run has gone quiet.
@@ -67,8 +68,8 @@ pub struct Workspaces {
 #[derive(Debug)]
 struct RunFiles {
     name: String,
-    /// The last preparation, with the description that it was made for. Locked while the next one is under way.
-    prepared: tokio::sync::Mutex<Option<(Arc<Files>, Result<Arc<Workspace>, PrepareError>)>>,
+    /// Locked while the next one is under way.
+    prepared: tokio::sync::Mutex<Option<LastPreparation>>,
     /// Read-locked by whatever works in the files. Write-locked to give them up.
     users: Arc<RwLock<()>>,
     copies: Mutex<Vec<Arc<Copy>>>,
@@ -77,6 +78,9 @@ struct RunFiles {
     progress: Arc<Progress>,
     last_used: Mutex<Instant>,
 }
+
+/// The files that a run has described last, and what came of preparing them.
+type LastPreparation = (Arc<Files>, Result<Arc<Workspace>, PrepareError>);
 
 /// How far the preparation of a run is.
 #[derive(Debug, Default)]
@@ -103,9 +107,7 @@ pub struct Workspace {
     /// A temporary folder that is visible in the namespace, even if that covers `/tmp`.
     scratch: Option<TempDir>,
     generation: u64,
-    /// The worker's own files that the run relies on, and their checkout with its commit.
-    own_files: Mutex<Stamps>,
-    own_commit: Option<(PathBuf, String)>,
+    own_files: OwnFiles,
 }
 
 /// One task's use of a workspace.
@@ -242,7 +244,6 @@ impl Workspaces {
 impl RunFiles {
     /// None if the workspace is outdated.
     async fn enter(self: &Arc<Self>, workspace: &Arc<Workspace>) -> Option<InUse> {
-        // While a task runs, its tests may be the ones who change files. Between tasks it must be somebody else.
         let (user, is_between_tasks) = match Arc::clone(&self.users).try_write_owned() {
             Ok(alone) => (alone.downgrade(), true),
             Err(_) => (Arc::clone(&self.users).read_owned().await, false),
@@ -255,8 +256,7 @@ impl RunFiles {
         let workspace = Arc::clone(workspace);
         let copies = self.copies.lock().clone();
         let is_intact = move || {
-            let has_changed = is_between_tasks && workspace.own_files.lock().have_changed();
-            !has_changed && copies.iter().all(|copy| copy.is_there())
+            workspace.own_files.suit_next_task(is_between_tasks) && copies.iter().all(|copy| copy.is_there())
         };
         spawn_blocking(is_intact).await.unwrap_or(false).then_some(in_use)
     }
@@ -276,22 +276,7 @@ impl InUse {
             if !copies.iter().all(|copy| copy.is_there()) {
                 return Err("this worker's copy of the files was deleted while the task ran".to_owned());
             }
-
-            // Tests may change files. But a CI job that checks out another commit changes them too.
-            let mut own_files = workspace.own_files.lock();
-            let before = own_files.clone();
-            if own_files.have_changed()
-                && let Some((folder, commit)) = &workspace.own_commit
-                && commit_of(folder).as_ref() != Some(commit)
-            {
-                // With the old stamps, the next task notices the change as well.
-                *own_files = before;
-                return Err(format!(
-                    "another commit was checked out in {} while the task ran",
-                    folder.display()
-                ));
-            }
-            Ok(())
+            workspace.own_files.check_after_task()
         };
         spawn_blocking(check).await.map_err(|error| error.to_string())?
     }
@@ -332,8 +317,4 @@ impl Progress {
 
 fn collection_name(run: &str, generation: u64) -> String {
     format!("{run}/{generation}")
-}
-
-fn commit_of(folder: &Path) -> Option<String> {
-    checkout::git(folder, &["rev-parse", "HEAD"])
 }

@@ -2,11 +2,11 @@
 
 use super::choice::{self, Source};
 use super::copies::{self, CopyError};
-use super::{PrepareError, RunFiles, Workspace, Workspaces, commit_of, environment};
+use super::own_files::OwnFiles;
+use super::{PrepareError, RunFiles, Workspace, Workspaces, environment};
 use crate::state::WorkerState;
 use api::run::TestBatch;
 use api::worker::LeasedTask;
-use parking_lot::Mutex;
 use program::condition::Reason;
 use runners::{BatchContext, PreparedFiles, Runner, View};
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::OwnedRwLockReadGuard;
 use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
-use trees::compare::{self, OwnFolder, Stamps};
+use trees::compare::{self, OwnFolder};
 use trees::{Files, Role};
 
 /// How long a failed preparation is reported, unless another one succeeds.
@@ -133,8 +133,9 @@ async fn attempt(
 
     let (mut workspace, user) = if copied().next().is_none() {
         let user = Arc::clone(&run.users).read_owned().await;
-        let is_shared = own.contains(&OwnFolder::Shared);
-        (Workspace::of(run, if is_shared { PreparedFiles::Shared } else { PreparedFiles::Own }), user)
+        let prepared =
+            if own.contains(&OwnFolder::Shared) { PreparedFiles::Shared } else { PreparedFiles::Own };
+        (Workspace::of(run, files, prepared), user)
     } else {
         match copies::make(all, run, request, &sources).await {
             Ok(prepared) => prepared,
@@ -180,16 +181,13 @@ async fn note_own_folders(
     own: &[OwnFolder],
     sources: &[Source],
 ) -> Result<(), PrepareError> {
+    let mut equal = Vec::new();
     for ((summary, own), source) in request.files.roots.iter().zip(own).zip(sources) {
         let root = summary.root.clone();
         let path = summary.root.path.display();
         match (own, source) {
             (OwnFolder::Equal(stamps), Source::Own) if workspace.files != PreparedFiles::Shared => {
-                workspace.own_files.get_mut().extend(stamps.clone());
-                if root.role == Role::Project {
-                    let commit = move || Some((root.path.clone(), commit_of(&root.path)?));
-                    workspace.own_commit = blocking(commit).await?;
-                }
+                equal.push((root, stamps.clone()));
             }
             (OwnFolder::NotCompared, Source::Own) if workspace.files != PreparedFiles::Shared => {
                 let suite = request.suite.clone();
@@ -213,6 +211,13 @@ async fn note_own_folders(
             _ => {}
         }
     }
+
+    let mut own_files = OwnFiles::of(Arc::clone(&request.files));
+    let watch = move || {
+        equal.into_iter().for_each(|(root, stamps)| own_files.watch(&root, stamps));
+        own_files
+    };
+    workspace.own_files = blocking(watch).await?;
     Ok(())
 }
 
@@ -243,7 +248,7 @@ pub(super) async fn blocking<T: Send + 'static>(
 
 impl Workspace {
     /// A workspace on the worker's own file system. The caller must hold the run's `users`.
-    pub(super) fn of(run: &RunFiles, files: PreparedFiles) -> Workspace {
+    pub(super) fn of(run: &RunFiles, described: &Arc<Files>, files: PreparedFiles) -> Workspace {
         Workspace {
             files,
             view: View::default(),
@@ -253,8 +258,7 @@ impl Workspace {
             notes: Vec::new(),
             scratch: None,
             generation: run.generation.load(Ordering::Acquire),
-            own_files: Mutex::new(Stamps::default()),
-            own_commit: None,
+            own_files: OwnFiles::of(Arc::clone(described)),
         }
     }
 }

@@ -1,0 +1,94 @@
+//! Notices when the worker's own files, which were equal to the client's, change during a run.
+//!
+//! A change between two tasks must be somebody else's, and the folder is compared again. During a task, the tests may be
+//! the ones who write, and then the run has to go on as it would on the client. So there only a change to code counts,
+//! or another commit.
+
+use parking_lot::Mutex;
+use runners::checkout;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
+use trees::compare::{self, OwnFolder, Stamps};
+use trees::{Files, Role, Root};
+
+const CODE_EXTENSIONS: [&str; 18] = [
+    "c", "cjs", "cpp", "go", "h", "java", "js", "jsx", "mjs", "php", "py", "rb", "rs", "sh", "so", "ts",
+    "tsx", "vue",
+];
+
+#[derive(Debug)]
+pub struct OwnFiles {
+    files: Arc<Files>,
+    stamps: Mutex<Stamps>,
+    /// The project's folder and its commit, if it is an own checkout.
+    commit: Option<(PathBuf, String)>,
+    /// Says what has changed, once the files are known to be no longer the client's.
+    replaced: OnceLock<String>,
+}
+
+impl OwnFiles {
+    /// It watches nothing yet.
+    pub fn of(files: Arc<Files>) -> OwnFiles {
+        OwnFiles { files, stamps: Mutex::default(), commit: None, replaced: OnceLock::new() }
+    }
+
+    /// Watches a root whose files had these stamps when they were compared.
+    pub fn watch(&mut self, root: &Root, stamps: Stamps) {
+        self.stamps.get_mut().extend(stamps);
+        if root.role == Role::Project {
+            self.commit = commit_of(&root.path).map(|commit| (root.path.clone(), commit));
+        }
+    }
+
+    /// False if the files have to be compared again first.
+    pub fn suit_next_task(&self, is_between_tasks: bool) -> bool {
+        let was_changed = is_between_tasks && !self.stamps.lock().take_changes().is_empty();
+        !was_changed && self.replaced.get().is_none()
+    }
+
+    /// Fails if the task that has just ended may have tested other code than the client's.
+    pub fn check_after_task(&self) -> Result<(), String> {
+        // The lock is held until the end, so that a task which ends at the same time gets the same answer.
+        let mut stamps = self.stamps.lock();
+        if let Some(why) = self.why_replaced(&stamps.take_changes()) {
+            let _ = self.replaced.set(why);
+        }
+        self.replaced.get().cloned().map_or(Ok(()), Err)
+    }
+
+    fn why_replaced(&self, changed: &[PathBuf]) -> Option<String> {
+        if !changed.is_empty()
+            && let Some((folder, commit)) = &self.commit
+            && commit_of(folder).as_ref() != Some(commit)
+        {
+            return Some(format!(
+                "another commit was checked out in {} while the task ran",
+                folder.display()
+            ));
+        }
+
+        // A generator may have written the same code again.
+        for summary in &self.files.roots {
+            let is_its_code = |file: &&PathBuf| is_code(file) && self.root_of(file) == Some(&summary.root);
+            let Some(file) = changed.iter().find(is_its_code) else { continue };
+            let now = compare::own_folder(&self.files, summary, None, &AtomicU64::new(0));
+            if !matches!(now, OwnFolder::Equal(_)) {
+                return Some(format!("{} was changed on this worker while the task ran", file.display()));
+            }
+        }
+        None
+    }
+
+    fn root_of(&self, file: &Path) -> Option<&Root> {
+        self.files.roots.iter().map(|summary| &summary.root).rfind(|root| file.starts_with(&root.path))
+    }
+}
+
+fn is_code(file: &Path) -> bool {
+    file.extension().is_some_and(|extension| CODE_EXTENSIONS.iter().any(|code| extension == *code))
+}
+
+fn commit_of(folder: &Path) -> Option<String> {
+    checkout::git(folder, &["rev-parse", "HEAD"])
+}
