@@ -116,8 +116,11 @@ async fn list(cluster: &ClusterArgs) -> Result<(), CliError> {
 }
 
 fn row(worker: &WorkerRecord) -> [String; 5] {
-    let labels =
-        worker.labels.iter().filter(|(key, _)| *key != ID_LABEL).map(|(key, value)| format!("{key}={value}"));
+    let labels = worker
+        .labels
+        .iter()
+        .filter(|(key, _)| ![ID_LABEL, api::tree::LABEL].contains(&key.as_str()))
+        .map(|(key, value)| format!("{key}={value}"));
     let resources = worker.resources.iter().map(|(name, amount)| format!("{name}={amount}"));
     [
         worker.worker_id.clone(),

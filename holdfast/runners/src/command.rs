@@ -190,6 +190,12 @@ pub fn read(
     let mut tests = found.verdicts(supplement);
     let mut runner_failure = None;
     let mut why = format!("no report speaks of it, and the command {how}");
+    if ended.code.is_some_and(|code| RunnerExit::NOT_THERE.contains(&code))
+        && let Some(last_line) = ended.output.lines().rfind(|line| !line.trim().is_empty())
+    {
+        // That is where the shell names the program which the worker lacks.
+        why = format!("{why}: {}", api::name::one_line(last_line, 200));
+    }
     match (&batch.tests[..], unexplained) {
         // These tests have passed one by one, and ran together again only for the exit code.
         ([], _) => {

@@ -1,4 +1,4 @@
-//! Finds files that a failure mentions, which exist on this machine but were not sent.
+//! Finds files that the tests may need, and that exist on this machine but were not sent.
 
 use super::options::without_dots;
 use crate::print;
@@ -12,7 +12,7 @@ const MAX_WORDS: usize = 2000;
 /// Parts of paths that every run mentions, and that no test needs from this machine.
 const CACHES: [&str; 3] = ["__pycache__", ".pytest_cache", "/target/nextest"];
 
-/// A line for each such file in these texts.
+/// A line for each such file that these texts of failures mention.
 pub fn unsent_files<'a>(
     texts: impl Iterator<Item = &'a str>,
     snapshot: &Snapshot,
@@ -41,12 +41,32 @@ pub fn unsent_files<'a>(
         }
     }
 
+    // Programs look for a `.env` by themselves, so no failure names it.
+    for path in snapshot.possible_secrets() {
+        if !unsent.contains(path) {
+            unsent.push(path.clone());
+        }
+    }
+
     let hint = |path: &PathBuf| {
         let shown = path.strip_prefix(cwd).unwrap_or(path).to_string_lossy();
         let argument = print::visible(&program::shell_word(&shown));
         format!("{argument} exists here, but was not sent: if the tests need it, pass --include {argument}")
     };
     unsent.iter().take(MAX_HINTS).map(hint).collect()
+}
+
+/// A line for each link whose target is neither sent nor compared. A worker may have something else there.
+pub fn links_leading_out(snapshot: &Snapshot, cwd: &Path) -> Vec<String> {
+    let hint = |(link, target): &(PathBuf, PathBuf)| {
+        let link = print::name(&link.strip_prefix(cwd).unwrap_or(link).to_string_lossy());
+        let target = print::visible(&program::shell_word(&target.to_string_lossy()));
+        format!(
+            "the link {link} leads to {target}, which is neither sent nor compared, so the tests see what the worker has \
+             there: to test yours, pass --include {target}"
+        )
+    };
+    snapshot.links_leading_out().iter().take(MAX_HINTS).map(hint).collect()
 }
 
 fn real(path: PathBuf) -> PathBuf {
@@ -75,17 +95,23 @@ mod tests {
         let project = folder.path().canonicalize().unwrap();
         std::fs::create_dir(project.join("data")).unwrap();
         for name in [".gitignore", "shop.py", ".env", "data/big file.bin"] {
-            std::fs::write(project.join(name), "data/\n").unwrap();
+            std::fs::write(project.join(name), "data/\n/.env\n").unwrap();
         }
         let root = Root::new(&project, Role::Project, Selection::Source);
-        let snapshot = Snapshot::take(vec![root], &Rules::default(), None, &AtomicU64::new(0));
+        let snapshot = Snapshot::take(vec![root.clone()], &Rules::default(), None, &AtomicU64::new(0));
         let hints = |text: &str| unsent_files([text].into_iter(), &snapshot, &project, &project);
 
         assert_eq!(hints("shop.py:3: the data are wrong in /usr/bin/env and gone.txt"), [""; 0]);
         assert!(
             hints("No such file or directory: 'data/big file.bin'")[0]
-                .ends_with("--include 'data/big file.bin'")
+                .contains("--include 'data/big file.bin'")
         );
-        assert!(hints(&format!("can't open {}/.env.", project.display()))[0].ends_with("--include .env"));
+        assert!(hints(&format!("can't open {}/.env.", project.display()))[0].contains("--include .env"));
+
+        // Without git, nothing tells a fixture from a secret.
+        std::fs::write(project.join(".env.test"), "").unwrap();
+        let snapshot = Snapshot::take(vec![root], &Rules::default(), None, &AtomicU64::new(0));
+        let hints = unsent_files(["assert 1 == 2"].into_iter(), &snapshot, &project, &project);
+        assert!(hints.len() == 1 && hints[0].contains("--include .env.test"), "{hints:?}");
     }
 }

@@ -19,13 +19,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
 use trees::Snapshot;
-use trees::snapshot::Changed;
+use trees::snapshot::{Changed, RootSnapshot};
 
 /// Between two questions whether a worker waits: right after the workers were asked, and later.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const LATER_PAUSE: Duration = Duration::from_secs(1);
 /// Between two checks of all pieces, which also keep them from expiring.
 const CHECK_EVERY: Duration = Duration::from_secs(10);
+/// The pause doubles up to this while the nodes keep losing pieces, since each check then pushes out those of other runs.
+const CHECK_AT_LEAST_EVERY: Duration = Duration::from_secs(600);
 /// A node says for three seconds that a worker has asked in vain. After this long, the worker must have asked again.
 const WANT_FORGOTTEN_AFTER: Duration = Duration::from_millis(3500);
 /// Pieces that are compressed and sent at the same time.
@@ -69,6 +71,7 @@ pub struct Supply<'a> {
     replaced: Notify,
     required: Notify,
     is_required: Cell<bool>,
+    is_sending: Cell<bool>,
     state: watch::Sender<State>,
 }
 
@@ -81,6 +84,7 @@ impl<'a> Supply<'a> {
             replaced: Notify::new(),
             required: Notify::new(),
             is_required: Cell::new(false),
+            is_sending: Cell::new(false),
             state: watch::Sender::default(),
         }
     }
@@ -88,6 +92,7 @@ impl<'a> Supply<'a> {
     /// Makes this the tree that is sent when a worker wants it. With none, nothing is sent.
     pub fn offer(&self, snapshot: Option<Arc<Snapshot>>) {
         self.offered.replace(snapshot);
+        self.is_sending.set(false);
         self.state.send_replace(State::Unsent);
         self.replaced.notify_one();
     }
@@ -96,6 +101,10 @@ impl<'a> Supply<'a> {
     pub fn require(&self) {
         self.is_required.set(true);
         self.required.notify_one();
+    }
+
+    pub fn is_sending(&self) -> bool {
+        self.is_sending.get()
     }
 
     /// Requires the tree, and waits until the nodes have it.
@@ -136,11 +145,15 @@ impl<'a> Supply<'a> {
         let Some(snapshot) = offered else { return std::future::pending().await };
         let offered_at = Instant::now();
         let mut checked_at: Option<Instant> = None;
+        let mut check_every = CHECK_EVERY;
 
         loop {
-            let is_due = checked_at.map_or(self.is_required.get(), |at| at.elapsed() >= CHECK_EVERY);
+            let is_due = checked_at.map_or(self.is_required.get(), |at| at.elapsed() >= check_every);
             if is_due || self.is_wanted(&snapshot).await {
-                self.check(&snapshot).await;
+                let was_complete = self.check(&snapshot).await;
+                let has_lost_pieces = checked_at.is_some() && !was_complete;
+                check_every =
+                    if has_lost_pieces { (check_every * 2).min(CHECK_AT_LEAST_EVERY) } else { CHECK_EVERY };
                 checked_at = Some(Instant::now());
             }
 
@@ -159,22 +172,31 @@ impl<'a> Supply<'a> {
         answer.is_ok_and(|answer| answer.is_wanted)
     }
 
-    /// Sends what is missing. A failure ends the run only if a worker goes on waiting.
-    async fn check(&self, snapshot: &Arc<Snapshot>) {
-        let Err(error) = self.send_missing(snapshot).await else {
-            self.state.send_replace(State::Sent);
-            return;
+    /// Sends what is missing, and returns true if nothing was. A failure ends the run only if a worker goes on waiting.
+    async fn check(&self, snapshot: &Arc<Snapshot>) -> bool {
+        self.is_sending.set(true);
+        let outcome = self.send_missing(snapshot).await;
+        self.is_sending.set(false);
+
+        let error = match outcome {
+            Ok(sent_pieces) => {
+                self.state.send_replace(State::Sent);
+                return sent_pieces == 0;
+            }
+            Err(error) => error,
         };
 
         self.state.send_replace(State::Incomplete(error.clone()));
         tokio::time::sleep(WANT_FORGOTTEN_AFTER).await;
         if self.is_wanted(snapshot).await {
             self.state.send_replace(State::Failed(error));
-            std::future::pending().await
+            return std::future::pending().await;
         }
+        false
     }
 
-    async fn send_missing(&self, snapshot: &Arc<Snapshot>) -> Result<(), SupplyError> {
+    /// Returns the number of pieces that were sent.
+    async fn send_missing(&self, snapshot: &Arc<Snapshot>) -> Result<usize, SupplyError> {
         let tree = snapshot.tree.to_string();
         let list = PieceList { pieces: snapshot.piece_ids().iter().map(PieceId::to_string).collect() };
         let MissingPieces { missing, cache_bytes, .. } =
@@ -218,7 +240,7 @@ impl<'a> Supply<'a> {
         if !missing.is_empty() {
             self.screen.remark(&what_was_sent(snapshot, &missing, packed_bytes, began.elapsed()));
         }
-        Ok(())
+        Ok(missing.len())
     }
 
     /// Returns the piece's size on the wire.
@@ -265,14 +287,14 @@ impl<'a> Supply<'a> {
 /// Names the roots that were new to the nodes, so that the user sees what has left this machine.
 fn what_was_sent(snapshot: &Snapshot, sent: &[PieceId], packed_bytes: u64, took: Duration) -> String {
     let sent: HashSet<&PieceId> = sent.iter().collect();
-    let is_new = |root: &&trees::snapshot::RootSnapshot| {
-        2 * root.piece_ids().filter(|id| sent.contains(id)).count() > root.piece_ids().count()
-    };
-    let new_roots: Vec<String> = snapshot.roots.iter().filter(is_new).filter_map(describe_root).collect();
-
+    let sent_of = |root: &RootSnapshot| root.piece_ids().filter(|id| sent.contains(id)).count();
     let cost = format!("{} compressed, in {}", trees::size(packed_bytes), print::duration(took));
-    if new_roots.is_empty() {
-        return format!("sent the files that the nodes lacked: {cost}");
+    let has_new_root = snapshot.roots.iter().any(|root| 2 * sent_of(root) > root.piece_ids().count());
+    if !has_new_root {
+        return format!("sent the files that were new to the cluster: {cost}");
     }
+
+    let new_roots: Vec<String> =
+        snapshot.roots.iter().filter(|root| sent_of(root) > 0).filter_map(describe_root).collect();
     format!("sent {cost} (--list-files shows each file):\n  {}", new_roots.join("\n  "))
 }

@@ -106,7 +106,8 @@ pub struct SubmitCommand {
     /// Working directory of the tasks; by default the current one.
     #[arg(long, value_name = "DIRECTORY")]
     pub cwd: Option<PathBuf>,
-    /// Send the project that the working directory is in, so that the workers need not have it.
+    /// Send the project that the working directory is in, so that the workers need not have it. Ignored files and
+    /// environments, such as .venv, need --include.
     #[arg(long)]
     pub send: bool,
     #[command(flatten)]
@@ -223,7 +224,7 @@ impl SubmitCommand {
             .id_prefix
             .clone()
             .unwrap_or_else(|| format!("run-{}", ulid::Ulid::generate().to_string().to_lowercase()));
-        let files = self.send_files(client, supply, &run_id, run.screen).await?;
+        let files = self.send_files(client, supply, &run_id, run).await?;
         let jobs = self.jobs(&run_id, template.as_ref(), &chosen.lines, files.as_ref())?;
         let wanted = WorkerNeeds {
             kind: self.kind.clone(),
@@ -266,7 +267,7 @@ impl SubmitCommand {
         client: &Client,
         supply: &Supply<'_>,
         run_id: &str,
-        screen: &Screen,
+        run: &mut Run<'_>,
     ) -> Result<Option<(String, String)>, CliError> {
         if !self.send && self.sent_files != FileOptions::default() {
             return Err(CliError::Usage("--include, --exclude and the --max-send limits need --send".into()));
@@ -278,15 +279,20 @@ impl SubmitCommand {
             return Err(CliError::Usage("--send is for tasks of type command".into()));
         }
 
-        let mut sources = Sources::of(Path::new(&self.cwd()?), &self.sent_files)?;
+        let cwd = PathBuf::from(self.cwd()?);
+        let mut sources = Sources::of(&cwd, &self.sent_files)?;
         sources.leave_out_outputs(self.junit.iter().filter_map(|file| std::path::absolute(file).ok()));
-        let snapshot = sources.snapshot(screen).await?;
+        let snapshot = sources.snapshot(run.screen).await?;
         if let Some(why) = files::why_withheld(client, &snapshot, self.sent_files.limits()).await {
             return Err(CliError::Usage(format!("--send: {}", print::visible(&why.to_string()))));
         }
 
+        let links = files::hints::links_leading_out(&snapshot, &cwd);
+        links.iter().for_each(|line| run.screen.remark(line));
+
         let description = sources.describe(run_id, &snapshot, true);
-        supply.offer(Some(snapshot));
+        supply.offer(Some(snapshot.clone()));
+        run.sent = Some(run::SentFiles { snapshot, cwd, project: sources.project });
         supply.deliver().await.map_err(|error| CliError::CouldNotTell(error.to_string()))?;
         Ok(Some(description.variable()))
     }

@@ -7,9 +7,13 @@ use super::send::OutgoingTask;
 use super::task_outcome::{Kind, TaskOutcome};
 use super::watch::{self, Observer, RunningTasks};
 use super::{SubmitCommand, how_to_go_on, writing};
+use crate::files::hints;
 use crate::{CliError, EXIT_NOT_SO, EXIT_UNKNOWN, print};
 use serde_json::json;
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+use trees::Snapshot;
 
 /// Failures that are printed with their output; further ones get one line.
 const DETAILED_FAILURES: usize = 50;
@@ -50,6 +54,15 @@ pub struct Run<'a> {
     blame: Blame,
     why_idle: Option<String>,
     is_unreachable: bool,
+    /// With `--send`.
+    pub sent: Option<SentFiles>,
+}
+
+/// What was sent for a run's tasks.
+pub struct SentFiles {
+    pub snapshot: Arc<Snapshot>,
+    pub cwd: PathBuf,
+    pub project: PathBuf,
 }
 
 impl<'a> Run<'a> {
@@ -71,6 +84,7 @@ impl<'a> Run<'a> {
             blame: Blame::default(),
             why_idle: None,
             is_unreachable: false,
+            sent: None,
         }
     }
 
@@ -120,6 +134,10 @@ impl<'a> Run<'a> {
             let text = verdict.describe(line);
             let detailed = self.failures.len() < DETAILED_FAILURES;
             self.screen.say(if detailed { &text } else { text.lines().next().unwrap_or_default() });
+            if detailed && let Some(SentFiles { snapshot, cwd, project }) = &self.sent {
+                let hints = hints::unsent_files([text.as_str()].into_iter(), snapshot, cwd, project);
+                hints.iter().for_each(|hint| self.screen.say(&format!("  {hint}")));
+            }
         }
         if self.failures.len() < LISTED_FAILURES {
             self.failures.push(json!({

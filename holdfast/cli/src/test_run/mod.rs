@@ -104,7 +104,7 @@ pub struct TestCommand {
     wait_for_workers: Option<u64>,
     #[command(flatten)]
     files: FileOptions,
-    /// Send no files. Only workers whose own folders have the same files run the tests.
+    /// Send no files. Workers use their own folders, and get no tests if those are found to differ from yours.
     #[arg(long)]
     no_send: bool,
     /// Use the packages and the interpreter that the workers have, instead of sending or comparing yours.
@@ -542,6 +542,7 @@ impl TestCommand {
 fn explain(ended: RunOutcome, run: &Run<'_>, files: &SuiteFiles<'_>, report: &mut Report) -> RunOutcome {
     if let Some(current) = &files.current
         && run.notes.has_copy()
+        && report.failures().next().is_some()
     {
         let texts = report.failures().flat_map(|failure| failure.message.iter().chain(&failure.output));
         let hints = hints::unsent_files(
@@ -550,7 +551,7 @@ fn explain(ended: RunOutcome, run: &Run<'_>, files: &SuiteFiles<'_>, report: &mu
             Path::new(&run.cwd),
             files.project(),
         );
-        report.notes.extend(hints);
+        report.notes.extend(hints.into_iter().map(|hint| hint + " before the runner's name"));
     }
 
     match (ended, files.why_not_sent()) {

@@ -22,7 +22,7 @@ GONE = (
     "pytest does not find it on the worker with the name and parameters that it was listed with; "
     "they must be the same in each start and on each machine"
 )
-ABSENT = "is not on the worker; if it is a new file, commit it and check that commit out on the workers"
+ABSENT = "is not on the worker: it is ignored or excluded, or the worker tests a checkout that lacks it"
 
 
 class RunningTest:

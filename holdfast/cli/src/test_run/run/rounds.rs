@@ -92,7 +92,17 @@ impl Rounds {
         let (changed, mut own) = tokio::task::spawn_blocking(look).await.unwrap_or_default();
         self.note_changes(changed);
         own.extend_from_slice(outputs);
-        let mut files = self.changed.iter().filter(|file| !project_files::is_among(file, &own));
+
+        let files = self.name_changes(&own)?;
+        Some(format!(
+            "failed tests were not rerun, because the run changed {files} in the project, and a second try might \
+             pass only for that reason: commit what the tests need, and have git ignore what they only write"
+        ))
+    }
+
+    /// The first file that the run has changed and the number of others, if there are any beside its `outputs`.
+    fn name_changes(&self, outputs: &[PathBuf]) -> Option<String> {
+        let mut files = self.changed.iter().filter(|file| !project_files::is_among(file, outputs));
         let file = files.next().or(self.changed.first().filter(|_| self.has_unnamed_changes))?;
         let more = match files.count() {
             0 => String::new(),
@@ -100,10 +110,7 @@ impl Rounds {
         };
         let inner = file.strip_prefix(&self.cwd).ok().filter(|inner| !inner.as_os_str().is_empty());
         let name = print::name(&inner.unwrap_or(file).to_string_lossy());
-        Some(format!(
-            "failed tests were not rerun, because the run changed {name}{more} in the project, and a second try might \
-             pass only for that reason: commit what the tests need, and have git ignore what they only write"
-        ))
+        Some(name + &more)
     }
 }
 
@@ -134,6 +141,21 @@ impl BatchQueue<'_> {
         }
         if self.next.is_empty() && self.report.failed() == 0 {
             self.repeat_joint_failures().await;
+        }
+        if self.next.is_empty() {
+            self.note_lost_changes();
+        }
+    }
+
+    /// Without this note, a run that updates snapshots in a worker's copy would look as if it had updated the user's.
+    fn note_lost_changes(&mut self) {
+        if self.notes.has_copy()
+            && let Some(files) = self.rounds.name_changes(&self.listing.outputs)
+        {
+            self.report.notes.insert(format!(
+                "the tests wrote {files}, and files don't come back from a worker's copy: to keep them, such as \
+                 updated snapshots, run those tests on this machine"
+            ));
         }
     }
 

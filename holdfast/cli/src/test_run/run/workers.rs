@@ -1,6 +1,7 @@
 //! The workers of a run: finding them, asking whether they can run its tests, and noticing those that join.
 
 use super::{MAX_CONCURRENT, Run, cancel};
+use crate::files::hints;
 use crate::files::supply::Supply;
 use crate::submit::screen::Screen;
 use crate::submit::send::{self, OutgoingTask};
@@ -14,6 +15,7 @@ use client::Client;
 use futures_util::StreamExt;
 use runners::{BatchReport, Listing, PreparedFiles, Runner};
 use std::collections::{BTreeMap, HashSet};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// How long it may take to submit the questions.
@@ -139,7 +141,7 @@ impl Run<'_> {
         supply: &Supply<'_>,
     ) -> Result<Duration, CliError> {
         tokio::select! {
-            () = self.await_answers() => {}
+            () = self.await_answers(supply) => {}
             error = supply.failure() => return Err(CliError::CouldNotTell(error.to_string())),
         }
 
@@ -153,6 +155,14 @@ impl Run<'_> {
             supply.require();
         }
 
+        let shares_folder = |question: &Question| question.answer() == Some(PreparedFiles::Shared);
+        if let Some(current) = &files.current
+            && (self.workers.is_empty() || !self.questions.iter().all(shares_folder))
+        {
+            let links = hints::links_leading_out(&current.snapshot, Path::new(&self.cwd));
+            links.iter().for_each(|line| self.screen.remark(line));
+        }
+
         let took = self.questions.iter().filter_map(Question::took).max().unwrap_or_default();
         let unable = self.take_answers().await;
         if unable.is_empty() {
@@ -164,8 +174,11 @@ impl Run<'_> {
             Some((worker, why)) if self.workers.is_empty() => {
                 // The report of a CI job has this line only.
                 let first = print::visible(&format!("{worker}: {why}"));
-                let remark = why_not_sent.map(|why| format!(". {why}")).unwrap_or_default();
-                Err(CliError::CouldNotTell(format!("no worker can run these tests; {first}{remark}")))
+                let none_can = format!("no worker can run these tests; {first}");
+                Err(CliError::CouldNotTell(match why_not_sent {
+                    Some(why) => format!("{why}. Without them, {none_can}"),
+                    None => none_can,
+                }))
             }
             _ => {
                 why_not_sent.iter().for_each(|why| self.screen.remark(why));
@@ -174,7 +187,7 @@ impl Run<'_> {
         }
     }
 
-    async fn await_answers(&mut self) {
+    async fn await_answers(&mut self, supply: &Supply<'_>) {
         let began = Instant::now();
         let mut remarked_at = began;
         loop {
@@ -199,7 +212,10 @@ impl Run<'_> {
                 return;
             }
 
-            if let Some(question) = preparing
+            // A transfer shows its own progress.
+            if supply.is_sending() {
+                remarked_at = Instant::now();
+            } else if let Some(question) = preparing
                 && remarked_at.elapsed() >= REMARK_EVERY
             {
                 remarked_at = Instant::now();
