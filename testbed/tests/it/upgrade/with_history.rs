@@ -3,6 +3,7 @@
 use super::*;
 use crate::aged::node_command;
 use testbed::history::{self, Profile, Workload};
+use testbed::released::BEFORE_HISTORY_MIGRATION;
 
 const DATABASE: &str = "coordinator.duckdb";
 const ORIGINAL: &str = "coordinator.duckdb.original";
@@ -18,7 +19,8 @@ struct Site {
 
 impl Site {
     async fn start(nodes: usize) -> Option<Site> {
-        let (released, installed) = (Binaries::in_folder(released_programs()?), tempfile::tempdir().unwrap());
+        let released = Binaries::in_folder(released_programs(BEFORE_HISTORY_MIGRATION)?);
+        let installed = tempfile::tempdir().unwrap();
         install(&released, installed.path());
         let cluster = Cluster::start_with(nodes, Binaries::in_folder(installed.path())).await.unwrap();
         for workload in WORKLOADS {
