@@ -50,6 +50,7 @@ mod repairs;
 mod runs;
 mod safeguards;
 mod secrets;
+mod sent_files;
 mod service;
 mod setups;
 mod slo;

@@ -52,15 +52,9 @@ impl Project {
         project
     }
 
-    /// With a Python environment that `./dev test` installs. None if that is missing, which CI does not allow.
+    /// With a Python environment that `./dev test` installs, if it is there.
     fn with_python(environment: &str, files: &[(&str, &str)]) -> Option<Project> {
-        let python = Path::new(env!("CARGO_MANIFEST_DIR")).join("../.tools").join(environment).join("bin");
-        if python.join("pytest").is_file() {
-            return Some(Project { python, ..Project::with(files) });
-        }
-        assert!(std::env::var_os("CI").is_none(), "no pytest in {}", python.display());
-        println!("SKIPPED: no {environment}; `./dev test` installs it");
-        None
+        Some(Project { python: python_tools(environment)?, ..Project::with(files) })
     }
 
     fn write(&self, name: &str, text: &str) {
@@ -101,7 +95,18 @@ impl Project {
     }
 }
 
-fn has_nextest() -> bool {
+/// The programs of a Python environment that `./dev test` installs. None if that is missing, which CI does not allow.
+pub fn python_tools(environment: &str) -> Option<PathBuf> {
+    let python = Path::new(env!("CARGO_MANIFEST_DIR")).join("../.tools").join(environment).join("bin");
+    if python.join("pytest").is_file() {
+        return Some(python);
+    }
+    assert!(std::env::var_os("CI").is_none(), "no pytest in {}", python.display());
+    println!("SKIPPED: no {environment}; `./dev test` installs it");
+    None
+}
+
+pub fn has_nextest() -> bool {
     let version = Command::new("cargo").args(["nextest", "--version"]).output();
     let is_there = version.is_ok_and(|version| version.status.success());
     if !is_there {
@@ -111,7 +116,7 @@ fn has_nextest() -> bool {
 }
 
 #[track_caller]
-fn assert_has(text: &str, parts: &[&str]) {
+pub fn assert_has(text: &str, parts: &[&str]) {
     for part in parts {
         assert!(text.contains(part), "{part}\nis not in\n{text}");
     }

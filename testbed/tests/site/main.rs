@@ -8,6 +8,7 @@ mod offline;
 mod slow {
     mod bad_input;
     mod changes;
+    mod first_run;
     mod life;
     mod usage;
 }
