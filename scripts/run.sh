@@ -10,7 +10,15 @@ testbed() { # builds, then becomes the testbed
 }
 
 bench() {
-    if [ "${1:-}" = history ]; then testbed history bench "${@:2}"; else testbed bench "$@"; fi
+    case "${1:-}" in
+        history) testbed history bench "${@:2}" ;;
+        files)
+            setup
+            build_programs release
+            exec python3 testbed/transfer/bench.py "$(target_folder)/release" "${@:2}"
+            ;;
+        *) testbed bench "$@" ;;
+    esac
 }
 
 up() {

@@ -144,8 +144,8 @@ fetch_test_tools() {
 # The steps that need nothing compiled and have no deadlines.
 check_files() { # ALL, or nothing
     if python_package "${pytest_plugins[@]}"; then
-        step "Python lints" .tools/pytest-xdist/bin/ruff check --no-cache holdfast/runners/python testbed/tests/{it,compatibility,site} testbed/hosts
-        step "Python types" .tools/pytest-xdist/bin/mypy --strict --cache-dir "$(target_folder)/mypy" holdfast/runners/python testbed/hosts
+        step "Python lints" .tools/pytest-xdist/bin/ruff check --no-cache holdfast/runners/python testbed/tests/{it,compatibility,site} testbed/{hosts,transfer}
+        step "Python types" .tools/pytest-xdist/bin/mypy --strict --cache-dir "$(target_folder)/mypy" holdfast/runners/python testbed/{hosts,transfer}
     else
         skipped "pytest plugins" "pytest-xdist and the other plugins could not be installed (python3 with venv and pip)"
     fi
