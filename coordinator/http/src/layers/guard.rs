@@ -4,7 +4,7 @@ use crate::App;
 use crate::problem::{ApiError, ApiResult};
 use api::ErrorCode;
 use axum::extract::{Request, State};
-use axum::http::{Method, header};
+use axum::http::header;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use coordinator_config::Config;
@@ -23,12 +23,15 @@ pub fn check(app: &App, request: &Request) -> ApiResult<()> {
     check_content_type(request)
 }
 
-/// Every body is JSON, except a piece. That opens nothing to web pages, because a form can't send a PUT.
+/// Every body is JSON, except a piece. That opens nothing to web pages, because a form can't send a piece's type.
+///
+/// The path alone decides, so that a piece which is sent with the wrong method is refused for its method.
 fn check_content_type(request: &Request) -> ApiResult<()> {
     let as_json = listener::guard::check_content_type(request);
     let path = request.uri().path();
-    let is_piece = request.method() == Method::PUT
-        && (path.starts_with("/api/pieces/") || path.starts_with(PIECE_PATHS));
+    let is_piece = ["/api/pieces", PIECE_PATHS]
+        .into_iter()
+        .any(|folder| path.strip_prefix(folder).is_some_and(|rest| rest.starts_with('/')));
     if !is_piece {
         return Ok(as_json?);
     }

@@ -161,6 +161,8 @@ async fn what_is_not_the_named_piece_is_refused() {
     assert_eq!(code(&live.put_as(piece.id, bytes, b"content").await), "validation");
     assert_eq!(code(&live.put_as(piece.id, bytes, &too_large).await), "body_too_large");
     assert_eq!(code(&live.put_as(piece.id, "text/plain", &piece.packed).await), "unsupported_media_type");
+    let posted = live.post_text(&format!("/api/pieces/{}", piece.id), bytes, "content").await;
+    assert_eq!(code(&posted), "method_not_allowed");
     assert!(!live.piece_folder().exists());
 
     let missing = format!("/api/trees/{}/missing", piece.id);
