@@ -16,7 +16,7 @@ pub const MAX_PACKED_BYTES: usize = MAX_CONTENT_BYTES + (64 << 10);
 /// Higher levels take longer than a local network needs for the bytes that they save.
 const COMPRESSION_LEVEL: i32 = 1;
 
-/// The SHA-256 of a piece's content. As text, it has 64 hexadecimal digits in lower case.
+/// The BLAKE3 hash of a piece's content. As text, it has 64 hexadecimal digits in lower case.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PieceId(pub [u8; 32]);
 
@@ -36,10 +36,7 @@ pub enum PieceError {
 impl PieceId {
     /// The name of this content.
     pub fn of(content: &[u8]) -> PieceId {
-        let digest = ring::digest::digest(&ring::digest::SHA256, content);
-        let mut bytes = [0; 32];
-        bytes.copy_from_slice(digest.as_ref());
-        PieceId(bytes)
+        PieceId(blake3::hash(content).into())
     }
 }
 
@@ -137,8 +134,8 @@ mod tests {
     use proptest::test_runner::RngSeed;
 
     #[test]
-    fn a_piece_is_named_by_its_sha_256() {
-        let name = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
+    fn a_piece_is_named_by_its_blake3_hash() {
+        let name = "6437b3ac38465133ffb63b75273a8db548c558465d79db03fd359c6cd5bd9d85";
         assert_eq!(PieceId::of(b"abc").to_string(), name);
         assert_eq!(name.to_uppercase().parse::<PieceId>(), Err(PieceError::BadName));
     }
