@@ -15,14 +15,18 @@ use pieces::PieceId;
 use serde::{Deserialize, Serialize};
 use std::collections::{HashMap, HashSet};
 use std::ffi::{OsStr, OsString};
+use std::fs::File;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Pieces that are fetched and written at the same time.
 const THREADS: usize = 4;
+/// A write of this size waits until it is on the disk.
+const LARGE_WRITE_BYTES: usize = 256 << 10;
 const FOLDER_MODE: u32 = 0o755;
 
 /// Returns the content of a piece, checked against its id.
@@ -71,11 +75,12 @@ struct Found {
 /// What one piece has added to a copy. Its links are still to be made.
 struct Written {
     id: PieceId,
-    paths: Vec<OsString>,
+    /// Each path, with its stamp if that is final already.
+    entries: Vec<(OsString, Option<Stamp>)>,
     links: Vec<(PathBuf, PathBuf)>,
 }
 
-/// Brings the copy up to date. Even after an error, `record` describes what is there, so the next attempt goes on.
+/// Brings the copy up to date. Even after an error, `record` describes what is there, so the next attempt resumes.
 pub(crate) fn update(copy: &Dir, record: &mut Record, job: &Job<'_>) -> Result<(), UnpackError> {
     let mut found = Found::default();
     let recorded_folders = folders_above(record.stamps.keys().map(OsString::as_os_str));
@@ -90,7 +95,13 @@ pub(crate) fn update(copy: &Dir, record: &mut Record, job: &Job<'_>) -> Result<(
     let mut seen = HashSet::new();
     let is_missing = |id: &PieceId| !record.pieces.contains_key(id) && seen.insert(*id);
     let missing: Vec<PieceId> = job.pieces.iter().copied().filter(is_missing).collect();
-    let writer = Writer { copy, job, entries: AtomicU64::new(0), bytes: AtomicU64::new(0) };
+    let writer = Writer {
+        copy,
+        job,
+        entries: AtomicU64::new(0),
+        bytes: AtomicU64::new(0),
+        large_write: Mutex::new(()),
+    };
     let results = parallel::try_map(&missing, THREADS, |id| writer.piece(*id));
 
     // Links come last, so that no file is written through one.
@@ -167,13 +178,19 @@ impl Record {
         }
 
         let mut stamps = Vec::new();
-        for path in &written.paths {
-            let metadata = copy.symlink_metadata(path).map_err(failed_at(Path::new(path)))?;
-            stamps
-                .push((path.clone(), if metadata.is_dir() { Stamp::default() } else { stamp_of(&metadata) }));
+        for (path, stamp) in written.entries {
+            let stamp = match stamp {
+                Some(stamp) => stamp,
+                None => {
+                    let metadata = copy.symlink_metadata(&path).map_err(failed_at(Path::new(&path)))?;
+                    if metadata.is_dir() { Stamp::default() } else { stamp_of(&metadata) }
+                }
+            };
+            stamps.push((path, stamp));
         }
+
+        self.pieces.insert(written.id, stamps.iter().map(|(path, _)| path.clone()).collect());
         self.stamps.extend(stamps);
-        self.pieces.insert(written.id, written.paths);
         Ok(())
     }
 }
@@ -225,6 +242,8 @@ struct Writer<'a> {
     /// What was written so far, which must stay within what the task declares.
     entries: AtomicU64,
     bytes: AtomicU64,
+    /// Held during a large write.
+    large_write: Mutex<()>,
 }
 
 impl Writer<'_> {
@@ -232,7 +251,7 @@ impl Writer<'_> {
         let content = (self.job.fetch)(id).map_err(UnpackError::Fetch)?;
         let items = format::decode(&content)?;
 
-        let mut written = Written { id, paths: Vec::new(), links: Vec::new() };
+        let mut written = Written { id, entries: Vec::new(), links: Vec::new() };
         let mut last_parent = Path::new("");
         for item in &items {
             let path = item.path();
@@ -246,14 +265,21 @@ impl Writer<'_> {
                 self.copy.create_dir_all(parent).map_err(failed_at(parent))?;
                 last_parent = parent;
             }
+
+            let mut stamp = None;
             match item.body {
                 Body::EmptyFolder => self.copy.create_dir_all(path).map_err(failed_at(path))?,
                 Body::Link => written.links.push((path.to_owned(), OsStr::from_bytes(item.content).into())),
-                Body::File { is_executable, offset, .. } => {
-                    self.file(path, is_executable, offset, item.content).map_err(failed_at(path))?;
+                Body::File { is_executable, offset, size } => {
+                    let file =
+                        self.file(path, is_executable, offset, item.content).map_err(failed_at(path))?;
+                    let is_whole = item.content.len() as u64 == size;
+                    if is_whole {
+                        stamp = Some(Stamp::of(&file.metadata().map_err(failed_at(path))?));
+                    }
                 }
             }
-            written.paths.push(path.into());
+            written.entries.push((path.into(), stamp));
         }
         Ok(written)
     }
@@ -276,15 +302,25 @@ impl Writer<'_> {
         Ok(())
     }
 
-    fn file(&self, path: &Path, is_executable: bool, offset: u64, content: &[u8]) -> io::Result<()> {
+    fn file(&self, path: &Path, is_executable: bool, offset: u64, content: &[u8]) -> io::Result<File> {
         // Other threads may be writing other parts of a large file, so it is not truncated. The sweep has deleted the
         // earlier version.
         let mut options = OpenOptions::new();
         options.write(true).create(true).mode(if is_executable { 0o755 } else { 0o644 });
         options.custom_flags(libc::O_NOFOLLOW);
-
         let file = self.copy.open_with(path, &options)?.into_std();
-        file.write_all_at(content, offset)
+
+        if content.len() < LARGE_WRITE_BYTES {
+            file.write_all_at(content, offset)?;
+            return Ok(file);
+        }
+
+        // Left alone, the kernel gathers gigabytes and writes them at once. A node on the same disk would then wait so
+        // long for its log that the cluster elects another leader. One synced write at a time keeps the disk's queue short.
+        let _turn = self.large_write.lock();
+        file.write_all_at(content, offset)?;
+        file.sync_data()?;
+        Ok(file)
     }
 }
 
