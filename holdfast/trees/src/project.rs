@@ -47,7 +47,7 @@ pub fn node_modules_in(top: &Path, rules: &Rules) -> Vec<PathBuf> {
     if is_home_or_above(top) {
         return Vec::new();
     }
-    walk::list(&Root::new(top, Role::Project, Selection::Source), rules, &[]).node_modules
+    walk::node_modules(&Root::new(top, Role::Project, Selection::Source), rules)
 }
 
 /// A file that is written for one run, and deleted when this is dropped.

@@ -103,6 +103,7 @@ struct Walk<'a> {
     exclude: Patterns,
     outputs: Patterns,
     is_source: bool,
+    lists_files: bool,
     /// The paths that git tracks or the selection names, and the folders above them. Bytes hash faster than paths.
     asked: HashSet<OsString>,
     above_asked: HashSet<OsString>,
@@ -111,6 +112,15 @@ struct Walk<'a> {
 
 /// Lists a root without the roots inside it, whose paths are relative to it.
 pub(crate) fn list(root: &Root, rules: &Rules, inner_roots: &[PathBuf]) -> Listing {
+    walk(root, rules, inner_roots, true)
+}
+
+/// The `node_modules` folders that [`list`] leaves out. It looks at no file, and so takes a fraction of the time.
+pub(crate) fn node_modules(root: &Root, rules: &Rules) -> Vec<PathBuf> {
+    walk(root, rules, &[], false).node_modules
+}
+
+fn walk(root: &Root, rules: &Rules, inner_roots: &[PathBuf], lists_files: bool) -> Listing {
     let mut walk = Walk {
         root: &root.path,
         inner_roots,
@@ -118,6 +128,7 @@ pub(crate) fn list(root: &Root, rules: &Rules, inner_roots: &[PathBuf]) -> Listi
         exclude: Patterns::new(&rules.exclude),
         outputs: Patterns::new(&rules.outputs),
         is_source: root.selection == Selection::Source,
+        lists_files,
         asked: HashSet::new(),
         above_asked: HashSet::new(),
         listing: Listing::default(),
@@ -170,7 +181,8 @@ impl Walk<'_> {
             Err(error) => return self.listing.unreadable.push((absolute, error)),
         };
 
-        let has = |name: &str| children.iter().any(|child| child.file_name() == name);
+        let names: Vec<OsString> = children.iter().map(std::fs::DirEntry::file_name).collect();
+        let has = |wanted: &str| names.iter().any(|name| name == wanted);
         if self.is_source && !is_root && has(".git") {
             self.ask_for(tracked_in(&absolute).into_iter().map(|path| relative.join(path)));
         }
@@ -180,8 +192,10 @@ impl Walk<'_> {
         }
 
         let before = self.listing.entries.len();
-        for child in &children {
-            self.child(child, relative.join(child.file_name()), &scope);
+        for (child, name) in children.iter().zip(&names) {
+            if self.lists_files || !child.file_type().is_ok_and(|kind| kind.is_file()) {
+                self.child(child, relative.join(name), &scope);
+            }
         }
 
         let is_empty = self.listing.entries.len() == before;

@@ -172,7 +172,7 @@ impl<'a> Supply<'a> {
         answer.is_ok_and(|answer| answer.is_wanted)
     }
 
-    /// Sends what is missing, and returns true if nothing was. A failure ends the run only if a worker goes on waiting.
+    /// Sends what is missing, and returns true if nothing was. A failure ends the run only if a worker keeps waiting.
     async fn check(&self, snapshot: &Arc<Snapshot>) -> bool {
         self.is_sending.set(true);
         let outcome = self.send_missing(snapshot).await;

@@ -439,22 +439,19 @@ impl TestCommand {
 
         // pytest's workers collect the suite too, so they begin at once. The other runners build while they list.
         let begins_early = self.runner.has_sessions();
-        let git = GitState::of(files.project().to_owned());
+        let git = GitState::ask(cwd.clone(), files.project().to_owned());
         let begin = async {
-            let ((), environment) = tokio::join!(run.note_checkout(), async {
-                if begins_early { files.add_environment(&request).await } else { Ok(()) }
-            });
-            environment?;
             if begins_early {
+                files.add_environment(&request).await?;
                 files.read(client, &run.run_id, screen).await?;
+                run.note_checkout(&git.clone().await);
                 run.ask_workers(files, supply).await;
             }
             Ok::<(), CliError>(())
         };
-        let (listing, begun, git, history, pages) = tokio::join!(
+        let (listing, begun, history, pages) = tokio::join!(
             self.list(request.clone()),
             begin,
-            git,
             History::of(client, &project, self.runner),
             self.pages.find(client),
         );
@@ -466,7 +463,10 @@ impl TestCommand {
             files.add_environment(&request).await?;
         }
         files.add_built(&mut listing);
-        if files.read(client, &run.run_id, screen).await? {
+        let has_new_files = files.read(client, &run.run_id, screen).await?;
+        let git = git.await;
+        run.note_checkout(&git);
+        if has_new_files {
             run.ask_workers(files, supply).await;
         }
         let slowest_worker = run.hear_workers(files, supply).await?;

@@ -13,6 +13,7 @@ use super::TestCommand;
 use super::history::History;
 use super::plan::{PlannedTest, plan, plan_in_order};
 use super::report::Report;
+use super::suite_files::GitState;
 use super::unfinished_batches::Batch;
 use crate::run_record::StartedRun;
 use crate::submit::screen::Screen;
@@ -26,7 +27,7 @@ use api::task::{MAX_PRIORITY, NewTask, Requirements, TaskStanding, TaskState};
 use api::worker::{ID_LABEL, WorkerList, WorkerRecord, WorkerState};
 use batch_queue::BatchQueue;
 use client::{Client, Repeat};
-use runners::{ALONE, BatchContext, Controller, Errand, ListedTest, Listing, Runner, checkout};
+use runners::{ALONE, BatchContext, Controller, Errand, ListedTest, Listing, Runner};
 use serde_json::json;
 use serde_json::value::to_raw_value;
 use std::cell::RefCell;
@@ -175,11 +176,9 @@ impl<'a> Run<'a> {
     }
 
     /// Notes the commit for the run's record, and for the workers of earlier releases, which compare nothing else.
-    pub async fn note_checkout(&mut self) {
-        let cwd = std::path::PathBuf::from(&self.cwd);
-        let ask_git = move || (checkout::of(&cwd), checkout::fingerprints(&cwd));
-        (self.checkout, self.context.fingerprints) =
-            tokio::task::spawn_blocking(ask_git).await.unwrap_or_default();
+    pub fn note_checkout(&mut self, git: &GitState) {
+        self.checkout.clone_from(&git.checkout);
+        self.context.fingerprints.clone_from(&git.fingerprints);
     }
 
     fn slots(&self) -> usize {

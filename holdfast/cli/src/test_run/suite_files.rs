@@ -5,8 +5,9 @@ use crate::files::{self, Sources, Withheld};
 use crate::submit::screen::Screen;
 use crate::{CliError, print};
 use api::name::one_line;
-use api::run::{BRANCH_LABEL, UNCOMMITTED_LABEL};
+use api::run::{BRANCH_LABEL, Checkout, UNCOMMITTED_LABEL};
 use client::Client;
+use futures_util::FutureExt;
 use runners::needs::Environment;
 use runners::{ListRequest, Listing, Needs, checkout};
 use std::collections::BTreeMap;
@@ -39,8 +40,10 @@ pub struct Described {
 }
 
 /// What git says about the project.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct GitState {
+    pub checkout: Option<Checkout>,
+    pub fingerprints: Option<BTreeMap<String, String>>,
     branch: Option<String>,
     uncommitted: Vec<PathBuf>,
 }
@@ -169,14 +172,20 @@ impl<'a> SuiteFiles<'a> {
 }
 
 impl GitState {
-    pub async fn of(project: PathBuf) -> GitState {
-        if !project.join(".git").exists() {
-            return GitState::default();
-        }
-        let ask = move || GitState {
-            branch: checkout::branch(&project),
-            uncommitted: checkout::uncommitted(&project),
-        };
-        spawn_blocking(ask).await.unwrap_or_default()
+    /// Asks git at once, in the background. In a large project that takes about as long as reading the files.
+    pub fn ask(cwd: PathBuf, project: PathBuf) -> impl Future<Output = GitState> + Clone {
+        let asking = spawn_blocking(move || {
+            let mut state = GitState {
+                checkout: checkout::of(&cwd),
+                fingerprints: checkout::fingerprints(&cwd),
+                ..GitState::default()
+            };
+            if project.join(".git").exists() {
+                state.branch = checkout::branch(&project);
+                state.uncommitted = checkout::uncommitted(&project);
+            }
+            state
+        });
+        asking.map(Result::unwrap_or_default).shared()
     }
 }
