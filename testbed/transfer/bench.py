@@ -108,7 +108,11 @@ def make_checkout(project: Path, count: int) -> None:
         file.parent.mkdir(parents=True, exist_ok=True)
         own_lines = draw.sample(lines, 25)
         file.write_text("".join(draw.choices(own_lines, k=draw.randint(10, 105))))
-    subprocess.run("git init -q && git add .", shell=True, cwd=project, check=True)
+
+    # Without gc.auto=0, git would pack the objects in the background, during the measurements.
+    git = ["git", "-c", "user.name=bench", "-c", "user.email=bench@example.org", "-c", "gc.auto=0"]
+    for arguments in (["init", "-q"], ["add", "."], ["commit", "-qm", "Add the files"]):
+        subprocess.run(git + arguments, cwd=project, check=True)
 
 
 def rsync_seconds(project: Path, copy: Path) -> float:
