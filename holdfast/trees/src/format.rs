@@ -14,8 +14,8 @@ use std::path::Path;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// A piece ends after one path in this many, chosen by its hash. So adding a file changes only the piece that it falls
-/// into, and not all that follow.
-const PATHS_PER_PIECE: u64 = 64;
+/// into, and not all that follow. With smaller pieces, a transfer would spend most of its time on requests.
+const PATHS_PER_PIECE: u64 = 256;
 /// A piece also ends at this size. It is small enough to cross a slow link within one request's time limit.
 pub(crate) const PIECE_BYTES: u64 = 1 << 20;
 /// What an item takes besides its path and content, at most.

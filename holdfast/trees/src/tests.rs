@@ -187,7 +187,7 @@ fn a_project_is_found_from_a_folder_in_it() {
 #[test]
 fn one_changed_line_fetches_one_piece_and_undoes_what_tests_did() {
     let scene = Scene::with("");
-    (0..1000).for_each(|number| scene.write(&format!("{}/{number}.py", number % 10), "1"));
+    (0..4000).for_each(|number| scene.write(&format!("{}/{number}.py", number % 10), "1"));
     scene.write("large.bin", vec![7; 2_500_000]);
     assert!(scene.copy().1 > 10);
 
@@ -208,8 +208,8 @@ fn one_changed_line_fetches_one_piece_and_undoes_what_tests_did() {
 #[test]
 fn bytecode_stays_only_beside_unchanged_sources() {
     let scene = Scene::with("edited/a.py");
-    (0..300).for_each(|number| scene.write(&format!("edited/{number}.txt"), ""));
-    (0..300).for_each(|number| scene.write(&format!("same/{number}.py"), ""));
+    (0..1200).for_each(|number| scene.write(&format!("edited/{number}.txt"), ""));
+    (0..1200).for_each(|number| scene.write(&format!("same/{number}.py"), ""));
     let files = scene.copy().0.files();
     for folder in ["edited", "same"] {
         fs::create_dir(files.join(folder).join("__pycache__")).unwrap();
