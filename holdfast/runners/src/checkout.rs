@@ -60,10 +60,20 @@ pub fn work_tree(cwd: &Path) -> Option<&Path> {
 
 /// The checkout that `cwd` is in, if it is in one.
 pub fn of(cwd: &Path) -> Option<Checkout> {
+    with_changes(cwd, &changed(work_tree(cwd).unwrap_or(cwd))?)
+}
+
+/// Both [`of`] and [`fingerprints`], for which git then looks at every file only once.
+pub fn with_fingerprints(cwd: &Path) -> (Option<Checkout>, Option<BTreeMap<String, String>>) {
+    let Some(changes) = changed(work_tree(cwd).unwrap_or(cwd)) else { return (None, None) };
+    (with_changes(cwd, &changes), fingerprints_of(cwd, &changes))
+}
+
+fn with_changes(cwd: &Path, changes: &[String]) -> Option<Checkout> {
     let told = git(cwd, &["rev-parse", "--show-toplevel", "--absolute-git-dir", "HEAD"])?;
     let mut lines = told.lines();
     let (tree, folder, commit) = (Path::new(lines.next()?), Path::new(lines.next()?), lines.next()?);
-    let changes = hashes(tree, changed(tree)?.chunks(MAX_CHANGES).next().unwrap_or_default())?;
+    let changes = hashes(tree, changes.chunks(MAX_CHANGES).next().unwrap_or_default())?;
     Some(Checkout { commit: commit.to_owned(), changes, place: place_of(folder)? })
 }
 
@@ -112,11 +122,15 @@ fn hashes(tree: &Path, names: &[String]) -> Option<BTreeMap<String, String>> {
 /// What a [`Checkout`] leaves out, by its description: each fetched submodule's commit and edits, whatever its `ignore`
 /// setting, and the changed files beyond the first 64.
 pub fn fingerprints(cwd: &Path) -> Option<BTreeMap<String, String>> {
+    fingerprints_of(cwd, &changed(work_tree(cwd)?)?)
+}
+
+fn fingerprints_of(cwd: &Path, changes: &[String]) -> Option<BTreeMap<String, String>> {
     let (top, mut all) = (work_tree(cwd)?, BTreeMap::new());
     let digest = |tree: &Path, names: &[String]| {
         Some(format!("{:x}", xxh3_64(&serde_json::to_vec(&hashes(tree, names)?).ok()?)))
     };
-    if let Some(rest) = changed(top)?.get(MAX_CHANGES..).filter(|rest| !rest.is_empty()) {
+    if let Some(rest) = changes.get(MAX_CHANGES..).filter(|rest| !rest.is_empty()) {
         all.insert(format!("a changed file after the first {MAX_CHANGES}"), digest(top, rest)?);
     }
     let mut trees = vec![top.to_owned()];

@@ -175,11 +175,8 @@ impl GitState {
     /// Asks git at once, in the background. In a large project that takes about as long as reading the files.
     pub fn ask(cwd: PathBuf, project: PathBuf) -> impl Future<Output = GitState> + Clone {
         let asking = spawn_blocking(move || {
-            let mut state = GitState {
-                checkout: checkout::of(&cwd),
-                fingerprints: checkout::fingerprints(&cwd),
-                ..GitState::default()
-            };
+            let (checkout, fingerprints) = checkout::with_fingerprints(&cwd);
+            let mut state = GitState { checkout, fingerprints, ..GitState::default() };
             if project.join(".git").exists() {
                 state.branch = checkout::branch(&project);
                 state.uncommitted = checkout::uncommitted(&project);
