@@ -32,6 +32,7 @@ impl Rules {
 }
 
 /// A list of patterns, ready for matching.
+#[derive(Debug)]
 pub(crate) struct Patterns(Vec<Pattern>);
 
 impl Patterns {

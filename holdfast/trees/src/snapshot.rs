@@ -7,6 +7,7 @@
 use crate::files::{Contents, RootSummary};
 use crate::format::{self, Body, Index, Item, PIECE_BYTES, Part};
 use crate::hash_memory::{HashMemory, Ids};
+use crate::rules::Patterns;
 use crate::walk::{self, Entry, Kind, Listing};
 use crate::{Role, Root, Rules, parallel, project, size};
 use pieces::PieceId;
@@ -42,6 +43,7 @@ pub struct Snapshot {
     /// The id of the tree.
     pub tree: PieceId,
     index: Vec<u8>,
+    excluded: Patterns,
     /// The root of each piece, and its position there.
     places: HashMap<PieceId, (usize, usize)>,
 }
@@ -145,7 +147,7 @@ impl Snapshot {
             }
         }
         let index = serde_json::json!(index).to_string().into_bytes();
-        Snapshot { roots, tree: PieceId::of(&index), index, places }
+        Snapshot { roots, tree: PieceId::of(&index), index, excluded: Patterns::new(&rules.exclude), places }
     }
 
     /// The tree, and then the other pieces in the order in which a worker needs them.
@@ -199,6 +201,11 @@ impl Snapshot {
             Ok(relative) => snapshot.has(relative),
             Err(_) => snapshot.root.path.starts_with(path),
         })
+    }
+
+    /// Whether a pattern of [`Rules::exclude`] covers this path.
+    pub fn excludes(&self, path: &Path) -> bool {
+        path.ancestors().any(|path| self.excluded.matches(path))
     }
 
     /// The files that nothing ignores, and that stay at home only because they may hold secrets.

@@ -51,6 +51,12 @@ pub fn unsent_files<'a>(
     let hint = |path: &PathBuf| {
         let shown = path.strip_prefix(cwd).unwrap_or(path).to_string_lossy();
         let argument = print::visible(&program::shell_word(&shown));
+        if snapshot.excludes(path) {
+            // `--include` would not help, because `--exclude` wins.
+            return format!(
+                "{argument} exists here, but was excluded: if the tests need it, change --exclude"
+            );
+        }
         format!("{argument} exists here, but was not sent: if the tests need it, pass --include {argument}")
     };
     unsent.iter().take(MAX_HINTS).map(hint).collect()
@@ -107,6 +113,13 @@ mod tests {
                 .contains("--include 'data/big file.bin'")
         );
         assert!(hints(&format!("can't open {}/.env.", project.display()))[0].contains("--include .env"));
+
+        let without_data = Rules { exclude: vec![Rules::literal(&project.join("data"))], ..Rules::default() };
+        let excluding = Snapshot::take(vec![root.clone()], &without_data, None, &AtomicU64::new(0));
+        assert_eq!(
+            unsent_files(["can't open 'data/big file.bin'"].into_iter(), &excluding, &project, &project),
+            ["'data/big file.bin' exists here, but was excluded: if the tests need it, change --exclude"]
+        );
 
         // Without git, nothing tells a fixture from a secret.
         std::fs::write(project.join(".env.test"), "").unwrap();
