@@ -1,5 +1,6 @@
 //! `coordinator backup`.
 
+use super::backup_folder::{self, BackupFolder};
 use super::backup_source::{Download, Order};
 use super::progress::{STALL_LIMIT, printer};
 use super::verify_backup::VerifyBackupCommand;
@@ -11,12 +12,13 @@ use coordinator_services::backup::{BackupError, Manifest, verify};
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{Cursor, Read, Seek, Write};
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
 /// Fetch a consistent backup of the serving cluster, and verify it.
 ///
 /// Exit code 0: it is stored and verified. 1: it was refused or damaged, or it is stored but lacks history. 2: it could
-/// not be fetched or stored.
+/// not be fetched or stored, or an old one could not be deleted.
 #[derive(Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub struct BackupCommand {
@@ -26,8 +28,15 @@ pub struct BackupCommand {
     cluster: ClusterArgs,
     /// The file to write; an existing file is not overwritten. `-` is standard output: the backup is verified in
     /// TMPDIR first, and messages go to standard error.
-    #[arg(long, value_name = "FILE", required = true)]
+    #[arg(long, value_name = "FILE", required_unless_present = "folder")]
     pub(super) out: Option<PathBuf>,
+    /// Store the backup in this folder, named by the time, and then delete this cluster's oldest backups of that kind.
+    /// Other clusters' backups and other files stay.
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["out", "allow_stale", "state_only"])]
+    pub(super) folder: Option<PathBuf>,
+    /// How many whole backups of this cluster stay in the folder.
+    #[arg(long, value_name = "N", default_value = "14", conflicts_with = "out")]
+    keep: NonZeroUsize,
     /// Without a quorum, take the copy of the surviving node that is furthest. It may lack the last writes, and is
     /// marked as such.
     #[arg(long)]
@@ -46,13 +55,16 @@ enum ExistingBackup {
 
 impl BackupCommand {
     pub async fn run(self) -> Result<u8, CliError> {
-        match (self.existing, self.out) {
-            (Some(ExistingBackup::Verify(command)), _) => command.run().await,
-            (None, Some(out)) => {
-                let order = Order { allow_stale: self.allow_stale, state_only: self.state_only };
-                Fetch { cluster: self.cluster, out, order }.run().await
-            }
-            (None, None) => Err(CliError::Usage("--out is missing".into())),
+        if let Some(ExistingBackup::Verify(command)) = self.existing {
+            return command.run().await;
+        }
+
+        let order = Order { allow_stale: self.allow_stale, state_only: self.state_only };
+        let fetch = Fetch { cluster: self.cluster, order };
+        match (self.out, self.folder) {
+            (Some(out), _) => fetch.write_file(&out).await,
+            (None, Some(folder)) => fetch.add_to_folder(&folder, self.keep).await,
+            (None, None) => Err(CliError::Usage("--out or --folder is missing".into())),
         }
     }
 }
@@ -60,8 +72,17 @@ impl BackupCommand {
 /// A backup to be written.
 struct Fetch {
     cluster: ClusterArgs,
-    out: PathBuf,
     order: Order,
+}
+
+/// A backup that has been downloaded and verified.
+struct Received {
+    manifest: Manifest,
+    bytes: u64,
+    /// The number of tasks in memory.
+    tasks: u64,
+    /// The node that counts the backup once it hears that it is stored.
+    receipt_to: Option<Client>,
 }
 
 fn io(path: &Path) -> impl Fn(std::io::Error) -> CliError + Copy {
@@ -69,51 +90,95 @@ fn io(path: &Path) -> impl Fn(std::io::Error) -> CliError + Copy {
 }
 
 impl Fetch {
-    async fn run(self) -> Result<u8, CliError> {
-        let unwritable = |source| CliError::Io { what: format!("--out {}", self.out.display()), source };
-        let target = Target::open_for_archive(&self.out).await.map_err(unwritable)?;
-        if target.is_file() && self.out.exists() {
-            return Err(CliError::Usage(format!(
-                "{} exists already; give another --out",
-                self.out.display()
-            )));
+    async fn write_file(&self, out: &Path) -> Result<u8, CliError> {
+        let unwritable = |source| CliError::Io { what: format!("--out {}", out.display()), source };
+        let target = Target::open_for_archive(out).await.map_err(unwritable)?;
+        if target.is_file() && out.exists() {
+            return Err(CliError::Usage(format!("{} exists already; give another --out", out.display())));
         }
+
         // What a stream has taken can't be withdrawn, so the backup waits in a file until it is verified.
         let scratch =
             (!target.is_file()).then(tempfile::tempdir).transpose().map_err(io(&std::env::temp_dir()))?;
         let mut part =
-            scratch.as_ref().map_or(self.out.clone(), |folder| folder.path().join("backup")).into_os_string();
+            scratch.as_ref().map_or(out.to_owned(), |folder| folder.path().join("backup")).into_os_string();
         part.push(".part");
         let part = PathBuf::from(part);
         let client = self.cluster.client()?;
+
         // One that another user put there would stay theirs to read.
         let _ = std::fs::remove_file(&part);
         let mut file = File::create_new(&part).map_err(io(&part))?;
         let _unfinished = RemoveOnDrop(&part);
-        let Download { node, answer, wants_receipt } = self.order.place(&client).await?;
-        let (manifest, tasks) = receive(answer, &file, &part).await?;
-        let bytes = file.metadata().map_or(0, |found| found.len());
+        let received = self.download(&client, &file, &part).await?;
+
         let stored = if target.is_file() {
-            file.sync_all().and_then(|()| rename_synced(&part, &self.out))
+            file.sync_all().and_then(|()| rename_synced(&part, out))
         } else {
             file.rewind().and_then(|()| target.write(|out| std::io::copy(&mut file, out).map(drop)))
         };
         stored.map_err(unwritable)?;
-        if wants_receipt && manifest.partial.is_none() {
-            send_receipt(&node, &manifest).await;
-        }
-        warn_of_gaps(manifest.unconfirmed_copy_of.as_deref(), manifest.partial.as_deref());
+
         let show = if matches!(target, Target::StandardOutput(_)) { print::say } else { print::out };
-        show(&self.summary(&manifest, bytes, tasks));
-        // A script must not rotate a whole backup out for a partial one.
-        Ok(if manifest.partial.is_some() && !self.order.state_only { EXIT_NOT_SO } else { 0 })
+        Ok(self.announce(&received, out, show).await)
     }
 
-    fn summary(&self, manifest: &Manifest, bytes: u64, tasks: u64) -> String {
+    async fn add_to_folder(&self, path: &Path, keep: NonZeroUsize) -> Result<u8, CliError> {
+        let unusable = |source| CliError::Io { what: format!("--folder {}", path.display()), source };
+        let folder =
+            BackupFolder::new(path.to_owned(), &program::machine::host_name(), jiff::Timestamp::now());
+        let client = self.cluster.client()?;
+
+        // These go first, because the new backup may need their room. One that stays must not prevent it.
+        for part in folder.interrupted_parts().map_err(unusable)? {
+            if let Err(error) = delete(&part) {
+                print::say(&format!("warning: {error}"));
+            }
+        }
+
+        let part = folder.create_part().map_err(unusable)?;
+        let received = self.download(&client, part.as_file(), part.path()).await?;
+        let stored = folder.store(part, &received.manifest).map_err(unusable)?;
+        let code = self.announce(&received, &stored, print::out).await;
+        if received.manifest.partial.is_some() {
+            return Ok(code);
+        }
+
+        // A file that can't be deleted fails the command, but does not keep the others.
+        let outdated = folder.outdated(&stored, &received.manifest, keep.get()).map_err(unusable)?;
+        let failures = Vec::from_iter(outdated.iter().filter_map(|file| delete(file).err()));
+        failures.into_iter().next().map_or(Ok(code), Err)
+    }
+
+    async fn download(&self, client: &Client, file: &File, path: &Path) -> Result<Received, CliError> {
+        let Download { node, answer, wants_receipt } = self.order.place(client).await?;
+        let (manifest, tasks) = receive(answer, file, path).await?;
+        let bytes = file.metadata().map_or(0, |found| found.len());
+        Ok(Received { manifest, bytes, tasks, receipt_to: wants_receipt.then_some(node) })
+    }
+
+    /// Tells the node and the operator of a backup that is stored at `out`. Returns the exit code.
+    async fn announce(&self, received: &Received, out: &Path, show: fn(&str)) -> u8 {
+        let manifest = &received.manifest;
+        if let Some(node) = &received.receipt_to
+            && manifest.partial.is_none()
+        {
+            send_receipt(node, manifest).await;
+        }
+
+        warn_of_gaps(manifest.unconfirmed_copy_of.as_deref(), manifest.partial.as_deref());
+        show(&self.summary(received, out));
+
+        // A script must not rotate a whole backup out for a partial one.
+        if manifest.partial.is_some() && !self.order.state_only { EXIT_NOT_SO } else { 0 }
+    }
+
+    fn summary(&self, received: &Received, out: &Path) -> String {
+        let Received { manifest, bytes, tasks, .. } = received;
         if self.cluster.json {
             return format!(
                 "{:#}",
-                json!({"file": self.out, "bytes": bytes, "tasks": tasks, "manifest": manifest})
+                json!({"file": out, "bytes": bytes, "tasks": tasks, "manifest": manifest})
             );
         }
         let history = match manifest.finished_tasks {
@@ -121,9 +186,17 @@ impl Fetch {
             Some(_) if self.order.state_only => "no history".to_owned(),
             Some(count) => history_of(count, manifest.partial.as_deref()),
         };
-        let (file, index) = (self.out.display(), manifest.index);
+        let file = out.display();
+        let index = manifest.index;
         format!("{file}: {bytes} bytes, verified: {tasks} tasks in memory and {history} up to index {index}")
     }
+}
+
+fn delete(file: &Path) -> Result<(), CliError> {
+    backup_folder::delete(file)
+        .map_err(|source| CliError::Io { what: format!("can't delete {}", file.display()), source })?;
+    print::say(&format!("deleted {}", file.display()));
+    Ok(())
 }
 
 /// Deletes a file unless it was renamed.

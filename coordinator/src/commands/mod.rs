@@ -2,6 +2,7 @@
 
 mod arguments;
 mod backup;
+mod backup_folder;
 mod backup_source;
 mod check;
 mod check_log;
@@ -41,7 +42,7 @@ impl Command {
     pub fn output(&self) -> Option<PathBuf> {
         match self {
             Command::Client(command) => command.output(),
-            Command::Backup(command) => command.out.clone(),
+            Command::Backup(command) => command.out.clone().or_else(|| command.folder.clone()),
             Command::Restore(_) | Command::CheckLog(_) | Command::RecoverQuorum(_) => None,
         }
     }

@@ -141,11 +141,6 @@ impl Hosts {
             1,
             "systemctl start holdfast-backup && coordinator backup verify /var/backups/holdfast/*.tar",
         );
-        // In the unit's PATH, this stand-in for a partial backup comes before the program.
-        self.sh(1, r#"set -e; cd /var/backups/holdfast; whole=$(ls *.tar); sleep 1
-            printf '#!/bin/sh\ntouch $3; exit 1\n' >/usr/local/bin/coordinator; chmod 755 /usr/local/bin/coordinator
-            if systemctl start holdfast-backup; then exit 1; fi
-            [ "$(ls *.tar)" = "$whole" ]; rm last.partial /usr/local/bin/coordinator; systemctl reset-failed holdfast-backup"#);
     }
 
     /// systemd starts it again.

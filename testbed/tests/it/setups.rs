@@ -35,6 +35,7 @@ async fn a_dash_is_the_standard_stream_or_is_refused() {
         "holdfast token --role viewer --jwt-secret-file -",
         "holdfast down --data -",
         "coordinator --config -",
+        "coordinator backup --folder -",
         "coordinator check-log -",
         r#"monitor --nodes "$NODE" --listen "$HOLDFAST_MONITOR" --output-dir -"#,
         "recovery --config -",
@@ -42,6 +43,37 @@ async fn a_dash_is_the_standard_stream_or_is_refused() {
         operator.run(line).await.exits(2).says(&["'-' is refused"]);
     }
     assert!(!cluster.folder().join("-").exists());
+}
+
+#[tokio::test]
+async fn the_nightly_backup_deletes_only_its_own_clusters_oldest() {
+    let ours = calm_cluster(1).await;
+    let theirs = calm_cluster(1).await;
+    let operator = Operator::of(&ours);
+    let unit = include_str!("../../../deploy/systemd/holdfast-backup.service");
+    let nightly = unit.lines().find_map(|line| line.strip_prefix("ExecStart=")).unwrap();
+    let nightly = nightly.replace("/var/backups/holdfast", "share").replace("--keep 14", "--keep 2");
+
+    // The share has a backup of another cluster, one taken by hand, and one named by a clock that was far ahead.
+    operator.run("mkdir share").await.exits(0);
+    let of_theirs = format!("coordinator backup --coordinators {}", theirs.addresses()[0]);
+    operator.run(&format!("{of_theirs} --out share/20200101T023000Z.tar")).await.exits(0);
+    operator.run("coordinator backup --out share/0-by-hand.tar").await.exits(0);
+    operator.run("coordinator backup --out share/20990101T023000Z.tar").await.exits(0);
+
+    // A run is killed while it waits for a node that never answers.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let waiting = format!("{nightly} --coordinators {}", silent.local_addr().unwrap());
+    let kill = "until ls share/*.part; do sleep 0.05; done; kill -9 $!; wait";
+    operator.run(&format!("{waiting} & {kill}")).await.says(&[".tar.part"]);
+
+    submit(&ours, "first").await;
+    operator.run(&nightly).await.exits(0).says(&["deleted", ".tar.part", "verified: 1 tasks"]);
+    submit(&ours, "second").await;
+    operator.run(&nightly).await.exits(0).says(&["deleted share/20990101T023000Z.tar"]);
+
+    let left = operator.run("ls share").await.says(&["20200101T023000Z.tar", "0-by-hand.tar"]).text;
+    assert_eq!(left.lines().count(), 4, "{left}");
 }
 
 #[tokio::test]

@@ -15,7 +15,7 @@ mod verification;
 
 pub use archive::{Contents, Stage, stream};
 pub use restore::{RestoreOptions, RestoreSummary, restore};
-pub use verification::{VerifiedArchive, verify};
+pub use verification::{VerifiedArchive, read_manifest, verify};
 
 use api::integrity::CheckOutcome;
 use coordinator_store::StoreError;
@@ -61,6 +61,14 @@ pub struct Manifest {
     schema_version: u32,
     /// Every other file, in the archive's order.
     pub files: Vec<ManifestFile>,
+}
+
+impl Manifest {
+    /// Whether both archives name a cluster, and it is the same.
+    pub fn is_of_same_cluster(&self, other: &Manifest) -> bool {
+        let is_named = !self.cluster_id.is_empty() && self.cluster_id != unknown_cluster();
+        is_named && self.cluster_id == other.cluster_id
+    }
 }
 
 /// A file of an archive.

@@ -63,6 +63,13 @@ pub fn verify(
     }
 }
 
+/// Reads what the archive in `source` says it is, without verifying the rest.
+pub fn read_manifest(source: impl Read) -> Result<Manifest, BackupError> {
+    let mut tar = tar::Archive::new(source);
+    let first = tar.entries().map_err(malformed)?.raw(true).next().ok_or_else(|| damaged("it is empty"))?;
+    parse(&manifest_text(first.map_err(malformed)?)?)
+}
+
 /// Keeps a reader's first error, which the tar and snapshot decoders would report as bad content.
 struct Source<R> {
     inner: R,
