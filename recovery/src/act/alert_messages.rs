@@ -1,5 +1,6 @@
 //! PURE. The text and the links of the messages that go to a webhook and to Alertmanager.
 
+use super::alertmanager::{AlertState, LabelledAlert};
 use super::outbox::{Alert, AlertChanges};
 use jiff::{SignedDuration, Timestamp};
 use program::text::without_markup;
@@ -12,6 +13,7 @@ use triage::verdict::dashboard;
 
 /// After this time without word from the daemon, Alertmanager takes an alert for over.
 const EXPIRY: SignedDuration = SignedDuration::from_mins(5);
+const FIRING: AlertState = AlertState::Firing { expires_in: EXPIRY };
 /// The name of the daemon's alert in Alertmanager.
 const ALERT_NAME: &str = "HoldfastNeedsOperator";
 /// Characters of the evidence in an alert.
@@ -25,6 +27,17 @@ pub struct Links {
     pub grafana: Option<String>,
     /// Address of the monitor's pages.
     pub cluster_view: Option<String>,
+}
+
+/// What all alerts of one message in Alertmanager's form have in common.
+#[derive(Debug, Clone, Copy)]
+pub struct Context<'a> {
+    pub verdict: Option<&'a Verdict>,
+    /// The labels from the config.
+    pub labels: &'a BTreeMap<String, String>,
+    pub links: &'a Links,
+    /// The time on the daemon's steady clock, which also dated the alerts.
+    pub now_ms: u64,
 }
 
 impl Links {
@@ -81,6 +94,37 @@ impl Alert {
             ("dashboard_url", links.grafana.as_ref().map(dashboard)),
         ];
         annotations.into_iter().filter_map(|(name, text)| Some((name, text?))).collect()
+    }
+
+    /// One alert for each node, as the shipped rules have it, so that Alertmanager sees that both are about the same.
+    /// Daemons that see the same fault give it the same labels.
+    fn labelled(&self, state: AlertState, context: &Context<'_>) -> Vec<LabelledAlert> {
+        let mut labels = context.labels.clone();
+        let own = [("alertname", ALERT_NAME), ("severity", self.severity.as_str()), ("kind", &self.kind)];
+        labels.extend(own.map(|(name, value)| (name.to_owned(), value.to_owned())));
+
+        // Alertmanager skips `group_wait` for an alert that began long ago, and the monitor's needs that time.
+        // An alert that was saved under a clock that ran ahead may seem to begin in the future.
+        let age_ms = context.now_ms.saturating_sub(self.asks_since_ms.unwrap_or(self.since_ms));
+        let age = SignedDuration::from_millis(i64::try_from(age_ms).unwrap_or_default());
+
+        let annotations = self.annotations(context.verdict, context.labels, context.links);
+        let alert = LabelledAlert { labels, annotations, age, state };
+        if self.nodes.is_empty() {
+            return vec![alert];
+        }
+
+        let of_node = |node: &String| {
+            let mut alert = alert.clone();
+            alert.labels.insert("node".into(), node.clone());
+            alert
+        };
+        self.nodes.iter().map(of_node).collect()
+    }
+
+    /// The alert for an incident that ended before it could be delivered.
+    fn belated(&self) -> Alert {
+        Alert { why: "It is over; its alert could not be delivered at the time".into(), ..self.clone() }
     }
 
     fn since(&self) -> Timestamp {
@@ -149,42 +193,20 @@ impl AlertChanges {
         })
     }
 
-    /// The body of `POST /api/v2/alerts`: an alert for each node, as the shipped rules have it, so that Alertmanager sees
-    /// that both are about the same. Daemons that see the same fault send the same labels. What is still open has to be
-    /// sent again before it expires.
-    pub fn alertmanager(
-        &self,
-        still_open: &[Alert],
-        verdict: Option<&Verdict>,
-        labels: &BTreeMap<String, String>,
-        links: &Links,
-        now: Timestamp,
-    ) -> Value {
-        let later = now.checked_add(EXPIRY).unwrap_or(now);
+    /// The alerts for Alertmanager. What is still open has to be sent again before it expires.
+    pub fn alertmanager(&self, still_open: &[Alert], context: &Context<'_>) -> Vec<LabelledAlert> {
         // An alert that arrives resolved notifies nobody, so a missed one fires until it expires.
-        let why = "It is over; its alert could not be delivered at the time";
-        let missed =
-            Vec::from_iter(self.missed.iter().map(|alert| Alert { why: why.into(), ..alert.clone() }));
-        let open = self.began.iter().chain(still_open).chain(&missed).map(|alert| (alert, later));
-        let all = open.chain(self.ended.iter().chain(&self.outdated).map(|alert| (alert, now)));
-        let of_nodes = all.flat_map(|(alert, ends_at)| {
-            let nodes = alert.nodes.iter().map(|node| Some(node.as_str()));
-            nodes.chain(alert.nodes.is_empty().then_some(None)).map(move |node| (alert, ends_at, node))
-        });
+        let missed = Vec::from_iter(self.missed.iter().map(Alert::belated));
+        let open = self.began.iter().chain(still_open).chain(&missed);
+        let over = self.ended.iter().chain(&self.outdated);
+
+        let mut alerts = Vec::from_iter(open.flat_map(|alert| alert.labelled(FIRING, context)));
+        alerts.extend(over.flat_map(|alert| alert.labelled(AlertState::Resolved, context)));
+
         // Labels that an open alert has must not be ended by another.
-        let mut sent = BTreeSet::new();
-        of_nodes.filter(|&(alert, _, node)| sent.insert((&alert.kind, alert.severity, node))).map(|(alert, ends_at, node)| {
-                let severity = alert.severity.as_str();
-                let mut all = labels.clone();
-                let own = [("alertname", ALERT_NAME), ("severity", severity), ("kind", &alert.kind)];
-                let own = own.into_iter().chain(node.map(|node| ("node", node)));
-                all.extend(own.map(|(name, value)| (name.to_owned(), value.to_owned())));
-                // Alertmanager skips `group_wait` for an alert that began long ago, and the monitor's needs that time.
-                let starts_at = timestamp(alert.asks_since_ms.unwrap_or(alert.since_ms));
-                json!({"labels": all, "annotations": alert.annotations(verdict, labels, links), "startsAt": starts_at,
-                    "endsAt": ends_at})
-            })
-            .collect()
+        let mut seen = BTreeSet::new();
+        alerts.retain(|alert| seen.insert(alert.labels.clone()));
+        alerts
     }
 }
 

@@ -6,7 +6,7 @@
 //! The outbox is kept in a file: a daemon that starts again repeats nothing and forgets nothing. The address of a
 //! webhook is often a secret, so only its host is shown and logged.
 
-use crate::act::alert_messages::Links;
+use crate::act::alert_messages::{Context, Links};
 use crate::act::outbox::{Alert, AlertChanges, Audience, Outbox};
 use crate::act::sender::{Senders, Turn};
 use crate::config::LoadedConfig;
@@ -15,7 +15,6 @@ use crate::observe::Clock;
 use crate::safeguards::receiver::Endpoint;
 use crate::status::Shared;
 use client::http::Access;
-use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -211,17 +210,18 @@ impl Receiver {
             return;
         }
         let verdict = shared.published.read().verdict.clone();
-        let body = match &self.way {
+        let sent = match &self.way {
             AlertChannel::Webhook => {
-                news.webhook(verdict.as_ref(), &self.links, |id| shared.how_it_ended(id))
+                let body = news.webhook(verdict.as_ref(), &self.links, |id| shared.how_it_ended(id));
+                self.endpoint.send(&body).await
             }
             AlertChannel::Alertmanager { labels } => {
                 told.retain(|alert| !news.ended.contains(alert) && !news.outdated.contains(alert));
-                // Alertmanager goes by the time of day.
-                news.alertmanager(&told, verdict.as_ref(), labels, &self.links, Timestamp::now())
+                let context =
+                    Context { verdict: verdict.as_ref(), labels, links: &self.links, now_ms: clock.now_ms() };
+                self.endpoint.send_alerts(&news.alertmanager(&told, &context)).await
             }
         };
-        let sent = self.endpoint.send(&body).await;
         shared.metrics.alerted(if is_alertmanager { "alertmanager" } else { "webhook" }, sent.is_ok());
         match sent {
             Ok(()) => {

@@ -6,6 +6,7 @@
 
 pub mod admin;
 pub mod alert_messages;
+pub mod alertmanager;
 pub mod alerts;
 pub mod backup;
 pub mod download;

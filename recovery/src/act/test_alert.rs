@@ -3,6 +3,7 @@
 //! The progress is stated as checks, which the nodes relay to the command. Alertmanager does not say whether it has
 //! delivered a particular alert, so its counters of all notifications are the evidence for that last step.
 
+use super::alertmanager::{AlertState, LabelledAlert};
 use super::alerts::AlertChannel;
 use crate::safeguards::alertmanager_config::FOR_DAEMONS;
 use crate::safeguards::receiver::Endpoint;
@@ -130,18 +131,27 @@ fn for_webhook(drill: &Drill) -> Value {
         "text": format!("Holdfast DRILL: a test alert from the recovery daemon on {host}. {why}")})
 }
 
-/// The body of `POST /api/v2/alerts`, with the labels of the rule `HoldfastDrill`.
-fn for_alertmanager(drill: &Drill, labels: &BTreeMap<String, String>) -> Value {
-    let texts = json!({"summary": "DRILL: a test alert from the recovery daemon.", "description": description(drill)});
-    let now = Timestamp::now();
-    json!(["critical", "warning"].map(|severity| {
-        let (mut labels, instance) = (json!(labels), format!("drill-{severity}"));
-        let own = [("alertname", "HoldfastDrill"), ("severity", severity), ("via", VIA_DAEMON)];
-        for (name, value) in own.into_iter().chain([("drill", &*drill.id), ("instance", &*instance)]) {
-            labels[name] = value.into();
-        }
-        json!({"labels": labels, "annotations": texts, "startsAt": now, "endsAt": now + LIFETIME})
-    }))
+/// A test alert with the labels of the rule `HoldfastDrill`.
+fn labelled(drill: &Drill, severity: &str, labels: &BTreeMap<String, String>) -> LabelledAlert {
+    let instance = format!("drill-{severity}");
+    let own = [
+        ("alertname", "HoldfastDrill"),
+        ("severity", severity),
+        ("via", VIA_DAEMON),
+        ("drill", &drill.id),
+        ("instance", &instance),
+    ];
+    let mut labels = labels.clone();
+    labels.extend(own.map(|(name, value)| (name.to_owned(), value.to_owned())));
+
+    let summary = "DRILL: a test alert from the recovery daemon.".to_owned();
+    let annotations = [("summary", summary), ("description", description(drill))].into();
+    LabelledAlert {
+        labels,
+        annotations,
+        age: SignedDuration::ZERO,
+        state: AlertState::Firing { expires_in: LIFETIME },
+    }
 }
 
 #[derive(Clone)]
@@ -179,13 +189,16 @@ impl Receiver {
 
     /// Sends the test alert once, in the way of a real one.
     async fn send(self, test: TestAlert, drill: Drill) {
-        let (body, if_accepted, before) = match &self.way {
-            AlertChannel::Webhook => (for_webhook(&drill), Answer::Yes, None),
+        let (sent, if_accepted, before) = match &self.way {
+            AlertChannel::Webhook => (self.endpoint.send(&for_webhook(&drill)).await, Answer::Yes, None),
             AlertChannel::Alertmanager { labels } => {
-                (for_alertmanager(&drill, labels), Answer::Unknown, self.counters().await)
+                let before = self.counters().await;
+                let alerts = ["critical", "warning"].map(|severity| labelled(&drill, severity, labels));
+                (self.endpoint.send_alerts(&alerts).await, Answer::Unknown, before)
             }
         };
-        let is_open = match self.endpoint.send(&body).await {
+
+        let is_open = match sent {
             Ok(()) => test.note(&drill, &self.name, if_accepted, "it was accepted"),
             Err(why) => test.note(&drill, &self.name, Answer::No, &why),
         };

@@ -4,6 +4,7 @@
 //! alert, and across restarts.
 
 use super::alertmanager_config;
+use crate::act::alertmanager::{self, LabelledAlert};
 use crate::status::Shared;
 use api::protection::{Answer, Check, Safeguard};
 use client::http::Access;
@@ -23,6 +24,8 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 const TICK: Duration = Duration::from_millis(500);
 /// A failure shows at once, but is no condition while the first retries may still succeed.
 const FIRST_RETRIES: Duration = Duration::from_secs(15);
+/// How long Alertmanager may take to tell the time, before its alerts are sent without.
+const CLOCK_LIMIT: Duration = Duration::from_secs(3);
 const REMEDY: &str = "Check that receiver, and its address and token under `alerts` in the daemon's config. Then run `holdfast drill page`.";
 
 /// How a delivery ended.
@@ -82,6 +85,25 @@ impl Endpoint {
             seen.probe = Some(Ok(()));
         }
         sent.map_err(|failure| failure.why)
+    }
+
+    /// Delivers alerts to Alertmanager, dated by its own clock.
+    pub(crate) async fn send_alerts(&self, alerts: &[LabelledAlert]) -> Result<(), String> {
+        let their_now = self.time_of_day().await;
+        self.send(&alertmanager::api_body(alerts, their_now)).await
+    }
+
+    /// The time on Alertmanager's clock, from the header `Date`. It is asked each time, because that clock can be set too.
+    async fn time_of_day(&self) -> Option<Timestamp> {
+        let request = self.http.get(self.url.join("status").ok()?).timeout(CLOCK_LIMIT);
+        let answer = request.send().await.ok()?;
+        if !answer.status().is_success() {
+            // A proxy may have answered in its place.
+            return None;
+        }
+
+        let date = answer.headers().get(reqwest::header::DATE)?;
+        jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(date.as_bytes()).ok()
     }
 
     /// Whether the receiver has needed an operator within this time.

@@ -2,7 +2,7 @@
 
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
-use axum::routing::post;
+use axum::routing::{get, post};
 use parking_lot::Mutex;
 use recovery::act::alerts;
 use recovery::act::outbox::Alert;
@@ -20,6 +20,9 @@ use tokio_util::sync::CancellationToken;
 
 /// The credentials that came with a message, and the message.
 type Message = (Option<String>, Value);
+
+/// The time on every receiver's clock, which is far from the daemon's.
+const RECEIVERS_TIME: &str = "Tue, 01 Jan 2097 12:00:00 GMT";
 
 /// What a receiver got, and how often it refuses first.
 #[derive(Clone, Default)]
@@ -40,7 +43,9 @@ impl Inbox {
             inbox.got.lock().push((token, serde_json::from_str(&body).unwrap()));
             StatusCode::OK
         };
-        let router = axum::Router::new().fallback(post(take)).with_state(self.clone());
+        let status = get(async || [("date", RECEIVERS_TIME)]);
+        let router =
+            axum::Router::new().route("/api/v2/status", status).fallback(post(take)).with_state(self.clone());
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         tokio::spawn(axum::serve(listener, router).into_future());
@@ -54,6 +59,18 @@ impl Inbox {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         self.got.lock().clone()
+    }
+
+    /// Waits for the first message that is `wanted`.
+    async fn first_with(&self, wanted: impl Fn(&Value) -> bool) -> Value {
+        let mut seen = 0;
+        loop {
+            let (_, body) = self.wait_for(seen + 1).await.swap_remove(seen);
+            if wanted(&body) {
+                return body;
+            }
+            seen += 1;
+        }
     }
 }
 
@@ -157,4 +174,28 @@ async fn each_receiver_hears_of_a_fault_and_of_its_end_once_whatever_the_others_
         metrics.contains(r#"outcome="failed",receiver="webhook""#) && !metrics.contains("s3cret"),
         "{metrics}"
     );
+}
+
+fn drill() -> api::drill::Drill {
+    serde_json::from_value(json!({"id": "d1", "kind": api::drill::PAGE, "by": "ada"})).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn real_alerts_and_drills_are_dated_by_alertmanagers_clock() {
+    let folder = tempfile::tempdir().unwrap();
+    let alertmanager = Inbox::default();
+    let loaded = loaded(folder.path(), &json!({"alertmanager_urls": [alertmanager.serve().await]}));
+    let shared = shared(vec![needs_an_operator("f1")]);
+    let end = CancellationToken::new();
+    alerts::start(&loaded, &shared, Clock::start(), &end).unwrap();
+
+    let real =
+        alertmanager.first_with(|body| body[0]["labels"]["alertname"] == "HoldfastNeedsOperator").await;
+    assert_eq!(real[0]["endsAt"], "2097-01-01T12:05:00Z");
+
+    shared.test_alert.replace(Some(drill()));
+    let test = alertmanager.first_with(|body| body[0]["labels"]["alertname"] == "HoldfastDrill").await;
+    assert_eq!(test[0]["startsAt"], "2097-01-01T12:00:00Z");
+    assert_eq!(test[0]["endsAt"], "2097-01-01T12:02:00Z");
+    end.cancel();
 }

@@ -1,5 +1,6 @@
 use super::*;
-use crate::act::alert_messages::Links;
+use crate::act::alert_messages::{Context, Links};
+use crate::act::alertmanager::api_body;
 use jiff::Timestamp;
 use serde_json::json;
 use triage::FaultKind::{self, NotMember};
@@ -25,6 +26,17 @@ fn chat(outbox: &mut Outbox, open: &[Alert], second: u64) -> String {
     let news = outbox.take(open, Audience::People, |_| Turn::Own, second * 1_000);
     outbox.delivered();
     news.webhook(None, &Links::default(), |_| "gone".into())["text"].as_str().unwrap().to_owned()
+}
+
+/// What Alertmanager is sent while both its clock and the daemon's show this second.
+fn to_alertmanager(
+    news: &AlertChanges,
+    labels: &BTreeMap<String, String>,
+    links: &Links,
+    second: u32,
+) -> Value {
+    let context = Context { verdict: None, labels, links, now_ms: u64::from(second) * 1_000 };
+    api_body(&news.alertmanager(&[], &context), Timestamp::from_second(second.into()).ok())
 }
 
 const FIRING: &str = "Holdfast needs an operator: not responding (n-a): look at its disk (seen: silence)";
@@ -90,7 +102,7 @@ fn a_warning_that_stays_critical_is_told_again_and_replaces_its_labels() {
         [FIRING, "", "", "", FIRING, "", ""]
     );
     let [_, news] = [90_000, 100_000].map(|ms| outbox.take(&warning, Audience::Mirror, |_| Turn::Own, ms));
-    let sent = news.alertmanager(&[], None, &BTreeMap::new(), &Links::default(), Timestamp::UNIX_EPOCH);
+    let sent = to_alertmanager(&news, &BTreeMap::new(), &Links::default(), 0);
     let sent = [0, 1].map(|at| json!([sent[at]["labels"]["severity"], sent[at]["endsAt"]]));
     assert_eq!(
         sent,
@@ -138,8 +150,7 @@ fn a_message_says_what_is_wrong_and_how_it_ended() {
     );
     assert_eq!(message["alerts"][1]["status"], "resolved");
     let labels = BTreeMap::from([("cluster".to_owned(), "c".to_owned())]);
-    let now = Timestamp::from_second(100).unwrap();
-    let sent = news.alertmanager(&[], None, &labels, &links, now);
+    let sent = to_alertmanager(&news, &labels, &links, 100);
     let labels = |node: &str| {
         json!({"alertname": "HoldfastNeedsOperator", "cluster": "c", "kind": "deadlock", "node": node,
             "severity": "critical"})
@@ -177,7 +188,7 @@ fn users_text_mentions_nobody_and_links_nowhere_in_any_notification() {
     let chat = news.webhook(None, &Links::default(), |_| text.to_owned());
     let labels = BTreeMap::from([("cluster".to_owned(), "a&b c".to_owned())]);
     let links = Links { grafana: Some("https://g".into()), ..Links::default() };
-    let sent = news.alertmanager(&[], None, &labels, &links, Timestamp::UNIX_EPOCH);
+    let sent = to_alertmanager(&news, &labels, &links, 0);
     let annotations = &sent[0]["annotations"];
     for shown in [&chat["text"], &annotations["summary"], &annotations["description"]] {
         let shown = shown.as_str().unwrap();
@@ -194,9 +205,16 @@ fn users_text_mentions_nobody_and_links_nowhere_in_any_notification() {
 }
 
 #[test]
+fn an_alert_that_was_saved_under_a_clock_that_ran_ahead_does_not_end_before_it_starts() {
+    let news = AlertChanges { ended: vec![alert("a", Some(3_600_000))], ..Default::default() };
+    let sent = to_alertmanager(&news, &BTreeMap::new(), &Links::default(), 100);
+    assert_eq!(sent[0]["startsAt"], sent[0]["endsAt"]);
+}
+
+#[test]
 fn a_missed_alert_fires_in_alertmanager_and_says_that_it_is_over() {
     let news = AlertChanges { missed: vec![alert("a", Some(0))], ..Default::default() };
-    let sent = news.alertmanager(&[], None, &BTreeMap::new(), &Links::default(), Timestamp::UNIX_EPOCH);
+    let sent = to_alertmanager(&news, &BTreeMap::new(), &Links::default(), 0);
     assert_eq!(sent[0]["endsAt"], "1970-01-01T00:05:00Z");
     assert!(sent[0]["annotations"]["description"].as_str().unwrap().starts_with("It is over"));
 }
