@@ -73,6 +73,15 @@ impl Service {
         }
     }
 
+    /// The file from which Debian's unit takes its flags.
+    pub fn flags_file(self) -> Option<&'static str> {
+        match self {
+            Service::Alertmanager => Some("/etc/default/prometheus-alertmanager"),
+            Service::Prometheus => Some("/etc/default/prometheus"),
+            _ => None,
+        }
+    }
+
     /// The command that checks a config, whose path follows it.
     pub fn checker(self) -> &'static [&'static str] {
         match self {

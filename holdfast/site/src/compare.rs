@@ -58,6 +58,8 @@ pub struct Host {
     pub files: BTreeMap<String, Present>,
     /// The units that are installed.
     pub units: BTreeMap<Service, Unit>,
+    /// Where Prometheus has stored metrics, and Alertmanager silences, if they have any.
+    pub stored_data: BTreeMap<Service, String>,
     pub identity: Option<Identity>,
     pub now_s: u64,
 }
@@ -77,6 +79,8 @@ pub struct Unit {
     pub is_enabled: bool,
     /// Whether its program has been replaced since it started.
     pub is_outdated: bool,
+    /// Whether it starts Prometheus or Alertmanager in another way than Debian's unit does.
+    pub is_customized: bool,
     /// One of its ports that something else listens on.
     pub taken_port: Option<u16>,
 }
@@ -135,6 +139,27 @@ pub enum Refusal {
     OtherData(String),
     #[error("someone else wrote or edited {}. Move the changes into site.json, then add --overwrite, which keeps a copy", .0.join(", "))]
     Edited(Vec<String>),
+    #[error(
+        "its {service} may serve others: {sign}. A site never takes over their config or data. Use a site without --prometheus: set \"prometheus\": false in site.json, and see \"Your own Prometheus and Grafana\" in the manual"
+    )]
+    OtherMonitoring { service: Service, sign: SignOfUse },
+    #[error(
+        "someone changed the --storage flags in {0}, and the site's own could delete stored data. Undo that change on that host if the data may go. To keep it, set \"prometheus\": false in site.json, and see \"Your own Prometheus and Grafana\" in the manual"
+    )]
+    OtherStorage(&'static str),
+}
+
+/// What shows that somebody else uses a Prometheus or an Alertmanager.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SignOfUse {
+    #[error("someone else wrote or edited {0}")]
+    Config(&'static str),
+    #[error("its unit does not start it as Debian's package does")]
+    Unit,
+    #[error("{0} already holds data (if nobody needs it, stop the service on that host and move that away)")]
+    Data(String),
+    #[error("another program listens on its port {0}")]
+    Port(u16),
 }
 
 impl Host {
@@ -166,9 +191,9 @@ impl Host {
         let cluster_id = self.cluster_id(bundle, installed.contains(&Service::Node))?;
         let (mut changes, mut edited) = (BTreeMap::new(), BTreeSet::new());
         for (&service, files) in &bundle.services {
+            self.check_monitoring(service, files, installed.contains(&service))?;
             let replaced = files.iter().filter(|file| !self.has_content(file)).map(|file| file.path.as_str());
-            let displaced = service.displaced_config().filter(|_| !installed.contains(&service));
-            edited.extend(replaced.chain(displaced).filter(|path| self.is_edited(path)).map(str::to_owned));
+            edited.extend(replaced.filter(|path| self.is_edited(path)).map(str::to_owned));
             let pending = record.and_then(|record| record.pending.get(&service).copied());
             let adoption = (!installed.contains(&service)).then_some(Action::Update);
             changes
@@ -187,6 +212,54 @@ impl Host {
             cluster_id,
             recorded_cluster_id: record.and_then(|record| record.cluster_id.clone()),
         })
+    }
+
+    /// Refuses to take over a Prometheus or an Alertmanager that others use. No option overrides this: a copy of a
+    /// config brings back neither the metrics that a shorter retention has deleted, nor the alerts that were missed.
+    fn check_monitoring(&self, service: Service, files: &[File], is_installed: bool) -> Result<(), Refusal> {
+        let Some(flags_file) = service.flags_file() else { return Ok(()) };
+        let Some(flags) = files.iter().find(|file| file.path == flags_file) else { return Ok(()) };
+
+        // The flags also prove that the service is the site's, if the host has lost its record.
+        if self.has_content(flags) {
+            return Ok(());
+        }
+        if !is_installed {
+            return self
+                .sign_of_use(service)
+                .map_or(Ok(()), |sign| Err(Refusal::OtherMonitoring { service, sign }));
+        }
+
+        if self.is_edited(flags_file) {
+            let present = String::from_utf8_lossy(&self.files[flags_file].content);
+            if storage_flags(&present) != storage_flags(&flags.content) {
+                return Err(Refusal::OtherStorage(flags_file));
+            }
+        }
+        Ok(())
+    }
+
+    fn sign_of_use(&self, service: Service) -> Option<SignOfUse> {
+        let mut configs = service.displaced_config().into_iter().chain(service.flags_file());
+        if let Some(path) = configs.find(|path| self.is_edited(path)) {
+            return Some(SignOfUse::Config(path));
+        }
+
+        let unit = self.units.get(&service).copied().unwrap_or_default();
+        if unit.is_customized {
+            return Some(SignOfUse::Unit);
+        }
+        if let Some(port) = unit.taken_port {
+            return Some(SignOfUse::Port(port));
+        }
+
+        // A record keeps the digests of a service that was stopped, whose data is then a site's own.
+        let was_ours =
+            self.record.as_ref().is_some_and(|record| record.digests.contains_key(service.config()));
+        if was_ours {
+            return None;
+        }
+        self.stored_data.get(&service).cloned().map(SignOfUse::Data)
     }
 
     /// The cluster of the node's data, if the bundle's node may run on it.
@@ -241,6 +314,13 @@ impl Host {
         let files = files.iter().filter(|file| needs(file).is_some()).map(|file| file.path.clone()).collect();
         Ok(action.map(|action| Change { action, files }))
     }
+}
+
+/// The flags in a file of `/etc/default` that say where data is stored, and for how long.
+fn storage_flags(text: &str) -> Vec<&str> {
+    let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
+    let words = lines.flat_map(|line| line.split([' ', '\t', '"', '\'']));
+    words.filter(|word| word.starts_with("--storage.") || word.starts_with("--data.retention")).collect()
 }
 
 /// Whether two configs of a node differ only in keys that a running node can take.

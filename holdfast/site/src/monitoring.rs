@@ -107,6 +107,7 @@ impl Site {
         if !self.description.prometheus {
             return Vec::new();
         }
+        let Some(flags_file) = service.flags_file() else { return Vec::new() };
         let web = json!({
             "tls_server_config": {"cert_file": etc("server.pem"), "key_file": etc("server.pem")},
             "basic_auth_users": {"admin": keys.passwords.admin_bcrypt, PROGRAMS_USER: keys.passwords.programs_bcrypt},
@@ -120,8 +121,7 @@ impl Site {
         vec![
             file("server.pem", keys.credential("monitor.pem", host)),
             file("web.yml", json_text(&web)),
-            File::new(format!("/etc/default/{}", service.package()), Readers::Everybody, flags)
-                .needs(Restart),
+            File::new(flags_file, Readers::Everybody, flags).needs(Restart),
         ]
     }
 

@@ -2,7 +2,7 @@
 
 use crate::bundle::{Action, Bundle, Service};
 use crate::certificates::DAY_S;
-use crate::compare::{Findings, Host, Identity, Present, Record, Refusal, Unit};
+use crate::compare::{Findings, Host, Identity, Present, Record, Refusal, SignOfUse, Unit};
 use crate::description::{Description, Receivers, check_host};
 use crate::folder::Site;
 use crate::keys::Kind;
@@ -225,6 +225,73 @@ fn a_host_refuses_what_would_undo_somebody_elses_work() {
     assert_eq!(refusal(&host, &ours, "a"), Some(Refusal::OtherData("another cluster, theirs".into())));
     host.now_s = NOW_S - 2 * DAY_S;
     assert_eq!(refusal(&host, &ours, "a"), Some(Refusal::Clock(48)));
+}
+
+fn written_by_hand(content: &str) -> Present {
+    Present { content: content.into(), is_pristine: false, has_access: true }
+}
+
+#[test]
+fn no_option_takes_over_a_prometheus_or_alertmanager_that_others_use() {
+    let without = edited(&site(), |it| it.prometheus = false);
+    let with = edited(&without, |it| it.prometheus = true);
+    let packaged = || {
+        let mut host = installed(&without, "ops");
+        host.units
+            .extend([Service::Prometheus, Service::Alertmanager].map(|service| (service, Unit::default())));
+        host
+    };
+    assert!(packaged().compare(&with.bundle("ops").unwrap(), false).is_ok());
+
+    for service in [Service::Prometheus, Service::Alertmanager] {
+        for sign in [
+            SignOfUse::Config(service.displaced_config().unwrap()),
+            SignOfUse::Config(service.flags_file().unwrap()),
+            SignOfUse::Unit,
+            SignOfUse::Port(service.ports()[0]),
+            SignOfUse::Data("/data".into()),
+        ] {
+            let mut host = packaged();
+            let unit = host.units.get_mut(&service).unwrap();
+            match &sign {
+                SignOfUse::Config(path) => drop(host.files.insert((*path).into(), written_by_hand("theirs"))),
+                SignOfUse::Unit => unit.is_customized = true,
+                SignOfUse::Port(port) => unit.taken_port = Some(*port),
+                SignOfUse::Data(path) => drop(host.stored_data.insert(service, path.clone())),
+            }
+
+            let refusal = host.compare(&with.bundle("ops").unwrap(), true).unwrap_err();
+            let said = refusal.to_string();
+            assert_eq!(refusal, Refusal::OtherMonitoring { service, sign });
+            assert!(said.contains("without --prometheus") && !said.contains("--overwrite"), "{said}");
+
+            // The way that the refusal names leaves the other program alone.
+            assert_eq!(host.compare(&without.bundle("ops").unwrap(), false).unwrap().changes, [].into());
+        }
+    }
+}
+
+#[test]
+fn a_site_keeps_its_own_prometheus_but_never_shortens_a_retention_that_someone_raised() {
+    let site = site();
+    let bundle = site.bundle("ops").unwrap();
+    let flags_file = Service::Prometheus.flags_file().unwrap();
+    let mut host = installed(&site, "ops");
+    host.stored_data.insert(Service::Prometheus, "/data".into());
+    host.files.insert(Service::Prometheus.displaced_config().unwrap().into(), written_by_hand("unused"));
+    assert_eq!(host.compare(&bundle, false).unwrap().changes, [].into());
+
+    let flags = String::from_utf8(host.files[flags_file].content.clone()).unwrap();
+    host.files.insert(flags_file.into(), written_by_hand(&format!("# a note\n{flags}")));
+    assert!(host.compare(&bundle, true).is_ok());
+    host.files.insert(flags_file.into(), written_by_hand(&flags.replace("32d", "2y")));
+    assert_eq!(host.compare(&bundle, true), Err(Refusal::OtherStorage(flags_file)));
+
+    // The site gave Prometheus up, and finds its own data when it wants it back.
+    host.record.as_mut().unwrap().finish(Service::Prometheus, &[]);
+    host.files
+        .retain(|path, _| path != flags_file && Some(&**path) != Service::Prometheus.displaced_config());
+    assert!(host.compare(&bundle, false).is_ok());
 }
 
 #[test]

@@ -12,6 +12,10 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+/// Where Debian's Prometheus and Alertmanager store their data.
+const METRICS: &str = "/var/lib/prometheus/metrics2";
+const SILENCES: &str = "/var/lib/prometheus/alertmanager/silences";
+
 /// Runs a program, and returns its output. The error has all that it printed.
 pub fn run(words: &[&str]) -> Result<String, String> {
     let output = Command::new(words[0]).args(&words[1..]).stdin(Stdio::null()).output();
@@ -35,6 +39,7 @@ pub fn observe(bundle: &Bundle) -> Result<Host, CliError> {
     for (&service, files) in &bundle.services {
         let unit = unit(service).map_err(|why| CliError::NotSo(format!("a site needs systemd: {why}")))?;
         host.units.extend(unit.map(|unit| (service, unit)));
+        host.stored_data.extend(stored_data(service).map(|path| (service, path.to_owned())));
         let wanted = files.iter().map(|file| (file.path.as_str(), has_access(file)));
         let packaged = run(&["dpkg-query", "--show", "--showformat=${Conffiles}", service.package()])
             .unwrap_or_default();
@@ -48,6 +53,36 @@ pub fn observe(bundle: &Bundle) -> Result<Host, CliError> {
         }
     }
     Ok(host)
+}
+
+/// Where the service has data that it did not get just by being installed.
+fn stored_data(service: Service) -> Option<&'static str> {
+    match service {
+        Service::Prometheus => has_blocks(Path::new(METRICS)).then_some(METRICS),
+        Service::Alertmanager => {
+            std::fs::metadata(SILENCES).is_ok_and(|file| file.len() > 0).then_some(SILENCES)
+        }
+        _ => None,
+    }
+}
+
+/// Debian starts Prometheus when it is installed, so a write-ahead log proves nothing. The first block takes some hours.
+fn has_blocks(folder: &Path) -> bool {
+    let mut entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    entries.any(|entry| entry.path().join("meta.json").exists())
+}
+
+/// Whether `systemctl show` describes a unit that takes flags from elsewhere than Debian's file of flags.
+fn is_customized(service: Service, shown: &str) -> bool {
+    let Some(flags_file) = service.flags_file() else { return false };
+    let command = format!("argv[]=/usr/bin/{} $ARGS ;", service.package());
+
+    shown.lines().filter_map(|line| line.split_once('=')).any(|property| match property {
+        (_, "") => false,
+        ("ExecStart", value) => !value.contains(&command),
+        ("EnvironmentFiles", value) => value.split(' ').next() != Some(flags_file),
+        _ => false,
+    })
 }
 
 fn identity() -> Result<Option<Identity>, Error> {
@@ -69,7 +104,7 @@ pub fn unit(service: Service) -> Result<Option<Unit>, String> {
     let shown = run(&[
         "systemctl",
         "show",
-        "--property=LoadState,ActiveState,UnitFileState,MainPID",
+        "--property=LoadState,ActiveState,UnitFileState,MainPID,ExecStart,EnvironmentFiles",
         service.unit(),
     ])?;
     let properties: BTreeMap<_, _> = shown.lines().filter_map(|line| line.split_once('=')).collect();
@@ -83,6 +118,7 @@ pub fn unit(service: Service) -> Result<Option<Unit>, String> {
         is_active: matches!(property("ActiveState"), "active" | "reloading"),
         is_enabled: property("UnitFileState") == "enabled",
         is_outdated: program.is_ok_and(|path| path.to_string_lossy().ends_with(" (deleted)")),
+        is_customized: is_customized(service, &shown),
         taken_port: service.ports().iter().copied().filter(|_| is_down).find(is_taken),
     }))
 }
@@ -121,4 +157,37 @@ fn write_draft(file: &File, folder: &Path, path: &str) -> std::io::Result<()> {
     draft.set_permissions(Permissions::from_mode(mode))?;
     draft.write_all(file.content.as_bytes())?;
     draft.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_unit_with_other_flags_than_debians_is_customized() {
+        let debian = "ExecStart={ path=/usr/bin/prometheus ; argv[]=/usr/bin/prometheus $ARGS ; ignore_errors=no }\n\
+                      EnvironmentFiles=/etc/default/prometheus (ignore_errors=no)\n";
+        assert!(!is_customized(Service::Prometheus, debian));
+
+        for shown in [
+            debian.replace("$ARGS", "$ARGS --storage.tsdb.retention.time=2y"),
+            debian.replace("/usr/bin", "/usr/local/bin"),
+            format!("{debian}EnvironmentFiles=/etc/shop.env (ignore_errors=no)\n"),
+        ] {
+            assert!(is_customized(Service::Prometheus, &shown), "{shown}");
+            assert!(!is_customized(Service::Node, &shown));
+        }
+    }
+
+    #[test]
+    fn a_prometheus_that_was_just_installed_has_no_blocks() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::create_dir(folder.path().join("wal")).unwrap();
+        assert!(!has_blocks(folder.path()));
+
+        let block = folder.path().join("01BKGV7JBM69T2G1BGBGM6KB12");
+        std::fs::create_dir(&block).unwrap();
+        std::fs::write(block.join("meta.json"), "{}").unwrap();
+        assert!(has_blocks(folder.path()));
+    }
 }

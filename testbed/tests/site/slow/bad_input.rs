@@ -35,7 +35,7 @@ async fn mistakes_are_refused_and_interrupted_commands_finish() {
         "a.example: the ssh user can't become root",
         "b.example: the package holdfast is not installed",
         "c.example: /var/lib/holdfast/node holds the data of another cluster",
-        "ops.example: someone else wrote or edited /etc/prometheus/prometheus.yml",
+        "ops.example: its prometheus may serve others: someone else wrote or edited /etc/prometheus/prometheus.yml",
         "w1.example: ssh failed",
     ];
     lab.refused(APPLY, &causes);
