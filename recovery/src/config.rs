@@ -9,7 +9,7 @@ mod alerts;
 mod engines;
 
 pub use actuators::{ActuatorConfig, ProcessSpec, is_this_host, normal};
-pub use alerts::AlertsConfig;
+pub use alerts::{AlertsConfig, WebhookFormat};
 
 use crate::act::engine::Engine;
 use crate::decide::policy::{Policy, Rule};

@@ -39,10 +39,21 @@ pub struct Description {
 pub struct Receivers {
     /// A URL that the daemons call without Alertmanager.
     pub webhook: Option<String>,
+    /// The form of the messages to `webhook`. Without it, the daemons use their own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub webhook_format: Option<WebhookFormat>,
     /// Alertmanager's receivers: each is a webhook's URL, or an object with integrations such as `slack_configs`.
     pub people: Value,
     pub people_urgent: Value,
     pub dead_mans_switch: Value,
+}
+
+/// The values of the daemon's `alerts.webhook_format`.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum WebhookFormat {
+    Holdfast,
+    Alertmanager,
 }
 
 impl Description {

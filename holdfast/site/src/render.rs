@@ -126,6 +126,9 @@ impl Site {
         let folder = Path::new("/var/lib/holdfast/recovery");
         let base = configs::daemon(&nodes, folder, &format!("0.0.0.0:{DAEMON_PORT}"), &self.monitor_url());
         let mut alerts = json!({"labels": {"cluster": site.name}, "webhook_url": self.receivers.webhook});
+        if let Some(format) = self.receivers.webhook_format {
+            alerts["webhook_format"] = json!(format);
+        }
         if site.prometheus {
             let login = format!("{PROGRAMS_USER}:{}", keys.passwords.programs);
             alerts["alertmanager_urls"] =

@@ -1,6 +1,6 @@
 //! PURE. The text and the links of the messages that go to a webhook and to Alertmanager.
 
-use super::alertmanager::{AlertState, LabelledAlert};
+use super::alertmanager::{AlertState, LabelledAlert, Notification};
 use super::outbox::{Alert, AlertChanges};
 use jiff::{SignedDuration, Timestamp};
 use program::text::without_markup;
@@ -99,9 +99,8 @@ impl Alert {
     /// One alert for each node, as the shipped rules have it, so that Alertmanager sees that both are about the same.
     /// Daemons that see the same fault give it the same labels.
     fn labelled(&self, state: AlertState, context: &Context<'_>) -> Vec<LabelledAlert> {
-        let mut labels = context.labels.clone();
-        let own = [("alertname", ALERT_NAME), ("severity", self.severity.as_str()), ("kind", &self.kind)];
-        labels.extend(own.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        let mut labels = self.kind_labels(context);
+        labels.insert("severity".into(), self.severity.as_str().into());
 
         // Alertmanager skips `group_wait` for an alert that began long ago, and the monitor's needs that time.
         // An alert that was saved under a clock that ran ahead may seem to begin in the future.
@@ -120,6 +119,22 @@ impl Alert {
             alert
         };
         self.nodes.iter().map(of_node).collect()
+    }
+
+    fn kind_labels(&self, context: &Context<'_>) -> BTreeMap<String, String> {
+        let mut labels = context.labels.clone();
+        labels.insert("alertname".into(), ALERT_NAME.into());
+        labels.insert("kind".into(), self.kind.clone());
+        labels
+    }
+
+    /// The labels that tell this incident from others. Its severity may change, so that is not among them.
+    fn group_labels(&self, context: &Context<'_>) -> BTreeMap<String, String> {
+        let mut labels = self.kind_labels(context);
+        if !self.nodes.is_empty() {
+            labels.insert("node".into(), self.nodes.join(","));
+        }
+        labels
     }
 
     /// The alert for an incident that ended before it could be delivered.
@@ -143,13 +158,13 @@ fn standing(verdict: &Verdict) -> String {
 }
 
 impl AlertChanges {
-    /// The message for a webhook. `how_it_ended` says that of a fault. `text` is what chat programs show.
-    pub fn webhook(
+    /// What chat programs show. `how_it_ended` says that of a fault.
+    fn text(
         &self,
         verdict: Option<&Verdict>,
         links: &Links,
         how_it_ended: impl Fn(&str) -> String,
-    ) -> Value {
+    ) -> String {
         let firing = |alert: &Alert| {
             let fact = |fact: &String| format!(" (seen: {})", chat_text(&shorten(fact, EVIDENCE_CHARS)));
             // A chat program opens whole addresses only.
@@ -176,6 +191,16 @@ impl AlertChanges {
             format!("{} (it began at {since}, and its alert could not be delivered)", over(alert))
         }));
         lines.extend(verdict.map(|verdict| chat_text(&standing(verdict))));
+        lines.join("\n")
+    }
+
+    /// The message for a webhook, in Holdfast's own format.
+    pub fn webhook(
+        &self,
+        verdict: Option<&Verdict>,
+        links: &Links,
+        how_it_ended: impl Fn(&str) -> String,
+    ) -> Value {
         let began = self.began.iter().map(|alert| (alert, "firing", alert.why.clone()));
         let ended =
             self.ended.iter().chain(&self.missed).map(|alert| (alert, "resolved", how_it_ended(&alert.id)));
@@ -186,11 +211,41 @@ impl AlertChanges {
         });
         json!({
             "status": if self.began.is_empty() { "resolved" } else { "firing" },
-            "text": lines.join("\n"),
+            "text": self.text(verdict, links, &how_it_ended),
             "headline": verdict.map(|verdict| &verdict.service.headline),
             "next_step": verdict.and_then(|verdict| verdict.next_step.as_ref()),
             "alerts": alerts.collect::<Vec<_>>(),
         })
+    }
+
+    /// The messages for a webhook that expects Alertmanager's format, in the order in which they are sent.
+    pub fn notifications(
+        &self,
+        still_open: &[Alert],
+        context: &Context<'_>,
+        how_it_ended: impl Fn(&str) -> String,
+    ) -> Vec<Notification> {
+        let text = self.text(context.verdict, context.links, how_it_ended);
+        let notification = |alert: &Alert, state| Notification {
+            group_labels: alert.group_labels(context),
+            alerts: alert.labelled(state, context),
+            text: text.clone(),
+        };
+
+        // A pager ignores the end of an incident that it never heard of, so a missed one fires first.
+        let missed = Vec::from_iter(self.missed.iter().map(Alert::belated));
+        let mut notifications =
+            Vec::from_iter(self.began.iter().chain(&missed).map(|alert| notification(alert, FIRING)));
+
+        // A group that an open alert has must not be ended by another.
+        let open =
+            Vec::from_iter(self.began.iter().chain(still_open).map(|alert| alert.group_labels(context)));
+        for alert in self.ended.iter().chain(&self.outdated).chain(&missed) {
+            if !open.contains(&alert.group_labels(context)) {
+                notifications.push(notification(alert, AlertState::Resolved));
+            }
+        }
+        notifications
     }
 
     /// The alerts for Alertmanager. What is still open has to be sent again before it expires.

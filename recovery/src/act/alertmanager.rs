@@ -1,4 +1,5 @@
-//! PURE. Alerts in the form that Alertmanager takes. Real alerts and those of a drill both pass through here.
+//! PURE. Alerts in Alertmanager's two forms: the one that it takes, and the one that it sends to a webhook. Real alerts
+//! and those of a drill both pass through here.
 //!
 //! Alertmanager compares an alert's times with its own clock. It refuses one that ends before it starts, and accepts one
 //! that has expired without notifying anybody.
@@ -8,6 +9,9 @@
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+
+/// The `endsAt` of a firing alert in a notification.
+const NO_END: &str = "0001-01-01T00:00:00Z";
 
 /// An alert whose times are relative to the moment at which it is sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,9 +57,70 @@ impl LabelledAlert {
         alert
     }
 
+    fn for_webhook(&self, now: Timestamp) -> Value {
+        let ends_at = if self.state == AlertState::Resolved { json!(now) } else { json!(NO_END) };
+        let fingerprint = xxhash_rust::xxh3::xxh3_64(json!(self.labels).to_string().as_bytes());
+        json!({
+            "status": status(self.state != AlertState::Resolved),
+            "labels": self.labels,
+            "annotations": self.annotations,
+            "startsAt": self.start(now),
+            "endsAt": ends_at,
+            "generatorURL": self.annotations.get("incident_url").map_or("", String::as_str),
+            "fingerprint": format!("{fingerprint:016x}"),
+        })
+    }
+
     fn start(&self, now: Timestamp) -> Timestamp {
         now.checked_sub(self.age).unwrap_or(now)
     }
+}
+
+/// A message about one incident, for a webhook that expects Alertmanager's notifications.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Notification {
+    /// A pager opens and closes its own incident by these, so they stay the same from the first message to the last.
+    pub group_labels: BTreeMap<String, String>,
+    pub alerts: Vec<LabelledAlert>,
+    /// What a chat program shows. Alertmanager has no such field.
+    pub text: String,
+}
+
+impl Notification {
+    /// Version 4 of Alertmanager's format. Whether it fires depends on `status` alone, so `now` may be this host's time.
+    pub fn body(&self, external_url: Option<&str>, now: Timestamp) -> Value {
+        let is_firing = self.alerts.iter().any(|alert| alert.state != AlertState::Resolved);
+        let group = Vec::from_iter(self.group_labels.iter().map(|(name, value)| format!("{name}={value:?}")));
+
+        json!({
+            "version": "4",
+            "groupKey": format!("{{}}:{{{}}}", group.join(", ")),
+            "truncatedAlerts": 0,
+            "status": status(is_firing),
+            "receiver": "holdfast",
+            "groupLabels": self.group_labels,
+            "commonLabels": common(self.alerts.iter().map(|alert| &alert.labels)),
+            "commonAnnotations": common(self.alerts.iter().map(|alert| &alert.annotations)),
+            "externalURL": external_url.unwrap_or_default(),
+            "alerts": Vec::from_iter(self.alerts.iter().map(|alert| alert.for_webhook(now))),
+            "text": self.text,
+        })
+    }
+}
+
+fn status(is_firing: bool) -> &'static str {
+    if is_firing { "firing" } else { "resolved" }
+}
+
+/// The entries that all maps have.
+fn common<'a, K: Ord + Clone + 'a>(
+    mut maps: impl Iterator<Item = &'a BTreeMap<K, String>>,
+) -> BTreeMap<K, String> {
+    let mut common = maps.next().cloned().unwrap_or_default();
+    for map in maps {
+        common.retain(|name, value| map.get(name) == Some(&*value));
+    }
+    common
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@
 use crate::act::alert_messages::{Context, Links};
 use crate::act::outbox::{Alert, AlertChanges, Audience, Outbox};
 use crate::act::sender::{Senders, Turn};
-use crate::config::LoadedConfig;
+use crate::config::{LoadedConfig, WebhookFormat};
 use crate::error::RecoveryError;
 use crate::observe::Clock;
 use crate::safeguards::receiver::Endpoint;
@@ -44,7 +44,19 @@ const REPEAT: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum AlertChannel {
     Webhook,
-    Alertmanager { labels: BTreeMap<String, String> },
+    /// A webhook that expects Alertmanager's notifications.
+    Pager {
+        labels: BTreeMap<String, String>,
+    },
+    Alertmanager {
+        labels: BTreeMap<String, String>,
+    },
+}
+
+impl AlertChannel {
+    fn is_webhook(&self) -> bool {
+        !matches!(self, AlertChannel::Alertmanager { .. })
+    }
 }
 
 struct Receiver {
@@ -87,8 +99,11 @@ pub fn start(
     let access = load(config.token_file.as_deref())?;
     let mut receivers = Vec::new();
     if let Some(url) = config.webhook().map_err(setup)? {
-        receivers
-            .push(Receiver::new(AlertChannel::Webhook, config.links(), url, access, &folder).map_err(setup)?);
+        let way = match config.webhook_format {
+            WebhookFormat::Holdfast => AlertChannel::Webhook,
+            WebhookFormat::Alertmanager => AlertChannel::Pager { labels: config.labels.clone() },
+        };
+        receivers.push(Receiver::new(way, config.links(), url, access, &folder).map_err(setup)?);
     }
     for url in config.alertmanagers().map_err(setup)? {
         let way = AlertChannel::Alertmanager { labels: config.labels.clone() };
@@ -99,7 +114,7 @@ pub fn start(
         program::private::folder(&folder).map_err(|e| RecoveryError::file("can't create", &folder, e))?;
     }
     for receiver in receivers {
-        if receiver.way == AlertChannel::Webhook {
+        if receiver.way.is_webhook() {
             shared.published.write().webhook = Some(receiver.name.clone());
         }
         shared.test_alert.add_receiver(
@@ -127,13 +142,13 @@ impl Receiver {
         let http = http.redirect(reqwest::redirect::Policy::none()).timeout(ANSWER_LIMIT).build();
         let host = url.host_str().unwrap_or_default();
         let host = url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
-        let kind = if way == AlertChannel::Webhook { "webhook" } else { "alertmanager" };
+        let kind = if way.is_webhook() { "webhook" } else { "alertmanager" };
         let file = folder.join(format!("{kind}-{}.json", host.replace(['/', ':', '[', ']'], "_")));
         let saved = std::fs::read(&file).unwrap_or_default();
         let (name, http) =
             (format!("{kind} {host}"), http.map_err(|e| program::error_chain(&e.without_url()))?);
         Ok(Receiver {
-            endpoint: Arc::new(Endpoint::new(name.clone(), way == AlertChannel::Webhook, url, http, access)),
+            endpoint: Arc::new(Endpoint::new(name.clone(), way.is_webhook(), url, http, access)),
             name,
             way,
             links,
@@ -170,7 +185,7 @@ impl Receiver {
         // Only a daemon that gets through can tell a receiver that another one does not.
         let is_witness = self.failing.is_none() && !self.endpoint.was_broken_within(RETRIED_WITHIN);
         // Alertmanager joins the alerts of several daemons by itself.
-        if self.way != AlertChannel::Webhook {
+        if !self.way.is_webhook() {
             let turn =
                 |alert: &Alert| if !is_witness && is_about_itself(alert) { Turn::Others } else { Turn::Own };
             return Some(self.outbox.take(&open, Audience::Mirror, turn, now_ms));
@@ -190,13 +205,15 @@ impl Receiver {
                 self.senders.turn(alert)
             }
         };
-        Some(self.outbox.take(&open, Audience::People, turn, now_ms))
+        let audience =
+            if matches!(self.way, AlertChannel::Webhook) { Audience::People } else { Audience::Pager };
+        Some(self.outbox.take(&open, audience, turn, now_ms))
     }
 
     async fn tell_news(&mut self, shared: &Shared, clock: Clock) {
         let Some(news) = self.news(shared, clock.now_ms()) else { return };
-        let (mut told, is_alertmanager): (Vec<Alert>, _) =
-            (self.outbox.told(), self.way != AlertChannel::Webhook);
+        let told = self.outbox.told();
+        let is_alertmanager = !self.way.is_webhook();
         let repeats =
             is_alertmanager && !told.is_empty() && self.last_sent.is_none_or(|at| at.elapsed() >= REPEAT);
         if news.is_empty() && !repeats {
@@ -209,19 +226,8 @@ impl Receiver {
         if self.failing.is_some_and(|failing| Instant::now() < failing.retry_at) {
             return;
         }
-        let verdict = shared.published.read().verdict.clone();
-        let sent = match &self.way {
-            AlertChannel::Webhook => {
-                let body = news.webhook(verdict.as_ref(), &self.links, |id| shared.how_it_ended(id));
-                self.endpoint.send(&body).await
-            }
-            AlertChannel::Alertmanager { labels } => {
-                told.retain(|alert| !news.ended.contains(alert) && !news.outdated.contains(alert));
-                let context =
-                    Context { verdict: verdict.as_ref(), labels, links: &self.links, now_ms: clock.now_ms() };
-                self.endpoint.send_alerts(&news.alertmanager(&told, &context)).await
-            }
-        };
+
+        let sent = self.send(&news, told, shared, clock).await;
         shared.metrics.alerted(if is_alertmanager { "alertmanager" } else { "webhook" }, sent.is_ok());
         match sent {
             Ok(()) => {
@@ -234,11 +240,45 @@ impl Receiver {
         self.save();
     }
 
+    /// Sends the news in the receiver's format. `told` is what the receiver believes to be open.
+    async fn send(
+        &self,
+        news: &AlertChanges,
+        mut told: Vec<Alert>,
+        shared: &Shared,
+        clock: Clock,
+    ) -> Result<(), String> {
+        let verdict = shared.published.read().verdict.clone();
+        let how_it_ended = |id: &str| shared.how_it_ended(id);
+        let context = |labels| Context {
+            verdict: verdict.as_ref(),
+            labels,
+            links: &self.links,
+            now_ms: clock.now_ms(),
+        };
+        told.retain(|alert| !news.ended.contains(alert) && !news.outdated.contains(alert));
+
+        match &self.way {
+            AlertChannel::Webhook => {
+                self.endpoint.send(&news.webhook(verdict.as_ref(), &self.links, how_it_ended)).await
+            }
+            AlertChannel::Pager { labels } => {
+                for notification in news.notifications(&told, &context(labels), how_it_ended) {
+                    self.endpoint.notify(&notification, self.links.cluster_view.as_deref()).await?;
+                }
+                Ok(())
+            }
+            AlertChannel::Alertmanager { labels } => {
+                self.endpoint.send_alerts(&news.alertmanager(&told, &context(labels))).await
+            }
+        }
+    }
+
     fn note_nothing_waits(&mut self, shared: &Shared) {
         self.failing = None;
         let mut published = shared.published.write();
         published.unreached.remove(&self.name);
-        if self.way == AlertChannel::Webhook {
+        if self.way.is_webhook() {
             (published.webhook, published.alerted) = (Some(self.name.clone()), self.outbox.told());
             shared.check_in_now.notify_waiters();
         }
@@ -252,7 +292,7 @@ impl Receiver {
         let mut pause = (FIRST_PAUSE * 2u32.pow((count - 1).min(16))).min(LAST_PAUSE);
         if self.outbox.is_standing_in() {
             (published.webhook, pause) = (None, LAST_PAUSE + STAGGER * self.senders.rank());
-        } else if self.way == AlertChannel::Webhook && since.elapsed() >= HAND_OVER {
+        } else if self.way.is_webhook() && since.elapsed() >= HAND_OVER {
             (published.webhook, pause) = (None, pause.max(HAND_OVER));
         }
         self.failing = Some(Failing { count: count % MAX_FAILURES, since, retry_at: Instant::now() + pause });

@@ -77,6 +77,8 @@ impl Alert {
 pub enum Audience {
     /// People read every message.
     People,
+    /// A pager tracks each incident by itself, so a message has only one.
+    Pager,
     /// Alertmanager mirrors what is open, by labels.
     Mirror,
 }
@@ -200,17 +202,18 @@ impl Outbox {
         {
             self.items.remove(at);
         }
-        self.message(now_ms)
+        let max_alerts = if audience == Audience::Pager { 1 } else { MAX_ALERTS };
+        self.message(max_alerts, now_ms)
     }
 
-    fn message(&mut self, now_ms: u64) -> AlertChanges {
+    fn message(&mut self, max_alerts: usize, now_ms: u64) -> AlertChanges {
         let mut news = AlertChanges::default();
         self.items.iter_mut().for_each(|item| item.is_in_flight = false);
         let is_due = |item: &&mut Item| match item.away_since_ms {
             Some(_) => has_held(item.away_since_ms, now_ms),
             None => item.told.is_none() || has_held(item.changed_since_ms, now_ms),
         };
-        for item in self.items.iter_mut().filter(is_due).take(MAX_ALERTS) {
+        for item in self.items.iter_mut().filter(is_due).take(max_alerts) {
             item.is_in_flight = true;
             match (item.away_since_ms, item.told.clone()) {
                 (Some(_), Some(told)) => news.ended.push(told),

@@ -3,7 +3,7 @@
 //! The progress is stated as checks, which the nodes relay to the command. Alertmanager does not say whether it has
 //! delivered a particular alert, so its counters of all notifications are the evidence for that last step.
 
-use super::alertmanager::{AlertState, LabelledAlert};
+use super::alertmanager::{AlertState, LabelledAlert, Notification};
 use super::alerts::AlertChannel;
 use crate::safeguards::alertmanager_config::FOR_DAEMONS;
 use crate::safeguards::receiver::Endpoint;
@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 /// How long Alertmanager gets to notify people: its default `group_wait`, and a little more.
 const NOTIFY_WAIT: Duration = Duration::from_secs(35);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// After this time, Alertmanager resolves a daemon's test alert.
+/// After this time, a daemon's test alert resolves.
 const LIFETIME: SignedDuration = SignedDuration::from_mins(2);
 /// The value of the label `via` in a daemon's own test alert.
 const VIA_DAEMON: &str = "daemon";
@@ -122,13 +122,19 @@ fn description(drill: &Drill) -> String {
     format!("Nothing is wrong: {by} runs drill {} to check that alerts arrive.", drill.id)
 }
 
+/// What a chat program shows.
+fn text(drill: &Drill) -> String {
+    let host = program::machine::host_name();
+    format!("Holdfast DRILL: a test alert from the recovery daemon on {host}. {}", description(drill))
+}
+
 /// The message for a webhook, with the fields of a real one.
 fn for_webhook(drill: &Drill) -> Value {
-    let (why, host) = (description(drill), program::machine::host_name());
+    let why = description(drill);
     let alert = json!({"id": drill.id, "incident": null, "status": "firing", "kind": "drill", "cause": null,
         "severity": "critical", "nodes": [], "why": why, "evidence": [], "since": Timestamp::now()});
     json!({"status": "firing", "drill": drill.id, "headline": null, "next_step": null, "alerts": [alert],
-        "text": format!("Holdfast DRILL: a test alert from the recovery daemon on {host}. {why}")})
+        "text": text(drill)})
 }
 
 /// A test alert with the labels of the rule `HoldfastDrill`.
@@ -191,6 +197,7 @@ impl Receiver {
     async fn send(self, test: TestAlert, drill: Drill) {
         let (sent, if_accepted, before) = match &self.way {
             AlertChannel::Webhook => (self.endpoint.send(&for_webhook(&drill)).await, Answer::Yes, None),
+            AlertChannel::Pager { labels } => (self.page(&drill, labels).await, Answer::Yes, None),
             AlertChannel::Alertmanager { labels } => {
                 let before = self.counters().await;
                 let alerts = ["critical", "warning"].map(|severity| labelled(&drill, severity, labels));
@@ -205,6 +212,30 @@ impl Receiver {
         if is_open {
             self.follow(test, drill, before).await;
         }
+    }
+
+    /// Opens an incident at a pager, and later closes it as Alertmanager would.
+    async fn page(&self, drill: &Drill, labels: &BTreeMap<String, String>) -> Result<(), String> {
+        let alert = labelled(drill, "critical", labels);
+        let firing = Notification {
+            group_labels: alert.labels.clone(),
+            alerts: vec![alert.clone()],
+            text: text(drill),
+        };
+        self.endpoint.notify(&firing, None).await?;
+
+        let resolved = Notification {
+            alerts: vec![LabelledAlert { age: LIFETIME, state: AlertState::Resolved, ..alert }],
+            text: format!("Holdfast DRILL: drill {} is over.", drill.id),
+            ..firing
+        };
+        let endpoint = self.endpoint.clone();
+        tokio::spawn(async move {
+            tokio::time::sleep(LIFETIME.unsigned_abs()).await;
+            // The endpoint itself reports a failed delivery.
+            let _ = endpoint.notify(&resolved, None).await;
+        });
+        Ok(())
     }
 
     async fn counters(&self) -> Option<Counters> {

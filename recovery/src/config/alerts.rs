@@ -16,6 +16,9 @@ pub struct AlertsConfig {
     /// File that holds the webhook's URL, if the URL is a secret.
     #[serde(default)]
     pub webhook_url_file: Option<PathBuf>,
+    /// The form of the messages that the webhook expects.
+    #[serde(default)]
+    pub webhook_format: WebhookFormat,
     /// File with the bearer token that the webhook wants.
     #[serde(default)]
     pub token_file: Option<PathBuf>,
@@ -25,7 +28,7 @@ pub struct AlertsConfig {
     /// Authorities to trust for the receivers, besides the system's.
     #[serde(default)]
     pub ca_path: Option<PathBuf>,
-    /// Labels that alerts to Alertmanager get, such as `cluster`.
+    /// Labels that alerts in Alertmanager's form get, such as `cluster`.
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
     /// Address of the runbooks: each alert links to its section.
@@ -37,6 +40,15 @@ pub struct AlertsConfig {
     /// Address of the monitor's pages, for a link to the incident.
     #[serde(default)]
     pub cluster_view: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum WebhookFormat {
+    #[default]
+    Holdfast,
+    /// The notifications that Alertmanager sends to its own webhooks.
+    Alertmanager,
 }
 
 /// Without addresses: the path of a webhook is often its password.

@@ -4,7 +4,7 @@
 //! alert, and across restarts.
 
 use super::alertmanager_config;
-use crate::act::alertmanager::{self, LabelledAlert};
+use crate::act::alertmanager::{self, LabelledAlert, Notification};
 use crate::status::Shared;
 use api::protection::{Answer, Check, Safeguard};
 use client::http::Access;
@@ -85,6 +85,15 @@ impl Endpoint {
             seen.probe = Some(Ok(()));
         }
         sent.map_err(|failure| failure.why)
+    }
+
+    /// Delivers a notification to a webhook that expects Alertmanager's.
+    pub(crate) async fn notify(
+        &self,
+        notification: &Notification,
+        external_url: Option<&str>,
+    ) -> Result<(), String> {
+        self.send(&notification.body(external_url, Timestamp::now())).await
     }
 
     /// Delivers alerts to Alertmanager, dated by its own clock.

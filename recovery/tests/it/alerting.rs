@@ -199,3 +199,28 @@ async fn real_alerts_and_drills_are_dated_by_alertmanagers_clock() {
     assert_eq!(test[0]["endsAt"], "2097-01-01T12:02:00Z");
     end.cancel();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_webhook_can_ask_for_alertmanagers_format_for_real_alerts_and_drills() {
+    let folder = tempfile::tempdir().unwrap();
+    let pager = Inbox::default();
+    let alerts = json!({"webhook_url": pager.serve().await, "webhook_format": "alertmanager", "labels": {"cluster": "c"}});
+    let shared = shared(vec![needs_an_operator("f1")]);
+    let end = CancellationToken::new();
+    alerts::start(&loaded(folder.path(), &alerts), &shared, Clock::start(), &end).unwrap();
+
+    let real = pager.first_with(|body| body["status"] == "firing").await;
+    let common = json!({"alertname": "HoldfastNeedsOperator", "cluster": "c", "kind": "split_brain", "severity": "critical"});
+    assert_eq!(real["version"], "4");
+    assert_eq!(real["commonLabels"], common);
+    assert_eq!(real["alerts"][1]["labels"]["node"], "n2");
+    assert!(real["commonAnnotations"]["summary"].is_string() && real["text"].is_string(), "{real}");
+
+    shared.test_alert.replace(Some(drill()));
+    let test = pager.first_with(|body| body["commonLabels"]["drill"] == "d1").await;
+    let fields = |object: &Value| Vec::from_iter(object.as_object().unwrap().keys().cloned());
+    assert_eq!(fields(&test), fields(&real));
+    assert_eq!(fields(&test["alerts"][0]), fields(&real["alerts"][0]));
+    assert_ne!(test["groupKey"], real["groupKey"]);
+    end.cancel();
+}

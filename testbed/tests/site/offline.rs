@@ -39,6 +39,27 @@ fn the_folder_is_private_and_is_never_overwritten() {
 }
 
 #[test]
+fn without_prometheus_the_pager_gets_alertmanagers_format_unless_the_site_is_older() {
+    let folder = tempfile::tempdir().unwrap();
+    let sh = |script: &str| sh(folder.path(), script).unwrap();
+    let format_of_daemon = || {
+        let bundle = sh("holdfast site bundle prod a.example --out a.json >&2; cat a.json");
+        let bundle: Value = serde_json::from_str(&bundle).unwrap();
+        let files = bundle["services"]["recovery"].as_array().unwrap();
+        let file = files.iter().find(|file| file["path"] == "/etc/holdfast/recovery_config.json").unwrap();
+        let config: Value = serde_json::from_str(file["content"].as_str().unwrap()).unwrap();
+        config["alerts"].get("webhook_format").cloned()
+    };
+
+    sh(&format!("HOLDFAST_PAGER_URL=http://pager.example/ {}", init().replace(" --prometheus", "")));
+    assert_eq!(format_of_daemon(), Some("alertmanager".into()));
+
+    std::fs::write(folder.path().join("prod/receivers.json"), r#"{"webhook": "http://pager.example/"}"#)
+        .unwrap();
+    assert_eq!(format_of_daemon(), None);
+}
+
+#[test]
 fn each_program_accepts_its_config() {
     let folder = tempfile::tempdir().unwrap();
     let (root, sh) = (folder.path().display(), |script: &str| sh(folder.path(), script));

@@ -12,7 +12,7 @@ mod system;
 mod workers;
 
 use crate::{CliError, print};
-use site::description::{Description, Receivers};
+use site::description::{Description, Receivers, WebhookFormat};
 use site::folder::{Folder, Site};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -24,7 +24,7 @@ const PAGER_VARIABLE: &str = "HOLDFAST_PAGER_URL";
 pub enum SiteCommand {
     /// Write a new site's description and keys into a folder. No host is contacted.
     ///
-    /// Alerts go to the webhook in the variable HOLDFAST_PAGER_URL; change that later in receivers.json.
+    /// Alerts go to the webhook in the variable HOLDFAST_PAGER_URL, in Alertmanager's format; change that later in receivers.json.
     Init(InitCommand),
     /// Make the hosts match the description, one at a time, over ssh.
     ///
@@ -113,6 +113,8 @@ impl InitCommand {
         if prometheus {
             receivers.people = receivers.webhook.take().into();
             receivers.people_urgent = receivers.people.clone();
+        } else if pager.is_some() {
+            receivers.webhook_format = Some(WebhookFormat::Alertmanager);
         }
         let site = Site::new(description, receivers, tokens::now_s())?;
         Folder::create(&path, &site)?.save_profile(&site)?;

@@ -218,3 +218,51 @@ fn a_missed_alert_fires_in_alertmanager_and_says_that_it_is_over() {
     assert_eq!(sent[0]["endsAt"], "1970-01-01T00:05:00Z");
     assert!(sent[0]["annotations"]["description"].as_str().unwrap().starts_with("It is over"));
 }
+
+/// The status and group key of each notification that a pager is sent at this second.
+fn pager(outbox: &mut Outbox, open: &[Alert], second: u64) -> Vec<String> {
+    let now_ms = second * 1_000;
+    let news = outbox.take(open, Audience::Pager, |_| Turn::Own, now_ms);
+    outbox.delivered();
+
+    let context = Context { verdict: None, labels: &BTreeMap::new(), links: &Links::default(), now_ms };
+    let notifications = news.notifications(&outbox.told(), &context, |_| "gone".into());
+    let bodies = notifications.iter().map(|notification| notification.body(None, Timestamp::UNIX_EPOCH));
+    bodies
+        .map(|body| format!("{} {}", body["status"].as_str().unwrap(), body["groupKey"].as_str().unwrap()))
+        .collect()
+}
+
+#[test]
+fn a_pager_opens_and_closes_each_incident_under_its_own_key() {
+    let sent = |status: &str, kind: &str, node: &str| {
+        format!(r#"{status} {{}}:{{alertname="HoldfastNeedsOperator", kind="{kind}", node="{node}"}}"#)
+    };
+    let mut outbox = Outbox::default();
+    let critical = alert("a", Some(0));
+    let both = [Alert { severity: Severity::Warning, ..critical.clone() }, alert("b", Some(0))];
+    assert_eq!(pager(&mut outbox, &both, 10), [sent("firing", "deadlock", "n-a")]);
+    assert_eq!(pager(&mut outbox, &both, 11), [sent("firing", "deadlock", "n-b")]);
+
+    // One turns critical under the same key, and the other's end leaves it open.
+    let worse = [critical.clone()];
+    assert!(pager(&mut outbox, &worse, 20).is_empty());
+    assert_eq!(pager(&mut outbox, &worse, 30), [sent("firing", "deadlock", "n-a")]);
+    assert_eq!(pager(&mut outbox, &worse, 31), [sent("resolved", "deadlock", "n-b")]);
+
+    let renamed = [Alert { kind: "process_crash".into(), ..critical }];
+    assert!(pager(&mut outbox, &renamed, 40).is_empty());
+    assert_eq!(
+        pager(&mut outbox, &renamed, 50),
+        [sent("firing", "process_crash", "n-a"), sent("resolved", "deadlock", "n-a")]
+    );
+
+    // An incident that ends while the pager is down still reaches it.
+    let mut outbox = Outbox::default();
+    outbox.take(&worse, Audience::Pager, |_| Turn::Own, 10_000);
+    assert!(pager(&mut outbox, &[], 20).is_empty());
+    assert_eq!(
+        pager(&mut outbox, &[], 30),
+        [sent("firing", "deadlock", "n-a"), sent("resolved", "deadlock", "n-a")]
+    );
+}
