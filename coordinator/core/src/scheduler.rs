@@ -14,7 +14,8 @@
 //! gets nothing new until it is empty, unless a more urgent task could run there.
 //!
 //! A task that an attempt failed on one worker goes to another one first, however soon the first asks again: a
-//! machine that fails fast would get most of the work. If the others are busy for long, it returns there.
+//! machine that fails fast would get most of the work. If the others are busy for long, it returns there. A task
+//! that could not be started at all also waits for workers that are lost.
 //!
 //! A worker that is held back gets one task when it is due for another try, before all others. One with a hold also
 //! gets the tasks that ask for it by name.
@@ -267,7 +268,10 @@ struct Class<'a> {
 
 impl<'a> Class<'a> {
     fn new(demand: &'a Demand, terms: &'a Terms, machine: &'a Machine, now_log_ms: u64) -> Self {
-        let another_could = !terms.tried.is_empty() && machine.another_would_take(demand, &terms.tried);
+        let active_could = !terms.tried.is_empty() && machine.another_would_take(demand, &terms.tried);
+        let another_could =
+            active_could || (terms.not_run && machine.lost_worker_would_take(demand, &terms.tried));
+
         let (lanes, others_first, could_run) = (Vec::new(), Vec::new(), BTreeMap::new());
         let has_no_seat = false;
         Class {

@@ -7,6 +7,7 @@ use crate::layers::{forward, guard, request_id};
 use crate::problem::{self, ApiError, ApiResult};
 use crate::store_queries;
 use api::ErrorCode;
+use api::task::ReportedStatus;
 use axum::extract::FromRef;
 use axum::http::HeaderValue;
 use coordinator_config::Config;
@@ -294,6 +295,9 @@ impl App {
         let submits = submissions::submits(&command);
         if (submits || matches!(command, Command::Complete { .. })) && self.store.is_crowded() {
             Box::pin(self.wait_for_store()).await;
+        }
+        if let Command::Complete { token, status: ReportedStatus::NotRun, .. } = &command {
+            Box::pin(self.dispatch.allow_wait_for_lost_workers(*token)).await;
         }
         let outcome = self.node.propose(command).await;
         if submits {

@@ -1,7 +1,8 @@
 //! PURE. What an operator should do about each cause.
 //!
-//! Invariants: a command works when it is pasted, and the text holds no figure that changes from round to
-//! round, because it becomes a metric label and an audit record.
+//! Invariants: a command works when it is pasted, and the one that is offered for copying does no harm on the wrong
+//! machine. The text holds no figure that changes from round to round, because it becomes a metric label and an audit
+//! record.
 
 use crate::detectors::finding::{Finding, Severity};
 use crate::diagnosis::cause::Cause::{self, *};
@@ -250,7 +251,10 @@ fn about_the_cluster(finding: &Finding, view: &ClusterView, cluster: &str) -> Op
             format!("members remove {}", node_and_options(name, cluster)),
         ),
         UnplaceableTasks if finding.evidence.iter().all(|line| sentences::lacks_any_worker(line)) => {
-            ("Start a worker on a host that can run the tasks".into(), format!("worker {cluster}"))
+            let text = format!(
+                "Start a worker on a host that has the tasks' programs and folders, since it would fail them anywhere else. On that host, run `holdfast worker {cluster}`. To list the waiting tasks, on any machine"
+            );
+            (text, format!("tasks list --status pending {cluster}"))
         }
         BadWorker => (
             "Read the output of the worker's tasks, and repair its host or stop it. Then retry the tasks that it failed. A held worker returns once it passes trial tasks, or when you release it. To list the workers".into(),
@@ -269,8 +273,8 @@ fn about_the_cluster(finding: &Finding, view: &ClusterView, cluster: &str) -> Op
             format!("workers list {cluster}"),
         ),
         NoWorkers => (
-            "Check the workers' hosts, their logs and their token. To start a worker".into(),
-            format!("worker {cluster}"),
+            "Check the workers' hosts, their network, their logs and their token. Restart a worker on its own host: another machine may lack what the tasks need. To list the workers, on any machine".into(),
+            format!("workers list {cluster}"),
         ),
         UnplaceableTasks => (
             "Start such a worker, or cancel the tasks and submit them with the right label; to list them"

@@ -269,7 +269,24 @@ fn lost_workers_are_an_outage_for_users_while_tasks_wait() {
         Site::new(3).watch(3, |answers| answers.report(1).status.workers = [(WorkerState::Lost, 2)].into());
     assert_eq!(verdict.service.headline, "No tests are running: both workers were lost");
     assert_eq!((verdict.service.state, summaries(&verdict)), (ServiceState::Serving, vec!["workers lost"]));
-    assert!(verdict.next_step.unwrap().contains("`holdfast worker --coordinators "));
+    assert!(verdict.next_step.unwrap().contains("on any machine: `holdfast workers list --coordinators "));
+}
+
+#[test]
+fn workers_stay_lost_while_the_one_that_stands_in_can_start_no_task() {
+    let are_lost = |bad_workers: serde_json::Value| {
+        let verdict = Site::new(3).watch(3, |answers| {
+            let work = serde_json::json!({"bad_workers": bad_workers});
+            answers.0[0].stated.get_or_insert_default().work = serde_json::from_value(work).unwrap();
+            let report = answers.report(1);
+            report.status.workers = [(WorkerState::Lost, 2), (WorkerState::Active, 1)].into();
+            report.unplaceable = vec![api::cluster::Unplaceable { tasks: 9, why: "they wait".into() }];
+        });
+        summaries(&verdict).contains(&"workers lost")
+    };
+
+    assert!(are_lost(serde_json::json!([{"worker_id": "desk", "not_held_because": "the others are lost"}])));
+    assert!(!are_lost(serde_json::json!([])));
 }
 
 #[test]

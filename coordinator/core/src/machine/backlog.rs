@@ -5,7 +5,7 @@
 
 use super::Machine;
 use super::fleet::Fleet;
-use super::queue::Demand;
+use super::queue::{Demand, NotStarted};
 use super::workers::WorkerView;
 use api::cluster::Unplaceable;
 use api::task::TaskState;
@@ -42,6 +42,7 @@ pub struct Waiting {
 /// The queue and the workers at one moment.
 pub struct Backlog {
     due: BTreeMap<Arc<Demand>, u64>,
+    not_started: Vec<NotStarted>,
     workers: Vec<WorkerView>,
     pending: u64,
     not_due: u64,
@@ -57,6 +58,7 @@ impl Machine {
         Backlog {
             workers: if due.is_empty() { Vec::new() } else { self.worker_views() },
             due,
+            not_started: self.queue.not_started().take(MAX_UNPLACEABLE).collect(),
             pending: self.tasks.in_state(TaskState::Pending).len() as u64,
             not_due: self.queue.not_due(now_log_ms),
             longest_ms: self
@@ -78,8 +80,34 @@ impl Backlog {
             .filter(move |(demand, _)| running.find(demand).is_none())
     }
 
-    /// Tasks that are due, though no running worker could ever take them.
+    /// Tasks that are due, though no running worker could ever take them or start them.
     pub fn unplaceable(&self) -> Vec<Unplaceable> {
+        let mut unplaceable = self.explained_misfits();
+        unplaceable.extend(self.not_started.iter().filter_map(|group| self.waits_for_lost_worker(group)));
+        unplaceable.truncate(MAX_UNPLACEABLE);
+        unplaceable
+    }
+
+    /// Explains the wait if every running worker that fits these tasks has tried them, and a lost one has not.
+    fn waits_for_lost_worker(&self, group: &NotStarted) -> Option<Unplaceable> {
+        let fitting = || self.workers.iter().filter(|worker| worker.spec.would_take(&group.demand));
+        let has_tried = |worker: &WorkerView| group.tried.iter().any(|id| **id == *worker.spec.worker_id);
+
+        // Tasks that no running worker fits are explained as misfits.
+        let running = fitting().find(is_running)?;
+        if !fitting().filter(is_running).all(has_tried) {
+            return None;
+        }
+
+        let lost = fitting().find(|worker| worker.state == WorkerState::Lost && !has_tried(worker))?;
+        let why = format!(
+            "worker {} could not run them, so they wait for worker {}, which is lost",
+            running.spec.worker_id, lost.spec.worker_id
+        );
+        Some(Unplaceable { tasks: group.tasks, why })
+    }
+
+    fn explained_misfits(&self) -> Vec<Unplaceable> {
         let misfits: Vec<_> = self.misfits().take(MAX_UNPLACEABLE).collect();
         if misfits.is_empty() {
             return Vec::new();

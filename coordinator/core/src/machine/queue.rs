@@ -58,6 +58,13 @@ impl Demand {
     }
 }
 
+/// Ready tasks of one demand that the same workers have tried, and that one of these could not start.
+pub(crate) struct NotStarted {
+    pub(crate) demand: Arc<Demand>,
+    pub(crate) tried: Vec<Arc<str>>,
+    pub(crate) tasks: u64,
+}
+
 /// Place in a class: priority descending, then submission.
 pub(crate) type Place = (Reverse<u8>, u64);
 
@@ -202,6 +209,17 @@ impl Queue {
             *due.entry(Arc::clone(&task.demand)).or_default() += 1;
         }
         due
+    }
+
+    /// The ready tasks that a worker could not start.
+    pub(crate) fn not_started(&self) -> impl Iterator<Item = NotStarted> {
+        self.classes.iter().flat_map(|(demand, class)| {
+            class.ready.iter().filter(|(terms, _)| terms.not_run).map(|(terms, runs)| NotStarted {
+                demand: Arc::clone(demand),
+                tried: terms.tried.clone(),
+                tasks: runs.values().map(|lane| lane.len() as u64).sum(),
+            })
+        })
     }
 
     /// The classes that have something ready at `now_log_ms`.

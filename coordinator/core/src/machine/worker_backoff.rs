@@ -2,10 +2,12 @@
 //!
 //! A machine that lacks a program, a directory or disk space fails its tasks within milliseconds. It asks for the
 //! next ones sooner than all others, and would fail most of a run. So a worker tells "could not run it" apart from
-//! "it failed", and three rules follow:
+//! "it failed", and four rules follow:
 //!
 //! - What a worker could not run is given to another one at once, and costs the task no retry. After
 //!   [`MAX_TRIED`] workers, or when no other one is left, it counts as any failure: then the task is to blame.
+//! - A lost worker is still left: a firewall may hide the only workers that have what the task needs. The task waits
+//!   for it until it is forgotten (setting `lost_worker_ms`), or until the scheduler stops waiting for other workers.
 //! - A retry goes to another worker first ([`Terms::tried`]).
 //! - A worker is held back once it could not run [`HELD_AFTER`] attempts in a row that were passed on, and another
 //!   one has run one of these tasks. It gets one task each [`PROBE_INTERVAL_MS`], and is released by the first that it runs.
@@ -18,9 +20,11 @@ use super::effect::{Effect, EventKind};
 use super::event;
 use super::queue::Demand;
 use super::tasks::Task;
-use super::workers::WorkerStatus;
+use super::version::WAITS_FOR_LOST_SINCE;
+use super::workers::{Worker, WorkerStatus};
 use crate::command::Stamp;
 use api::task::AttemptOutcome;
+use api::work::BadWorker;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -41,6 +45,14 @@ pub(crate) struct NotRun {
     pub(crate) why: String,
 }
 
+/// Who is left to try a task that a worker could not run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum NextTry {
+    ActiveWorker,
+    LostWorker,
+    Nobody,
+}
+
 impl Machine {
     /// Whether a worker that takes tasks could run this one and is not among `tried`.
     pub fn another_could_run(&self, demand: &Demand, tried: &[Arc<str>]) -> bool {
@@ -53,23 +65,74 @@ impl Machine {
     /// Only the scheduler asks this. `apply` may pass a task on because of a limited worker, and the scheduler then returns
     /// it at once to a worker that has tried it.
     pub(crate) fn another_would_take(&self, demand: &Demand, tried: &[Arc<str>]) -> bool {
+        self.has_untried_worker(WorkerStatus::Active, demand, tried)
+    }
+
+    /// Whether a lost worker that is not among `tried` would take the task if it came back.
+    pub(crate) fn lost_worker_would_take(&self, demand: &Demand, tried: &[Arc<str>]) -> bool {
+        self.has_untried_worker(WorkerStatus::Lost, demand, tried)
+    }
+
+    fn has_untried_worker(&self, standing: WorkerStatus, demand: &Demand, tried: &[Arc<str>]) -> bool {
         self.workers.values().any(|worker| {
-            worker.standing == WorkerStatus::Active
-                && !tried.contains(&worker.id)
-                && worker.spec.would_take(demand)
+            worker.standing == standing && !tried.contains(&worker.id) && worker.spec.would_take(demand)
         })
     }
 
-    /// Whether another worker gets the task at once, as this one could not run it. A task given to a worker
-    /// only as a trial is always passed on.
+    /// Whether the task is kept for another worker, as this one could not run it.
     pub(super) fn passes_on(&self, task: &Task, worker_id: &Arc<str>) -> bool {
+        match self.next_try(task, worker_id) {
+            NextTry::ActiveWorker => true,
+            NextTry::LostWorker => self.version >= WAITS_FOR_LOST_SINCE,
+            NextTry::Nobody => false,
+        }
+    }
+
+    /// Whether only lost workers are left to try the task of this lease, if its worker can't run it.
+    pub fn only_lost_workers_are_left(&self, token: u64) -> bool {
+        let Some(task) = self.leases.get(&token).and_then(|seq| self.tasks.get(*seq)) else { return false };
+        task.present().is_some_and(|attempt| self.next_try(task, &attempt.worker_id) == NextTry::LostWorker)
+    }
+
+    /// A held worker got the task only as a trial, so it does not matter how often the task was tried before.
+    fn next_try(&self, task: &Task, worker_id: &Arc<str>) -> NextTry {
         let is_held = self.workers.get(worker_id).is_some_and(|worker| worker.standing == WorkerStatus::Held);
         let mut tried = task.not_run_on.clone();
         if !is_held && (tried.contains(worker_id) || tried.len() + 1 >= MAX_TRIED) {
-            return false;
+            return NextTry::Nobody;
         }
+
         tried.push(Arc::clone(worker_id));
-        self.another_could_run(&task.spec.demand, &tried)
+        if self.another_could_run(&task.spec.demand, &tried) {
+            NextTry::ActiveWorker
+        } else if self.lost_worker_would_take(&task.spec.demand, &tried) {
+            NextTry::LostWorker
+        } else {
+            NextTry::Nobody
+        }
+    }
+
+    /// The active workers, if others are lost and none of the active ones can start its tasks.
+    ///
+    /// They are only reported. Until another worker has run one of these tasks, the tasks may be to blame.
+    pub fn failing_stand_ins(&self) -> Vec<BadWorker> {
+        let active = || self.workers.values().filter(|worker| worker.standing == WorkerStatus::Active);
+        let all_fail = active().all(|worker| worker.not_run.in_a_row >= HELD_AFTER);
+        if !all_fail || !self.workers.values().any(|worker| worker.standing == WorkerStatus::Lost) {
+            return Vec::new();
+        }
+
+        let describe = |worker: &Worker| {
+            let NotRun { in_a_row, why } = &worker.not_run;
+            BadWorker {
+                worker_id: worker.id().to_owned(),
+                evidence: format!("it could not start its last {in_a_row} tasks: {why}"),
+                failures: *in_a_row,
+                confirmed: false,
+                not_held_because: Some("the workers that could do better are lost".to_owned()),
+            }
+        };
+        active().map(describe).collect()
     }
 
     /// What the end of an attempt says of its worker, and of those that could not run the task before. `lacks` says what
@@ -118,7 +181,7 @@ impl Machine {
     }
 
     fn hold_worker(&mut self, worker_id: &str, at: Stamp, effects: &mut Vec<Effect>) {
-        let can_run = |worker: &&super::Worker| {
+        let can_run = |worker: &&Worker| {
             !self.holds.automatic_off
                 && worker.standing == WorkerStatus::Active
                 && worker.not_run.in_a_row >= HELD_AFTER

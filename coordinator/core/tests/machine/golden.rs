@@ -94,4 +94,5 @@ scripts!(
     settings,
     time,
     turns,
+    waiting_for_lost,
 );

@@ -97,6 +97,14 @@ impl Session {
                 self.print(format!("{keys} keys are remembered"));
             }
             "queue" => self.show_queue(),
+            "unplaceable" => {
+                for group in self.machine.backlog(self.log_ms).unplaceable() {
+                    self.print(format!("{} waiting: {}", group.tasks, group.why));
+                }
+                for bad in self.machine.failing_stand_ins() {
+                    self.print(format!("{}: {}", bad.worker_id, bad.evidence));
+                }
+            }
             "plan" => self.plan(rest),
             "memory" => {
                 let (tasks, evicted) = (self.machine.tasks_in_memory(), self.machine.tasks_evicted());
@@ -457,6 +465,7 @@ fn parse(verb: &str, rest: &[&str]) -> Option<Command> {
     let first = || rest.first().map(|word| (*word).to_owned());
     Some(match verb {
         "submit" => Command::Submit { tasks: rest.split(|word| *word == "|").map(task).collect() },
+        "version" => Command::RaiseVersion { to: number(rest[0]) as u32 },
         "cancel" => Command::Cancel { task_id: first()? },
         "retry" => Command::Retry { task_id: first()? },
         "register" => Command::RegisterWorker { worker: worker(rest) },

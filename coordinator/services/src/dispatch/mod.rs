@@ -16,6 +16,7 @@
 //!   machine, and only a logged command ends one.
 
 mod instances;
+mod lost_workers;
 mod review;
 mod upkeep;
 

@@ -42,6 +42,11 @@ impl Dispatch {
         let Work { mut bad_workers, stall, backlog, mismatch, .. } = self.inner.reviewed.lock().clone();
         bad_workers.retain(|bad| work.bad_workers.iter().all(|held| held.worker_id != bad.worker_id));
         work.bad_workers.append(&mut bad_workers);
+
+        let mut stand_ins = self.node().machine().failing_stand_ins();
+        stand_ins.retain(|bad| work.bad_workers.iter().all(|named| named.worker_id != bad.worker_id));
+        work.bad_workers.append(&mut stand_ins);
+
         work.bad_workers.sort_by_key(|bad| !bad.confirmed);
         work.bad_workers.truncate(MAX_NAMED_WORKERS);
         Work { stall, backlog, mismatch, ..work }

@@ -10,8 +10,36 @@ async fn a_worker_that_is_started_as_advised_runs_what_waits() {
     let cluster = calm_cluster(1).await;
     let mut operator = Operator::of(&cluster);
     submit(&cluster, "waits").await;
-    operator.start("worker", &runbook("HoldfastNoWorkers", "holdfast worker"));
+    operator.start("worker", &runbook("HoldfastNoWorkers", "holdfast worker --slots"));
     shows(&cluster, 0, "/api/tasks/waits", "/state", "completed").await;
+}
+
+#[tokio::test]
+async fn a_worker_on_the_wrong_machine_costs_no_task_while_the_right_one_is_lost() {
+    let cluster = calm_cluster(1).await;
+    let mut operator = Operator::of(&cluster);
+    operator.start_monitor(json!({}));
+    operator.run("holdfast settings set heartbeat_interval_ms=500 worker_lost_ms=4000").await.exits(0);
+    let runner = json!({"worker_id": "runner", "slots": 1, "types": ["command"]});
+    assert_eq!(post(&cluster, 0, "/api/workers/register", runner).await.0, 200);
+    shows(&cluster, 0, "/api/workers", "/workers/0/state", "lost").await;
+    for id in ["a", "b", "c"] {
+        let task =
+            json!({"task_id": id, "type": "command", "config": {"command": "$TOOL"}, "max_retries": 0});
+        assert_eq!(post(&cluster, 0, "/api/tasks", task).await.0, 201);
+    }
+
+    let listed = operator.follows("no_workers", &runbook("HoldfastNoWorkers", "holdfast workers list")).await;
+    listed.exits(0).says(&["runner", "lost"]);
+
+    operator.start("desk", "env TOOL=no-such-tool holdfast worker --id desk --slots 1");
+    shows(&cluster, 0, "/api/work", "/bad_workers/0/worker_id", "desk").await;
+    operator.sees("holdfast status", &["those that are left can't run the tasks"]).await;
+
+    operator.start("runner", "env TOOL=true holdfast worker --id runner --slots 1");
+    for id in ["a", "b", "c"] {
+        shows(&cluster, 0, &format!("/api/tasks/{id}"), "/state", "completed").await;
+    }
 }
 
 #[tokio::test]

@@ -100,11 +100,22 @@ impl ClusterView {
                 return None;
             }
             (1.., _) if are_silent => "no worker is calling in".to_owned(),
+            (1.., 1..) if self.has_only_failing_workers(present) => {
+                "workers were lost, and those that are left can't run the tasks".to_owned()
+            }
             (1.., _) | (0, 0) => return None,
             (0, 1) => "the only worker was lost".to_owned(),
             (0, 2) => "both workers were lost".to_owned(),
             (0, lost) => format!("all {lost} workers were lost"),
         })
+    }
+
+    /// Whether all of the `present` workers are named as bad, while tasks wait that none of them can run.
+    fn has_only_failing_workers(&self, present: u64) -> bool {
+        let Some(work) = &self.work else { return false };
+        let failing = work.health.bad_workers.iter().filter(|bad| bad.not_held_because.is_some());
+        let tasks_wait = self.report_of(&work.from).is_some_and(|report| !report.unplaceable.is_empty());
+        tasks_wait && failing.count() as u64 >= present
     }
 }
 

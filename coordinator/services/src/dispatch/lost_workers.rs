@@ -1,0 +1,31 @@
+//! Raises the machine version when a task first needs to wait for a lost worker.
+//!
+//! Invariant: the version rises only if every member supports it, and only to save a task. An earlier release would
+//! fail that task where this one keeps it, so it can't run in the cluster afterwards.
+
+use super::Dispatch;
+use coordinator_core::command::Command;
+use coordinator_core::machine::version::{HOLDS_SINCE, WAITS_FOR_LOST_SINCE};
+use std::sync::Weak;
+
+impl Dispatch {
+    /// To be called before the report is proposed that the task of this lease could not be started. If the version
+    /// can't rise, that report counts as the task's failure.
+    pub async fn allow_wait_for_lost_workers(&self, token: u64) {
+        if self.must_raise_version_for(token) {
+            self.log(Command::RaiseVersion { to: WAITS_FOR_LOST_SINCE }).await;
+        }
+    }
+
+    fn must_raise_version_for(&self, token: u64) -> bool {
+        let version = self.node().machine().version();
+        if version >= WAITS_FOR_LOST_SINCE || !self.node().machine().only_lost_workers_are_left(token) {
+            return false;
+        }
+
+        // While the database of the previous release is kept, the operator may still want to return to it.
+        let store = self.inner.store.get().and_then(Weak::upgrade);
+        let keeps_way_back = version < HOLDS_SINCE && store.is_some_and(|store| store.original().is_some());
+        !keeps_way_back && self.node().members_before(WAITS_FOR_LOST_SINCE).is_empty()
+    }
+}
