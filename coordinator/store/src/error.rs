@@ -1,5 +1,6 @@
 //! What can go wrong with the store, and what to do about it.
 
+use super::duckdb_errors::{is_refusal, proves_damage};
 use std::path::{Path, PathBuf};
 
 /// An operation of the store that failed.
@@ -99,28 +100,12 @@ impl StoreError {
 
     /// Whether it proves that what was read is wrong. Every other error says nothing about the data.
     pub fn is_damage(&self) -> bool {
-        // DuckDB's errors reach us as text only.
-        const SIGNS: [&str; 10] = [
-            "corrupt",
-            "checksum",
-            "could not read enough bytes",
-            "could not read all bytes",
-            "could not read from file",
-            "serialization error",
-            "internal error",
-            "catalog error",
-            "binder error",
-            "invalid unicode",
-        ];
         match self {
             StoreError::Corrupt { .. }
             | StoreError::BadText { .. }
             | StoreError::BadFile { .. }
             | StoreError::TooLarge { .. } => true,
-            StoreError::DuckDb { source, .. } if !self.is_blocked() && !self.is_out_of_memory() => {
-                let text = source.to_string().to_lowercase();
-                SIGNS.iter().any(|sign| text.contains(sign))
-            }
+            StoreError::DuckDb { source, .. } => proves_damage(&source.to_string()),
             _ => false,
         }
     }
@@ -148,19 +133,4 @@ impl<T> StoreContext<T> for Result<T, duckdb::Error> {
     fn tried(self, tried: &'static str) -> Result<T, StoreError> {
         self.map_err(|source| StoreError::DuckDb { tried, source })
     }
-}
-
-/// DuckDB passes the system's errors on as text only.
-pub(super) fn is_refusal(error: &str) -> bool {
-    let error = error.to_lowercase();
-    [
-        "no space",
-        "quota exceeded",
-        "file too large",
-        "read-only file system",
-        "not permitted",
-        "too many open files",
-    ]
-    .iter()
-    .any(|text| error.contains(text))
 }

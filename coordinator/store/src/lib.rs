@@ -24,6 +24,7 @@ mod backlog;
 mod compaction;
 mod content;
 mod coverage;
+mod duckdb_errors;
 mod effects;
 mod error;
 mod files;

@@ -28,7 +28,7 @@ pub(super) fn begin(
         .or_else(|_| schema::connect(path, options, Access::Index, true))
         .and_then(|probe| schema::read_meta(&probe));
     let applied_index = match meta {
-        Ok((application, version, index))
+        Ok(Some((application, version, index)))
             if application == files::APPLICATION && version < SCHEMA_VERSION =>
         {
             index

@@ -1,6 +1,7 @@
 //! Opens a database: DuckDB's settings, and what is checked before a file counts as ours and sound.
 
 use super::coverage::CoverageFile;
+use super::duckdb_errors::proves_damage;
 use super::error::StoreContext;
 use super::files::{
     APPLICATION, WALS, contents_of, link_target, mark_path, owned_and_free, set_aside, take_mark, with_suffix,
@@ -202,22 +203,16 @@ pub(super) fn connect(
     connection.execute_batch(&sql).map(|()| connection).map_err(|error| {
         let why = error.to_string();
         let text = why.to_lowercase();
-        let says = |parts: &[&str]| parts.iter().any(|part| text.contains(part));
-        if says(&["conflicting lock", "could not set lock"]) {
+        if text.contains("conflicting lock") || text.contains("could not set lock") {
             return StoreError::Locked { path: path.to_owned(), detail: why };
         }
-        // None of these is the file's fault.
-        if super::error::is_refusal(&why)
-            || says(&["permission denied", "could not write", "version number"])
-            || api::integrity::is_out_of_memory(&why)
-            || says(&["not recognized", "invalid input error", "parser error"])
-        {
+
+        if !proves_damage(&why) {
             return open(why);
         }
-        match ours {
-            true => StoreError::Corrupt { path: path.to_owned(), why },
-            false => StoreError::Foreign { path: path.to_owned(), why },
-        }
+
+        let path = path.to_owned();
+        if ours { StoreError::Corrupt { path, why } } else { StoreError::Foreign { path, why } }
     })
 }
 
@@ -260,16 +255,32 @@ fn create_tables(connection: &Connection, applied_index: u64) -> Result<(), Stor
     connection.execute_batch(&sql).tried("create the tables")
 }
 
-/// The application, schema version and applied index that a database names.
-pub(super) fn read_meta(connection: &Connection) -> Result<(String, u32, u64), StoreError> {
+/// Whether the database has a table of this name.
+pub(super) fn has_table(connection: &Connection, name: &str) -> Result<bool, StoreError> {
+    let sql = format!("SELECT count(*) FROM duckdb_tables() WHERE NOT internal AND table_name = '{name}'");
+    Ok(number(connection, &sql)? > 0)
+}
+
+/// The application, schema version and applied index that a database names. None if it lacks the table `meta`, or
+/// one of the columns that it has had in every release.
+pub(super) fn read_meta(connection: &Connection) -> Result<Option<(String, u32, u64)>, StoreError> {
+    let columns = "SELECT count(*) FROM duckdb_columns() WHERE NOT internal AND table_name = 'meta'
+        AND column_name IN ('application', 'schema_version', 'applied_index')";
+    if number(connection, columns)? < 3 {
+        return Ok(None);
+    }
+
     let sql = "SELECT coalesce(string_agg(application), ''), coalesce(max(schema_version), 0),
         coalesce(max(applied_index), 0) FROM meta";
-    connection.query_row(sql, [], |row| row.try_into()).tried("read the table `meta`")
+    connection.query_row(sql, [], |row| row.try_into()).map(Some).tried("read the table `meta`")
 }
 
 /// Checks that the tables are ours, and reads what the writer needs to know of them.
 fn load(connection: Connection, path: &Path, mark: File) -> Result<OpenDatabase, StoreError> {
-    let (application, found, applied_index) = read_meta(&connection)?;
+    let Some((application, found, applied_index)) = read_meta(&connection)? else {
+        let why = "it has no table `meta` of this program".to_owned();
+        return Err(StoreError::Corrupt { path: path.to_owned(), why });
+    };
     if application != APPLICATION {
         return Err(StoreError::Corrupt {
             path: path.to_owned(),

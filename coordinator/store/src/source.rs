@@ -39,12 +39,12 @@ impl Source {
         std::fs::File::open(path).map_err(|error| StoreError::io("open", path, error))?;
         let (connection, unreadable_rows) = connect(path, options, Access::Read)?;
         let (version, applied_index) = match schema::read_meta(&connection) {
-            Ok((_, version, applied_index)) => (version, applied_index),
-            Err(error) if error.is_damage() => {
+            Ok(Some((_, version, applied_index))) => (version, applied_index),
+            Err(error) if !error.is_damage() => return Err(error),
+            Ok(None) | Err(_) => {
                 let has_texts = connection.prepare("FROM texts LIMIT 0").is_ok();
                 (if has_texts { SCHEMA_VERSION } else { 2 }, 0)
             }
-            Err(error) => return Err(error),
         };
         if version > SCHEMA_VERSION {
             return Err(StoreError::SchemaVersion {
@@ -72,6 +72,11 @@ impl Source {
         if self.version == 1 && [TESTS, RUNS].contains(&table) {
             return Ok(0);
         }
+        if !schema::has_table(&self.connection, table.name)? {
+            self.unreadable_rows += 1;
+            return Ok(0);
+        }
+
         number(&self.connection, &format!("SELECT max(rowid) + 1 FROM {}", table.name)).or_else(|error| {
             self.survive(error)?;
             self.unreadable_rows += 1;

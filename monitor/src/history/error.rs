@@ -1,5 +1,6 @@
 //! What can go wrong with history.
 
+use super::duckdb_errors::proves_damage;
 use std::path::PathBuf;
 
 /// Why history can't be kept or read.
@@ -58,32 +59,11 @@ impl<T> HistoryContext<T> for duckdb::Result<T> {
     fn tried(self, tried: &'static str) -> Result<T, HistoryError> {
         self.map_err(|error| {
             let why = error.to_string();
-            if shows_damage(&why) {
+            if proves_damage(&why) {
                 HistoryError::Damaged { tried, why }
             } else {
                 HistoryError::Database { tried, why }
             }
         })
     }
-}
-
-/// Whether an error of DuckDB, which has only words for it, proves that the file is damaged.
-pub(super) fn shows_damage(error: &str) -> bool {
-    const DAMAGE: [&str; 8] = [
-        "corrupt database file",
-        "corrupt wal",
-        "data corruption error",
-        "not a valid duckdb database",
-        "could not read enough bytes",
-        "could not read all bytes",
-        "serialization error",
-        "failure while replaying wal",
-    ];
-    const OBSTACLES: [&str; 5] =
-        ["no space", "quota exceeded", "could not write", "too many open", "permission denied"];
-    let error = error.to_lowercase();
-    let says = |words| error.contains(words);
-    let is_bad_sector = says("could not read") && says("input/output error");
-    let could_not_run = api::integrity::is_out_of_memory(&error) || OBSTACLES.into_iter().any(says);
-    (is_bad_sector || DAMAGE.into_iter().any(says)) && !could_not_run
 }

@@ -3,7 +3,8 @@
 //! A damaged file is replaced by what can be read of it ([`salvage`]). A file that another monitor has open, or that
 //! is another program's, is refused. After any other failure, the file stays as it is and is tried again.
 
-use super::error::{HistoryContext, HistoryError, shows_damage};
+use super::duckdb_errors::proves_damage;
+use super::error::{HistoryContext, HistoryError};
 use super::salvage;
 use super::tier::{self, TierRange};
 use duckdb::{Config, Connection, Row};
@@ -84,7 +85,7 @@ impl Refusal {
             why.split_once("lock is held in ").and_then(|(_, rest)| rest.split_once(". "))
         {
             Refusal::Unavailable(format!("{holder} has it open"))
-        } else if shows_damage(&why) {
+        } else if proves_damage(&why) {
             Refusal::Damaged(why)
         } else if says(&[
             "could not set lock",

@@ -165,6 +165,57 @@ fn what_is_not_the_files_fault_is_not_held_against_it() {
     assert!(matches!(error, StoreError::Io { .. }), "below a file: {error}");
 }
 
+fn is_damage(source: duckdb::Error) -> bool {
+    StoreError::DuckDb { tried: "run a statement", source }.is_damage()
+}
+
+#[test]
+fn a_mistake_in_a_statement_is_no_damage_whatever_it_quotes() {
+    let connection = duckdb::Connection::open_in_memory().unwrap();
+    connection
+        .execute_batch("CREATE TABLE t (s VARCHAR PRIMARY KEY); INSERT INTO t VALUES ('corrupt wal')")
+        .unwrap();
+    for sql in [
+        "SELECT checksum FROM t",
+        "FROM no_such_table",
+        "SELEC 'corrupt database file'",
+        "SELECT 'IO Error: Corrupt database file'::INTEGER",
+        "INSERT INTO t VALUES ('corrupt wal')",
+    ] {
+        assert!(!is_damage(connection.execute_batch(sql).unwrap_err()), "{sql}");
+    }
+}
+
+#[test]
+fn a_failure_inside_duckdb_is_damage_only_if_it_names_wrong_content() {
+    let invalidated = "FATAL Error: Failed: database has been invalidated because of a previous fatal error. Original error:";
+    for (error, expected) in [
+        ("INTERNAL Error: Attempted to access index 1 within vector of size 1", false),
+        ("IO Error: Could not read from file \"db\": Stale file handle", false),
+        ("IO Error: Could not read from file \"db\": Input/output error", true),
+        ("IO Error: Corrupt database file: computed checksum 1 does not match stored checksum 2", true),
+        ("INTERNAL Error: Failure while replaying WAL file \"db.wal\": Invalid WAL entry type!", true),
+    ] {
+        for text in [error.to_owned(), format!("{invalidated} \"{error}\"")] {
+            let code = duckdb::ffi::Error::new(duckdb::ffi::DuckDBError);
+            assert_eq!(is_damage(duckdb::Error::DuckDBFailure(code, Some(text.clone()))), expected, "{text}");
+        }
+    }
+}
+
+#[test]
+fn a_sound_file_that_our_statements_do_not_fit_is_not_quarantined() {
+    for sql in ["ALTER TABLE meta RENAME merged_index TO other", "ALTER TABLE events RENAME TO other"] {
+        let folder = tempfile::tempdir().unwrap();
+        let path = filled(folder.path());
+        duckdb::Connection::open(&path).unwrap().execute_batch(sql).unwrap();
+
+        let error = error_of(&path);
+        assert!(!error.is_damage(), "{error}");
+        assert!(path.exists() && !folder.path().join("quarantine").exists(), "{sql}");
+    }
+}
+
 #[test]
 fn a_broken_store_drops_and_says_why_until_it_is_rebuilt() {
     let folder = tempfile::tempdir().unwrap();
