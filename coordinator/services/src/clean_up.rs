@@ -4,7 +4,7 @@
 //! for new tasks the snapshot gets a few seconds at most, and a disk that takes no writes at all gets neither.
 
 use crate::health::{Sampler, disk_is_short};
-use crate::integrity::Integrity;
+use crate::integrity::{Integrity, Present};
 use crate::piece_cache::PieceCache;
 use api::admin::CleanedUp;
 use api::service::Reason;
@@ -68,11 +68,13 @@ impl CleanUp {
         CleanUp { node, store, integrity, sampler, piece_cache, config: live.config(), live }
     }
 
-    /// Runs every step. `steps` lists what the caller has done already.
+    /// Runs every step. `steps` lists what the caller has done already. An operator, who asks `by_hand`, also
+    /// confirms a jump of the clock; a daemon can't know whether the date is right.
     pub async fn run(
         self: Arc<Self>,
         operation: Operation,
         mut steps: Vec<String>,
+        by_hand: bool,
     ) -> Result<CleanedUp, JoinError> {
         let worker = Arc::clone(&self);
         let (bytes_before, deleted) =
@@ -93,7 +95,7 @@ impl CleanUp {
         });
         operation.says("deleting old history and freeing memory");
         spawn_blocking(move || {
-            steps.extend(self.shrink_database(&operation));
+            steps.extend(self.shrink_database(&operation, by_hand));
             give_memory_back();
             steps.push("returned unused memory to the system".into());
             let bytes_after = bytes_in(&self.config.data_dir);
@@ -163,22 +165,38 @@ impl CleanUp {
         steps
     }
 
-    fn shrink_database(&self, operation: &Operation) -> Vec<String> {
+    fn shrink_database(&self, operation: &Operation, by_hand: bool) -> Vec<String> {
         if (self.node.disk_obstacle().is_some() && !self.is_at_floor()) || self.store.health().blocked {
             return vec![
                 "skipped the database: it can't be written now; free some space by hand, and clean up again"
                     .into(),
             ];
         }
-        let rows = self
-            .integrity
-            .prune(operation.token(), |rows| operation.says(format!("deleted {rows} rows of old history")));
-        let outcome = match self.checkpoint_and_compact(operation) {
+
+        if by_hand {
+            self.integrity.confirm_clock();
+        }
+        let present = self.integrity.present();
+        let progress = |rows| operation.says(format!("deleted {rows} rows of old history"));
+        let rows = self.integrity.prune(present, operation.token(), progress);
+
+        let mut steps = vec![format!("deleted {rows} rows of history past their retention")];
+        match present {
+            Present::Known(_) => {}
+            Present::Jumped { .. } => steps.push(
+                "deleted nothing for its age: the clock has jumped, and no operator has confirmed it".into(),
+            ),
+            Present::Unknown => steps.push(
+                "deleted nothing for its age: the clocks of a majority of the voters can't be read".into(),
+            ),
+        }
+
+        steps.push(match self.checkpoint_and_compact(operation) {
             Ok(0) => "checkpointed the database and dropped its caches".into(),
             Ok(freed) => format!("compacted the database, which freed {}", mebibytes(freed)),
             Err(why) => why,
-        };
-        vec![format!("deleted {rows} rows of history past their retention"), outcome]
+        });
+        steps
     }
 
     /// Returns the bytes that were freed.

@@ -66,6 +66,7 @@ impl Statements {
             ("dead_node_cleanup_seconds", config.dead_node_cleanup_seconds),
             ("db_retention_days", config.db_retention_days),
             ("db_retention_rows", config.db_retention_rows),
+            ("db_retention_verdicts", config.db_retention_verdicts),
         ];
         Stated {
             work,

@@ -32,6 +32,12 @@ pub type Digests = BTreeMap<String, BTreeMap<u64, u64>>;
 pub struct Coverage {
     /// Retention has deleted tasks up to this number.
     pub pruned_through: u64,
+    /// The highest log index at which a task ended that retention has deleted for its age.
+    pub aged_through: u64,
+    /// The last time that retention believed, in Unix milliseconds. A start that is much later may have a wrong clock.
+    pub believed_ms: Option<i64>,
+    /// How far the log had come at some times within the retention, the earliest first.
+    pub milestones: Vec<Milestone>,
     /// Tasks whose absence is known and accepted. They are still copied if a peer turns out to have them.
     pub waived: Ranges,
     /// When a task was last waived.
@@ -49,6 +55,14 @@ pub struct Coverage {
     pub set_aside: Vec<PathBuf>,
     /// Where the copy of an earlier release's database continues, until it has ended.
     pub migration: Option<super::Bookmark>,
+}
+
+/// Says that the log entries after `index` were written after `at_ms`, whatever times their leader gave them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Milestone {
+    /// Unix milliseconds, by the clocks of a majority.
+    pub at_ms: i64,
+    pub index: u64,
 }
 
 impl Coverage {
@@ -94,6 +108,10 @@ impl CoverageFile {
             status,
             generation: 0.into(),
         }
+    }
+
+    pub(super) fn get(&self) -> Coverage {
+        self.coverage.lock().clone()
     }
 
     pub(super) fn change(&self, change: impl FnOnce(&mut Coverage)) -> Result<(), StoreError> {
@@ -156,7 +174,22 @@ impl Store {
     }
 
     pub fn coverage(&self) -> Coverage {
-        self.shared.coverage.coverage.lock().clone()
+        self.shared.coverage.get()
+    }
+
+    /// Sets [`Coverage::believed_ms`].
+    pub fn save_believed_time(&self, believed_ms: i64) -> Result<(), StoreError> {
+        self.shared.coverage.change(|coverage| coverage.believed_ms = Some(believed_ms))
+    }
+
+    /// Adds a milestone, and forgets those that are more than `keep_ms` away from it.
+    pub fn add_milestone(&self, milestone: Milestone, keep_ms: i64) -> Result<(), StoreError> {
+        self.shared.coverage.change(|coverage| {
+            coverage
+                .milestones
+                .retain(|other| other.at_ms.abs_diff(milestone.at_ms) <= keep_ms.unsigned_abs());
+            coverage.milestones.push(milestone);
+        })
     }
 
     /// A number that changes whenever a gap may have arisen, which voids what was counted or copied before.

@@ -50,13 +50,13 @@ mod unlinked;
 mod writer;
 
 pub use content::{TaskFingerprint, prints_of};
-pub use coverage::{BUCKET_TASKS, Coverage, Digests};
+pub use coverage::{BUCKET_TASKS, Coverage, Digests, Milestone};
 pub use error::StoreError;
 pub use files::{files_of, paths_of};
 pub use history::Slice;
 pub use query::ResultFilter;
 pub use ranges::Ranges;
-pub use retention::Retention;
+pub use retention::{AgeLimit, Retention};
 pub use runs::{HistoryFilter, HistoryOrder, OutcomeFilter, TestFilter, TestOrder};
 pub use salvage::Bookmark;
 pub use schema::SCHEMA_VERSION;

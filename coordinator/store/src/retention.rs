@@ -1,31 +1,116 @@
 //! Deletes the oldest history, a bounded part at a time.
+//!
+//! A row's time comes from the clock of whoever led then, which may have been wrong. Its place in the log can't be.
+//!
+//! Invariant: a row is deleted for its age only if no recent row or milestone precedes it in the log. Otherwise, what
+//! a leader records while its clock is behind would go at once.
 
-use super::StoreError;
-use super::coverage::CoverageFile;
+use super::coverage::{Coverage, CoverageFile};
 use super::error::StoreContext;
 use super::query::VALID;
-use super::select::{number, numbers, one_of};
-use super::table::{EVENTS, RUNS, TASK_TABLES, WORKERS};
+use super::select::{all, number, numbers, one_of};
+use super::table::{EVENTS, RUNS, TASK_TABLES, TESTS, WORKERS};
 use super::transaction::Transaction;
+use super::{Store, StoreError};
 use duckdb::Connection;
 
 /// The most tasks that one transaction deletes.
 const PRUNE_TASKS: u64 = 5_000;
 /// The most rows and pieces of text that it deletes with them, unless one task has more.
 const PRUNE_ROWS: u64 = 200_000;
-/// The fewest tasks that it deletes while there are too many verdicts.
-const PRUNE_BATCHES: u64 = 100;
+/// A row that is further in the future than this was recorded by a wrong clock.
+const FUTURE_SLACK_MS: i64 = 3_600_000;
+/// The tables that show when the cluster was at work, each with its column of times.
+const TIMED: [(&str, &str); 2] = [("results", "finished_at"), ("events", "happened_at")];
 
-/// How long finished tasks stay.
+/// How much history stays.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retention {
-    /// Those that ended before this time (Unix milliseconds) go.
-    pub before_wall_ms: i64,
-    /// It must also be this many milliseconds older than the newest record: a clock that is ahead must delete
-    /// nothing.
-    pub age_ms: Option<i64>,
-    /// The most tasks to keep, the newest ones; also the most test verdicts.
+    /// None if nothing is to be deleted for its age.
+    pub age: Option<AgeLimit>,
+    /// The most tasks to keep, the newest ones.
     pub keep_tasks: u64,
+    /// The most test verdicts to keep, the newest ones. Those of the latest run stay in any case.
+    pub keep_verdicts: u64,
+}
+
+impl Retention {
+    /// Keeps everything.
+    pub const UNLIMITED: Retention = Retention { age: None, keep_tasks: u64::MAX, keep_verdicts: u64::MAX };
+}
+
+/// How old history may get.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct AgeLimit {
+    /// The present, in Unix milliseconds. The caller vouches for it.
+    pub now_ms: i64,
+    /// A row goes once it is this much older than both the present and the newest row.
+    pub keep_ms: i64,
+}
+
+impl Store {
+    /// The time of the newest task or event before `before_ms`, in Unix milliseconds.
+    pub fn newest_history_before(&self, before_ms: i64) -> Result<Option<i64>, StoreError> {
+        self.apart(|connection| newest_before(connection, before_ms))
+    }
+}
+
+/// Tells the rows that are past an [`AgeLimit`].
+struct Expiry {
+    /// Rows from this time on are recent; as SQL.
+    recent_from: String,
+    /// The first log index that is known to be recent.
+    first_recent_index: u64,
+}
+
+impl Expiry {
+    fn find(connection: &Connection, limit: AgeLimit, coverage: &Coverage) -> Result<Expiry, StoreError> {
+        let newest_ms = newest_before(connection, i64::MAX)?.unwrap_or(limit.now_ms);
+        let recent_from_ms = limit.now_ms.min(newest_ms).saturating_sub(limit.keep_ms);
+        let future_from_ms = limit.now_ms.saturating_add(FUTURE_SLACK_MS);
+
+        let is_recent = |at_ms: i64| (recent_from_ms..=future_from_ms).contains(&at_ms);
+        let milestones = coverage.milestones.iter().filter(|milestone| is_recent(milestone.at_ms));
+        let mut first_recent_index =
+            milestones.map(|milestone| milestone.index + 1).min().unwrap_or(u64::MAX);
+
+        // A row from a clock that was ahead must not hold back all that follow it. At first it shows by lying in the
+        // future. When its time comes, it shows by preceding rows that have expired.
+        let recent_from = timestamp(recent_from_ms);
+        let future_from = timestamp(future_from_ms);
+        let aged_through = coverage.aged_through;
+        for (table, time) in TIMED {
+            let sql = format!(
+                "SELECT coalesce(min(log_index), {first_recent_index}) FROM {table}
+                 WHERE {time} BETWEEN {recent_from} AND {future_from} AND log_index > {aged_through}"
+            );
+            first_recent_index = first_recent_index.min(number(connection, &sql)?);
+        }
+
+        Ok(Expiry { recent_from, first_recent_index })
+    }
+
+    /// SQL that is true for an expired row, whose time is in this column.
+    fn condition(&self, time: &str) -> String {
+        format!("({time} < {} AND log_index < {})", self.recent_from, self.first_recent_index)
+    }
+}
+
+/// Unix milliseconds as SQL.
+fn timestamp(wall_ms: i64) -> String {
+    format!("make_timestamp({})", coordinator_core::machine::wall(wall_ms).as_microsecond())
+}
+
+fn newest_before(connection: &Connection, before_ms: i64) -> Result<Option<i64>, StoreError> {
+    let mut newest_ms = None;
+    for (table, time) in TIMED {
+        let sql =
+            format!("SELECT epoch_ms(max({time})) FROM {table} WHERE {time} < {}", timestamp(before_ms));
+        let found: Option<i64> =
+            connection.query_row(&sql, [], |row| row.get(0)).tried("find the newest history")?;
+        newest_ms = newest_ms.max(found);
+    }
+    Ok(newest_ms)
 }
 
 /// Returns the number of rows that were deleted.
@@ -35,35 +120,62 @@ pub(super) fn prune(
     retention: Retention,
 ) -> Result<u64, StoreError> {
     let connection = transaction.connection;
-    let newest = "SELECT epoch_ms(greatest((SELECT max(finished_at) FROM results), (SELECT max(happened_at) FROM events)))";
-    let newest: Option<i64> =
-        connection.query_row(newest, [], |row| row.get(0)).tried("find the newest history")?;
-    let beyond =
-        retention.age_ms.zip(newest).map_or(i64::MAX, |(age_ms, newest)| newest.saturating_sub(age_ms));
-    let before = coordinator_core::machine::wall(retention.before_wall_ms.min(beyond)).as_microsecond();
-    let before = format!("make_timestamp({before})");
-    // If a leader's clock was behind for a while, rows that look old may follow rows that are not.
-    let is_old = |table: &str, key: &str, time: &str| {
-        let first_fresh =
-            format!("SELECT coalesce(min({key}), {}) FROM {table} WHERE {time} >= {before}", u64::MAX);
-        format!("{time} < {before} AND {key} < ({first_fresh})")
-    };
-    let mut deleted = 0;
-    let leaving = leaving_tasks(connection, &is_old("results", "seq", "finished_at"), retention.keep_tasks)?;
-    if let Some(last) = leaving.last() {
-        // First, or a crash would make these tasks look lost.
-        coverage.change(|coverage| coverage.pruned_through = coverage.pruned_through.max(*last))?;
-        for table in TASK_TABLES {
-            deleted += transaction.delete(table, &one_of("seq", &leaving))?;
+
+    if let Some(limit) = retention.age {
+        let expiry = Expiry::find(connection, limit, &coverage.get())?;
+        let deleted = delete_expired(transaction, coverage, &expiry)?;
+        if deleted > 0 {
+            return Ok(deleted);
         }
     }
+
+    // Every reopening voids one result.
+    let finished = count(connection, "results")?.saturating_sub(count(connection, "reopened")?);
+    let surplus_tasks = finished.saturating_sub(retention.keep_tasks);
+    if surplus_tasks > 0 {
+        let leaving = oldest_tasks(connection, "true", surplus_tasks)?;
+        let deleted = delete_tasks(transaction, coverage, &leaving)?;
+        if deleted > 0 {
+            return Ok(deleted);
+        }
+    }
+
+    let surplus_verdicts = count(connection, "tests")?.saturating_sub(retention.keep_verdicts);
+    if surplus_verdicts == 0 {
+        return Ok(0);
+    }
+    let batches = oldest_batches(connection, surplus_verdicts)?;
+    transaction.delete(TESTS, &one_of("seq", &batches))
+}
+
+fn count(connection: &Connection, table: &str) -> Result<u64, StoreError> {
+    number(connection, &format!("SELECT count(*) FROM {table}"))
+}
+
+/// Deletes some of the expired rows of each table.
+fn delete_expired(
+    transaction: &mut Transaction,
+    coverage: &CoverageFile,
+    expiry: &Expiry,
+) -> Result<u64, StoreError> {
+    let connection = transaction.connection;
+
+    let leaving = oldest_tasks(connection, &expiry.condition("finished_at"), PRUNE_TASKS)?;
+    let sql = format!("SELECT max(log_index) FROM results WHERE {}", one_of("seq", &leaving));
+    let last_index = number(connection, &sql)?;
+    coverage.change(|coverage| coverage.aged_through = coverage.aged_through.max(last_index))?;
+    let mut deleted = delete_tasks(transaction, coverage, &leaving)?;
+
+    // A run's rows go together, or an ended run could look as if it were still running.
+    let is_expired = expiry.condition("changed_at");
+    let is_whole_run_expired = format!("run NOT IN (SELECT run FROM runs WHERE NOT {is_expired})");
     let has_no_tasks = "NOT EXISTS (SELECT 1 FROM tasks t WHERE t.run = r.run)";
     let is_superseded =
         "EXISTS (SELECT 1 FROM workers n WHERE n.worker_id = r.worker_id AND n.changed_at > r.changed_at)";
     for (table, condition) in [
-        (EVENTS, is_old("events", "log_index", "happened_at")),
-        (RUNS, format!("{} AND {has_no_tasks}", is_old("runs", "run", "changed_at"))),
-        (WORKERS, format!("changed_at < {before} AND {is_superseded}")),
+        (EVENTS, expiry.condition("happened_at")),
+        (RUNS, format!("{is_expired} AND {is_whole_run_expired} AND {has_no_tasks}")),
+        (WORKERS, format!("{is_expired} AND {is_superseded}")),
     ] {
         let sql = format!("SELECT rowid FROM {} r WHERE {condition} LIMIT {PRUNE_TASKS}", table.name);
         deleted += transaction.delete(table, &one_of("rowid", &numbers(connection, &sql)?))?;
@@ -71,37 +183,68 @@ pub(super) fn prune(
     Ok(deleted)
 }
 
-/// The numbers of the next tasks to delete, in order: the old ones, or else those beyond `keep_tasks`.
-fn leaving_tasks(connection: &Connection, is_old: &str, keep_tasks: u64) -> Result<Vec<u64>, StoreError> {
-    let count = |table: &str| number(connection, &format!("SELECT count(*) FROM {table}"));
-    let oldest = |condition: &str, limit: u64| {
-        numbers(
-            connection,
-            &format!("SELECT seq FROM results r WHERE {condition} AND {VALID} ORDER BY seq LIMIT {limit}"),
-        )
-    };
-    let mut leaving = oldest(is_old, PRUNE_TASKS)?;
-    if leaving.is_empty() {
-        // Every reopening voids one result.
-        let finished = count("results")?.saturating_sub(count("reopened")?);
-        let least = if count("tests")? > keep_tasks { PRUNE_BATCHES } else { 0 };
-        leaving = oldest("true", finished.saturating_sub(keep_tasks).clamp(least, PRUNE_TASKS))?;
+/// Deletes all rows of these tasks, whose numbers are in order.
+fn delete_tasks(
+    transaction: &mut Transaction,
+    coverage: &CoverageFile,
+    seqs: &[u64],
+) -> Result<u64, StoreError> {
+    let Some(last) = seqs.last() else { return Ok(0) };
+
+    // First, or a crash would make these tasks look lost.
+    coverage.change(|coverage| coverage.pruned_through = coverage.pruned_through.max(*last))?;
+
+    let mut deleted = 0;
+    for table in TASK_TABLES {
+        deleted += transaction.delete(table, &one_of("seq", seqs))?;
     }
-    while leaving.len() > 1 {
-        let seqs = one_of("seq", &leaving);
-        let rows = TASK_TABLES.iter().map(|table| {
-            number(
-                connection,
-                &format!(
-                    "SELECT sum(1 + coalesce(text_pieces, 0))::UBIGINT FROM {} WHERE {seqs}",
-                    table.name
-                ),
-            )
-        });
-        if rows.sum::<Result<u64, _>>()? <= PRUNE_ROWS {
+    Ok(deleted)
+}
+
+/// The numbers of the first finished tasks that meet `condition`: at most `limit`, and no more than fit a transaction.
+fn oldest_tasks(connection: &Connection, condition: &str, limit: u64) -> Result<Vec<u64>, StoreError> {
+    let limit = limit.min(PRUNE_TASKS);
+    let sql = format!("SELECT seq FROM results r WHERE {condition} AND {VALID} ORDER BY seq LIMIT {limit}");
+    let mut seqs = numbers(connection, &sql)?;
+
+    while seqs.len() > 1 && rows_and_pieces(connection, &seqs)? > PRUNE_ROWS {
+        seqs.truncate(seqs.len() / 2);
+    }
+    Ok(seqs)
+}
+
+/// How many rows and pieces of text these tasks have.
+fn rows_and_pieces(connection: &Connection, seqs: &[u64]) -> Result<u64, StoreError> {
+    let seqs = one_of("seq", seqs);
+    let mut sum = 0;
+    for table in TASK_TABLES {
+        let sql =
+            format!("SELECT sum(1 + coalesce(text_pieces, 0))::UBIGINT FROM {} WHERE {seqs}", table.name);
+        sum += number(connection, &sql)?;
+    }
+    Ok(sum)
+}
+
+/// The numbers of the oldest batches that have `verdicts` between them, as far as they fit a transaction. The run that
+/// reported last is left out.
+fn oldest_batches(connection: &Connection, verdicts: u64) -> Result<Vec<u64>, StoreError> {
+    let latest_run = number(connection, "SELECT arg_max(run, (log_index, seq)) FROM tests")?;
+    let sql = format!(
+        "SELECT seq, count(*), sum(1 + coalesce(text_pieces, 0))::UBIGINT FROM tests WHERE run <> {latest_run}
+         GROUP BY seq ORDER BY seq LIMIT {PRUNE_TASKS}"
+    );
+    let batches: Vec<(u64, u64, u64)> = all(connection, &sql, |row| row.try_into())?;
+
+    let mut seqs = Vec::new();
+    let mut chosen_verdicts = 0;
+    let mut chosen_rows = 0;
+    for (seq, batch_verdicts, batch_rows) in batches {
+        chosen_rows += batch_rows;
+        if chosen_verdicts >= verdicts || (chosen_rows > PRUNE_ROWS && !seqs.is_empty()) {
             break;
         }
-        leaving.truncate(leaving.len() / 2);
+        chosen_verdicts += batch_verdicts;
+        seqs.push(seq);
     }
-    Ok(leaving)
+    Ok(seqs)
 }

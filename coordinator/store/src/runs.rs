@@ -207,6 +207,12 @@ impl Store {
         self.apart(|connection| page(connection, &count, &found, &condition, filter.after))
     }
 
+    /// How many verdicts of a run are stored, without those of reruns. The run has counted as many, unless some are gone.
+    pub fn first_verdicts(&self, run: u64) -> Result<u64, StoreError> {
+        let sql = format!("SELECT count(*) FROM tests WHERE run = {run} AND NOT again");
+        self.apart(|connection| number(connection, &sql))
+    }
+
     /// What each worker did for a run, those with the most failures first.
     pub fn run_workers(&self, run: u64, limit: usize) -> Result<Vec<RunWorker>, StoreError> {
         let sql = format!(

@@ -299,6 +299,7 @@ fn limits(config: &Config, found: &mut Findings) {
         ("log_max_size", config.log_max_size, 4096),
         ("db_retention_days", config.db_retention_days, 1),
         ("db_retention_rows", config.db_retention_rows, 1),
+        ("db_retention_verdicts", config.db_retention_verdicts, 1),
         ("scrub_cpu_percent", config.scrub_cpu_percent, 1),
         ("disk_floor_percent", config.disk_floor_percent, 1),
     ] {

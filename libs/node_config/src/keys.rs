@@ -72,6 +72,8 @@ config_keys! {
         db_retention_days: u64 = or(30), Live, recommended "30";
         /// Maximum number of finished tasks in DuckDB; the newest are kept.
         db_retention_rows: u64 = or(50_000_000), Live;
+        /// Maximum number of test verdicts in DuckDB; the newest are kept, and all those of the latest run.
+        db_retention_verdicts: u64 = or(50_000_000), Live;
     }
     "Integrity" {
         /// Interval in which the scrub checks the log, the state machine and DuckDB once each, seconds. 0 turns it off.

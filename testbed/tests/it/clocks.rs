@@ -1,8 +1,10 @@
-//! Wall clocks that jump: no lease ends, nothing stops, and the nodes see each other's offset.
+//! Wall clocks that jump: no lease ends, nothing stops, no history is deleted, and the nodes see each other's offset.
 //!
 //! The coordinators preload a library that shifts the wall clock and leaves the monotonic one alone, as a step by an
 //! administrator or a time server does.
 
+use crate::node_calls::{post, shows};
+use crate::operator::{Operator, calm_nodes};
 use api::ErrorCode;
 use api::cluster::{LogPage, NamedLease, NamedLeaseRequest, Report, Role};
 use api::task::{Submitted, TaskRecord, TaskState};
@@ -18,6 +20,7 @@ use testbed::{Cluster, judge, wait};
 
 const LIMIT: Duration = Duration::from_secs(60);
 const HOUR_MS: i64 = 3_600_000;
+const YEAR_SECONDS: i64 = 365 * 86_400;
 
 /// Compiles a library that adds the seconds in the file `HOLDFAST_CLOCK_FILE` to a process's wall clock.
 fn stepping_library(folder: &Path) -> PathBuf {
@@ -63,15 +66,19 @@ fn set_clock(cluster: &Cluster, index: usize, offset_seconds: i64) {
 /// Three coordinators whose clocks can be stepped, and a worker.
 async fn start_cluster() -> Cluster {
     let mut cluster = Cluster::prepare(3, Binaries::find().unwrap(), "coordinator").unwrap();
-    let library = stepping_library(cluster.folder());
-    for index in 0..cluster.len() {
-        let file = clock_file(&cluster, index);
-        cluster.set_environment(index, "LD_PRELOAD", library.to_str().unwrap());
-        cluster.set_environment(index, "HOLDFAST_CLOCK_FILE", file.to_str().unwrap());
-    }
+    make_clocks_steppable(&mut cluster);
     cluster.start_all().await.unwrap();
     cluster.start_worker("", 2).await.unwrap();
     cluster
+}
+
+fn make_clocks_steppable(cluster: &mut Cluster) {
+    let library = stepping_library(cluster.folder());
+    for index in 0..cluster.len() {
+        let file = clock_file(cluster, index);
+        cluster.set_environment(index, "LD_PRELOAD", library.to_str().unwrap());
+        cluster.set_environment(index, "HOLDFAST_CLOCK_FILE", file.to_str().unwrap());
+    }
 }
 
 /// Starts the task `long`, which runs until the file `end` exists. Returns the index of its submission.
@@ -159,4 +166,82 @@ async fn a_clock_that_is_stepped_ends_no_lease_and_shows() {
     let walls = times.iter().map(|(_, wall)| wall);
     let span = walls.clone().max().unwrap() - walls.min().unwrap();
     assert!(span > HOUR_MS, "the wall clock was stepped: {span} ms");
+}
+
+/// Nodes whose clocks can be stepped, and whose history has the task `old`.
+async fn cluster_with_history(nodes: usize) -> Cluster {
+    let mut cluster = calm_nodes(nodes, "coordinator");
+    make_clocks_steppable(&mut cluster);
+    cluster.start_all().await.unwrap();
+    finish(&cluster, "old").await;
+    cluster
+}
+
+/// Submits and cancels a task, and waits until the first node has stored it.
+async fn finish(cluster: &Cluster, id: &str) {
+    crate::node_calls::submit(cluster, id).await;
+    Operator::of(cluster).run(&format!("holdfast tasks cancel {id}")).await.exits(0);
+    shows(cluster, 0, &format!("/api/results?id_prefix={id}"), "/tasks/0/task_id", id).await;
+}
+
+/// Restarts the first node with this offset, and waits until its history is whole.
+async fn restart_with_clock(cluster: &mut Cluster, offset_seconds: i64) {
+    cluster.stop_node(0).unwrap();
+    set_clock(cluster, 0, offset_seconds);
+    cluster.start_node(0).unwrap();
+    cluster.wait_all_ready(LIMIT).await.unwrap();
+    shows(cluster, 0, "/api/health/db", "/details/history/state", "whole").await;
+}
+
+/// Has the first node clean up, and returns whether it still has the task `old`.
+async fn keeps_old_task(cluster: &Cluster, by_hand: bool) -> bool {
+    let (status, answer) =
+        post(cluster, 0, "/api/admin/cleanup_resources", json!({"by_hand": by_hand})).await;
+    assert_eq!(status, 200, "{answer}");
+
+    let url = cluster.place(0).url("/api/results?id_prefix=old&consistency=local");
+    let page: Value = wait::get(&wait::http(), &url).await.unwrap();
+    page["tasks"] != json!([])
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn history_expires_only_by_the_clocks_of_a_majority() {
+    let mut cluster = cluster_with_history(3).await;
+    restart_with_clock(&mut cluster, YEAR_SECONDS).await;
+    if cluster.leader(LIMIT).await.unwrap() != 0 {
+        let transfer = format!("holdfast transfer --to {}", cluster.place(0).id);
+        Operator::of(&cluster).run(&transfer).await.exits(0);
+    }
+    finish(&cluster, "ahead").await;
+    assert!(keeps_old_task(&cluster, true).await, "one clock of three is ahead");
+
+    cluster.stop_node(1).unwrap();
+    cluster.stop_node(2).unwrap();
+    assert!(keeps_old_task(&cluster, true).await, "no other clock can be read");
+
+    set_clock(&cluster, 1, YEAR_SECONDS);
+    cluster.start_node(1).unwrap();
+    finish(&cluster, "a-year-later").await;
+    assert!(!keeps_old_task(&cluster, true).await, "two clocks of three agree");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_jump_a_sole_node_keeps_its_history_until_an_operator_cleans_up() {
+    let mut cluster = cluster_with_history(1).await;
+    let operator = Operator::of(&cluster);
+    let clean_up = format!("holdfast node clean-up {}", cluster.place(0).address());
+    assert!(keeps_old_task(&cluster, false).await);
+
+    // A second start with the same clock is no second opinion.
+    for task in ["ahead", "still-ahead"] {
+        restart_with_clock(&mut cluster, YEAR_SECONDS).await;
+        finish(&cluster, task).await;
+        assert!(keeps_old_task(&cluster, false).await, "a daemon confirms nothing");
+        operator.sees("holdfast doctor", &["the clock has jumped 365 days ahead", &clean_up]).await;
+    }
+
+    operator.run(&clean_up).await.exits(0);
+    assert!(!keeps_old_task(&cluster, false).await);
+    let said = operator.run("holdfast doctor").await;
+    assert!(!said.text.contains("the clock has jumped"), "{}", said.text);
 }

@@ -216,7 +216,7 @@ pub(crate) async fn cleanup_resources(
     let operation = begun(app.node.operation_book().begin_alone("cleanup_resources", "taking a snapshot"))?;
     let id = operation.id();
     let clean_up = Arc::clone(&app.clean_up);
-    let work = async move { clean_up.run(operation, steps).await.map(Json).map_err(aborted) };
+    let work = async move { clean_up.run(operation, steps, call.by_hand).await.map(Json).map_err(aborted) };
     wait_or_go_on(id, "the node's log will say what was done", work).await
 }
 

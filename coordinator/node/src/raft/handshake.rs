@@ -148,6 +148,8 @@ pub(super) struct PeerState {
     /// By [`Transport::now_ms`](super::transport::Transport::now_ms), as `boot_heard_ms`.
     pub(super) last_heard_ms: Option<u64>,
     pub(super) clock: PeerClock,
+    /// When the peer last told its wall clock, and what that said, in Unix milliseconds.
+    pub(super) last_clock: Option<(Instant, i64)>,
     /// How often its echoes have paused.
     pub(super) interruptions: u64,
     pub(super) error: Option<String>,

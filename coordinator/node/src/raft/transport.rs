@@ -297,6 +297,21 @@ impl Transport {
         self.peers.read().values().map(of).collect()
     }
 
+    /// What the wall clock of each connected peer says now, in Unix milliseconds by Raft id. Unlike an offset, this
+    /// does not depend on our own wall clock, which may just have been stepped.
+    pub fn peer_clocks_ms(&self) -> BTreeMap<u64, i64> {
+        let mut clocks_ms = BTreeMap::new();
+        for (raft_id, peer) in self.peers.read().iter() {
+            let state = peer.state.lock();
+            if state.connected
+                && let Some((heard_at, theirs_ms)) = state.last_clock
+            {
+                clocks_ms.insert(*raft_id, theirs_ms.saturating_add(heard_at.elapsed().as_millis() as i64));
+            }
+        }
+        clocks_ms
+    }
+
     fn status_of(&self, peer: &Peer) -> PeerStatus {
         let state = peer.state.lock();
         PeerStatus {
@@ -593,6 +608,7 @@ impl Transport {
             let mut state = peer.state.lock();
             state.clock.forget();
             state.clock.sample(sent_us, hello.now_ms.saturating_mul(1000), sent_at.elapsed());
+            state.last_clock = Some((Instant::now(), hello.now_ms));
         }
         hyper::upgrade::on(response).await.map(TokioIo::new).map_err(std::io::Error::other)
     }
@@ -654,6 +670,7 @@ impl Transport {
                     let mut state = peer.state.lock();
                     let sent_us = now_us() - i64::try_from(rtt.as_micros()).unwrap_or(0);
                     state.clock.sample(sent_us, theirs_us, rtt);
+                    state.last_clock = Some((Instant::now(), theirs_us / 1000));
                     state.last_heard_ms = Some(last_echo_ms);
                     state.interruptions += u64::from(pause_ms > INTERRUPTION_MS);
                 }

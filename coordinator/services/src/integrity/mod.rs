@@ -15,21 +15,25 @@ mod database;
 mod deletion;
 mod duty_cycle;
 mod log_files;
+mod retention;
+mod retention_clock;
 
 pub(crate) use duty_cycle::DutyCycle;
+pub(crate) use retention::Present;
 
 use api::admin::IntegrityCheck;
-use api::history::HistoryState;
 use api::integrity::{CheckOutcome, CheckResult};
 use coordinator_config::live::Live;
 use coordinator_core::machine::{CutSum, Machine};
 use coordinator_node::Node;
 use coordinator_node::operations::Operation;
+use coordinator_store::Store;
 use coordinator_store::background::yield_to_others;
-use coordinator_store::{Retention, Store};
 use coordinator_telemetry::{INTEGRITY_PARTS, Telemetry};
 use parking_lot::Mutex;
 use program::condition::Reason;
+use retention::PRUNE_INTERVAL;
+use retention_clock::JumpWatch;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -87,6 +91,8 @@ struct Checker {
     config: Live,
     /// When the service was created, by the monotonic clock and by the wall clock (Unix milliseconds).
     began: (Instant, i64),
+    /// None until the clocks have been read.
+    jump_watch: Mutex<Option<JumpWatch>>,
     last: Mutex<[Option<CheckResult>; 3]>,
     /// Held during the check of each part.
     checking: [Mutex<()>; 3],
@@ -110,9 +116,20 @@ impl Integrity {
         log_folder: PathBuf,
         config: Live,
     ) -> Integrity {
-        let (last, checking, scrubbing) = Default::default();
+        let (jump_watch, last, checking, scrubbing) = Default::default();
         let began = (Instant::now(), jiff::Timestamp::now().as_millisecond());
-        let inner = Checker { node, store, telemetry, log_folder, config, began, last, checking, scrubbing };
+        let inner = Checker {
+            node,
+            store,
+            telemetry,
+            log_folder,
+            config,
+            began,
+            jump_watch,
+            last,
+            checking,
+            scrubbing,
+        };
         Integrity { inner: Arc::new(inner) }
     }
 
@@ -323,6 +340,7 @@ impl Integrity {
         let mut missed = 0;
         self.spawn("deletion", &stop, move |integrity, stop| integrity.watch_for_deletion(&mut missed, stop));
         let mut pruned = Instant::now();
+        let mut had_jumped = false;
         self.spawn("retention", &stop, move |integrity, stop| {
             if doubted.is_none_or(|at| at.elapsed() >= DOUBT_PAUSE)
                 && integrity.inner.store.take_doubt()
@@ -332,8 +350,17 @@ impl Integrity {
                 integrity.check(Part::Db, brisk, stop, &drop);
                 doubted = Some(Instant::now());
             }
+
+            // A jump of the clock, and its end, are reported at once.
+            let present = integrity.present();
+            let has_jumped = matches!(present, Present::Jumped { .. });
+            if has_jumped != had_jumped {
+                integrity.report_suspension(present);
+                had_jumped = has_jumped;
+            }
+
             if pruned.elapsed() >= PRUNE_INTERVAL {
-                integrity.prune(stop, drop);
+                integrity.prune(present, stop, drop);
                 pruned = Instant::now();
             }
         });
@@ -360,72 +387,14 @@ impl Integrity {
             );
         }
     }
-
-    /// `db_retention_days` and `db_retention_rows`.
-    pub(crate) fn retention(&self) -> (u64, u64) {
-        let config = self.inner.config.config();
-        (config.db_retention_days, config.db_retention_rows)
-    }
-
-    /// Deletes history that is past its retention, and returns the number of rows.
-    pub(crate) fn prune(&self, stop: &CancellationToken, progress: impl Fn(u64)) -> u64 {
-        // Which tasks are the oldest can't be told from a part of them.
-        if matches!(self.inner.store.history().state, HistoryState::Filling | HistoryState::Migrating) {
-            return 0;
-        }
-        let (days, keep_tasks) = self.retention();
-        let retention_ms = days.saturating_mul(86_400_000);
-        let age_ms = i64::try_from(retention_ms).unwrap_or(i64::MAX);
-        let (began, began_ms) = self.inner.began;
-        let now_ms = not_ahead(jiff::Timestamp::now().as_millisecond(), began_ms, began.elapsed());
-        let before_wall_ms = now_ms.saturating_sub(age_ms);
-        let retention = Retention { before_wall_ms, age_ms: Some(age_ms), keep_tasks };
-        let mut deleted = 0;
-        while self.inner.store.health().healthy && !stop.is_cancelled() {
-            let began = Instant::now();
-            match self.inner.store.prune(retention, PRUNE_LIMIT) {
-                Ok(0) => break,
-                Ok(rows) => deleted += rows,
-                Err(error) => {
-                    Reason::CannotTidy.about("retention").recur(
-                        PRUNE_INTERVAL + PRUNE_LIMIT,
-                        format!("can't delete old history; retrying: {error}"),
-                        "Fix what the error names.",
-                    );
-                    break;
-                }
-            }
-            progress(deleted);
-            if !DutyCycle::share(0.2).pause(began.elapsed(), stop) {
-                break;
-            }
-        }
-        if deleted > 0 {
-            tracing::info!(rows = deleted, "deleted old history");
-        }
-        deleted
-    }
 }
 
-/// How far the wall clock may jump ahead and still be believed.
-const CLOCK_SLACK: Duration = Duration::from_secs(86_400);
 /// After a start the first scrub comes within this time.
 const FIRST_SCRUB: Duration = Duration::from_secs(300);
 /// How often the scrub's thread checks what is due.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause between two checks of a log that can't be read back; the first comes at once.
 const DOUBT_PAUSE: Duration = Duration::from_secs(60);
-/// How often old history is deleted.
-const PRUNE_INTERVAL: Duration = Duration::from_secs(60);
-/// How long one batch of pruning may wait for the writer.
-const PRUNE_LIMIT: Duration = Duration::from_secs(60);
-
-/// The wall clock, unless it was set ahead since this process began: all history would look old then, also what a
-/// leader with that clock records meanwhile.
-fn not_ahead(wall_ms: i64, began_ms: i64, since: Duration) -> i64 {
-    let passed_ms = i64::try_from((since + CLOCK_SLACK).as_millis()).unwrap_or(i64::MAX);
-    wall_ms.min(began_ms.saturating_add(passed_ms))
-}
 
 /// Sleeps; true if `stop` came meanwhile.
 fn sleep(stop: &CancellationToken, time: Duration) -> bool {
@@ -474,13 +443,5 @@ mod tests {
                 "{checks:?}"
             );
         });
-    }
-
-    #[test]
-    fn a_clock_that_is_set_ahead_makes_nothing_old() {
-        let (day_ms, hour) = (86_400_000, Duration::from_secs(3_600));
-        assert_eq!(not_ahead(3_600_000, 0, hour), 3_600_000);
-        assert_eq!(not_ahead(40 * day_ms, 0, hour), day_ms + 3_600_000);
-        assert_eq!(not_ahead(-40 * day_ms, 0, hour), -40 * day_ms, "behind, it deletes less");
     }
 }

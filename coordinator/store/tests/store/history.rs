@@ -29,13 +29,16 @@ pub struct History {
     pub machine: Machine,
     pub entries: Vec<(u64, Vec<Effect>)>,
     pub log_ms: u64,
+    /// How far the leader's wall clock has been set ahead.
+    pub clock_offset_ms: i64,
 }
 
 impl History {
     pub fn apply(&mut self, command: &Command) {
         let index = self.machine.applied_index() + 1;
         self.log_ms += 10;
-        let stamp = Stamp { log_ms: self.log_ms, wall_ms: WALL_MS + self.log_ms as i64 };
+        let stamp =
+            Stamp { log_ms: self.log_ms, wall_ms: WALL_MS + self.clock_offset_ms + self.log_ms as i64 };
         let mut effects = Vec::new();
         self.machine.apply(index, 1, stamp, command, &mut effects);
         self.machine.finish_entry(index, 1, &command.encode());

@@ -61,7 +61,7 @@ fn twice_the_memory_is_written_checked_copied_deleted_and_compacted() {
     assert_eq!(taker.incomplete_tasks(1, 150).unwrap(), Ranges::between(1, 150));
     copy_packed(&giver, &taker);
     assert_eq!(taker.digests(1, 150, u64::MAX).unwrap(), giver.digests(1, 150, u64::MAX).unwrap());
-    taker.prune(Retention { before_wall_ms: 0, age_ms: None, keep_tasks: 110 }, LIMIT).unwrap();
+    taker.prune(Retention { keep_tasks: 110, ..Retention::UNLIMITED }, LIMIT).unwrap();
     assert_eq!(taker.incomplete_tasks(1, 150).unwrap(), Ranges::between(1, taker.coverage().pruned_through));
     taker.reopen(LIMIT).unwrap();
     assert!(taker.compact(0, LIMIT, drop).unwrap() > 15_000_000);

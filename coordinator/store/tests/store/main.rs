@@ -10,4 +10,5 @@ mod maintenance;
 mod migration;
 mod no_descriptors;
 mod record;
+mod retention;
 mod runs;

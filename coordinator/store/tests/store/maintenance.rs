@@ -1,7 +1,7 @@
 //! What the writer does between batches: reopening, a peer's history, pruning, and holding still
 //! for a rebuild.
 
-use crate::history::{History, LIMIT, WALL_MS, mixed, open, options};
+use crate::history::{History, LIMIT, mixed, open, options};
 use coordinator_store::{Rebuild, ResultFilter, Retention, Store, StoreOptions, prints_of};
 use std::path::Path;
 
@@ -90,46 +90,6 @@ fn what_memory_holds_is_what_the_file_holds() {
     for (seq, print) in own {
         assert_eq!(theirs.get(&seq), Some(&print), "task number {seq}");
     }
-}
-
-#[test]
-fn old_history_goes_by_age_and_by_number() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = filled(folder.path());
-    let before = ids(&store);
-    let keep = |before_wall_ms, keep_tasks| Retention { before_wall_ms, age_ms: None, keep_tasks };
-    assert_eq!(store.prune(keep(WALL_MS, 1000), LIMIT).unwrap(), 0);
-    assert_eq!(ids(&store), before);
-    assert!(store.prune(keep(WALL_MS, 2), LIMIT).unwrap() > 0);
-    assert_eq!(ids(&store).len(), 2);
-    assert_eq!(store.prune(keep(WALL_MS, 2), LIMIT).unwrap(), 0);
-    assert!(store.prune(keep(WALL_MS + 86_400_000, 2), LIMIT).unwrap() > 0);
-    assert!(ids(&store).is_empty());
-    let rows = store.health().rows;
-    assert_eq!((rows["results"], rows["events"]), (0, 0), "{rows:?}");
-}
-
-#[test]
-fn a_clock_that_is_wrong_for_a_while_deletes_nothing() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("db.duckdb");
-    let store = filled(folder.path());
-    let before = ids(&store);
-    // This node's clock is 40 days ahead.
-    let day_ms = 86_400_000;
-    let ahead =
-        Retention { before_wall_ms: WALL_MS + 10 * day_ms, age_ms: Some(30 * day_ms), keep_tasks: 1000 };
-    assert_eq!(store.prune(ahead, LIMIT).unwrap(), 0);
-    drop(store);
-    // The leader's was behind when the last tasks ended.
-    let connection = duckdb::Connection::open(&path).unwrap();
-    let back = "UPDATE results SET finished_at = finished_at - INTERVAL 40 DAY WHERE seq > (SELECT min(seq) FROM results)";
-    assert!(connection.execute(back, []).unwrap() > 0);
-    drop(connection);
-    let (store, _) = open(&path);
-    let now = Retention { before_wall_ms: WALL_MS - day_ms, age_ms: Some(30 * day_ms), keep_tasks: 1000 };
-    assert_eq!(store.prune(now, LIMIT).unwrap(), 0);
-    assert_eq!(ids(&store), before);
 }
 
 #[test]
@@ -249,7 +209,7 @@ fn mostly_deleted(path: &Path) -> Store {
     history.feed(&store, 0);
     store.flush(LIMIT).unwrap();
     store.reopen(LIMIT).unwrap();
-    store.prune(Retention { before_wall_ms: 0, age_ms: None, keep_tasks: 2 }, LIMIT).unwrap();
+    store.prune(Retention { keep_tasks: 2, ..Retention::UNLIMITED }, LIMIT).unwrap();
     store.reopen(LIMIT).unwrap();
     store
 }

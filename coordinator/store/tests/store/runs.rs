@@ -213,30 +213,6 @@ fn runs_and_tests_come_back_from_memory_and_leave_with_their_tasks() {
     store.reopen(LIMIT).unwrap();
     assert_eq!(store.health().rows["tests"], before["tests"]);
     assert_eq!(names(&store.run_tests(&of_run(1)).unwrap()), ["a", "d", "E_100%", "b", "c"]);
-
-    let all = coordinator_store::Retention { before_wall_ms: i64::MAX, age_ms: None, keep_tasks: 1000 };
-    store.prune(all, LIMIT).unwrap();
-    let rows = store.health().rows;
-    assert_eq!((rows["tests"], rows["runs"]), (0, 0), "{rows:?}");
-}
-
-#[test]
-fn verdicts_are_bounded_like_tasks() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut history = History::default();
-    history.register("w");
-    history.start_run("shop");
-    for batch in 0..110 {
-        let names: Vec<String> = (0..3).map(|n| format!("{batch}-{n}")).collect();
-        let tests: Vec<_> = names.iter().map(|name| (name.as_str(), "passed", 0.1)).collect();
-        history.run_tests(1, &format!("b{batch}"), None, &tests);
-    }
-    let store = filled(&history, &folder);
-    // 110 tasks may stay, and their 330 verdicts may not.
-    let retention = coordinator_store::Retention { before_wall_ms: 0, age_ms: None, keep_tasks: 200 };
-    while store.prune(retention, LIMIT).unwrap() > 0 {}
-    let page = store.run_tests(&of_run(1)).unwrap();
-    assert_eq!((page.total, page.tests[0].task_id.as_str()), (30, "b100"), "the newest stay");
 }
 
 /// `cargo test -- --ignored --nocapture` says how long pages of a run of 100,000 tests take.

@@ -59,6 +59,7 @@ reasons! {
     CannotSave "cannot_save" Host 15 PAGES "A file can't be written.";
     DatabaseDeleted "database_deleted" Host 15 PAGES "A node's open database was deleted, and is not saved yet.";
     CannotTidy "cannot_tidy" Host 15 NOTE "Upkeep fails, such as a snapshot or the deletion of old data.";
+    RetentionSuspended "retention_suspended" Other 0 NOTE "The clock has jumped ahead, so a node keeps history that looks too old.";
     CacheTooSmall "cache_too_small" Other 0 NOTE "A node's cache refuses pieces of projects, or drops some that a run still needs.";
     CannotPrepare "cannot_prepare" Other 0 NOTE "A worker can't make its copy of a project.";
     CannotMeasure "cannot_measure" Host 20 NOTE "The program can't measure its process or its disk.";

@@ -1,0 +1,237 @@
+//! Applies the limits of the history: its age, its number of tasks and its number of verdicts.
+//!
+//! Invariant: nothing is deleted for its age on the word of one clock; see [`super::retention_clock`]. The limits by
+//! number need no clock, so they always apply.
+
+use super::retention_clock::{JumpWatch, Reading, time_of_majority};
+use super::{Checker, DutyCycle, Integrity};
+use api::history::HistoryState;
+use coordinator_store::{AgeLimit, Milestone, Retention};
+use program::condition::Reason;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+/// How often old history is deleted.
+pub(super) const PRUNE_INTERVAL: Duration = Duration::from_secs(60);
+/// How long one batch of pruning may wait for the writer.
+const PRUNE_LIMIT: Duration = Duration::from_secs(60);
+/// How far the believed time moves before it is saved again.
+const SAVE_STEP_MS: u64 = 600_000;
+/// How long before this service began its process may have recorded history.
+const START_MARGIN_MS: i64 = 60_000;
+/// How many milestones cover the retention. A task that a slow clock has dated may go early by the time between two.
+const MILESTONES: i64 = 100;
+const HOUR_MS: i64 = 3_600_000;
+const DAY_MS: i64 = 24 * HOUR_MS;
+
+/// What a node knows about the present.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Present {
+    /// It is this time, in Unix milliseconds.
+    Known(i64),
+    /// The clocks say `wall_ms`, after a jump of `by_ms` that no operator has confirmed.
+    Jumped { wall_ms: i64, by_ms: i64 },
+    /// The clocks of a majority of the voters can't be read.
+    Unknown,
+}
+
+impl Integrity {
+    /// `db_retention_days` and `db_retention_rows`.
+    pub(crate) fn retention(&self) -> (u64, u64) {
+        let config = self.inner.config.config();
+        (config.db_retention_days, config.db_retention_rows)
+    }
+
+    fn keep_ms(&self) -> i64 {
+        let days = self.inner.config.config().db_retention_days;
+        i64::try_from(days).unwrap_or(i64::MAX).saturating_mul(DAY_MS)
+    }
+
+    /// Whether the history is being copied. Which of its rows are the oldest can't be told from a part of them.
+    fn is_copying_history(&self) -> bool {
+        matches!(self.inner.store.history().state, HistoryState::Filling | HistoryState::Migrating)
+    }
+
+    /// None if the clocks of a majority of the voters can't be read.
+    fn read_clocks(&self) -> Option<Reading> {
+        let node = &self.inner.node;
+        let own_ms = jiff::Timestamp::now().as_millisecond();
+        let peers_ms = node.transport().map(|transport| transport.peer_clocks_ms()).unwrap_or_default();
+
+        let mut voters = node.member_standings();
+        voters.retain(|member| member.voter);
+        let readings_ms = voters
+            .iter()
+            .filter_map(|voter| if voter.own { Some(own_ms) } else { peers_ms.get(&voter.raft_id).copied() });
+
+        Some(Reading {
+            wall_ms: time_of_majority(readings_ms.collect(), voters.len())?,
+            uptime: self.inner.began.0.elapsed(),
+            is_sole: voters.len() == 1,
+        })
+    }
+
+    /// Takes an operator's word that the clocks are right.
+    pub(crate) fn confirm_clock(&self) {
+        if let Some(reading) = self.read_clocks() {
+            *self.inner.jump_watch.lock() = Some(JumpWatch::believing(reading));
+        }
+    }
+
+    /// Reads and judges the clocks, and saves the believed time for the next start.
+    pub(crate) fn present(&self) -> Present {
+        let store = &self.inner.store;
+        let keep_ms = self.keep_ms();
+        let mut jump_watch = self.inner.jump_watch.lock();
+        let Some(reading) = self.read_clocks() else { return Present::Unknown };
+
+        let saved_ms = store.coverage().believed_ms;
+        let watch = match &mut *jump_watch {
+            Some(watch) => watch,
+            None => {
+                let mut last_known_ms = saved_ms;
+                if last_known_ms.is_none() && reading.is_sole {
+                    let Some(written_ms) = self.last_written_ms() else { return Present::Unknown };
+                    last_known_ms = Some(written_ms);
+                }
+                jump_watch.insert(JumpWatch::begin(reading, last_known_ms, keep_ms))
+            }
+        };
+        let jump_ms = watch.jump_ms(reading, keep_ms);
+
+        let believed_ms = reading.wall_ms - jump_ms.unwrap_or(0);
+        if saved_ms.is_none_or(|saved_ms| saved_ms.abs_diff(believed_ms) >= SAVE_STEP_MS)
+            && store.health_in_memory().healthy
+            && let Err(error) = store.save_believed_time(believed_ms)
+        {
+            // At worst the next start sees a jump where there was none, and keeps more history.
+            tracing::debug!(%error, "can't save the time for the retention of history");
+        }
+
+        if let Some(by_ms) = jump_ms {
+            return Present::Jumped { wall_ms: reading.wall_ms, by_ms };
+        }
+        if !reading.is_sole {
+            self.note_milestone(reading.wall_ms);
+        }
+        Present::Known(reading.wall_ms)
+    }
+
+    /// Notes from time to time how far the log has come, so that later entries count as recent even if their leader's
+    /// clock is behind.
+    fn note_milestone(&self, now_ms: i64) {
+        let Checker { node, store, .. } = &*self.inner;
+        let keep_ms = self.keep_ms();
+        let last = store.coverage().milestones.last().copied();
+        if last.is_some_and(|last| now_ms.abs_diff(last.at_ms) < (keep_ms / MILESTONES).unsigned_abs()) {
+            return;
+        }
+
+        // A node that is catching up would take old entries for new ones.
+        let view = node.view();
+        let applied_index = node.applied_index();
+        let is_current = view.leader.is_some() && applied_index >= view.commit_index;
+        if !is_current || self.is_copying_history() || !store.health_in_memory().healthy {
+            return;
+        }
+
+        // A new cluster, which still has its first task in memory, may have finished some before this first look.
+        let is_new_cluster = last.is_none() && {
+            let machine = node.machine();
+            machine.last_seq() == 0 || !machine.seqs_between(1, 1).is_empty()
+        };
+        let index = if is_new_cluster { 0 } else { applied_index };
+        if let Err(error) = store.add_milestone(Milestone { at_ms: now_ms, index }, keep_ms) {
+            // The next look tries again.
+            tracing::debug!(%error, "can't save how far the log has come");
+        }
+    }
+
+    /// When the history was last written before this start, or else the time of this start. It stands in for the saved
+    /// time, which earlier releases and backups lack. None while the history can't tell.
+    fn last_written_ms(&self) -> Option<i64> {
+        if self.is_copying_history() {
+            return None;
+        }
+
+        let (_, began_ms) = self.inner.began;
+        let newest_ms = self.inner.store.newest_history_before(began_ms - START_MARGIN_MS).ok()?;
+        Some(newest_ms.unwrap_or(began_ms))
+    }
+
+    /// Raises a condition while a jump of the clock keeps history that would otherwise be deleted.
+    pub(super) fn report_suspension(&self, present: Present) {
+        let suspended = Reason::RetentionSuspended.about("history");
+        let Present::Jumped { wall_ms, by_ms } = present else { return suspended.clear() };
+
+        let expired = self.inner.store.newest_history_before(wall_ms.saturating_sub(self.keep_ms()));
+        if matches!(expired, Ok(None)) {
+            return suspended.clear();
+        }
+        suspended.raise(
+            format!(
+                "no history is deleted for its age, because the clock has jumped {} ahead, or the node was stopped \
+                 for that long",
+                roughly(by_ms)
+            ),
+            format!(
+                "Check the date on the node's host, and correct it if it is wrong. If it is right, run `{}` on any \
+                 host, which deletes the history that is older than db_retention_days.",
+                self.inner.node.command("clean-up")
+            ),
+        );
+    }
+
+    /// Deletes history that is past its retention, and returns the number of rows.
+    pub(crate) fn prune(&self, present: Present, stop: &CancellationToken, progress: impl Fn(u64)) -> u64 {
+        self.report_suspension(present);
+        if self.is_copying_history() {
+            return 0;
+        }
+
+        let config = self.inner.config.config();
+        let age = match present {
+            Present::Known(now_ms) => Some(AgeLimit { now_ms, keep_ms: self.keep_ms() }),
+            Present::Jumped { .. } | Present::Unknown => None,
+        };
+        let retention = Retention {
+            age,
+            keep_tasks: config.db_retention_rows,
+            keep_verdicts: config.db_retention_verdicts,
+        };
+
+        let mut deleted = 0;
+        while self.inner.store.health().healthy && !stop.is_cancelled() {
+            let began = std::time::Instant::now();
+            match self.inner.store.prune(retention, PRUNE_LIMIT) {
+                Ok(0) => break,
+                Ok(rows) => deleted += rows,
+                Err(error) => {
+                    Reason::CannotTidy.about("retention").recur(
+                        PRUNE_INTERVAL + PRUNE_LIMIT,
+                        format!("can't delete old history; retrying: {error}"),
+                        "Fix what the error names.",
+                    );
+                    break;
+                }
+            }
+            progress(deleted);
+            if !DutyCycle::share(0.2).pause(began.elapsed(), stop) {
+                break;
+            }
+        }
+
+        if deleted > 0 {
+            tracing::info!(rows = deleted, "deleted old history");
+        }
+        deleted
+    }
+}
+
+/// A jump in the nearest whole days, or in hours if it is short.
+fn roughly(jump_ms: i64) -> String {
+    if jump_ms < 2 * DAY_MS {
+        return format!("{} hours", jump_ms / HOUR_MS);
+    }
+    format!("{} days", (jump_ms + DAY_MS / 2) / DAY_MS)
+}

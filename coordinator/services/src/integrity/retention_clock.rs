@@ -1,0 +1,138 @@
+//! PURE. Decides which time a node believes when it deletes history for its age.
+//!
+//! A clock that is a year ahead makes all history look old, and deleting can't be undone. So a reading has to pass two
+//! checks. It must be one that a majority of the voters' clocks have reached. And it must not have jumped, which is all
+//! that a sole node can check, and also catches a time server that misleads every node at once.
+
+use std::time::Duration;
+
+/// The largest jump that is believed.
+const MAX_JUMP_MS: i64 = 86_400_000;
+/// A jump may also be at most one part in this many of the retention.
+const JUMP_ONE_IN: i64 = 10;
+
+/// The latest time that a majority of `voters` clocks have reached. None if too few of them could be read.
+pub(super) fn time_of_majority(mut readings_ms: Vec<i64>, voters: usize) -> Option<i64> {
+    readings_ms.sort_unstable_by(|a, b| b.cmp(a));
+    readings_ms.get(voters / 2).copied()
+}
+
+/// What the clocks say.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Reading {
+    /// The time of the majority, Unix milliseconds.
+    pub(super) wall_ms: i64,
+    /// How long this process has run, by the monotonic clock.
+    pub(super) uptime: Duration,
+    /// Whether only one voter's clock stands behind it.
+    pub(super) is_sole: bool,
+}
+
+impl Reading {
+    /// When this process began, if the reading is right. It stays the same for as long as the clock runs evenly.
+    fn origin_ms(&self) -> i64 {
+        self.wall_ms.saturating_sub(i64::try_from(self.uptime.as_millis()).unwrap_or(i64::MAX))
+    }
+}
+
+/// Notices when the time jumps ahead.
+#[derive(Debug)]
+pub(super) struct JumpWatch {
+    /// When this process began, by the time that is believed.
+    origin_ms: i64,
+}
+
+impl JumpWatch {
+    /// Begins with a process's first reading. `last_known_ms` is the last time that an earlier process believed.
+    pub(super) fn begin(first: Reading, last_known_ms: Option<i64>, keep_ms: i64) -> JumpWatch {
+        // A sole node can't tell a long stop from a clock that is ahead. A majority can.
+        if first.is_sole
+            && let Some(last_known_ms) = last_known_ms
+        {
+            let watch = JumpWatch::believing(Reading { wall_ms: last_known_ms, ..first });
+            if watch.lead_ms(first) > tolerance_ms(keep_ms) {
+                return watch;
+            }
+        }
+        JumpWatch::believing(first)
+    }
+
+    /// Takes a reading for right, however far it has jumped.
+    pub(super) fn believing(reading: Reading) -> JumpWatch {
+        JumpWatch { origin_ms: reading.origin_ms() }
+    }
+
+    /// By how much the reading is ahead, if that is too much to believe.
+    pub(super) fn jump_ms(&mut self, reading: Reading, keep_ms: i64) -> Option<i64> {
+        // A sole clock that was set back may have been wrong before, so its earlier time excuses no later jump.
+        if reading.is_sole {
+            self.origin_ms = self.origin_ms.min(reading.origin_ms());
+        }
+
+        let lead_ms = self.lead_ms(reading);
+        (lead_ms > tolerance_ms(keep_ms)).then_some(lead_ms)
+    }
+
+    fn lead_ms(&self, reading: Reading) -> i64 {
+        reading.origin_ms().saturating_sub(self.origin_ms)
+    }
+}
+
+fn tolerance_ms(keep_ms: i64) -> i64 {
+    MAX_JUMP_MS.min(keep_ms / JUMP_ONE_IN)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR_MS: i64 = 3_600_000;
+    const KEEP_MS: i64 = 30 * 24 * HOUR_MS;
+
+    fn sole(wall_hours: i64, uptime_hours: u64) -> Reading {
+        Reading {
+            wall_ms: wall_hours * HOUR_MS,
+            uptime: Duration::from_secs(uptime_hours * 3600),
+            is_sole: true,
+        }
+    }
+
+    #[test]
+    fn a_minority_of_clocks_decides_nothing() {
+        assert_eq!(time_of_majority(vec![900, 10, 11], 3), Some(11));
+        assert_eq!(time_of_majority(vec![-900, 10, 11], 3), Some(10));
+        assert_eq!(time_of_majority(vec![900, 10], 3), Some(10));
+        assert_eq!(time_of_majority(vec![900, 900, 10, 11], 4), Some(11));
+        assert_eq!(time_of_majority(vec![900], 3), None);
+        assert_eq!(time_of_majority(vec![900], 1), Some(900));
+    }
+
+    #[test]
+    fn only_a_majority_vouches_for_a_long_stop() {
+        let jump_ms = |first, keep_ms| JumpWatch::begin(first, Some(0), keep_ms).jump_ms(first, keep_ms);
+
+        assert_eq!(jump_ms(sole(20, 0), KEEP_MS), None);
+        assert_eq!(jump_ms(sole(20, 0), 24 * HOUR_MS), Some(20 * HOUR_MS), "most of a short retention");
+        assert_eq!(jump_ms(sole(1000, 0), KEEP_MS), Some(1000 * HOUR_MS));
+        assert_eq!(jump_ms(Reading { is_sole: false, ..sole(1000, 0) }, KEEP_MS), None);
+    }
+
+    #[test]
+    fn a_jump_lasts_until_the_clock_is_set_back() {
+        let mut watch = JumpWatch::believing(sole(0, 0));
+
+        assert_eq!(watch.jump_ms(sole(5000, 5000), KEEP_MS), None);
+        assert_eq!(watch.jump_ms(sole(5020, 5000), KEEP_MS), None);
+        assert_eq!(watch.jump_ms(sole(5040, 5000), KEEP_MS), Some(40 * HOUR_MS), "small steps add up");
+        assert_eq!(watch.jump_ms(sole(6040, 6000), KEEP_MS), Some(40 * HOUR_MS));
+        assert_eq!(watch.jump_ms(sole(6000, 6000), KEEP_MS), None);
+    }
+
+    #[test]
+    fn a_clock_that_began_ahead_is_not_believed_when_it_returns_there() {
+        let mut watch = JumpWatch::begin(sole(9000, 0), None, KEEP_MS);
+
+        assert_eq!(watch.jump_ms(sole(1, 1), KEEP_MS), None);
+        assert_eq!(watch.jump_ms(sole(9002, 2), KEEP_MS), Some(9000 * HOUR_MS));
+    }
+}
