@@ -19,6 +19,8 @@ pub struct ClusterLookup<T> {
 pub struct LookupAnswer<T> {
     pub node: String,
     pub value: T,
+    /// What the answer lacks, if the node says that it is partial.
+    pub partial: Option<String>,
 }
 
 /// Why there is no answer.
@@ -35,14 +37,22 @@ impl<T> ClusterLookup<T> {
         self.outcome.as_ref().ok().map(|answered| &answered.value)
     }
 
-    /// Which node the answer is from, when that matters: between elections, and when no node answers.
+    /// What the answer lacks, if its node says that it is partial.
+    pub(super) fn partial(&self) -> Option<&str> {
+        self.outcome.as_ref().ok()?.partial.as_deref()
+    }
+
+    /// What the answer lacks, and which node it is from when that matters: between elections, and when no node answers.
     pub(super) fn troubles(&self, model: &PageModel) -> Source {
+        let partial = self.partial().map(program::capital);
         let text = match &self.outcome {
-            Ok(_) if model.view.leader.is_some() => return Source::default(),
+            Ok(_) if model.view.leader.is_some() => {
+                return Source { text: String::new(), missing: partial.into_iter().collect() };
+            }
             Ok(answered) => last_known(&model.view, &answered.node),
             Err(LookupFailure::Unknown) => "No node that answers knows it.".to_owned(),
             Err(LookupFailure::Nobody) => "No coordinator answered.".to_owned(),
         };
-        Source { text, missing: self.missing.clone() }
+        Source { text, missing: self.missing.iter().cloned().chain(partial).collect() }
     }
 }

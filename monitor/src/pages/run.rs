@@ -353,6 +353,7 @@ fn list(model: &PageModel, run: &RunRecord, wanted: &ListQuery, tab: Tab, answer
     };
     let note = match total {
         None => NO_LIST.to_owned(),
+        Some(total) if let Some(note) = shortfall(run, wanted, tab, answer, total) => note,
         Some(0) => empty(run, wanted, tab),
         Some(total) if tab == Tab::Failed && (next.is_some() || !wanted.after.is_empty()) => {
             format!(
@@ -366,6 +367,35 @@ fn list(model: &PageModel, run: &RunRecord, wanted: &ListQuery, tab: Tab, answer
         Some(_) => String::new(),
     };
     List { source, listed, note, next }
+}
+
+/// Says so if a list of `total` entries lacks some that the run counted. A run's record outlives its verdicts, and an
+/// empty list must not read as if nothing had failed.
+fn shortfall(run: &RunRecord, wanted: &ListQuery, tab: Tab, answer: &Answer, total: u64) -> Option<String> {
+    const GONE: &str = "The history no longer has all verdicts of this run.";
+    if run.state == RunState::Running {
+        return None;
+    }
+
+    let outcomes = &run.outcomes;
+    let is_filtered = !wanted.find.is_empty() || !wanted.worker.is_empty();
+    match answer {
+        Answer::Running(_) => None,
+        Answer::Workers(_) => (total == 0 && outcomes.ended() > 0).then(|| GONE.to_owned()),
+        Answer::Tasks(_) => (total == 0 && progress(run).0 > 0)
+            .then(|| "Its tasks have left the nodes' memory, so they are not listed here.".to_owned()),
+        Answer::Tests(asked) if is_filtered => asked.partial().map(|_| GONE.to_owned()),
+        Answer::Tests(_) => {
+            let counted = u64::from(match tab {
+                Tab::Failed => outcomes.failed + outcomes.errors,
+                Tab::Flaky => outcomes.flaky,
+                Tab::Skipped => outcomes.skipped,
+                _ => outcomes.ended(),
+            });
+            (total < counted)
+                .then(|| format!("{GONE} This list has {} of {} tests.", grouped(total), grouped(counted)))
+        }
+    }
 }
 
 fn empty(run: &RunRecord, wanted: &ListQuery, tab: Tab) -> String {

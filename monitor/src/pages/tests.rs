@@ -80,7 +80,7 @@ fn seen_crash() -> PageModel {
 }
 
 pub(super) fn answered<T>(value: T) -> ClusterLookup<T> {
-    let answered = LookupAnswer { node: "node-2".into(), value };
+    let answered = LookupAnswer { node: "node-2".into(), value, partial: None };
     ClusterLookup { outcome: Ok(answered), missing: vec![] }
 }
 

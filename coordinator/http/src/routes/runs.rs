@@ -27,8 +27,8 @@ use coordinator_core::machine::{RunFilter, RunningTask, wall};
 use coordinator_core::verdicts::Verdicts;
 use coordinator_node::AppliedCommand;
 use coordinator_store::{HistoryFilter, HistoryOrder, OutcomeFilter, TestFilter, TestOrder};
-use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
 
 /// Tests that one page of their history may have: a client plans a whole suite with it.
 pub const HISTORY_MAX: usize = 200_000;
@@ -326,9 +326,44 @@ pub(crate) async fn tests(
         if !is_known && app.ask_store(move |store| store.run(run)).await?.is_none() {
             return Err(unknown(&name));
         }
-        Ok(page)
+        OfVerdicts::check(&app, run, page).await
     };
-    app.read_history(&relay, while_migrating(&app, &name), stored, json).await
+    app.read_history(&relay, while_migrating(&app, &name), stored, OfVerdicts::render).await
+}
+
+/// An answer that is made from the verdicts of one run.
+struct OfVerdicts<T> {
+    answer: T,
+    /// Says how many verdicts are gone, if any are.
+    shortfall: Option<String>,
+}
+
+impl<T: Serialize> OfVerdicts<T> {
+    /// Compares the verdicts that the database has with those that the run counted.
+    async fn check(app: &App, run: u64, answer: T) -> ApiResult<OfVerdicts<T>> {
+        // The stored record comes first, because the counts in memory may be ahead of the database.
+        let stored = app.ask_store(move |store| store.run(run)).await?;
+        let record = stored.or_else(|| app.node.machine().run(run).map(|run| run.record(false)));
+        let counted = match record {
+            Some(record) if record.state != RunState::Running => u64::from(record.outcomes.ended()),
+            _ => return Ok(OfVerdicts { answer, shortfall: None }),
+        };
+
+        let found = app.ask_store(move |store| store.first_verdicts(run)).await?;
+        let shortfall = (found < counted).then(|| {
+            format!(
+                "the history is partial: {} has {found} of the {counted} verdicts of run {run}; retention has deleted \
+                 the rest, or they were lost",
+                app.node.node_id()
+            )
+        });
+        Ok(OfVerdicts { answer, shortfall })
+    }
+
+    /// `gap` is what the node's history lacks as a whole, which explains a shortfall.
+    fn render(self, gap: Option<&str>) -> Response {
+        json(self.answer, gap.or(self.shortfall.as_deref()))
+    }
 }
 
 pub(crate) async fn workers(
@@ -342,9 +377,9 @@ pub(crate) async fn workers(
         app.store_caught_up(index).await?;
         let run = number_of_any(&app, &name).await?;
         let workers = app.ask_store(move |store| store.run_workers(run, PAGE_MAX)).await?;
-        Ok(RunWorkers { workers })
+        OfVerdicts::check(&app, run, RunWorkers { workers }).await
     };
-    app.read_history(&relay, while_migrating(&app, &name), stored, json).await
+    app.read_history(&relay, while_migrating(&app, &name), stored, OfVerdicts::render).await
 }
 
 /// Query of `tests`.

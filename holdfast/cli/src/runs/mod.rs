@@ -1,6 +1,7 @@
 //! `holdfast runs`: what became of runs, and what to do with them.
 
 mod compare;
+mod verdicts;
 
 use super::run_record::{PagesArgs, end, project_of};
 use super::test_run::origin::{Choice, Origin, RerunSelection};
@@ -139,20 +140,6 @@ async fn record(client: &Client, run: &str) -> Result<RunRecord, CliError> {
     history_read::get(client, &format!("/api/runs/{}", percent_encode(run))).await
 }
 
-/// Every test of a run that fits the query.
-async fn tests(client: &Client, run: &str, query: &str) -> Result<Vec<RunTest>, CliError> {
-    let (mut tests, mut after) = (Vec::new(), 0);
-    loop {
-        let path = format!("/api/runs/{}/tests?limit={PAGE_MAX}&after={after}{query}", percent_encode(run));
-        let page: RunTestPage = history_read::get(client, &path).await?;
-        tests.extend(page.tests);
-        match page.next {
-            Some(next) => after = next,
-            None => return Ok(tests),
-        }
-    }
-}
-
 /// `12 passed, 1 failed`; for single commands, their tasks.
 fn outcome(run: &RunRecord) -> String {
     let (tests, tasks) = (run.outcomes, run.tasks);
@@ -269,8 +256,21 @@ impl RunArgs {
             if bad.total > bad.tests.len() as u64 {
                 print::out(&format!("and {} more", bad.total - bad.tests.len() as u64));
             }
-            for why in runner_failures(&client, &run).await? {
-                print::out(&format!("ERROR   {}", print::name(&why)));
+            let gone = u64::from(verdicts::counted_failures(&run)).saturating_sub(bad.total);
+            if gone > 0 && run.state != RunState::Running {
+                print::out(&format!(
+                    "the history no longer has {}",
+                    print::counted(gone as usize, "failed test")
+                ));
+            }
+
+            let runners = runner_failures(&client, &run).await?;
+            for why in &runners.known {
+                print::out(&format!("ERROR   {}", print::name(why)));
+            }
+            if runners.unknown > 0 {
+                let tasks = print::counted(runners.unknown, "failed task");
+                print::out(&format!("the history no longer has the errors of {tasks}"));
             }
         }
         if run.state == RunState::Running {
@@ -284,14 +284,55 @@ impl RunArgs {
     }
 }
 
-/// How runners failed beside their tests, if no client has given that as the run's reason, as with `--detach`.
-async fn runner_failures(client: &Client, run: &RunRecord) -> Result<BTreeSet<String>, CliError> {
-    if run.tasks.failed == 0 || run.reason.is_some() {
-        return Ok(BTreeSet::new());
+/// How the runners of a run failed beside their tests.
+#[derive(Default)]
+struct RunnerFailures {
+    known: BTreeSet<String>,
+    /// Failed tasks that the cluster no longer has. Their runners may have failed too.
+    unknown: usize,
+}
+
+/// Finds none if a client has given the failure as the run's reason. With `--detach`, no client does.
+async fn runner_failures(client: &Client, run: &RunRecord) -> Result<RunnerFailures, CliError> {
+    let counted = run.tasks.failed as usize;
+    if counted == 0 || run.reason.is_some() {
+        return Ok(RunnerFailures::default());
     }
-    let path = format!("/api/tasks?run={}&status={}&limit={SHOWN_FAILURES}", run.run, TaskState::Failed);
-    let page: TaskPage = client.get(&path).await?;
-    Ok(page.tasks.into_iter().filter_map(|task| task.error).filter(|why| blames_runner(why)).collect())
+
+    let mut tasks = tasks_in_memory(client, run, TaskState::Failed).await?;
+    if tasks.len() < counted {
+        // The history can't be searched by run, but the ids of a run's batches begin with the run's.
+        let prefix = percent_encode(&run.spec.run_id);
+        let path = format!("/api/results?id_prefix={prefix}&status={}&limit={PAGE_MAX}", TaskState::Failed);
+        let mut stored = history_read::get::<TaskPage>(client, &path).await?.tasks;
+        stored.retain(|task| task.run == Some(run.run));
+        if stored.len() > tasks.len() {
+            tasks = stored;
+        }
+    }
+
+    let unknown = counted.saturating_sub(tasks.len());
+    let known = tasks.into_iter().filter_map(|task| task.error).filter(|why| blames_runner(why)).collect();
+    Ok(RunnerFailures { known, unknown })
+}
+
+/// The tasks of a run that are in this state, without those that have left memory.
+async fn tasks_in_memory(
+    client: &Client,
+    run: &RunRecord,
+    state: TaskState,
+) -> Result<Vec<TaskRecord>, CliError> {
+    let mut tasks = Vec::new();
+    let mut after = String::new();
+    loop {
+        let path = format!("/api/tasks?run={}&status={state}&limit={PAGE_MAX}{after}", run.run);
+        let page: TaskPage = client.get(&path).await?;
+        tasks.extend(page.tasks);
+        match page.next {
+            Some(next) => after = format!("&after={}", percent_encode(&next)),
+            None => return Ok(tasks),
+        }
+    }
 }
 
 fn line(test: &RunTest) -> String {
@@ -324,7 +365,7 @@ impl RetryCommand {
         let origin = origin(&run)?;
         let mut choice = again(&client, &run, &origin, self.failed).await?;
         if self.failed {
-            choice.identities = identities_of_failures(&client, run.run).await?;
+            choice.identities = identities_of_failures(&client, &run).await?;
         }
         let number = run.run;
         if choice.is_empty() {
@@ -362,22 +403,24 @@ fn origin(run: &RunRecord) -> Result<Origin, CliError> {
 
 /// Which tests of a run are to run again: all of them, or those that failed or did not run.
 async fn again(client: &Client, run: &RunRecord, origin: &Origin, failed: bool) -> Result<Choice, CliError> {
-    let number = run.run.to_string();
     // Any of the tests may have caused a failure of the runner itself.
-    let is_blamed = run.reason.as_deref().is_some_and(blames_runner);
-    let failed = failed && !is_blamed && runner_failures(client, run).await?.is_empty();
-    let names = async |query| -> Result<HashSet<String>, CliError> {
-        Ok(tests(client, &number, query).await?.into_iter().map(|test| test.result.test).collect())
-    };
+    let mut failed = failed && !run.reason.as_deref().is_some_and(blames_runner);
+    if failed {
+        let runners = runner_failures(client, run).await?;
+        failed = runners.known.is_empty() && runners.unknown == 0;
+    }
+
+    let names =
+        |tests: Vec<RunTest>| -> HashSet<String> { tests.into_iter().map(|test| test.result.test).collect() };
     let ended = run.outcomes.ended().saturating_sub(run.more_tests);
     let is_whole = ended >= run.spec.tests && run.spec.not_collected.is_empty();
     if is_whole && failed {
-        return Ok(Choice::only(names("&outcome=bad").await?));
+        return Ok(Choice::only(names(verdicts::failures(client, run).await?)));
     }
     // What never ran is in no list of the cluster, but in that of the runner.
     let wanted = match origin.repeats {
         None => Choice::default(),
-        Some(_) if is_whole => Choice::only(names("").await?),
+        Some(_) if is_whole => Choice::only(names(verdicts::all(client, run).await?)),
         Some(before) => {
             let run = record(client, &before.run.to_string()).await?;
             Box::pin(again(client, &run, &self::origin(&run)?, before.failed)).await?
@@ -386,14 +429,14 @@ async fn again(client: &Client, run: &RunRecord, origin: &Origin, failed: bool) 
     if !failed {
         return Ok(wanted);
     }
-    let bad = names("&outcome=bad").await?;
-    let done = names("").await?.difference(&bad).cloned().collect();
+    let bad = names(verdicts::failures(client, run).await?);
+    let done = names(verdicts::all(client, run).await?).difference(&bad).cloned().collect();
     Ok(wanted.without(done, bad))
 }
 
 /// What the batches of a run recognized its failed tests by, as far as the cluster still has those batches.
-async fn identities_of_failures(client: &Client, run: u64) -> Result<Vec<String>, CliError> {
-    let failures = tests(client, &run.to_string(), "&outcome=bad").await?;
+async fn identities_of_failures(client: &Client, run: &RunRecord) -> Result<Vec<String>, CliError> {
+    let failures = verdicts::failures(client, run).await?;
     let (names, tasks): (HashSet<_>, HashSet<_>) =
         failures.iter().map(|test| (&test.result.test, &test.task_id)).unzip();
     let mut identities = Vec::new();
@@ -412,23 +455,26 @@ async fn identities_of_failures(client: &Client, run: u64) -> Result<Vec<String>
 
 /// Puts the tasks of a run of single commands back into the queue.
 async fn put_back(client: &Client, run: &RunRecord, failed_only: bool) -> Result<u8, CliError> {
-    let states =
-        if failed_only { &[TaskState::Failed][..] } else { &[TaskState::Failed, TaskState::Cancelled] };
-    let mut tasks = Vec::new();
-    for state in states {
-        let mut after = String::new();
-        loop {
-            let path = format!("/api/tasks?run={}&status={state}&limit={PAGE_MAX}{after}", run.run);
-            let page: TaskPage = client.get(&path).await?;
-            tasks.extend(page.tasks.into_iter().map(|task| task.task_id));
-            match page.next {
-                Some(next) => after = format!("&after={}", percent_encode(&next)),
-                None => break,
-            }
-        }
+    let mut tasks = tasks_in_memory(client, run, TaskState::Failed).await?;
+    let mut counted = run.tasks.failed as usize;
+    if !failed_only {
+        tasks.extend(tasks_in_memory(client, run, TaskState::Cancelled).await?);
+        counted += run.tasks.cancelled as usize;
     }
-    let (mut retried, mut code) = (0, 0);
-    for task in tasks {
+
+    let mut code = 0;
+    if tasks.len() < counted {
+        print::say(&format!(
+            "{} of run {} can't be retried, because the cluster retries a task only while it is in memory \
+             (`finished_retention_ms`); submit the work again",
+            print::counted(counted - tasks.len(), "task"),
+            run.run
+        ));
+        code = EXIT_NOT_SO;
+    }
+
+    let mut retried = 0;
+    for task in tasks.into_iter().map(|task| task.task_id) {
         let path = format!("/api/tasks/{}/retry", percent_encode(&task));
         match client.post::<_, TaskStanding>(&path, &json!({}), Repeat::Never).await {
             Ok(_) => retried += 1,
@@ -490,6 +536,18 @@ async fn flaky_tests(client: &Client, path: &str) -> Result<TestHistoryPage, Cli
     }
 }
 
+/// Fails if one of a project's last runs counted a flaky test. For a history that shows none, its verdicts are gone.
+async fn require_no_flaky_run(client: &Client, project: &str, last: u32) -> Result<(), CliError> {
+    let path = format!("/api/runs?project={}&limit={last}", percent_encode(project));
+    let page: RunPage = history_read::get(client, &path).await?;
+
+    let mut ended = page.runs.iter().filter(|run| run.state != RunState::Running);
+    match ended.find(|run| run.outcomes.flaky > 0) {
+        Some(run) => verdicts::all(client, run).await.map(drop),
+        None => Ok(()),
+    }
+}
+
 impl FlakyCommand {
     async fn run(self) -> Result<u8, CliError> {
         let of_folder = || std::env::current_dir().map(|cwd| project_of(&cwd)).unwrap_or_default();
@@ -499,7 +557,12 @@ impl FlakyCommand {
             percent_encode(&project),
             self.last
         );
-        let page = flaky_tests(&self.cluster.client()?, &path).await?;
+        let client = self.cluster.client()?;
+        let page = flaky_tests(&client, &path).await?;
+        if page.tests.is_empty() {
+            require_no_flaky_run(&client, &project, self.last).await?;
+        }
+
         if self.cluster.json {
             print::json(&page);
             return Ok(0);
@@ -525,11 +588,11 @@ impl FlakyCommand {
 impl CompareCommand {
     async fn run(self) -> Result<u8, CliError> {
         let client = self.one.cluster.client()?;
-        let (before, after) =
-            tokio::try_join!(tests(&client, &self.one.run, ""), tests(&client, &self.with, ""))?;
-        let mut difference = compare::Difference::between(&before, &after);
-        // Their tests are only gone otherwise.
         let (was, is) = tokio::try_join!(record(&client, &self.one.run), record(&client, &self.with))?;
+        let (before, after) = tokio::try_join!(verdicts::all(&client, &was), verdicts::all(&client, &is))?;
+        let mut difference = compare::Difference::between(&before, &after);
+
+        // Their tests are only gone otherwise.
         let known = |place: &str| was.spec.not_collected.iter().any(|broken| broken.place == place);
         let broken = is.spec.not_collected.iter().filter(|broken| !known(&broken.place));
         difference.fails_now.extend(broken.map(|broken| format!("{}: can't be collected", broken.place)));

@@ -94,13 +94,37 @@ impl CoordinatorReader {
         path: &str,
         most_bytes: usize,
     ) -> Result<T, AskError> {
+        parse(node, &self.fetch_in_time(node, path, most_bytes).await?)
+    }
+
+    /// The same, with the node's word on what its answer lacks.
+    async fn look_up<T: DeserializeOwned>(
+        &self,
+        node: &NodeView,
+        path: &str,
+        most_bytes: usize,
+    ) -> Result<LookupAnswer<T>, AskError> {
+        #[derive(serde::Deserialize)]
+        struct Mark {
+            partial: String,
+        }
+
+        let body = self.fetch_in_time(node, path, most_bytes).await?;
+        let partial = parse(node, &body).ok().map(|Mark { partial }| shorten(&partial, 300));
+        Ok(LookupAnswer { node: node.name().to_owned(), value: parse(node, &body)?, partial })
+    }
+
+    async fn fetch_in_time(
+        &self,
+        node: &NodeView,
+        path: &str,
+        most_bytes: usize,
+    ) -> Result<Vec<u8>, AskError> {
         let name = || node.name().to_owned();
         let place = tokio::time::timeout(TIMEOUT, self.places.acquire()).await;
         let Ok(Ok(_place)) = place else { return Err(AskError::Busy { node: name() }) };
         let fetched = tokio::time::timeout(TIMEOUT, self.fetch(node, path, most_bytes)).await;
-        let body = fetched.unwrap_or_else(|_| Err(AskError::TimedOut { node: name() }))?;
-        serde_json::from_slice(&body)
-            .map_err(|error| AskError::Unreadable { node: name(), why: shorten(&error.to_string(), 200) })
+        fetched.unwrap_or_else(|_| Err(AskError::TimedOut { node: name() }))
     }
 
     async fn fetch(&self, node: &NodeView, path: &str, most_bytes: usize) -> Result<Vec<u8>, AskError> {
@@ -140,11 +164,8 @@ impl CoordinatorReader {
         let mut missing = Vec::new();
         let mut unknown = false;
         for node in by_freshness(model) {
-            match self.ask(node, path, most_bytes).await {
-                Ok(value) => {
-                    let answered = LookupAnswer { node: node.name().to_owned(), value };
-                    return ClusterLookup { outcome: Ok(answered), missing };
-                }
+            match self.look_up(node, path, most_bytes).await {
+                Ok(answered) => return ClusterLookup { outcome: Ok(answered), missing },
                 Err(error) if error.is_unknown() => unknown = true,
                 Err(error) => missing.push(error.to_string()),
             }
@@ -155,6 +176,13 @@ impl CoordinatorReader {
             missing,
         }
     }
+}
+
+fn parse<T: DeserializeOwned>(node: &NodeView, body: &[u8]) -> Result<T, AskError> {
+    serde_json::from_slice(body).map_err(|error| AskError::Unreadable {
+        node: node.name().to_owned(),
+        why: shorten(&error.to_string(), 200),
+    })
 }
 
 /// Reporting nodes, the leader first, then by what they have applied.

@@ -256,6 +256,26 @@ fn a_run_that_ended_early_says_why_and_what_was_not_collected() {
 }
 
 #[test]
+fn a_run_whose_verdicts_are_gone_does_not_say_that_none_failed() {
+    let mut run = run(418, 4);
+    (run.state, run.finished_at) = (RunState::Finished, Some(at(40.0)));
+    run.outcomes = TestCounts { passed: 3, failed: 1, ..TestCounts::default() };
+    let seen = seen_at(60.0);
+
+    let note = page_of(&seen, &run, vec![]).note;
+    assert_eq!(note, "The history no longer has all verdicts of this run. This list has 0 of 1 tests.");
+    assert_eq!(page_of(&seen, &run, vec![test("a", "failed", "x")]).note, "");
+
+    // The counts say nothing about a search, so there the node's word decides.
+    let mut found = tests_page(vec![]);
+    found.outcome.as_mut().unwrap().partial = Some("the history is partial".into());
+    let search = ListQuery { find: "a".into(), ..ListQuery::default() };
+    let page = run::run_page(&seen, &run, None, &search, &Answer::Tests(found));
+    assert_eq!(page.note, "The history no longer has all verdicts of this run.");
+    assert_eq!(page.source.missing, ["The history is partial"]);
+}
+
+#[test]
 fn each_list_asks_for_what_it_shows() {
     let mut run = run(418, 2_000);
     let asked = |run: &RunRecord, tab, find: &str| {

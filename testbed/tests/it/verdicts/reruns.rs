@@ -81,3 +81,49 @@ fn reruns_after_the_runners_name_are_pytests() {
     let Some(project) = Project::with_python("pytest-xdist", &[("test_a.py", tests)]) else { return };
     project.expect("holdfast test --reruns 0 pytest --reruns 2", 0, &["2 rerun", "\n1 passed in "]);
 }
+
+#[test]
+fn nothing_passes_on_verdicts_that_retention_has_deleted() {
+    let project = Project::with(&[]);
+    expect(&project, "", &[FLAKY, "false"], 1, &["\n1 failed, 1 flaky in "]);
+    expect(&project, "", &["true"], 0, &[]);
+    project.expect("holdfast runs compare 2 1", 1, &["fail now: 1 test"]);
+
+    let limit = serde_json::json!({"db_retention_verdicts": 1});
+    project.runtime.block_on(project.cluster.reload(0, &limit)).unwrap();
+    project.expect("holdfast node clean-up $HOLDFAST_COORDINATORS", 0, &[]);
+
+    project.expect("holdfast runs retry 1 --failed", 2, &["run 1 counted 1 failure, but the history has 0"]);
+    for line in ["holdfast runs compare 2 1", "holdfast runs compare 1 2", "holdfast runs flaky"] {
+        project.expect(line, 2, &["run 1 counted 2 verdicts, but the history has 0"]);
+    }
+    project.expect("holdfast runs show 1", 0, &["the history no longer has 1 failed test"]);
+    project.expect("holdfast runs slow 1", 0, &["the history is partial", "0 of the 2 verdicts of run 1"]);
+
+    project.expect("holdfast runs retry 2 --failed", 0, &["no test of run 2 failed"]);
+
+    // A retry of all tests takes them from the runner, and needs no verdict.
+    project.write("../list", "false");
+    project.expect("holdfast runs retry 1", 1, &["\n1 failed in "]);
+}
+
+/// Lets all finished tasks leave the node's memory.
+fn evict(project: &Project) {
+    project.expect("holdfast settings set finished_retention_ms=1000", 0, &[]);
+    let none = serde_json::json!([]);
+    project.runtime.block_on(crate::node_calls::shows(&project.cluster, 0, "/api/tasks", "/tasks", none));
+}
+
+#[test]
+fn a_retry_does_not_pass_because_the_failed_tasks_have_left_memory() {
+    let project = Project::with(&[]);
+    project.expect("echo false | holdfast submit --wait", 1, &[]);
+    expect(&project, "--detach", &["status=1"], 0, &[]);
+    let run = crate::node_calls::shows(&project.cluster, 0, "/api/runs/2", "/state", "finished");
+    project.runtime.block_on(run);
+
+    evict(&project);
+
+    project.expect("holdfast runs retry 1 --failed", 1, &["1 task of run 1 can't be retried"]);
+    project.expect("holdfast runs retry 2 --failed", 1, &["the command ended with exit code 1"]);
+}

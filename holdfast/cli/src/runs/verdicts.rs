@@ -1,0 +1,62 @@
+//! Reads the verdicts of a run, and checks them against what the run counted.
+//!
+//! A run's record outlives its verdicts: retention deletes them, and a node may have lost them. A list that lacks a
+//! failure looks as if that test had passed. Nodes of earlier releases do not mark such a list as partial.
+//!
+//! Invariant: a list that this module returns is complete.
+
+use crate::{CliError, history_read, print};
+use api::run::{RunRecord, RunTest, RunTestPage};
+use api::task::PAGE_MAX;
+use client::Client;
+
+/// Every test of a run, with its last verdict.
+pub(super) async fn all(client: &Client, run: &RunRecord) -> Result<Vec<RunTest>, CliError> {
+    let tests = pages(client, run, "").await?;
+    require(run, tests.len() as u64, run.outcomes.ended(), "verdict")?;
+    Ok(tests)
+}
+
+/// The tests that make a run red.
+pub(super) async fn failures(client: &Client, run: &RunRecord) -> Result<Vec<RunTest>, CliError> {
+    let counted = counted_failures(run);
+    if counted == 0 {
+        return Ok(Vec::new());
+    }
+
+    let tests = pages(client, run, "&outcome=bad").await?;
+    require(run, tests.len() as u64, counted, "failure")?;
+    Ok(tests)
+}
+
+/// How many tests make a run red, by its record.
+pub(super) fn counted_failures(run: &RunRecord) -> u32 {
+    run.outcomes.failed.saturating_add(run.outcomes.errors)
+}
+
+fn require(run: &RunRecord, found: u64, counted: u32, what: &str) -> Result<(), CliError> {
+    if found >= u64::from(counted) {
+        return Ok(());
+    }
+    Err(CliError::CouldNotTell(format!(
+        "run {} counted {}, but the history has {found} of them; retention has deleted the rest, or they were lost. \
+         Run the tests again with `holdfast test` in the project's folder",
+        run.run,
+        print::counted(counted as usize, what)
+    )))
+}
+
+/// Every test of a run that fits the query, as far as the history has them.
+async fn pages(client: &Client, run: &RunRecord, query: &str) -> Result<Vec<RunTest>, CliError> {
+    let mut tests = Vec::new();
+    let mut after = 0;
+    loop {
+        let path = format!("/api/runs/{}/tests?limit={PAGE_MAX}&after={after}{query}", run.run);
+        let page: RunTestPage = history_read::get(client, &path).await?;
+        tests.extend(page.tests);
+        match page.next {
+            Some(next) => after = next,
+            None => return Ok(tests),
+        }
+    }
+}
