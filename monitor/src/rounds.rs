@@ -266,12 +266,21 @@ fn past(sampling: &mut Sampler, round: &Round, took: Duration, late: Duration, i
     let ended = |f: &triage::Finding| FindingEnd { kind: f.kind, nodes: f.nodes.clone(), at };
     Record {
         at,
+        cluster_at: time_of_most_nodes(&round.view),
         samples: sampling.take(&round.view, above_info(&round.findings), own),
         events: round.events.clone(),
         incidents,
         begun: round.begun.iter().map(|finding| FindingStart { finding: finding.clone(), at }).collect(),
         ended: round.ended.iter().map(ended).collect(),
     }
+}
+
+/// The latest time that the clocks of more than half of the reporting nodes have reached.
+fn time_of_most_nodes(view: &triage::ClusterView) -> Option<Timestamp> {
+    let mut times: Vec<Timestamp> =
+        view.nodes.iter().filter_map(|node| Some(node.report.as_ref()?.now)).collect();
+    times.sort_unstable_by(|a, b| b.cmp(a));
+    times.get(times.len() / 2).copied()
 }
 
 fn record_incidents(shared: &Shared, recorder: &mut Recorder, round: &Round) -> Changes {

@@ -7,6 +7,7 @@
 //! Invariants:
 //! - What an answer once held, later ones hold until retention drops it, also after a kill -9:
 //!   only what is on disk is read. What is lost to damage is counted and reported.
+//! - Nothing is dropped for its age unless the nodes' clocks agree that it is that old.
 //! - A gap is a gap. What was not observed has no point, and nothing is interpolated.
 //! - Everything is bounded: queue, rows, age, series, points of an answer, time of a question.
 //!
@@ -91,6 +92,8 @@ pub struct FindingEnd {
 pub struct Record {
     /// When the round was.
     pub at: Timestamp,
+    /// The latest time that the clocks of most reporting nodes had reached then; none if no node reported.
+    pub cluster_at: Option<Timestamp>,
     pub samples: Vec<Sample>,
     /// What happened in it.
     pub events: Vec<Event>,

@@ -32,7 +32,7 @@ pub(super) struct OpenDatabase {
     pub(super) held: [TierRange; tier::COUNT],
     /// Rows of each tier.
     pub(super) rows: [u64; tier::COUNT],
-    /// The newest sample.
+    /// The time of the last round; after opening, that of the newest sample.
     pub(super) newest_ms: i64,
     /// The file's inode; none in memory.
     pub(super) inode: Option<u64>,

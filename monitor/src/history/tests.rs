@@ -1,3 +1,4 @@
+mod clocks;
 mod damage;
 mod slow;
 
@@ -20,7 +21,15 @@ fn sample(metric: &'static metric::Metric, node: Option<&str>, value: f64) -> Sa
 }
 
 fn record(at: Timestamp, samples: Vec<Sample>) -> Record {
-    Record { at, samples, incidents: Default::default(), events: vec![], begun: vec![], ended: vec![] }
+    Record {
+        at,
+        cluster_at: Some(at),
+        samples,
+        incidents: Default::default(),
+        events: vec![],
+        begun: vec![],
+        ended: vec![],
+    }
 }
 
 fn finding() -> Finding {

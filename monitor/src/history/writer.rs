@@ -46,6 +46,8 @@ pub(super) struct Writer {
     /// While history falls back to memory: when to try the file again.
     pub(super) reopen_at: Option<Instant>,
     looked_at: Instant,
+    /// The time that both the monitor's clock and the nodes' had reached in the last round; none if no node reported.
+    agreed_ms: Option<i64>,
     /// Named in the transaction that is open.
     added_series: Vec<SeriesKey>,
     added_names: Vec<String>,
@@ -62,6 +64,7 @@ impl Writer {
             unsaved: UnsavedRounds::default(),
             reopen_at: None,
             looked_at: Instant::now(),
+            agreed_ms: None,
             added_series: Vec::new(),
             added_names: Vec::new(),
         }
@@ -214,6 +217,11 @@ impl Writer {
                 TierRange { from_ms: begin, to_ms: if tier == 0 { i64::MAX } else { begin } }
             });
         }
+        if at_ms < self.open.newest_ms {
+            self.rewind_tiers(at_ms)?;
+        }
+        self.agreed_ms = record.cluster_at.map(|cluster_at| cluster_at.as_millisecond().min(at_ms));
+
         let mut rows = Vec::with_capacity(record.samples.len());
         let named_series = self.added_series.len();
         for sample in &record.samples {
@@ -239,9 +247,21 @@ impl Writer {
         out.flush().tried("write samples")?;
         drop(out);
         self.open.rows[0] += rows.len() as u64;
-        self.open.newest_ms = self.open.newest_ms.max(at_ms);
+        self.open.newest_ms = at_ms;
         self.open.held[0].from_ms = self.open.held[0].from_ms.min(at_ms);
         Ok(())
+    }
+
+    /// Lets the tiers go on from `at_ms`, after the clock was set back. Later rows stay, since either time may be the
+    /// right one.
+    fn rewind_tiers(&mut self, at_ms: i64) -> Result<(), HistoryError> {
+        for tier in 1..tier::COUNT {
+            let bucket_ms = tier::complete_to(tier, at_ms);
+            let held = &mut self.open.held[tier];
+            held.from_ms = held.from_ms.min(bucket_ms);
+            held.to_ms = held.to_ms.min(bucket_ms);
+        }
+        self.write_tiers()
     }
 
     fn series_id(&mut self, sample: &Sample) -> Result<Option<u32>, HistoryError> {
@@ -333,8 +353,7 @@ impl Writer {
     }
 
     pub(super) fn try_retention(&mut self) -> Result<(), HistoryError> {
-        let newest_ms = self.open.newest_ms;
-        if newest_ms == i64::MIN {
+        if self.open.newest_ms == i64::MIN {
             return Ok(());
         }
         let settings =
@@ -345,11 +364,13 @@ impl Writer {
             let age_ms = settings.age_ms(tier);
             let mut cut_ms = from_ms;
             // A twentieth of slack: many small deletions cost more than a few larger ones.
-            if newest_ms - from_ms > age_ms + age_ms / 20 {
-                cut_ms = newest_ms - age_ms;
+            if let Some(now_ms) = self.agreed_ms
+                && now_ms.saturating_sub(from_ms) > age_ms + age_ms / 20
+            {
+                cut_ms = now_ms - age_ms;
             }
             if self.open.rows[tier] > settings.max_rows {
-                cut_ms = cut_ms.max(from_ms + (newest_ms - from_ms) / 10 + 1);
+                cut_ms = cut_ms.max(self.end_of_oldest_tenth(tier)?);
             }
             // What was not joined yet stays.
             let joined_ms = self.open.held.get(tier + 1).map_or(i64::MAX, |next| next.to_ms);
@@ -362,7 +383,8 @@ impl Writer {
             }
         }
         self.write_tiers()?;
-        let oldest_ms = newest_ms - settings.age_ms(tier::COUNT - 1);
+
+        let oldest_ms = self.agreed_ms.map_or(0, |now_ms| now_ms - settings.age_ms(tier::COUNT - 1));
         for (table, time) in [("events", "at_ms"), ("findings", "coalesce(ended_at, found_at)")]
             .into_iter()
             .chain(super::incidents::AGED_BY)
@@ -377,6 +399,15 @@ impl Writer {
             self.open.connection.execute(&sql, [oldest_ms, oldest_ms]).tried("drop old events")?;
         }
         self.open.connection.execute_batch("COMMIT").tried("commit")
+    }
+
+    /// The time before which about a tenth of a tier's rows lie. A tenth of its span could hold all of them, if a
+    /// wrong clock has stretched that.
+    fn end_of_oldest_tenth(&self, tier: usize) -> Result<i64, HistoryError> {
+        let sql = format!("SELECT coalesce(approx_quantile(at_ms, 0.1), 0) FROM {}", tier::table(tier));
+        let at_ms: i64 =
+            self.open.connection.query_row(&sql, [], |row| row.get(0)).tried("find the oldest samples")?;
+        Ok(at_ms + tier::SECONDS[tier] as i64 * 1_000)
     }
 }
 
@@ -402,9 +433,14 @@ fn join_sql(tier: usize) -> String {
         1 => "min(value), max(value), sum(value), count(*), arg_max(value, at_ms)",
         _ => "min(min), max(max), sum(sum), sum(count), arg_max(last, at_ms)",
     };
+
+    // After the clock was set back, a bucket may come up a second time. It is joined only once.
     format!(
-        "INSERT INTO {target} SELECT (at_ms // {width_ms}) * {width_ms} AS bucket, series, {figures}
-         FROM {source} WHERE at_ms >= ? AND at_ms < ? GROUP BY bucket, series ORDER BY bucket, series"
+        "INSERT INTO {target} SELECT joined.* FROM (
+             SELECT (at_ms // {width_ms}) * {width_ms} AS bucket, series, {figures}
+             FROM {source} WHERE at_ms >= $1 AND at_ms < $2 GROUP BY bucket, series) joined
+         ANTI JOIN (SELECT at_ms AS bucket, series FROM {target} WHERE at_ms >= $1 AND at_ms < $2) earlier
+         USING (bucket, series) ORDER BY bucket, series"
     )
 }
 

@@ -71,6 +71,7 @@ impl Watch {
                 Inputs { daemon: Some(&daemon), lines: std::mem::take(&mut self.lines), ..Inputs::default() },
             );
             self.history.record(Record {
+                cluster_at: None,
                 at,
                 samples: vec![],
                 events: round.events,
