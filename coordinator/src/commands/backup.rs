@@ -30,8 +30,8 @@ pub struct BackupCommand {
     /// TMPDIR first, and messages go to standard error.
     #[arg(long, value_name = "FILE", required_unless_present = "folder")]
     pub(super) out: Option<PathBuf>,
-    /// Store the backup in this folder, named by the time, and then delete this cluster's oldest backups of that kind.
-    /// Other clusters' backups and other files stay.
+    /// Store the backup in this existing folder, named like 20260131T023000Z.tar, and then delete this cluster's oldest
+    /// backups with such names. Other clusters' backups and other files stay.
     #[arg(long, value_name = "DIR", conflicts_with_all = ["out", "allow_stale", "state_only"])]
     pub(super) folder: Option<PathBuf>,
     /// How many whole backups of this cluster stay in the folder.

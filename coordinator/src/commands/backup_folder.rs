@@ -135,6 +135,11 @@ impl BackupFolder {
             return manifest.is_of_same_cluster(new);
         }
 
+        // Content without a manifest could be anybody's.
+        if !part.metadata().is_ok_and(|found| found.len() == 0) {
+            return false;
+        }
+
         // It holds nothing yet, but another cluster's job may be about to fill it. Both this host's clock and the
         // node's must rule that out.
         let now = self.began.min(new.created_at);

@@ -121,6 +121,7 @@ fn parts_of_an_earlier_release_go_unless_another_job_may_need_them() {
     let share = Share::new();
     share.put("20260101T023000Z.tar.part", "");
     share.put("20260102T023000Z.tar.part", archive(&manifest("theirs", 1)));
+    share.put("20260103T023000Z.tar.part", "of another program");
     share.put("20260131T020000Z.tar.part", archive(&manifest("ours", 1)));
     share.put("20260131T022900Z.tar.part", "");
 
