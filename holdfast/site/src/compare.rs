@@ -102,6 +102,19 @@ pub struct Findings {
     pub cluster_id: Option<String>,
     /// The site's cluster by the host's record. An early copy of the folder does not know it.
     pub recorded_cluster_id: Option<String>,
+    /// Whether the host has checked that nobody else uses its Prometheus. Releases up to 0.2.0 don't.
+    #[serde(default)]
+    pub has_checked_monitoring: bool,
+}
+
+impl Findings {
+    /// Whether `--overwrite` could give the site's flags to a Prometheus or an Alertmanager that others use.
+    pub fn risks_other_monitoring(&self) -> bool {
+        let replaces_flags = |(service, change): (&Service, &Change)| {
+            service.flags_file().is_some_and(|flags_file| change.files.iter().any(|file| file == flags_file))
+        };
+        !self.has_checked_monitoring && self.changes.iter().any(replaces_flags)
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -110,6 +123,11 @@ pub struct Change {
     /// The paths of the files to write.
     pub files: Vec<String>,
 }
+
+/// How a site gives up its Prometheus. Without the webhook, nobody would be paged afterwards.
+const WITHOUT_PROMETHEUS: &str = "set \"prometheus\": false in site.json. So that the daemons page you themselves, set \
+    \"webhook\" to the pager's URL and \"webhook-format\" to \"alertmanager\" in receivers.json. See \"Your own Prometheus \
+    and Grafana\" in the manual";
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
@@ -140,11 +158,11 @@ pub enum Refusal {
     #[error("someone else wrote or edited {}. Move the changes into site.json, then add --overwrite, which keeps a copy", .0.join(", "))]
     Edited(Vec<String>),
     #[error(
-        "its {service} may serve others: {sign}. A site never takes over their config or data. Use a site without --prometheus: set \"prometheus\": false in site.json, and see \"Your own Prometheus and Grafana\" in the manual"
+        "its {service} may serve others: {sign}. A site never takes over their config or data. Use a site without --prometheus: {WITHOUT_PROMETHEUS}"
     )]
     OtherMonitoring { service: Service, sign: SignOfUse },
     #[error(
-        "someone changed the --storage flags in {0}, and the site's own could delete stored data. Undo that change on that host if the data may go. To keep it, set \"prometheus\": false in site.json, and see \"Your own Prometheus and Grafana\" in the manual"
+        "someone changed the --storage flags in {0}, and the site's own could delete stored data. Undo that change on that host if the data may go. To keep it, {WITHOUT_PROMETHEUS}"
     )]
     OtherStorage(&'static str),
 }
@@ -156,7 +174,10 @@ pub enum SignOfUse {
     Config(&'static str),
     #[error("its unit does not start it as Debian's package does")]
     Unit,
-    #[error("{0} already holds data (if nobody needs it, stop the service on that host and move that away)")]
+    // On Debian, the services can't create their own folders again.
+    #[error(
+        "{0} already holds data (if nobody needs it, stop the service on that host and move the data away, but leave its folder)"
+    )]
     Data(String),
     #[error("another program listens on its port {0}")]
     Port(u16),
@@ -211,6 +232,7 @@ impl Host {
             has_revision,
             cluster_id,
             recorded_cluster_id: record.and_then(|record| record.cluster_id.clone()),
+            has_checked_monitoring: true,
         })
     }
 

@@ -272,6 +272,24 @@ fn no_option_takes_over_a_prometheus_or_alertmanager_that_others_use() {
 }
 
 #[test]
+fn an_older_host_is_not_trusted_to_replace_the_flags_of_prometheus() {
+    let site = site();
+    let mut host = installed(&site, "ops");
+    let of_older_host = |host: &Host| {
+        let findings = host.compare(&site.bundle("ops").unwrap(), true).unwrap();
+        assert!(!findings.risks_other_monitoring());
+
+        let mut answer = serde_json::to_value(findings).unwrap();
+        answer.as_object_mut().unwrap().remove("has_checked_monitoring");
+        serde_json::from_value::<crate::compare::Findings>(answer).unwrap()
+    };
+    assert!(!of_older_host(&host).risks_other_monitoring());
+
+    host.files.remove(Service::Prometheus.flags_file().unwrap());
+    assert!(of_older_host(&host).risks_other_monitoring());
+}
+
+#[test]
 fn a_site_keeps_its_own_prometheus_but_never_shortens_a_retention_that_someone_raised() {
     let site = site();
     let bundle = site.bundle("ops").unwrap();

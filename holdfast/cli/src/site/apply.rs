@@ -130,6 +130,15 @@ impl Run {
         );
         let hosts =
             self.ask(all.into_iter().filter(|host| !self.options.skip.contains(host)), "--dry-run").await?;
+        if self.options.overwrite
+            && let Some((host, _)) = hosts.iter().find(|(_, found)| found.risks_other_monitoring())
+        {
+            return Err(refused(&[format!(
+                "{host}: its holdfast is too old to check whether others use its Prometheus, whose metrics --overwrite \
+                 could delete. Install this version's package on that host first"
+            )]));
+        }
+
         let steps = plan(&self.site, &hosts, &members, &self.options.remove, self.options.new_cluster)
             .map_err(|why| refused(&[why.to_string()]))?;
         let lines = Vec::from_iter(steps.iter().map(|(host, step)| match step {
