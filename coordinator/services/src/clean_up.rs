@@ -173,18 +173,25 @@ impl CleanUp {
             ];
         }
 
+        let mut steps = Vec::new();
         if by_hand {
+            if let Present::Jumped { wall_ms, .. } = self.integrity.present() {
+                let date = coordinator_core::machine::wall(wall_ms).strftime("%Y-%m-%d");
+                steps.push(format!("accepted {date} as today's date, although the clock had jumped"));
+            }
             self.integrity.confirm_clock();
         }
+
         let present = self.integrity.present();
         let progress = |rows| operation.says(format!("deleted {rows} rows of old history"));
         let rows = self.integrity.prune(present, operation.token(), progress);
 
-        let mut steps = vec![format!("deleted {rows} rows of history past their retention")];
+        steps.push(format!("deleted {rows} rows of history past their retention"));
         match present {
             Present::Known(_) => {}
             Present::Jumped { .. } => steps.push(
-                "deleted nothing for its age: the clock has jumped, and no operator has confirmed it".into(),
+                "kept history that looks too old: the clock has jumped, and no operator has confirmed it"
+                    .into(),
             ),
             Present::Unknown => steps.push(
                 "deleted nothing for its age: the clocks of a majority of the voters can't be read".into(),

@@ -43,7 +43,7 @@ pub struct NodeCommand {
 enum Repair {
     /// Check its log, its state and its database.
     Verify,
-    /// Free disk space and memory, and raise its limit of open files.
+    /// Free disk space and memory, and raise its limit of open files. Check its host's date first: this deletes the history that is too old by that date.
     CleanUp,
     /// Cancel its long operations.
     Cancel,

@@ -252,7 +252,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Lets the tiers go on from `at_ms`, after the clock was set back. Later rows stay, since either time may be the
+    /// Lets the tiers continue from `at_ms`, after the clock was set back. Later rows stay, since either time may be the
     /// right one.
     fn rewind_tiers(&mut self, at_ms: i64) -> Result<(), HistoryError> {
         for tier in 1..tier::COUNT {

@@ -240,7 +240,8 @@ async fn after_a_jump_a_sole_node_keeps_its_history_until_an_operator_cleans_up(
         operator.sees("holdfast doctor", &["the clock has jumped 365 days ahead", &clean_up]).await;
     }
 
-    operator.run(&clean_up).await.exits(0);
+    let cleaned = operator.run(&clean_up).await.exits(0);
+    assert!(cleaned.text.contains("as today's date"), "{}", cleaned.text);
     assert!(!keeps_old_task(&cluster, false).await);
     let said = operator.run("holdfast doctor").await;
     assert!(!said.text.contains("the clock has jumped"), "{}", said.text);

@@ -170,7 +170,7 @@ impl Integrity {
         }
         suspended.raise(
             format!(
-                "no history is deleted for its age, because the clock has jumped {} ahead, or the node was stopped \
+                "history is kept beyond db_retention_days, because the clock has jumped {} ahead, or the node was stopped \
                  for that long",
                 roughly(by_ms)
             ),
@@ -190,10 +190,13 @@ impl Integrity {
         }
 
         let config = self.inner.config.config();
-        let age = match present {
-            Present::Known(now_ms) => Some(AgeLimit { now_ms, keep_ms: self.keep_ms() }),
-            Present::Jumped { .. } | Present::Unknown => None,
+        // Without the jump, the time still passes. So history stays bounded even if no operator ever confirms the date.
+        let now_ms = match present {
+            Present::Known(now_ms) => Some(now_ms),
+            Present::Jumped { wall_ms, by_ms } => Some(wall_ms - by_ms),
+            Present::Unknown => None,
         };
+        let age = now_ms.map(|now_ms| AgeLimit { now_ms, keep_ms: self.keep_ms() });
         let retention = Retention {
             age,
             keep_tasks: config.db_retention_rows,
