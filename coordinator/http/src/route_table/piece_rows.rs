@@ -11,7 +11,7 @@ pub(super) fn all() -> Vec<Endpoint> {
         put(
             "/api/pieces/{id}",
             OPERATE,
-            "Stores a piece of a project: one zstd frame, named by the SHA-256 of its content.",
+            "Stores a piece of a project: one zstd frame, named by the BLAKE3 hash of its content.",
             pieces::store,
         )
         .takes_bytes(CONTENT_TYPE)

@@ -31,7 +31,7 @@ const CHUNK_BYTES: usize = 128 * 1024;
 pub(crate) struct WorkerQuery {
     /// The fencing token of the worker's lease.
     token: u64,
-    /// The SHA-256 of the piece, in hexadecimal: the task's tree, or a piece that the tree lists.
+    /// The BLAKE3 hash of the piece, in hexadecimal: the task's tree, or a piece that the tree lists.
     piece: String,
     /// The worker's last copy had the wrong hash, so the node checks its own first.
     #[serde(default)]

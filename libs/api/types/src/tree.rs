@@ -1,6 +1,6 @@
 //! Trees: how the files of a project get from a client to the workers.
 //!
-//! A client cuts the files into *pieces*, each named by the SHA-256 of its content. A *tree* is one more piece, which
+//! A client cuts the files into *pieces*, each named by the BLAKE3 hash of its content. A *tree* is one more piece, which
 //! lists the others. The nodes keep pieces in a cache, outside the log, and a task only names its tree.
 //!
 //! Nodes of earlier releases answer these routes with 404.
@@ -23,7 +23,7 @@ pub const MAX_PIECES: usize = 50_000;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PieceList {
-    /// The SHA-256 of each piece, in hexadecimal. The list is empty if the client only asks whether a worker waits.
+    /// The BLAKE3 hash of each piece, in hexadecimal. The list is empty if the client only asks whether a worker waits.
     #[serde(deserialize_with = "crate::bounded::list::<MAX_PIECES, _, _>")]
     pub pieces: Vec<String>,
 }
