@@ -216,9 +216,16 @@ impl Fakes {
         });
         let pid = pid.unwrap();
         kill_hard(pid);
-        wait_for(&format!("{node} to die"), || !pid_is_alive(pid) && self.pid(node).is_none());
+        wait_for(&format!("{node} to die"), || has_exited(pid) && self.pid(node).is_none());
         pid
     }
+}
+
+/// Whether every thread has ended. Until then, a killed process may have freed its lock but still hold its port.
+fn has_exited(pid: i32) -> bool {
+    let threads = procfs::process::Process::new(pid).and_then(|process| process.tasks());
+    let mut states = threads.into_iter().flatten().flatten().filter_map(|thread| thread.stat().ok());
+    states.all(|stat| stat.state == 'Z')
 }
 
 impl Drop for Fakes {
