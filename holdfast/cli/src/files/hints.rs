@@ -81,9 +81,9 @@ fn real(path: PathBuf) -> PathBuf {
 
 /// What could be a path: anything between quotes, and words with a slash or a dot.
 fn paths_in(text: &str) -> impl Iterator<Item = &str> {
-    let quoted = text
-        .lines()
-        .flat_map(|line| ['\'', '"'].into_iter().flat_map(|quote| line.split(quote).skip(1).step_by(2)));
+    // The apostrophe of "can't" looks like a quote, so it is not known which quotes open and which close.
+    let quoted =
+        text.lines().flat_map(|line| ['\'', '"'].into_iter().flat_map(|quote| line.split(quote).skip(1)));
     let words = text.split(|c: char| c.is_whitespace() || "'\"`:,;()<>=".contains(c));
     let words = words.map(|word| word.trim_end_matches('.')).filter(|word| word.contains(['/', '.']));
     quoted.chain(words).filter(|word| word.len() < 1024 && word.contains(char::is_alphanumeric))
