@@ -23,7 +23,8 @@ pub(crate) struct HashMemory {
 
 impl HashMemory {
     pub fn of(cache_folder: &Path, root: &Path) -> HashMemory {
-        let name = format!("{:032x}.{ENDING}", xxh3_128(root.as_os_str().as_bytes()));
+        // The name has the pieces' own hash, so that a program with another one never finds these ids.
+        let name = format!("{}.{ENDING}", PieceId::of(root.as_os_str().as_bytes()));
         HashMemory { file: cache_folder.join("hashes").join(name) }
     }
 

@@ -67,7 +67,7 @@ fn a_detached_run_and_its_retry_keep_a_crash_at_exit() {
     let Some(project) = Project::with_python("pytest", &[("test_a.py", tests)]) else { return };
     let wait = "until holdfast runs show 1 | grep -q finished; do sleep 0.2; done";
     project.expect(
-        &format!("holdfast test --detach pytest; {wait}; holdfast runs show 1"),
+        &format!("holdfast test --detach pytest || exit; {wait}; holdfast runs show 1"),
         0,
         &["ERROR", "SIGABRT"],
     );
