@@ -241,10 +241,19 @@ class Cluster:
         """Sets what every job on that worker runs first. It stands for the state of the worker's machine."""
         (self.folder / f"tools-{worker}").write_text(script + "\n")
 
+    def dials(self, name: str) -> Path:
+        """The file that shim.c reads for a program at the desk. Each has its own clock, as if on a host of its own."""
+        path = self.folder / f"{name}.dials"
+        if not path.exists():
+            path.write_bytes(bytes(16))
+        return path
+
     def start_at_desk(self, log: str, *command: str) -> "subprocess.Popen[bytes]":
+        shim = {"LD_PRELOAD": str(self.folder / "shim.so"), "TESTBED_HOST_DIALS": str(self.dials(log))}
+        environment = {**self.environment, **shim}
         with (self.folder / "logs" / f"{log}.log").open("a") as output:
             return subprocess.Popen(
-                command, cwd=self.folder, env=self.environment, stdout=output, stderr=output, start_new_session=True
+                command, cwd=self.folder, env=environment, stdout=output, stderr=output, start_new_session=True
             )
 
     def access(self, role: str) -> list[str]:

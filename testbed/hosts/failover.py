@@ -32,7 +32,9 @@ def measure(cluster: Cluster, folder: Path, inject: Callable[[], object]) -> dic
     starts, gate = folder / "starts", folder / "gate"
     starts.touch()
     (folder / "one").write_text("true\n")
-    (folder / "many").write_text(f"echo $PPID $(date +%s.%N) >> {starts}; sleep 0.05\n" * 250)
+    # A task's parent is its reaper, whose parent is the worker.
+    note_start = f"read -r _ _ _ worker _ < /proc/$PPID/stat; echo $worker $(date +%s.%N) >> {starts}"
+    (folder / "many").write_text(f"{note_start}; sleep 0.05\n" * 250)
     (folder / "report.xml").write_text(REPORT)
     last_test = f": {{tests}}; cd {folder}; touch runs; until [ -e gate ]; do sleep 0.01; done; cp report.xml {{batch}}"
 

@@ -138,10 +138,35 @@ HARMLESS = [
     harmless("long jobs", 3, "every slot", "half of the slots", "busy queue", is_served=False),
     harmless("routine", 1, "leadership moved", "workers replaced"),
 ]
-FAMILIES = {"infrastructure": INFRASTRUCTURE, "workload": WORKLOAD, "people": PEOPLE, "harmless": HARMLESS}
+# The year is a long one, so that it outlasts the site's certificates and tokens either way.
+TEN_MINUTES, LONG_YEAR = 600, 366 * 86400
+CLOCK_ERRORS = {
+    "minutes ahead": TEN_MINUTES,
+    "minutes behind": -TEN_MINUTES,
+    "a year ahead": LONG_YEAR,
+    "a year behind": -LONG_YEAR,
+}
+SHIFTS = tuple(f"{error}, {moment}" for error in CLOCK_ERRORS for moment in ("at a start", "while running"))
+# A site whose clocks all start a year ahead is one that was off for a year, and it is right to delete its history.
+SHARED_SHIFTS = tuple(shift for shift in SHIFTS if shift != "a year ahead, at a start")
+CLOCK = "[Cc]lock|date|time"
+CLOCKS = [
+    Kind("host clock", 4, EITHER, "clock_offset", "", CLOCK, variants=SHIFTS),
+    Kind("monitor clock", 2, NOWHERE, "", "", "", survives="all", variants=SHIFTS),
+    Kind("worker clock", 1, NOWHERE, "", "", "", survives="all", variants=SHIFTS),
+    Kind("time server", 2, {"all": 1}, "", "condition", CLOCK, survives="all", variants=SHARED_SHIFTS),
+]
+FAMILIES = {
+    "infrastructure": INFRASTRUCTURE,
+    "workload": WORKLOAD,
+    "people": PEOPLE,
+    "harmless": HARMLESS,
+    "clocks": CLOCKS,
+}
 KINDS = {kind.name: kind for kinds in FAMILIES.values() for kind in kinds}
-# Consecutive seeds take these in turn, so half of any run is infrastructure.
-TURNS = ("harmless", "infrastructure", "workload", "infrastructure", "people", "infrastructure")
+# Consecutive seeds take these in turn, so every run has the same mix.
+TURNS = ("harmless", "infrastructure", "workload", "infrastructure", "people", "infrastructure",
+         "harmless", "infrastructure", "workload", "infrastructure", "people", "clocks")  # fmt: skip
 PLACES = {"leader": [0], "follower": [1], "another follower": [2], "two followers": [1, 2]}
 # Faults that leave a second one visible, and those that may come second.
 FIRST = ("host", "process", "disk", "link", "clients")
@@ -176,7 +201,14 @@ class Draw:
 
     @property
     def family(self) -> str:
-        return next(family for family, kinds in FAMILIES.items() if self.kind in kinds)
+        return next(family for family, kinds in FAMILIES.items() if KINDS[self.kind.name] in kinds)
+
+    @property
+    def clock_error(self) -> int:
+        """The seconds by which some clock of the site is wrong."""
+        if self.family == "clocks":
+            return CLOCK_ERRORS[self.faults[0].variant.split(", ")[0]]
+        return TEN_MINUTES * any(fault.kind.name == "clock wrong" for fault in self.faults)
 
     def recovers_alone(self) -> bool:
         """Whether service must return without an operator."""
@@ -198,6 +230,12 @@ def draw(seed: int, only: str | None = None) -> Draw:
     if kind not in INFRASTRUCTURE:
         variant = dice.choice(kind.variants)
         layout = replace(layout, has_pool=True, daemons_know_monitor=dice.random() < 0.5)
+        if kind in CLOCKS:
+            if variant.endswith("at a start") and places:
+                kind = replace(kind, passing=POWERED_OFF, restarts=True)
+            # A second fault shows whether a page still gets through.
+            paged = Fault(KINDS["workers dead"], "cluster", ())
+            return Draw(layout, [Fault(kind, scope, tuple(places), variant=variant), paged])
         if kind.is_wrong_fix:
             return Draw(layout, [Fault(kind, scope, tuple(places)), Fault(KINDS[variant], "follower", (1,))])
         return Draw(layout, [Fault(kind, scope, tuple(places), variant=variant)])

@@ -13,7 +13,8 @@ from pathlib import Path
 SWITCH = "switch"
 # These addresses exist only inside the trial's own network namespace.
 DESK, SCRIPT_HOST = "10.39.0.250", "10.39.0.251"
-CLOCK_ERROR_SECONDS = 600
+# The places of the two numbers that shim.c reads.
+SYNC_DIAL, CLOCK_DIAL = 0, 1
 
 
 def run(*words: str | Path, stdin: str | None = None, cwd: Path | None = None) -> str:
@@ -32,10 +33,16 @@ def wait_for(holds: Callable[[], object], seconds: float, pause: float = 0.2) ->
     return True
 
 
-def seconds_since(timestamp: str) -> float:
-    """The age of a time that a program wrote, also if its host's clock was set ahead."""
+def seconds_since(timestamp: str, clock_error: int = 0) -> float:
+    """The age of a recent time that a program wrote, whose clock was either right or wrong by `clock_error` seconds."""
     age = time.time() - datetime.fromisoformat(timestamp).timestamp()
-    return age + CLOCK_ERROR_SECONDS if age < -0.6 * CLOCK_ERROR_SECONDS else age
+    return min(age, age + clock_error, key=abs)
+
+
+def turn_dial(dials: Path, place: int, value: int) -> None:
+    with dials.open("r+b") as file:
+        file.seek(8 * place)
+        file.write(struct.pack("q", value))
 
 
 class Host:
@@ -128,10 +135,7 @@ class Host:
         self.power_off()
 
     def turn_dial(self, place: int, value: int) -> None:
-        """Sets one of the two numbers that shim.c reads."""
-        with self.dials.open("r+b") as dials:
-            dials.seek(8 * place)
-            dials.write(struct.pack("q", value))
+        turn_dial(self.dials, place, value)
 
 
 def create_network(folder: Path) -> None:

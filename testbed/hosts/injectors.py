@@ -8,7 +8,8 @@ from collections.abc import Callable
 from signal import SIGCONT, SIGKILL, SIGSTOP
 
 from .cluster import NODE_PORT, Cluster
-from .host import CLOCK_ERROR_SECONDS, DESK, Host, filter_switch, run
+from .faults import TEN_MINUTES
+from .host import CLOCK_DIAL, DESK, SYNC_DIAL, Host, filter_switch, run
 
 Undo = Callable[[], object]
 Injector = Callable[[Cluster, list[Host]], Undo]
@@ -160,7 +161,7 @@ INJECTORS: dict[str, Injector] = {
     "process dead": on_each(lambda _, host: host.signal(SIGKILL, "coordinator"), start_if_dead),
     "process frozen": freezing("coordinator"),
     "disk full": fill_disks,
-    "disk slow": dial(0, 700),
+    "disk slow": dial(SYNC_DIAL, 700),
     "link dead": dropping(f"ip saddr HOST ip daddr != {DESK}", f"ip daddr HOST ip saddr != {DESK}"),
     "link one-way": dropping(f"ip daddr HOST ip saddr != {DESK} tcp dport {NODE_PORT}"),
     "link lossy": dropping(*(f"ip {end} HOST numgen random mod 100 < 25" for end in ("saddr", "daddr"))),
@@ -178,7 +179,7 @@ INJECTORS: dict[str, Injector] = {
         lambda cluster, host: restart_with_secret(cluster, host, secrets.token_hex(32)),
         lambda cluster, host: restart_with_secret(cluster, host, cluster.secret),
     ),
-    "clock wrong": dial(1, CLOCK_ERROR_SECONDS),
+    "clock wrong": dial(CLOCK_DIAL, TEN_MINUTES),
     "workers dead": at_desk("workers", SIGKILL),
     "workers frozen": at_desk("workers", SIGSTOP),
     "daemon dead": on_each(lambda _, host: host.signal(SIGKILL, "recovery"), Cluster.start_daemon),

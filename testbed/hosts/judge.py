@@ -19,6 +19,10 @@ MOST_FLIPS = 2
 MOST_SPOILED = 0.05
 # Observers look at different moments, so their severities are compared over this many seconds either way.
 SEVERITY_SECONDS = 5
+# The share of the seconds for which the monitor must have a measurement. On a busy machine, some rounds are late.
+LEAST_MEASURED = 0.7
+# The kind of the page about the dead workers that follow a wrong clock.
+PAGED_KIND = "unplaceable_tasks"
 
 
 @dataclass
@@ -44,6 +48,9 @@ class Evidence:
     is_calm_again: bool = False
     lost: set[str] = field(default_factory=set)
     lost_history: str | None = None
+    # Counted after a wrong clock: the finished tasks that each node lacks, and how much of each period is measured.
+    unstored: dict[str, int] = field(default_factory=dict)
+    measured: dict[str, float] = field(default_factory=dict)
 
     def place(self, fault: Fault) -> set[str]:
         return {self.nodes[place] for place in fault.places}
@@ -217,6 +224,23 @@ def pager_misses(evidence: Evidence) -> list[str]:
     return misses
 
 
+def delivery_misses(evidence: Evidence) -> list[str]:
+    """Whatever the clocks say, both receivers hear of the second fault while it lasts, and then of its end."""
+    if evidence.draw.family != "clocks":
+        return []
+
+    misses = []
+    for receiver, told in ("the webhook", evidence.users.pages), ("Alertmanager", evidence.users.alerts):
+        own = [one for one in told if one["kind"] == PAGED_KIND]
+        if not any(one["at"] < evidence.removed_at for one in firing(own)):
+            misses.append(f"no page is delivered to {receiver}")
+        elif own[-1]["status"] != "resolved":
+            misses.append(f"the page is never resolved at {receiver}")
+        if refused := sum(one["status"] == "refused" for one in told):
+            misses.append(f"{receiver} refuses {refused} alerts")
+    return misses
+
+
 def severity_misses(evidence: Evidence) -> list[str]:
     """Daemons and pager give the monitor's severity, and the pager hears when an incident has become critical."""
 
@@ -288,6 +312,9 @@ def harm(evidence: Evidence) -> list[str]:
     may_restart = {node for f in faults if f.kind.restarts or f.kind.is_repairable for node in evidence.place(f)}
     misses = [f"{len(evidence.lost)} acknowledged tasks are lost"] * bool(evidence.lost)
     misses += [evidence.lost_history] if evidence.lost_history else []
+    misses += [f"{node} lacks {count} finished tasks" for node, count in evidence.unstored.items() if count]
+    thin = {period: share for period, share in evidence.measured.items() if share < LEAST_MEASURED}
+    misses += [f"the monitor has {share:.0%} of its measurements from {period}" for period, share in thin.items()]
     misses += [f"{node} was restarted needlessly" for node in sorted(evidence.restarted - may_restart)]
     return misses + [f"needless step {step}" for step in sorted({s["step"] for s in evidence.steps} - allowed)]
 
@@ -296,7 +323,7 @@ def judge(evidence: Evidence) -> dict[str, Any]:
     start, readings, first = evidence.injected_at, evidence.readings(), evidence.draw.faults[0]
     moves = sum(step["step"] in ("step_down", "transfer_leadership") for step in evidence.steps)
     misses = headline_misses(evidence) + false_findings(evidence) + incident_misses(evidence) + surface_misses(evidence)
-    misses += pager_misses(evidence) + severity_misses(evidence) + workload_misses(evidence)
+    misses += pager_misses(evidence) + delivery_misses(evidence) + severity_misses(evidence) + workload_misses(evidence)
     misses += service_misses(evidence) + harm(evidence) + [f"leadership was moved {moves} times"] * (moves > MOST_MOVES)
     names = [(r.at, i) for r in readings for i in evidence.shown(r) if evidence.is_about(first, i)]
     causes = [incident["cause"] for _, incident in names] or [record["cause"] for record in evidence.records]
@@ -306,6 +333,9 @@ def judge(evidence: Evidence) -> dict[str, Any]:
     return {
         "misses": misses,
         "exact": not misses and (not first.kind.exact or any(c in first.kind.exact.split() for c in causes[-1:])),
+        "unstored": evidence.unstored,
+        "measured": evidence.measured,
+        "delivered": {"webhook": len(firing(evidence.users.pages)), "alertmanager": len(firing(evidence.users.alerts))},
         "needless_pages": len(needless_pages(evidence)),
         "has_false_finding": bool(false_findings(evidence)),
         "harmed": bool(harm(evidence)),

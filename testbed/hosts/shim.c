@@ -1,5 +1,5 @@
-/* Preloaded into every program of a host. The file that TESTBED_HOST_DIALS names holds two numbers: the milliseconds
- * that each sync takes longer, and the seconds by which the wall clock is wrong. */
+/* Preloaded into every program of a site. The file that TESTBED_HOST_DIALS names holds two numbers: the milliseconds
+ * that each sync takes longer, and the seconds by which the wall clock is wrong. The times of files stay right. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <fcntl.h>

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from . import harmless, people, workload
+from . import clocks, harmless, people, workload
 from .cluster import Cluster
 from .faults import Draw, Fault
 from .host import Host, wait_for
@@ -17,7 +17,7 @@ from .judge import Evidence, is_told
 from .users import Users
 from .waits import long_waits
 
-CHANGES = workload.CHANGES | people.CHANGES | harmless.CHANGES
+CHANGES = workload.CHANGES | people.CHANGES | harmless.CHANGES | clocks.CHANGES
 # The commands are run this long after the injection, and the fault lasts until the second time at least.
 COMMANDS_AT, FAULT_SECONDS = 24, 34
 # A harmless change is watched from its beginning, and for at least this long after its last step.
@@ -48,6 +48,37 @@ def inject(cluster: Cluster, fault: Fault, hosts: list[Host]) -> Undo:
     return is_over.set
 
 
+def inject_all(cluster: Cluster, draw: Draw, hosts: list[Host]) -> list[Undo]:
+    if draw.family != "clocks":
+        # The monitor goes first, so that it sees nothing of the other fault. A wrong fix follows its fault.
+        return [inject(cluster, fault, hosts) for fault in reversed(draw.faults)]
+
+    wrong_clock, paged = draw.faults
+    correct_clock = inject(cluster, wrong_clock, hosts)
+    time.sleep(clocks.WORKING_SECONDS)
+    return [correct_clock, inject(cluster, paged, hosts)]
+
+
+def outlast_retention(cluster: Cluster, evidence: Evidence) -> None:
+    """Leaves the clock wrong until every program has deleted by it, and counts what the monitor measured meanwhile."""
+    time.sleep(max(0, evidence.injected_at + clocks.RETENTION_SECONDS - time.monotonic()))
+    error = evidence.draw.clock_error * (evidence.draw.kind.name in ("monitor clock", "time server"))
+    evidence.measured["during the fault"] = clocks.measured_share(
+        cluster, evidence.injected_at, time.monotonic(), error
+    )
+
+
+def count_what_is_kept(cluster: Cluster, evidence: Evidence) -> None:
+    """Waits until every program has deleted by the corrected clock too, and counts history and measurements."""
+    began_at, removed_at = evidence.began_at, evidence.removed_at
+    time.sleep(max(0, removed_at + clocks.RETENTION_SECONDS - time.monotonic()))
+
+    finished = {task for task, at in list(evidence.users.accepted.items()) if at < removed_at}
+    evidence.unstored = {host.name: len(finished - clocks.stored_tasks(cluster, host)) for host in cluster.hosts}
+    evidence.measured["before the fault"] = clocks.measured_share(cluster, began_at - 6, began_at - 1)
+    evidence.measured["after the fault"] = clocks.measured_share(cluster, removed_at + 2, removed_at + 30)
+
+
 def run_commands(cluster: Cluster, evidence: Evidence) -> None:
     first = len(evidence.users.readings) - 1
     hosts = [host for host in cluster.hosts if any(is_awake(pid) for pid in host.pids("recovery"))]
@@ -69,11 +100,11 @@ def run_commands(cluster: Cluster, evidence: Evidence) -> None:
 
 def ask_doctor(cluster: Cluster, evidence: Evidence) -> None:
     """Asks `doctor` at the end of the fault, and notes the waits that lasted from before that until after it."""
-    waits = long_waits()
+    waits = long_waits(evidence.draw.clock_error)
     if waits or evidence.draw.family != "infrastructure":
         done = cluster.command("doctor", "--no-archive")
         evidence.doctor, evidence.doctor_code = done.stdout, done.returncode
-    evidence.waits = sorted(waits & long_waits())
+    evidence.waits = sorted(waits & long_waits(evidence.draw.clock_error))
 
 
 def is_awake(pid: int) -> bool:
@@ -94,14 +125,15 @@ def watch(cluster: Cluster, users: Users, draw: Draw) -> Evidence:
     users.alerts.clear()
     earlier = {record["id"] for record in records(cluster)}
     evidence.began_at = time.monotonic()
-    # The monitor goes first, so that it sees nothing of the other fault. A wrong fix follows its fault.
-    undos = [inject(cluster, fault, hosts) for fault in reversed(draw.faults)]
+    undos = inject_all(cluster, draw, hosts)
     made_at = time.monotonic()
     evidence.injected_at = evidence.began_at if draw.family == "harmless" else made_at
     time.sleep(max(5, evidence.injected_at + COMMANDS_AT - time.monotonic()))
     run_commands(cluster, evidence)
     time.sleep(max(0, max(evidence.injected_at + FAULT_SECONDS, made_at + AFTERMATH_SECONDS) - time.monotonic()))
     wait_for(lambda: is_told(evidence), evidence.injected_at + draw.kind.patience - time.monotonic())
+    if draw.family == "clocks":
+        outlast_retention(cluster, evidence)
     ask_doctor(cluster, evidence)
     evidence.records = [record for record in records(cluster) if record["id"] not in earlier]
     evidence.restarted = {host.name for host in hosts if host.pids("coordinator") != pids[host.name]}
@@ -109,6 +141,8 @@ def watch(cluster: Cluster, users: Users, draw: Draw) -> Evidence:
     for undo in reversed(undos):
         undo()
     evidence.is_calm_again = wait_for(users.is_calm, 60)
+    if draw.family == "clocks":
+        count_what_is_kept(cluster, evidence)
     evidence.steps = cluster.steps_taken()
     if leader := cluster.await_leader(10):
         evidence.lost = users.lost_tasks(leader)

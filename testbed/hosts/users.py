@@ -6,6 +6,7 @@ import threading
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
+from datetime import datetime
 from typing import Any
 
 from .cluster import PAGER_PORT, Cluster
@@ -24,11 +25,17 @@ class Reading:
 
 
 def as_page(alert: dict[str, Any]) -> dict[str, Any]:
-    """An alert for Alertmanager, with the fields of one for the webhook."""
+    """An alert for Alertmanager, with the fields of one for the webhook. Its times are judged by the true clock."""
     labels = alert["labels"]
-    is_firing = seconds_since(alert["endsAt"]) < -60
     nodes = [labels["node"]] if "node" in labels else []
-    return {**labels, "nodes": nodes, "status": "firing" if is_firing else "resolved"}
+
+    if "endsAt" not in alert:
+        status = "firing"
+    elif "startsAt" in alert and datetime.fromisoformat(alert["startsAt"]) > datetime.fromisoformat(alert["endsAt"]):
+        status = "refused"
+    else:
+        status = "firing" if seconds_since(alert["endsAt"]) < -60 else "resolved"
+    return {**labels, "nodes": nodes, "status": status}
 
 
 class Users:

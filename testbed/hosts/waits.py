@@ -27,12 +27,12 @@ def condition_of(text: str) -> str:
     return field("condition", text) if " subject=" in text else ""
 
 
-def waits_in(log: str, process_age: float) -> set[str]:
+def waits_in(log: str, process_age: float, clock_error: int) -> set[str]:
     """The first line of each long wait. An INFO line ends the waits with its condition or module, and subject."""
     # The age and text of each line, by topic and then by message.
     troubles: dict[tuple[str, str], dict[str, list[tuple[float, str]]]] = {}
     for timestamp, level, module, text in LINE.findall(log):
-        if (age := seconds_since(timestamp)) > process_age:
+        if (age := seconds_since(timestamp, clock_error)) > process_age:
             continue
         topic = condition_of(text) or module, field("subject", text) or field("peer", text)
         message = re.sub(r" \w+=.*|\d+", "", text)
@@ -53,7 +53,7 @@ def waits_in(log: str, process_age: float) -> set[str]:
     return waits
 
 
-def long_waits() -> set[str]:
+def long_waits(clock_error: int) -> set[str]:
     """Reads each log through its process, and so also finds that of a node which a daemon has started."""
     waits = set()
     for process in Path("/proc").glob("[0-9]*"):
@@ -62,6 +62,6 @@ def long_waits() -> set[str]:
             if (process / "comm").read_text().strip() in PROGRAMS and log.is_file():
                 started = int((process / "stat").read_text().split()[21]) / os.sysconf("SC_CLK_TCK")
                 age = time.clock_gettime(time.CLOCK_BOOTTIME) - started
-                lines = waits_in(log.read_text(errors="replace"), age)
+                lines = waits_in(log.read_text(errors="replace"), age, clock_error)
                 waits |= {f"{log.readlink().name} says: {line}" for line in lines}
     return waits
