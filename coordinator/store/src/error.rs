@@ -1,6 +1,6 @@
 //! What can go wrong with the store, and what to do about it.
 
-use super::duckdb_errors::{is_refusal, proves_damage};
+use program::duckdb_errors::{is_refusal, proves_damage};
 use std::path::{Path, PathBuf};
 
 /// An operation of the store that failed.
@@ -32,6 +32,11 @@ pub enum StoreError {
     /// The file is ours and can't be read.
     #[error("database {path} is damaged ({why}): it must be quarantined and rebuilt")]
     Corrupt { path: PathBuf, why: String },
+    /// DuckDB reads the file, but it lacks a table. A release that expects one too many would see that on every node.
+    #[error(
+        "database {path} lacks the table `{table}`, and was not changed. If the other nodes' databases work, run `holdfast node rebuild-db HOST:PORT` for this node, from any host"
+    )]
+    MissingTable { path: PathBuf, table: &'static str },
     /// DuckDB did not open the file, and not because it is damaged.
     #[error("database {path} can't be opened: {why}")]
     Open { path: PathBuf, why: String },
@@ -90,11 +95,14 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    /// Whether the file is another program's or another version's.
+    /// Whether the file is another program's or another version's, or has other tables than this version writes.
     pub(super) fn is_not_ours(&self) -> bool {
         matches!(
             self,
-            StoreError::Foreign { .. } | StoreError::SchemaVersion { .. } | StoreError::Migration { .. }
+            StoreError::Foreign { .. }
+                | StoreError::SchemaVersion { .. }
+                | StoreError::Migration { .. }
+                | StoreError::MissingTable { .. }
         )
     }
 

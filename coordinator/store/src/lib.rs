@@ -24,7 +24,6 @@ mod backlog;
 mod compaction;
 mod content;
 mod coverage;
-mod duckdb_errors;
 mod effects;
 mod error;
 mod files;

@@ -1,7 +1,6 @@
 //! Opens a database: DuckDB's settings, and what is checked before a file counts as ours and sound.
 
 use super::coverage::CoverageFile;
-use super::duckdb_errors::proves_damage;
 use super::error::StoreContext;
 use super::files::{
     APPLICATION, WALS, contents_of, link_target, mark_path, owned_and_free, set_aside, take_mark, with_suffix,
@@ -10,6 +9,7 @@ use super::select::number;
 use super::table::TABLES;
 use super::{StoreError, StoreOptions, migration, texts};
 use duckdb::{Config, Connection};
+use program::duckdb_errors::proves_damage;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write;
@@ -290,6 +290,12 @@ fn load(connection: Connection, path: &Path, mark: File) -> Result<OpenDatabase,
     if found != SCHEMA_VERSION {
         return Err(StoreError::SchemaVersion { path: path.to_owned(), found, known: SCHEMA_VERSION });
     }
+    for table in TABLES.iter().map(|table| table.name).chain(["texts"]) {
+        if !has_table(&connection, table)? {
+            return Err(StoreError::MissingTable { path: path.to_owned(), table });
+        }
+    }
+
     let mut rows = BTreeMap::new();
     for table in TABLES {
         rows.insert(

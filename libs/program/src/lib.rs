@@ -8,6 +8,7 @@ pub mod checks;
 pub mod condition;
 pub mod config;
 pub mod descriptors;
+pub mod duckdb_errors;
 pub mod durable;
 pub mod input;
 pub mod log;

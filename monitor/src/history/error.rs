@@ -1,6 +1,6 @@
 //! What can go wrong with history.
 
-use super::duckdb_errors::proves_damage;
+use program::duckdb_errors::proves_damage;
 use std::path::PathBuf;
 
 /// Why history can't be kept or read.

@@ -15,8 +15,6 @@
 //! ends with the process. If a Prometheus-compatible server keeps history, [`prometheus`] asks it for what it
 //! has.
 
-#[path = "../../../coordinator/store/src/duckdb_errors.rs"]
-mod duckdb_errors;
 mod error;
 mod incidents;
 pub mod metric;

@@ -3,11 +3,11 @@
 //! A damaged file is replaced by what can be read of it ([`salvage`]). A file that another monitor has open, or that
 //! is another program's, is refused. After any other failure, the file stays as it is and is tried again.
 
-use super::duckdb_errors::proves_damage;
 use super::error::{HistoryContext, HistoryError};
 use super::salvage;
 use super::tier::{self, TierRange};
 use duckdb::{Config, Connection, Row};
+use program::duckdb_errors::proves_damage;
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;

@@ -202,24 +202,22 @@ impl SelfRepair {
     ) {
         let part = REPAIRED_PARTS[target as usize];
         self.inner.telemetry.repaired(target as usize, outcome.is_ok());
-        match outcome {
-            Ok(done) => program::passing!(warn, part, attempt, damaged, done, "this node repaired itself"),
-            Err(why) if attempt >= MAX_ATTEMPTS => program::diagnosed!(
-                "HoldfastIntegrityDamaged",
-                error,
-                part,
-                attempt,
-                why,
-                "this node could not repair itself and has stopped retrying: see docs/storage.md, repair a node by hand"
-            ),
-            Err(why) => program::diagnosed!(
-                "HoldfastIntegrityDamaged",
-                error,
-                part,
-                attempt,
-                why,
-                "this node could not repair itself; retrying"
-            ),
+        let why = match outcome {
+            Ok(done) => {
+                return program::passing!(warn, part, attempt, damaged, done, "this node repaired itself");
+            }
+            Err(why) => why,
+        };
+
+        let message = if attempt >= MAX_ATTEMPTS {
+            "this node could not repair itself and has stopped retrying: see docs/storage.md, repair a node by hand"
+        } else {
+            "this node could not repair itself; retrying"
+        };
+        if damaged {
+            program::diagnosed!("HoldfastIntegrityDamaged", error, part, attempt, why, "{message}");
+        } else {
+            program::diagnosed!("database_unavailable", error, part, attempt, why, "{message}");
         }
     }
 

@@ -217,6 +217,25 @@ fn a_sound_file_that_our_statements_do_not_fit_is_not_quarantined() {
 }
 
 #[test]
+fn a_file_that_lacks_a_table_says_so_and_is_replaced_only_on_request() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = filled(folder.path());
+    duckdb::Connection::open(&path).unwrap().execute_batch("DROP TABLE events").unwrap();
+
+    let store = Store::broken(&path, options(), &error_of(&path));
+    let health = store.health();
+    assert!(health.not_ours && !health.damaged, "{health:?}");
+    assert!(health.detail.contains("lacks the table `events`"), "{}", health.detail);
+
+    let history = mixed();
+    let request = Rebuild::Fresh { why: "a request".into() };
+    store.rebuild(history.index(), history.machine.effects_for_rebuild(), request);
+    store.wait_for(history.index(), LIMIT).unwrap();
+    assert!(store.health().healthy, "{:?}", store.health());
+    assert_eq!(results(&store), 4);
+}
+
+#[test]
 fn a_broken_store_drops_and_says_why_until_it_is_rebuilt() {
     let folder = tempfile::tempdir().unwrap();
     let path = filled(folder.path());

@@ -101,7 +101,9 @@ async fn a_copy_that_lacks_memory_or_is_killed_loses_nothing() {
 #[test]
 fn a_lack_of_memory_or_space_is_no_damage() {
     for cause in ["failed to pin block of size 256.0 KiB", "Could not write file: No space left on device"] {
-        assert!(!duckdb_errors::proves_damage(&format!("Failure while replaying WAL file: {cause}")));
+        assert!(!program::duckdb_errors::proves_damage(&format!(
+            "Failure while replaying WAL file: {cause}"
+        )));
     }
 }
 

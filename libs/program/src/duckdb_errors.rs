@@ -1,6 +1,6 @@
 //! What an error of DuckDB says about the file. DuckDB's errors reach us as text only.
 //!
-//! The monitor compiles this file too, so that both programs judge their databases alike.
+//! The node and the monitor both judge their databases by it.
 //!
 //! Invariant: only proof counts as damage. A damaged file is set aside, and a mistake in our SQL or a bug in DuckDB
 //! would happen on every node at once.
@@ -31,7 +31,7 @@ const WRONG_CONTENT: [&str; 11] = [
 const BAD_BLOCK: [&str; 3] = ["input/output error", "bad message", "structure needs cleaning"];
 
 /// Whether the error proves that the file is damaged.
-pub(super) fn proves_damage(error: &str) -> bool {
+pub fn proves_damage(error: &str) -> bool {
     let error = error.to_lowercase();
     let says = |phrases: &[&str]| phrases.iter().any(|phrase| error.contains(phrase));
 
@@ -54,7 +54,7 @@ pub(super) fn proves_damage(error: &str) -> bool {
 }
 
 /// Whether the system refused an operation, which says nothing about the file's content.
-pub(super) fn is_refusal(error: &str) -> bool {
+pub fn is_refusal(error: &str) -> bool {
     const REFUSALS: [&str; 6] = [
         "no space",
         "quota exceeded",
