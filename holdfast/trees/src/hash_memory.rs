@@ -17,6 +17,7 @@ const ENDING: &str = "hashes";
 /// The id of each piece, by a hash of the paths and stamps of its entries.
 pub(crate) type Ids = HashMap<u128, PieceId>;
 
+#[derive(Debug)]
 pub(crate) struct HashMemory {
     file: PathBuf,
 }
@@ -36,6 +37,11 @@ impl HashMemory {
             }
             _ => Ids::new(),
         }
+    }
+
+    /// Has the next run hash every piece of the root again.
+    pub fn forget(&self) {
+        let _ = std::fs::remove_file(&self.file);
     }
 
     pub fn save(&self, ids: &Ids) -> io::Result<()> {

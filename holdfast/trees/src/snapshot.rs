@@ -55,6 +55,7 @@ pub struct RootSnapshot {
     pub contents: Option<Contents>,
     listing: Listing,
     pieces: Vec<Piece>,
+    memory: Option<HashMemory>,
 }
 
 #[derive(Debug)]
@@ -130,6 +131,7 @@ impl Snapshot {
                     contents: None,
                     listing: Listing::default(),
                     pieces: Vec::new(),
+                    memory: None,
                 };
             }
             let listing = walk::list(root, rules, &root.roots_inside(&roots));
@@ -165,7 +167,19 @@ impl Snapshot {
         }
 
         let (content, _) = read_piece(&root.root.path, &root.listing.entries, &piece.parts);
-        if PieceId::of(&content) == id { Ok(content) } else { Err(Changed(root.changed_file(piece))) }
+        if PieceId::of(&content) == id {
+            return Ok(content);
+        }
+        if let Some(file) = root.changed_file(piece) {
+            return Err(Changed(file));
+        }
+
+        // The stamps are as they were, so the next run would take the same wrong id from the memory.
+        if let Some(memory) = &root.memory {
+            memory.forget();
+        }
+        let first = piece.parts.first().map_or(Path::new(""), |part| &root.listing.entries[part.entry].path);
+        Err(Changed(root.root.path.join(first)))
     }
 
     /// The bytes of files in a piece.
@@ -298,7 +312,7 @@ impl RootSnapshot {
             listing.unreadable.extend(unreadable);
             pieces.push(piece);
         }
-        if let Some(memory) = memory
+        if let Some(memory) = &memory
             && ids != remembered
         {
             // Without it, the next run only takes longer.
@@ -312,7 +326,7 @@ impl RootSnapshot {
             digest: PieceId::of(&compared),
             newest: BTreeMap::new(),
         };
-        RootSnapshot { root: root.clone(), contents: Some(contents), listing, pieces }
+        RootSnapshot { root: root.clone(), contents: Some(contents), listing, pieces, memory }
     }
 
     pub fn piece_ids(&self) -> impl Iterator<Item = PieceId> {
@@ -348,14 +362,13 @@ impl RootSnapshot {
     }
 
     /// The file of a piece that is no longer as it was listed.
-    fn changed_file(&self, piece: &Piece) -> PathBuf {
-        let entries = || piece.parts.iter().map(|part| &self.listing.entries[part.entry]);
+    fn changed_file(&self, piece: &Piece) -> Option<PathBuf> {
+        let mut entries = piece.parts.iter().map(|part| &self.listing.entries[part.entry]);
         let has_changed = |entry: &&Entry| {
             let now = self.root.path.join(&entry.path).symlink_metadata();
             now.ok().is_none_or(|found| walk::Stamp::of(&found) != entry.stamp)
         };
-        let entry = entries().find(has_changed).or(entries().next());
-        self.root.path.join(entry.map_or(Path::new(""), |entry| &entry.path))
+        entries.find(has_changed).map(|entry| self.root.path.join(&entry.path))
     }
 }
 

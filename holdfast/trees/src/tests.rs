@@ -443,3 +443,21 @@ proptest! {
         let _ = Index::pieces_by_root(&noise, 1);
     }
 }
+
+#[test]
+fn a_wrong_remembered_id_fails_only_one_run() {
+    let scene = Scene::with("a.py");
+    let memory = crate::hash_memory::HashMemory::of(&scene.cache.folder, &scene.project);
+    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(30);
+    while memory.load().is_empty() {
+        assert!(std::time::Instant::now() < deadline, "the file's id is never remembered");
+        std::thread::sleep(std::time::Duration::from_millis(100));
+        scene.snapshot();
+    }
+    let wrong = PieceId::of(b"other content");
+    memory.save(&memory.load().into_keys().map(|key| (key, wrong)).collect()).unwrap();
+
+    assert!(scene.snapshot().content(wrong).is_err());
+    let next = scene.snapshot();
+    assert!(next.piece_ids().into_iter().all(|id| next.content(id).is_ok()));
+}
