@@ -85,10 +85,15 @@ pub struct CapacityLimits {
 impl CapacityLimits {
     /// As the config has them.
     pub fn of(config: &Config) -> CapacityLimits {
+        CapacityLimits { max_memory_bytes: config.memory_limit_bytes(), ..CapacityLimits::of_disk(config) }
+    }
+
+    /// Leaves out the limit of memory, which may have to be read from the cgroup's files.
+    pub fn of_disk(config: &Config) -> CapacityLimits {
         CapacityLimits {
             floor_percent: config.disk_floor_percent as f64,
             reserve_bytes: config.disk_reserve_mb.saturating_mul(1 << 20),
-            max_memory_bytes: config.memory_limit_bytes(),
+            max_memory_bytes: u64::MAX,
         }
     }
 

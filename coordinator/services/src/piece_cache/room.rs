@@ -32,7 +32,8 @@ impl Room {
         };
 
         let usable_bytes = (disk.f_blocks - disk.f_bfree + disk.f_bavail) * disk.f_frsize;
-        let floor_bytes = CapacityLimits::of(config).headroom(place).map_or(0, |(_, kept_bytes)| kept_bytes);
+        let floor_bytes =
+            CapacityLimits::of_disk(config).headroom(place).map_or(0, |(_, kept_bytes)| kept_bytes);
         Room {
             limit_bytes,
             free_bytes: disk.f_bavail * disk.f_frsize,
