@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{Cursor, Read, Seek, Write};
 use std::num::NonZeroUsize;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// Fetch a consistent backup of the serving cluster, and verify it.
@@ -106,14 +107,12 @@ impl Fetch {
         let part = PathBuf::from(part);
         let client = self.cluster.client()?;
 
-        // One that another user put there would stay theirs to read.
-        let _ = std::fs::remove_file(&part);
-        let mut file = File::create_new(&part).map_err(io(&part))?;
+        let mut file = create_part(&part).map_err(io(&part))?;
         let _unfinished = RemoveOnDrop(&part);
         let received = self.download(&client, &file, &part).await?;
 
         let stored = if target.is_file() {
-            file.sync_all().and_then(|()| rename_synced(&part, out))
+            file.sync_all().and_then(|()| store_part(&file, &part, out))
         } else {
             file.rewind().and_then(|()| target.write(|out| std::io::copy(&mut file, out).map(drop)))
         };
@@ -208,8 +207,33 @@ impl Drop for RemoveOnDrop<'_> {
     }
 }
 
-fn rename_synced(from: &Path, to: &Path) -> std::io::Result<()> {
-    std::fs::rename(from, to)?;
+/// Creates the file for a download, in place of one that an interrupted run has left. It is locked while it is open.
+fn create_part(part: &Path) -> std::io::Result<File> {
+    // NFS grants an exclusive lock only on a file that is open for writing.
+    if part.is_file()
+        && let Ok(earlier) = File::options().write(true).open(part)
+        && let Err(std::fs::TryLockError::WouldBlock) = earlier.try_lock()
+    {
+        return Err(std::io::Error::other("another backup is writing it; give another --out"));
+    }
+
+    // One that another user put there would stay theirs to read.
+    let _ = std::fs::remove_file(part);
+    let file = File::create_new(part)?;
+    let _ = file.try_lock();
+    Ok(file)
+}
+
+/// Gives the verified `file` its final name. Others may have taken either name during the download.
+fn store_part(file: &File, part: &Path, to: &Path) -> std::io::Result<()> {
+    if part.metadata()?.ino() != file.metadata()?.ino() {
+        return Err(std::io::Error::other("another backup has replaced the download; give another --out"));
+    }
+    if to.exists() {
+        return Err(std::io::Error::other("it was created during the download; give another --out"));
+    }
+
+    std::fs::rename(part, to)?;
     // A drop folder may be writable without being readable.
     let folder = std::path::absolute(to)?.parent().and_then(|folder| File::open(folder).ok());
     folder.map_or(Ok(()), |folder| folder.sync_all())
@@ -291,5 +315,29 @@ pub(super) fn warn_of_gaps(unconfirmed_copy_of: Option<&str>, partial: Option<&s
     }
     if let Some(lacks) = partial {
         print::say(&format!("warning: this backup is partial: {}", print::name(lacks)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_backups_to_one_file_do_not_replace_each_other() {
+        let folder = tempfile::tempdir().unwrap();
+        let part = folder.path().join("a.tar.part");
+        let out = folder.path().join("a.tar");
+        std::fs::write(&part, "of an interrupted run").unwrap();
+        let first = create_part(&part).unwrap();
+        assert!(create_part(&part).is_err());
+
+        // Releases up to 0.2.0 ignore the lock.
+        std::fs::remove_file(&part).unwrap();
+        let second = File::create_new(&part).unwrap();
+        assert!(store_part(&first, &part, &out).is_err());
+
+        std::fs::write(&out, "somebody's").unwrap();
+        assert!(store_part(&second, &part, &out).is_err());
+        assert_eq!(std::fs::read_to_string(&out).unwrap(), "somebody's");
     }
 }

@@ -131,19 +131,15 @@ impl BackupFolder {
 
     /// Judges a part from the unit of releases up to 0.2.0, which neither locked it nor named its host.
     fn is_abandoned(&self, part: &Path, began: Timestamp, new: &Manifest) -> bool {
-        if let Some(manifest) = manifest_of(part) {
-            return manifest.is_of_same_cluster(new);
-        }
-
-        // Content without a manifest could be anybody's.
-        if !part.metadata().is_ok_and(|found| found.len() == 0) {
+        // A job may still be writing it. Both this host's clock and the node's must rule that out.
+        let now = self.began.min(new.created_at);
+        if now.duration_since(began) < ABANDONED_AFTER {
             return false;
         }
 
-        // It holds nothing yet, but another cluster's job may be about to fill it. Both this host's clock and the
-        // node's must rule that out.
-        let now = self.began.min(new.created_at);
-        now.duration_since(began) >= ABANDONED_AFTER
+        // Content without a manifest could be anybody's.
+        let is_empty = part.metadata().is_ok_and(|found| found.len() == 0);
+        is_empty || manifest_of(part).is_some_and(|manifest| manifest.is_of_same_cluster(new))
     }
 
     /// The names and paths of the plain files. Links are somebody else's work.

@@ -122,11 +122,12 @@ fn parts_of_an_earlier_release_go_unless_another_job_may_need_them() {
     share.put("20260101T023000Z.tar.part", "");
     share.put("20260102T023000Z.tar.part", archive(&manifest("theirs", 1)));
     share.put("20260103T023000Z.tar.part", "of another program");
+    share.put("20260104T023000Z.tar.part", archive(&manifest("ours", 1)));
     share.put("20260131T020000Z.tar.part", archive(&manifest("ours", 1)));
     share.put("20260131T022900Z.tar.part", "");
 
     // This host's clock is a year ahead of the node's.
     let (_, mut outdated) = share.back_up("20270131T023000Z", &manifest("ours", 2));
     outdated.sort();
-    assert_eq!(outdated, ["20260101T023000Z.tar.part", "20260131T020000Z.tar.part"]);
+    assert_eq!(outdated, ["20260101T023000Z.tar.part", "20260104T023000Z.tar.part"]);
 }
