@@ -11,6 +11,7 @@
 
 pub(crate) mod census;
 mod fetch;
+mod leftovers;
 mod round;
 mod serve;
 
@@ -69,8 +70,9 @@ impl HistoryKeeper {
 
     /// Makes a round at the start, after each rebuild and each check of the database, and while anything is unsettled.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
-        // Deletes the files that a crash left behind.
-        let _ = tokio::fs::remove_dir_all(self.scratch()).await;
+        let scratch = self.scratch();
+        let _ = tokio::task::spawn_blocking(move || leftovers::delete(&scratch)).await;
+
         let (mut handled, mut next) = (None, Instant::now());
         while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
             let checked_at = self.integrity.last(Part::Db).map(|last| last.checked_at);
