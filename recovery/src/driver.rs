@@ -7,7 +7,7 @@
 mod drills;
 mod orders;
 
-pub use orders::{Command, Reach};
+pub use orders::{Command, RetryReceipt};
 
 use crate::act::Actuators;
 use crate::act::admin::Authority;
@@ -347,7 +347,7 @@ impl Driver {
         let (observation, answers) = self.look_and_check_in().await;
         self.watch_exits(&observation);
         self.follow_drill(&observation.cluster);
-        let adopted = self.adopt_holds(&observation, &answers).await;
+        let adopted = self.adopt_holds(&observation, &answers).await.and_then(|()| self.serve_retries());
         let timing = self.timing();
         let round = Round {
             observation: &observation,

@@ -5,13 +5,15 @@
 //! other machines can reach the daemon, or a token is configured, an order needs that token, or an
 //! operator's. Every request passes [`listener::guard`] first.
 
+mod spread;
+
 use crate::audit::incident_history::paused_nodes;
 use crate::audit::record::Record;
 use crate::callers::TokenVerifier;
 use crate::decide::pauses::PauseOrder;
-use crate::driver::{Command, Reach};
+use crate::driver::Command;
 use crate::safeguards::{WATCHDOG, WATCHDOG_REPEATS};
-use crate::status::{HoldsPart, Shared};
+use crate::status::Shared;
 use api::name::{MAX_REASON_CHARS, one_line};
 use api::{ErrorCode, Problem};
 use axum::body::Bytes;
@@ -33,7 +35,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;
 use std::num::NonZeroU32;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use tokio::sync::{mpsc, oneshot};
 use triage::evidence::daemon_api::{DaemonHealth, OPERATOR_HEADER};
 
@@ -43,9 +45,6 @@ const MAX_BODY_BYTES: usize = 1024 * 1024;
 const DEFAULT_LIMIT: usize = 100;
 /// Alerts whose repetition is known, at most.
 const MAX_KNOWN_ALERTS: usize = 4_096;
-
-/// How long other daemons get to confirm an order: their check-in, their look, and our next check-in.
-const SPREAD_LIMIT: Duration = Duration::from_secs(5);
 
 /// What the handlers share.
 #[derive(Debug, Clone)]
@@ -272,37 +271,8 @@ async fn brake(State(api): State<Api>, Extension(Caller(by)): Extension<Caller>,
         .map_or_else(|| "an operator asked for it".into(), |why| one_line(why, MAX_REASON_CHARS));
     let BrakeRequest { on, node, for_seconds, .. } = request;
     let lasts = for_seconds.map(|seconds| jiff::SignedDuration::from_secs(seconds.get().into()));
-    let order = PauseOrder { on, node: node.clone(), lasts, why, by, ..PauseOrder::default() };
-    let (reply, answer) = oneshot::channel();
-    let receipt = match send(&api, Command::Pause { order, reply }, answer).await {
-        Ok(Ok(receipt)) => receipt,
-        Ok(Err(why)) => return refuse(ErrorCode::Validation, one_line(&why, 2 * MAX_REASON_CHARS)),
-        Err(refusal) => return *refusal,
-    };
-    let mut answer = json!({"on": receipt.is_paused, "notes": receipt.notes});
-    let Some(node) = node else { return with_spread(&api, HoldsPart::Pause, answer).await };
-    answer["node"] = json!(node);
-    with_spread(&api, HoldsPart::TakeOvers, answer).await
-}
-
-/// Waits a moment for the other daemons to confirm an order, and adds to `answer` which of them did.
-async fn with_spread(api: &Api, part: HoldsPart, mut answer: serde_json::Value) -> Response {
-    let deadline = Instant::now() + SPREAD_LIMIT;
-    loop {
-        let (relayed, daemons, can_relay) = {
-            let published = api.shared.published.read();
-            let mut answers = published.answers.values().flatten();
-            let can_relay = answers.any(|answer| !answer.checked_in.daemons.is_empty());
-            (published.relaying(part).next().is_some(), published.other_daemons(part), can_relay)
-        };
-        let (reached, unreached): (Vec<_>, Vec<_>) = daemons.keys().partition(|name| daemons[*name]);
-        if !can_relay || (relayed && unreached.is_empty()) || Instant::now() >= deadline {
-            (answer["relayed"], answer["reached"], answer["unreached"]) =
-                (json!(relayed), json!(reached), json!(unreached));
-            return Json(answer).into_response();
-        }
-        tokio::time::sleep(SPREAD_LIMIT / 100).await;
-    }
+    let order = PauseOrder { on, node, lasts, why, by, ..PauseOrder::default() };
+    respond(spread::pause(&api, order).await)
 }
 
 async fn acknowledge(
@@ -310,9 +280,7 @@ async fn acknowledge(
     Extension(Caller(by)): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Response {
-    let (reply, answer) = oneshot::channel();
-    let sent = send(&api, Command::Acknowledge { id: id.clone(), by, reply }, answer).await;
-    found(&api, sent, &id, "acknowledged").await
+    respond(spread::acknowledge(&api, id, by).await)
 }
 
 async fn retry(
@@ -320,20 +288,11 @@ async fn retry(
     Extension(Caller(by)): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Response {
-    let (reply, answer) = oneshot::channel();
-    let sent = send(&api, Command::Retry { id: id.clone(), by, reply }, answer).await;
-    api.shared.wake.notify_one();
-    found(&api, sent, &id, "retried").await
+    respond(spread::retry(&api, id, by).await)
 }
 
-async fn found(api: &Api, sent: Result<Option<Reach>, Refusal>, id: &str, what: &str) -> Response {
-    let answer = json!({ "id": id, "result": what });
-    match sent {
-        Ok(Some(Reach::AllDaemons)) => with_spread(api, HoldsPart::TakeOvers, answer).await,
-        Ok(Some(Reach::ThisDaemon)) => Json(answer).into_response(),
-        Ok(None) => refuse(ErrorCode::UnknownFault, format!("no open fault has the id `{id}`")),
-        Err(refusal) => *refusal,
-    }
+fn respond(outcome: Result<serde_json::Value, Refusal>) -> Response {
+    outcome.map_or_else(|refusal| *refusal, |answer| Json(answer).into_response())
 }
 
 async fn send<T>(

@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use triage::Cause;
-use triage::evidence::cluster_view::ServiceHealth;
+use triage::evidence::cluster_view::{DAEMON_SILENCE_MS, ServiceHealth};
 use triage::ledger::identity::Subject;
 use triage::verdict::Verdict;
 
@@ -35,9 +35,9 @@ pub enum HoldsPart {
     TakeOvers,
 }
 
-fn name_of(daemon: &DaemonContact) -> String {
+fn name_of(daemon: &CheckIn) -> String {
     // A daemon that turns TLS on keeps its name, or the old one would be listed as not reached.
-    format!("{} ({})", daemon.check_in.host, daemon.check_in.listen.trim_start_matches("https://"))
+    format!("{} ({})", daemon.host, daemon.listen.trim_start_matches("https://"))
 }
 
 /// The part of a check-in that follows from the plans: the confirmed incidents and the suspected ones.
@@ -119,6 +119,8 @@ pub struct PublishedStatus {
     pub processes: BTreeMap<String, (u32, String)>,
     /// The other daemons by name, and until when each is remembered. They can be named while no node answers.
     pub daemons: BTreeMap<String, Instant>,
+    /// The names of silent daemons whose nodes have all left the cluster. No order has to reach them.
+    pub retired: BTreeSet<String>,
     /// Each node's answer to the last check-in; none if it gave none.
     pub answers: BTreeMap<String, Option<DaemonCheckedIn>>,
     /// The notes of the check-in, with the time at which each was last true.
@@ -233,6 +235,18 @@ impl PublishedStatus {
             .filter_map(|daemon| Some((daemon.id.clone(), observation.cluster.state_of(daemon)?.clone())))
             .collect();
         self.cluster_id.clone_from(&history.cluster_id);
+
+        let is_member =
+            |node: &String| observation.nodes.contains_key(node) && !history.non_members.contains(node);
+        for (daemon, age_ms) in observation.cluster.daemons() {
+            let guards = observation.cluster.state_of(daemon).map_or(&[][..], |state| &state.guards[..]);
+            if age_ms >= DAEMON_SILENCE_MS && !guards.is_empty() && !guards.iter().any(is_member) {
+                self.retired.insert(name_of(daemon));
+            } else {
+                self.retired.remove(&name_of(daemon));
+            }
+        }
+        self.retired.retain(|name| self.daemons.contains_key(name));
     }
 
     /// Keeps a node's answer to a check-in, and the daemons that it names.
@@ -241,8 +255,8 @@ impl PublishedStatus {
         let contacts = answer.iter().flat_map(|answer| &answer.checked_in.daemons);
         for other in contacts.filter(|other| other.check_in.id != self.check_in.id) {
             let until = now + DAEMON_REMEMBERED.saturating_sub(Duration::from_millis(other.age_ms));
-            if self.daemons.len() < MAX_DAEMONS || self.daemons.contains_key(&name_of(other)) {
-                let known = self.daemons.entry(name_of(other)).or_insert(until);
+            if self.daemons.len() < MAX_DAEMONS || self.daemons.contains_key(&name_of(&other.check_in)) {
+                let known = self.daemons.entry(name_of(&other.check_in)).or_insert(until);
                 *known = until.max(*known);
             }
         }
@@ -250,16 +264,27 @@ impl PublishedStatus {
         self.answers.insert(node.to_owned(), answer);
     }
 
-    /// The other daemons, each with whether it has confirmed the holds that `part` selects.
+    /// The members whose process this daemon can't start. Each may have a daemon on its own host.
+    pub fn unguarded_members(&self) -> impl Iterator<Item = &String> {
+        let is_guarded =
+            |node| self.round_state.as_ref().is_some_and(|(state, _)| state.guards.contains(node));
+        self.answers.keys().filter(move |node| !is_guarded(*node) && !self.non_members.contains(node))
+    }
+
+    /// The other daemons, each with whether it has exactly the holds that `part` selects. Newer ones are no
+    /// confirmation: they may have overwritten ours.
     pub fn other_daemons(&self, part: HoldsPart) -> BTreeMap<String, bool> {
-        let mut daemons: BTreeMap<_, _> = self.daemons.keys().map(|name| (name.clone(), false)).collect();
+        let needed = self.daemons.keys().filter(|name| !self.retired.contains(*name));
+        let mut daemons: BTreeMap<_, _> = needed.map(|name| (name.clone(), false)).collect();
         for answer in self.relaying(part) {
             let has_confirmed = |other: &&DaemonContact| match part {
-                HoldsPart::Pause => other.check_in.pause >= self.holds.pause,
-                HoldsPart::TakeOvers => answer.informed.contains(&other.check_in.id),
+                HoldsPart::Pause => other.check_in.pause == self.holds.pause,
+                HoldsPart::TakeOvers => {
+                    answer.take_overs == self.holds.take_overs && answer.informed.contains(&other.check_in.id)
+                }
             };
             for other in answer.checked_in.daemons.iter().filter(has_confirmed) {
-                daemons.entry(name_of(other)).and_modify(|confirmed| *confirmed = true);
+                daemons.entry(name_of(&other.check_in)).and_modify(|confirmed| *confirmed = true);
             }
         }
         daemons
@@ -286,7 +311,8 @@ impl PublishedStatus {
     pub fn add_retry_commands(&self, plans: &mut [PlanView]) {
         for plan in plans {
             if let Some(command) = self.retry_command(plan) {
-                plan.why.push_str(&format!(". Once that is fixed: `{command}`"));
+                plan.why
+                    .push_str(&format!(". Once that is fixed, run on {}: `{command}`", self.check_in.host));
             }
         }
     }

@@ -39,6 +39,9 @@ pub enum RepairCommand {
         verdict: VerdictArgs,
     },
     /// Pause automatic repair on all daemons. They keep watching, and keep alerting operators.
+    ///
+    /// Exit code 0: every daemon has the order. 1: it was refused, or a daemon has not confirmed it. 2: no response.
+    /// The same holds for `resume`, `ack` and `retry`.
     Pause {
         #[command(flatten)]
         daemon: DaemonArgs,
@@ -69,7 +72,8 @@ pub enum RepairCommand {
     },
     /// Hand a fault that was taken over back to the daemons, or try again after the daemon has given up.
     ///
-    /// `hand-back` is another name for this command.
+    /// Any daemon passes the order on to the one that can repair the node. A retry exits with 1 if nothing will be
+    /// tried, as during a pause. `hand-back` is another name for this command.
     #[command(visible_alias = "hand-back")]
     Retry {
         #[command(flatten)]
@@ -154,7 +158,11 @@ impl RepairCommand {
                 let plan = daemon.find(&fault).await?;
                 let mut done = format!("you have taken over: {}", headline(&plan));
                 done.extend(other_operator(&plan));
-                if plan.cause.as_deref() != Some(triage::Cause::ClusterReplaced.as_str()) {
+                if plan.cause.as_deref() == Some(triage::Cause::ClusterReplaced.as_str()) {
+                    done.push_str(
+                        "\nonly this daemon accepts the new cluster: repeat this on each daemon's host",
+                    );
+                } else {
                     done.push_str(&format!(
                         "\nto hand it back: holdfast repair hand-back {} --recovery {}",
                         plan.id,
@@ -163,13 +171,7 @@ impl RepairCommand {
                 }
                 daemon.order(&format!("/api/ack/{}", plan.id), &json!({}), &done).await
             }
-            RepairCommand::Retry { daemon, fault } => {
-                let plan = daemon.find(&fault).await?;
-                let what = if plan.operator().is_some() { "handed back" } else { "trying again" };
-                let done =
-                    format!("{what}: {}{}", headline(&plan), other_operator(&plan).unwrap_or_default());
-                daemon.order(&format!("/api/retry/{}", plan.id), &json!({}), &done).await
-            }
+            RepairCommand::Retry { daemon, fault } => daemon.retry(&fault).await,
         }
     }
 }
@@ -283,19 +285,47 @@ impl DaemonArgs {
         }
     }
 
+    async fn retry(&self, fault: &str) -> Result<u8, CliError> {
+        let plan = self.find(fault).await?;
+        let path = format!("/api/retry/{}", plan.id);
+        let order = json!({});
+        let answer: Value = self.ask(Method::POST, &path, Some(&order)).await?;
+
+        // A daemon of an earlier release accepts the order for a node that it can't start, and passes nothing on.
+        let is_crash = plan.kind == triage::FaultKind::ProcessCrash.as_str();
+        let is_denied = !plan.can_retry && matches!(plan.gate.as_deref(), Some("policy" | "actuator"));
+        if is_crash && is_denied && answer["relayed"].is_null() {
+            return Err(CliError::NotSo(print::visible(&format!(
+                "nothing is tried: {}. If the daemon on that node's host has given up, run this command there",
+                plan.why
+            ))));
+        }
+
+        let what = if plan.operator().is_some() { "handed back" } else { "trying again" };
+        let done = format!("{what}: {}{}", headline(&plan), other_operator(&plan).unwrap_or_default());
+        Ok(self.present(&order, &answer, &done))
+    }
+
     async fn order(&self, path: &str, order: &Value, done: &str) -> Result<u8, CliError> {
         let answer: Value = self.ask(Method::POST, path, Some(order)).await?;
+        Ok(self.present(order, &answer, done))
+    }
+
+    /// Prints the answer to an order, and returns the exit code.
+    fn present(&self, order: &Value, answer: &Value, done: &str) -> u8 {
         if self.json {
-            print::json(&answer)
+            print::json(answer)
         } else {
             let is_still_paused = order["on"] == false && answer["on"] == true;
             print::out(&print::visible(if is_still_paused { STILL_PAUSED } else { done }));
             for note in answer["notes"].as_array().into_iter().flatten().filter_map(Value::as_str) {
                 print::out(&print::visible(note));
             }
-            say_spread(&answer);
+            say_spread(answer);
         }
-        Ok(0)
+
+        let has_missed_a_daemon = answer["unreached"].as_array().is_some_and(|daemons| !daemons.is_empty());
+        if has_missed_a_daemon { EXIT_NOT_SO } else { 0 }
     }
 
     pub async fn ask<T: for<'a> Deserialize<'a>>(

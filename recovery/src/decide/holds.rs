@@ -4,6 +4,7 @@
 //! Invariant: a take-over ends with its incident, whichever daemons are running by then.
 
 use super::records::{cause_record, fresh_budget};
+use super::retries::RETRY;
 use super::{Decision, Round, Tracker};
 use crate::audit::incident_history::{IncidentHistory, NODE_PAUSE, covers, parse_key};
 use crate::audit::record::{DAEMON, Phase, Record};
@@ -46,6 +47,11 @@ pub(super) fn change(history: &IncidentHistory, at: Timestamp, take_over: TakeOv
     let TakeOver { kind, nodes, by, state, .. } = &take_over;
     let nodes = nodes.join(", ");
     let detail = match (state, kind == NODE_PAUSE) {
+        (TakeOverState::Withdrawn, _) if kind == RETRY => {
+            format!("{by} asks the daemon of {nodes} for another attempt")
+        }
+        _ if kind == RETRY && by.is_empty() => format!("the daemon of {nodes} is trying again"),
+        _ if kind == RETRY => format!("the daemon of {nodes} does not try again: {by}"),
         (TakeOverState::Held, true) => format!("automatic repair of {nodes} is paused by {by}"),
         (TakeOverState::Withdrawn, true) => format!("{by} has resumed automatic repair of {nodes}"),
         (TakeOverState::Over, true) => format!("the pause of {nodes} has expired"),
@@ -54,6 +60,22 @@ pub(super) fn change(history: &IncidentHistory, at: Timestamp, take_over: TakeOv
         (TakeOverState::Over, false) => format!("the take-over has ended with its incident: {kind} {nodes}"),
     };
     Record { take_over: Some(take_over), ..note(history, at, Phase::Config, detail) }
+}
+
+/// The version of this take-over that counts in `holds`.
+pub(super) fn present_version<'a>(holds: &'a Holds, written: &TakeOver) -> Option<&'a TakeOver> {
+    holds.take_overs.iter().find(|entry| entry.kind == written.kind && entry.nodes == written.nodes)
+}
+
+/// The order of another operator that has undone a take-over or a hand-back.
+pub fn overruled_by<'a>(holds: &'a Holds, written: &TakeOver) -> Option<&'a TakeOver> {
+    let present = present_version(holds, written)?;
+    let agrees = match present.state {
+        TakeOverState::Over => true,
+        TakeOverState::Withdrawn => written.state == TakeOverState::Withdrawn,
+        TakeOverState::Held => written.state == TakeOverState::Held && written.by == present.by,
+    };
+    (!agrees).then_some(present)
 }
 
 /// Why this plan is paused: for all nodes, or for a node that its incident or its step names.

@@ -23,6 +23,7 @@ mod records;
 pub mod remedy;
 pub mod repair_steps;
 mod repairs;
+pub mod retries;
 pub mod step;
 pub mod timing;
 pub mod verify;

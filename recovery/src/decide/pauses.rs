@@ -1,14 +1,16 @@
 //! PURE. Pauses of automatic repair, for all nodes or for one.
 //!
 //! Invariant: an order names every other operator's pause that it ends or leaves in force.
+//! Invariant: a pause is one value, and of two that are written at once only one survives. So an order counts as done
+//! only when the other daemons have the value that holds its effect ([`PauseReceipt::is_in_force`]).
 //! Invariant: any daemon ends a pause whose time is up, by the nodes' clocks.
 
 mod shares;
 
 use super::holds::{change, next_version, note, pause};
-use crate::audit::incident_history::{IncidentHistory, NODE_PAUSE};
+use crate::audit::incident_history::{IncidentHistory, NODE_PAUSE, paused_nodes};
 use crate::audit::record::{Phase, Record};
-use api::holds::{TakeOver, TakeOverState};
+use api::holds::{Holds, TakeOver, TakeOverState};
 use jiff::{SignedDuration, Timestamp};
 use shares::{Scope, Share};
 
@@ -32,6 +34,40 @@ pub struct PauseReceipt {
     pub is_paused: bool,
     /// What became of the other pauses, one sentence each.
     pub notes: Vec<String>,
+    /// None for all nodes.
+    node: Option<String>,
+    effect: Effect,
+}
+
+/// What an order has changed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Effect {
+    Added(Share),
+    Removed(Vec<Share>),
+}
+
+impl PauseReceipt {
+    /// Whether `holds` still have the effect of the order. An order at another daemon may have overwritten it.
+    pub fn is_in_force(&self, holds: &Holds) -> bool {
+        let present = self.shares_in(holds);
+        match &self.effect {
+            Effect::Added(own) => present.iter().any(|share| share.is_like(own) && share.outlasts(own)),
+            Effect::Removed(ended) => !present.iter().any(|share| ended.iter().any(|it| share.is_like(it))),
+        }
+    }
+
+    /// Whether `holds` have any pause of what the order names.
+    pub fn is_paused_in(&self, holds: &Holds) -> bool {
+        !self.shares_in(holds).is_empty()
+    }
+
+    fn shares_in(&self, holds: &Holds) -> Vec<Share> {
+        let Some(node) = &self.node else {
+            return holds.pause.why.as_ref().map(|text| Scope::All.read(text)).unwrap_or_default();
+        };
+        let pause = paused_nodes(&holds.take_overs).find(|(paused, _)| *paused == node);
+        pause.map(|(_, pause)| Scope::Node.read(&pause.by)).unwrap_or_default()
+    }
 }
 
 impl PauseOrder {
@@ -104,7 +140,14 @@ impl PauseOrder {
         let ended = ended.iter().map(|share| format!("this {verb} the pause{share}"));
         let others = kept.iter().filter(|share| share.by != own.by);
         let notes = ended.chain(others.map(|share| format!("repair is {adverb} paused{share}"))).collect();
-        PauseReceipt { is_paused: !kept.is_empty(), notes }
+
+        let effect = if self.on {
+            // Its reason may have been shortened to fit.
+            Effect::Added(kept.last().cloned().unwrap_or(own))
+        } else {
+            Effect::Removed(self.present(history).into_iter().filter(|it| !kept.contains(it)).collect())
+        };
+        PauseReceipt { is_paused: !kept.is_empty(), notes, node: self.node.clone(), effect }
     }
 
     /// The record that carries the order out.

@@ -2,8 +2,10 @@
 
 use super::Driver;
 use crate::audit::record::Record;
-use crate::decide::holds;
 use crate::decide::pauses::{PauseOrder, PauseReceipt};
+use crate::decide::{holds, retries};
+use crate::error::RecoveryError;
+use api::holds::TakeOver;
 use tokio::sync::oneshot;
 
 /// What an operator asks of the daemon.
@@ -11,17 +13,29 @@ use tokio::sync::oneshot;
 pub enum Command {
     /// Pause or resume repairs. The inner error is why the order is refused.
     Pause { order: PauseOrder, reply: oneshot::Sender<Result<Result<PauseReceipt, String>, String>> },
-    /// Take a fault over. The answer is none if there is no such fault.
-    Acknowledge { id: String, by: String, reply: oneshot::Sender<Result<Option<Reach>, String>> },
+    /// Take a fault over. The answer has what the other daemons must hear of, and is none if there is no such fault.
+    Acknowledge { id: String, by: String, reply: oneshot::Sender<Result<Option<Vec<TakeOver>>, String>> },
     /// Give a fault its whole budget again, and hand it back. The answer is none if there is no such fault.
-    Retry { id: String, by: String, reply: oneshot::Sender<Result<Option<Reach>, String>> },
+    Retry { id: String, by: String, reply: oneshot::Sender<Result<Option<RetryReceipt>, String>> },
+    /// Close a request for another attempt that no daemon has answered.
+    CloseRequest(TakeOver),
 }
 
-/// The daemons that an order is for.
-#[derive(Debug, Clone, Copy)]
-pub enum Reach {
-    ThisDaemon,
-    AllDaemons,
+/// What a daemon has done about an order to try again.
+#[derive(Debug)]
+pub struct RetryReceipt {
+    /// The take-overs that it has ended.
+    pub handed_back: Vec<TakeOver>,
+    /// Why it takes no step itself.
+    pub obstacle: Option<String>,
+    /// Whether it had given up itself, so that no other daemon has to act.
+    pub had_given_up: bool,
+    /// Its request to the daemon that guards the node.
+    pub request: Option<TakeOver>,
+}
+
+fn take_overs_in(records: &[Record]) -> Vec<TakeOver> {
+    records.iter().filter_map(|record| record.take_over.clone()).collect()
 }
 
 impl Driver {
@@ -54,20 +68,63 @@ impl Driver {
                     Some((plan.kind, plan.cause, plan.nodes.clone()))
                 };
                 let records = open.or_else(seen).map(|fault| holds::take_over(history, now, &id, fault, &by));
-                let _ = reply.send(self.write_order(records));
+                let written =
+                    records.map(|records| self.write_all(&records).map(|()| take_overs_in(&records)));
+                let _ = reply.send(written.transpose().map_err(|e| e.to_string()));
             }
             Command::Retry { id, by, reply } => {
-                let records = holds::retry(self.audit.history(), now, &id, &by);
-                let _ = reply.send(self.write_order(records));
+                let _ = reply.send(self.retry(&id, &by).map_err(|e| e.to_string()));
+            }
+            Command::CloseRequest(request) => {
+                let history = self.audit.history();
+                if history.take_overs.contains(&request) {
+                    let record = retries::close(history, now, &request, Some("it did not answer in time"));
+                    // An audit that can't be written halts the daemon, which the next round reports.
+                    let _ = self.write(record);
+                }
             }
         }
     }
 
-    /// Writes the records of an order about one fault; there are none if the fault is unknown.
-    fn write_order(&mut self, records: Option<Vec<Record>>) -> Result<Option<Reach>, String> {
-        let Some(records) = records else { return Ok(None) };
-        self.write_all(&records).map_err(|e| e.to_string())?;
-        let is_relayed = records.iter().any(|record| record.take_over.is_some());
-        Ok(Some(if is_relayed { Reach::AllDaemons } else { Reach::ThisDaemon }))
+    /// Starts the count of attempts again, here and at the daemon that guards the node. None if the fault is unknown.
+    fn retry(&mut self, id: &str, by: &str) -> Result<Option<RetryReceipt>, RecoveryError> {
+        let now = self.clock.now();
+        let history = self.audit.history();
+        let Some(records) = holds::retry(history, now, id, by) else { return Ok(None) };
+
+        let plan = self.shared.published.read().plans.iter().find(|plan| plan.id == id).cloned();
+        let mut receipt = RetryReceipt {
+            handed_back: take_overs_in(&records),
+            obstacle: plan.as_ref().and_then(|plan| retries::obstacle(history, plan)),
+            had_given_up: plan.as_ref().is_some_and(|plan| plan.can_retry),
+            request: None,
+        };
+        self.write_all(&records)?;
+
+        if let Some([node]) = plan.as_ref().map(|plan| &plan.nodes[..])
+            && self.is_guarded_elsewhere(node)
+        {
+            let record = retries::request(self.audit.history(), now, node, by);
+            receipt.request.clone_from(&record.take_over);
+            self.write(record)?;
+        }
+        Ok(Some(receipt))
+    }
+
+    /// Whether another running daemon can start the node, and this one can't.
+    fn is_guarded_elsewhere(&self, node: &String) -> bool {
+        !self.actuators.guarded().contains(node)
+            && self.shared.published.read().other_states.values().any(|state| state.guards.contains(node))
+    }
+
+    /// Carries out the orders to try again that other daemons have passed on.
+    pub(super) fn serve_retries(&mut self) -> Result<(), RecoveryError> {
+        let records = {
+            let published = self.shared.published.read();
+            // Before its first round, a daemon has no plans by which to answer.
+            let Some((state, _)) = &published.round_state else { return Ok(()) };
+            retries::serve(self.audit.history(), self.clock.now(), &state.guards, &published.plans)
+        };
+        self.write_all(&records)
     }
 }

@@ -9,6 +9,7 @@ mod gates;
 mod history;
 mod holds;
 mod leadership;
+mod orders;
 mod privileges;
 mod process;
 mod program;

@@ -52,6 +52,19 @@ impl Share {
         self.until.is_some_and(|until| until <= now)
     }
 
+    /// Whether both may stem from one order. A share that is relayed alone has no name.
+    pub fn is_like(&self, other: &Share) -> bool {
+        match (&self.by, &other.by) {
+            (Some(by), Some(other_by)) => by == other_by,
+            _ => self.why == other.why,
+        }
+    }
+
+    /// Whether it ends no earlier than `other`.
+    pub fn outlasts(&self, other: &Share) -> bool {
+        self.until.is_none_or(|until| other.is_over(until))
+    }
+
     /// The reason, with the end if it has one.
     pub fn reason(&self) -> String {
         let end = self.until.map(|until| format!("{UNTIL}{}", until.strftime(END_FORMAT)));

@@ -1,0 +1,204 @@
+//! Gives an order to the loop, and follows it until it has reached the daemons that must act on it.
+//!
+//! Invariant: an answer names every daemon that has not confirmed the order. An order that leads to nothing, or that
+//! another one has overwritten, is refused.
+
+use super::{Api, Refusal, refuse, send};
+use crate::decide::holds::overruled_by;
+use crate::decide::pauses::{PauseOrder, PauseReceipt};
+use crate::decide::retries::{self, Answer};
+use crate::driver::{Command, RetryReceipt};
+use crate::status::{HoldsPart, PublishedStatus};
+use api::ErrorCode;
+use api::holds::{Holds, TakeOver, TakeOverState};
+use api::name::{MAX_REASON_CHARS, one_line};
+use program::shell_word;
+use serde_json::{Value, json};
+use std::time::{Duration, Instant};
+use tokio::sync::oneshot;
+
+/// How long other daemons get to confirm an order: their check-in, their look, and our next check-in.
+const SPREAD_LIMIT: Duration = Duration::from_secs(5);
+/// Until when an overwritten pause is given again and followed. The command waits 10 s for its answer.
+const REPEAT_LIMIT: Duration = Duration::from_secs(8);
+/// Between two looks at what the nodes have answered.
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+
+/// How far an order has come.
+struct Spread {
+    /// Whether a node keeps it for the other daemons.
+    relayed: bool,
+    reached: Vec<String>,
+    unreached: Vec<String>,
+    /// Whether waiting would change nothing.
+    is_final: bool,
+}
+
+impl Spread {
+    fn of(published: &PublishedStatus, part: HoldsPart) -> Spread {
+        let relayed = published.relaying(part).next().is_some();
+        let daemons = published.other_daemons(part);
+        let (reached, mut unreached): (Vec<_>, Vec<_>) =
+            daemons.keys().cloned().partition(|name| daemons[name]);
+
+        // A daemon that has started during an outage has heard of no other.
+        if !relayed && daemons.is_empty() {
+            unreached.extend(published.unguarded_members().map(|node| format!("the host of {node}")));
+        }
+
+        let can_relay = published.answers.values().flatten().any(|it| !it.checked_in.daemons.is_empty());
+        let is_final = !can_relay || (relayed && unreached.is_empty());
+        Spread { relayed, reached, unreached, is_final }
+    }
+
+    fn added_to(self, mut answer: Value) -> Value {
+        answer["relayed"] = json!(self.relayed);
+        answer["reached"] = json!(self.reached);
+        answer["unreached"] = json!(self.unreached);
+        answer
+    }
+}
+
+fn conflict(why: impl Into<String>) -> Refusal {
+    Box::new(refuse(ErrorCode::InvalidState, why))
+}
+
+fn unknown_fault(id: &str) -> Refusal {
+    Box::new(refuse(ErrorCode::UnknownFault, format!("no open fault has the id `{id}`")))
+}
+
+/// Waits until the other daemons have confirmed the holds, or until `deadline`. None as soon as `is_in_force` finds
+/// that the holds have lost the order.
+async fn follow(
+    api: &Api,
+    part: HoldsPart,
+    deadline: Instant,
+    is_in_force: impl Fn(&Holds) -> bool,
+) -> Option<Spread> {
+    loop {
+        let spread = {
+            let published = api.shared.published.read();
+            is_in_force(&published.holds).then(|| Spread::of(&published, part))?
+        };
+        if spread.is_final || Instant::now() >= deadline {
+            return Some(spread);
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+/// Pauses or resumes repairs on all daemons.
+pub(super) async fn pause(api: &Api, order: PauseOrder) -> Result<Value, Refusal> {
+    let began = Instant::now();
+    let part = if order.node.is_some() { HoldsPart::TakeOvers } else { HoldsPart::Pause };
+    let has_expired = || order.on && order.lasts.is_some_and(|lasts| began.elapsed() >= lasts.unsigned_abs());
+
+    let mut deadline = began + SPREAD_LIMIT;
+    loop {
+        let receipt = give_pause(api, order.clone()).await?;
+        let is_in_force = |holds: &Holds| receipt.is_in_force(holds) || has_expired();
+        if let Some(spread) = follow(api, part, deadline, is_in_force).await {
+            let is_paused = order.on || receipt.is_paused_in(&api.shared.published.read().holds);
+            let mut answer = json!({"on": is_paused, "notes": receipt.notes});
+            if let Some(node) = &order.node {
+                answer["node"] = json!(node);
+            }
+            return Ok(spread.added_to(answer));
+        }
+
+        // A pause can be added to the one that has won. A second resume would lift a pause that nobody has seen.
+        deadline = began + REPEAT_LIMIT;
+        if !order.on || Instant::now() >= deadline {
+            return Err(conflict(
+                "an order at another daemon has overwritten this one; see `holdfast repair status`, and repeat it",
+            ));
+        }
+    }
+}
+
+async fn give_pause(api: &Api, order: PauseOrder) -> Result<PauseReceipt, Refusal> {
+    let (reply, answer) = oneshot::channel();
+    let receipt = send(api, Command::Pause { order, reply }, answer).await?;
+    receipt.map_err(|why| Box::new(refuse(ErrorCode::Validation, one_line(&why, 2 * MAX_REASON_CHARS))))
+}
+
+/// Takes a fault over on all daemons.
+pub(super) async fn acknowledge(api: &Api, id: String, by: String) -> Result<Value, Refusal> {
+    let deadline = Instant::now() + SPREAD_LIMIT;
+    let (reply, answer) = oneshot::channel();
+    let written = send(api, Command::Acknowledge { id: id.clone(), by, reply }, answer).await?;
+    let written = written.ok_or_else(|| unknown_fault(&id))?;
+
+    let answer = json!({"id": id, "result": "acknowledged"});
+    if written.is_empty() {
+        return Ok(answer);
+    }
+    Ok(follow_take_overs(api, &written, deadline).await?.added_to(answer))
+}
+
+async fn follow_take_overs(api: &Api, written: &[TakeOver], deadline: Instant) -> Result<Spread, Refusal> {
+    let rival = |holds: &Holds| written.iter().find_map(|own| overruled_by(holds, own)).cloned();
+    if let Some(spread) = follow(api, HoldsPart::TakeOvers, deadline, |holds| rival(holds).is_none()).await {
+        return Ok(spread);
+    }
+
+    let what = match rival(&api.shared.published.read().holds) {
+        Some(TakeOver { state: TakeOverState::Held, by, .. }) => format!("{by} has taken this fault over"),
+        Some(TakeOver { by, .. }) => format!("{by} has handed this fault back"),
+        None => "another operator has given an order about this fault".to_owned(),
+    };
+    Err(conflict(format!("{what} at the same moment; see `holdfast repair status`")))
+}
+
+/// Hands a fault back to all daemons, and makes the one that can repair it try again.
+pub(super) async fn retry(api: &Api, id: String, by: String) -> Result<Value, Refusal> {
+    let deadline = Instant::now() + SPREAD_LIMIT;
+    let (reply, answer) = oneshot::channel();
+    let receipt = send(api, Command::Retry { id: id.clone(), by, reply }, answer).await?;
+    let RetryReceipt { handed_back, mut obstacle, had_given_up, request } =
+        receipt.ok_or_else(|| unknown_fault(&id))?;
+    api.shared.wake.notify_one();
+
+    let mut answer = json!({"id": id, "result": "retried"});
+    if let Some(request) = request {
+        // In a separate task, so that the request is closed even if the caller hangs up.
+        let asking = tokio::spawn(obstacle_at_guard(api.clone(), request, deadline));
+        let at_guard = asking.await.map_err(|e| Box::new(refuse(ErrorCode::Internal, e.to_string())))?;
+        if !had_given_up {
+            obstacle = at_guard;
+            answer["relayed"] = json!(true);
+        }
+    }
+
+    match obstacle {
+        Some(why) if handed_back.is_empty() => Err(conflict(format!("nothing is tried: {why}"))),
+        None if handed_back.is_empty() => Ok(answer),
+        // A hand-back has its effect even if no step follows.
+        obstacle => {
+            answer["notes"] = obstacle.iter().map(|why| format!("nothing is tried for now: {why}")).collect();
+            Ok(follow_take_overs(api, &handed_back, deadline).await?.added_to(answer))
+        }
+    }
+}
+
+/// Waits for the answer of the daemon that guards the node. Returns why that daemon does not try again.
+async fn obstacle_at_guard(api: Api, request: TakeOver, deadline: Instant) -> Option<String> {
+    let node = request.nodes.concat();
+    while Instant::now() < deadline {
+        let answer = retries::answer(&api.shared.published.read().holds, &request);
+        match answer {
+            Some(Answer::Trying) => return None,
+            Some(Answer::Blocked(why)) => {
+                return Some(format!("the daemon on the host of {node} says: {why}"));
+            }
+            None => tokio::time::sleep(LOOK_EVERY).await,
+        }
+    }
+
+    // This fails only while the daemon ends.
+    let _ = api.commands.send(Command::CloseRequest(request)).await;
+    Some(format!(
+        "the daemon that can repair {node} has not confirmed the order; it may be cut off, or of an earlier release. On the host of {node}, run `holdfast repair retry {}` with that daemon's address in --recovery",
+        shell_word(&node)
+    ))
+}
