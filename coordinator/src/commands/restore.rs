@@ -94,6 +94,7 @@ impl RestoreCommand {
                 restored.members
             ));
         }
+        print::out("once every node is restored, start each on its host; no recovery daemon does that");
         print::out(&how_to_go_on(&restored.restored_from));
         Ok(0)
     }

@@ -330,6 +330,10 @@ impl Machine {
         at: Stamp,
         effects: &mut Vec<Effect>,
     ) -> Reply {
+        if !enabled && self.is_held_back() && self.version >= version::SKIPS_NUMBERS_SINCE {
+            self.skip_lost_numbers(at.wall_ms);
+        }
+
         if enabled != self.maintenance {
             self.maintenance = enabled;
             self.maintenance_since = enabled.then_some(at.wall_ms);

@@ -5,6 +5,9 @@
 //! continue without their clients, workers have to register again, and tokens jump far beyond any that the
 //! old cluster may have issued since the backup. The old cluster may be alive, so nothing is assigned until
 //! an operator turns maintenance off: every task that waits would run twice.
+//!
+//! Run numbers jump only when that maintenance ends, before which no run can start. The jump goes by the time, so
+//! that two restores of one backup differ. Hosts that restore for themselves have no common time, but the log has.
 
 use super::Machine;
 use super::attempts::AttemptEnd;
@@ -16,6 +19,13 @@ use api::task::AttemptOutcome;
 const TOKEN_JUMP: u64 = 1 << 40;
 /// Tokens stay below this.
 const TOKEN_BOUND: u64 = 1 << 61;
+/// Skipped run numbers count the seconds since this Unix time, the start of 2026. A cluster that starts less than one
+/// run a second stays behind that count.
+const RUN_EPOCH_SECONDS: u64 = 1_767_225_600;
+/// How far run numbers jump if the clock is behind them.
+const RUN_JUMP: u64 = 1_000_000;
+/// Skipped tokens count this many for each Unix millisecond. JSON readers keep such numbers exact.
+const TOKENS_PER_MS: u64 = 1_000;
 /// Who turned maintenance on in a cluster that took over the tasks of another one.
 const HELD_BY: &str = "the restore of this cluster";
 
@@ -56,6 +66,18 @@ impl Machine {
         Ok(())
     }
 
+    /// Skips the run numbers and tokens that a lost cluster may have given out, including an earlier restore of the
+    /// same backup.
+    pub fn skip_lost_numbers(&mut self, wall_ms: i64) {
+        let wall_ms = u64::try_from(wall_ms).unwrap_or(0);
+
+        let by_clock = (wall_ms / 1000).saturating_sub(RUN_EPOCH_SECONDS);
+        self.runs.last = if by_clock > self.runs.last { by_clock } else { self.runs.last + RUN_JUMP };
+
+        let by_clock = wall_ms.saturating_mul(TOKENS_PER_MS).min(TOKEN_BOUND / 2);
+        self.last_token = self.last_token.max(by_clock);
+    }
+
     /// Assigns nothing until an operator confirms that no other cluster runs these tasks. Without a time:
     /// hosts that restore for themselves have to come to one state.
     pub fn hold_back(&mut self) {
@@ -66,5 +88,47 @@ impl Machine {
     /// True until an operator has turned off what [`Machine::hold_back`] turned on.
     pub fn is_held_back(&self) -> bool {
         self.maintenance && self.maintenance_by.as_deref() == Some(HELD_BY)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::Command;
+    use crate::machine::version::SKIPS_NUMBERS_SINCE;
+
+    const NOW_MS: i64 = 1_800_000_000_000;
+
+    /// The last run number and token of a backup with 7 runs, once it is restored and its maintenance has ended.
+    fn restored(version: u32, wall_ms: i64) -> (u64, u64) {
+        let mut machine = Machine::new();
+        machine.runs.last = 7;
+        machine.version = version;
+        machine.begin_anew(0, Membership::default()).unwrap();
+
+        // Only the first of these ends the maintenance of the restore.
+        for enabled in [false, true, false] {
+            let command = Command::Maintenance { enabled, by: None };
+            machine.apply(1, 1, Stamp { log_ms: 0, wall_ms }, &command, &mut Vec::new());
+        }
+        (machine.runs.last, machine.last_token)
+    }
+
+    #[test]
+    fn a_later_restore_of_the_same_backup_has_later_numbers() {
+        let (first_run, first_token) = restored(SKIPS_NUMBERS_SINCE, NOW_MS);
+        let (second_run, second_token) = restored(SKIPS_NUMBERS_SINCE, NOW_MS + 600_000);
+        assert_eq!((first_run, second_run), (32_774_400, 32_775_000));
+        assert!(second_token > first_token && second_token < 1 << 53);
+    }
+
+    #[test]
+    fn numbers_jump_although_the_clock_is_far_behind() {
+        assert_eq!(restored(SKIPS_NUMBERS_SINCE, 0), (7 + RUN_JUMP, TOKEN_JUMP));
+    }
+
+    #[test]
+    fn beside_an_earlier_release_the_end_of_maintenance_skips_nothing() {
+        assert_eq!(restored(SKIPS_NUMBERS_SINCE - 1, NOW_MS), (7, TOKEN_JUMP));
     }
 }

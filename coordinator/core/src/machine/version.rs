@@ -9,13 +9,16 @@ use super::Machine;
 use crate::command::{Command, Reply};
 
 /// The newest version this program knows. 1: tasks, workers, leases, settings, idempotency keys. 2: changes of the
-/// membership. 3: holds on workers. 4: revoked access tokens. 5: a task that could not be started waits for lost workers.
+/// membership. 3: holds on workers. 4: revoked access tokens. 5: a task that could not be started waits for lost workers,
+/// and a restored cluster skips run numbers.
 pub const MACHINE_VERSION: u32 = 5;
 /// The version that a cluster takes on by itself. It rises further only when it first needs to, so that the previous
 /// release can run in it until then.
 pub const BASE_VERSION: u32 = 2;
 /// From this version on a task that a worker could not start waits for the workers that are lost.
 pub const WAITS_FOR_LOST_SINCE: u32 = 5;
+/// From this version on a restored cluster skips run numbers and tokens when its maintenance ends.
+pub const SKIPS_NUMBERS_SINCE: u32 = 5;
 /// From this version on access tokens may be revoked.
 pub const REVOCATIONS_SINCE: u32 = 4;
 /// From this version on workers may be held.

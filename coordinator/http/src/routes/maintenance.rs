@@ -2,7 +2,7 @@
 
 use crate::App;
 use crate::extract::{OptionalJson, Params};
-use crate::problem::{ApiError, ApiResult};
+use crate::problem::{self, ApiError, ApiResult};
 use crate::read::Freshness;
 use api::ErrorCode;
 use api::cluster::{Maintenance, SwitchMaintenance};
@@ -11,6 +11,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::{HeaderMap, header};
 use coordinator_core::command::Command;
+use coordinator_core::machine::version::SKIPS_NUMBERS_SINCE;
 
 /// Bytes of a name.
 const MAX_AUTHOR_BYTES: usize = 128;
@@ -28,7 +29,35 @@ pub(crate) async fn disable(
     headers: HeaderMap,
     OptionalJson(body): OptionalJson<SwitchMaintenance>,
 ) -> ApiResult<Json<Maintenance>> {
-    set(&app, false, author(&headers, body)?).await
+    let by = author(&headers, body)?;
+    allow_skipping_numbers(&app).await?;
+    set(&app, false, by).await
+}
+
+/// Raises the machine version of a restored cluster, so that it gives out no run number of the lost one.
+///
+/// A silent member does not prevent that, because a restore often lacks a host. If it returns with an earlier release,
+/// it stops and asks for the upgrade.
+async fn allow_skipping_numbers(app: &App) -> ApiResult<()> {
+    let is_due = {
+        let machine = app.node.machine();
+        machine.is_held_back() && machine.version() < SKIPS_NUMBERS_SINCE
+    };
+    if !is_due {
+        return Ok(());
+    }
+
+    // A new leader may not have heard from the members yet.
+    app.node.await_first_answers().await;
+    app.node.read_barrier().await.map_err(|error| problem::of_read(&error, app.leader_address()))?;
+    if app.node.has_member_before(SKIPS_NUMBERS_SINCE) {
+        program::passing!(
+            warn,
+            "a member runs an earlier release, so run numbers continue from the backup and may repeat"
+        );
+        return Ok(());
+    }
+    app.propose(Command::RaiseVersion { to: SKIPS_NUMBERS_SINCE }).await.map(drop)
 }
 
 /// Who switches: as the request says, else the program that sent it.

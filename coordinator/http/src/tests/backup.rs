@@ -181,6 +181,7 @@ async fn a_full_directory_is_refused_or_quarantined_by_flag() {
     let restored = restore(&RestoreOptions { quarantine_existing: true, ..plain }).unwrap();
     assert_eq!(std::fs::read(restored.quarantined[0].join("identity.json")).unwrap(), b"data");
     assert!(at("notes of an operator").exists(), "what is not a node's stays");
+    assert!(at(program::stop_mark::FILE).exists(), "no daemon starts it, however the old node has ended");
 }
 
 /// The top of a volume holds what file systems, backups and people put there; so may each folder of a node.

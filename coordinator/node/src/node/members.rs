@@ -144,6 +144,11 @@ impl Node {
         members.filter(|it| it.machine_version < Some(version)).map(|it| it.node_id).collect()
     }
 
+    /// Whether a member has said that it does not support this machine version.
+    pub fn has_member_before(&self, version: u32) -> bool {
+        self.member_standings().iter().any(|it| it.machine_version.is_some_and(|known| known < version))
+    }
+
     /// The members for a joining node: whom to talk to until it has the log.
     pub fn known_members(&self) -> KnownMembers {
         known(&self.membership())

@@ -13,7 +13,7 @@
 //!   first; a crash at any point is finished at the next start (see [`crate::raft::identity`]).
 //! - If a lost node may only be cut off, the new cluster begins in maintenance: the old one may still run
 //!   every task that waits here.
-//! - Fencing tokens jump ahead, since the lost nodes may have issued some that no survivor saw.
+//! - Fencing tokens and run numbers jump ahead, since the lost nodes may have issued some that no survivor saw.
 
 use crate::raft::DataError;
 use crate::raft::identity::{Founding, Identity, Member, STAGE, random_hex};
@@ -23,6 +23,7 @@ use crate::raft::snapshots::{SnapshotName, Snapshots};
 use crate::raft::stored_state;
 use coordinator_core::machine::Machine;
 use coordinator_core::replica::TruncationPoint;
+use program::stop_mark::StopMark;
 use raft::eraftpb::{ConfState, HardState, Snapshot};
 use serde::Serialize;
 use std::path::{Path, PathBuf};
@@ -141,6 +142,7 @@ pub fn found(examined: ExaminedSurvivor, others_may_run: bool) -> Result<String,
         restored_from: Some(survivor.cluster_id),
     };
     machine.skip_tokens(SKIPPED_TOKENS);
+    machine.skip_lost_numbers(jiff::Timestamp::now().as_millisecond());
     if others_may_run {
         machine.hold_back();
     }
@@ -148,6 +150,9 @@ pub fn found(examined: ExaminedSurvivor, others_may_run: bool) -> Result<String,
     members.changed_index = survivor.last_index;
     let version = machine.version();
     machine.found(members.clone(), version);
+
+    // The operator starts the new cluster, not a recovery daemon.
+    StopMark::leave(&data_dir).map_err(|e| unusable(e.to_string()))?;
 
     let stage = data_dir.join(STAGE);
     if stage.exists() {

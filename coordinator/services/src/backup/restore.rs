@@ -10,6 +10,9 @@
 //!
 //! Invariant: all directories are restored, or all are as they were. What an error does not undo at once, the next
 //! start or restore does.
+//!
+//! Invariant: a directory is marked as stopped before its files are moved, and stays so. A recovery daemon would
+//! otherwise take the restore for a hung node, or start the node before the other hosts are restored.
 
 use super::restore_id::{self, Voters};
 use super::verification::{VerifiedArchive, verify};
@@ -22,6 +25,7 @@ use coordinator_node::raft::log::RaftLog;
 use coordinator_node::raft::snapshots::{SnapshotName, Snapshots};
 use coordinator_store::quarantine::{QuarantinedFiles, put_back};
 use coordinator_store::{Rebuild, Store, StoreOptions, paths_of};
+use program::stop_mark::{self, StopMark};
 use raft::eraftpb::Snapshot;
 use std::fs::File;
 use std::io::Read;
@@ -162,12 +166,15 @@ fn write_all(
     let (last_seq, revocations) = (machine.last_seq(), machine.revocations().clone());
     drop(machine);
     // Dropped in the opposite order: the old files are back before another process may take a directory.
-    let (mut locks, mut replaced) = (Vec::new(), Vec::new());
+    let mut locks = Vec::new();
+    let mut marks = NewStopMarks::default();
+    let mut replaced = Vec::new();
     for config in &options.configs {
         let data_dir = &config.data_dir;
         program::owner::create_for_owner_of(|| Some(data_dir.clone()));
         program::private::folder(data_dir).map_err(io(data_dir))?;
         locks.push(lock(data_dir).map_err(|e| BackupError::Refused(e.to_string()))?);
+        marks.leave(data_dir).map_err(io(data_dir))?;
         coordinator_store::failpoint!("restore_before_clear");
         replaced.push(set_aside(config, &manifest)?);
         coordinator_store::failpoint!("restore_after_clear");
@@ -188,6 +195,7 @@ fn write_all(
             .map_err(|e| BackupError::Refused(e.to_string()))?;
         coordinator_store::failpoint!("restore_after_identity");
     }
+    marks.keep();
     let mut quarantined = Vec::new();
     for aside in replaced {
         quarantined.extend(aside.keep().map_err(io(&options.archive))?);
@@ -206,6 +214,37 @@ fn write_all(
         index: name.index,
         quarantined,
     })
+}
+
+/// The data directories that had no stop mark before the restore. Unless it is kept, the mark is removed again.
+#[derive(Default)]
+struct NewStopMarks(Vec<PathBuf>);
+
+impl NewStopMarks {
+    fn leave(&mut self, data_dir: &Path) -> std::io::Result<()> {
+        if !matches!(StopMark::read(data_dir), Ok(Some(_))) {
+            self.0.push(data_dir.to_owned());
+        }
+        StopMark::leave(data_dir)
+    }
+
+    fn keep(&mut self) {
+        self.0.clear();
+    }
+}
+
+impl Drop for NewStopMarks {
+    fn drop(&mut self) {
+        for data_dir in &self.0 {
+            // A mark that stays only keeps the node down until an operator starts it.
+            let _ = StopMark::remove(data_dir);
+        }
+    }
+}
+
+fn without_stop_mark(mut paths: Vec<PathBuf>) -> Vec<PathBuf> {
+    paths.retain(|path| !path.ends_with(stop_mark::FILE));
+    paths
 }
 
 /// Node ids and addresses of all nodes that the configs name.
@@ -244,7 +283,7 @@ fn check_directory(config: &Config, quarantine_existing: bool) -> Result<(), Str
         let _free = lock(&config.data_dir).map_err(|error| error.to_string())?;
         put_back(&config.data_dir.join("quarantine")).map_err(|error| format!("{shown}: {error}"))?;
     }
-    match state_files(config).map_err(|error| format!("{shown}: {error}"))?.first() {
+    match without_stop_mark(state_files(config).map_err(|error| format!("{shown}: {error}"))?).first() {
         Some(path) if !quarantine_existing => Err(format!(
             "{shown} is not empty: there is a node's {}. Restore into a directory without a node, or move its files into quarantine with --quarantine-existing; nothing was changed",
             path.display()
@@ -254,9 +293,10 @@ fn check_directory(config: &Config, quarantine_existing: bool) -> Result<(), Str
 }
 
 fn set_aside(config: &Config, manifest: &Manifest) -> Result<QuarantinedFiles, BackupError> {
-    let (state, root) = (state(config), config.data_dir.join("quarantine"));
+    let state = without_stop_mark(state(config));
+    let root = config.data_dir.join("quarantine");
     let why = format!("replaced by the backup of {} at index {}", manifest.created_at, manifest.index);
-    let old = state_files(config).map_err(io(&config.data_dir))?;
+    let old = without_stop_mark(state_files(config).map_err(io(&config.data_dir))?);
     QuarantinedFiles::until_replaced(&old, &state, &root, "restore", &why).map_err(io(&config.data_dir))
 }
 
