@@ -115,10 +115,17 @@ impl Condition {
     }
 }
 
-/// The rows of a run that count (the run is bound twice): a test's rerun supersedes its earlier row.
+/// The rows of a run that count (the run is bound three times). As in the run's counts, each rerun supersedes one
+/// earlier row, a failed one first. So a name that two batches have reported keeps two rows.
 const LAST_VERDICTS: &str = "FROM tests t
-     LEFT JOIN (SELECT test, max(seq) AS seq FROM tests WHERE run = ? AND again GROUP BY test) a ON a.test = t.test
-     WHERE t.run = ? AND (a.seq IS NULL OR a.seq = t.seq)";
+     LEFT JOIN (
+         SELECT e.rowid AS superseded FROM tests e
+         JOIN (SELECT test, max(seq) AS seq, count(*) AS reruns FROM tests WHERE run = ? AND again GROUP BY test) a
+             ON a.test = e.test AND e.seq < a.seq
+         WHERE e.run = ?
+         QUALIFY row_number() OVER (PARTITION BY e.test ORDER BY e.outcome NOT IN ('failed', 'error'), e.seq) <= a.reruns
+     ) s ON s.superseded = t.rowid
+     WHERE t.run = ? AND s.superseded IS NULL";
 const FINDS: &str = "contains(lower(t.test), lower(?))";
 const OF_PROJECT: &str = "t.run IN (SELECT run FROM runs WHERE project = ?)";
 
@@ -177,7 +184,7 @@ impl Store {
     /// The tests of a run, each with its last verdict.
     pub fn run_tests(&self, filter: &TestFilter) -> Result<RunTestPage, StoreError> {
         let mut condition = Condition::default();
-        for _ in 0..2 {
+        for _ in 0..3 {
             condition.values.push(Box::new(filter.run));
         }
         condition.and(FINDS, filter.find.clone());
@@ -231,7 +238,7 @@ impl Store {
         };
         self.apart(|connection| {
             let mut statement = connection.prepare(&sql).tried("prepare the query of a run's workers")?;
-            let rows = statement.query_map([run, run], worker).tried("query a run's workers")?;
+            let rows = statement.query_map([run, run, run], worker).tried("query a run's workers")?;
             rows.collect::<Result<_, _>>().tried("read a run's workers")
         })
     }

@@ -100,8 +100,12 @@ impl StatusCommand {
                 true => json!({ "at": at, "nodes": seen, "verdict": found }).to_string(),
                 false => format!("{clear}{}", at.strftime("%Y-%m-%d %H:%M:%S UTC")),
             };
-            if writeln!(std::io::stdout(), "{first_line}").is_err() {
-                return Ok(0);
+            match writeln!(std::io::stdout(), "{first_line}") {
+                Ok(()) => {}
+                Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => return Ok(0),
+                Err(source) => {
+                    return Err(CliError::Io { what: "writing to standard output".into(), source });
+                }
             }
             if !self.cluster.json {
                 show(&found, &seen);
@@ -377,7 +381,8 @@ impl TransferCommand {
             true => print::json(&json!({ "from": from, "leader": leader })),
             false => print::out(&format!("{leader} is the leader (before: {from})")),
         }
-        let wanted = self.to.as_ref().is_none_or(|to| *to == leader);
+        // The election that a transfer starts can end with the same leader.
+        let wanted = self.to.as_ref().map_or(leader != from, |to| *to == leader);
         Ok(if wanted { 0 } else { EXIT_NOT_SO })
     }
 

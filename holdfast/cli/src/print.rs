@@ -75,7 +75,9 @@ impl WaitNotice {
 pub fn json<T: Serialize + ?Sized>(document: &T) {
     match serde_json::to_string_pretty(document) {
         Ok(text) => out(&text),
-        Err(error) => say(&format!("{}: can't print the response as JSON: {error}", program())),
+        Err(error) => {
+            let _ = LOST_OUTPUT.set(error.into());
+        }
     }
 }
 

@@ -5,12 +5,13 @@ use super::{CliError, ClusterArgs, print};
 use api::admin::{AdminCall, SnapshotTaken};
 use client::Repeat;
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How long one node may take for a snapshot.
 const SNAPSHOT_LIMIT: Duration = Duration::from_secs(300);
 
-/// Make every coordinator write a snapshot of its state now, and truncate its log if that frees space.
+/// Make each coordinator that --coordinators names write a snapshot of its state now, and truncate its log if that frees space.
 #[derive(Debug, clap::Args)]
 pub struct SnapshotCommand {
     #[command(flatten)]
@@ -21,12 +22,16 @@ impl SnapshotCommand {
     pub async fn run(self) -> Result<u8, CliError> {
         let mut rows = Vec::new();
         let mut failed = None;
+        let mut members = BTreeSet::new();
+        let mut asked = BTreeSet::new();
         let client = self.cluster.client()?;
         for address in client.addresses() {
             let one = client.at(address).with_deadline(SNAPSHOT_LIMIT);
             let taken = async {
                 // A frozen node must not use up the long time that a working one is allowed.
-                status_of(&client, address).await?;
+                let status = status_of(&client, address).await?;
+                members.extend(status.voters.into_iter().chain(status.learners));
+                asked.insert(status.node_id);
                 one.post::<_, SnapshotTaken>("/api/admin/snapshot", &AdminCall::default(), Repeat::Idempotent)
                     .await
             };
@@ -48,6 +53,14 @@ impl SnapshotCommand {
             };
             print::table(["NODE", "INDEX", "TERM", "BYTES"], rows.iter().map(row));
         }
-        failed.map_or(Ok(0), |error| Err(error.into()))
+        if let Some(error) = failed {
+            return Err(error.into());
+        }
+
+        let left_out = Vec::from_iter(members.difference(&asked).map(String::as_str)).join(", ");
+        if !left_out.is_empty() {
+            print::say(&print::visible(&format!("not in --coordinators, so not asked: {left_out}")));
+        }
+        Ok(0)
     }
 }

@@ -4,6 +4,7 @@
 mod harm;
 mod members;
 mod one_verdict;
+mod orders;
 mod unseen;
 
 use api::cluster::Role;

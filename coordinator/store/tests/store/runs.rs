@@ -74,6 +74,24 @@ fn a_test_has_its_last_verdict_and_counts_as_the_run_counts_it() {
 }
 
 #[test]
+fn a_name_that_two_batches_report_is_listed_as_often_as_the_run_counts_it() {
+    let mut history = History::default();
+    history.register("w");
+    history.start_run("shop");
+    history.run_tests(1, "b1", None, &[("a", "passed", 0.1), ("b", "failed", 0.1)]);
+    history.run_tests(1, "b2", None, &[("a", "failed", 0.1), ("b", "failed", 0.1)]);
+    history.run_tests(1, "again", Some("failed"), &[("a", "passed", 0.1), ("b", "failed", 0.1)]);
+    let folder = tempfile::tempdir().unwrap();
+    let store = filled(&history, &folder);
+
+    let counts = history.machine.run(1).unwrap().record(false).outcomes;
+    assert_eq!((counts.ended(), counts.failed), (4, 2));
+    assert_eq!(store.run_tests(&of_run(1)).unwrap().total, 4);
+    let bad = store.run_tests(&TestFilter { wanted: Some(OutcomeFilter::Bad), ..of_run(1) }).unwrap();
+    assert_eq!(names(&bad), ["b", "b"]);
+}
+
+#[test]
 fn tests_are_found_by_any_part_of_their_name_and_paged() {
     let folder = tempfile::tempdir().unwrap();
     let store = filled(&runs(), &folder);

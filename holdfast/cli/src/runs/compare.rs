@@ -3,7 +3,7 @@
 use crate::print;
 use api::run::RunTest;
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A test counts as slower if it takes this many times as long and a minimum time longer: less is noise.
 const SLOWER_FACTOR: f64 = 1.5;
@@ -26,14 +26,28 @@ pub struct Difference {
     pub slower: Vec<(String, f64, f64)>,
 }
 
+fn is_bad(test: &RunTest) -> bool {
+    test.result.outcome.is_bad() && !test.flaky
+}
+
+/// Several batches may report the same name. It has failed if it has in any of them.
+fn one_per_name(tests: &[RunTest]) -> impl Iterator<Item = &RunTest> {
+    let bad: BTreeSet<&String> =
+        tests.iter().filter(|test| is_bad(test)).map(|test| &test.result.test).collect();
+    let mut seen = BTreeSet::new();
+    tests.iter().filter(move |test| {
+        let name = &test.result.test;
+        is_bad(test) == bad.contains(name) && seen.insert(name.clone())
+    })
+}
+
 impl Difference {
     /// From the earlier to the later run.
     pub fn between(before: &[RunTest], after: &[RunTest]) -> Difference {
-        let is_bad = |test: &RunTest| test.result.outcome.is_bad() && !test.flaky;
         let mut earlier: BTreeMap<&str, &RunTest> =
-            before.iter().map(|test| (test.result.test.as_str(), test)).collect();
+            one_per_name(before).map(|test| (test.result.test.as_str(), test)).collect();
         let mut difference = Difference::default();
-        for test in after {
+        for test in one_per_name(after) {
             let name = &test.result.test;
             let was = earlier.remove(name.as_str());
             let was_bad = was.is_some_and(is_bad);
@@ -105,6 +119,13 @@ mod tests {
             task_id: "t".into(),
             finished_at: jiff::Timestamp::UNIX_EPOCH,
         }
+    }
+
+    #[test]
+    fn a_name_that_two_batches_report_is_one_test() {
+        let twice = [test("a", TestOutcome::Failed, 0.1), test("a", TestOutcome::Passed, 0.1)];
+        assert_eq!(Difference::between(&twice, &twice), Difference::default());
+        assert_eq!(Difference::between(&twice[1..], &twice).fails_now, ["a"]);
     }
 
     #[test]

@@ -38,6 +38,8 @@ pub enum RunsCommand {
     /// List the tests that were flaky in the last runs of a project.
     Flaky(FlakyCommand),
     /// Compare the tests of two runs: what fails now, what passes again, what is new, gone or slower.
+    ///
+    /// Exit code 0: no test fails that did not fail before. 1: one does. 2: unknown, as when the later run lacks verdicts.
     Compare(CompareCommand),
 }
 
@@ -354,9 +356,10 @@ impl RetryCommand {
         let run = record(&client, &self.one.run).await?;
         if run.state == RunState::Running {
             let number = run.run;
+            let cancel = crate::run_record::cancel_command(number, &self.one.cluster);
             return Err(CliError::NotSo(format!(
                 "run {number} has not ended. Without its client it ends by itself within a minute; to end it now: \
-                 holdfast runs cancel {number}"
+                 {cancel}"
             )));
         }
         if run.spec.tests == 0 && run.spec.not_collected.is_empty() {
@@ -600,6 +603,27 @@ impl CompareCommand {
             true => print::json(&difference),
             false => difference.describe().iter().for_each(|line| print::out(line)),
         }
-        Ok(if difference.fails_now.is_empty() { 0 } else { EXIT_NOT_SO })
+        if !difference.fails_now.is_empty() {
+            return Ok(EXIT_NOT_SO);
+        }
+        require_all_verdicts(&is).map(|()| 0)
     }
+}
+
+/// Fails if the run may have failures that no verdict shows.
+fn require_all_verdicts(run: &RunRecord) -> Result<(), CliError> {
+    let with_verdict = run.outcomes.ended().saturating_sub(run.more_tests);
+    let why = if run.state == RunState::Running {
+        "has not ended".to_owned()
+    } else if run.spec.tests == 0 && run.spec.not_collected.is_empty() {
+        "has no tests, only single tasks".to_owned()
+    } else if with_verdict < run.spec.tests {
+        format!("has {} without a verdict", print::counted((run.spec.tests - with_verdict) as usize, "test"))
+    } else {
+        return Ok(());
+    };
+    Err(CliError::CouldNotTell(format!(
+        "run {0} {why}, so this comparison may miss a failure; see: holdfast runs show {0}",
+        run.run
+    )))
 }

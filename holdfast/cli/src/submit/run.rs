@@ -50,6 +50,8 @@ pub struct Run<'a> {
     is_waiting: bool,
     ended: Vec<bool>,
     counts: Counts,
+    /// Those of the failed tasks that no worker could run.
+    not_run: u64,
     failures: Vec<serde_json::Value>,
     blame: Blame,
     why_idle: Option<String>,
@@ -80,6 +82,7 @@ impl<'a> Run<'a> {
             is_waiting: false,
             ended: Vec::new(),
             counts: Counts::default(),
+            not_run: 0,
             failures: Vec::new(),
             blame: Blame::default(),
             why_idle: None,
@@ -120,6 +123,7 @@ impl<'a> Run<'a> {
             Kind::Unknown => &mut self.counts.unknown,
         };
         *counted += 1;
+        self.not_run += u64::from(verdict.kind == Kind::Error("not_run"));
         self.blame.note(&verdict.in_vain);
         let job = self.jobs.get(number);
         let line = job.map_or_else(|| &self.uncollected[number - self.jobs.len()].0, |job| &job.line);
@@ -166,6 +170,12 @@ impl<'a> Run<'a> {
         }
         let code = match self.counts {
             Counts { unknown: 1.., .. } => EXIT_UNKNOWN,
+            // Without --send, releases up to 0.2.0 exit with 1 here, and scripts may rely on that.
+            Counts { failed: 1.., cancelled: 0, .. }
+                if self.command.send && self.counts.failed == self.not_run =>
+            {
+                EXIT_UNKNOWN
+            }
             Counts { failed: 1.., .. } | Counts { cancelled: 1.., .. } => EXIT_NOT_SO,
             _ => 0,
         };

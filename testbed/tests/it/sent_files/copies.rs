@@ -114,4 +114,6 @@ fn submit_sends_the_folder_when_asked_to() {
 
     team.expect("echo 'grep -x 1 price' | holdfast submit --wait", 1, &["--send", "--cwd"]);
     team.expect("echo 'grep -x 1 price' | holdfast submit --wait --send", 0, &[]);
+    team.expect("echo no-such-program | holdfast submit --wait --send", 2, &[]);
+    team.expect("(echo no-such-program; echo false) | holdfast submit --wait --send", 1, &[]);
 }

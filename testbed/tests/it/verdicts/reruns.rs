@@ -107,6 +107,15 @@ fn nothing_passes_on_verdicts_that_retention_has_deleted() {
     project.expect("holdfast runs retry 1", 1, &["\n1 failed in "]);
 }
 
+#[test]
+fn a_comparison_does_not_pass_a_run_without_verdicts() {
+    let project = Project::with(&[]);
+    expect(&project, "", &["true"], 0, &[]);
+    project.expect("echo false | holdfast submit --wait", 1, &[]);
+    project.expect("holdfast runs compare 1 1", 0, &["no difference"]);
+    project.expect("holdfast runs compare 1 2", 2, &["may miss a failure"]);
+}
+
 /// Lets all finished tasks leave the node's memory.
 fn evict(project: &Project) {
     project.expect("holdfast settings set finished_retention_ms=1000", 0, &[]);
