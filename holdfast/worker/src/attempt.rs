@@ -1,9 +1,9 @@
 //! What a lease asks for, and what is said of it afterwards.
 
-use super::output;
 use super::process::{self, ProcessOutcome, Spec, Stop};
 use super::state::WorkerState;
 use super::workspace::{InUse, Request};
+use super::{blocked_start, output};
 use api::task::{CommandConfig, CommandLine, CommandOutput, ReportedStatus, timeout_source};
 use api::worker::{FinishedAttempt, LeasedTask};
 use jiff::Timestamp;
@@ -26,6 +26,8 @@ const MAX_RESULT_BYTES: usize = 6 * 1024 * 1024;
 pub(super) const MAX_ERROR_BYTES: usize = 4096;
 /// How long the files of a run of shell commands are kept for its next task.
 const COMMAND_LINGER: Duration = Duration::from_secs(10);
+/// How long work may go on after its lease was taken back, beyond the grace period of its processes.
+const STOP_LIMIT: Duration = Duration::from_secs(30);
 
 /// Runs one lease to its end and delivers the result. Its log lines carry the task's place in its trace, even
 /// if this worker exports no spans.
@@ -45,11 +47,9 @@ async fn run_lease(
     place: Option<Context>,
 ) {
     let (started_at, began) = (Timestamp::now(), Instant::now());
-    let done = match task.kind.as_str() {
-        "noop" => Some(AttemptReport { status: ReportedStatus::Completed, ..AttemptReport::failed(None) }),
-        "command" => command(&worker, &task, place, &taken_back).await,
-        api::run::TESTS => super::batch::run(&worker, &task, place, &taken_back).await,
-        other => Some(AttemptReport::not_run(format!("this worker can't run tasks of type {other:?}"))),
+    let done = tokio::select! {
+        done = work(&worker, &task, place, &taken_back) => done,
+        () = stop_is_overdue(&task, &taken_back) => None,
     };
     worker.figures.ended(&task.kind, done.as_ref().map(|done| done.status), began.elapsed());
     if let (Some(span), Some(done)) = (&mut span, &done) {
@@ -79,6 +79,34 @@ async fn run_lease(
         worker.left_unfinished(task.token, &task.task_id);
     }
     worker.release(task.token, accepted);
+}
+
+/// None when it was stopped from outside.
+async fn work(
+    worker: &WorkerState,
+    task: &LeasedTask,
+    place: Option<Context>,
+    taken_back: &CancellationToken,
+) -> Option<AttemptReport> {
+    match task.kind.as_str() {
+        "noop" => Some(AttemptReport { status: ReportedStatus::Completed, ..AttemptReport::failed(None) }),
+        "command" => command(worker, task, place, taken_back).await,
+        api::run::TESTS => super::batch::run(worker, task, place, taken_back).await,
+        other => Some(AttemptReport::not_run(format!("this worker can't run tasks of type {other:?}"))),
+    }
+}
+
+/// Any step that reads the task's files may hang. It must not keep a slot that the cluster counts as free.
+async fn stop_is_overdue(task: &LeasedTask, taken_back: &CancellationToken) {
+    taken_back.cancelled().await;
+    let grace = Duration::try_from_secs_f64(task.kill_grace_seconds).unwrap_or_default();
+    process::running_time(grace.saturating_add(STOP_LIMIT)).await;
+    program::passing!(warn, task_id = %task.task_id, "a stopped task is blocked on its files; freeing its slot");
+}
+
+/// The task's time limit.
+pub(super) fn timeout_of(task: &LeasedTask) -> Duration {
+    Duration::try_from_secs_f64(task.timeout_seconds).unwrap_or(Duration::MAX)
 }
 
 /// The span of the work, below that of the lease.
@@ -166,8 +194,16 @@ async fn enter_folder(
     let files = match Files::of(&spec.env) {
         Ok(Some(files)) => Arc::new(files),
         Ok(None) => {
-            let Some(cwd) = spec.cwd.clone() else { return Some(Ok(None)) };
-            let closed = spawn_blocking(move || process::closed(Path::new(&cwd))).await.ok()?;
+            let Some(cwd) = spec.cwd.as_ref().map(PathBuf::from) else { return Some(Ok(None)) };
+            let began = Instant::now();
+            let folder = cwd.clone();
+            let look = move || process::closed(&folder);
+            let closed = match blocked_start::look_into(worker, &cwd, spec.timeout, taken_back, look).await? {
+                Ok(closed) => closed,
+                Err(blocked) => return Some(Err(blocked)),
+            };
+
+            spec.timeout = spec.timeout.saturating_sub(began.elapsed());
             let advice = "pass --send to `holdfast submit` to send the folder, or --cwd to name one that the workers have";
             return Some(closed.map_or(Ok(None), |why| Err(format!("{why}; {advice}"))));
         }
@@ -248,6 +284,7 @@ pub(super) fn process_of(
         timeout: duration("timeout_seconds", task.timeout_seconds)?,
         kill_grace: duration("kill_grace_seconds", task.kill_grace_seconds)?,
         keeps_leftovers: false,
+        owns_descendants: true,
         pid_file: None,
     })
 }

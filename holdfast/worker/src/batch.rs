@@ -5,6 +5,7 @@
 //! Otherwise its runner is started afresh.
 
 use super::attempt::{self, AttemptReport, MAX_ERROR_BYTES};
+use super::blocked_start;
 use super::collections::Collection;
 use super::process::{self, Spec};
 use super::run_remains::RunRemains;
@@ -90,7 +91,14 @@ async fn run_here(
         }
     };
 
-    let batch = Batch::new(worker, task, place, suite, files)?;
+    let program = match &files {
+        Some(files) => files.workspace.program.clone(),
+        None => match own_program(worker, task, &suite, taken_back).await {
+            Some(found) => found?,
+            None => return Ok(None),
+        },
+    };
+    let batch = Batch::new(worker, task, place, suite, program, files);
     if batch.files.is_none() {
         batch.compare_checkout(only_asks).await?;
     }
@@ -109,6 +117,24 @@ async fn run_here(
         None => batch.compare_checkout(false).await?,
     }
     Ok(done)
+}
+
+/// For a client of an earlier release: the runner in this worker's own folder. None when the task was stopped meanwhile.
+async fn own_program(
+    worker: &WorkerState,
+    task: &LeasedTask,
+    suite: &Suite,
+    taken_back: &CancellationToken,
+) -> Option<Result<PathBuf, String>> {
+    let Suite { runner, batch, .. } = suite.clone();
+    let find = move || {
+        process::closed(Path::new(&batch.cwd)).map_or(Ok(()), Err)?;
+        program::on_worker(runner, &batch, &View::default())
+    };
+
+    let cwd = Path::new(&suite.batch.cwd);
+    let found = blocked_start::look_into(worker, cwd, attempt::timeout_of(task), taken_back, find).await?;
+    Some(found.flatten())
 }
 
 fn suite_of(task: &LeasedTask) -> Result<Suite, String> {
@@ -149,20 +175,14 @@ impl<'a> Batch<'a> {
         task: &'a LeasedTask,
         place: Option<Context>,
         suite: Suite,
+        program: PathBuf,
         files: Option<InUse>,
-    ) -> Result<Batch<'a>, String> {
+    ) -> Batch<'a> {
         let Suite { runner, batch: mut config, context } = suite;
-        let program = match &files {
-            Some(InUse { workspace, .. }) => {
-                Arc::make_mut(&mut config).env.extend(workspace.variables.clone());
-                workspace.program.clone()
-            }
-            None => {
-                process::closed(Path::new(&config.cwd)).map_or(Ok(()), Err)?;
-                program::on_worker(runner, &config, &View::default())?
-            }
-        };
-        Ok(Batch { worker, task, place, runner, program, config, context, files })
+        if let Some(InUse { workspace, .. }) = &files {
+            Arc::make_mut(&mut config).env.extend(workspace.variables.clone());
+        }
+        Batch { worker, task, place, runner, program, config, context, files }
     }
 
     fn workspace(&self) -> Option<&Arc<Workspace>> {
@@ -218,8 +238,8 @@ impl<'a> Batch<'a> {
         let name = self.files.as_ref().map(InUse::collection_name).or_else(|| self.config.session.clone())?;
         self.worker.collections.join(&name, self.runner, &self.temporary_folder(), |folder| {
             let spec = self.spec(self.runner.start_session(&self.config, &self.program, folder))?;
-            // It lasts as long as it is used.
-            Ok(Spec { timeout: Duration::MAX, ..spec })
+            // It lasts as long as it is used. Its forks belong to their batches.
+            Ok(Spec { timeout: Duration::MAX, owns_descendants: false, ..spec })
         })
     }
 

@@ -12,8 +12,8 @@
 //! Invariant: a group is taken off the list before its leader is reaped, so the guard never kills a group
 //! whose number has been reused.
 //!
-//! A process that leaves its group (`setsid`) is out of reach, here as for time limits and cancellation. If
-//! that matters, run the worker in a container or a systemd unit.
+//! A task's reaper also kills what has left the group. But it is a fork of the worker, so whoever kills the worker
+//! by its command line kills the reapers too.
 
 use parking_lot::Mutex;
 use program::condition::Reason;

@@ -18,13 +18,15 @@
 //!   its result is delivered.
 //! - A task that names its files runs on exactly those, or not at all (`workspace`).
 //! - No task is given a secret of the worker ([`secrets`]).
-//! - No process of a task outlives its lease's work ([`process`]) nor the worker ([`guard`]).
+//! - No process of a task that is stopped outlives its lease's work ([`process`]) nor the worker ([`guard`]).
 //! - A worker that ends in order leaves no lease behind: what it did not finish it hands back.
 
 pub mod attempt;
 mod batch;
+mod blocked_start;
 mod collections;
 mod conditions;
+mod descendants;
 mod done;
 pub mod first_process;
 pub mod guard;
@@ -33,6 +35,7 @@ mod leftovers;
 mod metrics;
 pub mod output;
 pub mod process;
+mod reaper;
 pub mod registration;
 pub mod report;
 mod run_remains;

@@ -1,9 +1,9 @@
 //! One task's process, from spawn to the last byte of its output.
 //!
-//! The child leads its own process group. Whatever ends it (itself, the time limit, a cancellation, the
-//! worker's end), the whole group is killed before the child is reaped, so nothing that a task started
-//! outlives it, and a forgotten grandchild that holds the output pipe open can delay the result by
-//! [`PIPE_GRACE`] at most. Only a child that ends by itself may leave `Leftovers`, if its [`Spec`] says so.
+//! The child leads its own process group, below a reaper of its own. If it is stopped (by the time limit, a
+//! cancellation or the worker's end), all of its descendants end with it. If it ends by itself, the rest of its group is
+//! killed, unless its [`Spec`] keeps that as `Leftovers`, and what it has detached from the group lives on. A process
+//! that holds the output pipe open can delay the result by [`PIPE_GRACE`] at most.
 //!
 //! Invariant: nothing of a task runs before the guard knows its group. The child says that it is there and
 //! waits for a word before its program begins; a worker that is killed before it gave the word closes the
@@ -13,17 +13,22 @@
 //! can't use, and set some of their own.
 //!
 //! Invariant: the group is only ever signalled while its leader is not yet reaped. A zombie keeps
-//! its number, so the signal can't reach a stranger. That is why the wait is done in two steps,
-//! `waitid` with `WNOWAIT` and later `wait4`, on a thread of the task's own.
+//! its number, so the signal can't reach a stranger.
+//!
+//! Invariant: the child touches the task's folder and program only after the worker knows its id. Both may be on a
+//! file system that hangs, and then the child has to be killed.
 
+use super::descendants::{Descendants, Roots};
 use super::guard::{Guard, GuardedGroup};
 use super::leftovers::Leftovers;
 use super::output::HeadTail;
-use super::secrets;
+use super::reaper::{Reaper, Verdict};
+use super::{blocked_start, secrets};
 use parking_lot::Mutex;
-use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
+use rustix::process::{Pid, Signal, kill_process_group};
 use std::collections::BTreeMap;
-use std::io::{self, Read, Write};
+use std::ffi::CString;
+use std::io::{self, PipeWriter, Read, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
@@ -32,8 +37,8 @@ use std::process::{Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
-use tokio::process::{ChildStderr, ChildStdout};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::unix::pipe;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -43,6 +48,11 @@ use trees::namespace::Namespace;
 pub const PIPE_GRACE: Duration = Duration::from_secs(1);
 /// How long a child may take to end after SIGKILL; only one stuck in the kernel takes longer.
 const KILL_LIMIT: Duration = Duration::from_secs(10);
+/// The pause between two searches for the processes that are left of a stopped task. It doubles up to the longest.
+const FIRST_SEARCH_PAUSE: Duration = Duration::from_millis(10);
+const LONGEST_SEARCH_PAUSE: Duration = Duration::from_millis(250);
+/// The exit code of a child whose program could not be started, which the standard library chooses.
+const FAILED_START_CODE: i32 = 1;
 /// The thread that waits for a child needs next to no stack.
 const WAITER_STACK_BYTES: usize = 128 * 1024;
 
@@ -69,6 +79,8 @@ pub struct Spec {
     pub pid_file: Option<std::path::PathBuf>,
     /// Whether the rest of its group lives on as [`ProcessOutcome::leftovers`].
     pub keeps_leftovers: bool,
+    /// Whether stopping it also ends its descendants outside its group. False if those are other tasks' processes.
+    pub owns_descendants: bool,
 }
 
 /// How to stop it from outside.
@@ -109,35 +121,32 @@ pub struct ProcessOutcome {
     pub leftovers: Option<Leftovers>,
 }
 
-/// Runs `spec` to its end. Dropping the future kills the group.
+/// Runs `spec` to its end. Dropping the future kills it and its descendants.
 pub async fn run(spec: &Spec, guard: &Guard, stop: &Stop) -> ProcessOutcome {
     let started = Instant::now();
-    let (mut process, watched) = match Process::spawn(spec, guard).await {
-        Ok(started) => started,
-        Err(error) => {
-            return ProcessOutcome {
-                not_started: Some(cannot_start(spec, &error)),
-                ..ProcessOutcome::default()
-            };
-        }
+    let (mut process, [stdout, stderr], watched) = match Process::spawn(spec, guard).await {
+        Ok(spawned) => spawned,
+        Err(error) => return not_started(spec, error).await,
     };
-    let stdout = Capture::start(process.stdout.take(), spec);
-    let stderr = Capture::start(process.stderr.take(), spec);
 
     let mut ran = ProcessOutcome::default();
+    let begun = process.begun.clone();
     let first_signal = tokio::select! {
         biased;
         () = process.exited() => None,
         () = stop.kill.cancelled() => { ran.stopped = true; Some(Signal::KILL) }
         () = stop.cancel.cancelled() => { ran.stopped = true; Some(Signal::TERM) }
-        () = running_time(spec.timeout) => { ran.timed_out = true; Some(Signal::TERM) }
+        blocked = time_limit(spec, &begun) => {
+            ran.timed_out = blocked.is_none();
+            ran.not_started = blocked;
+            Some(Signal::TERM)
+        }
     };
     if let Some(signal) = first_signal {
-        let asked_at = Instant::now();
-        if let Some(file) = spec.pid_file.as_deref().filter(|_| signal == Signal::TERM) {
-            process.interrupt(file, spec.kill_grace.mul_f64(0.9), stop).await;
+        if signal == Signal::TERM {
+            ran.killed = process.ask_to_end(spec, stop).await;
         }
-        ran.killed = process.end(signal, spec.kill_grace.saturating_sub(asked_at.elapsed()), stop).await;
+        process.kill().await;
     }
     ran.duration = started.elapsed();
 
@@ -145,16 +154,16 @@ pub async fn run(spec: &Spec, guard: &Guard, stop: &Stop) -> ProcessOutcome {
     if tokio::time::timeout(PIPE_GRACE, both).await.is_err() {
         tracing::debug!(group = ?process.group, "a process left behind holds the output open");
     }
-    let keeps_leftovers = spec.keeps_leftovers && first_signal.is_none();
+    let keeps_leftovers = spec.keeps_leftovers && first_signal.is_none() && process.holds_group;
     if !keeps_leftovers {
-        process.signal(Signal::KILL);
+        process.signal_group(Signal::KILL);
         let both = async { tokio::join!(stdout.ended(), stderr.ended()) };
-        // A holder outside the group can't be killed; take what there is.
+        // A holder that was detached from the group lives on; take what there is.
         let _ = tokio::time::timeout(Duration::from_millis(200), both).await;
     }
 
     drop(watched);
-    match process.reap().await {
+    match process.reap(if first_signal.is_some() { Verdict::Kill } else { Verdict::Keep }).await {
         Ok((status, cpu)) => {
             ran.exit_code = status.code().filter(|_| !ran.timed_out);
             ran.signal = status.signal();
@@ -162,6 +171,13 @@ pub async fn run(spec: &Spec, guard: &Guard, stop: &Stop) -> ProcessOutcome {
         }
         Err(error) => ran.error = Some(format!("can't read the process's exit status: {error}")),
     }
+    if ran.exit_code == Some(FAILED_START_CODE)
+        && !ran.stopped
+        && let Ok(Ok(error)) = tokio::time::timeout(KILL_LIMIT, &mut process.start_error).await
+    {
+        return not_started(spec, error).await;
+    }
+
     let (out, err) = (stdout.kept.lock().keep(), stderr.kept.lock().keep());
     ran.dropped_bytes = out.dropped_bytes + err.dropped_bytes;
     (ran.stdout, ran.stderr) = (out.text, err.text);
@@ -169,6 +185,25 @@ pub async fn run(spec: &Spec, guard: &Guard, stop: &Stop) -> ProcessOutcome {
         ran.leftovers = Leftovers::adopt(process.group, [stdout.reader, stderr.reader]);
     }
     ran
+}
+
+/// Returns when the time limit is over. If the program has not even begun by then, it says so.
+async fn time_limit(spec: &Spec, begun: &CancellationToken) -> Option<String> {
+    let program = spec.argv.first().map_or("", String::as_str);
+    let awaited = match &spec.cwd {
+        Some(cwd) => format!("the folder {cwd} or the program {program:?}"),
+        None => format!("the program {program:?}"),
+    };
+
+    let blocked = begun.run_until_cancelled(blocked_start::overdue(&awaited, spec.timeout));
+    tokio::join!(blocked, running_time(spec.timeout)).0
+}
+
+async fn not_started(spec: &Spec, error: io::Error) -> ProcessOutcome {
+    // The explanation reads the task's files, which must not hold up the worker's heartbeats.
+    let spec = spec.clone();
+    let why = tokio::task::spawn_blocking(move || cannot_start(&spec, &error)).await;
+    ProcessOutcome { not_started: Some(why.unwrap_or_else(|error| error.to_string())), ..Default::default() }
 }
 
 /// Returns when this process has run for `limit`. If the worker is paused, its tests usually are too (a
@@ -240,19 +275,13 @@ pub(super) fn closed(folder: &Path) -> Option<String> {
     })
 }
 
-/// The program with its arguments, directory and environment.
+/// The program with its arguments and environment.
 fn command(spec: &Spec) -> io::Result<Command> {
     let (program, arguments) =
         spec.argv.split_first().ok_or_else(|| io::Error::other("the command is empty"))?;
     let mut command = Command::new(program);
     secrets::withhold(&mut command).args(arguments);
     if let Some(cwd) = &spec.cwd {
-        match &spec.namespace {
-            Some(namespace) => namespace.enter_with(&mut command, Path::new(cwd))?,
-            None => {
-                command.current_dir(cwd);
-            }
-        }
         // Programs trust it if it names the present directory; the worker's own does not.
         if Path::new(cwd).is_absolute() {
             command.env("PWD", cwd)
@@ -260,9 +289,41 @@ fn command(spec: &Spec) -> io::Result<Command> {
             command.env_remove("PWD")
         };
     }
-    command.envs(&spec.env).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    command.process_group(0);
+    command.envs(&spec.env).stdin(Stdio::null());
     Ok(command)
+}
+
+/// Has the child print into these pipes, which must stay open until it has sent its id.
+///
+/// `Command::stdout` would keep them open until the start has succeeded or the reaper has ended.
+#[allow(unsafe_code)] // Nothing else runs code in a child before its program.
+fn redirect(command: &mut Command, stdout: &PipeWriter, stderr: &PipeWriter) {
+    let pairs = [(stdout.as_raw_fd(), libc::STDOUT_FILENO), (stderr.as_raw_fd(), libc::STDERR_FILENO)];
+    let redirect = move || {
+        for (pipe, stream) in pairs {
+            // SAFETY: it takes no pointer, and replaces only a standard stream of the child.
+            if unsafe { libc::dup2(pipe, stream) } < 0 {
+                return Err(io::Error::last_os_error());
+            }
+        }
+        Ok(())
+    };
+    // SAFETY: between fork and exec this makes system calls only: it allocates nothing and takes no lock.
+    unsafe { command.pre_exec(redirect) };
+}
+
+/// Has the child enter the task's folder. `Command::current_dir` would do that before every other step.
+#[allow(unsafe_code)] // Nothing else runs code in a child before its program.
+fn enter(command: &mut Command, spec: &Spec) -> io::Result<()> {
+    let Some(cwd) = &spec.cwd else { return Ok(()) };
+    if let Some(namespace) = &spec.namespace {
+        return namespace.enter_with(command, Path::new(cwd));
+    }
+
+    let cwd = CString::new(cwd.as_str())?;
+    // SAFETY: between fork and exec this makes one system call: it allocates nothing and takes no lock.
+    unsafe { command.pre_exec(move || Ok(rustix::process::chdir(cwd.as_c_str())?)) };
+    Ok(())
 }
 
 /// Has the child wait for a word before its program begins. Its process id comes through the other end first.
@@ -282,103 +343,99 @@ fn hold(command: &mut Command) -> io::Result<UnixStream> {
     Ok(ours)
 }
 
-/// A child on its way from the thread that started it to its [`Process`].
-struct SpawnedChild {
-    group: Pid,
-    stdout: Option<std::process::ChildStdout>,
-    stderr: Option<std::process::ChildStderr>,
-    /// Taken when it has arrived.
-    reap: Option<oneshot::Sender<()>>,
-}
-
-impl Drop for SpawnedChild {
-    fn drop(&mut self) {
-        if self.reap.is_some() {
-            let _ = kill_process_group(self.group, Signal::KILL);
-        }
-    }
-}
-
-/// A child that was started and not yet reaped.
+/// A child that was forked. Its program may not have begun yet.
 struct Process {
     group: Pid,
-    stdout: Option<ChildStdout>,
-    stderr: Option<ChildStderr>,
-    exited: Option<oneshot::Receiver<()>>,
-    /// Tells the waiter to reap; dropping it does the same.
-    reap: Option<oneshot::Sender<()>>,
-    status: oneshot::Receiver<io::Result<(ExitStatus, Duration)>>,
+    reaper: Reaper,
+    descendants: Descendants,
+    /// Cancelled once its program has begun.
+    begun: CancellationToken,
+    /// Why its program could not be started. That is known only after [`Process::reap`].
+    start_error: oneshot::Receiver<io::Error>,
+    has_exited: bool,
+    /// True until the child is reaped, or its reaper is killed. Afterwards the group's number may be a stranger's.
+    holds_group: bool,
+    /// Dropping this lets the waiting thread reap the reaper, which frees its number too.
+    _holds_reaper: oneshot::Sender<()>,
 }
 
 impl Process {
-    /// Starts the child on a thread that then waits for it. It begins once the guard knows it.
-    async fn spawn<'a>(spec: &Spec, guard: &'a Guard) -> io::Result<(Process, GuardedGroup<'a>)> {
+    /// Forks the reaper and the child on a thread that then waits for the reaper. The child goes on once the guard knows it.
+    async fn spawn<'a>(
+        spec: &Spec,
+        guard: &'a Guard,
+    ) -> io::Result<(Process, [Capture; 2], GuardedGroup<'a>)> {
+        let (stdout, stdout_writer) = io::pipe()?;
+        let (stderr, stderr_writer) = io::pipe()?;
+        let output = [Capture::start(stdout, spec)?, Capture::start(stderr, spec)?];
+
+        // The child takes these steps in this order.
         let mut command = command(spec)?;
+        let mut reaper = Reaper::insert(&mut command, spec.owns_descendants)?;
         let mut held = tokio::net::UnixStream::from_std(hold(&mut command)?)?;
-        let (started_tx, started) = oneshot::channel();
-        let (exited_tx, exited) = oneshot::channel();
-        let (status_tx, status) = oneshot::channel();
+        redirect(&mut command, &stdout_writer, &stderr_writer);
+        enter(&mut command, spec)?;
+
+        let begun = CancellationToken::new();
+        let (failed, start_error) = oneshot::channel();
+        let (holds_reaper, released) = oneshot::channel::<()>();
+        let has_begun = begun.clone();
         std::thread::Builder::new().name("task".into()).stack_size(WAITER_STACK_BYTES).spawn(move || {
-            let child = command.spawn();
-            // Closes the child's end here, so that a child that ended is noticed.
+            let spawned = command.spawn();
+            // Closes the other ends of our connections, so that a child that has ended is noticed.
             drop(command);
-            let mut child = match child {
-                Ok(child) => child,
-                Err(error) => {
-                    let _ = started_tx.send(Err(error));
-                    return;
+            match spawned {
+                Ok(mut reaper) => {
+                    has_begun.cancel();
+                    drop(failed);
+                    let _ = released.blocking_recv();
+                    let _ = reaper.wait();
                 }
-            };
-            let pid = Pid::from_child(&child);
-            let (reap, reap_rx) = oneshot::channel::<()>();
-            let spawned = SpawnedChild {
-                group: pid,
-                stdout: child.stdout.take(),
-                stderr: child.stderr.take(),
-                reap: Some(reap),
-            };
-            // The caller may be gone: the refused or unread value kills the group as it is dropped.
-            let _ = started_tx.send(Ok(spawned));
-            wait_without_reaping(pid);
-            let _ = exited_tx.send(());
-            let _ = reap_rx.blocking_recv();
-            let _ = status_tx.send(wait4(pid));
+                Err(error) => drop(failed.send(error)),
+            }
         })?;
+
         let mut id = [0; 4];
-        let watched = match held.read_exact(&mut id).await {
-            Ok(_) => Pid::from_raw(i32::from_ne_bytes(id)).map(|group| {
-                if let Err(error) = program::descriptors::give_back(group) {
-                    program::passing!(warn, %error, "a task gets the worker's raised limit of open files");
-                }
-                guard.watch(group)
-            }),
-            Err(_) => None,
+        let ids = tokio::try_join!(held.read_exact(&mut id), reaper.id());
+        let (Ok((_, reaper_id)), Some(group)) = (ids, Pid::from_raw(i32::from_ne_bytes(id))) else {
+            drop((held, reaper));
+            return Err(start_error.await.unwrap_or_else(|_| io::Error::other("it ended before it began")));
         };
-        // A child that has ended meanwhile needs no word, and says below why it did.
+
+        if let Err(error) = program::descriptors::give_back(group) {
+            program::passing!(warn, %error, "a task gets the worker's raised limit of open files");
+        }
+        let watched = guard.watch(group);
+        let roots = Roots { reaper: reaper_id, group: group.as_raw_nonzero().get() };
+        let process = Process {
+            group,
+            reaper,
+            descendants: Descendants::of(spec.owns_descendants.then_some(roots)),
+            begun,
+            start_error,
+            has_exited: false,
+            holds_group: true,
+            _holds_reaper: holds_reaper,
+        };
+
+        // A child that has ended meanwhile needs no word, and its status says why it did.
         let _ = held.write_all(b"!").await;
-        let mut spawned = started.await.map_err(|_| io::Error::other("the spawning thread ended"))??;
-        let watched = watched.ok_or_else(|| io::Error::other("it ended before it began"))?;
-        let (stdout, stderr) = (spawned.stdout.take(), spawned.stderr.take());
-        let mut process = Process {
-            group: spawned.group,
-            stdout: None,
-            stderr: None,
-            exited: Some(exited),
-            reap: spawned.reap.take(),
-            status,
-        };
-        process.stdout = stdout.map(ChildStdout::from_std).transpose()?;
-        process.stderr = stderr.map(ChildStderr::from_std).transpose()?;
-        Ok((process, watched))
+        Ok((process, output, watched))
     }
 
     /// Waits until the child has ended; it stays a zombie.
     async fn exited(&mut self) {
-        if let Some(exited) = &mut self.exited {
-            // A waiter that is gone has nothing more to tell.
-            let _ = exited.await;
-            self.exited = None;
+        if self.has_exited {
+            return;
         }
+
+        if self.reaper.exited().await.is_err() {
+            // Nobody can tell any more how the child ends.
+            self.signal_group(Signal::KILL);
+            self.holds_group = false;
+            self.descendants = Descendants::of(None);
+        }
+        self.has_exited = true;
     }
 
     /// Sends SIGURG to the process that the file names, and again after half of `limit`, until the child has exited.
@@ -399,78 +456,76 @@ impl Process {
         }
     }
 
-    /// Ends the child: `first`, then SIGKILL when that did not do within `grace`, which is reported by true.
-    async fn end(&mut self, first: Signal, grace: Duration, stop: &Stop) -> bool {
-        self.signal(first);
-        let mut overdue = false;
-        if first != Signal::KILL {
-            tokio::select! {
-                () = self.exited() => return false,
-                () = stop.kill.cancelled() => {}
-                () = tokio::time::sleep(grace) => overdue = true,
-            }
-            self.signal(Signal::KILL);
+    /// Sends SIGTERM to the child and its descendants, and waits for them within the grace period. Returns true if the
+    /// child itself has outlasted that.
+    async fn ask_to_end(&mut self, spec: &Spec, stop: &Stop) -> bool {
+        let asked_at = Instant::now();
+        self.descendants.search().await;
+        if let Some(file) = &spec.pid_file {
+            self.interrupt(file, spec.kill_grace.mul_f64(0.9), stop).await;
+            self.descendants.search().await;
         }
-        if tokio::time::timeout(KILL_LIMIT, self.exited()).await.is_err() {
-            program::passing!(error, group = ?self.group, "a process did not end after SIGKILL");
+
+        // It is sent once, so that the commands with which they clean up can run.
+        self.signal_all(Signal::TERM).await;
+        tokio::select! {
+            () = self.all_exited(None) => false,
+            () = stop.kill.cancelled() => false,
+            () = tokio::time::sleep(spec.kill_grace.saturating_sub(asked_at.elapsed())) => !self.has_exited,
         }
-        overdue
     }
 
-    /// Signals the whole group. A group that has ended is no fault.
-    fn signal(&self, signal: Signal) {
-        if self.reap.is_some() {
+    /// Kills whatever is left of the child and its descendants.
+    async fn kill(&mut self) {
+        self.descendants.search().await;
+        self.signal_all(Signal::KILL).await;
+        if tokio::time::timeout(KILL_LIMIT, self.all_exited(Some(Signal::KILL))).await.is_err() {
+            program::passing!(error, group = ?self.group, "a process did not end after SIGKILL");
+        }
+    }
+
+    /// Waits until the child and its descendants have ended. Those that are still there get `signal` again and again.
+    async fn all_exited(&mut self, signal: Option<Signal>) {
+        self.exited().await;
+
+        let mut pause = FIRST_SEARCH_PAUSE;
+        while !self.descendants.is_empty() {
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(LONGEST_SEARCH_PAUSE);
+            self.descendants.search().await;
+            if let Some(signal) = signal {
+                self.signal_all(signal).await;
+            }
+        }
+    }
+
+    async fn signal_all(&self, signal: Signal) {
+        self.signal_group(signal);
+        self.descendants.signal_outside_group(signal).await;
+    }
+
+    /// A group that has ended is no fault.
+    fn signal_group(&self, signal: Signal) {
+        if self.holds_group {
             let _ = kill_process_group(self.group, signal);
         }
     }
 
-    /// Reaps the child: its status and processor time.
-    async fn reap(&mut self) -> io::Result<(ExitStatus, Duration)> {
-        if self.exited.is_some() {
+    /// Has the child reaped: its status and processor time.
+    async fn reap(&mut self, verdict: Verdict) -> io::Result<(ExitStatus, Duration)> {
+        if !self.has_exited {
             return Err(io::Error::other("it did not end after SIGKILL"));
         }
-        if let Some(reap) = self.reap.take() {
-            let _ = reap.send(());
-        }
-        (&mut self.status).await.map_err(|_| io::Error::other("the waiting thread ended"))?
+
+        self.holds_group = false;
+        let killed = |_| io::Error::other("its parent process, holdfast-reaper, was killed");
+        self.reaper.finish(verdict).await.map_err(killed)
     }
 }
 
 impl Drop for Process {
     fn drop(&mut self) {
-        self.signal(Signal::KILL);
-    }
-}
-
-fn wait_without_reaping(pid: Pid) {
-    loop {
-        match waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT) {
-            Err(rustix::io::Errno::INTR) => {}
-            _ => return,
-        }
-    }
-}
-
-/// Reaps `pid` and gives the processor time it used.
-#[allow(unsafe_code)] // The standard library reaps without resource usage; there is no safe wait4.
-fn wait4(pid: Pid) -> io::Result<(ExitStatus, Duration)> {
-    let mut status: libc::c_int = 0;
-    // SAFETY: an all-zero rusage is a valid value of that plain C struct.
-    let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
-    loop {
-        // SAFETY: both pointers are to live locals of the types wait4 writes.
-        let got = unsafe { libc::wait4(pid.as_raw_nonzero().get(), &mut status, 0, &mut usage) };
-        if got >= 0 {
-            let time = |t: libc::timeval| {
-                Duration::from_secs(u64::try_from(t.tv_sec).unwrap_or(0))
-                    + Duration::from_micros(u64::try_from(t.tv_usec).unwrap_or(0))
-            };
-            return Ok((ExitStatus::from_raw(status), time(usage.ru_utime) + time(usage.ru_stime)));
-        }
-        let error = io::Error::last_os_error();
-        if error.kind() != io::ErrorKind::Interrupted {
-            return Err(error);
-        }
+        self.signal_group(Signal::KILL);
     }
 }
 
@@ -482,7 +537,8 @@ struct Capture {
 }
 
 impl Capture {
-    fn start<R: AsyncRead + Unpin + Send + 'static>(stream: Option<R>, spec: &Spec) -> Capture {
+    fn start(stream: io::PipeReader, spec: &Spec) -> io::Result<Capture> {
+        let mut stream = pipe::Receiver::from_owned_fd(stream.into())?;
         let kept = Arc::new(Mutex::new(HeadTail::new(spec.output_limit_bytes)));
         let printed_bytes = spec.printed_bytes.clone();
         let ended = CancellationToken::new();
@@ -490,7 +546,6 @@ impl Capture {
             let (kept, ended) = (kept.clone(), ended.clone().drop_guard());
             async move {
                 let _ended = ended;
-                let Some(mut stream) = stream else { return };
                 let mut chunk = vec![0; 16 * 1024];
                 while let Ok(n @ 1..) = stream.read(&mut chunk).await {
                     kept.lock().push(&chunk[..n]);
@@ -498,7 +553,7 @@ impl Capture {
                 }
             }
         });
-        Capture { kept, ended, reader: AbortOnDropHandle::new(reader) }
+        Ok(Capture { kept, ended, reader: AbortOnDropHandle::new(reader) })
     }
 
     async fn ended(&self) {

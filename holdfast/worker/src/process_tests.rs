@@ -14,6 +14,7 @@ fn shell(line: &str) -> Spec {
         timeout: Duration::from_secs(60),
         kill_grace: GRACE,
         keeps_leftovers: false,
+        owns_descendants: true,
         pid_file: None,
     }
 }
@@ -182,6 +183,7 @@ async fn the_time_limit_ends_grandchildren_that_ignore_the_polite_signal() {
     );
     spec.cwd = Some(folder.path().to_str().unwrap().into());
     spec.timeout = Duration::from_millis(500);
+    spec.kill_grace = Duration::from_millis(100);
     let started = Instant::now();
     let ran = ran(spec).await;
     assert!(ran.timed_out && ran.exit_code.is_none(), "{ran:?}");
@@ -288,4 +290,152 @@ async fn a_dropped_run_leaves_no_process() {
         pid = pid_in(&pid_file) => pid,
     };
     until("the process is gone", || !runs(&pid)).await;
+}
+
+/// Each line starts a process that gets away from the task in another way, and writes its id to the file of that name.
+const ESCAPES: [(&str, &str); 5] = [
+    ("group", "timeout 600 sh -c 'echo $$ > group; exec sleep 600' &"),
+    ("session", "setsid sh -c 'echo $$ > session; exec sleep 600' &"),
+    ("daemon", "(setsid env -i /bin/sh -c 'echo $$ > daemon; exec sleep 600' >/dev/null 2>&1 &);"),
+    ("stubborn", "(setsid sh -c 'trap \"\" TERM; echo $$ > stubborn; exec sleep 600' &);"),
+    (
+        "renamed",
+        r#"(setsid sh -c 'printf "\377) Z 1 1" > /proc/$$/comm; echo $$ > renamed; sleep 600; :' &);"#,
+    ),
+];
+
+fn shell_in(folder: &Path, line: &str) -> Spec {
+    Spec { cwd: Some(folder.display().to_string()), ..shell(line) }
+}
+
+fn escaping(folder: &Path) -> Spec {
+    let lines = ESCAPES.map(|(_, line)| line).join(" ");
+    Spec { kill_grace: Duration::from_millis(100), ..shell_in(folder, &format!("{lines} sleep 600")) }
+}
+
+async fn escaped(folder: &Path) -> Vec<String> {
+    let mut pids = Vec::new();
+    for (file, _) in ESCAPES {
+        pids.push(pid_in(&folder.join(file)).await);
+    }
+    pids
+}
+
+fn exists(pid: &str) -> bool {
+    Path::new("/proc").join(pid).exists()
+}
+
+fn kill(pid: &str) {
+    rustix::process::kill_process(Pid::from_raw(pid.parse().unwrap()).unwrap(), Signal::KILL).unwrap();
+}
+
+#[tokio::test]
+async fn stopping_a_task_ends_all_its_descendants_and_none_of_another_task() {
+    let guard = Guard::default();
+    let other_folder = tempfile::tempdir().unwrap();
+    let other_spec = escaping(other_folder.path());
+    let other_stop = Stop::default();
+
+    let stop_two_tasks = async {
+        let others = escaped(other_folder.path()).await;
+        for kills in [false, true] {
+            let folder = tempfile::tempdir().unwrap();
+            let spec = escaping(folder.path());
+            let stop = Stop::default();
+            let stopping = async {
+                let pids = escaped(folder.path()).await;
+                (if kills { &stop.kill } else { &stop.cancel }).cancel();
+                pids
+            };
+
+            let (ran, pids) = tokio::join!(run(&spec, &guard, &stop), stopping);
+            assert!(ran.stopped);
+            assert!(!pids.iter().any(|pid| exists(pid)), "of {pids:?}, some are left");
+            assert!(others.iter().all(|pid| exists(pid)), "of the other task's {others:?}, some are gone");
+        }
+        others
+    };
+    let others = tokio::select! {
+        _ = run(&other_spec, &guard, &other_stop) => unreachable!("it sleeps"),
+        others = stop_two_tasks => others,
+    };
+
+    // Its reaper has lost the connection, as it does when the worker is killed.
+    until("the dropped task's processes are gone", || !others.iter().any(|pid| exists(pid))).await;
+}
+
+#[tokio::test]
+async fn a_detached_process_gets_the_grace_period_although_the_task_ends_at_once() {
+    let folder = tempfile::tempdir().unwrap();
+    let daemon = "trap 'sleep 1.5; echo > tidied; exit' TERM; echo $$ > pid; while :; do sleep 0.05; done";
+    std::fs::write(folder.path().join("daemon"), daemon).unwrap();
+    let line = "(setsid sh daemon >/dev/null 2>&1 &); sleep 600";
+    let spec = Spec { kill_grace: Duration::from_secs(60), ..shell_in(folder.path(), line) };
+    let guard = Guard::default();
+    let stop = Stop::default();
+    let cancel = async {
+        pid_in(&folder.path().join("pid")).await;
+        stop.cancel.cancel();
+    };
+
+    let (ran, ()) = tokio::join!(run(&spec, &guard, &stop), cancel);
+    assert!(folder.path().join("tidied").exists() && !ran.killed, "{ran:?}");
+}
+
+#[tokio::test]
+async fn a_task_that_ends_by_itself_keeps_what_it_has_detached() {
+    let folder = tempfile::tempdir().unwrap();
+    let (file, escape) = ESCAPES[2];
+    let line = format!("{escape} until [ -s {file} ]; do sleep 0.01; done; exit 1");
+    assert_eq!(ran(shell_in(folder.path(), &line)).await.exit_code, Some(1));
+
+    // Nor does it belong to a later task.
+    assert!(ran(Spec { timeout: Duration::ZERO, ..shell("sleep 600") }).await.timed_out);
+    let daemon = pid_in(&folder.path().join(file)).await;
+    assert!(runs(&daemon));
+    kill(&daemon);
+}
+
+#[tokio::test]
+async fn a_daemon_that_a_task_ends_leaves_no_zombie() {
+    let folder = tempfile::tempdir().unwrap();
+    let (file, escape) = ESCAPES[2];
+    let line = format!(
+        "{escape} until [ -s {file} ]; do sleep 0.01; done; while kill $(cat {file}); do sleep 0.01; done"
+    );
+    assert_eq!(ran(shell_in(folder.path(), &line)).await.exit_code, Some(0));
+}
+
+#[tokio::test]
+async fn a_task_whose_reaper_is_killed_ends_and_says_so() {
+    let ran = ran(shell("echo $$; kill -s TERM $PPID; kill -s KILL $PPID; sleep 600")).await;
+    assert!(ran.error.unwrap().contains("holdfast-reaper, was killed"));
+    until("the task is gone", || !runs(ran.stdout.trim())).await;
+}
+
+/// Opening a file waits for the holder of a lease on it, as it waits for a share that hangs.
+#[tokio::test]
+#[allow(unsafe_code)] // There is no safe call for leases.
+async fn a_start_that_blocks_ends_at_the_time_limit_and_at_a_cancellation() {
+    let folder = tempfile::tempdir().unwrap();
+    // A child writes it: a file that this process has open for writing may be busy when it is run.
+    ran(shell_in(folder.path(), "cp /bin/true program")).await;
+    let leased = std::fs::File::open(folder.path().join("program")).unwrap();
+    // SAFETY: neither call takes a pointer.
+    unsafe {
+        libc::signal(libc::SIGIO, libc::SIG_IGN);
+        assert_eq!(libc::fcntl(leased.as_raw_fd(), libc::F_SETLEASE, libc::F_WRLCK), 0);
+    }
+    let spec =
+        Spec { argv: vec!["./program".into()], timeout: Duration::ZERO, ..shell_in(folder.path(), "") };
+
+    let blocked = ran(spec.clone()).await;
+    let why = blocked.not_started.as_deref().unwrap_or_default();
+    assert!(why.contains("\"./program\" does not answer"), "{blocked:?}");
+    assert_eq!(blocked.signal, Some(15));
+
+    let stop = Stop::default();
+    stop.cancel.cancel();
+    let cancelled = run(&Spec { timeout: Duration::MAX, ..spec }, &Guard::default(), &stop).await;
+    assert!(cancelled.stopped && cancelled.signal == Some(15), "{cancelled:?}");
 }

@@ -320,9 +320,9 @@ impl Session {
                 () = tokio::time::sleep(FINISH_ROUND) => false,
             };
             if kill {
-                self.state.guard.kill_all();
-                // Each piece of work sees the token as well; this only waits for them.
+                // Each piece of work sees the token as well. It finds its descendants only while its group lives.
                 let _ = tokio::time::timeout(KILL_LIMIT, tracker.wait()).await;
+                self.state.guard.kill_all();
                 return self.hand_back().await;
             }
             idle = if self.state.guard.is_idle() { idle + FINISH_ROUND } else { Duration::ZERO };

@@ -41,6 +41,7 @@ PER_PROCESS = (
 )
 LAST_CHECKS = {"unraisableexception": "collect_unraisable", "threadexception": "collect_thread_exception"}
 PER_BATCH_VARIABLES = ("PYTEST_XDIST_WORKER", "PYTEST_XDIST_TESTRUNUID", "HOLDFAST_TASK_ID")
+PR_SET_CHILD_SUBREAPER = 36
 
 
 def open_files() -> Iterator[Tuple[int, str]]:
@@ -221,15 +222,26 @@ def supervise(leader: int, folder: str) -> None:
         os.setpgid(0, leader)
     except OSError:
         os._exit(0)  # the batch was ended before it began
+    adopt_orphans()
     child = os.fork()
     if child:
-        _, status, usage = os.wait4(child, 0)
+        exited = 0
+        while exited != child:
+            exited, status, usage = os.wait4(-1, 0)
         ended = f"signal {os.WTERMSIG(status)}" if os.WIFSIGNALED(status) else f"code {os.WEXITSTATUS(status)}"
         with contextlib.suppress(OSError), open(os.path.join(folder, "ended"), "wb") as file:
             # Whatever is in the group when its leader exits counts as left behind by the tests.
             os.setpgid(0, 0)
             file.write(f"{ended} {(usage.ru_utime + usage.ru_stime) * 1000:.0f}\n".encode())
         os._exit(0)
+
+
+def adopt_orphans() -> None:
+    """Keeps the daemons that tests start below this process, where the worker finds them if it stops the batch."""
+    with contextlib.suppress(ImportError, OSError, AttributeError):
+        import ctypes  # Some builds of Python lack it.
+
+        ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, ctypes.c_ulong(1))
 
 
 def take_own_files(leader: int) -> None:

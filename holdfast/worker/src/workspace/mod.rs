@@ -20,6 +20,7 @@ pub use prepare::{Request, Suite};
 
 use crate::collections::Collections;
 use crate::run_remains::Remains;
+use crate::{attempt, blocked_start};
 use own_files::OwnFiles;
 use parking_lot::Mutex;
 use runners::{PreparedFiles, View};
@@ -138,6 +139,10 @@ impl Workspaces {
 
     /// Returns the workspace for a task, after preparing it if need be. None if the task was stopped meanwhile.
     pub async fn enter(self: &Arc<Self>, request: &Request<'_>) -> Option<Result<InUse, PrepareError>> {
+        if let Err(blocked) = await_own_folders(request).await? {
+            return Some(Err(PrepareError::Failed(blocked)));
+        }
+
         let run = self.of_run(&request.files.run, request.linger);
         let _shown = request.worker.prepares(request.task.token, Arc::clone(&run.progress));
         tokio::select! {
@@ -313,6 +318,22 @@ impl Progress {
     pub fn describe(&self) -> String {
         format!("preparing the files, {} fetched", trees::size(self.written_bytes.load(Ordering::Relaxed)))
     }
+}
+
+/// Fails if the worker's own folder at the path of a root hangs. Whether it exists does not matter yet.
+async fn await_own_folders(request: &Request<'_>) -> Option<Result<(), String>> {
+    let Request { worker, task, taken_back, files, .. } = request;
+    for summary in &files.roots {
+        let folder = &summary.root.path;
+        let inside = folder.join(".");
+        let look = move || drop(inside.metadata());
+        let seen =
+            blocked_start::look_into(worker, folder, attempt::timeout_of(task), taken_back, look).await?;
+        if seen.is_err() {
+            return Some(seen);
+        }
+    }
+    Some(Ok(()))
 }
 
 fn collection_name(run: &str, generation: u64) -> String {

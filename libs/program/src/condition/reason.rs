@@ -62,6 +62,7 @@ reasons! {
     RetentionSuspended "retention_suspended" Other 0 NOTE "The clock has jumped ahead, so a node keeps history that looks too old.";
     CacheTooSmall "cache_too_small" Other 0 NOTE "A node's cache refuses pieces of projects, or drops some that a run still needs.";
     CannotPrepare "cannot_prepare" Other 0 NOTE "A worker can't make its copy of a project.";
+    TaskBlocked "task_blocked" Other 15 NOTE "A worker's tasks can't start, because their folder or program does not answer.";
     CannotMeasure "cannot_measure" Host 20 NOTE "The program can't measure its process or its disk.";
     CannotAccept "cannot_accept" Host 15 PAGES "The program can't accept connections.";
     Impaired "impaired" Host 15 PAGES "A part of the program does not work.";

@@ -10,6 +10,10 @@ fn project(conftest: &str, tests: &str) -> Option<Project> {
     Project::with_python("pytest", &[("conftest.py", conftest), ("test_a.py", tests)])
 }
 
+fn until(project: &Project, condition: &str) {
+    project.expect(&format!("timeout 300 sh -c 'until {condition}; do sleep 0.1; done'"), 0, &[]);
+}
+
 #[test]
 fn a_session_fixture_is_set_up_once_per_slot_and_its_teardown_counts() {
     let conftest = r#"
@@ -111,9 +115,6 @@ def database():
 "#;
         let Some(mut project) = project(conftest, MANY) else { return };
         project.expect("(holdfast test pytest -q; echo exit $?) >../said 2>&1 &", 0, &[]);
-        let until = |project: &Project, condition: &str| {
-            project.expect(&format!("timeout 300 sh -c 'until {condition}; do sleep 0.1; done'"), 0, &[]);
-        };
         until(&project, "test -e ../ending");
         (0..2).for_each(|worker| project.cluster.kill9_worker(worker));
         project.write("../lost", "");
@@ -155,6 +156,29 @@ def test_order(n):
         project.expect(line, 1, &[said]);
         let torn_down = testbed::wait::until("teardowns", Duration::from_secs(60), all_returned);
         project.runtime.block_on(torn_down).unwrap();
+    }
+}
+
+#[test]
+fn a_cancelled_run_ends_the_daemons_of_its_tests() {
+    let tests = r#"
+import os, time
+def test_server():
+    os.system("setsid env -i sh -c 'echo $$ > ../daemon; exec sleep 600' >/dev/null 2>&1 &")
+    time.sleep(600)
+"#;
+    // With this hook, a batch starts pytest afresh. Otherwise it is a fork of the shared collection.
+    let Some(project) = project("", tests) else { return };
+    for conftest in ["", "def pytest_sessionstart(): pass"] {
+        project.write("conftest.py", conftest);
+        project.write("../daemon", "");
+        let started = "until [ -s ../daemon ] || ! kill -0 $!; do sleep 0.05; done";
+        project.expect(
+            &format!("holdfast test pytest -q & {started}; kill $!; wait; test -s ../daemon"),
+            0,
+            &[],
+        );
+        until(&project, "! grep -qs sleep /proc/$(cat ../daemon)/cmdline");
     }
 }
 

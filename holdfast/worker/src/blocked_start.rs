@@ -1,0 +1,117 @@
+//! The time limit of a task's start, which blocks if its folder or its program is on a network share that hangs.
+//!
+//! Such a task counts as one that this worker could not run. So another worker gets it, and this one is throttled.
+
+use super::process::running_time;
+use super::state::WorkerState;
+use parking_lot::Mutex;
+use program::condition::Reason;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+/// A start may take this long even if the task's limit is shorter, since a busy host is not a broken one.
+const MIN_LIMIT: Duration = Duration::from_secs(3);
+/// Between two reports of a start that is still blocked.
+const REPORT_EVERY: Duration = Duration::from_secs(5);
+/// The condition lasts this long after the last report. A throttled worker gets a task every ten seconds.
+const SHOWN_FOR: Duration = Duration::from_secs(30);
+
+/// Returns why the task was not run, once its start has waited for `awaited` as long as it may.
+pub async fn overdue(awaited: &str, timeout: Duration) -> String {
+    let mut left = timeout.max(MIN_LIMIT);
+    let limit_seconds = left.as_secs_f64();
+    while !left.is_zero() {
+        let step = left.min(REPORT_EVERY);
+        running_time(step).await;
+        left -= step;
+
+        Reason::TaskBlocked.about("").recur(
+            SHOWN_FOR,
+            format!("a task can't start, because {awaited} does not answer"),
+            "On this worker's host, check the disk or network share that holds it.",
+        );
+    }
+    format!(
+        "it did not start within {limit_seconds} s, because {awaited} does not answer on this worker; check the disk or \
+         network share that holds it"
+    )
+}
+
+/// Runs `look`, which reads in `folder`, within the task's time limit. None if the task was stopped meanwhile.
+pub async fn look_into<T: Send + 'static>(
+    worker: &WorkerState,
+    folder: &Path,
+    timeout: Duration,
+    taken_back: &CancellationToken,
+    look: impl FnOnce() -> T + Send + 'static,
+) -> Option<Result<T, String>> {
+    tokio::select! {
+        biased;
+        () = taken_back.cancelled() => None,
+        () = worker.shutdown.kill.cancelled() => None,
+        seen = within_limit(folder, timeout, look) => Some(seen),
+    }
+}
+
+async fn within_limit<T: Send + 'static>(
+    folder: &Path,
+    timeout: Duration,
+    look: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, String> {
+    // A blocked thread can't be taken back. With one for each task, the worker would soon have none left.
+    let in_turn = async {
+        let turn = turn_of(folder).lock_owned().await;
+        let look = move || {
+            let _turn = turn;
+            look()
+        };
+        tokio::task::spawn_blocking(look).await.map_err(|error| error.to_string())
+    };
+
+    let awaited = format!("the folder {}", folder.display());
+    tokio::select! {
+        biased;
+        seen = in_turn => seen,
+        why = overdue(&awaited, timeout) => Err(why),
+    }
+}
+
+type Turn = tokio::sync::Mutex<()>;
+
+fn turn_of(folder: &Path) -> Arc<Turn> {
+    static TURNS: Mutex<BTreeMap<PathBuf, Weak<Turn>>> = Mutex::new(BTreeMap::new());
+    let mut turns = TURNS.lock();
+    turns.retain(|_, turn| turn.strong_count() > 0);
+
+    let turn = turns.get(folder).and_then(Weak::upgrade).unwrap_or_default();
+    turns.insert(folder.to_owned(), Arc::downgrade(&turn));
+    turn
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_folder_that_hangs_costs_its_tasks_their_limit_and_the_worker_one_thread() {
+        let share = Path::new("/share/project");
+        let (answer, hang) = std::sync::mpsc::channel::<()>();
+        let (first, second, elsewhere) = tokio::join!(
+            biased;
+            within_limit(share, Duration::ZERO, move || hang.recv()),
+            within_limit(share, Duration::ZERO, || "it took another thread"),
+            within_limit(Path::new("/local"), Duration::ZERO, || 1),
+        );
+
+        let why = first.unwrap_err();
+        assert!(why.contains("within 3 s, because the folder /share/project does not answer"), "{why}");
+        assert_eq!(second, Err(why));
+        assert_eq!(elsewhere, Ok(1));
+
+        drop(answer);
+        assert_eq!(within_limit(share, Duration::from_secs(60), || 2).await, Ok(2));
+    }
+}

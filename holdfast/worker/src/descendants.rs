@@ -1,0 +1,147 @@
+//! The processes of a task that is being stopped, wherever they have gone.
+//!
+//! They are the members of the task's process group, the children of its [reaper](super::reaper), and all descendants of
+//! those. The group matters for a pytest batch that was forked from a shared collection, which is not below the reaper.
+//!
+//! Invariant: a process is known by its id and its start time, so a signal never reaches a stranger that has got the
+//! same id. Names, environments and open files prove nothing, and are not looked at.
+
+use rustix::io::Errno;
+use rustix::process::{
+    Pid, PidfdFlags, Signal, kill_process, pidfd_open, pidfd_send_signal, test_kill_process,
+};
+use std::time::Duration;
+
+/// Reading about a process blocks while it loads a program from a file system that hangs.
+const READ_LIMIT: Duration = Duration::from_secs(5);
+
+/// What `/proc` says about a process.
+#[derive(Debug, Clone, Copy)]
+struct Stat {
+    pid: Pid,
+    parent: i32,
+    group: i32,
+    /// Clock ticks since the boot.
+    started: u64,
+    is_running: bool,
+}
+
+impl Stat {
+    fn read(pid: Pid) -> Option<Stat> {
+        // The process chooses its name, which may hold brackets and need not be UTF-8.
+        let bytes = std::fs::read(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()?;
+        let text = String::from_utf8_lossy(&bytes);
+        let fields: Vec<&str> = text.rsplit_once(") ")?.1.split(' ').collect();
+
+        // A process whose first thread has exited looks like a zombie.
+        let has_other_threads = fields.get(17)?.parse::<u32>().ok()? > 1;
+        Some(Stat {
+            pid,
+            parent: fields[1].parse().ok()?,
+            group: fields[2].parse().ok()?,
+            started: fields.get(19)?.parse().ok()?,
+            is_running: has_other_threads || !matches!(fields[0], "Z" | "X"),
+        })
+    }
+
+    fn is_same(&self, other: &Stat) -> bool {
+        self.pid == other.pid && self.started == other.started
+    }
+
+    fn is_child_of(&self, parent: &Stat) -> bool {
+        self.parent == parent.pid.as_raw_nonzero().get() && self.started >= parent.started
+    }
+
+    /// A process that has ended meanwhile is no fault.
+    fn signal(&self, signal: Signal) {
+        // The descriptor is opened before the check, so that it is for the process that was checked.
+        let descriptor = pidfd_open(self.pid, PidfdFlags::empty());
+        if !Stat::read(self.pid).is_some_and(|now| now.is_same(self)) {
+            return;
+        }
+
+        match descriptor.and_then(|descriptor| pidfd_send_signal(descriptor, signal)) {
+            Ok(()) | Err(Errno::SRCH) => {}
+            // Old kernels and some sandboxes lack these calls.
+            Err(_) => drop(kill_process(self.pid, signal)),
+        }
+    }
+}
+
+/// The running processes of one task, as of the last search.
+#[derive(Debug)]
+pub struct Descendants {
+    /// None if they are not searched for.
+    roots: Option<Roots>,
+    known: Vec<Stat>,
+}
+
+/// Both numbers must stay taken for as long as the search goes on.
+#[derive(Debug, Clone, Copy)]
+pub struct Roots {
+    pub reaper: i32,
+    pub group: i32,
+}
+
+impl Descendants {
+    pub fn of(roots: Option<Roots>) -> Descendants {
+        Descendants { roots, known: Vec::new() }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.known.is_empty()
+    }
+
+    /// Searches again. A process that was found once stays the task's, even if it has lost its parent since.
+    pub async fn search(&mut self) {
+        let Some(roots) = self.roots else { return };
+        let known = self.known.clone();
+        match unless_blocked(move || select(all_processes(), roots, &known)).await {
+            Some(found) => self.known = found,
+            // The reaper still kills what is below it.
+            None => *self = Descendants::of(None),
+        }
+    }
+
+    /// Signals those that a signal to the task's group does not reach.
+    pub async fn signal_outside_group(&self, signal: Signal) {
+        let Some(roots) = self.roots else { return };
+        let outside: Vec<Stat> = self.known.iter().filter(|it| it.group != roots.group).copied().collect();
+        unless_blocked(move || outside.iter().for_each(|process| process.signal(signal))).await;
+    }
+}
+
+async fn unless_blocked<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    tokio::time::timeout(READ_LIMIT, tokio::task::spawn_blocking(work)).await.ok()?.ok()
+}
+
+fn all_processes() -> Vec<Stat> {
+    // The `/proc` of another PID namespace has other numbers than those that we signal.
+    let own_id = std::process::id().to_string();
+    if !std::fs::read_link("/proc/self").is_ok_and(|link| link.as_os_str() == own_id.as_str()) {
+        return Vec::new();
+    }
+
+    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    let ids = entries.filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?));
+    ids.filter_map(Stat::read).collect()
+}
+
+fn select(all: Vec<Stat>, roots: Roots, known: &[Stat]) -> Vec<Stat> {
+    let is_root = |process: &Stat| {
+        process.parent == roots.reaper
+            || process.group == roots.group
+            || known.iter().any(|it| it.is_same(process))
+    };
+    let (mut found, mut others): (Vec<Stat>, Vec<Stat>) = all.into_iter().partition(is_root);
+
+    let mut next = 0;
+    while let Some(&parent) = found.get(next) {
+        found.extend(others.extract_if(.., |process| process.is_child_of(&parent)));
+        next += 1;
+    }
+
+    // It is no use waiting for one that has become another user's, as with sudo.
+    found.retain(|process| process.is_running && test_kill_process(process.pid).is_ok());
+    found
+}

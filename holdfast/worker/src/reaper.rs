@@ -1,0 +1,256 @@
+//! The reaper: a small process between the worker and a task, which adopts the task's orphans.
+//!
+//! A process can leave its group and its session, clear its environment and lose its parent. It can't leave the tree below
+//! a subreaper (`PR_SET_CHILD_SUBREAPER`), so that tree is exactly what the task has started. The task's own program can't
+//! be the subreaper, because it would not reap children that it never started. Nor can the worker, which could not tell
+//! whose orphan it has adopted.
+//!
+//! The reaper is a fork of the worker that starts no program. It reports that the task's first process has exited, and
+//! waits for a [`Verdict`]. If the connection ends instead, the worker is gone and the reaper kills the whole tree.
+//!
+//! Invariant: the first process is not reaped before the verdict. A zombie keeps its number, so until then a signal to
+//! its group can't reach a stranger. For the same reason, the reaper kills only its own children.
+//!
+//! Invariant: code that runs in the reaper makes system calls only. It allocates nothing and takes no lock, since another
+//! thread of the worker may have held that lock at the fork.
+
+#![allow(unsafe_code)] // The standard library can't fork without starting a program.
+
+use libc::{c_int, pid_t};
+use rustix::fs::{Mode, OFlags, RawDir};
+use std::io;
+use std::mem::{MaybeUninit, zeroed};
+use std::os::fd::AsRawFd;
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::process::{Command, ExitStatus};
+use std::ptr::null_mut;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+/// The reaper's end of the connection, after it has closed all other descriptors.
+const CONNECTION: c_int = 0;
+/// Without `close_range` (Linux 5.9), descriptors are closed one by one up to this number.
+const MAX_DESCRIPTOR: c_int = 65_535;
+/// Without a descriptor for signals, the reaper checks its children this often.
+const POLL_MS: c_int = 50;
+/// The reaper kills its children this many times, [`KILL_PAUSE_MS`] apart. What is left then is stuck in the kernel.
+const KILL_ROUNDS: u32 = 500;
+const KILL_PAUSE_MS: c_int = 10;
+
+/// What becomes of the processes that are still below the reaper.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Verdict {
+    Kill = 0,
+    Keep = 1,
+}
+
+/// The worker's end of the connection. Dropping it kills every process below the reaper.
+#[derive(Debug)]
+pub struct Reaper(tokio::net::UnixStream);
+
+impl Reaper {
+    /// Makes the command's child the reaper, and its grandchild the program, which leads a new process group. Steps that
+    /// are added to the command afterwards run in the grandchild.
+    pub fn insert(command: &mut Command, adopts_orphans: bool) -> io::Result<Reaper> {
+        let (ours, reapers) = UnixStream::pair()?;
+        let inherited = ours.as_raw_fd();
+        let split = move || {
+            // SAFETY: nothing else in the child uses its copy of our end, which would keep the connection open.
+            unsafe { libc::close(inherited) };
+            fork_task(reapers.as_raw_fd(), adopts_orphans)
+        };
+
+        // SAFETY: see the module's second invariant.
+        unsafe { command.process_group(0).pre_exec(split) };
+        ours.set_nonblocking(true)?;
+        Ok(Reaper(tokio::net::UnixStream::from_std(ours)?))
+    }
+
+    /// The reaper's process id, which is the first thing that it sends.
+    pub async fn id(&mut self) -> io::Result<i32> {
+        Ok(i32::try_from(self.0.read_i64().await?).unwrap_or_default())
+    }
+
+    /// Waits until the task's first process has exited. An error means that somebody has killed the reaper.
+    pub async fn exited(&mut self) -> io::Result<()> {
+        self.0.read_u8().await.map(drop)
+    }
+
+    /// Lets the reaper end, once [`Reaper::exited`] has returned. Gives the first process's status and processor time.
+    pub async fn finish(&mut self, verdict: Verdict) -> io::Result<(ExitStatus, Duration)> {
+        self.0.write_u8(verdict as u8).await?;
+        let status = c_int::try_from(self.0.read_i64().await?).map_err(io::Error::other)?;
+        let cpu_micros = u64::try_from(self.0.read_i64().await?).unwrap_or_default();
+        Ok((ExitStatus::from_raw(status), Duration::from_micros(cpu_micros)))
+    }
+}
+
+/// Returns only in the new process. The calling one becomes the reaper.
+fn fork_task(connection: c_int, adopts_orphans: bool) -> io::Result<()> {
+    // SAFETY: the pointers are to live locals, and this process has only one thread.
+    unsafe {
+        // The reaper must outlast any signal that is meant for the worker or for the task.
+        let mut all = zeroed();
+        let mut before = zeroed();
+        libc::sigfillset(&mut all);
+        libc::sigprocmask(libc::SIG_SETMASK, &all, &mut before);
+        libc::prctl(libc::PR_SET_CHILD_SUBREAPER, libc::c_ulong::from(adopts_orphans));
+
+        match libc::fork() {
+            -1 => Err(io::Error::last_os_error()),
+            0 => {
+                // Until its program begins it has the worker's handler, and a start that blocks would not end.
+                libc::signal(libc::SIGTERM, libc::SIG_DFL);
+                libc::sigprocmask(libc::SIG_SETMASK, &before, null_mut());
+                Ok(rustix::process::setpgid(None, None)?)
+            }
+            task => {
+                libc::prctl(libc::PR_SET_NAME, c"holdfast-reaper".as_ptr());
+                close_all_but(connection);
+                serve(task);
+                libc::_exit(0)
+            }
+        }
+    }
+}
+
+/// The copies of the worker's pipes, sockets and locks would stay open for as long as the task runs.
+fn close_all_but(connection: c_int) {
+    // SAFETY: the reaper never returns to the code that owns these descriptors.
+    unsafe {
+        libc::dup2(connection, CONNECTION);
+        if libc::syscall(libc::SYS_close_range, CONNECTION + 1, c_int::MAX, 0) != 0 {
+            for descriptor in CONNECTION + 1..=MAX_DESCRIPTOR {
+                libc::close(descriptor);
+            }
+        }
+    }
+}
+
+fn serve(task: pid_t) {
+    send(&i64::from(std::process::id()).to_be_bytes());
+    let verdict = reap_until_verdict(task);
+
+    // Nobody waits for the status of a task that is still running.
+    let (status, cpu_micros) = reap(task).unwrap_or_default();
+    if verdict == Verdict::Kill {
+        kill_children();
+    }
+
+    // A zombie would count as something that the task has left in its group.
+    while reap(-1).is_some() {}
+    send(&i64::from(status).to_be_bytes());
+    send(&cpu_micros.to_be_bytes());
+}
+
+/// Reaps the orphans as they exit, and reports the exit of `task`.
+fn reap_until_verdict(task: pid_t) -> Verdict {
+    // SAFETY: the pointers are to a live local.
+    let exits = unsafe {
+        let mut signals = zeroed();
+        libc::sigemptyset(&mut signals);
+        libc::sigaddset(&mut signals, libc::SIGCHLD);
+        libc::signalfd(-1, &signals, libc::SFD_NONBLOCK)
+    };
+
+    let mut has_exited = false;
+    loop {
+        if has_exited {
+            // The task's zombie would be the answer to every question for any child.
+            for_each_child(|child| {
+                if child != task {
+                    reap(child);
+                }
+            });
+        }
+        while !has_exited && let Some(zombie @ 1..) = find_zombie(libc::P_ALL, 0) {
+            if zombie == task {
+                has_exited = true;
+                send(b"!");
+            } else {
+                reap(zombie);
+            }
+        }
+
+        let mut awaited = [CONNECTION, exits].map(|fd| libc::pollfd { fd, events: libc::POLLIN, revents: 0 });
+        let mut signal = [0_u8; size_of::<libc::signalfd_siginfo>()];
+        let mut word = Verdict::Kill as u8;
+        // SAFETY: the pointers are to live locals of the given lengths.
+        unsafe {
+            libc::poll(awaited.as_mut_ptr(), 2, if exits < 0 { POLL_MS } else { -1 });
+            libc::read(exits, signal.as_mut_ptr().cast(), signal.len());
+            if awaited[0].revents != 0 {
+                libc::read(CONNECTION, (&raw mut word).cast(), 1);
+                return if word == Verdict::Keep as u8 { Verdict::Keep } else { Verdict::Kill };
+            }
+        }
+    }
+}
+
+/// Kills the tree from the top: the children of each killed process become ours.
+fn kill_children() {
+    for _ in 0..KILL_ROUNDS {
+        let mut found_any = false;
+        for_each_child(|child| {
+            // SAFETY: it takes no pointer. It fails for a process that has become another user's.
+            found_any |= unsafe { libc::kill(child, libc::SIGKILL) } == 0;
+        });
+        if !found_any {
+            return;
+        }
+
+        // SAFETY: without descriptors, it only sleeps.
+        unsafe { libc::poll(null_mut(), 0, KILL_PAUSE_MS) };
+        while reap(-1).is_some() {}
+    }
+}
+
+/// `/proc` only suggests the numbers; the kernel says which of them are our children.
+fn for_each_child(mut visit: impl FnMut(pid_t)) {
+    if find_zombie(libc::P_ALL, 0).is_none() {
+        return;
+    }
+    let Ok(folder) = rustix::fs::open(c"/proc", OFlags::RDONLY | OFlags::DIRECTORY, Mode::empty()) else {
+        return;
+    };
+
+    let mut buffer = [MaybeUninit::uninit(); 4096];
+    let mut entries = RawDir::new(folder, &mut buffer);
+    while let Some(Ok(entry)) = entries.next() {
+        let number = entry.file_name().to_str().ok().and_then(|name| name.parse::<pid_t>().ok());
+        if let Some(pid) = number
+            && find_zombie(libc::P_PID, pid.unsigned_abs()).is_some()
+        {
+            visit(pid);
+        }
+    }
+}
+
+/// One of these children that has exited, without reaping it, or 0 if they all run. None if there is no such child.
+fn find_zombie(kind: libc::idtype_t, id: libc::id_t) -> Option<pid_t> {
+    // SAFETY: all zeros are a valid value of this C struct, and the pointer is to a live local.
+    unsafe {
+        let mut found: libc::siginfo_t = zeroed();
+        let outcome = libc::waitid(kind, id, &mut found, libc::WEXITED | libc::WNOHANG | libc::WNOWAIT);
+        (outcome == 0).then(|| found.si_pid())
+    }
+}
+
+/// Reaps a child that has exited, or any such child for -1. Gives its status, and its processor time in microseconds.
+fn reap(child: pid_t) -> Option<(c_int, i64)> {
+    let mut status = 0;
+    // SAFETY: all zeros are a valid value of this C struct.
+    let mut usage: libc::rusage = unsafe { zeroed() };
+    // SAFETY: the pointers are to live locals.
+    let reaped = unsafe { libc::wait4(child, &mut status, libc::WNOHANG, &mut usage) };
+
+    let micros = |time: libc::timeval| time.tv_sec * 1_000_000 + time.tv_usec;
+    (reaped > 0).then(|| (status, micros(usage.ru_utime) + micros(usage.ru_stime)))
+}
+
+fn send(bytes: &[u8]) {
+    // SAFETY: the pointer is to a live slice of this length. If the worker is gone, the next read says so.
+    unsafe { libc::send(CONNECTION, bytes.as_ptr().cast(), bytes.len(), libc::MSG_NOSIGNAL) };
+}
