@@ -118,6 +118,10 @@ impl FromRef<App> for Node {
 
 fn open_access(config: &Config, node: &Node) -> Result<(Access, Arc<RevokedTokens>), String> {
     let access = Access::from_config(config).map_err(|e| e.to_string())?;
+    if let Some(logins) = access.logins() {
+        logins.recall_changes(&config.data_dir);
+    }
+
     let revoked = Arc::new(RevokedTokens::open(node, &config.data_dir));
     let asked = Arc::clone(&revoked);
     Ok((access.with_revocations(move |id| asked.contains(id)), revoked))

@@ -35,6 +35,7 @@ impl Safeguards {
         loop {
             let (config, reader) = (parts.live.config(), Arc::clone(&parts));
             checks::state(parts.scrapes(&config), Reason::MonitoringBroken);
+            parts.access.state_tokens_in_use();
             let read = tokio::task::spawn_blocking(move || {
                 reader.state_files();
                 std::fs::metadata(reader.live.config().db_path())
@@ -64,8 +65,7 @@ impl Safeguards {
         if self.node.view().leader.is_none() {
             SCRAPES.excuse(Instant::now());
         }
-        let token =
-            "a valid token from `holdfast token --role viewer --subject prometheus --config NODE_CONFIG`";
+        let token = "a valid token from `holdfast token --role viewer --subject prometheus --config NODE_CONFIG` (run it on a node's host)";
         let check = SCRAPES.check(id, Some(token), Instant::now());
         let is_pushed = config.otlp_endpoint.is_some() && config.otlp_signals.contains("metrics");
         if check.answer == Answer::NotSetUp && is_pushed {

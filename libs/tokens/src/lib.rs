@@ -3,7 +3,10 @@
 //! The algorithm is always HS256, whatever a token's own header asks for. A clock
 //! that differs from the signer's by [`LEEWAY_SECONDS`] does no harm.
 
+pub mod clock;
 mod hs256;
+
+pub use clock::now_s;
 
 use api::access::Role;
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
@@ -60,11 +63,50 @@ struct Claims {
     iat: u64,
     exp: u64,
     jti: String,
+    /// Marks a login, with a stamp of the user's password. Earlier releases neither set nor read it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    login: Option<String>,
 }
 
 impl Claims {
-    fn caller(self) -> Caller {
-        Caller { subject: self.sub, role: self.role, worker_id: self.worker_id }
+    fn new(caller: &Caller, life: Duration, now_s: u64, id: String) -> Claims {
+        Claims {
+            iss: ISSUER.into(),
+            sub: caller.subject.clone(),
+            role: caller.role,
+            worker_id: caller.worker_id.clone(),
+            iat: now_s,
+            exp: now_s + life.min(MAX_LIFE).as_secs(),
+            jti: id,
+            login: None,
+        }
+    }
+}
+
+/// What a valid token says.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Credential {
+    /// Its owner.
+    pub caller: Caller,
+    /// The `jti` claim.
+    pub id: String,
+    /// When it was made, in Unix seconds.
+    pub issued_s: u64,
+    /// Its expiry in Unix seconds.
+    pub expires_s: u64,
+    /// Names the password that a login was made with. Programs' tokens and earlier releases' logins have none.
+    pub password_stamp: Option<String>,
+}
+
+impl Credential {
+    /// How long it lasts in all.
+    pub const fn life_s(&self) -> u64 {
+        self.expires_s.saturating_sub(self.issued_s)
+    }
+
+    /// Whether it is a person's login. Only their length tells those of earlier releases.
+    pub const fn is_login(&self) -> bool {
+        self.password_stamp.is_some() || self.life_s() == LOGIN_LIFE.as_secs()
     }
 }
 
@@ -84,6 +126,14 @@ pub enum TokenError {
         "the token has been revoked; log in again with `holdfast login`, or create a new one with `holdfast token`"
     )]
     Revoked,
+    /// The user of a login is not in the node's config.
+    #[error("the token is a login of {0}, who is not in this node's `auth_users`; log in as another user")]
+    UserRemoved(String),
+    /// The user of a login has a new password, or was removed for a time.
+    #[error(
+        "the token is a login from before {0} got a new password or was added again; log in again with `holdfast login`"
+    )]
+    UserChanged(String),
     /// The text is no token that this program issues.
     #[error("the token can't be read: {0}")]
     Malformed(String),
@@ -118,7 +168,8 @@ impl Tokens {
     pub fn new(secret: &[u8]) -> Tokens {
         hs256::install();
         let mut rules = Validation::new(Algorithm::HS256);
-        rules.leeway = LEEWAY_SECONDS;
+        // `verify` judges the expiry, because the library knows only the host's clock.
+        rules.validate_exp = false;
         rules.set_issuer(&[ISSUER]);
         rules.set_required_spec_claims(&["exp", "iss", "sub"]);
         rules.validate_aud = false;
@@ -143,52 +194,58 @@ impl Tokens {
         now_s: u64,
         id: String,
     ) -> Result<(String, u64), TokenError> {
-        let exp = now_s + life.min(MAX_LIFE).as_secs();
-        let claims = Claims {
-            iss: ISSUER.into(),
-            sub: caller.subject.clone(),
-            role: caller.role,
-            worker_id: caller.worker_id.clone(),
-            iat: now_s,
-            exp,
-            jti: id,
-        };
-        let text = jsonwebtoken::encode(&Header::new(Algorithm::HS256), &claims, &self.signing)
+        self.sign(&Claims::new(caller, life, now_s, id))
+    }
+
+    /// As [`Tokens::issue`], for a user who has given the password with this stamp.
+    pub fn issue_login(
+        &self,
+        user: &Caller,
+        password_stamp: String,
+        now_s: u64,
+        id: String,
+    ) -> Result<(String, u64), TokenError> {
+        self.sign(&Claims { login: Some(password_stamp), ..Claims::new(user, LOGIN_LIFE, now_s, id) })
+    }
+
+    fn sign(&self, claims: &Claims) -> Result<(String, u64), TokenError> {
+        let text = jsonwebtoken::encode(&Header::new(Algorithm::HS256), claims, &self.signing)
             .map_err(|e| TokenError::Malformed(e.to_string()))?;
-        Ok((text, exp))
+        Ok((text, claims.exp))
     }
 
     /// Verifies a token and returns its owner.
     pub fn read(&self, token: &str) -> Result<Caller, TokenError> {
-        self.read_unless_revoked(token, |_| false)
+        Ok(self.credential(token)?.caller)
     }
 
-    /// Like [`Tokens::read`], but refuses a token whose id `is_revoked`.
-    pub fn read_unless_revoked(
-        &self,
-        token: &str,
-        is_revoked: impl FnOnce(&str) -> bool,
-    ) -> Result<Caller, TokenError> {
-        let claims = self.verify(token, &self.rules)?;
-        if is_revoked(&claims.jti) { Err(TokenError::Revoked) } else { Ok(claims.caller()) }
+    /// Verifies a token and returns all that it says.
+    pub fn credential(&self, token: &str) -> Result<Credential, TokenError> {
+        let claims = self.verify(token)?;
+        Ok(Credential {
+            caller: Caller { subject: claims.sub, role: claims.role, worker_id: claims.worker_id },
+            id: claims.jti,
+            issued_s: claims.iat,
+            expires_s: claims.exp,
+            password_stamp: claims.login,
+        })
     }
 
     /// Verifies a token's signature and identifies it, even if it has expired.
     pub fn identify(&self, token: &str) -> Result<TokenIdentity, TokenError> {
-        let mut rules = self.rules.clone();
-        rules.validate_exp = false;
-        let claims = self.verify(token, &rules)?;
+        let claims = self.decode(token)?;
         Ok(TokenIdentity { id: claims.jti, subject: claims.sub, expires_s: claims.exp })
     }
 
-    /// The owner of a program's valid token, and its expiry in Unix seconds. A login is meant to end soon, and has none.
-    pub fn expiry(&self, token: &str) -> Option<(Caller, i64)> {
-        let claims = self.verify(token, &self.rules).ok()?;
-        let (life_s, end_s) = (claims.exp.saturating_sub(claims.iat), i64::try_from(claims.exp).ok()?);
-        (life_s != LOGIN_LIFE.as_secs()).then(|| (claims.caller(), end_s))
+    fn verify(&self, token: &str) -> Result<Claims, TokenError> {
+        let claims = self.decode(token)?;
+        if claims.exp < now_s().saturating_sub(LEEWAY_SECONDS) {
+            return Err(TokenError::Expired);
+        }
+        Ok(claims)
     }
 
-    fn verify(&self, token: &str, rules: &Validation) -> Result<Claims, TokenError> {
+    fn decode(&self, token: &str) -> Result<Claims, TokenError> {
         use jsonwebtoken::errors::ErrorKind;
         if token.len() > MAX_TOKEN_BYTES {
             return Err(TokenError::Malformed(format!("it is longer than {MAX_TOKEN_BYTES} bytes")));
@@ -196,11 +253,10 @@ impl Tokens {
         let read = self
             .reading
             .iter()
-            .map(|key| jsonwebtoken::decode::<Claims>(token, key, rules))
+            .map(|key| jsonwebtoken::decode::<Claims>(token, key, &self.rules))
             .find(|read| !read.as_ref().is_err_and(|e| matches!(e.kind(), ErrorKind::InvalidSignature)))
             .ok_or(TokenError::Signature)?;
         let claims = read.map(|data| data.claims).map_err(|e| match e.kind() {
-            ErrorKind::ExpiredSignature => TokenError::Expired,
             ErrorKind::InvalidSignature | ErrorKind::InvalidAlgorithm => TokenError::Signature,
             _ => TokenError::Malformed(e.to_string()),
         })?;
@@ -211,11 +267,6 @@ impl Tokens {
         }
         Ok(claims)
     }
-}
-
-/// Seconds since 1970, by the wall clock, as tokens count.
-pub fn now_s() -> u64 {
-    jiff::Timestamp::now().as_second().max(0).cast_unsigned()
 }
 
 #[cfg(test)]
@@ -248,7 +299,7 @@ mod tests {
         assert_eq!(both.identify(&issue(&who, 0)).unwrap().expires_s, 100);
         let (fresh, _) = both.issue(&who, LOGIN_LIFE, now_s(), "2".into()).unwrap();
         assert_eq!(Tokens::new(SECRET).identify(&fresh), Err(TokenError::Signature));
-        assert_eq!(both.read_unless_revoked(&fresh, |id| id == "2"), Err(TokenError::Revoked));
+        assert_eq!(both.credential(&fresh).unwrap().id, "2");
     }
 
     #[test]
@@ -285,6 +336,7 @@ mod tests {
             iat: now_s(),
             exp: now_s() + 100,
             jti: "1".into(),
+            login: None,
         };
         let key = EncodingKey::from_secret(SECRET);
         // {"alg":"HS512","typ":"JWT"}

@@ -1,31 +1,88 @@
-//! Who logs in by a name and a password, and what that user may do.
+//! Who logs in by a name and a password, and what that user may do for as long as the login lasts.
 
 use super::Caller;
+use super::password_changes::PasswordChanges;
 use super::settings::User;
+use super::token::{self, TokenError};
 use api::access::Role;
 use listener::passwords::Passwords;
 pub use listener::passwords::{FREE_FAILURES, LoginError, hash};
+use parking_lot::RwLock;
 use std::collections::HashMap;
 use std::net::IpAddr;
+use std::path::Path;
+
+/// The node's [`PasswordChanges`], in its data directory. It is no part of the state, so it outlasts a repair.
+const FILE: &str = "passwords.json";
 
 /// The users.
 pub struct Logins {
     roles: HashMap<String, Role>,
     passwords: Passwords,
+    changes: RwLock<PasswordChanges>,
 }
 
 impl Logins {
     /// Of these users.
     pub fn new(users: Vec<User>) -> Logins {
         let roles = users.iter().map(|user| (user.username.clone(), user.role)).collect();
+
+        // The hash's salt is in no token, so a stamp is no help in guessing the password.
+        let stamp = |user: &User| (user.username.clone(), token::key_id(user.password_hash.as_bytes()));
+        let changes = RwLock::new(PasswordChanges::new(users.iter().map(stamp).collect()));
+
         let hashes = users.into_iter().map(|user| (user.username, user.password_hash));
-        Logins { roles, passwords: Passwords::new(hashes) }
+        Logins { roles, passwords: Passwords::new(hashes), changes }
     }
 
-    /// Who that is.
-    pub async fn login(&self, username: &str, password: String, from: IpAddr) -> Result<Caller, LoginError> {
+    /// Compares the passwords with those of the node's last start, and saves them for its next one.
+    pub fn recall_changes(&self, data_dir: &Path) {
+        let file = data_dir.join(FILE);
+        let saved = std::fs::read(&file).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let earlier: PasswordChanges = saved.unwrap_or_default();
+
+        let changes = self.changes.read().after(&earlier, token::now_s());
+        if changes != earlier {
+            let bytes = serde_json::to_vec(&changes).map_err(std::io::Error::from);
+            if let Err(error) = bytes.and_then(|bytes| program::durable::replace(&file, &bytes)) {
+                program::passing!(
+                    warn,
+                    path = %file.display(),
+                    %error,
+                    "can't save which passwords this node has, so their next change may not end earlier logins"
+                );
+            }
+        }
+        *self.changes.write() = changes;
+    }
+
+    /// Makes these the users of a process that would start now, in place of the one that has `running`.
+    pub fn succeed(&self, running: &Logins) {
+        let changes = self.changes.read().after(&running.changes.read(), token::now_s());
+        *self.changes.write() = changes;
+    }
+
+    /// Who that is, and the stamp for their token.
+    pub async fn login(
+        &self,
+        username: &str,
+        password: String,
+        from: IpAddr,
+    ) -> Result<(Caller, String), LoginError> {
         self.passwords.check(username, password, from).await?;
+
         let role = *self.roles.get(username).ok_or(LoginError::Wrong)?;
-        Ok(Caller { subject: username.to_owned(), role, worker_id: None })
+        let stamp = self.changes.read().stamp(username).ok_or(LoginError::Wrong)?.to_owned();
+        Ok((Caller { subject: username.to_owned(), role, worker_id: None }, stamp))
+    }
+
+    /// The role that a login has now, unless it has ended.
+    pub(super) fn role_of(&self, user: &str, stamp: &str, issued_s: u64) -> Result<Role, TokenError> {
+        let role = *self.roles.get(user).ok_or_else(|| TokenError::UserRemoved(user.to_owned()))?;
+
+        if self.changes.read().has_ended(user, stamp, issued_s) {
+            return Err(TokenError::UserChanged(user.to_owned()));
+        }
+        Ok(role)
     }
 }

@@ -3,6 +3,9 @@
 //! - [`settings`]: what the config asks for, checked, with its secrets read.
 //! - [`token`]: signed tokens that name a role, and perhaps the one worker they are for.
 //! - [`login`]: passwords, bounded in what they may cost.
+//! - `password_changes`: which logins have ended.
+//! - `tokens_in_use`: the clients' tokens whose expiry is announced.
+//! - [`comparison`]: whether a peer lets in the same callers.
 //! - [`tls`]: the certificate, read again when it changes.
 //! - `secrets`: the keyrings, read again when they change.
 //! - [`outbound`]: how this node asks others.
@@ -16,11 +19,14 @@
 //!   verified again by the leader.
 //! - If no login is required, everything is allowed, and start-up says so.
 
+pub mod comparison;
 pub mod login;
 pub mod outbound;
+mod password_changes;
 pub mod peers;
 mod secrets;
 pub mod tls;
+mod tokens_in_use;
 
 pub use node_config::access::{self as settings, AccessError};
 pub use tokens::{self as token, Caller};
@@ -30,14 +36,22 @@ use api::access::KeyIds;
 use login::Logins;
 use node_config::keyring::Keyring;
 use outbound::Outbound;
+use parking_lot::Mutex;
 use peers::PeerSecret;
 use program::checks::files::{Drift, can_be_reread};
 use secrets::{ClusterSecrets, TokenSecrets};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 use tls::Tls;
-use token::{TokenError, Tokens};
+use token::{Credential, TokenError, Tokens};
+use tokens_in_use::TokensInUse;
+
+/// How [`shared_rules`] describes a key that has a value.
+const IS_SET: &str = "set";
+/// How many clients' tokens are stated. A program's list of expiries is short, and its certificates need room too.
+const MAX_STATED_TOKENS: usize = 3;
 
 type IsRevoked = dyn Fn(&str) -> bool + Send + Sync;
 
@@ -50,6 +64,7 @@ pub struct Access {
     tls: Option<Arc<Tls>>,
     certified_peers: bool,
     is_revoked: Option<Arc<IsRevoked>>,
+    in_use: Arc<Mutex<TokensInUse>>,
 }
 
 impl Access {
@@ -63,6 +78,7 @@ impl Access {
             tls: Tls::from_config(config)?,
             certified_peers: config.enable_tls && config.ca_path.is_some(),
             is_revoked: None,
+            in_use: Arc::default(),
         })
     }
 
@@ -125,15 +141,50 @@ impl Access {
         self.tokens.is_some()
     }
 
-    /// The owner of a token that is valid and not revoked.
-    pub fn caller(&self, token: &str) -> Result<Caller, TokenError> {
-        let Some(tokens) = self.tokens() else { return Ok(Caller::anybody()) };
-        tokens.read_unless_revoked(token, |id| {
-            self.is_revoked.as_ref().is_some_and(|is_revoked| is_revoked(id))
-        })
+    /// What a token says, if it is valid, not revoked, and no login that has ended. None if no token is required.
+    ///
+    /// A login has the role that its user has now.
+    pub fn credential(&self, token: &str) -> Result<Option<Credential>, TokenError> {
+        let Some(tokens) = self.tokens() else { return Ok(None) };
+        let mut credential = tokens.credential(token)?;
+        if self.is_revoked(&credential) {
+            return Err(TokenError::Revoked);
+        }
+
+        if let (Some(stamp), Some(logins)) = (&credential.password_stamp, &self.logins) {
+            credential.caller.role =
+                logins.role_of(&credential.caller.subject, stamp, credential.issued_s)?;
+        }
+        Ok(Some(credential))
     }
 
-    /// What signs tokens, if callers have to show one. It knows of no revocations; [`Access::caller`] does.
+    fn is_revoked(&self, credential: &Credential) -> bool {
+        self.is_revoked.as_ref().is_some_and(|is_revoked| is_revoked(&credential.id))
+    }
+
+    /// Notes that a client has used this token.
+    pub fn note_use(&self, credential: &Credential) {
+        self.in_use.lock().note(credential, Instant::now());
+    }
+
+    /// Notes that this token's expiry is announced under the name of its program, and not as a client's.
+    pub fn note_own_check(&self, credential: &Credential) {
+        self.in_use.lock().leave_out(&credential.id);
+    }
+
+    /// States the expiry of the clients' tokens that end first, until the next round of checks.
+    pub fn state_tokens_in_use(&self) {
+        let in_use = self.in_use.lock().by_expiry(Instant::now());
+        for credential in in_use.iter().filter(|it| !self.is_revoked(it)).take(MAX_STATED_TOKENS) {
+            let if_unneeded = format!(
+                " If it is no longer needed, run `holdfast token revoke --id {}` on any machine, as an admin.",
+                program::shell_word(&credential.id)
+            );
+            state_expiry(credential, "a client's", &if_unneeded, 3 * program::checks::INTERVAL);
+        }
+    }
+
+    /// What signs tokens, if callers have to show one. It knows of no revocations; [`Access::credential`] does.
     pub fn tokens(&self) -> Option<Arc<Tokens>> {
         self.tokens.as_ref().map(|secrets| secrets.built.read().clone())
     }
@@ -170,13 +221,28 @@ impl Access {
     }
 }
 
+/// States for the time `kept` when a token expires. `more_advice` follows the advice to replace it.
+pub fn state_expiry(credential: &Credential, whose: &str, more_advice: &str, kept: Duration) {
+    let Caller { subject, role, worker_id } = &credential.caller;
+    let subject = program::shell_word(subject);
+    let worker =
+        worker_id.as_ref().map(|id| format!(" --worker-id {}", program::shell_word(id))).unwrap_or_default();
+
+    let name = format!("{whose} token (subject {subject})");
+    let remedy = format!(
+        "Replace it with one from `holdfast token --role {role} --subject {subject}{worker} --config NODE_CONFIG`, run on a node's host. If holdfast site issued it, apply the site instead.{more_advice}"
+    );
+    let end_s = i64::try_from(credential.expires_s).unwrap_or(i64::MAX);
+    program::checks::state_expiry(&name, end_s, &remedy, kept);
+}
+
 /// Describes the settings in which members can differ and still work together, for observers to compare.
 ///
 /// Passwords are left out: two hashes of one password differ.
 pub fn shared_rules(config: &Config) -> BTreeMap<String, String> {
     let mut rules = BTreeMap::new();
     if config.enable_tls {
-        rules.insert("ca_path".into(), if config.ca_path.is_some() { "set" } else { "not set" }.into());
+        rules.insert("ca_path".into(), if config.ca_path.is_some() { IS_SET } else { "not set" }.into());
     }
     if config.enable_auth {
         let users: BTreeSet<_> = config

@@ -14,8 +14,8 @@ use axum::http::{HeaderMap, HeaderValue, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use coordinator_config::access::peers::{ANSWER_PROOF, CHALLENGE, PROOF};
-use coordinator_config::access::token::TokenError;
-use coordinator_config::access::{Access, Caller};
+use coordinator_config::access::token::{Credential, TokenError};
+use coordinator_config::access::{Access, Caller, state_expiry};
 use coordinator_node::raft::handshake::HANDSHAKE;
 use listener::connections::{CertifiedPeer, RemoteAddress};
 use program::condition::Reason;
@@ -26,6 +26,8 @@ use std::time::Duration;
 const WORKER_TOKEN_KEPT: Duration = Duration::from_secs(30);
 /// The same after a scrape.
 const SCRAPE_TOKEN_KEPT: Duration = Duration::from_secs(75);
+/// How the `User-Agent` of an observer begins. The monitor and the daemons announce their own tokens' expiry.
+const OBSERVER: &str = "holdfast-monitor/";
 
 pub async fn check(State(access): State<Access>, request: Request, next: Next) -> Response {
     then(&access, request, |request| next.run(request)).await
@@ -99,16 +101,23 @@ async fn admit(access: &Access, request: &mut Request) -> Result<Option<String>,
     if row.path.starts_with("/api/workers/{id}") {
         Box::pin(is_own_worker(request, &caller)).await?;
     }
-    if row.path == "/api/workers/{id}/heartbeat" {
-        note_expiry(access, request.headers(), "a worker's", WORKER_TOKEN_KEPT);
+    match row.path {
+        "/api/workers/{id}/heartbeat" => {
+            note_expiry(access, request.headers(), "a worker's", WORKER_TOKEN_KEPT)
+        }
+        "/api/admin/check_in" => drop(program_token(access, request.headers())),
+        _ => {}
     }
     request.extensions_mut().insert(caller);
     Ok(answer_proof)
 }
 
-/// The owner of the request's token and its expiry in Unix seconds, unless it is a person's login.
-pub(crate) fn program_token(access: &Access, headers: &HeaderMap) -> Option<(Caller, i64)> {
-    access.tokens()?.expiry(bearer(headers.get(header::AUTHORIZATION)?)?)
+/// The request's token, unless it is a person's login. From now on, it is not listed among the clients' tokens: the
+/// caller is a program that has its own check of the expiry.
+pub(crate) fn program_token(access: &Access, headers: &HeaderMap) -> Option<Credential> {
+    let credential = access.credential(bearer(headers.get(header::AUTHORIZATION)?)?).ok()??;
+    access.note_own_check(&credential);
+    (!credential.is_login()).then_some(credential)
 }
 
 fn bearer(value: &HeaderValue) -> Option<&str> {
@@ -118,13 +127,9 @@ fn bearer(value: &HeaderValue) -> Option<&str> {
 
 /// States when the token of a program that keeps calling expires.
 fn note_expiry(access: &Access, headers: &HeaderMap, whose: &str, kept: Duration) {
-    let Some((Caller { subject, role, worker_id }, end_s)) = program_token(access, headers) else { return };
-    let subject = program::shell_word(&subject);
-    let worker = worker_id.map(|id| format!(" --worker-id {}", program::shell_word(&id))).unwrap_or_default();
-    let remedy = format!(
-        "Replace it with one from `holdfast token --role {role} --subject {subject}{worker} --config NODE_CONFIG`. If holdfast site issued it, apply the site instead."
-    );
-    program::checks::state_expiry(&format!("{whose} token (subject {subject})"), end_s, &remedy, kept);
+    if let Some(credential) = program_token(access, headers) {
+        state_expiry(&credential, whose, "", kept);
+    }
 }
 
 /// A worker or daemon without a valid token can't state its own condition, so the node that refuses it does.
@@ -178,12 +183,19 @@ pub(crate) fn by_token(access: &Access, headers: &HeaderMap) -> Result<Caller, B
     let Some(token) = bearer(value) else {
         return Err(unauthorized(access, "the Authorization header is not `Bearer …`".to_owned()));
     };
-    access.caller(token).map_err(|e| unauthorized(access, e.to_string()))
+    let credential = access.credential(token).map_err(|e| unauthorized(access, e.to_string()))?;
+    let Some(credential) = credential else { return Ok(Caller::anybody()) };
+
+    // A worker's token is announced from its heartbeats, which reach only the leader.
+    if credential.caller.role != api::access::Role::Worker && !listener::scrapes::is_from(OBSERVER, headers) {
+        access.note_use(&credential);
+    }
+    Ok(credential.caller)
 }
 
 /// Why the token of a request that was admitted earlier would be refused now.
 pub(crate) fn lapse(access: &Access, headers: &HeaderMap) -> Option<TokenError> {
-    access.caller(bearer(headers.get(header::AUTHORIZATION)?)?).err()
+    access.credential(bearer(headers.get(header::AUTHORIZATION)?)?).err()
 }
 
 /// Verifies a peer's certificate and its proof of the cluster secret, as far as this node requires them.

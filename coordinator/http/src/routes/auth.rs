@@ -22,15 +22,15 @@ pub(crate) async fn login(
         let why = "this node does not require a login: `enable_auth` is not set";
         return Err(ApiError::new(ErrorCode::InvalidState, why));
     };
-    let caller = match logins.login(&body.username, body.password, from).await {
-        Ok(caller) => caller,
+    let (caller, stamp) = match logins.login(&body.username, body.password, from).await {
+        Ok(user) => user,
         Err(error) => {
             program::passing!(warn, username = %one_line(&body.username, 64), %from, %error, "a login was refused");
             return Ok(refused(&error));
         }
     };
     let (token, until_s) = tokens
-        .issue(&caller, token::LOGIN_LIFE, token::now_s(), fresh_id())
+        .issue_login(&caller, stamp, token::now_s(), fresh_id())
         .map_err(|e| ApiError::new(ErrorCode::Internal, e.to_string()))?;
     tracing::info!(username = %caller.subject, role = %caller.role, "logged in");
     let expires_at = jiff::Timestamp::from_second(until_s.cast_signed())
@@ -60,11 +60,16 @@ pub(crate) async fn keys(
     let live = app.live.clone();
     let next = tokio::task::spawn_blocking(move || live.next_access()).await;
     let mut next_start = match next.map_err(|e| ApiError::new(ErrorCode::Internal, e.to_string()))? {
-        Ok(Some(next)) => NextStart {
-            fault: next.tls().and_then(|tls| tls.objection()),
-            keys: Some(next.key_ids()),
-            refuses_caller: crate::layers::access::by_token(&next, &headers).is_err(),
-        },
+        Ok(Some(next)) => {
+            if let (Some(next_users), Some(users)) = (next.logins(), app.access.logins()) {
+                next_users.succeed(users);
+            }
+            NextStart {
+                fault: next.tls().and_then(|tls| tls.objection()),
+                keys: Some(next.key_ids()),
+                refuses_caller: crate::layers::access::by_token(&next, &headers).is_err(),
+            }
+        }
         Ok(None) => NextStart::default(),
         Err(error) => NextStart { fault: Some(error.to_string()), ..NextStart::default() },
     };

@@ -71,7 +71,7 @@ pub(crate) async fn receipt(
     // A time in the future would silence the alert until then.
     let created_at = receipt.created_at.min(Timestamp::now());
     let token = crate::layers::access::program_token(&app.access, &headers);
-    let token_expires_at = token.and_then(|(_, end_s)| Timestamp::from_second(end_s).ok());
+    let token_expires_at = token.and_then(|token| Timestamp::from_second(token.expires_s.cast_signed()).ok());
     let verified = Some(last::Verified { created_at, token_expires_at });
     let recorded = tokio::task::spawn_blocking(move || {
         last::record(&app.config.data_dir, created_at, verified, &app.telemetry)

@@ -1,0 +1,118 @@
+//! Whether a peer lets in the same callers as this node.
+//!
+//! The peer is asked as a client would ask it, so the answer holds for every release.
+
+use super::outbound::NodeClient;
+use super::{Access, Caller, shared_rules, token};
+use crate::Config;
+use api::access::{NodeAccess, Role};
+use reqwest::StatusCode;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// How long the token lasts that the peer is shown. Its clock may be ahead.
+const TOKEN_LIFE: Duration = Duration::from_secs(600);
+
+/// How a peer's access differs from this node's, as the words after the peer's name.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Difference {
+    #[error(
+        "has authentication off, so anyone who reaches it could run commands on the workers while it leads. Set `enable_auth` in its config, and restart it"
+    )]
+    PeerIsOpen,
+    #[error(
+        "requires a token, but this node has authentication off, so anyone who reaches this node could run commands on the workers while it leads. Set `enable_auth` here"
+    )]
+    ThisNodeIsOpen,
+    #[error("demands no certificate from its peers. Set `ca_path` in its config, and restart it")]
+    PeerTakesAnyPeer,
+    #[error("demands a certificate from its peers, but this node does not. Set `ca_path` here")]
+    ThisNodeTakesAnyPeer,
+    #[error(
+        "refuses a token that this node has signed. Give both the same token secret, and check their clocks"
+    )]
+    RefusesOurTokens,
+    #[error("has other names or roles in `auth_users`, so a login may work on only one of the two")]
+    OtherUsers,
+}
+
+impl Difference {
+    /// Whether the peer lacks a protection that this node has.
+    pub const fn is_weaker_peer(&self) -> bool {
+        matches!(self, Difference::PeerIsOpen | Difference::PeerTakesAnyPeer)
+    }
+}
+
+/// The differences from the peer at `address`; none if it gives no answer within `limit`.
+///
+/// The peer is shown a viewer's token, so it must have proved that it is a node of this cluster.
+pub async fn compare(
+    access: &Access,
+    config: &Config,
+    address: &str,
+    limit: Duration,
+) -> Option<Vec<Difference>> {
+    let http = NodeClient::new(access.tls().cloned(), |builder| builder).ok()?;
+    let mut request = http.get().get(format!("{}://{address}/api/auth/whoami", http.scheme())).timeout(limit);
+    if let Some(tokens) = access.tokens() {
+        let caller = Caller { subject: config.node_id.clone(), role: Role::Viewer, worker_id: None };
+        let (text, _) = tokens.issue(&caller, TOKEN_LIFE, token::now_s(), "comparison".into()).ok()?;
+        request = request.bearer_auth(text);
+    }
+
+    let answer = request.send().await.ok()?;
+    if answer.status() == StatusCode::UNAUTHORIZED {
+        let difference =
+            if access.requires_token() { Difference::RefusesOurTokens } else { Difference::ThisNodeIsOpen };
+        return Some(vec![difference]);
+    }
+
+    let theirs: NodeAccess = client::body::json(answer.error_for_status().ok()?).await.ok()?;
+    Some(differences(access.requires_token(), &shared_rules(config), &theirs))
+}
+
+fn differences(requires_token: bool, own: &BTreeMap<String, String>, theirs: &NodeAccess) -> Vec<Difference> {
+    // A rule that either side leaves out does not apply there, or is unknown to its release.
+    let differs =
+        |key: &str| own.get(key).zip(theirs.rules.get(key)).is_some_and(|(own, theirs)| own != theirs);
+
+    let mut found = Vec::new();
+    if requires_token && !theirs.holder.verified {
+        found.push(Difference::PeerIsOpen);
+    }
+    if differs("ca_path") {
+        let is_set_here = own["ca_path"] == super::IS_SET;
+        found.push(if is_set_here { Difference::PeerTakesAnyPeer } else { Difference::ThisNodeTakesAnyPeer });
+    }
+    if differs("auth_users") {
+        found.push(Difference::OtherUsers);
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn the_side_that_lacks_a_protection_is_named() {
+        let rules = |ca_path: &str| BTreeMap::from([("ca_path".to_owned(), ca_path.to_owned())]);
+        let peer = |verified: bool, ca_path: &str| -> NodeAccess {
+            let answer =
+                json!({"name": "n", "role": "viewer", "verified": verified, "rules": rules(ca_path)});
+            serde_json::from_value(answer).unwrap()
+        };
+
+        assert_eq!(differences(true, &rules("set"), &peer(true, "set")), []);
+        assert_eq!(differences(false, &BTreeMap::new(), &peer(false, "set")), []);
+        assert_eq!(
+            differences(true, &rules("set"), &peer(false, "not set")),
+            [Difference::PeerIsOpen, Difference::PeerTakesAnyPeer]
+        );
+        assert_eq!(
+            differences(true, &rules("not set"), &peer(true, "set")),
+            [Difference::ThisNodeTakesAnyPeer]
+        );
+    }
+}

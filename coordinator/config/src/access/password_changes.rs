@@ -1,0 +1,125 @@
+//! PURE. When a node last saw each user's password change, so that the logins from before end.
+//!
+//! A login carries a stamp of the password hash that it was checked against. Comparing stamps is not enough, for two
+//! reasons. Nodes may have different hashes of one password, so another stamp proves no change. And a user who is
+//! removed and added again may get the old hash back. So a node remembers which stamps it has lost, and when.
+
+use super::token::{LEEWAY_SECONDS, LOGIN_LIFE};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The most losses that are remembered for one user. The oldest is forgotten first.
+const MAX_LOSSES: usize = 8;
+
+/// A node's passwords, and those that it had before.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PasswordChanges {
+    /// The stamp of each user's password hash.
+    stamps: BTreeMap<String, String>,
+    /// By user, oldest first.
+    losses: BTreeMap<String, Vec<Loss>>,
+}
+
+/// A stamp that a user had until a start of the node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Loss {
+    stamp: String,
+    at_s: u64,
+}
+
+impl PasswordChanges {
+    /// The record of a node that has these stamps, and knows of no earlier ones.
+    pub(super) fn new(stamps: BTreeMap<String, String>) -> PasswordChanges {
+        PasswordChanges { stamps, losses: BTreeMap::new() }
+    }
+
+    /// The record of a node that starts at `now_s` with these stamps, and had the record `earlier`.
+    pub(super) fn after(&self, earlier: &PasswordChanges, now_s: u64) -> PasswordChanges {
+        let mut losses = earlier.losses.clone();
+        for (user, stamp) in &earlier.stamps {
+            if self.stamps.get(user) != Some(stamp) {
+                losses.entry(user.clone()).or_default().push(Loss { stamp: stamp.clone(), at_s: now_s });
+            }
+        }
+
+        // A loss matters only until every login from before it has expired.
+        let kept_s = LOGIN_LIFE.as_secs() + 2 * LEEWAY_SECONDS;
+        for of_user in losses.values_mut() {
+            of_user.retain(|loss| now_s <= loss.at_s.saturating_add(kept_s));
+            of_user.drain(..of_user.len().saturating_sub(MAX_LOSSES));
+
+            // A time from a clock that was ahead would also end the logins of the future.
+            for loss in of_user {
+                loss.at_s = loss.at_s.min(now_s);
+            }
+        }
+        losses.retain(|_, of_user| !of_user.is_empty());
+
+        PasswordChanges { stamps: self.stamps.clone(), losses }
+    }
+
+    /// The stamp for a new login of this user.
+    pub(super) fn stamp(&self, user: &str) -> Option<&str> {
+        self.stamps.get(user).map(String::as_str)
+    }
+
+    /// Whether the login with this stamp, made at `issued_s`, is from before a change.
+    pub(super) fn has_ended(&self, user: &str, stamp: &str, issued_s: u64) -> bool {
+        let mut losses = self.losses.get(user).into_iter().flatten();
+
+        if self.stamp(user) == Some(stamp) {
+            // It may come from a node that had the new password sooner, so its age alone does not end it.
+            losses.any(|loss| loss.stamp == stamp && issued_s <= loss.at_s)
+        } else {
+            losses.any(|loss| loss.stamp == stamp || issued_s <= loss.at_s)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The record after starts at these times, each with Ann's stamp or without her.
+    fn after(starts: &[(u64, Option<&str>)]) -> PasswordChanges {
+        starts.iter().fold(PasswordChanges::default(), |earlier, (now_s, stamp)| {
+            let stamps = stamp.iter().map(|stamp| ("ann".to_owned(), (*stamp).to_owned())).collect();
+            PasswordChanges::new(stamps).after(&earlier, *now_s)
+        })
+    }
+
+    #[test]
+    fn a_restart_ends_no_login_even_of_a_node_with_another_hash() {
+        let record = after(&[(100, Some("a")), (200, Some("a"))]);
+        assert!(!record.has_ended("ann", "a", 150));
+        assert!(!record.has_ended("ann", "another node's", 150));
+    }
+
+    #[test]
+    fn a_new_password_ends_the_logins_with_the_old_one() {
+        let record = after(&[(100, Some("a")), (200, Some("b")), (300, Some("b"))]);
+        assert!(record.has_ended("ann", "a", 150));
+        assert!(record.has_ended("ann", "another node's", 150));
+        assert!(record.has_ended("ann", "a", 250), "made at a node that still had the old password");
+        assert!(!record.has_ended("ann", "b", 150), "made at a node that had the new password sooner");
+        assert!(!record.has_ended("ann", "another node's", 250));
+    }
+
+    #[test]
+    fn a_user_who_is_added_again_does_not_get_old_logins_back() {
+        let record = after(&[(100, Some("a")), (200, None), (300, Some("a"))]);
+        assert!(record.has_ended("ann", "a", 150));
+        assert!(!record.has_ended("ann", "a", 350));
+    }
+
+    #[test]
+    fn losses_are_bounded_and_a_clock_that_was_ahead_locks_nobody_out() {
+        assert!(after(&[(100, Some("a")), (200, None), (100_000, None)]).losses.is_empty());
+
+        let starts = Vec::from_iter((0..40).map(|at_s| (at_s, Some(["a", "b"][at_s as usize % 2]))));
+        assert_eq!(after(&starts).losses["ann"].len(), MAX_LOSSES);
+
+        let corrected = after(&[(100, Some("a")), (9_000_000, None), (300, Some("a"))]);
+        assert!(corrected.has_ended("ann", "a", 150) && !corrected.has_ended("ann", "a", 350));
+    }
+}

@@ -1,0 +1,164 @@
+//! PURE. The clients' tokens that this node has accepted lately, so that their expiry is announced.
+//!
+//! Tokens are made offline, so their use is the only trace of them. The hard part is to stop announcing a token that
+//! no longer matters: one that has been replaced, or that a script renews by itself.
+
+use super::token::{Credential, LOGIN_LIFE};
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+/// The most tokens that are remembered. Those that expire first are kept.
+const MAX_TOKENS: usize = 256;
+/// How long a token counts after its last use. A nightly job may be two hours late.
+const KEPT: Duration = Duration::from_secs(26 * 3_600);
+/// A token that lasts no longer than this would be announced from its first use.
+const SHORT_LIFE_S: u64 = 14 * 86_400;
+/// Short tokens that have followed each other this often are renewed by a program.
+const AUTOMATIC_RENEWALS: u32 = 2;
+
+/// The tokens in use, by id.
+#[derive(Default)]
+pub struct TokensInUse {
+    by_id: HashMap<String, Seen>,
+}
+
+struct Seen {
+    token: Credential,
+    used_at: Instant,
+    /// A later token of the same subject and role has appeared since its last use.
+    is_replaced: bool,
+    /// Its expiry is announced under the name of the program that has it.
+    has_own_check: bool,
+    /// How many short tokens it has followed, if it is short itself.
+    renewals: u32,
+}
+
+fn is_short(token: &Credential) -> bool {
+    token.life_s() <= SHORT_LIFE_S
+}
+
+impl TokensInUse {
+    /// Notes a use. Logins, and tokens that are as short, are meant to end soon and don't count.
+    pub fn note(&mut self, token: &Credential, now: Instant) {
+        if token.life_s() <= LOGIN_LIFE.as_secs() {
+            return;
+        }
+        if let Some(seen) = self.by_id.get_mut(&token.id) {
+            seen.used_at = now;
+            seen.is_replaced = false;
+            return;
+        }
+        if !self.make_room(token, now) {
+            return;
+        }
+
+        // Only a token's first use replaces others. Two jobs may share a subject, and the one with the older token
+        // shows that by using it again.
+        let mut renewals = 0;
+        for seen in self.by_id.values_mut() {
+            if seen.token.caller == token.caller && seen.token.expires_s < token.expires_s {
+                seen.is_replaced = true;
+                if is_short(token) && is_short(&seen.token) && seen.token.issued_s < token.issued_s {
+                    renewals = renewals.max(seen.renewals.saturating_add(1));
+                }
+            }
+        }
+
+        let seen =
+            Seen { token: token.clone(), used_at: now, is_replaced: false, has_own_check: false, renewals };
+        self.by_id.insert(token.id.clone(), seen);
+    }
+
+    /// Leaves out a token whose expiry another check announces.
+    pub fn leave_out(&mut self, id: &str) {
+        if let Some(seen) = self.by_id.get_mut(id) {
+            seen.has_own_check = true;
+        }
+    }
+
+    /// The tokens that count, the first to expire first.
+    pub fn by_expiry(&self, now: Instant) -> Vec<Credential> {
+        let counts = |seen: &&Seen| {
+            now.duration_since(seen.used_at) < KEPT
+                && !seen.is_replaced
+                && !seen.has_own_check
+                && seen.renewals < AUTOMATIC_RENEWALS
+        };
+
+        let mut tokens = Vec::from_iter(self.by_id.values().filter(counts).map(|seen| seen.token.clone()));
+        tokens.sort_by(|a, b| (a.expires_s, &a.id).cmp(&(b.expires_s, &b.id)));
+        tokens
+    }
+
+    /// Forgets the token that matters least if the list is full. Returns false if that would be the new one.
+    fn make_room(&mut self, new: &Credential, now: Instant) -> bool {
+        self.by_id.retain(|_, seen| now.duration_since(seen.used_at) < KEPT);
+        if self.by_id.len() < MAX_TOKENS {
+            return true;
+        }
+
+        let replaced = self.by_id.values().filter(|seen| seen.is_replaced).min_by_key(|seen| seen.used_at);
+        let later = self.by_id.values().filter(|seen| seen.token.expires_s > new.expires_s);
+        let Some(least) = replaced.or_else(|| later.max_by_key(|seen| seen.token.expires_s)) else {
+            return false;
+        };
+
+        let id = least.token.id.clone();
+        self.by_id.remove(&id);
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::access::Caller;
+    use api::access::Role;
+
+    const DAY_S: u64 = 86_400;
+
+    fn token(subject: &str, issued_s: u64, life_s: u64) -> Credential {
+        Credential {
+            caller: Caller { subject: subject.into(), role: Role::Operator, worker_id: None },
+            id: format!("{subject}@{issued_s}"),
+            issued_s,
+            expires_s: issued_s + life_s,
+            password_stamp: None,
+        }
+    }
+
+    fn after<'a>(uses: impl IntoIterator<Item = &'a Credential>) -> Vec<String> {
+        let mut list = TokensInUse::default();
+        let now = Instant::now();
+        uses.into_iter().for_each(|token| list.note(token, now));
+
+        assert!(list.by_id.len() <= MAX_TOKENS);
+        assert!(list.by_expiry(now + KEPT).is_empty());
+        list.by_expiry(now).into_iter().map(|token| token.id).collect()
+    }
+
+    #[test]
+    fn a_token_counts_until_it_is_replaced_and_again_if_it_is_still_used() {
+        let old = token("ci", 0, DAY_S);
+        let new = token("ci", 9, 90 * DAY_S);
+        assert_eq!(after([&old]), ["ci@0"]);
+        assert_eq!(after([&old, &new]), ["ci@9"]);
+        assert_eq!(after([&old, &new, &old, &new]), ["ci@0", "ci@9"]);
+    }
+
+    #[test]
+    fn logins_and_tokens_that_a_script_renews_do_not_count() {
+        assert!(after(&[token("ann", 0, LOGIN_LIFE.as_secs()), token("job", 0, 600)]).is_empty());
+
+        let daily = Vec::from_iter((0..1_000).map(|issued_s| token("job", issued_s, DAY_S)));
+        assert_eq!(after(&daily[..2]), ["job@1"]);
+        assert!(after(&daily[..3]).is_empty() && after(&daily).is_empty());
+    }
+
+    #[test]
+    fn a_crowd_of_tokens_does_not_hide_the_one_that_expires_first() {
+        let crowd = Vec::from_iter((0..1_000).map(|n| token(&format!("job-{n}"), n, 90 * DAY_S)));
+        let soon = token("ci", 0, DAY_S);
+        assert_eq!(after(crowd.iter().chain([&soon]).chain(&crowd))[0], "ci@0");
+    }
+}
