@@ -3,6 +3,7 @@
 //! Invariants:
 //! - An order carries the token of the operator's login at the cluster, never the monitor's own. The token stays
 //!   in the monitor's memory; the browser gets a session cookie.
+//! - A session ends when the cluster refuses its token, as it does once the user is removed.
 //! - That token goes to a daemon only if the config names it, or over TLS that is verified for a member's host.
 //! - Without a login, an order needs a loopback listener, a page at a loopback address, and no authentication anywhere.
 
@@ -17,7 +18,7 @@ use crate::pages::PageModel;
 use api::access::LoggedIn;
 use api::integrity::{CheckOutcome, CheckResult, Verification};
 use api::{AccessRole, Problem};
-use axum::http::{HeaderMap, HeaderValue, Uri, header};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use client::http::{Access, scheme};
 use jiff::Timestamp;
 use order::Recipient;
@@ -163,7 +164,8 @@ impl Actions {
             Ok(answer) => describe(url, answer).unwrap_or_else(|| order.result.clone()) + &notes(answer),
             Err(why) => format!("Failed at {url}: {why}."),
         });
-        let (said, is_done) = (said.collect::<Vec<_>>().join(" "), answers.iter().all(Result::is_ok));
+        let said = said.collect::<Vec<_>>().join(" ");
+        let is_done = answers.iter().all(|answer| answer.as_ref().is_ok_and(is_complete));
         program::passing!(warn, by = operator.name, action = order.title, result = said, "an operator acted");
         if !is_done || matches!(order.recipient, Recipient::Nodes(_)) {
             self.done.lock().push(TimelineEntry {
@@ -194,10 +196,28 @@ impl Actions {
             status if status.is_success() => {
                 serde_json::from_slice(&bytes).map_err(|error| error.to_string())
             }
-            status => Err(serde_json::from_slice::<Problem>(&bytes)
-                .map_or(status.to_string(), |problem| shorten(&problem.detail, 400))),
+            status => {
+                if let (StatusCode::UNAUTHORIZED, Some(token)) = (status, token) {
+                    self.end_session_with(token);
+                }
+                Err(serde_json::from_slice::<Problem>(&bytes)
+                    .map_or(status.to_string(), |problem| shorten(&problem.detail, 400)))
+            }
         }
     }
+
+    /// Makes the next page ask for a login, where it would send a refused token again.
+    fn end_session_with(&self, token: &str) {
+        let has_it = |operator: &Operator| operator.login.as_ref().is_some_and(|login| login.token == token);
+        self.sessions.lock().retain(|(_, operator)| !has_it(operator));
+    }
+}
+
+/// Whether an accepted order has had its whole effect: every daemon has it, and every check has run.
+fn is_complete(answer: &Value) -> bool {
+    let has_missed_a_daemon = answer["unreached"].as_array().is_some_and(|daemons| !daemons.is_empty());
+    let checks = serde_json::from_value::<Verification>(answer.clone());
+    !has_missed_a_daemon && !checks.is_ok_and(|checks| checks.outcome() == CheckOutcome::CouldNotRun)
 }
 
 /// What a daemon says of other operators' pauses, as sentences.
@@ -278,6 +298,7 @@ mod tests {
             describe("http://a:8070", &json!({"relayed": relayed, "unreached": unreached}))
                 .unwrap_or_default()
         };
+        assert!(is_complete(&json!({"unreached": []})) && !is_complete(&json!({"unreached": ["b"]})));
         assert_eq!(said(true, &[]), "");
         assert!(said(true, &["b (0.0.0.0:8070)"]).contains("have not confirmed the order"));
         assert!(said(false, &[]).contains("It has not reached any other daemon"));
