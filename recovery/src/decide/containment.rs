@@ -32,7 +32,14 @@ fn best_voter(observation: &Observation, may_lead: impl Fn(&str) -> bool) -> Opt
     let accepts = |voter: &String| {
         observation.cluster.service_of(voter).is_none_or(|service| service.refuses.is_none())
     };
-    let voters = observation.healthy_voters().into_iter().filter(|voter| may_lead(voter)).filter(accepts);
+    let is_guarded = |voter: &String| {
+        !observation
+            .notices
+            .iter()
+            .any(|notice| notice.cause == triage::Cause::AuthenticationOff && notice.names(voter))
+    };
+    let voters = observation.healthy_voters().into_iter().filter(|voter| may_lead(voter));
+    let voters = voters.filter(accepts).filter(is_guarded);
     voters.max_by_key(|voter| (links(observation, voter), std::cmp::Reverse(unrest(voter))))
 }
 

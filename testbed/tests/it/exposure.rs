@@ -81,6 +81,15 @@ async fn authentication_is_turned_on_node_by_node_and_the_open_nodes_are_named()
     let alone = format!("HOLDFAST_TOKEN= holdfast doctor --monitor {}", operator.closed_address());
     operator.sees(&alone, &["FAULT [node-3]: authentication off", named[1]]).await;
     operator.run("echo true | holdfast submit").await.exits(0);
+
+    let objection = "node-3 has authentication off";
+    operator.sees("holdfast transfer --to node-1", &["node-1 is the leader"]).await;
+    operator.run("holdfast transfer --to node-3").await.exits(1).says(&[objection]);
+    operator.run("holdfast transfer").await.exits(0).says(&["node-2 is the leader"]);
+    let check = |node| format!("coordinator --check-peers --config {}", cluster.place(node).config.display());
+    operator.run(&check(0)).await.exits(1).says(&["it has authentication off"]);
+    operator.run(&check(2)).await.exits(1).says(&["this node has authentication off"]);
+
     restart_with(&mut cluster, 2, &on).await;
     operator.sees("holdfast doctor | sed '/authentication off/Q' | tail -n 1", &["the collected data"]).await;
 }
@@ -96,4 +105,69 @@ async fn a_member_with_another_user_or_token_secret_is_named() {
         .await;
     restart_with(&mut cluster, 2, &json!({"jwt_secret": "the-secret-before-it-was-replaced"})).await;
     operator.monitor_shows("/api/incidents", &["access differs on node-3", "jwt_secret is"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_open_node_is_neither_made_by_a_rolling_restart_nor_left_to_lead() {
+    let (mut cluster, operator) = prepared(true).await;
+    let off = json!({"enable_auth": false});
+    let on = json!({"enable_auth": true});
+
+    // Whichever of these two the restart begins with, it is refused.
+    operator.sees("holdfast transfer --to node-1", &["node-1 is the leader"]).await;
+    (1..3).for_each(|node| cluster.configure(node, &off).unwrap());
+    let restart = operator.run("holdfast rolling-restart --command false").await;
+    restart.exits(1).says(&["would start without `enable_auth`, which node-1 keeps"]);
+
+    // With one closed voter, an open one may lead. With two, it gives way.
+    for node in 1..3 {
+        restart_with(&mut cluster, node, &off).await;
+    }
+    operator.sees("holdfast transfer --to node-1", &["node-1 is the leader"]).await;
+    operator.sees("holdfast transfer", &["node-1 remains the leader", "has authentication off"]).await;
+    cluster.stop_node(0).unwrap();
+    operator.sees("holdfast transfer --to node-3", &["node-3 is the leader"]).await;
+    cluster.start_node(0).unwrap();
+    cluster.wait_ready(0, READY_LIMIT).await.unwrap();
+    restart_with(&mut cluster, 1, &on).await;
+    operator.sees("holdfast transfer --to node-3", &["node-3 has authentication off"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_login_follows_its_user_and_ends_with_them() {
+    let mut cluster = calm_nodes(1, "coordinator");
+    let mut operator = Operator::of(&cluster);
+    operator.variables.insert("HOLDFAST_PROFILE", "profile.json".into());
+    operator.write("signing", "what-signs-the-tokens-0123456789ab");
+    // Hashes of "right" and of "looks" that cost little to verify.
+    let first = "$argon2id$v=19$m=8,t=1,p=1$c2FsdHNhbHQ$P3OLBQw3O3GiY9hpX8wpK8qO6gQccIdDXnlkdzKceqU";
+    let second = "$argon2id$v=19$m=8,t=1,p=1$c2FsdHNhbHQ$kqN7Rm1TzXD3h5A9hlKFgnZh28oFW7Z5dF0XbautwGI";
+    let user =
+        |name: &str, role: &str, hash: &str| json!({"username": name, "role": role, "password_hash": hash});
+    let with_ann = |role: &str, hash: &str| json!({"auth_users": [user("ann", role, hash)]});
+
+    let access = json!({"enable_auth": true, "jwt_secret_file": operator.folder.join("signing")});
+    cluster.configure(0, &access).unwrap();
+    cluster.configure(0, &with_ann("operator", first)).unwrap();
+    cluster.start_all().await.unwrap();
+    let submit = "echo true | holdfast submit";
+    operator.run("echo right | holdfast login --user ann").await.exits(0);
+    operator.run(submit).await.exits(0);
+
+    restart_with(&mut cluster, 0, &with_ann("viewer", first)).await;
+    operator.run(submit).await.says(&["ann has the role viewer"]);
+    operator.run("holdfast workers").await.exits(0);
+
+    restart_with(&mut cluster, 0, &with_ann("operator", second)).await;
+    operator.run(submit).await.says(&["from before ann got a new password"]);
+    operator.run("echo looks | holdfast login --user ann").await.exits(0);
+    operator.run(submit).await.exits(0);
+
+    restart_with(&mut cluster, 0, &json!({"auth_users": [user("bob", "admin", first)]})).await;
+    operator.run(submit).await.says(&["ann, who is not in this node's `auth_users`"]);
+    let program = "holdfast token --role operator --subject ann --jwt-secret-file signing >token 2>/dev/null";
+    operator.run(&format!("{program} && {submit} --token-file token")).await.exits(0);
+
+    restart_with(&mut cluster, 0, &with_ann("operator", second)).await;
+    operator.run(submit).await.says(&["or was added again"]);
 }

@@ -15,6 +15,7 @@ use api::name::fault_of_address;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use coordinator_config::access::comparison::{self, Difference};
 use coordinator_config::access::outbound::PeerError;
 use coordinator_core::members::checks;
 use coordinator_node::members::join::Terms;
@@ -22,6 +23,7 @@ use coordinator_node::raft::bootstrap::{IDENTITY_PATH, IdentityCard};
 use coordinator_node::raft::join::JoinRequest;
 use coordinator_node::{MembershipError, NodeError};
 use coordinator_services::integrity::Part;
+use futures_util::future::join_all;
 use serde::Deserialize;
 use std::time::{Duration, Instant};
 
@@ -29,6 +31,8 @@ use std::time::{Duration, Instant};
 const CARD_LIMIT: Duration = Duration::from_secs(3);
 /// How long a transfer waits for a voter that is silent: it may have just started.
 const SUCCESSOR_LIMIT: Duration = Duration::from_secs(1);
+/// How long a transfer waits for a voter to say whom it lets in.
+const COMPARISON_LIMIT: Duration = Duration::from_millis(500);
 
 pub(crate) async fn members(
     State(app): State<App>,
@@ -205,7 +209,43 @@ pub(crate) async fn transfer(
             return Err(ApiError::new(ErrorCode::UnknownMember, why));
         }
     }
+    refuse_weaker_successor(&app, body.to.as_deref()).await?;
     transfer_to(&app, body.to.as_deref()).await
+}
+
+/// Refuses a transfer if every voter that it could go to lacks a protection that this node has.
+async fn refuse_weaker_successor(app: &App, to: Option<&str>) -> ApiResult<()> {
+    if !app.access.requires_token() && !app.access.wants_certificates() {
+        return Ok(());
+    }
+
+    let mut meant = app.node.member_standings();
+    meant.retain(|it| it.voter && !it.own && it.reachable && to.is_none_or(|to| to == it.node_id));
+    let weaknesses = meant.iter().map(|voter| async {
+        let found = comparison::compare(&app.access, &app.config, &voter.address, COMPARISON_LIMIT).await?;
+        let weakness = found.into_iter().find(Difference::is_weaker_peer)?;
+        Some(format!("{} {weakness}", voter.node_id))
+    });
+    let weaknesses: Option<Vec<String>> = join_all(weaknesses).await.into_iter().collect();
+    let Some(first) = weaknesses.as_ref().and_then(|all| all.first()) else { return Ok(()) };
+
+    // A rolling restart that turns a protection off on every node has to move leadership before its last step.
+    if to.is_none() && is_giving_up_protection(app).await {
+        return Ok(());
+    }
+    let why = format!("{} remains the leader, because {first}", app.node.node_id());
+    Err(ApiError::new(ErrorCode::InvalidState, why))
+}
+
+/// Whether this node's next start would lack a protection that it has now.
+async fn is_giving_up_protection(app: &App) -> bool {
+    let live = app.live.clone();
+    let Ok(Ok(Some(next))) = tokio::task::spawn_blocking(move || live.next_access()).await else {
+        return false;
+    };
+
+    app.access.requires_token() && !next.requires_token()
+        || app.access.wants_certificates() && !next.wants_certificates()
 }
 
 /// Transfers leadership to `to`, or to the voter that the leader finds fittest.

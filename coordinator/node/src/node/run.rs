@@ -248,6 +248,7 @@ impl Run {
                 election_timeout: Duration::from_millis(config.election_timeout_min),
                 check: shared.check.clone(),
                 settings: shared.settings.clone(),
+                requires_token: config.enable_auth,
             },
             turns: shared.turns.clone(),
             forked: Box::new({

@@ -1,5 +1,5 @@
 //! A leader that can't serve transfers leadership: its disk is full or failing, a thread is stalled, it is over its
-//! memory limit, or its state is wrong.
+//! memory limit, or its state is wrong. So does one that has authentication off while most voters have it on.
 //!
 //! Looked at once a tick. What is seen also goes into the pulse, so that no leader transfers leadership to a
 //! node in the same trouble.
@@ -34,6 +34,8 @@ pub struct Fitness {
     pub check: Arc<Mutex<SelfCheck>>,
     /// The summary of the state.
     pub settings: Arc<Settings>,
+    /// Whether this node's clients need a token.
+    pub requires_token: bool,
 }
 
 impl Fitness {
@@ -90,7 +92,8 @@ impl<O: OlderEntries> Driver<O> {
         let (diverged, memory_over) =
             (waiting.condition.diverged, self.fitness.capacity.memory_needs_relief());
         let impaired = trouble != Trouble::default() || diverged;
-        if !impaired && !memory_over {
+        let is_exposed = self.is_exposed(waiting);
+        if !impaired && !memory_over && !is_exposed {
             return;
         }
         let now = waiting.origin.elapsed();
@@ -104,6 +107,9 @@ impl<O: OlderEntries> Driver<O> {
         };
         let last_resort = |id| waiting.condition.disk_blocked && waiting.ends.get(&id).is_some_and(writes);
         let target = self.successor(waiting, impaired).or_else(|| self.replica.best_transferee(last_resort));
+        // Neither a shortage of memory nor authentication is a reason to open the cluster to anyone.
+        let must_stay_closed = !impaired && (self.fitness.requires_token || !memory_over);
+        let target = target.filter(|id| !(must_stay_closed && waiting.ends.get(id).is_some_and(is_open)));
         if trouble != before && trouble != Trouble::default() {
             program::passing!(
                 warn,
@@ -115,25 +121,53 @@ impl<O: OlderEntries> Driver<O> {
         if let Some(target) = target
             && self.replica.transfer_to(target).is_ok()
         {
-            program::passing!(warn, ?trouble, diverged, memory_over, target, "transferring leadership");
+            program::passing!(
+                warn,
+                ?trouble,
+                diverged,
+                memory_over,
+                is_exposed,
+                target,
+                "transferring leadership"
+            );
             self.fitness.stall.tried(now);
             self.telemetry.forced_handover();
             waiting.handing_over = true;
         }
     }
 
-    /// The best voter that is well. One that is short of memory is considered only with `any_memory`.
+    /// Whether this node takes commands from anyone, though a majority of the voters would not.
+    fn is_exposed(&self, waiting: &Waiting) -> bool {
+        if self.fitness.requires_token {
+            return false;
+        }
+
+        let voters = self.replica.conf_state().voters;
+        let is_closed =
+            |id: &&u64| waiting.ends.get(*id).is_some_and(|pulse| pulse.requires_token == Some(true));
+        voters.iter().filter(is_closed).count() > voters.len() / 2
+    }
+
+    /// The best voter that is well. One that is short of memory is considered only with `any_memory`, and one that has
+    /// authentication off comes last.
     fn successor(&self, waiting: &Waiting, any_memory: bool) -> Option<u64> {
-        let best = |suits: &dyn Fn(Condition) -> bool| {
-            self.replica.best_transferee(|id| {
-                waiting.ends.get(&id).is_some_and(|pulse| {
-                    is_well(Some(pulse)) && !pulse.condition.diverged && suits(pulse.condition)
+        let among = |may_be_open: bool| {
+            let best = |suits: &dyn Fn(Condition) -> bool| {
+                self.replica.best_transferee(|id| {
+                    waiting.ends.get(&id).is_some_and(|pulse| {
+                        is_well(Some(pulse))
+                            && !pulse.condition.diverged
+                            && (may_be_open || !is_open(pulse))
+                            && suits(pulse.condition)
+                    })
                 })
-            })
+            };
+            best(&|peer| !peer.memory_short && !peer.avoids_leadership)
+                .or_else(|| best(&|peer| !peer.memory_short))
+                .or_else(|| best(&|_| any_memory))
         };
-        best(&|peer| !peer.memory_short && !peer.avoids_leadership)
-            .or_else(|| best(&|peer| !peer.memory_short))
-            .or_else(|| best(&|_| any_memory))
+
+        among(false).or_else(|| among(true))
     }
 
     /// Hands leadership to this member, or to the best one: a member that is well goes first, and a
@@ -175,6 +209,11 @@ impl<O: OlderEntries> Driver<O> {
 /// A member of which this is known would take leadership: a suspect does not, nor one with a damaged log.
 fn can_lead(pulse: Option<&Pulse>) -> bool {
     pulse.is_none_or(|pulse| !pulse.suspect && pulse.release.request.is_none())
+}
+
+/// It says that its clients need no token.
+fn is_open(pulse: &Pulse) -> bool {
+    pulse.requires_token == Some(false)
 }
 
 /// It also says of itself that nothing is wrong with it.

@@ -14,6 +14,7 @@ impl<O: OlderEntries> Driver<O> {
             trouble: waiting.trouble,
             condition: waiting.condition,
             sets: waiting.sets.clone(),
+            requires_token: Some(self.fitness.requires_token),
             ..Pulse::of(&self.replica)
         });
     }

@@ -41,6 +41,9 @@ pub struct Pulse {
     /// Zero if the peer's release does not send it.
     #[serde(skip)]
     pub synced: Synced,
+    /// Whether its clients need a token; none if the peer's release does not say.
+    #[serde(skip)]
+    pub requires_token: Option<bool>,
 }
 
 /// Why a node can't be counted on.
@@ -89,7 +92,7 @@ impl Pulse {
 
     /// A frame's payload; the peer echoes `sent`.
     pub(super) fn encode(&self, sent: u64) -> postcard::Result<Vec<u8>> {
-        postcard::to_stdvec(&(sent, self, self.condition, self.synced))
+        postcard::to_stdvec(&(sent, self, self.condition, self.synced, self.requires_token))
     }
 
     pub(super) fn decode(payload: &[u8]) -> postcard::Result<(u64, Pulse)> {
@@ -98,7 +101,10 @@ impl Pulse {
             (pulse.condition, rest) = postcard::take_from_bytes(rest)?;
         }
         if !rest.is_empty() {
-            pulse.synced = postcard::from_bytes(rest)?;
+            (pulse.synced, rest) = postcard::take_from_bytes(rest)?;
+        }
+        if !rest.is_empty() {
+            pulse.requires_token = postcard::from_bytes(rest)?;
         }
         Ok((sent, pulse))
     }
@@ -116,6 +122,9 @@ mod tests {
         let released = postcard::to_stdvec(&(7_u64, &with, with.condition)).unwrap();
         assert_eq!(Pulse::decode(&released), Ok((7, with.clone())));
         let with = Pulse { synced: Synced { term: 3, index: 9 }, ..with };
+        let released = postcard::to_stdvec(&(7_u64, &with, with.condition, with.synced)).unwrap();
+        assert_eq!(Pulse::decode(&released), Ok((7, with.clone())));
+        let with = Pulse { requires_token: Some(false), ..with };
         let payload = with.encode(7).unwrap();
         assert!(payload.starts_with(&released));
         assert_eq!(Pulse::decode(&payload), Ok((7, with)));

@@ -4,6 +4,7 @@ use super::{Answer, Grade, Line, PeerMeasurements, PeerObservation, PortTaken, S
 use crate::boot::{OWN_NAME, PEERS_NAME, loopback_answer};
 use api::name::is_loopback;
 use coordinator_config::Config;
+use coordinator_config::access::comparison::Difference;
 
 /// A clock that is further off confuses people and everything that expires.
 const MAX_CLOCK_OFFSET_MS: i64 = 250;
@@ -111,6 +112,7 @@ fn judge_peer(config: &Config, peer: &PeerObservation) -> Vec<Line> {
             say(Grade::Failure, format!("{} ({addresses}) is not a coordinator: {what}", peer.address))
         }
     }];
+    lines.extend(judge_access(config, peer));
     if let Some(longest) = peer.round_trips_ms.last() {
         lines.push(say_round_trips(config, peer, *longest));
     }
@@ -123,6 +125,26 @@ fn judge_peer(config: &Config, peer: &PeerObservation) -> Vec<Line> {
         });
     }
     lines
+}
+
+fn judge_access(config: &Config, peer: &PeerObservation) -> Vec<Line> {
+    let Some(differences) = &peer.access else {
+        if config.enable_auth && matches!(&peer.answer, Answer::Node(id) if *id != config.node_id) {
+            return vec![line(
+                Grade::Unknown,
+                &peer.name,
+                "it did not say whether it requires a token".into(),
+            )];
+        }
+        return Vec::new();
+    };
+
+    let judge = |difference: &Difference| {
+        // Users differ for a while whenever one is added, and nothing is open because of that.
+        let grade = if *difference == Difference::OtherUsers { Grade::Warning } else { Grade::Failure };
+        line(grade, &peer.name, format!("it {difference}"))
+    };
+    differences.iter().map(judge).collect()
 }
 
 /// Is this loopback address of a peer one at which the node itself listens?
@@ -216,6 +238,7 @@ mod tests {
             answer,
             round_trips_ms: vec![0.2, 0.3, 0.4],
             clock_offset_ms: Some(3),
+            access: Some(Vec::new()),
         }
     }
 

@@ -10,6 +10,7 @@ mod probe;
 
 use cli::{EXIT_NOT_SO, EXIT_UNKNOWN, print};
 use coordinator_config::Config;
+use coordinator_config::access::comparison::Difference;
 use serde::Serialize;
 use std::process::ExitCode;
 
@@ -24,7 +25,7 @@ pub enum Grade {
     /// It works, but not well.
     Warning,
     Unknown,
-    /// It keeps the cluster from working.
+    /// It keeps the cluster from working, or leaves it open.
     Failure,
 }
 
@@ -79,6 +80,8 @@ pub struct PeerObservation {
     pub round_trips_ms: Vec<f64>,
     /// Its clock minus ours, ms, give or take half a round trip.
     pub clock_offset_ms: Option<i64>,
+    /// How it differs in whom it lets in; none if it was not asked, or did not say.
+    pub access: Option<Vec<Difference>>,
 }
 
 /// What came of asking a peer who it is.
@@ -117,7 +120,9 @@ pub async fn check_peers(config: &Config, json: bool) -> ExitCode {
         Grade::Ok => (0, "no problems: a cluster would work here"),
         Grade::Warning => (0, "a cluster would work here, but see the warnings"),
         Grade::Unknown => (EXIT_UNKNOWN, "not everything could be checked; start the peers and check again"),
-        Grade::Failure => (EXIT_NOT_SO, "a cluster would not work here; fix what failed and check again"),
+        Grade::Failure => {
+            (EXIT_NOT_SO, "a cluster would not work here, or not safely; fix what failed and check again")
+        }
     };
     if json {
         print::json(&serde_json::json!({"verdict": worst, "says": verdict, "lines": lines}));

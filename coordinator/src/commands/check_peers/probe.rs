@@ -2,8 +2,8 @@
 
 use super::{Answer, PeerMeasurements, PeerObservation, PortTaken, SyncTimes};
 use crate::boot::lookup;
-use coordinator_config::access::Access;
 use coordinator_config::access::outbound::{Outbound, PeerError};
+use coordinator_config::access::{Access, comparison};
 use coordinator_config::{Config, Peer};
 use coordinator_node::raft::bootstrap::{IDENTITY_PATH, IdentityCard};
 use futures_util::future::join_all;
@@ -62,6 +62,7 @@ pub(super) async fn measure(config: &Config) -> PeerMeasurements {
 /// Asks as this node does when it runs: with its certificate, and with the proof that it knows the
 /// cluster secret.
 struct PeerProbe {
+    access: Access,
     outbound: Outbound,
     limit: Duration,
 }
@@ -70,7 +71,7 @@ impl PeerProbe {
     fn new(config: &Config) -> Result<PeerProbe, String> {
         let access = Access::from_config(config).map_err(|e| e.to_string())?;
         let outbound = access.outbound().map_err(|e| e.to_string())?;
-        Ok(PeerProbe { outbound, limit: Duration::from_secs(config.connection_timeout + 2) })
+        Ok(PeerProbe { access, outbound, limit: Duration::from_secs(config.connection_timeout + 2) })
     }
 
     async fn get(&self, address: &str, path: &str) -> Result<reqwest::Response, PeerError> {
@@ -94,6 +95,7 @@ async fn look_at(http: Option<&PeerProbe>, config: &Config, peer: &Peer) -> Peer
         answer: Answer::Refused,
         round_trips_ms: Vec::new(),
         clock_offset_ms: None,
+        access: None,
         address,
     };
     if seen.resolved.is_err() {
@@ -118,6 +120,7 @@ async fn look_at(http: Option<&PeerProbe>, config: &Config, peer: &Peer) -> Peer
         }
         seen.round_trips_ms.sort_by(f64::total_cmp);
         seen.clock_offset_ms = clock_offset_ms(http, &seen.address).await;
+        seen.access = comparison::compare(&http.access, config, &seen.address, http.limit).await;
     }
     seen
 }
@@ -128,6 +131,9 @@ async fn who(http: &PeerProbe, address: &str) -> Answer {
         Err(PeerError::Refused(_)) => Answer::Refused,
         Err(error @ (PeerError::Unproved { .. } | PeerError::Untrusted(_))) => {
             Answer::Closed(error.to_string())
+        }
+        Err(error) if program::is_other_protocol(&error.to_string()) => {
+            Answer::Closed("only one of them has TLS on, or another program has the port".into())
         }
         Err(error) => Answer::Silent(error.to_string()),
         Ok(answer) if matches!(answer.status().as_u16(), 401 | 403) => Answer::Closed(why(answer).await),

@@ -1,4 +1,5 @@
 //! Whether a restart would strand a node: it would not start, or its peers or this command could not talk to it.
+//! Or whether it would come back more open than its peers.
 
 use super::LOOK_LIMIT;
 use crate::{CliError, print};
@@ -26,8 +27,14 @@ enum Obstacle {
         "it and {0} would not trust each other's certificates. Put both authorities into `ca_path` on every node first"
     )]
     Authority(String),
-    #[error("it would refuse this command afterwards. Use a token that its next token secret has signed")]
+    #[error(
+        "it would refuse this command afterwards. Use a token that its next token secret has signed, and no login of a user who is removed or gets a new password"
+    )]
     Caller,
+    #[error(
+        "it would start without `{key}`, which {peer} keeps, and a cluster is as open as its most open member. Undo the change, or make it in every node's config first"
+    )]
+    Weaker { key: &'static str, peer: String },
 }
 
 /// Refuses if the node at `address`, whose status is `node`, would be stranded.
@@ -49,9 +56,13 @@ pub(super) async fn check(client: &Client, address: &str, node: &Status) -> Resu
     };
     let asked = node.peers.iter().filter(|peer| peer.reachable).map(|peer| async {
         let keys = client.at(&peer.address).with_deadline(LOOK_LIMIT).get::<NodeKeys>(PATH).await;
-        (peer.node_id.clone(), keys.ok().map(|keys| keys.current))
+        (peer.node_id.clone(), keys.ok())
     });
-    match obstacle(&own, &join_all(asked).await) {
+    let peers = join_all(asked).await;
+
+    let in_force =
+        |(peer, keys): &(String, Option<NodeKeys>)| (peer.clone(), keys.clone().map(|keys| keys.current));
+    match obstacle(&own, &Vec::from_iter(peers.iter().map(in_force))).or_else(|| weakening(&own, &peers)) {
         Some(why) => Err(CliError::NotSo(format!("{name} was not restarted: {why}"))),
         None => Ok(()),
     }
@@ -70,6 +81,26 @@ fn obstacle(own: &NodeKeys, peers: &[(String, Option<KeyIds>)]) -> Option<Obstac
         refusal(next, keys, peer).or_else(|| refusal(keys, next, peer))
     });
     of_peers.or(own.next_start.refuses_caller.then_some(Obstacle::Caller))
+}
+
+/// A protection that the node would lose, though a peer would keep it through its own restart.
+fn weakening(own: &NodeKeys, peers: &[(String, Option<NodeKeys>)]) -> Option<Obstacle> {
+    let mut lost = protections(&own.current);
+    let kept = protections(own.next_start.keys.as_ref()?);
+    lost.retain(|key| !kept.contains(key));
+
+    peers.iter().find_map(|(peer, keys)| {
+        let keys = keys.as_ref()?;
+        let theirs = protections(keys.next_start.keys.as_ref().unwrap_or(&keys.current));
+        let key = theirs.into_iter().find(|key| lost.contains(key))?;
+        Some(Obstacle::Weaker { key, peer: peer.clone() })
+    })
+}
+
+/// The config keys that are set on a node with these keys, of those that peers can do without and still work together.
+fn protections(keys: &KeyIds) -> Vec<&'static str> {
+    let all = [("enable_auth", &keys.token), ("ca_path", &keys.authorities)];
+    all.into_iter().filter(|(_, ids)| !ids.is_empty()).map(|(key, _)| key).collect()
 }
 
 /// Why a node with the keys `called` refuses one with the keys `caller`.
