@@ -374,7 +374,7 @@ tests:
             exp_annotations:
               dashboard_url: ''
               incident_url: ''
-              description: 'node-1 has refused 30 connections beyond max_concurrent_connections within 10 minutes.'
+              description: 'node-1 has refused 30 connections beyond its connection limit within 10 minutes.'
               runbook_url: ''
               summary: 'node-1 refuses connections.'
 

@@ -48,7 +48,7 @@ impl Admission {
             .refuses()
             .or_else(|| {
                 let is_full = open >= most || (failures.is_crowded() && open >= most / 2);
-                is_full.then(|| Reason::Connections.because(format!("{open} of {most} connections")))
+                is_full.then(|| Reason::Connections.because(describe_connections(&self.connections)))
             })
             .or_else(|| {
                 let level = self.level();
@@ -104,4 +104,17 @@ impl Admission {
 
 fn describe(Level { unfinished, limit, .. }: Level) -> String {
     format!("{unfinished} of {limit} unfinished tasks (setting unfinished_tasks)")
+}
+
+/// Names the limit that binds, since raising the other one changes nothing, and who uses it up.
+fn describe_connections(limit: &Limit) -> String {
+    let busiest = limit.busiest_address().map(|(address, count)| format!(", {count} of them from {address}"));
+    let origin = match limit.binding_file_limit() {
+        Some(files) => format!(
+            "the limit comes from the {files} open files that the node may have (raise LimitNOFILE or ulimit -n, and restart it)"
+        ),
+        None => "the limit is max_concurrent_connections".to_owned(),
+    };
+
+    format!("{} of {} connections{}; {origin}", limit.open(), limit.most(), busiest.unwrap_or_default())
 }

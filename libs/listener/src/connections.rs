@@ -25,7 +25,9 @@ use axum::response::Response;
 use futures_util::future::{BoxFuture, Either};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use program::condition::Reason;
+use std::collections::HashMap;
 use std::convert::Infallible;
 use std::future::Future;
 use std::net::{IpAddr, Ipv4Addr};
@@ -59,9 +61,14 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// How many connections there may be, and are.
 #[derive(Debug)]
 pub struct Limit {
-    most: AtomicUsize,
+    /// What the program asks for. The share may allow fewer.
+    wanted: AtomicUsize,
+    /// The process's limit of open files at its start.
+    descriptors: u64,
     share: Share,
     open: AtomicUsize,
+    /// The open connections of each address that has any.
+    by_address: Mutex<HashMap<IpAddr, usize>>,
     refused: AtomicU64,
     overflow: OnceLock<Arc<dyn Overflow>>,
 }
@@ -92,11 +99,16 @@ impl Share {
 impl Limit {
     /// At most `most` connections, and no more than this process has descriptors for.
     pub fn new(most: usize) -> Arc<Limit> {
-        let share = Share::of(program::descriptors::limit());
+        Limit::with_descriptors(most, program::descriptors::limit())
+    }
+
+    fn with_descriptors(most: usize, descriptors: u64) -> Arc<Limit> {
         Arc::new(Limit {
-            most: AtomicUsize::new(most.min(share.most)),
-            share,
+            wanted: AtomicUsize::new(most),
+            descriptors,
+            share: Share::of(descriptors),
             open: AtomicUsize::new(0),
+            by_address: Mutex::default(),
             refused: AtomicU64::new(0),
             overflow: OnceLock::new(),
         })
@@ -113,11 +125,25 @@ impl Limit {
 
     /// Another bound from now on; connections that are open stay.
     pub fn set(&self, most: usize) {
-        self.most.store(most.min(self.share.most), Ordering::Relaxed);
+        self.wanted.store(most, Ordering::Relaxed);
     }
 
     pub fn most(&self) -> usize {
-        self.most.load(Ordering::Relaxed)
+        self.wanted.load(Ordering::Relaxed).min(self.share.most)
+    }
+
+    /// The process's limit of open files, if that allows fewer connections than the program asks for.
+    pub fn binding_file_limit(&self) -> Option<u64> {
+        (self.share.most < self.wanted.load(Ordering::Relaxed)).then_some(self.descriptors)
+    }
+
+    /// The address that holds the most connections, and how many.
+    pub fn busiest_address(&self) -> Option<(IpAddr, usize)> {
+        let by_address = self.by_address.lock();
+        by_address
+            .iter()
+            .map(|(address, count)| (*address, *count))
+            .max_by_key(|&(address, count)| (count, address))
     }
 
     /// Connections that are open.
@@ -130,10 +156,10 @@ impl Limit {
         self.refused.load(Ordering::Relaxed)
     }
 
-    fn enter(self: &Arc<Self>) -> Option<OpenConnection> {
+    fn enter(self: &Arc<Self>, from: IpAddr) -> Option<OpenConnection> {
+        *self.by_address.lock().entry(from).or_default() += 1;
         let before = self.open.fetch_add(1, Ordering::AcqRel);
         let most = self.most();
-        let from = Ipv4Addr::UNSPECIFIED.into();
         let place = OpenConnection { limit: Arc::clone(self), is_beyond: before >= most, from };
         if before >= most {
             self.refused.fetch_add(1, Ordering::Relaxed);
@@ -153,6 +179,14 @@ struct OpenConnection {
 impl Drop for OpenConnection {
     fn drop(&mut self) {
         self.limit.open.fetch_sub(1, Ordering::AcqRel);
+
+        let mut by_address = self.limit.by_address.lock();
+        if let Some(count) = by_address.get_mut(&self.from) {
+            *count -= 1;
+            if *count == 0 {
+                by_address.remove(&self.from);
+            }
+        }
     }
 }
 
@@ -236,12 +270,11 @@ async fn accept(
                 continue;
             }
         };
-        let Some(mut place) = limit.enter() else { continue };
+        let Some(place) = limit.enter(from.ip().to_canonical()) else { continue };
         if let Err(error) = tcp.set_nodelay(true) {
             tracing::debug!(%error, "a connection broke while it was accepted");
             continue;
         }
-        place.from = from.ip().to_canonical();
         // Each poll of a connection locks its token, so connections don't share one.
         let (routes, tls, stop) = (routes.clone(), tls.clone(), stop.child_token());
         tasks.spawn(async move {
@@ -315,7 +348,7 @@ async fn speak<S>(
         phase.store(if is_probe { PROBED } else { SERVING }, Ordering::Release);
         let of_peer = request.uri().path().starts_with("/raft/");
         let answer = if place.is_beyond && !of_peer && !is_probe && place.limit.turns_away(&request) {
-            Either::Left(std::future::ready(crowded(place.limit.most())))
+            Either::Left(std::future::ready(crowded(&place.limit)))
         } else {
             Either::Right(routes.answer(request, &|request| {
                 if certified {
@@ -365,10 +398,16 @@ async fn speak<S>(
 #[derive(Clone)]
 pub struct ConnectionPermit(#[allow(dead_code)] Arc<OpenConnection>);
 
-fn crowded(most: usize) -> Response {
-    let why = format!(
-        "the limit of {most} open connections is reached (on a coordinator, `max_concurrent_connections`, or less where the process may open few files); nothing was done, try again"
-    );
+/// The refusal names no other client's address, because its reader has shown no token.
+fn crowded(limit: &Limit) -> Response {
+    let origin = match limit.binding_file_limit() {
+        Some(files) => format!("the server may open only {files} files"),
+        None => "on a coordinator, `max_concurrent_connections`".to_owned(),
+    };
+    let most = limit.most();
+    let why =
+        format!("the limit of {most} open connections is reached ({origin}); nothing was done, try again");
+
     let mut response = refuse(&Problem::new(ErrorCode::Overloaded, why));
     response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     response

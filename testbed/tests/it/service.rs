@@ -94,10 +94,10 @@ async fn a_node_at_its_connection_limit_still_reports_and_cleans_up() {
     cluster.reload(0, &json!({"max_concurrent_connections": 8})).await.unwrap();
     let crowd = [(); 10].map(|()| std::net::TcpStream::connect(cluster.place(0).address()).unwrap());
     assert_eq!(post(&cluster, 0, "/api/tasks", json!({"type": "noop"})).await.0, 503);
-    assert_eq!(
-        reports(&cluster, 0, "/service/refuses/reason", "connections").await["service"]["refusals"],
-        json!({"connections": 1})
-    );
+    let report = reports(&cluster, 0, "/service/refuses/reason", "connections").await;
+    assert_eq!(report["service"]["refusals"], json!({"connections": 1}));
+    let detail = report["service"]["refuses"]["detail"].as_str().unwrap();
+    assert!(detail.ends_with("of them from 127.0.0.1; the limit is max_concurrent_connections"), "{detail}");
 
     let (pid, own) = (Pid::from_raw(cluster.pid(0).unwrap() as i32), getrlimit(Resource::Nofile));
     prlimit(pid, Resource::Nofile, Rlimit { current: Some(100), ..own }).unwrap();

@@ -159,7 +159,7 @@ metrics! {
     STORE_HEALTHY = Gauge "holdfast.store.healthy" "{store}" [] "1 while DuckDB takes writes.";
     HTTP_REQUEST_DURATION = Histogram "http.server.request.duration" "s" ["http_route", "http_request_method", "http_response_status_code"] "Time to answer an HTTP request.", LATENCY;
     HTTP_CONNECTIONS = Gauge "holdfast.http.connections" "{connection}" [] "Connections to the API port that are open, peers included.";
-    HTTP_CONNECTIONS_REFUSED = Counter "holdfast.http.connections.refused" "{connection}" [] "Connections beyond max_concurrent_connections: answered with 503 or closed.";
+    HTTP_CONNECTIONS_REFUSED = Counter "holdfast.http.connections.refused" "{connection}" [] "Connections beyond max_concurrent_connections, or beyond what the limit of open files allows: answered with 503 or closed.";
     PAGE_DRILL = Gauge "holdfast.page_drill" "{drill}" ["drill"] "1 while `holdfast drill page` runs; missing otherwise.";
     TLS_CERTIFICATE_END = Gauge "holdfast.tls.certificate.end.timestamp" "s" [] "Unix time at which the certificate of this node or monitor ends; missing without TLS.";
     PROCESS_CPU = Counter "process.cpu" "s" [] "CPU time this process has used.";

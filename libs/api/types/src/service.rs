@@ -106,7 +106,7 @@ pub enum Reason {
     TaskLimit,
     /// A queue of requests is full.
     Overloaded,
-    /// It is at `max_concurrent_connections`.
+    /// It has as many connections as `max_concurrent_connections` or its limit of open files allows.
     Connections,
     /// It founded a cluster beside the one that it belongs to.
     Fenced,

@@ -59,6 +59,20 @@ fn clients_leave_descriptors_for_files_and_peers() {
     assert_eq!(Share::of(u64::MAX).reserve, RESERVE);
 }
 
+#[test]
+fn the_limit_that_binds_and_the_busiest_address_are_known() {
+    let limit = Limit::with_descriptors(10_000, 256);
+    assert_eq!((limit.most(), limit.binding_file_limit()), (32, Some(256)));
+    limit.set(8);
+    assert_eq!((limit.most(), limit.binding_file_limit()), (8, None));
+
+    let [quiet, busy] = [2, 1].map(|last| IpAddr::from([192, 0, 2, last]));
+    let places = [busy, quiet, busy].map(|from| limit.enter(from));
+    assert_eq!(limit.busiest_address(), Some((busy, 2)));
+    drop(places);
+    assert_eq!(limit.busiest_address(), None);
+}
+
 #[tokio::test]
 async fn beyond_the_limit_only_peers_and_probes_are_served_and_the_others_are_told() {
     let serving = Serving::start(2).await;
@@ -143,7 +157,7 @@ async fn a_slow_head_is_cut_off_and_an_idle_connection_is_not() {
     let limit = Limit::new(1);
     let router = Router::new().route("/", get(|| async { "served" }));
     let stop = CancellationToken::new();
-    let place = limit.enter().unwrap();
+    let place = limit.enter(Ipv4Addr::LOCALHOST.into()).unwrap();
     let task = tokio::spawn(connection(server, place, router.into(), None, limits, stop));
     let request = b"GET / HTTP/1.1\r\nhost: x\r\n\r\n";
     client.write_all(request).await.unwrap();
@@ -182,7 +196,7 @@ fn answering(
     let (client, server) = tokio::io::duplex(pipe_bytes);
     let limit = Limit::new(1);
     let router = Router::new().route("/", get(move || async move { "s".repeat(bytes) }));
-    let place = limit.enter().unwrap();
+    let place = limit.enter(Ipv4Addr::LOCALHOST.into()).unwrap();
     let stop = CancellationToken::new();
     let task = tokio::spawn(connection(server, place, router.into(), tls, limits, stop));
     (client, limit, task)

@@ -242,7 +242,7 @@ fn refusal(view: &ClusterView, leader: &NodeView, report: &Report) -> Option<Str
             Reason::DiskFull => "has a full disk".into(),
             Reason::MajorityDiskFull => "finds the disks of a majority full".into(),
             Reason::TaskLimit => "is at the cluster's task limit".into(),
-            Reason::Connections => "is at max_concurrent_connections".into(),
+            Reason::Connections => "is at its connection limit".into(),
             _ => format!("refuses them ({})", shorten(&obstacle.detail, 160)),
         });
     }
