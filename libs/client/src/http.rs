@@ -15,7 +15,9 @@ use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, OtherError, RootCertStore, SignatureScheme,
+};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -134,7 +136,35 @@ impl<T> std::fmt::Debug for Reread<T> {
 }
 
 /// The authorities of a file, as every new connection finds them.
-type Authorities = Reread<Arc<WebPkiServerVerifier>>;
+type Authorities = Reread<Trust>;
+
+#[derive(Clone)]
+struct Trust {
+    verifier: Arc<WebPkiServerVerifier>,
+    /// Whether the system's authorities count too. The file may then be meant for other servers.
+    includes_system: bool,
+}
+
+/// No authority in the file has signed a server's certificate. It begins as the TLS library's own errors do.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "invalid peer certificate: its certificate is signed by no authority in {}, so that file may be outdated (UnknownIssuer; if the authority was replaced, get the current file from whoever runs the cluster)",
+    .0.display()
+)]
+struct ForeignAuthority(PathBuf);
+
+/// Whether a request failed because no authority in this program's file has signed the server's certificate.
+pub fn is_foreign_authority(error: &(dyn std::error::Error + 'static)) -> bool {
+    if let Some(rustls::Error::Other(OtherError(inner))) = error.downcast_ref() {
+        return inner.is::<ForeignAuthority>();
+    }
+
+    // The `source` of an IO error skips the error that it wraps.
+    match error.downcast_ref::<std::io::Error>() {
+        Some(io) => io.get_ref().is_some_and(|inner| is_foreign_authority(inner)),
+        None => error.source().is_some_and(is_foreign_authority),
+    }
+}
 
 impl ServerCertVerifier for Authorities {
     fn verify_server_cert(
@@ -145,7 +175,16 @@ impl ServerCertVerifier for Authorities {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        self.present().verify_server_cert(certificate, chain, name, ocsp, now)
+        let trust = self.present();
+        match trust.verifier.verify_server_cert(certificate, chain, name, ocsp, now) {
+            // If a new authority has the old one's name, the library finds an issuer and blames the signature.
+            Err(rustls::Error::InvalidCertificate(
+                CertificateError::UnknownIssuer | CertificateError::BadSignature,
+            )) if !trust.includes_system => {
+                Err(rustls::Error::Other(OtherError(Arc::new(ForeignAuthority(self.path.clone())))))
+            }
+            verdict => verdict,
+        }
     }
 
     fn verify_tls12_signature(
@@ -154,7 +193,7 @@ impl ServerCertVerifier for Authorities {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.present().verify_tls12_signature(message, certificate, signature)
+        self.present().verifier.verify_tls12_signature(message, certificate, signature)
     }
 
     fn verify_tls13_signature(
@@ -163,11 +202,11 @@ impl ServerCertVerifier for Authorities {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.present().verify_tls13_signature(message, certificate, signature)
+        self.present().verifier.verify_tls13_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.present().supported_verify_schemes()
+        self.present().verifier.supported_verify_schemes()
     }
 }
 
@@ -402,12 +441,13 @@ fn check_token(token: &str) -> Result<(), String> {
     }
 }
 
-fn read_ca(path: &Path) -> Result<Arc<WebPkiServerVerifier>, AccessError> {
-    read_ca_with(path, Vec::new())
+fn read_ca(path: &Path) -> Result<Trust, AccessError> {
+    Ok(Trust { verifier: read_ca_with(path, Vec::new())?, includes_system: false })
 }
 
-fn read_ca_and_system(path: &Path) -> Result<Arc<WebPkiServerVerifier>, AccessError> {
-    read_ca_with(path, rustls_native_certs::load_native_certs().certs)
+fn read_ca_and_system(path: &Path) -> Result<Trust, AccessError> {
+    let verifier = read_ca_with(path, rustls_native_certs::load_native_certs().certs)?;
+    Ok(Trust { verifier, includes_system: true })
 }
 
 fn read_ca_with(

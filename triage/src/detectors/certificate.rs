@@ -1,4 +1,5 @@
-//! Certificate: a node's certificate has expired, or is not accepted for another reason.
+//! Certificate: a node's certificate has expired, or is not accepted for another reason. Or the observer's own
+//! authority file is outdated.
 //!
 //! Connections outlive the certificate that they began with, so a node may still report while new clients refuse it.
 
@@ -17,8 +18,20 @@ pub fn detect(now: &ClusterView, window: &Window, limits: &Limits) -> Vec<Findin
         Some((node.name().to_owned(), format!("the certificate of {} {}", node.name(), fault(now, node)?)))
     };
     let (nodes, evidence) = now.nodes.iter().filter_map(named).unzip();
+    if is_own_file_outdated(now) {
+        return vec![Finding::new(Cause::AuthorityOutdated, Severity::Warning, held, nodes, evidence)];
+    }
+
     let severity = if now.quorum.is_met() { Severity::Warning } else { Severity::Critical };
     vec![Finding::new(Cause::Certificate, severity, held, nodes, evidence)]
+}
+
+/// Whether no node that answers has a certificate from the observer's authority. Nodes hardly all get a wrong one at once.
+fn is_own_file_outdated(view: &ClusterView) -> bool {
+    let is_foreign = |node: &NodeView| matches!(node.failure, Some(ScrapeFailure::ForeignAuthority { .. }));
+    let is_silent = |node: &NodeView| node.failure.as_ref().is_some_and(|failure| !failure.answered());
+
+    view.nodes.iter().any(is_foreign) && view.nodes.iter().all(|node| is_foreign(node) || is_silent(node))
 }
 
 fn fault(at: &ClusterView, node: &NodeView) -> Option<String> {
@@ -27,7 +40,9 @@ fn fault(at: &ClusterView, node: &NodeView) -> Option<String> {
         _ if node.probe_phase() == Some(api::probe::Phase::Handshake) => {
             probed.map(|found| found.detail.clone())
         }
-        Some(ScrapeFailure::Certificate { fault }) => Some(fault.clone()),
+        Some(ScrapeFailure::Certificate { fault } | ScrapeFailure::ForeignAuthority { fault }) => {
+            Some(fault.clone())
+        }
         Some(_) => None,
         None => node.report.as_ref()?.status.peers.iter().filter(|peer| !peer.reachable).find_map(|peer| {
             let link = at.link(&peer.node_id, node.name()).filter(|link| link.hearing == Hearing::Silent)?;

@@ -189,7 +189,9 @@ fn of_error(error: &reqwest::Error, failure: ScrapeFailure) -> ProbeFailure {
         return Phase::Resolve.failed(shorten(program::last_link(&why), 200));
     }
     match failure {
-        ScrapeFailure::Certificate { fault } => Phase::Handshake.failed(fault),
+        ScrapeFailure::Certificate { fault } | ScrapeFailure::ForeignAuthority { fault } => {
+            Phase::Handshake.failed(fault)
+        }
         ScrapeFailure::Unreachable { why } if error.is_connect() => {
             Phase::Connect.failed(program::last_link(&why))
         }

@@ -127,6 +127,12 @@ pub enum ScrapeFailure {
         /// What is wrong with it.
         fault: String,
     },
+    /// No authority in the observer's file has signed its certificate.
+    #[error("its certificate {fault}")]
+    ForeignAuthority {
+        /// The same in words, with the file's path.
+        fault: String,
+    },
     /// Something else than the member has its address.
     #[error("{who} answers there")]
     Stranger { who: String },
@@ -151,7 +157,9 @@ impl ScrapeFailure {
         match self {
             ScrapeFailure::Refused => "refused",
             ScrapeFailure::TimedOut { .. } => "timed_out",
-            ScrapeFailure::Unreachable { .. } | ScrapeFailure::Certificate { .. } => "unreachable",
+            ScrapeFailure::Unreachable { .. }
+            | ScrapeFailure::Certificate { .. }
+            | ScrapeFailure::ForeignAuthority { .. } => "unreachable",
             ScrapeFailure::HttpStatus { .. } => "http_status",
             ScrapeFailure::Malformed { .. } | ScrapeFailure::Stranger { .. } => "malformed",
         }
@@ -166,6 +174,7 @@ impl ScrapeFailure {
             ScrapeFailure::HttpStatus { .. }
                 | ScrapeFailure::Malformed { .. }
                 | ScrapeFailure::Certificate { .. }
+                | ScrapeFailure::ForeignAuthority { .. }
                 | ScrapeFailure::Stranger { .. }
         )
     }

@@ -344,6 +344,9 @@ fn classify(error: &reqwest::Error, waited: Duration) -> ScrapeFailure {
     }
     let why = program::error_chain(error);
     match program::certificate_fault(&why) {
+        Some(fault) if client::http::is_foreign_authority(error) => {
+            ScrapeFailure::ForeignAuthority { fault: report::shorten(&fault, 300) }
+        }
         Some(fault) => ScrapeFailure::Certificate { fault: report::shorten(&fault, 300) },
         None if program::is_other_protocol(&why) => {
             ScrapeFailure::Malformed { why: report::shorten(program::last_link(&why), 300) }

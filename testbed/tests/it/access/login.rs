@@ -127,6 +127,7 @@ fn one_login_serves_every_command() {
     site.shows("holdfast tasks cancel onl", 1, "no task");
     site.shows("HOLDFAST_TOKEN=other holdfast workers", 1, "the token can't be read");
     tokens_go_to_no_other_address(&site);
+    an_outdated_authority_file_is_named(&site);
 
     site.started[0].kill9();
     site.soon_shows("holdfast incidents", "node-1");
@@ -150,6 +151,23 @@ fn variables_serve_every_command(site: &Guarded) {
     }
     site.shows(&format!("{shell}; holdfast node verify $NODE2"), 0, "node-2 was checked");
     site.shows(&format!("{shell}; holdfast repair resume"), 0, "repair");
+}
+
+fn an_outdated_authority_file_is_named(site: &Guarded) {
+    std::fs::write(site.path("old-ca.pem"), Authority::new().pem).unwrap();
+    let colleague = "export HOLDFAST_PROFILE=none HOLDFAST_COORDINATORS=https://$NODE1,https://$NODE2,https://$NODE3 \
+        HOLDFAST_CA=old-ca.pem HOLDFAST_TOKEN_FILE=operator.token HOLDFAST_MONITOR=$DAEMON";
+
+    for (command, heading) in
+        [("status", "outdated authority file"), ("doctor", "outdated authority file"), ("workers", "")]
+    {
+        let (code, said) = site.shell(&format!("{colleague}; holdfast {command}"));
+        assert!(code != 0 && said.contains(heading), "{command}: {said}");
+        assert!(
+            said.contains("old-ca.pem, so that file may be outdated") && !said.contains("Renew"),
+            "{said}"
+        );
+    }
 }
 
 /// Under another name, each program would accept the profile's token if it got it.
