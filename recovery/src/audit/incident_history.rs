@@ -228,6 +228,29 @@ impl IncidentHistory {
         self.faults.get(key).cloned().unwrap_or_default()
     }
 
+    /// Moves every time after `now_ms` back to it. A clock that was ahead has left such times, and cooldowns and alerts
+    /// would wait for them.
+    pub fn rewind_to(&mut self, now_ms: u64) {
+        let mut times = vec![&mut self.last_action_ms];
+        times.extend(&mut self.moved_leadership_ms);
+        for fault in self.faults.values_mut() {
+            times.extend(&mut fault.last_failed_ms);
+            times.extend(&mut fault.orderly_restart_ms);
+            times.extend(&mut fault.starts_ms);
+        }
+        for open in self.open.values_mut() {
+            times.push(&mut open.seen_ms);
+            times.extend(&mut open.intent_ms);
+            times.extend(&mut open.retried_ms);
+            times.extend(open.asks.as_mut().map(|asks| &mut asks.since_ms));
+            times.extend(open.taken.iter_mut().map(|past| &mut past.at_ms));
+        }
+
+        for at_ms in times {
+            *at_ms = now_ms.min(*at_ms);
+        }
+    }
+
     /// Takes in one more record.
     pub fn take(&mut self, record: &Record) {
         self.generation = self.generation.max(record.generation);
