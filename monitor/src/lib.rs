@@ -8,6 +8,7 @@ pub mod access;
 pub mod actions;
 pub mod audit_feed;
 pub mod cli;
+mod clock_watch;
 pub mod cluster_history;
 pub mod config;
 pub mod daemon;

@@ -1,5 +1,6 @@
 //! IO: round after round. Asks, joins, remembers, shows; and follows who there is to ask.
 
+use crate::clock_watch::ClockWatch;
 use crate::cluster_history::{self, ClusterHistory};
 use crate::config::MonitorConfig;
 use crate::discovery::sources::{NodesFile, NodesName, resolve};
@@ -110,7 +111,11 @@ pub(crate) async fn run(
     journal: &mut Option<Journal>,
 ) -> Infallible {
     let known = journal.as_ref().and_then(Journal::known_cluster);
-    let mut observer = Observer::new(config.limits.clone(), config.interval.as_secs_f64()).knowing(known);
+    let new_observer =
+        |known| Observer::new(config.limits.clone(), config.interval.as_secs_f64()).knowing(known);
+    let mut observer = new_observer(known);
+    let began = Instant::now();
+    let mut clocks = ClockWatch::default();
     let mut sampling = Sampler::default();
     let mut discovery = Discovery::new(config, journal.as_ref());
     let mut has_past = shared.history.has_past();
@@ -129,6 +134,16 @@ pub(crate) async fn run(
         let mut reports = scraper.round().await;
         changes.extend(discovery.roster.settle(&mut reports));
         let input = input(shared, config, &scraper, &recorder, reports);
+        // The observer times everything by the dates of its rounds. Across a step, a moment would look like a long
+        // stall, or a wait would never end. So it begins anew, as after a restart.
+        if let Some(step) = clocks.step(input.at, began.elapsed()) {
+            program::passing!(
+                warn,
+                seconds = step.as_secs(),
+                "this host's clock was set; the cluster is judged anew"
+            );
+            observer = new_observer(observer.cluster().cloned());
+        }
         triage::evidence::recording::record(|| &input);
         let mut round = observer.observe(&input);
         if let Some(known) = observer.cluster().filter(|_| config.follow_members) {
@@ -143,7 +158,8 @@ pub(crate) async fn run(
         }
         let took = started.elapsed();
         let incidents = record_incidents(shared, &mut recorder, &round);
-        shared.history.record(past(&mut sampling, &round, took, late, incidents));
+        let cluster_at = round.view.time_of_most_nodes().and_then(|at| clocks.believed(at, began.elapsed()));
+        shared.history.record(Record { cluster_at, ..past(&mut sampling, &round, took, late, incidents) });
         let (rounds, dropped_rounds) = pace.began(late, config.interval);
         let own = OwnState {
             interval_ms: config.interval.as_millis() as u64,
@@ -266,21 +282,13 @@ fn past(sampling: &mut Sampler, round: &Round, took: Duration, late: Duration, i
     let ended = |f: &triage::Finding| FindingEnd { kind: f.kind, nodes: f.nodes.clone(), at };
     Record {
         at,
-        cluster_at: time_of_most_nodes(&round.view),
+        cluster_at: None,
         samples: sampling.take(&round.view, above_info(&round.findings), own),
         events: round.events.clone(),
         incidents,
         begun: round.begun.iter().map(|finding| FindingStart { finding: finding.clone(), at }).collect(),
         ended: round.ended.iter().map(ended).collect(),
     }
-}
-
-/// The latest time that the clocks of more than half of the reporting nodes have reached.
-fn time_of_most_nodes(view: &triage::ClusterView) -> Option<Timestamp> {
-    let mut times: Vec<Timestamp> =
-        view.nodes.iter().filter_map(|node| Some(node.report.as_ref()?.now)).collect();
-    times.sort_unstable_by(|a, b| b.cmp(a));
-    times.get(times.len() / 2).copied()
 }
 
 fn record_incidents(shared: &Shared, recorder: &mut Recorder, round: &Round) -> Changes {

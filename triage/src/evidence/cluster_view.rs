@@ -428,6 +428,13 @@ impl ClusterView {
         reporting(&self.nodes)
     }
 
+    /// The latest time that the clocks of more than half of the reporting nodes have reached.
+    pub fn time_of_most_nodes(&self) -> Option<Timestamp> {
+        let mut times = Vec::from_iter(self.reporting().map(|(_, report)| report.now));
+        times.sort_unstable_by(|a, b| b.cmp(a));
+        times.get(times.len() / 2).copied()
+    }
+
     /// The node of that name (node id, else address).
     pub fn node(&self, name: &str) -> Option<&NodeView> {
         self.places.node(&self.nodes, &self.links, name)

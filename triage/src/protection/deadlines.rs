@@ -12,19 +12,36 @@ use jiff::Timestamp;
 const NOTICE_SECONDS: f64 = 14.0 * 86_400.0;
 /// A nightly backup may be two hours late.
 const MAX_BACKUP_AGE_SECONDS: f64 = 26.0 * 3_600.0;
+/// How far in the future a backup's date may lie. It delays the report of a missing backup by that much.
+const MAX_BACKUP_LEAD_SECONDS: f64 = 2.0 * 3_600.0;
 
 fn date(at: Timestamp) -> String {
     at.strftime("%Y-%m-%d %H:%M UTC").to_string()
 }
 
+/// The time that deadlines are compared with. The observer's clock may be wrong, and a daemon keeps that of its start.
+fn today(view: &ClusterView) -> Timestamp {
+    view.time_of_most_nodes().unwrap_or(view.at)
+}
+
+/// A backup from the future was dated by a wrong clock, and would otherwise stay recent until that time.
+fn is_past(at: Timestamp, view: &ClusterView) -> bool {
+    seconds_between(today(view), at) <= MAX_BACKUP_LEAD_SECONDS
+}
+
+fn is_recent(at: Timestamp, view: &ClusterView) -> bool {
+    is_past(at, view) && seconds_between(at, today(view)) <= MAX_BACKUP_AGE_SECONDS
+}
+
 fn lasts(until: Timestamp, view: &ClusterView) -> Answer {
-    if seconds_between(view.at, until) < NOTICE_SECONDS { No } else { Yes }
+    if seconds_between(today(view), until) < NOTICE_SECONDS { No } else { Yes }
 }
 
 /// Judges the newest backup that any node knows of. A voter that is silent may know of a newer one.
 pub(crate) fn backup(site: &Site<'_>) -> Vec<Check> {
-    let newest = site.stated(Backup).filter(|check| check.answer == Yes).filter_map(|check| check.at).max();
-    if let Some(at) = newest.filter(|at| seconds_between(*at, site.view.at) <= MAX_BACKUP_AGE_SECONDS) {
+    let times = site.stated(Backup).filter(|check| check.answer == Yes).filter_map(|check| check.at);
+    let newest = times.max_by_key(|at| (is_past(*at, site.view), *at));
+    if let Some(at) = newest.filter(|at| is_recent(*at, site.view)) {
         return vec![
             Backup.check("", Yes, format!("a backup of {} was stored and verified", date(at))).at(at),
         ];
@@ -48,7 +65,7 @@ pub(crate) fn backup(site: &Site<'_>) -> Vec<Check> {
 }
 
 fn expiry(subject: &str, at: Timestamp, view: &ClusterView) -> Check {
-    let verb = if at <= view.at { "expired" } else { "expires" };
+    let verb = if at <= today(view) { "expired" } else { "expires" };
     Expiry.check(subject, lasts(at, view), format!("{subject} {verb} on {}", date(at))).at(at)
 }
 
@@ -68,7 +85,7 @@ fn backup_token(view: &ClusterView) -> Option<&Check> {
     let of_nodes = view.statements().into_iter().filter(|it| it.program == api::condition::Program::Node);
     let backups =
         of_nodes.filter_map(|it| Some((it.checks.iter().find(|check| check.safeguard == Backup)?.at?, it)));
-    let recent = backups.filter(|(at, _)| seconds_between(*at, view.at) <= MAX_BACKUP_AGE_SECONDS);
+    let recent = backups.filter(|(at, _)| is_recent(*at, view));
     recent.max_by_key(|(at, _)| *at)?.1.checks.iter().find(|check| check.subject == BACKUP_TOKEN)
 }
 

@@ -169,6 +169,27 @@ fn an_old_backup_and_an_expiring_token_are_incidents_that_outlast_a_silent_witne
 }
 
 #[test]
+fn deadlines_go_by_the_nodes_clocks() {
+    let mut watch = Watch::new();
+    watch.after(90, |_| {}).is([Yes; 5], &[], "Protected");
+
+    // The observer is a year ahead of the nodes.
+    watch.seconds = 365.0 * DAY_SECONDS;
+    let set_back =
+        |answers: &mut Answers| (1..=3).for_each(|n| answers.report(n).now = reports::after(100.0));
+    assert_eq!(watch.after(5, set_back).answers, [Yes; 5]);
+}
+
+#[test]
+fn a_backup_that_a_wrong_clock_has_dated_hides_no_missing_one() {
+    let told = told(|answers| {
+        age_backups(answers);
+        check(answers, 1, Backup).at = Some(reports::after(365.0 * DAY_SECONDS));
+    });
+    assert_eq!(told.incidents, ["restore at risk"]);
+}
+
+#[test]
 fn nothing_is_yes_without_evidence() {
     let earlier = told(|answers| answers.0.iter_mut().for_each(|node| node.stated = None));
     earlier.is([Unknown, NotSetUp, Unknown, Unknown, NotSetUp], &[], "node-1 runs an earlier release");

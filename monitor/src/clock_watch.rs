@@ -1,0 +1,72 @@
+//! PURE. Notices when wall clocks are set, by comparing them with the time for which the monitor has run.
+
+use jiff::{SignedDuration, Timestamp};
+use std::time::Duration;
+
+/// A smaller change of the monitor's clock between two rounds does not mislead the detectors.
+const STEP: SignedDuration = SignedDuration::from_secs(5);
+/// How far the nodes' time may run ahead of the monitor's uptime, and still count for retention.
+const BELIEVED_LEAD: SignedDuration = SignedDuration::from_mins(5);
+/// Besides, clocks may drift apart by one part in this many.
+const DRIFT_ONE_IN: u32 = 1_000;
+
+#[derive(Debug, Default)]
+pub(crate) struct ClockWatch {
+    /// When the monitor started, by its clock as that was in the last round.
+    own_start: Option<Timestamp>,
+    /// When the monitor started, by the nodes' clocks as they were when it first heard them.
+    believed_start: Option<Timestamp>,
+}
+
+impl ClockWatch {
+    /// By how much the monitor's clock was set since the last call, if that matters.
+    pub(crate) fn step(&mut self, now: Timestamp, uptime: Duration) -> Option<SignedDuration> {
+        let start = now.checked_sub(uptime).ok()?;
+        let step = start.duration_since(self.own_start.replace(start)?);
+        (step.abs() >= STEP).then_some(step)
+    }
+
+    /// The nodes' time without a jump ahead. A time server may mislead the nodes and the monitor alike, and all
+    /// measurements would then look old.
+    pub(crate) fn believed(&mut self, nodes_time: Timestamp, uptime: Duration) -> Option<Timestamp> {
+        let start = *self.believed_start.get_or_insert(nodes_time.checked_sub(uptime).ok()?);
+        let latest =
+            start.checked_add(uptime + uptime / DRIFT_ONE_IN).ok()?.checked_add(BELIEVED_LEAD).ok()?;
+        Some(nodes_time.min(latest))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const YEAR: i64 = 365 * 86_400;
+
+    fn at(seconds: i64) -> Timestamp {
+        Timestamp::from_second(1_800_000_000 + seconds).unwrap()
+    }
+
+    #[test]
+    fn a_step_of_the_clock_is_noticed_once() {
+        let mut watch = ClockWatch::default();
+        let mut step =
+            |wall, uptime| watch.step(at(wall), Duration::from_secs(uptime)).map(|it| it.as_secs());
+
+        assert_eq!(step(0, 0), None);
+        assert_eq!(step(61, 60), None, "a late round");
+        assert_eq!(step(662, 61), Some(600));
+        assert_eq!(step(663, 62), None);
+        assert_eq!(step(64, 63), Some(-600));
+    }
+
+    #[test]
+    fn a_jump_of_all_clocks_makes_no_measurement_old() {
+        let mut watch = ClockWatch::default();
+        let mut believed = |wall, uptime| watch.believed(at(wall), Duration::from_secs(uptime));
+
+        assert_eq!(believed(0, 0), Some(at(0)));
+        assert_eq!(believed(YEAR + 1_000, 1_000), Some(at(1_301)));
+        assert_eq!(believed(YEAR + 9_000, 9_000), Some(at(9_309)), "the time still passes");
+        assert_eq!(believed(10_000, 10_000), Some(at(10_000)));
+    }
+}
