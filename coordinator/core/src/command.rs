@@ -347,6 +347,13 @@ impl Command {
         postcard::to_extend(self, capacity).unwrap_or_default()
     }
 
+    /// Whether these bytes from [`Command::encode`] are a [`Command::RevokeToken`].
+    pub fn is_revocation(encoded: &[u8]) -> bool {
+        // The first byte is the variant's place in the enum, which the log's format fixes.
+        const REVOKE_TOKEN: u8 = 22;
+        encoded.first() == Some(&REVOKE_TOKEN)
+    }
+
     /// The command's name, for metrics and the decoded log.
     pub const fn name(&self) -> &'static str {
         match self {

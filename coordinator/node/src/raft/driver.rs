@@ -15,6 +15,7 @@ use crate::raft::publish::Publisher;
 use crate::raft::pulse::{Condition, Pulse, Trouble};
 use crate::raft::snapshots::SnapshotName;
 use crate::raft::transport::Transport;
+use coordinator_core::command::Command;
 use coordinator_core::machine::members::MemberChange;
 use coordinator_core::receipts::join_context;
 use coordinator_core::replica::{
@@ -331,7 +332,15 @@ impl<O: OlderEntries> Driver<O> {
         // The log's time stops with this process: what it decides (named leases, time limits) is not held
         // against those who could not reach it.
         let mono_ms = self.transport.now_ms();
-        let wall_ms = jiff::Timestamp::now().as_millisecond();
+        let mut wall_ms = jiff::Timestamp::now().as_millisecond();
+        // A revocation drops those whose tokens have expired by its date. If only our clock says so, they would be valid
+        // again.
+        if commands.iter().any(|command| Command::is_revocation(command)) {
+            let mut clocks_ms =
+                Vec::from_iter(self.transport.peer_clocks_ms().into_values().chain([wall_ms]));
+            clocks_ms.sort_unstable();
+            wall_ms = wall_ms.min(clocks_ms[(clocks_ms.len() - 1) / 2]);
+        }
         match self.replica.propose_with(&commands, context, mono_ms, wall_ms, tag) {
             Ok(()) => {
                 let waiters: Vec<Waiter> = proposals.into_iter().map(|p| p.waiter).collect();
