@@ -36,6 +36,8 @@ pub struct Coverage {
     pub aged_through: u64,
     /// The last time that retention believed, in Unix milliseconds. A start that is much later may have a wrong clock.
     pub believed_ms: Option<i64>,
+    /// Whether the clocks were then ahead of that time, after a jump that nobody had confirmed.
+    pub had_jumped: bool,
     /// How far the log had come at some times within the retention, the earliest first.
     pub milestones: Vec<Milestone>,
     /// Tasks whose absence is known and accepted. They are still copied if a peer turns out to have them.
@@ -177,9 +179,17 @@ impl Store {
         self.shared.coverage.get()
     }
 
-    /// Sets [`Coverage::believed_ms`].
-    pub fn save_believed_time(&self, believed_ms: i64) -> Result<(), StoreError> {
-        self.shared.coverage.change(|coverage| coverage.believed_ms = Some(believed_ms))
+    /// Reads a part of the coverage, without copying all of it.
+    pub fn read_coverage<T>(&self, read: impl FnOnce(&Coverage) -> T) -> T {
+        read(&self.shared.coverage.coverage.lock())
+    }
+
+    /// Sets [`Coverage::believed_ms`] and [`Coverage::had_jumped`].
+    pub fn save_believed_time(&self, believed_ms: i64, had_jumped: bool) -> Result<(), StoreError> {
+        self.shared.coverage.change(|coverage| {
+            coverage.believed_ms = Some(believed_ms);
+            coverage.had_jumped = had_jumped;
+        })
     }
 
     /// Adds a milestone, and forgets those that are more than `keep_ms` away from it.

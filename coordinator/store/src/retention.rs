@@ -53,6 +53,15 @@ impl Store {
     pub fn newest_history_before(&self, before_ms: i64) -> Result<Option<i64>, StoreError> {
         self.apart(|connection| newest_before(connection, before_ms))
     }
+
+    /// How many tasks in the history ended before `before_ms`.
+    pub fn tasks_ended_before(&self, before_ms: i64) -> Result<u64, StoreError> {
+        let sql = format!(
+            "SELECT count(*) FROM results r WHERE finished_at < {} AND {VALID}",
+            timestamp(before_ms)
+        );
+        self.apart(|connection| number(connection, &sql))
+    }
 }
 
 /// Tells the rows that are past an [`AgeLimit`].

@@ -4,6 +4,7 @@
 //! prints one document on standard output. Progress and errors go to standard error. Exit codes: 0 done; 1
 //! the answer is no, the request was refused, or a task failed; 2 unknown (no answer, wrong usage).
 
+mod clock_jump;
 mod cluster;
 mod connection;
 mod doctor;

@@ -1,6 +1,6 @@
 //! `holdfast node`: the repairs of one node, by hand.
 
-use super::{CliError, ClusterArgs, EXIT_NOT_SO, EXIT_UNKNOWN, long_work, print};
+use super::{CliError, ClusterArgs, EXIT_NOT_SO, EXIT_UNKNOWN, clock_jump, long_work, print};
 use api::admin::AdminCall;
 use api::cluster::{Report, Status};
 use api::history::ImportHistory;
@@ -23,7 +23,7 @@ const STATUS_LIMIT: Duration = Duration::from_secs(5);
 /// Check or repair one node. Whatever is replaced goes into the node's quarantine folder.
 ///
 /// Long work shows its progress, and continues on the node if you stop the command. Exit code 0: done, or begun in the
-/// background. 1: the node refused, `verify` found damage, or the history stays incomplete. 2: no answer, no progress
+/// background. 1: the node refused, `verify` found damage, `cancel` left an operation running, or the history stays incomplete. 2: no answer, no progress
 /// for 300 s, or a check could not run.
 #[derive(Debug, clap::Args)]
 pub struct NodeCommand {
@@ -35,6 +35,12 @@ pub struct NodeCommand {
     /// For import-history: a folder in the node's quarantine, or the `history` folder of a backup unpacked on its host.
     #[arg(long, value_name = "FOLDER", required_if_eq("repair", "import-history"))]
     from: Option<String>,
+    /// Refuse if another node answers at the address, as at a loopback address on the wrong host.
+    #[arg(long = "node", value_name = "ID", allow_hyphen_values = true)]
+    node_id: Option<String>,
+    /// For clean-up: if the node's clock has jumped ahead, keep the history that looks too old, and don't ask.
+    #[arg(long)]
+    distrust_clock: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -43,7 +49,7 @@ pub struct NodeCommand {
 enum Repair {
     /// Check its log, its state and its database.
     Verify,
-    /// Free disk space and memory, and raise its limit of open files. Check its host's date first: this deletes the history that is too old by that date.
+    /// Free disk space and memory, and raise its limit of open files. If its clock has jumped ahead, this says what that date would delete, and on a terminal asks first.
     CleanUp,
     /// Cancel its long operations.
     Cancel,
@@ -68,13 +74,27 @@ impl NodeCommand {
         if self.from.is_some() && self.repair != Repair::ImportHistory {
             return Err(CliError::Usage("--from is only for import-history".into()));
         }
+        if self.distrust_clock && self.repair != Repair::CleanUp {
+            return Err(CliError::Usage("--distrust-clock is only for clean-up".into()));
+        }
+
         let node = self.cluster.node(&self.address)?;
         let status: Status = node.with_deadline(STATUS_LIMIT).get("/api/status").await?;
+        let finding = format!("{} leads to", self.address);
+        program::arguments::check_node(self.node_id.as_deref(), &status.node_id, &finding)
+            .map_err(CliError::NotSo)?;
+
         let by_hand =
             json!(AdminCall { by_hand: true, cluster_id: status.cluster_id.clone(), ..AdminCall::default() });
         let (call, body, done) = match self.repair {
             Repair::Verify => ("verify", by_hand, "was checked"),
-            Repair::CleanUp => ("cleanup_resources", by_hand, "has cleaned up"),
+            Repair::CleanUp => {
+                // The node takes only a call by hand as a confirmation of its date.
+                let by_hand = !self.distrust_clock && clock_jump::may_confirm(&node, &status.node_id).await?;
+                let call =
+                    AdminCall { by_hand, cluster_id: status.cluster_id.clone(), ..AdminCall::default() };
+                ("cleanup_resources", json!(call), "has cleaned up")
+            }
             Repair::Cancel => ("cancel_operations", by_hand, "has cancelled what it can"),
             Repair::RebuildDb => ("rebuild_db", by_hand, "has rebuilt its database from its state"),
             Repair::ImportHistory => {
@@ -212,5 +232,18 @@ fn outcome(answer: &Value) -> (Vec<String>, u8) {
     let done = list("steps").chain(list("cancelled")).chain(answer["done"].as_str()).map(str::to_owned);
     let left = list("left").map(|id| format!("{id} can't be cancelled; if it hangs, restart the node"));
     let kept = answer["quarantined"].as_str().map(|folder| format!("the old file is in {folder}"));
-    (done.chain(left).chain(kept).collect(), if answer["sound"] == false { EXIT_NOT_SO } else { 0 })
+
+    let has_failed = answer["sound"] == false || list("left").next().is_some();
+    (done.chain(left).chain(kept).collect(), if has_failed { EXIT_NOT_SO } else { 0 })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cancellation_fails_if_an_operation_keeps_running() {
+        assert_eq!(outcome(&json!({"cancelled": ["a"], "left": []})).1, 0);
+        assert_eq!(outcome(&json!({"cancelled": ["a"], "left": ["b"]})).1, EXIT_NOT_SO);
+    }
 }

@@ -6,8 +6,9 @@
 use crate::node_calls::{post, shows};
 use crate::operator::{Operator, calm_nodes};
 use api::ErrorCode;
-use api::cluster::{LogPage, NamedLease, NamedLeaseRequest, Report, Role};
+use api::cluster::{LogPage, NamedLease, NamedLeaseRequest, Report, Role, Status};
 use api::task::{Submitted, TaskRecord, TaskState};
+use client::http::Access;
 use client::{Client, Repeat};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
@@ -226,6 +227,78 @@ async fn history_expires_only_by_the_clocks_of_a_majority() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_leader_whose_clock_is_ahead_accepts_tokens_and_forgets_no_revocation() {
+    let mut cluster = calm_nodes(3, "coordinator");
+    make_clocks_steppable(&mut cluster);
+    let mut operator = Operator::of(&cluster);
+    operator.write("secret", "0123456789abcdef0123456789abcdef\n");
+    let access = json!({"enable_auth": true, "jwt_secret_file": operator.folder.join("secret")});
+    (0..3).for_each(|index| cluster.configure(index, &access).unwrap());
+
+    let issue = "holdfast token --config node.json --role";
+    let tokens =
+        format!("umask 077; {issue} admin >admin && {issue} viewer --days 7 --subject leaked >leaked");
+    operator.run(&tokens).await.exits(0);
+    operator.variables.insert("HOLDFAST_TOKEN_FILE", "admin".into());
+    cluster.start_all().await.unwrap();
+    operator.sees("holdfast token revoke leaked", &["is revoked"]).await;
+
+    let token = std::fs::read_to_string(operator.folder.join("admin")).unwrap();
+    let access = Access::load(None, Some(token.trim().to_owned()), None).unwrap();
+    let admin = Client::with_access(cluster.addresses(), access).unwrap();
+    let status: Status = admin.get("/api/status").await.unwrap();
+    let leader =
+        (0..3).find(|index| status.current_leader.as_ref() == Some(&cluster.place(*index).id)).unwrap();
+
+    set_clock(&cluster, leader, YEAR_SECONDS);
+    operator.sees("holdfast token revoke --id another", &["is revoked"]).await;
+    set_clock(&cluster, leader, 0);
+
+    operator.run("holdfast token revoked").await.exits(0).says(&["leaked", "another"]);
+}
+
+/// A shell line that runs `command` on a terminal, and types `answer`.
+fn on_terminal(command: &str, answer: &str) -> String {
+    format!("echo '{answer}' | script --quiet --return --command '{command}' /dev/null")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_jump_of_all_clocks_outlasts_a_restart_until_an_operator_confirms_it() {
+    let mut cluster = cluster_with_history(3).await;
+    let operator = Operator::of(&cluster);
+    assert!(keeps_old_task(&cluster, false).await);
+
+    (0..3).for_each(|index| set_clock(&cluster, index, YEAR_SECONDS));
+    let report = format!("curl -s {}", cluster.place(0).url("/api/report"));
+    operator.sees(&report, &["the clock has jumped 365 days ahead"]).await;
+
+    restart_with_clock(&mut cluster, YEAR_SECONDS).await;
+    finish(&cluster, "ahead").await;
+    operator.sees(&report, &["the clock has jumped 365 days ahead"]).await;
+    assert!(keeps_old_task(&cluster, false).await);
+
+    let clean_up = format!("holdfast node clean-up {}", cluster.place(0).address());
+    operator.run(&on_terminal(&clean_up, "yes")).await.exits(0).says(&["as today's date"]);
+    assert!(!keeps_old_task(&cluster, false).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn during_a_jump_history_expires_by_the_time_without_it() {
+    let mut cluster = cluster_with_history(1).await;
+    restart_with_clock(&mut cluster, 10 * 86_400).await;
+    assert!(keeps_old_task(&cluster, true).await, "it is ten days old");
+    finish(&cluster, "recent").await;
+
+    restart_with_clock(&mut cluster, YEAR_SECONDS).await;
+    finish(&cluster, "ahead").await;
+    assert!(keeps_old_task(&cluster, false).await);
+
+    cluster.reload(0, &json!({"db_retention_days": 5})).await.unwrap();
+    assert!(!keeps_old_task(&cluster, false).await, "it is too old even without the jump");
+    shows(&cluster, 0, "/api/results?id_prefix=recent", "/tasks/0/task_id", "recent").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn after_a_jump_a_sole_node_keeps_its_history_until_an_operator_cleans_up() {
     let mut cluster = cluster_with_history(1).await;
     let operator = Operator::of(&cluster);
@@ -240,8 +313,12 @@ async fn after_a_jump_a_sole_node_keeps_its_history_until_an_operator_cleans_up(
         operator.sees("holdfast doctor", &["the clock has jumped 365 days ahead", &clean_up]).await;
     }
 
-    let cleaned = operator.run(&clean_up).await.exits(0);
-    assert!(cleaned.text.contains("as today's date"), "{}", cleaned.text);
+    operator.run(&format!("{clean_up} --distrust-clock")).await.exits(0).says(&["kept history"]);
+    let asked = operator.run(&on_terminal(&clean_up, "")).await.exits(0);
+    asked.says(&["are too old (1 in all)", "Is the node's date right?", "kept history"]);
+    assert!(keeps_old_task(&cluster, false).await);
+
+    operator.run(&clean_up).await.exits(0).says(&["are too old (1 in all)", "as today's date"]);
     assert!(!keeps_old_task(&cluster, false).await);
     let said = operator.run("holdfast doctor").await;
     assert!(!said.text.contains("the clock has jumped"), "{}", said.text);

@@ -339,6 +339,7 @@ impl Integrity {
         });
         let mut missed = 0;
         self.spawn("deletion", &stop, move |integrity, stop| integrity.watch_for_deletion(&mut missed, stop));
+        self.spawn("clock", &stop, |integrity, _| integrity.share_time_of_majority());
         let mut pruned = Instant::now();
         let mut had_jumped = false;
         self.spawn("retention", &stop, move |integrity, stop| {

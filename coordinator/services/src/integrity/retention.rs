@@ -6,6 +6,7 @@
 use super::retention_clock::{JumpWatch, Reading, time_of_majority};
 use super::{Checker, DutyCycle, Integrity};
 use api::history::HistoryState;
+use coordinator_core::machine::wall;
 use coordinator_store::{AgeLimit, Milestone, Retention};
 use program::condition::Reason;
 use std::time::Duration;
@@ -71,6 +72,15 @@ impl Integrity {
         })
     }
 
+    /// Lets tokens expire by the time of the majority. A sole node has only its own clock.
+    pub(super) fn share_time_of_majority(&self) {
+        if let Some(reading) = self.read_clocks()
+            && !reading.is_sole
+        {
+            coordinator_config::access::token::clock::follow(wall(reading.wall_ms));
+        }
+    }
+
     /// Takes an operator's word that the clocks are right.
     pub(crate) fn confirm_clock(&self) {
         if let Some(reading) = self.read_clocks() {
@@ -85,11 +95,13 @@ impl Integrity {
         let mut jump_watch = self.inner.jump_watch.lock();
         let Some(reading) = self.read_clocks() else { return Present::Unknown };
 
-        let saved_ms = store.coverage().believed_ms;
+        let (saved_ms, had_jumped) = store.read_coverage(|saved| (saved.believed_ms, saved.had_jumped));
         let watch = match &mut *jump_watch {
             Some(watch) => watch,
             None => {
-                let mut last_known_ms = saved_ms;
+                // A sole node can't tell a long stop from a clock that is ahead. A majority can, unless its clocks had
+                // jumped before the stop.
+                let mut last_known_ms = if reading.is_sole || had_jumped { saved_ms } else { None };
                 if last_known_ms.is_none() && reading.is_sole {
                     let Some(written_ms) = self.last_written_ms() else { return Present::Unknown };
                     last_known_ms = Some(written_ms);
@@ -100,11 +112,13 @@ impl Integrity {
         let jump_ms = watch.jump_ms(reading, keep_ms);
 
         let believed_ms = reading.wall_ms - jump_ms.unwrap_or(0);
-        if saved_ms.is_none_or(|saved_ms| saved_ms.abs_diff(believed_ms) >= SAVE_STEP_MS)
+        let is_outdated = had_jumped != jump_ms.is_some()
+            || saved_ms.is_none_or(|saved_ms| saved_ms.abs_diff(believed_ms) >= SAVE_STEP_MS);
+        if is_outdated
             && store.health_in_memory().healthy
-            && let Err(error) = store.save_believed_time(believed_ms)
+            && let Err(error) = store.save_believed_time(believed_ms, jump_ms.is_some())
         {
-            // At worst the next start sees a jump where there was none, and keeps more history.
+            // The next look tries again.
             tracing::debug!(%error, "can't save the time for the retention of history");
         }
 
@@ -122,7 +136,7 @@ impl Integrity {
     fn note_milestone(&self, now_ms: i64) {
         let Checker { node, store, .. } = &*self.inner;
         let keep_ms = self.keep_ms();
-        let last = store.coverage().milestones.last().copied();
+        let last = store.read_coverage(|coverage| coverage.milestones.last().copied());
         if last.is_some_and(|last| now_ms.abs_diff(last.at_ms) < (keep_ms / MILESTONES).unsigned_abs()) {
             return;
         }
@@ -164,14 +178,19 @@ impl Integrity {
         let suspended = Reason::RetentionSuspended.about("history");
         let Present::Jumped { wall_ms, by_ms } = present else { return suspended.clear() };
 
-        let expired = self.inner.store.newest_history_before(wall_ms.saturating_sub(self.keep_ms()));
-        if matches!(expired, Ok(None)) {
+        let store = &self.inner.store;
+        let limit_ms = wall_ms.saturating_sub(self.keep_ms());
+        if matches!(store.newest_history_before(limit_ms), Ok(None)) {
             return suspended.clear();
         }
+
+        let count =
+            store.tasks_ended_before(limit_ms).map(|tasks| format!(" ({tasks} in all)")).unwrap_or_default();
+        let [today, limit] = [wall_ms, limit_ms].map(|at_ms| wall(at_ms).strftime("%Y-%m-%d").to_string());
         suspended.raise(
             format!(
                 "history is kept beyond db_retention_days, because the clock has jumped {} ahead, or the node was stopped \
-                 for that long",
+                 for that long. Its date is now {today}, by which the tasks that ended before {limit} are too old{count}",
                 roughly(by_ms)
             ),
             format!(

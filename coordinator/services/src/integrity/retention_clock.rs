@@ -43,12 +43,10 @@ pub(super) struct JumpWatch {
 }
 
 impl JumpWatch {
-    /// Begins with a process's first reading. `last_known_ms` is the last time that an earlier process believed.
+    /// Begins with a process's first reading. `last_known_ms` is the last time that an earlier process believed,
+    /// if a reading long after it is to count as a jump.
     pub(super) fn begin(first: Reading, last_known_ms: Option<i64>, keep_ms: i64) -> JumpWatch {
-        // A sole node can't tell a long stop from a clock that is ahead. A majority can.
-        if first.is_sole
-            && let Some(last_known_ms) = last_known_ms
-        {
+        if let Some(last_known_ms) = last_known_ms {
             let watch = JumpWatch::believing(Reading { wall_ms: last_known_ms, ..first });
             if watch.lead_ms(first) > tolerance_ms(keep_ms) {
                 return watch;
@@ -108,13 +106,13 @@ mod tests {
     }
 
     #[test]
-    fn only_a_majority_vouches_for_a_long_stop() {
+    fn a_start_long_after_the_last_known_time_is_a_jump() {
         let jump_ms = |first, keep_ms| JumpWatch::begin(first, Some(0), keep_ms).jump_ms(first, keep_ms);
 
         assert_eq!(jump_ms(sole(20, 0), KEEP_MS), None);
         assert_eq!(jump_ms(sole(20, 0), 24 * HOUR_MS), Some(20 * HOUR_MS), "most of a short retention");
         assert_eq!(jump_ms(sole(1000, 0), KEEP_MS), Some(1000 * HOUR_MS));
-        assert_eq!(jump_ms(Reading { is_sole: false, ..sole(1000, 0) }, KEEP_MS), None);
+        assert_eq!(jump_ms(Reading { is_sole: false, ..sole(1000, 0) }, KEEP_MS), Some(1000 * HOUR_MS));
     }
 
     #[test]

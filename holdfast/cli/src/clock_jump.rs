@@ -1,0 +1,45 @@
+//! Says before `holdfast node clean-up` that it would confirm a jump of the node's clock, and asks on a terminal.
+
+use crate::{CliError, print};
+use api::condition::{Condition, Program, StatedReport};
+use client::Client;
+use program::condition::Reason;
+use std::io::IsTerminal;
+use std::time::Duration;
+
+const REPORT_LIMIT: Duration = Duration::from_secs(5);
+
+/// Whether the clean-up may take the node's date for right, and so delete the history that looks too old.
+pub async fn may_confirm(node: &Client, node_id: &str) -> Result<bool, CliError> {
+    let has_terminal = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
+    let Some(jump) = reported_jump(node, node_id).await else {
+        // Somebody at a terminal confirms only what they were shown.
+        return Ok(!has_terminal);
+    };
+
+    let today = jiff::Timestamp::now().strftime("%Y-%m-%d");
+    print::say(&print::visible(&format!("On {node_id}, {}. On this host, today is {today}.", jump.message)));
+    if !has_terminal {
+        print::say(
+            "The clean-up takes the node's date for right, and deletes that history. --distrust-clock would keep it.",
+        );
+        return Ok(true);
+    }
+
+    print::say(
+        "Is the node's date right? Type yes to delete that history for good, or press Enter to clean up without it:",
+    );
+    let mut answer = String::new();
+    std::io::stdin()
+        .read_line(&mut answer)
+        .map_err(|error| CliError::NotSo(format!("nothing was done: can't read your answer: {error}")))?;
+    Ok(answer.trim().eq_ignore_ascii_case("yes"))
+}
+
+/// None also if the node gives no report: one that is short of resources still has to be cleaned up.
+async fn reported_jump(node: &Client, node_id: &str) -> Option<Condition> {
+    let report: StatedReport = node.with_deadline(REPORT_LIMIT).get("/api/report").await.ok()?;
+    let mut statements = report.stated?.statements.into_iter();
+    let own = statements.find(|it| it.program == Program::Node && it.name == node_id)?;
+    own.conditions.into_iter().find(|condition| condition.reason == Reason::RetentionSuspended.as_str())
+}
