@@ -99,8 +99,7 @@ impl Alert {
     /// One alert for each node, as the shipped rules have it, so that Alertmanager sees that both are about the same.
     /// Daemons that see the same fault give it the same labels.
     fn labelled(&self, state: AlertState, context: &Context<'_>) -> Vec<LabelledAlert> {
-        let mut labels = self.kind_labels(context);
-        labels.insert("severity".into(), self.severity.as_str().into());
+        let labels = self.shared_labels(context);
 
         // Alertmanager skips `group_wait` for an alert that began long ago, and the monitor's needs that time.
         // An alert that was saved under a clock that ran ahead may seem to begin in the future.
@@ -121,16 +120,21 @@ impl Alert {
         self.nodes.iter().map(of_node).collect()
     }
 
-    fn kind_labels(&self, context: &Context<'_>) -> BTreeMap<String, String> {
+    /// The labels that the alerts for all its nodes have.
+    fn shared_labels(&self, context: &Context<'_>) -> BTreeMap<String, String> {
         let mut labels = context.labels.clone();
         labels.insert("alertname".into(), ALERT_NAME.into());
         labels.insert("kind".into(), self.kind.clone());
+        labels.insert("severity".into(), self.severity.as_str().into());
         labels
     }
 
-    /// The labels that tell this incident from others. Its severity may change, so that is not among them.
+    /// The labels that tell this incident from others.
+    ///
+    /// A pager wakes nobody for a key that is already open. So the severity is among them: a warning that turns
+    /// critical fires under a new key, and its old one is resolved.
     fn group_labels(&self, context: &Context<'_>) -> BTreeMap<String, String> {
-        let mut labels = self.kind_labels(context);
+        let mut labels = self.shared_labels(context);
         if !self.nodes.is_empty() {
             labels.insert("node".into(), self.nodes.join(","));
         }

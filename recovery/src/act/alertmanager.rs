@@ -79,7 +79,7 @@ impl LabelledAlert {
 /// A message about one incident, for a webhook that expects Alertmanager's notifications.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Notification {
-    /// A pager opens and closes its own incident by these, so they stay the same from the first message to the last.
+    /// A pager opens and closes its own incident by these, so the message that ends it has those that began it.
     pub group_labels: BTreeMap<String, String>,
     pub alerts: Vec<LabelledAlert>,
     /// What a chat program shows. Alertmanager has no such field.

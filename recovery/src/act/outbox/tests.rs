@@ -236,18 +236,20 @@ fn pager(outbox: &mut Outbox, open: &[Alert], second: u64) -> Vec<String> {
 #[test]
 fn a_pager_opens_and_closes_each_incident_under_its_own_key() {
     let sent = |status: &str, kind: &str, node: &str| {
-        format!(r#"{status} {{}}:{{alertname="HoldfastNeedsOperator", kind="{kind}", node="{node}"}}"#)
+        let group = format!(r#"kind="{kind}", node="{node}", severity="critical""#);
+        format!(r#"{status} {{}}:{{alertname="HoldfastNeedsOperator", {group}}}"#)
     };
+    let warning = |status: &str| sent(status, "deadlock", "n-a").replace("critical", "warning");
     let mut outbox = Outbox::default();
     let critical = alert("a", Some(0));
     let both = [Alert { severity: Severity::Warning, ..critical.clone() }, alert("b", Some(0))];
-    assert_eq!(pager(&mut outbox, &both, 10), [sent("firing", "deadlock", "n-a")]);
+    assert_eq!(pager(&mut outbox, &both, 10), [warning("firing")]);
     assert_eq!(pager(&mut outbox, &both, 11), [sent("firing", "deadlock", "n-b")]);
 
-    // One turns critical under the same key, and the other's end leaves it open.
+    // One turns critical under a new key, which a pager can't take for a duplicate. The other's end leaves it open.
     let worse = [critical.clone()];
     assert!(pager(&mut outbox, &worse, 20).is_empty());
-    assert_eq!(pager(&mut outbox, &worse, 30), [sent("firing", "deadlock", "n-a")]);
+    assert_eq!(pager(&mut outbox, &worse, 30), [sent("firing", "deadlock", "n-a"), warning("resolved")]);
     assert_eq!(pager(&mut outbox, &worse, 31), [sent("resolved", "deadlock", "n-b")]);
 
     let renamed = [Alert { kind: "process_crash".into(), ..critical }];
@@ -256,6 +258,12 @@ fn a_pager_opens_and_closes_each_incident_under_its_own_key() {
         pager(&mut outbox, &renamed, 50),
         [sent("firing", "process_crash", "n-a"), sent("resolved", "deadlock", "n-a")]
     );
+
+    // An incident that has become a warning again is closed under the key that is open.
+    let milder = [Alert { severity: Severity::Warning, ..renamed[0].clone() }];
+    assert!(pager(&mut outbox, &milder, 60).is_empty());
+    assert!(pager(&mut outbox, &[], 70).is_empty());
+    assert_eq!(pager(&mut outbox, &[], 80), [sent("resolved", "process_crash", "n-a")]);
 
     // An incident that ends while the pager is down still reaches it.
     let mut outbox = Outbox::default();
