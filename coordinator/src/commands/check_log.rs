@@ -1,21 +1,32 @@
 //! `coordinator check-log`: would this data directory's node vote after a restart?
 
 use cli::CliError;
+use coordinator_node::raft::identity;
 use coordinator_node::raft::log_end::SUSPECT_MARK;
 use coordinator_node::repair::restart_check;
 use std::path::PathBuf;
 
 /// Check that a node would start from its files, without changing anything; meant for a node that is stopped or hung.
 ///
-/// Exit code 0: its identity, snapshot and log are whole. 1: the node would not load its whole state and vote.
+/// Exit code 0: its identity, snapshot and log are whole. 1: the node would not load its whole state and vote, or
+/// the directory is not that of --node.
 #[derive(Debug, clap::Args)]
 pub struct CheckLogCommand {
     /// The node's data directory.
     data_dir: PathBuf,
+    /// Refuse the data of any other node, as on the wrong host.
+    #[arg(long, value_name = "ID", allow_hyphen_values = true)]
+    node: Option<String>,
 }
 
 impl CheckLogCommand {
     pub fn run(self) -> Result<u8, CliError> {
+        // Without a readable identity, the check below fails and says why.
+        if let Some(found) = identity::node_of(&self.data_dir) {
+            let holder = format!("{} has the data of", self.data_dir.display());
+            program::arguments::check_node(self.node.as_deref(), &found, &holder).map_err(CliError::NotSo)?;
+        }
+
         let index = restart_check::check(&self.data_dir).map_err(CliError::NotSo)?;
         let folder = self.data_dir.join("raft");
         cli::print::out(&format!(

@@ -29,6 +29,9 @@ pub struct RecoverQuorumCommand {
     /// Create the new cluster from the best of the given directories.
     #[arg(long)]
     found: bool,
+    /// With --found: refuse if the best of the directories is another node's, as on the wrong host.
+    #[arg(long, value_name = "ID", requires = "found", allow_hyphen_values = true)]
+    node: Option<String>,
     /// Print one JSON document instead of a table.
     #[arg(long)]
     json: bool,
@@ -57,8 +60,13 @@ impl RecoverQuorumCommand {
             self.show(&examined, chosen);
             return Ok(0);
         }
-        let silent = refuse_while_one_runs(&examined, &cluster_id).await?;
+
         let survivor = examined[chosen].survivor.clone();
+        let holder = format!("{} has the data of", survivor.data_dir.display());
+        program::arguments::check_node(self.node.as_deref(), &survivor.node_id, &holder)
+            .map_err(CliError::NotSo)?;
+        let silent = refuse_while_one_runs(&examined, &cluster_id).await?;
+
         let chosen = examined.swap_remove(chosen);
         let others_may_run = !silent.is_empty();
         let new_id = ended(tokio::task::spawn_blocking(move || found(chosen, others_may_run)).await)?;
@@ -103,9 +111,10 @@ impl RecoverQuorumCommand {
         let best = &examined[chosen].survivor;
         print::say(&format!("cluster {}, members {}", best.cluster_id, best.members.join(", ")));
         print::say(&format!(
-            "nothing was changed. {} has the most complete log of these. If no other survivor has a more complete one, and a quorum is permanently lost:\n  coordinator recover-quorum --data-dir {} --found",
+            "nothing was changed. {} has the most complete log of these. If no other survivor has a more complete one, and a quorum is permanently lost, run on this host:\n  coordinator recover-quorum --data-dir {} --found --node {}",
             best.node_id,
-            program::shell_word(&best.data_dir.to_string_lossy())
+            program::shell_word(&best.data_dir.to_string_lossy()),
+            program::shell_word(&best.node_id)
         ));
     }
 }

@@ -22,6 +22,18 @@ pub fn try_parse<Arguments: clap::Parser>(
     Arguments::from_arg_matches(&matches)
 }
 
+/// Fails if `--node` names another node than the one that was found. `finding` is the words before that one's id.
+///
+/// A path or a loopback address leads to another node on each host, so a pasted command could act on a healthy one.
+pub fn check_node(wanted: Option<&str>, found: &str, finding: &str) -> Result<(), String> {
+    match wanted {
+        Some(wanted) if wanted != found => Err(format!(
+            "{finding} {found}, not {wanted}; nothing was done. Run this on the host of {wanted}"
+        )),
+        _ => Ok(()),
+    }
+}
+
 /// `--help` would print the value of each variable, and an address may have a password.
 fn without_values_in_help(command: Command) -> Command {
     command

@@ -59,6 +59,11 @@ pub fn home_of(folder: &Path) -> Option<(String, Vec<Member>)> {
     peek(folder)?.home()
 }
 
+/// Reads the id of the node that a data directory belongs to. The node may be running.
+pub fn node_of(folder: &Path) -> Option<String> {
+    Some(peek(folder)?.node_id)
+}
+
 /// Reads the identity of a member, on whose data directory a node may be running.
 pub fn read_member(folder: &Path) -> Result<(Founding, Claim), DataError> {
     let path = folder.join("identity.json");
