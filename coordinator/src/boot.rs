@@ -40,7 +40,9 @@ pub async fn wait_for_files(config: &Config) {
         let message = format!(
             "waiting for {point} to be mounted: /etc/fstab lists it, and `data_dir` {folder} is there, or a part of it"
         );
-        unmounted.raise(message, format!("Mount the volume with `{mount}`. The node then starts by itself."));
+        let remedy =
+            format!("Mount the volume with `{mount}` on the node's host. The node then starts by itself.");
+        unmounted.raise(message, remedy);
         tokio::time::sleep(PAUSE).await;
     }
     unmounted.clear();

@@ -101,6 +101,6 @@ test("every page finds tests, runs and nodes", async () => {
 test("a command is copied, or at least marked", async () => {
   const page = await openPage(browser, `${stage.url}/runs/418`);
   await page.click("#commands .copy");
-  assert.equal(await page.evaluate(() => document.getSelection().toString()), "holdfast runs cancel 418");
+  assert.match(await page.evaluate(() => document.getSelection().toString()), /^holdfast runs cancel 418 --coordinators \S+$/);
   await page.close();
 });

@@ -1,8 +1,8 @@
 //! A run as the cluster keeps it: what its client says of it, from its start to its end.
 
-use super::CliError;
 use super::submit::screen::Screen;
 use super::submit::send::until_taken;
+use super::{CliError, ClusterArgs};
 use api::run::{EndRun, NewRun, RunRecord, RunStanding, RunStarted, RunState};
 use client::{Client, ClientError, Repeat};
 use program::secrets::without_login;
@@ -151,6 +151,13 @@ pub fn started_by() -> Option<String> {
     let user =
         std::env::var("USER").or_else(|_| std::env::var("LOGNAME")).ok().filter(|name| !name.is_empty())?;
     Some(format!("{user}@{}", program::machine::host_name()))
+}
+
+/// The command that cancels a run. It names the cluster, because the shell's default one has runs of these numbers too.
+pub(crate) fn cancel_command(number: u64, cluster: &ClusterArgs) -> String {
+    let addresses = cluster.coordinators.iter().map(|address| program::input::without_credentials(address));
+    let addresses = Vec::from_iter(addresses).join(",");
+    format!("holdfast runs cancel {number} --coordinators {}", program::shell_word(&addresses))
 }
 
 #[cfg(test)]

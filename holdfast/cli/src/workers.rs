@@ -101,7 +101,7 @@ async fn list(cluster: &ClusterArgs) -> Result<(), CliError> {
         return Ok(());
     }
     if workers.is_empty() {
-        print::out("no worker is registered; start one with `holdfast worker`");
+        print::out("no worker is registered; run `holdfast worker` on a host that can run your tasks");
     } else {
         print::table(["WORKER", "STATE", "SLOTS", "HOST", "LABELS AND RESOURCES"], workers.iter().map(row));
     }

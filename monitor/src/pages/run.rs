@@ -12,6 +12,8 @@ use api::run::{
     RunningBatches, UNCOMMITTED_LABEL,
 };
 use api::task::TaskPage;
+use triage::ClusterView;
+use triage::diagnosis::command::cluster_option;
 use triage::evidence::report::{Span, seconds_between, shorten};
 use web::fragments::{Command, Mark, Tone};
 use web::listings::{Choice, Source};
@@ -230,7 +232,7 @@ pub fn run_page(
         first: (!wanted.after.is_empty())
             .then(|| ListQuery { after: String::new(), ..wanted.clone() }.href(run.run)),
         next: list.next.map(|after| ListQuery { after, tab: Some(tab), ..wanted.clone() }.href(run.run)),
-        commands: commands(run),
+        commands: commands(run, &model.view),
         before: before(run, former).map(|before| row(model, before, &[])),
         run: shown,
     }
@@ -453,9 +455,14 @@ fn batch_row(model: &PageModel, batch: &RunningBatch) -> BatchRow {
 }
 
 /// What one does next: the monitor itself changes nothing.
-fn commands(run: &RunRecord) -> Vec<Command> {
-    let command =
-        |name: &str, text: String| Command { name: name.to_owned(), text: format!("holdfast runs {text}") };
+fn commands(run: &RunRecord, view: &ClusterView) -> Vec<Command> {
+    // The reader's shell may be logged in to another cluster, which has a run of this number too.
+    let cluster = cluster_option(view);
+    let command = |name: &str, text: String| Command {
+        name: name.to_owned(),
+        text: format!("holdfast runs {text} {cluster}"),
+    };
+
     let number = run.run;
     if run.state == RunState::Running {
         return vec![command("Cancel this run", format!("cancel {number}"))];

@@ -51,7 +51,7 @@ pub fn workers_page(
     };
     let empty = match (asked.value(), all.len(), state) {
         (None, ..) => NO_LIST.to_owned(),
-        (_, 0, _) => "No worker has registered. Start one: holdfast worker --coordinators …".to_owned(),
+        (_, 0, _) => "No worker has registered. Start one on a host that can run your tasks: holdfast worker --coordinators …".to_owned(),
         (_, n, Some(state)) => format!("None of {n} workers is {state}.", state = state.as_str()),
         (_, _, None) => String::new(),
     };

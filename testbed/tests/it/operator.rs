@@ -78,11 +78,14 @@ impl Operator {
         operator
     }
 
-    /// Makes `$NODE`, `$DATA_DIR` and `node.json` those of this node.
+    /// Makes `$NODE_ID`, `$NODE`, `$DATA_DIR` and `node.json` those of this node.
     pub fn attend_to(&mut self, node: usize) {
         let (place, link) = (&self.places[node], self.folder.join("node.json"));
-        self.variables
-            .extend([("NODE", place.address()), ("DATA_DIR", place.data_dir.display().to_string())]);
+        self.variables.extend([
+            ("NODE_ID", place.id.clone()),
+            ("NODE", place.address()),
+            ("DATA_DIR", place.data_dir.display().to_string()),
+        ]);
         let _ = std::fs::remove_file(&link);
         std::os::unix::fs::symlink(&place.config, link).unwrap();
     }

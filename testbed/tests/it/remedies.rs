@@ -6,6 +6,7 @@ mod availability;
 mod damage;
 mod disk;
 mod forks;
+mod places;
 mod routine;
 mod work;
 
@@ -49,12 +50,16 @@ fn runbook(alert: &str, beginning: &str) -> String {
 impl Operator {
     /// Runs the monitor's command for this cause, which must be the runbook's with the addresses filled in.
     async fn follows(&self, cause: &str, of_runbook: &str) -> Said {
-        let expected = of_runbook.replace("\"$NODE\"", &self.variables["NODE"]);
+        let expected = of_runbook
+            .replace("\"$NODE\"", &self.variables["NODE"])
+            .replace("\"$NODE_ID\"", &self.variables["NODE_ID"]);
         let verb: Vec<&str> = expected.split(' ').take(2).collect();
         let told = self.is_told(cause, &verb.join(" ")).await;
         let mut words: Vec<&str> = told.split(' ').collect();
-        if let Some(at) = words.iter().position(|word| *word == "--coordinators") {
-            words.drain(at..at + 2);
+        for option in ["--coordinators", "--node"] {
+            if let Some(at) = words.iter().position(|word| *word == option) {
+                words.drain(at..at + 2);
+            }
         }
         assert_eq!(words.join(" "), expected);
         self.pastes(&told).await

@@ -138,7 +138,7 @@ causes! {
         explains [ALL_BELOW];
     Crashed "crashed" ProcessCrash Process "process crash"
         "The process is gone: its host refuses the connection and no other node hears it."
-        "Start NODE with its old data directory: start its container, run `sudo systemctl start holdfast-coordinator@node` on its host with the package, or the same `holdfast up` again for a local stack. If the data is lost, start it empty: it rejoins."
+        "Start NODE with its old data directory: on its host, start its container, run `sudo systemctl start holdfast-coordinator@node` with the package, or the same `holdfast up` again for a local stack. If the data is lost, start it empty: it rejoins."
         STOPS | HAS_STEPS | SHOWN_JOINED,
         explains [ALL_BELOW];
     Stopped "stopped" ProcessCrash Process "shutdown"
@@ -182,8 +182,8 @@ causes! {
         STOPS | HAS_STEPS | SHOWN_JOINED,
         explains [SLOWNESS, NETWORK, DATABASE, &[DiskStalled, SlowDisk, Connections, ThreadStuck]];
     Connections "connections" ResourceExhaustion Process "connection limit"
-        "The node is at `max_concurrent_connections`, and turns new clients away."
-        "Stop the clients that hold connections to NODE, or raise max_concurrent_connections."
+        "The node has as many connections as `max_concurrent_connections` or its limit of open files allows, and turns new clients away."
+        "Stop the clients that hold connections to NODE, or raise the limit that the evidence names."
         STOPS | HAS_STEPS | JOINED,
         explains [SLOWNESS, NETWORK, &[Hung, BadReport]];
     Hung "hung" Deadlock Process "process not responding"
@@ -220,9 +220,14 @@ causes! {
         "Make the address of NODE lead to its own host again: correct DNS or /etc/hosts, or give the host its old IP address. Then check that the node runs there, with its own config and certificate."
         STOPS | UNSETTLES | BLOCKS_ELECTION | JOINED,
         explains [SLOWNESS, NETWORK, &[Certificate, BadReport, Unguarded]];
+    AuthorityOutdated "authority_outdated" BadReport Credentials "outdated authority file"
+        "The monitor, a recovery daemon or this command trusts an authority that has signed none of the nodes' certificates."
+        "On the machine that reports this, replace the file that the evidence names with the cluster's current authority: on a site, client/nodes-ca.pem in the site's folder, otherwise the nodes' ca_path. If the authority was not replaced, check that the addresses and the nodes' certificates are this cluster's."
+        STOPS | BLOCKS_ELECTION | JOINED,
+        explains [SLOWNESS, NETWORK, &[Certificate, BadReport, Unguarded]];
     Certificate "certificate" BadReport Credentials "invalid certificate"
         "The node runs, but its TLS certificate has expired or is not trusted, so nothing can connect to it."
-        "Renew the certificate of NODE, or correct what the evidence names. A node loads the new files without a restart. If holdfast site issued it, apply the site instead."
+        "Renew the certificate of NODE, or correct what the evidence names. If the expiry in the evidence is still to come, correct the clock of the host that reports it instead. A node loads the new files without a restart. If holdfast site issued it, apply the site instead."
         STOPS | BLOCKS_ELECTION | JOINED,
         explains [SLOWNESS, NETWORK, &[BadReport, Unguarded]];
     SecretDiffers "secret_differs" NetworkPartition Credentials "cluster secret differs"
@@ -308,7 +313,7 @@ causes! {
         explains [&[Lagging, Unknown]];
     NoLeader "no_leader" TermDivergence Cluster "no leader"
         "Enough voters for a leader are up, and they elect none."
-        "Start every node that is down: an unfinished change of the members needs the old ones too. If all are up, run each coordinator with --check-peers."
+        "Start every node that is down: an unfinished change of the members needs the old ones too. If all are up, run `coordinator --config node.json --check-peers` on each node's host."
         CRITICAL | STOPS | HAS_STEPS | VAGUE;
     Lagging "lagging" SlowFollower Process "slow follower"
         "A voter stays behind though its link is up."
@@ -374,7 +379,7 @@ causes! {
         JOINED | OUTLASTS_PROCESS;
     RestoreAtRisk "restore_at_risk" BadReport Watcher "restore at risk"
         "The last backup that was stored and verified is more than 26 hours old."
-        "Take a backup with `coordinator backup --out backup-$(date -I).tar`, and check the daily job; with the package, `journalctl -u holdfast-backup`. If you want no daily backup, add backup to `left_out` in every node's config."
+        "Take a backup with `coordinator backup --out backup-$(date -I).tar` on any machine, and check the daily job; with the package, run `journalctl -u holdfast-backup` on the host that takes the backups. If you want no daily backup, add backup to `left_out` in every node's config."
         NONE;
     Expiring "expiring" BadReport Watcher "credential expires soon"
         "A certificate, an authority or a token that is in use expires within two weeks."
@@ -419,7 +424,7 @@ causes! {
         OUTLASTS_PROCESS;
     RecoveryDown "recovery_down" RecoveryDown Watcher "nothing repairs this cluster"
         "No recovery daemon is running, so every failure waits for an operator."
-        "Start the recovery daemon: `sudo systemctl start holdfast-recovery` with the package, or the same `holdfast up` again for a local stack. If it is running, check its log and its token."
+        "Start the recovery daemon on each node's host: `sudo systemctl start holdfast-recovery` with the package, or the same `holdfast up` again for a local stack. If it is running, check its log and its token."
         NONE;
     Unguarded "unguarded" RecoveryDown Watcher "no recovery daemon"
         "The recovery daemon of the node's host is silent, so nothing would restart the node."
@@ -474,6 +479,7 @@ impl Cause {
     }
 
     /// What an operator should do where no command of ours helps. `NODE` stands for the nodes concerned.
+    /// A sentence with a command says on which host it belongs.
     pub const fn instruction(self) -> &'static str {
         self.row().instruction
     }

@@ -1,12 +1,13 @@
 //! PURE. What an operator should do about each cause.
 //!
-//! Invariants: a command works when it is pasted, and the one that is offered for copying does no harm on the wrong
-//! machine. The text holds no figure that changes from round to round, because it becomes a metric label and an audit
-//! record.
+//! Invariants: a command works when it is pasted, and says on which machine it belongs. The one that is offered for
+//! copying is a [`Command`], and does no harm on the wrong machine. The text holds no figure that changes from round to
+//! round, because it becomes a metric label and an audit record.
 
 use crate::detectors::finding::{Finding, Severity};
 use crate::diagnosis::cause::Cause::{self, *};
-use crate::evidence::cluster_view::{ClusterView, NodeView};
+use crate::diagnosis::command::{Command, cluster_option};
+use crate::evidence::cluster_view::ClusterView;
 use crate::evidence::report::shorten;
 use crate::evidence::sentences;
 use api::cluster::Role;
@@ -35,18 +36,16 @@ pub(crate) fn of(finding: &Finding, view: &ClusterView, retry: Option<String>) -
     let nodes = finding.nodes.join(", ");
     let with_command = match retry.filter(|_| finding.cause == CrashLoop) {
         Some(retry) => {
-            Some((format!("Fix what the last error of {nodes} names, then run on the daemon's host"), retry))
+            let text = format!("Fix what the last error of {nodes} names, then have the daemon try again");
+            Some((text, Command::retry(view, retry)))
         }
         None => with_command(finding, view),
     };
     match with_command {
-        Some((text, command)) => (format!("{text}: `{command}`"), Some(command)),
-        None if matches!(finding.cause, Hung | ThreadStuck) && !view.quorum.is_met() => (
-            format!(
-                "Check the host and the disk of {nodes}. The cluster needs its vote: restart it only if `coordinator check-log DATA_DIR` passes on its host."
-            ),
-            None,
-        ),
+        Some((text, command)) => command.after(&text),
+        None if matches!(finding.cause, Hung | ThreadStuck) && !view.quorum.is_met() => {
+            (before_a_risky_restart(finding, view), None)
+        }
         None if finding.cause == Names && !finding.nodes.iter().any(|name| is_running(view, name)) => (
             format!(
                 "Check that the host or container of {nodes} is running: a container that has ended loses its name. If it is, repair DNS or /etc/hosts."
@@ -107,12 +106,9 @@ pub(crate) fn after_refused_restart(
         notes.iter().find(is_refusal).filter(|_| !matches!(finding.cause, Crashed | CrashLoop | Stopped))?;
     let nodes = note.nodes.join(", ");
     Some(match note.retry.clone().filter(|_| view.quorum.is_met()) {
-        Some(retry) => (
-            format!(
-                "Do not restart {nodes} yet: it might not start again. Fix what the recovery daemon names, then run on its host: `{retry}`"
-            ),
-            Some(retry),
-        ),
+        Some(retry) => Command::retry(view, retry).after(&format!(
+            "Do not restart {nodes} yet: it might not start again. Fix what the recovery daemon names, then have it try again"
+        )),
         None => (
             format!(
                 "Do not kill {nodes}: it might not start again, and its memory may hold the only good copy of the state. Get it running again (SIGCONT, or repair its disk if that hangs), take a backup, then fix what the recovery daemon names."
@@ -169,33 +165,30 @@ fn node_and_options(id: &str, options: &str) -> String {
     }
 }
 
-fn with_command(finding: &Finding, view: &ClusterView) -> Option<(String, String)> {
-    let url = |node: &NodeView| format!("{}{}", if view.secure { "https://" } else { "" }, node.address);
-    let defectors = view.defectors();
-    let members =
-        view.nodes.iter().filter(|node| defectors.iter().all(|other| other.address != node.address));
-    // Sorted, so that every observer prints the same command.
-    let mut urls: Vec<String> = members.take(7).map(url).collect();
-    urls.sort();
-    let cluster = format!("--coordinators {}", shell_word(&urls.join(",")));
+/// The words that lead up to a command, and the command.
+fn with_command(finding: &Finding, view: &ClusterView) -> Option<(String, Command)> {
     let name = finding.nodes.first().map_or("", String::as_str);
     let node = view.node(name);
-    let on_node = |verb: &str| Some(format!("node {verb} {}", shell_word(&url(node?))));
-    let (text, command) = match finding.cause {
+    let on_node = |repair: &str| Some(Command::for_node(view, node?, repair));
+
+    Some(match finding.cause {
         StrayCluster | TwoClusters => {
+            let defectors = view.defectors();
             let stray = defectors.first()?;
             let text = format!(
                 "Merge nothing. If the majority's cluster is the one to keep, move the data of {} into quarantine and let it rejoin",
                 stray.name()
             );
-            (text, format!("node set-aside {} {cluster}", shell_word(&url(stray))))
+            (text, Command::set_aside(view, stray))
         }
-        DataRemoved | LogDamaged if node?.role() != Some(Role::Failed) => {
-            let text = format!(
+        DataRemoved | LogDamaged if node?.role() != Some(Role::Failed) => (
+            format!(
                 "Save the data with a backup, and leave {name} running unless its status in the evidence says otherwise"
-            );
-            return Some((text, format!("coordinator backup {cluster} --out holdfast-rescue.tar")));
-        }
+            ),
+            Command::for_cluster(view, |cluster| {
+                format!("coordinator backup {cluster} --out holdfast-rescue.tar")
+            }),
+        ),
         DataRemoved | LogDamaged if !view.quorum.is_met() => (
             format!(
                 "If a majority has the role failed, copy every data directory and see `coordinator recover-quorum --help`. Otherwise let {name} rejoin as a new member"
@@ -203,10 +196,10 @@ fn with_command(finding: &Finding, view: &ClusterView) -> Option<(String, String
             on_node("rejoin")?,
         ),
         DataRemoved | LogDamaged => (format!("Let {name} rejoin as a new member"), on_node("rejoin")?),
-        LogDiffers if view.acting_leader().is_none() => {
-            let text = "Copy every data directory, and start the voters that are down. If no leader is elected, found a new cluster from the side to keep";
-            return Some((text.into(), "coordinator recover-quorum --help".into()));
-        }
+        LogDiffers if view.acting_leader().is_none() => (
+            "Copy every data directory, and start the voters that are down. If no leader is elected, read how to found a new cluster from the side to keep".into(),
+            Command::lost_quorum_help(),
+        ),
         LogDiffers => (
             format!(
                 "{name} may hold the only copy of accepted writes. Copy its data directory, and submit again what you need of the tasks that the cluster lacks. Then give {name} the majority's state"
@@ -221,73 +214,87 @@ fn with_command(finding: &Finding, view: &ClusterView) -> Option<(String, String
             (format!("Check the disk of {name}, then rebuild its database"), on_node("rebuild-db")?)
         }
         OperationOverdue => ("If the operation hangs, cancel it".into(), on_node("cancel")?),
-        _ => return about_the_cluster(finding, view, &cluster),
-    };
-    Some((text, format!("holdfast {command}")))
+        _ => return about_the_cluster(finding, view),
+    })
 }
 
-/// `cluster` is the option that names the cluster.
-fn about_the_cluster(finding: &Finding, view: &ClusterView, cluster: &str) -> Option<(String, String)> {
+fn about_the_cluster(finding: &Finding, view: &ClusterView) -> Option<(String, Command)> {
     let name = finding.nodes.first().map_or("", String::as_str);
-    let (text, command) = match finding.cause {
+    let holdfast =
+        |arguments: &str| Command::for_cluster(view, |cluster| format!("holdfast {arguments} {cluster}"));
+
+    Some(match finding.cause {
         TaskLimit => {
             let (setting, limit) = sentences::reached_limit(finding.evidence.first()?)?;
             let raised = format!("{}={}", shell_word(setting), limit.saturating_mul(2).max(LEAST_RAISED_LIMIT));
             (
                 "Stop the submitter if it has run away, add workers or cancel tasks. If the nodes have memory to spare, raise the limit".into(),
-                format!("settings set {raised} {cluster}"),
+                holdfast(&format!("settings set {raised}")),
             )
         }
-        LogGrowth => (
-            "Keep the leader's log for a bug report, and move leadership".into(),
-            format!("transfer {cluster}"),
-        ),
-        ForgottenVoter if !view.has_majority() => {
-            let text = format!("Start {name} and name it in `peers`. Only a majority can remove it. If a majority is gone for good");
-            return Some((text, "coordinator recover-quorum --help".into()));
+        LogGrowth => {
+            ("Keep the leader's log for a bug report, and move leadership".into(), holdfast("transfer"))
         }
+        ForgottenVoter if !view.has_majority() => (
+            format!("Start {name} and name it in `peers`. Only a majority can remove it. If a majority is gone for good, read how to recover"),
+            Command::lost_quorum_help(),
+        ),
         ForgottenVoter => (
-            format!("Start {name} and name it in `peers`. If it is not coming back"),
-            format!("members remove {}", node_and_options(name, cluster)),
+            format!("Start {name} and name it in `peers`. If it is not coming back, remove it"),
+            Command::for_cluster(view, |cluster| {
+                format!("holdfast members remove {}", node_and_options(name, cluster))
+            }),
         ),
         UnplaceableTasks if finding.evidence.iter().all(|line| sentences::lacks_any_worker(line)) => {
+            let cluster = cluster_option(view);
             let text = format!(
-                "Start a worker on a host that has the tasks' programs and folders, since it would fail them anywhere else. On that host, run `holdfast worker {cluster}`. To list the waiting tasks, on any machine"
+                "Start a worker on a host that has the tasks' programs and folders, since it would fail them anywhere else. On that host, run `holdfast worker {cluster}`. To list the waiting tasks"
             );
-            (text, format!("tasks list --status pending {cluster}"))
+            (text, holdfast("tasks list --status pending"))
         }
         BadWorker => (
             "Read the output of the worker's tasks, and repair its host or stop it. Then retry the tasks that it failed. A held worker returns once it passes trial tasks, or when you release it. To list the workers".into(),
-            format!("workers list {cluster}"),
+            holdfast("workers list"),
         ),
         WorkStalled => (
             "Long jobs need nothing. If they hang, fix what they wait for, or cancel them; to list them".into(),
-            format!("tasks list --status running {cluster}"),
+            holdfast("tasks list --status running"),
         ),
         UnplaceableTasks if finding.severity == Severity::Critical => (
             "The workers have changed. Restart them with the labels and resources that the tasks ask for; to list what they have now".into(),
-            format!("workers list {cluster}"),
+            holdfast("workers list"),
         ),
         UnplaceableTasks if view.workers(&[WorkerState::Held]) > 0 => (
             "Release a held worker that fits the tasks, start another one, or cancel them. To see the workers, and who holds them".into(),
-            format!("workers list {cluster}"),
+            holdfast("workers list"),
         ),
         NoWorkers => (
-            "Check the workers' hosts, their network, their logs and their token. Restart a worker on its own host: another machine may lack what the tasks need. To list the workers, on any machine".into(),
-            format!("workers list {cluster}"),
+            "Check the workers' hosts, their network, their logs and their token. Restart a worker on its own host: another machine may lack what the tasks need. To list the workers".into(),
+            holdfast("workers list"),
         ),
         UnplaceableTasks => (
             "Start such a worker, or cancel the tasks and submit them with the right label; to list them"
                 .into(),
-            format!("tasks list --status pending {cluster}"),
+            holdfast("tasks list --status pending"),
         ),
-        Unknown => (
-            "Read the errors in the evidence, and collect the nodes' logs".into(),
-            format!("doctor {cluster}"),
-        ),
+        Unknown => ("Read the errors in the evidence, and collect the nodes' logs".into(), holdfast("doctor")),
         _ => return None,
+    })
+}
+
+/// What to do about hung nodes whose vote the cluster needs. Their memory may hold the only good copy of the state.
+fn before_a_risky_restart(finding: &Finding, view: &ClusterView) -> String {
+    let nodes = finding.nodes.join(", ");
+
+    // Every host has its data in the same place, so without the id the check would pass for a healthy neighbour.
+    let known_id = match &finding.nodes[..] {
+        [name] => view.node(name).and_then(|node| node.node_id.as_deref()),
+        _ => None,
     };
-    Some((text, format!("holdfast {command}")))
+    let id = shell_word(known_id.unwrap_or("ID"));
+    format!(
+        "Check the host and the disk of {nodes}. The cluster needs its vote: restart it only if `coordinator check-log DATA_DIR --node {id}` passes on its host."
+    )
 }
 
 /// What no command of ours can do.
@@ -295,7 +302,7 @@ fn by_hand(finding: &Finding) -> &'static str {
     match finding.cause {
         Stopped if finding.severity == Severity::Critical => "Start NODE: the cluster has no majority.",
         Crashed if finding.nodes.len() > 1 => {
-            "Start NODE with their old data directories: start their containers, run `sudo systemctl start holdfast-coordinator@node` on each host with the package, or the same `holdfast up` again for a local stack."
+            "Start NODE with their old data directories: on the host of each, start its container, run `sudo systemctl start holdfast-coordinator@node` with the package, or the same `holdfast up` again for a local stack."
         }
         DiskFull if finding.evidence.iter().any(|line| sentences::is_quota(line)) => {
             "Raise the disk quota of the user that runs NODE, or delete other files of that user. No restart is needed."

@@ -5,6 +5,7 @@
 //! explains stay separate incidents.
 
 pub mod cause;
+pub mod command;
 mod conditions;
 pub mod host_facts;
 pub(crate) mod instruction;

@@ -112,8 +112,11 @@ fn a_crash_loop_shows_the_last_error_and_the_command_of_the_daemon() {
         retry: Some("holdfast repair retry node-3".into()),
         ..IncidentNote::default()
     };
-    let (_, incidents) = after(|a| a.kill(3).service(1).daemons = daemon(500, vec![note.clone()]));
+    let mut daemons = daemon(500, vec![note.clone()]);
+    daemons[0].check_in.host = "c.example".into();
+    let (_, incidents) = after(|a| a.kill(3).service(1).daemons = daemons.clone());
     assert_eq!(summaries(&incidents), ["crash loop on node-3"]);
+    assert!(incidents[0].instruction.contains("(run on the daemon's host, c.example)"), "{incidents:?}");
     assert_eq!(incidents[0].finding.evidence[0], "unknown key `prot`");
     assert_eq!((&incidents[0].command, incidents[0].needs_operator), (&note.retry, true));
 }
@@ -138,7 +141,7 @@ fn nobody_is_told_to_restart_a_node_that_might_not_start_again() {
     let told = |node: &str| &incidents.iter().find(|one| one.finding.nodes == [node]).unwrap().instruction;
     assert!(told("node-3").starts_with("Do not kill node-3: it might not start again"), "{incidents:?}");
     assert!(
-        told("node-1").contains("restart it only if `coordinator check-log DATA_DIR` passes"),
+        told("node-1").contains("restart it only if `coordinator check-log DATA_DIR --node node-1` passes"),
         "{incidents:?}"
     );
 }
@@ -174,7 +177,7 @@ fn only_a_cluster_that_never_held_tasks_is_a_stray() {
         });
         assert_eq!((incidents.len(), incidents[0].finding.cause), (1, cause));
         assert_eq!(view.service.state, ServiceState::ServingWithoutSpare);
-        let command = "holdfast node set-aside 127.0.0.1:8003 --coordinators 127.0.0.1:8001,127.0.0.1:8002";
+        let command = "holdfast node set-aside 127.0.0.1:8003 --node node-3 --coordinators 127.0.0.1:8001,127.0.0.1:8002";
         assert_eq!(incidents[0].command.as_deref(), Some(command));
     }
 }
@@ -187,7 +190,36 @@ fn commands_have_the_scheme_and_are_quoted_for_a_shell() {
     });
     view.secure = true;
     let command = diagnose(&view, findings).remove(0).command;
-    assert_eq!(command.as_deref(), Some("holdfast node rebuild-db 'https://[::1]:8001'"));
+    assert_eq!(command.as_deref(), Some("holdfast node rebuild-db 'https://[::1]:8001' --node node-1"));
+}
+
+#[test]
+fn a_command_with_a_loopback_address_belongs_on_that_nodes_host_and_names_the_node() {
+    let (mut view, incidents) = after(|a| crate::fixture::reports::damage_database(a.report(1)));
+    let told = |view: &ClusterView, cause| {
+        instruction::of(&Finding { cause, ..incidents[0].finding.clone() }, view, None).0
+    };
+
+    // A daemon may know its own node by a loopback address, and the others by name.
+    view.nodes[1].address = "b:1".into();
+    view.nodes[2].address = "c:1".into();
+    for (cause, ending) in [
+        (
+            StateDiffers,
+            "(run on the host of node-1): `holdfast node force-sync 127.0.0.1:8001 --node node-1`",
+        ),
+        (LogGrowth, "(run on the host of node-1): `holdfast transfer --coordinators 127.0.0.1:8001,b:1,c:1`"),
+    ] {
+        assert!(told(&view, cause).ends_with(ending), "{}", told(&view, cause));
+    }
+
+    view.nodes[0].address = "a:1".into();
+    for (cause, ending) in [
+        (StateDiffers, "(run on any machine): `holdfast node force-sync a:1`"),
+        (LogGrowth, "(run on any machine): `holdfast transfer --coordinators a:1,b:1,c:1`"),
+    ] {
+        assert!(told(&view, cause).ends_with(ending), "{}", told(&view, cause));
+    }
 }
 
 #[test]

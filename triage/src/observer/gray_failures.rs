@@ -269,7 +269,7 @@ fn lost_workers_are_an_outage_for_users_while_tasks_wait() {
         Site::new(3).watch(3, |answers| answers.report(1).status.workers = [(WorkerState::Lost, 2)].into());
     assert_eq!(verdict.service.headline, "No tests are running: both workers were lost");
     assert_eq!((verdict.service.state, summaries(&verdict)), (ServiceState::Serving, vec!["workers lost"]));
-    assert!(verdict.next_step.unwrap().contains("on any machine: `holdfast workers list --coordinators "));
+    assert!(verdict.next_step.unwrap().contains("node-1): `holdfast workers list --coordinators "));
 }
 
 #[test]

@@ -9,8 +9,8 @@ use api::protection::Safeguard::{self, *};
 use api::service::CheckIn;
 use std::collections::{BTreeMap, BTreeSet};
 
-const START_DAEMON: &str = "Run a recovery daemon on each voter's host, with that node in its `nodes`. With the package: \
-    `sudo systemctl enable --now holdfast-recovery`.";
+const START_DAEMON: &str = "Run a recovery daemon on each voter's host, with that node in its `nodes`. With the package, \
+    run `sudo systemctl enable --now holdfast-recovery` on each of those hosts.";
 
 /// All checks that don't depend on the time.
 pub(super) fn checks(site: &Site<'_>) -> Vec<Check> {

@@ -48,7 +48,7 @@ impl Verified {
         let Some(end) = self.token_expires_at else {
             return checks::withdraw(Safeguard::Expiry, BACKUP_TOKEN);
         };
-        let remedy = "Issue a new one with `holdfast token --role operator --subject backup --config NODE_CONFIG`, and take a backup with it. If holdfast site issued it, apply the site instead.";
+        let remedy = "Issue a new one with `holdfast token --role operator --subject backup --config NODE_CONFIG` on a node's host, and take a backup with it. If holdfast site issued it, apply the site instead.";
         checks::state(Safeguard::Expiry.check(BACKUP_TOKEN, Answer::Yes, "").at(end).remedy(remedy), None);
     }
 }

@@ -265,7 +265,7 @@ fn work(reports: &[&Report], is_in_verdict: bool) -> Vec<Complaint> {
             Severity::Warning,
             &[],
             format!("{pending} tasks are waiting, but there are no workers"),
-            "start workers: `coordinator worker --coordinators …`",
+            "run `holdfast worker --coordinators …` on a host that has the tasks' programs and folders",
         );
         found.extend((!is_in_verdict).then_some(complaint));
     } else {

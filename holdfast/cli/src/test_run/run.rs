@@ -310,7 +310,10 @@ impl<'a> Run<'a> {
         let jobs: Vec<OutgoingTask> = self.batches(plan).iter().enumerate().map(job).collect();
         let sent = send::send(&self.traced, &jobs, Some(record), GIVE_UP, self.screen).await;
         sent.map(drop).map_err(|source| CliError::NotSubmitted {
-            advice: format!("To end the rest: holdfast runs cancel {}", self.number),
+            advice: format!(
+                "To end the rest: {}",
+                crate::run_record::cancel_command(self.number, &self.command.cluster)
+            ),
             run_id: self.run_id.clone(),
             source,
         })

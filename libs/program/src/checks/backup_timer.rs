@@ -34,12 +34,12 @@ fn fault(host: &str, is_enabled: bool, states: &str) -> Option<Check> {
     if matches!(states.next(), Some("inactive" | "failed")) || !is_enabled {
         let state = if is_enabled { "stopped" } else { "not enabled" };
         return Some(check(format!("{TIMER} on {host} is {state}")).remedy(format!(
-            "Run `sudo systemctl enable --now {TIMER}` there, or `sudo rm {STAMP}` if that host no longer takes backups."
+            "On {host}, run `sudo systemctl enable --now {TIMER}`, or `sudo rm {STAMP}` if that host no longer takes backups."
         )));
     }
     (states.next() == Some("failed")).then(|| {
         check(format!("the last backup on {host} has failed")).remedy(format!(
-            "Fix what `sudo journalctl -u {SERVICE}` shows there, and run `sudo systemctl start {SERVICE}`."
+            "On {host}, fix what `sudo journalctl -u {SERVICE}` shows, and run `sudo systemctl start {SERVICE}`."
         ))
     })
 }

@@ -248,7 +248,7 @@ fn a_run_that_ended_early_says_why_and_what_was_not_collected() {
         "tests/a.py",
         "SyntaxError",
         "800 without a verdict",
-        "holdfast runs retry 418",
+        "holdfast runs retry 418 --coordinators 127.0.0.1:8001,",
         "data-poll-seconds=\"0\"",
     ] {
         assert!(html.contains(part), "{part} is missing in {html}");

@@ -48,6 +48,7 @@ async fn a_retry_starts_a_node_that_the_daemon_gave_up() {
     operator.sees(r#"grep -c '"phase":"intent"' recovery/audit.jsonl"#, &["2"]).await;
     operator.sees("holdfast repair status", &["crash loop on node-2", "needs an operator"]).await;
     operator.run("cp sound.json node-2.json").await.exits(0);
+    operator.attend_to(1);
     operator.run(&runbook("HoldfastProcessCrash", "holdfast repair retry")).await.exits(0);
     reports(&cluster, 1, "/status/peers/0/reachable", true).await;
 }
@@ -58,11 +59,11 @@ async fn a_node_that_is_down_is_removed_and_can_rejoin() {
     let mut operator = Operator::of(&cluster);
     cluster.kill9(1);
     submit(&cluster, "kept").await;
+    operator.attend_to(1);
     operator.run(&runbook("HoldfastMembersDown", "holdfast members remove")).await.exits(0);
     reports(&cluster, 0, "/status/voters", json!(["node-1", "node-3"])).await;
     cluster.start_node(1).unwrap();
     reports(&cluster, 1, "/status/role", "removed").await;
-    operator.attend_to(1);
     operator.run(&runbook("HoldfastNodeNotServing", "holdfast node rejoin")).await.exits(0);
     all_have(&cluster, "kept").await;
 }
@@ -109,7 +110,8 @@ async fn a_transfer_takes_leadership_from_a_node_with_a_slow_disk() {
     if cluster.leader(LIMIT).await.unwrap() == 0 {
         operator.run("holdfast transfer").await.exits(0);
     }
-    operator.run(&runbook("HoldfastTooManyLeaderChanges", "holdfast transfer")).await.exits(0);
+    let transfer = runbook("HoldfastTooManyLeaderChanges", "holdfast transfer");
+    operator.run(&transfer.replace("HEALTHY_NODE", "node-1")).await.exits(0);
     assert_eq!(cluster.leader(LIMIT).await.unwrap(), 0);
 }
 
@@ -154,6 +156,7 @@ mod slow {
             let peers = json!({"peers": [{"id": place.id, "host": "127.0.0.1", "port": place.port}]});
             cluster.reload(node, &peers).await.unwrap();
         }
+        operator.attend_to(1);
         operator
             .follows("forgotten_voter", &runbook("HoldfastMemberForgotten", "holdfast members remove"))
             .await
