@@ -29,14 +29,14 @@ pub struct BackupCommand {
     cluster: ClusterArgs,
     /// The file to write; an existing file is not overwritten. `-` is standard output: the backup is verified in
     /// TMPDIR first, and messages go to standard error.
-    #[arg(long, value_name = "FILE", required_unless_present = "folder")]
+    #[arg(long, value_name = "FILE", required_unless_present_any = ["folder", "keep"])]
     pub(super) out: Option<PathBuf>,
     /// Store the backup in this existing folder, named like 20260131T023000Z.tar, and then delete this cluster's oldest
     /// backups with such names. Other clusters' backups and other files stay.
     #[arg(long, value_name = "DIR", conflicts_with_all = ["out", "allow_stale", "state_only"])]
     pub(super) folder: Option<PathBuf>,
     /// How many whole backups of this cluster stay in the folder.
-    #[arg(long, value_name = "N", default_value = "14", conflicts_with = "out")]
+    #[arg(long, value_name = "N", default_value = "14", conflicts_with = "out", value_parser = kept_backups)]
     keep: NonZeroUsize,
     /// Without a quorum, take the copy of the surviving node that is furthest. It may lack the last writes, and is
     /// marked as such.
@@ -54,6 +54,10 @@ enum ExistingBackup {
     Verify(VerifyBackupCommand),
 }
 
+fn kept_backups(text: &str) -> Result<NonZeroUsize, &'static str> {
+    text.parse().map_err(|_| "must be a number of at least 1, because the new backup always stays")
+}
+
 impl BackupCommand {
     pub async fn run(self) -> Result<u8, CliError> {
         if let Some(ExistingBackup::Verify(command)) = self.existing {
@@ -65,7 +69,9 @@ impl BackupCommand {
         match (self.out, self.folder) {
             (Some(out), _) => fetch.write_file(&out).await,
             (None, Some(folder)) => fetch.add_to_folder(&folder, self.keep).await,
-            (None, None) => Err(CliError::Usage("--out or --folder is missing".into())),
+            (None, None) => Err(CliError::Usage(
+                "--keep says how many backups stay in a folder: name that folder with --folder DIR".into(),
+            )),
         }
     }
 }
@@ -123,6 +129,14 @@ impl Fetch {
     }
 
     async fn add_to_folder(&self, path: &Path, keep: NonZeroUsize) -> Result<u8, CliError> {
+        // It is not created: it may be on a share that is not mounted.
+        if path.try_exists().is_ok_and(|exists| !exists) {
+            return Err(CliError::Usage(format!(
+                "--folder {} does not exist on this host: create it, or mount its file system",
+                path.display()
+            )));
+        }
+
         let unusable = |source| CliError::Io { what: format!("--folder {}", path.display()), source };
         let folder =
             BackupFolder::new(path.to_owned(), &program::machine::host_name(), jiff::Timestamp::now());
