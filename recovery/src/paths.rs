@@ -151,17 +151,64 @@ pub fn logs(recovery_dir: &Path) -> PathBuf {
     recovery_dir.join("logs")
 }
 
-/// Removes the files in `folder` whose names fit, but for the last `keep` in the order of their names.
-pub fn keep_newest(folder: &Path, keep: usize, fits: impl Fn(&str) -> bool) {
-    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
-    let mut old: Vec<PathBuf> = entries
-        .filter(|entry| fits(&entry.file_name().to_string_lossy()))
-        .map(|entry| entry.path())
-        .collect();
-    old.sort();
-    for path in &old[..old.len().saturating_sub(keep)] {
-        if let Err(error) = std::fs::remove_file(path) {
-            program::passing!(warn, path = %path.display(), %error, "can't remove an old file");
+/// The files of one kind that the daemon keeps in a folder, each with a time in its name. People put files there too.
+///
+/// Invariant: a new file's time is after that of all others, whatever the clock says. Otherwise a clock that was set back
+/// would make the newest file the first to be deleted.
+pub struct Series<'a> {
+    pub folder: &'a Path,
+    /// The time in a name, in the unit that the names have. None unless the daemon writes such names.
+    pub time_in: fn(&str) -> Option<i64>,
+}
+
+impl Series<'_> {
+    pub fn oldest_first(&self) -> Vec<(i64, PathBuf)> {
+        let entries = std::fs::read_dir(self.folder).into_iter().flatten().flatten();
+        let dated =
+            entries.filter_map(|entry| Some(((self.time_in)(entry.file_name().to_str()?)?, entry.path())));
+        let mut files = Vec::from_iter(dated);
+        files.sort();
+        files
+    }
+
+    /// The time for the name of the next file.
+    pub fn next_time(&self, now: i64) -> i64 {
+        self.oldest_first().last().map_or(now, |(newest, _)| now.max(newest.saturating_add(1)))
+    }
+
+    pub fn keep_newest(&self, keep: usize) {
+        for (_, path) in self.oldest_first().iter().rev().skip(keep) {
+            if let Err(error) = std::fs::remove_file(path) {
+                program::passing!(warn, path = %path.display(), %error, "can't remove an old file");
+            }
         }
+    }
+}
+
+/// The number that `text` is, if it has exactly this many digits.
+pub fn number_of(text: &str, digits: usize) -> Option<i64> {
+    if text.len() != digits || !text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    text.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_series_keeps_its_newest_files_when_the_clock_goes_back_and_spares_other_files() {
+        let folder = tempfile::tempdir().unwrap();
+        let series = Series { folder: folder.path(), time_in: |name| number_of(name, 3) };
+        std::fs::write(folder.path().join("1"), "somebody's").unwrap();
+        for now in [900, 901, 100, 101] {
+            std::fs::write(folder.path().join(series.next_time(now).to_string()), now.to_string()).unwrap();
+            series.keep_newest(2);
+        }
+
+        let read = |(_, path)| std::fs::read_to_string::<PathBuf>(path).unwrap();
+        assert_eq!(Vec::from_iter(series.oldest_first().into_iter().map(read)), ["100", "101"]);
+        assert!(folder.path().join("1").exists());
     }
 }

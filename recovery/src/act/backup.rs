@@ -10,9 +10,10 @@
 use super::download;
 use crate::decide::step::Step;
 use crate::error::RecoveryError;
+use crate::paths::{Series, number_of};
 use client::Client;
 use client::http::Access;
-use jiff::Timestamp;
+use jiff::{Timestamp, civil::DateTime, tz::TimeZone};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -48,8 +49,7 @@ impl Backups {
         }
         crate::paths::folder(&self.folder)
             .map_err(|e| RecoveryError::file("can't create", &self.folder, e))?;
-        let at = Timestamp::now().strftime("%Y%m%dT%H%M%S%3f");
-        let out = self.folder.join(format!("before-{at}-{}.tar", step.node));
+        let out = next_path(&self.folder, &step.node, Timestamp::now());
         let saved = match self.run_program(sources, &out).await.transpose() {
             Some(saved) => saved,
             None => {
@@ -102,6 +102,24 @@ impl Backups {
     }
 }
 
+fn whole_backups(folder: &Path) -> Series<'_> {
+    Series { folder, time_in: |name| time_in(name.strip_suffix(".tar")?) }
+}
+
+fn next_path(folder: &Path, node: &str, now: Timestamp) -> PathBuf {
+    let at =
+        Timestamp::from_millisecond(whole_backups(folder).next_time(now.as_millisecond())).unwrap_or(now);
+    folder.join(format!("before-{}-{node}.tar", at.strftime("%Y%m%dT%H%M%S%3f")))
+}
+
+/// The milliseconds since the epoch in a name that begins like `before-20260131T023000123-`.
+fn time_in(name: &str) -> Option<i64> {
+    let (time, _node) = name.strip_prefix("before-")?.split_once('-')?;
+    let (second, milliseconds) = time.split_at_checked("20260131T023000".len())?;
+    let second = TimeZone::UTC.to_timestamp(DateTime::strptime("%Y%m%dT%H%M%S", second).ok()?).ok()?;
+    Some(second.as_millisecond() + number_of(milliseconds, 3)?)
+}
+
 /// What the backups may take of a volume, which also needs room for the next one and for the audit. A size of 0 is unknown.
 fn budget_bytes(volume_bytes: u64) -> u64 {
     if volume_bytes == 0 { MAX_BYTES } else { MAX_BYTES.min(volume_bytes / 2) }
@@ -109,18 +127,11 @@ fn budget_bytes(volume_bytes: u64) -> u64 {
 
 /// Removes the oldest backups beyond the bounds, never the newest, nor the newest with a history.
 fn prune(folder: &Path, most: usize, most_bytes: u64) {
-    let Ok(entries) = std::fs::read_dir(folder) else { return };
-    let mut found: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
     // Backups are taken one at a time: what is unfinished now was broken off.
-    for path in found.iter().filter(|path| path.extension().is_some_and(|extension| extension == "part")) {
-        let _ = std::fs::remove_file(path);
-    }
-    found.retain(|path| {
-        let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
-        name.starts_with("before-") && name.ends_with(".tar")
-    });
-    // The names begin with the time.
-    found.sort();
+    Series { folder, time_in: |name| time_in(name.strip_suffix(".part")?) }.keep_newest(0);
+
+    let mut found: Vec<PathBuf> =
+        whole_backups(folder).oldest_first().into_iter().map(|(_, path)| path).collect();
     // It may hold the only copy of tasks that a repair has since lost.
     if let Some(at) =
         found.iter().rposition(|path| download::has_history(path)).filter(|at| at + 1 < found.len())
@@ -151,7 +162,7 @@ mod tests {
     #[test]
     fn backups_of_the_state_do_not_displace_the_last_one_with_a_history() {
         let folder = tempfile::tempdir().unwrap();
-        let path = |number: usize| folder.path().join(format!("before-{number}-n2.tar"));
+        let path = |number: usize| folder.path().join(format!("before-20260131T02300000{number}-n2.tar"));
         for (number, file) in ["history/a", "history/a", "machine", "machine"].into_iter().enumerate() {
             std::fs::copy(download::tests::archive(file, b"state", 0), path(number)).unwrap();
         }
@@ -160,28 +171,26 @@ mod tests {
     }
 
     #[test]
-    fn old_backups_go_and_the_newest_stays_however_large() {
+    fn old_backups_go_and_the_newest_stays_however_large_and_whatever_the_clock_says() {
         let folder = tempfile::tempdir().unwrap();
-        let left = || {
-            let mut names: Vec<String> = folder
-                .path()
-                .read_dir()
-                .unwrap()
-                .map(|e| e.unwrap().file_name().into_string().unwrap())
-                .collect();
-            names.sort();
-            names
+        let write = |path: PathBuf| {
+            std::fs::write(&path, [0; 100]).unwrap();
+            path
         };
-        for n in 1..=5 {
-            std::fs::write(folder.path().join(format!("before-{n}-n2.tar")), [0; 100]).unwrap();
-        }
-        std::fs::write(folder.path().join("by-hand.tar"), [0; 100]).unwrap();
-        std::fs::write(folder.path().join("before-0-n2.tar.part"), "").unwrap();
+        let backups = [2027, 2027, 2026, 2026, 2025].map(|year| {
+            write(next_path(folder.path(), "n2", format!("{year}-01-31T02:30:00Z").parse().unwrap()))
+        });
+        let parts = ["part", "tar.part"].map(|ending| write(backups[0].with_extension(ending)));
+        let others = ["by-hand.tar", "by-hand.tar.part", "before-upgrade-n2.tar", "before-2026-01.tar"];
+        let others = others.map(|name| write(folder.path().join(name)));
+        let left = || backups.each_ref().map(|path| path.exists());
+
         prune(folder.path(), 3, 1_000);
-        assert_eq!(left(), ["before-3-n2.tar", "before-4-n2.tar", "before-5-n2.tar", "by-hand.tar"]);
+        assert_eq!(left(), [false, false, true, true, true]);
         prune(folder.path(), 3, 250);
-        assert_eq!(left(), ["before-4-n2.tar", "before-5-n2.tar", "by-hand.tar"]);
+        assert_eq!(left(), [false, false, false, true, true]);
         prune(folder.path(), 3, 10);
-        assert_eq!(left(), ["before-5-n2.tar", "by-hand.tar"]);
+        assert_eq!(left(), [false, false, false, false, true]);
+        assert!(others.iter().all(|path| path.exists()) && !parts.iter().any(|path| path.exists()));
     }
 }

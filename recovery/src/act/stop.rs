@@ -78,10 +78,12 @@ pub fn save_threads(pid: i32, node: &str, folder: &Path) -> Result<PathBuf, Stri
     }
     let failed = |e: std::io::Error| format!("{}: {e}", folder.display());
     paths::folder(folder).map_err(failed)?;
-    let at = jiff::Timestamp::now().as_millisecond();
-    let path = folder.join(format!("{at}-{node}.txt"));
+    let time_in = |name: &str| paths::number_of(name.strip_suffix(".txt")?.split_once('-')?.0, 13);
+    let reports = paths::Series { folder, time_in };
+    let at = reports.next_time(jiff::Timestamp::now().as_millisecond());
+    let path = folder.join(format!("{at:013}-{node}.txt"));
     let file = paths::open(&path, OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL);
     file.and_then(|mut file| file.write_all(text.as_bytes())).map_err(failed)?;
-    paths::keep_newest(folder, MAX_REPORTS, |_| true);
+    reports.keep_newest(MAX_REPORTS);
     Ok(path)
 }

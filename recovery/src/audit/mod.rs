@@ -67,6 +67,7 @@ impl Audit {
         let damage = past.damaged.map(|(line, hash)| (line, Some(format!("{hash:016x}"))));
         let damage = damage.filter(|(_, hash)| past.records.iter().all(|record| record.damage != *hash));
         let mut audit = Audit::remember(dir, past, Some(file));
+        audit.history.rewind_to(u64::try_from(now.as_millisecond()).unwrap_or(0));
         audit.reserve();
         if let Some((line, damage)) = damage {
             let why = format!(
@@ -173,7 +174,9 @@ impl Audit {
         };
         let mut file = paths::open(&fresh, REPLACE).map_err(failed("can't create", &fresh))?;
         file.write_all(&line).and_then(|()| file.sync_all()).map_err(failed("can't write", &fresh))?;
-        let old = self.dir.join(format!("audit-{:020}.jsonl", now.as_microsecond()));
+        let time_in = |name: &str| paths::number_of(name.strip_prefix("audit-")?.strip_suffix(".jsonl")?, 20);
+        let old_files = paths::Series { folder: &self.dir, time_in };
+        let old = self.dir.join(format!("audit-{:020}.jsonl", old_files.next_time(now.as_microsecond())));
         match std::fs::hard_link(path(&self.dir), &old) {
             Ok(()) => {}
             Err(e) if matches!(e.kind(), ErrorKind::AlreadyExists | ErrorKind::NotFound) => {}
@@ -184,9 +187,7 @@ impl Audit {
         sync_dir(&self.dir)?;
         self.file = Some(paths::open(&current, APPEND).map_err(failed("can't open", &current))?);
         self.bytes = line.len() as u64;
-        paths::keep_newest(&self.dir, MAX_OLD_FILES, |name| {
-            name.starts_with("audit-") && name.ends_with(".jsonl")
-        });
+        old_files.keep_newest(MAX_OLD_FILES);
         Ok(())
     }
 }
@@ -229,11 +230,18 @@ fn read(path: &Path) -> Result<AuditFile, RecoveryError> {
     Ok(past)
 }
 
+fn time_of_torn_end(name: &str) -> Option<i64> {
+    let (time, offset) = name.strip_prefix("audit.torn-")?.split_once("-at-")?;
+    offset.parse::<u64>().ok()?;
+    time.parse().ok()
+}
+
 /// Saves the torn end to a separate file before it is truncated.
 fn keep_aside(dir: &Path, torn: &[u8], offset: u64, now: Timestamp) -> Result<(), RecoveryError> {
-    let path = dir.join(format!("audit.torn-{}-at-{offset}", now.as_microsecond()));
+    let torn_ends = paths::Series { folder: dir, time_in: time_of_torn_end };
+    let path = dir.join(format!("audit.torn-{}-at-{offset}", torn_ends.next_time(now.as_microsecond())));
     program::passing!(warn, kept = %path.display(), bytes = torn.len(), "the audit's last line is torn; kept aside");
-    paths::keep_newest(dir, MAX_OLD_FILES - 1, |name| name.starts_with("audit.torn-"));
+    torn_ends.keep_newest(MAX_OLD_FILES - 1);
     let mut file = paths::open(&path, REPLACE).map_err(|e| RecoveryError::file("can't create", &path, e))?;
     file.write_all(torn)
         .and_then(|()| file.sync_all())
@@ -352,6 +360,37 @@ mod tests {
             audit.write(crash(2, Phase::Seen)).unwrap();
             assert_eq!(Audit::look(dir.path()).unwrap().history(), audit.history());
         }
+    }
+
+    #[test]
+    fn what_a_clock_that_was_ahead_has_dated_delays_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut audit = Audit::open(dir.path(), at(9_000)).unwrap();
+        audit.write(crash(9_000, Phase::Seen)).unwrap();
+        audit.write(crash(9_000, Phase::Intent)).unwrap();
+        audit.write(Record { outcome: Some(Outcome::Failed), ..crash(9_000, Phase::Outcome) }).unwrap();
+        audit.write(crash(9_000, Phase::NeedsPerson)).unwrap();
+        drop(audit);
+
+        let audit = Audit::open(dir.path(), at(5)).unwrap();
+        let history = audit.history();
+        assert_eq!(history.last_action_ms, 5);
+        assert_eq!(history.fault("process_crash/n1").last_failed_ms, Some(5));
+        assert_eq!(history.open["f1"].seen_ms, 5);
+        assert_eq!(history.open["f1"].asks.as_ref().unwrap().since_ms, 5);
+    }
+
+    #[test]
+    fn a_clock_that_is_set_back_does_not_cost_the_newest_old_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut audit = Audit::open(dir.path(), at(9_000)).unwrap();
+        (9_000..9_020).for_each(|ms| audit.rotate(at(ms)).unwrap());
+        audit.write(Record::new(at(5), DAEMON, Phase::Config, 1, "the latest")).unwrap();
+        audit.rotate(at(5)).unwrap();
+
+        let mut texts =
+            dir.path().read_dir().unwrap().map(|file| std::fs::read_to_string(file.unwrap().path()));
+        assert!(texts.any(|text| text.unwrap().contains("the latest")));
     }
 
     #[test]
