@@ -104,8 +104,9 @@ async fn a_take_over_binds_every_daemon_until_it_is_handed_back() {
         assert!(daemon.has_written("deadlock", "phase", "intent").is_err());
     }
     drop(newcomer);
+    let (code, said) = scene.daemon.shell(&["retry", node]);
+    assert!(code == 1 && said.contains("NOT reached"), "the newcomer is gone: {said}");
     // Only the other daemon is left to act.
-    assert_eq!(scene.daemon.shell(&["retry", node]).0, 0);
     scene.daemon.process.signal(Signal::STOP);
     scene.has_another_process(stuck, pid).await;
 }
