@@ -10,14 +10,17 @@
 //! - A page of another origin, or of a foreign name that leads to our address, gets nothing
 //!   ([`listener::guard`]).
 
+mod command_logins;
 pub mod guard;
 mod public_url;
 
 pub use public_url::PublicUrl;
 
 use api::AccessRole;
+use api::access::LoggedIn;
 use axum::http::{Request, header};
 use client::http::Access;
+use command_logins::CommandLogins;
 use listener::names::Names;
 use listener::passwords::{self, LoginError, Passwords};
 use parking_lot::Mutex;
@@ -150,6 +153,7 @@ pub struct Gate {
     secure: bool,
     passwords: Passwords,
     program: Access,
+    commands: CommandLogins,
     sessions: Mutex<HashMap<[u8; 32], Session>>,
     own_names: Names,
     public_url: Option<PublicUrl>,
@@ -178,13 +182,17 @@ impl Gate {
                 ))),
             }
         });
+        let program = program.transpose()?.unwrap_or_default();
+        let login_secret = program.token().map_or_else(new_secret, Ok).map_err(GateError::Random)?;
+
         let users = config.auth_users.iter();
         let users = users.map(|user| (user.username.clone(), user.password_hash.clone()));
         Ok(Gate {
             is_open: !config.enable_auth,
             secure: config.enable_tls,
             passwords: Passwords::new(users),
-            program: program.transpose()?.unwrap_or_default(),
+            program,
+            commands: CommandLogins::new(&login_secret, &config.auth_users),
             sessions: Mutex::default(),
             own_names: Names::new(&config.host_names),
             public_url: config.public_url.clone(),
@@ -223,6 +231,7 @@ impl Gate {
         self.is_open
             || bearer
                 .is_some_and(|shown| self.program.token().is_some_and(|own| digest(&own) == digest(shown)))
+            || bearer.is_some_and(|shown| self.commands.admits(shown))
             || session.is_some_and(|shown| self.is_live(shown))
     }
 
@@ -279,6 +288,17 @@ impl Gate {
         let now = Instant::now();
         sessions.insert(digest(&secret), Session { began: now, used: now, ended: CancellationToken::new() });
         Ok(self.cookie(COOKIE, &secret, SESSION_LIMIT.as_secs()))
+    }
+
+    /// Checks a password that came from there, and returns a token for that user's commands.
+    pub async fn log_in_command(
+        &self,
+        username: &str,
+        password: String,
+        from: IpAddr,
+    ) -> Result<LoggedIn, LoginError> {
+        self.passwords.check(username, password, from).await?;
+        self.commands.issue(username).ok_or(LoginError::Wrong)
     }
 
     /// Ends a session; returns the cookie that takes its place.

@@ -103,6 +103,30 @@ async fn a_login_opens_pages_and_a_token_the_api() {
     assert_eq!(after.status(), 401, "the session has ended");
 }
 
+#[tokio::test]
+async fn a_user_gets_a_token_for_commands_which_outlives_a_restart() {
+    let node = StagedNode::start(Answer::Living(1, 1, 1)).await;
+    let folder = tempfile::tempdir().unwrap();
+    let mut keys = with_auth(folder.path());
+    let monitor = start(&node, folder.path(), keys.clone()).await;
+
+    let log_in =
+        |body: Value| http().post(format!("http://{}/api/auth/login", monitor.address)).json(&body).send();
+    assert_eq!(log_in(json!({"username": "ann"})).await.unwrap().status(), 400);
+    assert_eq!(log_in(json!({"username": "ann", "password": "wrong"})).await.unwrap().status(), 401);
+    let answer = log_in(json!({"username": "ann", "password": "right"})).await.unwrap();
+    let answer: Value = answer.json().await.unwrap();
+
+    let status_with = async |keys: Value| {
+        let restarted = start(&node, folder.path(), keys).await;
+        let request = http().get(format!("http://{}/metrics", restarted.address));
+        request.bearer_auth(answer["token"].as_str().unwrap()).send().await.unwrap().status()
+    };
+    assert_eq!(status_with(keys.clone()).await, 200);
+    keys["auth_users"] = json!([]);
+    assert_eq!(status_with(keys).await, 401);
+}
+
 /// Load balancers each ask in their own way, and none has a login.
 #[tokio::test]
 async fn a_probe_needs_no_login_and_no_name() {

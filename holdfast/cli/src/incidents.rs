@@ -174,7 +174,9 @@ pub fn refusal(answer: &reqwest::Response, token_flag: &str) -> Option<String> {
     let is_basic = challenge.is_some_and(|challenge| challenge.to_lowercase().starts_with("basic"));
     (answer.status() == StatusCode::UNAUTHORIZED).then(|| match is_basic {
         true => "is behind a proxy that requires a valid user and password: give --monitor http://USER:PASSWORD@HOST:PORT".into(),
-        false => format!("requires a token: pass its `access_token_file` as {token_flag}"),
+        false => format!(
+            "requires a token: log in with `holdfast login --user NAME --monitor URL`, or pass its `access_token_file` as {token_flag}"
+        ),
     })
 }
 

@@ -14,6 +14,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const WHOAMI: &str = "/api/auth/whoami";
+const LOGIN: &str = "/api/auth/login";
+const MONITOR_LIMIT: Duration = Duration::from_secs(10);
 
 /// The arguments of `holdfast login`.
 #[derive(Debug, clap::Args)]
@@ -29,7 +31,7 @@ pub struct LoginCommand {
     /// Certificates (PEM) of the authorities to trust for the monitor; by default those of --ca and the system.
     #[arg(long, env = verdict::CA_VARIABLE, value_name = "FILE")]
     monitor_ca: Option<PathBuf>,
-    /// File with the token of the monitor's `access_token_file`.
+    /// File with the token of the monitor's `access_token_file`. Without it, --user logs in to the monitor too.
     #[arg(long, env = verdict::TOKEN_FILE_VARIABLE, value_name = "FILE")]
     monitor_token_file: Option<PathBuf>,
     /// Address of a recovery daemon. Those that serve TLS are found without it.
@@ -141,8 +143,17 @@ impl LoginCommand {
             if login.password.is_empty() {
                 return Err(CliError::Usage(format!("no password for {} on standard input", login.username)));
             }
-            let answer: LoggedIn = anonymous.post("/api/auth/login", &login, Repeat::Idempotent).await?;
+            let answer: LoggedIn = anonymous.post(LOGIN, &login, Repeat::Idempotent).await?;
             profile.token = Some(answer.token);
+
+            if self.monitor_token_file.is_none()
+                && let Err(why) = log_in_to_monitor(profile, &login).await
+            {
+                print::say(&format!(
+                    "warning: you are not logged in to the monitor: {}",
+                    print::visible(&why)
+                ));
+            }
         }
         if needs_token && profile.token.is_none() {
             return Err(CliError::Usage(
@@ -215,6 +226,45 @@ async fn discover(client: &Client, profile: &mut Profile) -> Result<Vec<String>,
     let daemons = view.live_daemons().into_iter().filter_map(|daemon| view.daemon_address(daemon));
     profile.daemons = daemons.filter(|daemon| daemon.is_secure).map(|daemon| daemon.url).collect();
     Ok(vec![cluster_id])
+}
+
+/// Puts a token for this user into the profile, if its monitor asks for one.
+async fn log_in_to_monitor(profile: &mut Profile, login: &Login) -> Result<(), String> {
+    let Some(url) = profile.monitor.clone() else { return Ok(()) };
+    let access =
+        connection::to_monitor_of(profile.clone(), &url, None, None, None).map_err(|e| e.to_string())?;
+
+    let is_secure = url.starts_with("https");
+    let builder = access.builder(is_secure).map_err(|e| e.to_string())?;
+    let http = builder.redirect(reqwest::redirect::Policy::none()).timeout(MONITOR_LIMIT).build();
+    let http = http.map_err(|e| e.to_string())?;
+
+    // The token of `access_token_file` has no end, and is kept while it works. A monitor that is open, or does not
+    // answer, is sent no password either; the next check reports the latter.
+    let mut request = http.get(format!("{url}/api/incidents"));
+    if access.token_expiry().is_none() {
+        request = access.authorize(request);
+    }
+    if !request.send().await.is_ok_and(|answer| answer.status() == reqwest::StatusCode::UNAUTHORIZED) {
+        return Ok(());
+    }
+    if !is_secure && profile.coordinators.iter().any(|node| node.starts_with("https")) {
+        return Err("it has no TLS, so your password was not sent there".into());
+    }
+
+    let answer = http.post(format!("{url}{LOGIN}")).json(login).send().await;
+    let answer = answer.map_err(|error| program::error_chain(&error.without_url()))?;
+    if !answer.status().is_success() {
+        return Err(format!(
+            "it has refused {} ({}). Check that its `auth_users` has this user and password, and that it is of this release",
+            login.username,
+            answer.status()
+        ));
+    }
+
+    let logged_in: LoggedIn = client::body::json(answer).await.map_err(|_| "its answer has no token")?;
+    profile.monitor_token = Some(logged_in.token);
+    Ok(())
 }
 
 /// Asks the monitor as later commands will.

@@ -82,18 +82,6 @@ impl Service {
         }
     }
 
-    /// The command that checks a config, whose path follows it.
-    pub fn checker(self) -> &'static [&'static str] {
-        match self {
-            Service::Node => &["sh", "-c", "coordinator --check-config --config \"$0\" >/dev/null"],
-            Service::Alertmanager => &["amtool", "check-config"],
-            Service::Monitor => &["monitor", "--check-config", "--config"],
-            // Exit code 1 means only that a node is down.
-            Service::Recovery => &["sh", "-c", "recovery --check-config --config \"$0\" || [ $? = 1 ]"],
-            Service::Worker | Service::Backup | Service::Prometheus => &[],
-        }
-    }
-
     pub fn ports(self) -> &'static [u16] {
         match self {
             Service::Node => &[NODE_PORT, METRICS_PORT],
@@ -140,6 +128,9 @@ pub enum Readers {
     Holdfast,
     Prometheus,
     Everybody,
+    /// No bundle that is sent to a host has these two: see [`crate::accounts`].
+    Monitor,
+    Backup,
 }
 
 impl Readers {
@@ -149,6 +140,8 @@ impl Readers {
             Readers::Holdfast => ("holdfast", 0o640),
             Readers::Prometheus => ("prometheus", 0o640),
             Readers::Everybody => ("root", 0o644),
+            Readers::Monitor => ("holdfast-monitor", 0o640),
+            Readers::Backup => ("holdfast-backup", 0o640),
         }
     }
 }

@@ -2,10 +2,14 @@
 
 use crate::Error;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
+use rcgen::GeneralSubtree::{DnsName, IpAddress};
+use rcgen::{BasicConstraints, CertificateParams, CidrSubnet, DnType, IsCa, Issuer, KeyPair};
+use rcgen::{KeyUsagePurpose, NameConstraints};
 use rustls::pki_types::{CertificateDer, pem::PemObject};
 use serde::{Deserialize, Serialize};
+use std::net::Ipv4Addr;
 use std::time::Duration;
+use x509_parser::extensions::GeneralName;
 
 pub(crate) const DAY_S: u64 = 86_400;
 const AUTHORITY_LIFE_S: u64 = 3650 * DAY_S;
@@ -18,24 +22,79 @@ pub struct Authority {
 }
 
 impl Authority {
-    pub(crate) fn new(purpose: &str, now_s: u64) -> Result<Authority, Error> {
+    pub(crate) fn for_nodes(now_s: u64) -> Result<Authority, Error> {
+        Authority::new("nodes", None, now_s)
+    }
+
+    /// Browsers trust this authority, so it can vouch for nothing but a server on `host`.
+    pub(crate) fn for_monitor(host: &str, now_s: u64) -> Result<Authority, Error> {
+        Authority::new("monitor", Some(host), now_s)
+    }
+
+    pub(crate) fn new(purpose: &str, only_host: Option<&str>, now_s: u64) -> Result<Authority, Error> {
         // Verifiers look an issuer up by its name, so each generation has its own.
         let name = format!("Holdfast {purpose} {:08x}", rand::random::<u32>());
         let mut params = parameters(&name, Vec::new(), now_s, AUTHORITY_LIFE_S)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+
+        if let Some(host) = only_host {
+            params.name_constraints = Some(constraints_to(host));
+            // Without this, it could still sign code or mail.
+            params.extended_key_usages = vec![ServerAuth, ClientAuth];
+        }
+
         let key = KeyPair::generate()?;
         Ok(Authority { certificate: params.self_signed(&key)?.pem(), key: key.serialize_pem() })
+    }
+
+    /// The only host that the authority can vouch for. None if it can vouch for any.
+    pub(crate) fn only_host(&self) -> Option<String> {
+        let der = CertificateDer::from_pem_slice(self.certificate.as_bytes()).ok()?;
+        let (_, certificate) = x509_parser::parse_x509_certificate(&der).ok()?;
+        let permitted = certificate.name_constraints().ok()??.value.permitted_subtrees.as_ref()?;
+
+        match permitted.first()?.base {
+            GeneralName::DNSName(name) => Some(name.to_owned()),
+            GeneralName::IPAddress(&[a, b, c, d, ..]) => Some(Ipv4Addr::new(a, b, c, d).to_string()),
+            _ => None,
+        }
     }
 
     /// A new certificate and its key. They share a file, so that one rename replaces both.
     pub(crate) fn issue(&self, host: &str, now_s: u64, life_s: u64) -> Result<String, Error> {
         let issuer = Issuer::from_ca_cert_pem(&self.certificate, KeyPair::from_pem(&self.key)?)?;
-        let mut params = parameters(host, vec![host.to_owned()], now_s, life_s)?;
+
+        // OpenSSL would read an IP address in the subject as a host name, which the constraints forbid.
+        let subject = if self.only_host().is_some() { "Holdfast monitor" } else { host };
+        let mut params = parameters(subject, vec![host.to_owned()], now_s, life_s)?;
         params.extended_key_usages = vec![ServerAuth, ClientAuth];
         params.use_authority_key_identifier_extension = true;
+
         let key = KeyPair::generate()?;
         Ok(params.signed_by(&key, &issuer)?.pem() + &key.serialize_pem())
+    }
+}
+
+/// Permits `host`, as the first entry, and nothing else.
+///
+/// A kind of name that has no entry is not constrained at all (RFC 5280, 4.2.1.10), so names and addresses each get one.
+fn constraints_to(host: &str) -> NameConstraints {
+    if let Ok(address) = host.parse::<Ipv4Addr>() {
+        let only_address = IpAddress(CidrSubnet::from_v4_prefix(address.octets(), 32));
+        let no_real_name = DnsName("holdfast.invalid".into());
+        return NameConstraints {
+            permitted_subtrees: vec![only_address, no_real_name],
+            excluded_subtrees: Vec::new(),
+        };
+    }
+
+    let names_below = DnsName(format!(".{host}"));
+    let all_of_ipv4 = IpAddress(CidrSubnet::from_v4_prefix([0; 4], 0));
+    let all_of_ipv6 = IpAddress(CidrSubnet::from_v6_prefix([0; 16], 0));
+    NameConstraints {
+        permitted_subtrees: vec![DnsName(host.into())],
+        excluded_subtrees: vec![names_below, all_of_ipv4, all_of_ipv6],
     }
 }
 

@@ -32,6 +32,10 @@ impl Record {
         self.digests.get(path).is_some_and(|known| known.contains(&digest(content)))
     }
 
+    fn has_other_name(&self, bundle: &Bundle) -> bool {
+        self.host != bundle.host && !self.services.is_empty()
+    }
+
     /// Notes an action before any of its files is written.
     pub fn begin(&mut self, service: Service, action: Action, files: &[File]) {
         self.pending.insert(service, action);
@@ -102,9 +106,16 @@ pub struct Findings {
     pub cluster_id: Option<String>,
     /// The site's cluster by the host's record. An early copy of the folder does not know it.
     pub recorded_cluster_id: Option<String>,
-    /// Whether the host has checked that nobody else uses its Prometheus. Releases up to 0.2.0 don't.
+    /// Whether the host's package is later than 0.2.0. Earlier ones don't check whether others use their Prometheus,
+    /// and report none of the fields below.
     #[serde(default)]
-    pub has_checked_monitoring: bool,
+    pub is_current: bool,
+    /// The bundle's services that the host does not run yet.
+    #[serde(default)]
+    pub new_services: BTreeSet<Service>,
+    /// The name under which the site has set this machine up, if the bundle corrects that.
+    #[serde(default)]
+    pub earlier_name: Option<String>,
 }
 
 impl Findings {
@@ -113,7 +124,7 @@ impl Findings {
         let replaces_flags = |(service, change): (&Service, &Change)| {
             service.flags_file().is_some_and(|flags_file| change.files.iter().any(|file| file == flags_file))
         };
-        !self.has_checked_monitoring && self.changes.iter().any(replaces_flags)
+        !self.is_current && self.changes.iter().any(replaces_flags)
     }
 }
 
@@ -136,7 +147,7 @@ pub enum Refusal {
     )]
     OtherSite,
     #[error(
-        "this machine is {0}, but the bundle is for another host. Check the bundle, and that no two names lead to one machine"
+        "this machine is {0}, but the bundle is for another host. Check that no two names lead to one machine. Once the cluster has formed, a host keeps its name"
     )]
     OtherName(String),
     #[error(
@@ -152,7 +163,7 @@ pub enum Refusal {
     #[error("another program listens on port {0}, which the {1} needs. Stop it; `ss -ltnp` names it")]
     PortTaken(u16, Service),
     #[error(
-        "{DATA_DIR} holds the data of {0}. Check the host's name, or move that folder away. After a restore, add --new-cluster"
+        "{DATA_DIR} holds the data of {0}. If `holdfast site restore` was interrupted, repeat it with --backup FILE. After a restore by hand, add --new-cluster. Otherwise check the host's name, or move that folder away"
     )]
     OtherData(String),
     #[error("someone else wrote or edited {}. Move the changes into site.json, then add --overwrite, which keeps a copy", .0.join(", "))]
@@ -199,7 +210,7 @@ impl Host {
             self.record.as_ref().filter(|it| !it.services.is_empty() || it.site_id == bundle.site_id);
         match record {
             Some(record) if record.site_id != bundle.site_id => return Err(Refusal::OtherSite),
-            Some(record) if record.host != bundle.host && !record.services.is_empty() => {
+            Some(record) if record.has_other_name(bundle) && !self.may_be_renamed(record, bundle) => {
                 return Err(Refusal::OtherName(record.host.clone()));
             }
             Some(record) if !bundle.revisions.contains(&record.revision) => return Err(Refusal::Stale),
@@ -223,6 +234,7 @@ impl Host {
         if !overwrite && !edited.is_empty() {
             return Err(Refusal::Edited(Vec::from_iter(edited)));
         }
+        let new_services = bundle.services.keys().filter(|it| !installed.contains(it)).copied().collect();
         let unwanted = installed.into_iter().filter(|service| !bundle.services.contains_key(service));
         changes.extend(unwanted.map(|service| (service, Change { action: Action::Stop, files: Vec::new() })));
         let has_revision =
@@ -232,8 +244,21 @@ impl Host {
             has_revision,
             cluster_id,
             recorded_cluster_id: record.and_then(|record| record.cluster_id.clone()),
-            has_checked_monitoring: true,
+            is_current: true,
+            new_services,
+            earlier_name: record.filter(|record| record.has_other_name(bundle)).map(|it| it.host.clone()),
         })
+    }
+
+    /// A machine's name can be corrected until a cluster has formed, whose members know each other by name.
+    fn may_be_renamed(&self, record: &Record, bundle: &Bundle) -> bool {
+        let has_cluster = bundle.cluster_id.is_some()
+            || record.cluster_id.is_some()
+            || self.identity.as_ref().is_some_and(|identity| identity.cluster_id.is_some());
+        // Within one revision, another name means that two names lead to this machine.
+        let is_same_revision = bundle.revisions.last() == Some(&record.revision);
+
+        !has_cluster && !is_same_revision && !bundle.services.is_empty()
     }
 
     /// Refuses to take over a Prometheus or an Alertmanager that others use. No option overrides this: a copy of a
@@ -293,6 +318,8 @@ impl Host {
         let whose = match (&found.cluster_id, &bundle.cluster_id, &found.node_id) {
             (Some(found), Some(ours), _) if found != ours => format!("another cluster, {found}"),
             (Some(found), None, _) if !has_our_node => format!("another cluster, {found}"),
+            // The site's own node, which has waited for its peers under a name that was wrong.
+            (None, None, Some(_)) if has_our_node => return Ok(None),
             (_, _, Some(node)) if *node != bundle.host => format!("another node, {node:?}"),
             (None, _, None) if !has_our_node => "an unknown cluster".to_owned(),
             _ => return Ok(found.cluster_id.clone()),

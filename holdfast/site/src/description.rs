@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use stack::layout::MAX_NODES;
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
 /// With fewer, no node can be restarted without an outage.
 const MIN_NODES: usize = 3;
@@ -31,6 +32,22 @@ pub struct Description {
     pub node_config: Map<String, Value>,
     pub recovery_config: Map<String, Value>,
     pub monitor_config: Map<String, Value>,
+    /// A certificate for the monitor's host that the team already has. Without it, the site issues one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub monitor_certificate: Option<CertificateFiles>,
+}
+
+/// PEM files on the operator's machine. A relative path begins in the site's folder.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct CertificateFiles {
+    /// The certificate, followed by those between it and the authority.
+    pub cert_path: PathBuf,
+    pub key_path: PathBuf,
+    /// The authority, which the site's programs are to trust.
+    pub ca_path: PathBuf,
+    /// The certificate's name for the monitor's host, if that is not the name in `monitor`.
+    pub name: Option<String>,
 }
 
 /// `receivers.json`: where alerts go. It is a file of its own, because these addresses are secrets.
@@ -68,6 +85,12 @@ impl Description {
             .collect()
     }
 
+    /// The name by which programs and browsers call the monitor's host.
+    pub fn monitor_name(&self) -> &String {
+        let of_certificate = self.monitor_certificate.as_ref().and_then(|files| files.name.as_ref());
+        of_certificate.unwrap_or(&self.monitor)
+    }
+
     pub fn check(&self) -> Result<(), Error> {
         let invalid = |why: String| Err(Error::Invalid(why));
         if !is_word(&self.name, "-_.") {
@@ -95,6 +118,9 @@ impl Description {
                 }
             }
         }
+        check_host(self.monitor_name())
+            .map_err(|why| Error::Invalid(format!("`monitor_certificate.name`: {why}")))?;
+
         for (key, by_host, list, hosts) in [
             ("zones", &self.zones, "nodes", &self.nodes),
             ("worker_arguments", &self.worker_arguments, "workers", &self.workers),
@@ -128,6 +154,10 @@ impl Receivers {
         for (key, value) in self.of_alertmanager().into_iter().chain([("webhook", &webhook)]) {
             if !(value.is_null() || value.is_object() || value.as_str().is_some_and(is_url)) {
                 return Err(Error::Invalid(format!("the receiver `{key}` is not an http or https URL")));
+            }
+            if let Some(integrations) = value.as_object() {
+                crate::integrations::check(integrations)
+                    .map_err(|why| Error::Invalid(format!("the receiver `{key}`: {why}")))?;
             }
         }
         Ok(())

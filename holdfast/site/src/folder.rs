@@ -2,10 +2,12 @@
 
 use crate::description::{Description, Receivers};
 use crate::keys::{Keys, Kind, Phase, random};
+use crate::team_certificate::TeamCertificate;
+use crate::users::User;
 use crate::{Error, digest, json_text};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
 
@@ -19,6 +21,7 @@ pub struct Site {
     pub description: Description,
     pub receivers: Receivers,
     pub state: State,
+    pub(crate) team_certificate: Option<TeamCertificate>,
 }
 
 /// `keys.json`, which only the commands write.
@@ -40,6 +43,9 @@ pub struct State {
     /// The ids of the site's tokens that must stay revoked, also after a restore.
     pub retired: BTreeSet<String>,
     pub keys: Keys,
+    /// The users besides the admin, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub users: BTreeMap<String, User>,
 }
 
 impl Site {
@@ -55,9 +61,10 @@ impl Site {
             rotation: None,
             is_step_finished: true,
             retired: BTreeSet::new(),
-            keys: Keys::new(now_s)?,
+            keys: Keys::new(&description.monitor, now_s)?,
+            users: BTreeMap::new(),
         };
-        let mut site = Site { description, receivers, state };
+        let mut site = Site { description, receivers, state, team_certificate: None };
         site.refresh(&BTreeSet::new(), now_s)?;
         Ok(site)
     }
@@ -65,7 +72,14 @@ impl Site {
     /// Issues the credentials that are due, and begins a new revision if anything has changed.
     pub fn refresh(&mut self, revoked: &BTreeSet<String>, now_s: u64) -> Result<(), Error> {
         self.state.retired.extend(self.state.keys.renew(&self.description, revoked, now_s)?);
-        let content = digest(json_text(&(&self.description, &self.receivers, &self.state.keys)));
+
+        // A site that has neither keeps the digest, and so the revision, that earlier releases gave it.
+        let mut content = json_text(&(&self.description, &self.receivers, &self.state.keys));
+        if !self.state.users.is_empty() || self.team_certificate.is_some() {
+            content += &json_text(&(&self.state.users, &self.team_certificate));
+        }
+
+        let content = digest(content);
         if content != self.state.content {
             self.state.content = content;
             self.state.revisions.push(random());
@@ -76,7 +90,7 @@ impl Site {
     /// Takes the next step of a rotation. Every host must have the last one.
     pub fn rotate(&mut self, kind: Kind, now_s: u64) -> Result<Phase, Error> {
         let last = self.state.rotation.map(|(_, phase)| phase);
-        let phase = self.state.keys.rotate(kind, last, now_s)?;
+        let phase = self.state.keys.rotate(kind, last, &self.description.monitor, now_s)?;
         self.state.rotation = Some((kind, phase));
         self.state.is_step_finished = false;
         if (kind, phase) == (Kind::TokenSecret, Phase::Use) {
@@ -134,7 +148,13 @@ impl Folder {
             description: folder.read(DESCRIPTION, Description::check)?,
             receivers: folder.read(RECEIVERS, Receivers::check)?,
             state: crate::parse(&file.to_string_lossy(), &state)?,
+            team_certificate: None,
         };
+        if let Some(files) = &site.description.monitor_certificate {
+            let name = site.description.monitor_name();
+            site.team_certificate = Some(TeamCertificate::read(&folder.path, files, name, now_s)?);
+        }
+
         // A copy may have lost its modes.
         program::private::folder(path).map_err(Error::file("protect", path))?;
         site.refresh(&BTreeSet::new(), now_s)?;
@@ -178,6 +198,16 @@ impl Folder {
     pub fn save_authorities(&self, site: &Site) -> Result<PathBuf, Error> {
         let name = "client/nodes-ca.pem";
         self.write(name, &site.state.keys.nodes_ca.text()).map(|()| self.path.join(name))
+    }
+
+    /// Whether the copies of `client/monitor-ca.pem` that were handed out will refuse the monitor.
+    pub fn has_outdated_monitor_authority(&self, site: &Site) -> bool {
+        let handed_out = std::fs::read_to_string(self.path.join("client/monitor-ca.pem"));
+        let in_use = match &site.team_certificate {
+            Some(certificate) => &certificate.authority,
+            None => &site.state.keys.monitor_ca.used.certificate,
+        };
+        handed_out.is_ok_and(|authorities| !authorities.contains(in_use))
     }
 
     /// Writes the operator's profile, and returns its path.

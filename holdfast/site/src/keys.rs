@@ -25,6 +25,8 @@ pub enum Kind {
     ClusterSecret,
     /// Both certificate authorities, and every certificate.
     Ca,
+    /// Only the authority that browsers trust, and the certificate of the monitor's host.
+    MonitorCa,
     /// The admin's password, and those that the monitoring programs use with each other.
     Passwords,
 }
@@ -129,19 +131,25 @@ pub struct Keys {
 }
 
 impl Keys {
-    pub fn new(now_s: u64) -> Result<Keys, Error> {
+    pub fn new(monitor: &str, now_s: u64) -> Result<Keys, Error> {
         Ok(Keys {
             tokens: Ring::new(secret()),
             cluster: Ring::new(secret()),
-            nodes_ca: Ring::new(Authority::new("nodes", now_s)?),
-            monitor_ca: Ring::new(Authority::new("monitor", now_s)?),
+            nodes_ca: Ring::new(Authority::for_nodes(now_s)?),
+            monitor_ca: Ring::new(Authority::for_monitor(monitor, now_s)?),
             passwords: Passwords::new()?,
             issued: BTreeMap::new(),
         })
     }
 
     /// Takes the step of a rotation that follows `last`, and returns it.
-    pub fn rotate(&mut self, kind: Kind, last: Option<Phase>, now_s: u64) -> Result<Phase, Error> {
+    pub fn rotate(
+        &mut self,
+        kind: Kind,
+        last: Option<Phase>,
+        monitor: &str,
+        now_s: u64,
+    ) -> Result<Phase, Error> {
         let phase = match last {
             _ if kind == Kind::Passwords => Phase::Remove,
             None | Some(Phase::Remove) => Phase::Add,
@@ -152,9 +160,10 @@ impl Keys {
             Kind::TokenSecret => self.tokens.enter(phase, secret()),
             Kind::ClusterSecret => self.cluster.enter(phase, secret()),
             Kind::Ca => {
-                self.nodes_ca.enter(phase, Authority::new("nodes", now_s)?);
-                self.monitor_ca.enter(phase, Authority::new("monitor", now_s)?);
+                self.nodes_ca.enter(phase, Authority::for_nodes(now_s)?);
+                self.monitor_ca.enter(phase, Authority::for_monitor(monitor, now_s)?);
             }
+            Kind::MonitorCa => self.monitor_ca.enter(phase, Authority::for_monitor(monitor, now_s)?),
             Kind::Passwords => self.passwords = Passwords::new()?,
         }
         Ok(phase)
@@ -168,6 +177,13 @@ impl Keys {
         revoked: &BTreeSet<String>,
         now_s: u64,
     ) -> Result<Vec<String>, Error> {
+        // A monitor that has moved to another host needs an authority that can vouch for that one.
+        for authority in std::iter::once(&mut self.monitor_ca.used).chain(&mut self.monitor_ca.other) {
+            if authority.only_host().is_some_and(|host| host != site.monitor) {
+                *authority = Authority::for_monitor(&site.monitor, now_s)?;
+            }
+        }
+
         let good_ends = now_s + RENEWAL_S..now_s + LIFE_S + DAY_S / 2;
         let mut issued = BTreeMap::new();
         let mut keep = |name: String, key: &str, issue: &dyn Fn(&str) -> Result<String, Error>| {

@@ -10,17 +10,22 @@
 //! - A host takes no bundle from a folder that lacks the host's revision.
 //! - No type that holds a secret implements `Debug`.
 
+pub mod accounts;
 pub mod bundle;
 pub mod certificates;
 pub mod compare;
 pub mod description;
 pub mod folder;
+mod integrations;
 pub mod keys;
 mod monitoring;
+pub mod network;
 pub mod plan;
 pub mod render;
+mod team_certificate;
 #[cfg(test)]
 mod tests;
+pub mod users;
 
 use sha2::{Digest, Sha256};
 use std::path::{Path, PathBuf};

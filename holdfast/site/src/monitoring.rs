@@ -39,7 +39,7 @@ impl Site {
         });
         let mut files = vec![
             file("nodes-ca.pem", keys.nodes_ca.text()),
-            file("monitor-ca.pem", keys.monitor_ca.text()),
+            file("monitor-ca.pem", self.monitor_authorities()),
             file("nodes.token", keys.credential("prometheus", &site.name)),
             file("monitor.password", &keys.passwords.monitor),
         ];
@@ -47,7 +47,7 @@ impl Site {
         if site.prometheus {
             let alertmanager = json!({
                 "scheme": "https",
-                "static_configs": [{"targets": [format!("{}:{ALERTMANAGER_PORT}", site.monitor)]}],
+                "static_configs": [{"targets": [format!("{}:{ALERTMANAGER_PORT}", site.monitor_name())]}],
                 "basic_auth": {"username": PROGRAMS_USER, "password": keys.passwords.programs},
             });
             config["alerting"] = json!({"alertmanagers": [secured(alertmanager, "monitor-ca.pem", None)]});
@@ -70,7 +70,7 @@ impl Site {
                 token,
             )
         };
-        let monitor = json!({"targets": [format!("{}:{MONITOR_PORT}", site.monitor)], "labels": {"cluster": site.name}});
+        let monitor = json!({"targets": [format!("{}:{MONITOR_PORT}", site.monitor_name())], "labels": {"cluster": site.name}});
         [
             discovered("holdfast-coordinator", "nodes", Some("nodes.token")),
             discovered("holdfast-recovery", "daemons", None),
@@ -103,7 +103,7 @@ impl Site {
 
     /// The files that make Debian's unit use the site's config, serve TLS and ask for a login.
     fn server(&self, service: Service, flag: &str) -> Vec<File> {
-        let (host, keys) = (&self.description.monitor, &self.state.keys);
+        let (host, keys) = (self.description.monitor_name(), &self.state.keys);
         if !self.description.prometheus {
             return Vec::new();
         }
@@ -119,7 +119,7 @@ impl Site {
             service.ports()[0]
         );
         vec![
-            file("server.pem", keys.credential("monitor.pem", host)),
+            file("server.pem", self.monitor_certificate()),
             file("web.yml", json_text(&web)),
             File::new(flags_file, Readers::Everybody, flags).needs(Restart),
         ]
@@ -134,11 +134,11 @@ impl Site {
                 "name": format!("Holdfast {}", self.description.name),
                 "type": "prometheus",
                 "access": "proxy",
-                "url": format!("https://{}:{PROMETHEUS_PORT}", self.description.monitor),
+                "url": format!("https://{}:{PROMETHEUS_PORT}", self.description.monitor_name()),
                 "basicAuth": true,
                 "basicAuthUser": PROGRAMS_USER,
                 "jsonData": {"timeInterval": "5s", "tlsAuthWithCACert": true},
-                "secureJsonData": {"basicAuthPassword": keys.passwords.programs, "tlsCACert": keys.monitor_ca.text()},
+                "secureJsonData": {"basicAuthPassword": keys.passwords.programs, "tlsCACert": self.monitor_authorities()},
             });
             pieces.push((
                 "grafana/datasources.yml".into(),

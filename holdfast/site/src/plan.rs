@@ -27,11 +27,11 @@ pub enum Refusal {
     #[error("{0}: to remove it, first take it out of site.json")]
     StillListed(String),
     #[error(
-        "none of the nodes in site.json has the data of cluster {0}, so they would found an empty one. To move the cluster, keep an old node until the new ones have joined. If the data is lost, add --new-cluster, and then restore a backup"
+        "none of the nodes in site.json has the data of cluster {0}, so they would found an empty one. To move the cluster, keep an old node until the new ones have joined. If the data is lost, use `holdfast site restore` with --nightly or --backup FILE. Only to begin again without any data, add --new-cluster"
     )]
     NoData(String),
     #[error(
-        "{0} and {1} hold the data of different clusters. Finish the restore on every node, with the same --restore-id"
+        "{0} and {1} hold the data of different clusters. If a restore was interrupted, repeat `holdfast site restore` with --backup FILE"
     )]
     TwoClusters(String, String),
     #[error("{0}: it can't be removed while no leader answers. `holdfast status` shows why")]

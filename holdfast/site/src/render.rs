@@ -61,7 +61,33 @@ impl Site {
     }
 
     pub fn monitor_url(&self) -> String {
-        format!("https://{}:{MONITOR_PORT}", self.description.monitor)
+        format!("https://{}:{MONITOR_PORT}", self.description.monitor_name())
+    }
+
+    /// The certificate and key of the servers on the monitor's host.
+    pub(crate) fn monitor_certificate(&self) -> &str {
+        match &self.team_certificate {
+            Some(certificate) => &certificate.with_key,
+            None => self.state.keys.credential("monitor.pem", &self.description.monitor),
+        }
+    }
+
+    /// What the clients of those servers trust.
+    pub(crate) fn monitor_authorities(&self) -> String {
+        match &self.team_certificate {
+            Some(certificate) => certificate.authority.clone(),
+            None => self.state.keys.monitor_ca.text(),
+        }
+    }
+
+    /// Whether the certificate in `monitor_certificate` has expired.
+    pub fn has_expired_monitor_certificate(&self) -> bool {
+        self.team_certificate.as_ref().is_some_and(|certificate| certificate.has_expired)
+    }
+
+    /// Whether the site's key could pose as any web site to a browser that trusts `monitor-ca.pem`.
+    pub fn has_unlimited_monitor_authority(&self) -> bool {
+        self.state.keys.monitor_ca.all().any(|authority| authority.only_host().is_none())
     }
 
     /// The credentials of the operator, by file name.
@@ -69,7 +95,7 @@ impl Site {
         let keys = &self.state.keys;
         [
             ("nodes-ca.pem", keys.nodes_ca.text()),
-            ("monitor-ca.pem", keys.monitor_ca.text()),
+            ("monitor-ca.pem", self.monitor_authorities()),
             ("admin.token", format!("{}\n", keys.credential("admin", &self.description.name))),
             ("admin.password", format!("{}\n", keys.passwords.admin)),
             ("token.keyring", keys.tokens.text()),
@@ -93,16 +119,12 @@ impl Site {
         File::new(etc("nodes-ca.pem"), Everybody, self.state.keys.nodes_ca.text())
     }
 
-    fn users(&self) -> Value {
-        json!([{"username": "admin", "role": "admin", "password_hash": self.state.keys.passwords.admin_argon2}])
-    }
-
     fn node(&self, host: &str) -> Result<Vec<File>, Error> {
         let (site, keys) = (&self.description, &self.state.keys);
         let base = configs::node(&member(host), site.nodes.iter().map(|host| member(host)), METRICS_PORT);
         let own = json!({
             "enable_auth": true,
-            "auth_users": self.users(),
+            "auth_users": self.auth_users(),
             "jwt_keyring_file": etc("token.keyring"),
             "cluster_keyring_file": etc("cluster.keyring"),
             "zone": site.zones.get(host),
@@ -132,7 +154,7 @@ impl Site {
         if site.prometheus {
             let login = format!("{PROGRAMS_USER}:{}", keys.passwords.programs);
             alerts["alertmanager_urls"] =
-                json!([format!("https://{login}@{}:{ALERTMANAGER_PORT}", site.monitor)]);
+                json!([format!("https://{login}@{}:{ALERTMANAGER_PORT}", site.monitor_name())]);
             alerts["ca_path"] = json!(etc("monitor-ca.pem"));
         }
         alerts["cluster_view"] = json!(self.monitor_url());
@@ -145,7 +167,7 @@ impl Site {
         });
         let config = config([base, own, tls("node.pem")], "recovery_config", &site.recovery_config)?;
         Ok(vec![
-            File::new(etc("monitor-ca.pem"), Everybody, keys.monitor_ca.text()),
+            File::new(etc("monitor-ca.pem"), Everybody, self.monitor_authorities()),
             File::new(etc("daemons.password"), Root, &keys.passwords.daemons),
             File::new(etc("to-monitor.password"), Root, &keys.passwords.monitor),
             File::new(Service::Recovery.config(), Root, config).needs(Restart),
@@ -161,13 +183,14 @@ impl Site {
             "cluster_view": self.monitor_url(),
             "token_file": etc("monitor.token"),
             "enable_auth": true,
-            "auth_users": self.users(),
+            "auth_users": self.auth_users(),
             "access_token_file": etc("monitor.password"),
+            "host_names": site.monitor_certificate.as_ref().map(|_| [site.monitor_name()]),
         });
         let config = config([own, tls("monitor.pem")], "monitor_config", &site.monitor_config)?;
         Ok(vec![
             self.nodes_ca(),
-            File::new(etc("monitor.pem"), Holdfast, keys.credential("monitor.pem", &site.monitor)),
+            File::new(etc("monitor.pem"), Holdfast, self.monitor_certificate()),
             File::new(etc("monitor.token"), Holdfast, keys.credential("monitor", &site.monitor)),
             File::new(etc("monitor.password"), Holdfast, &keys.passwords.monitor).needs(Restart),
             File::new(Service::Monitor.config(), Holdfast, config).needs(Restart),

@@ -1,5 +1,8 @@
 //! Renderer, comparison and planner together, on hosts in memory.
 
+mod access;
+mod first_apply;
+
 use crate::bundle::{Action, Bundle, Service};
 use crate::certificates::DAY_S;
 use crate::compare::{Findings, Host, Identity, Present, Record, Refusal, SignOfUse, Unit};
@@ -280,7 +283,7 @@ fn an_older_host_is_not_trusted_to_replace_the_flags_of_prometheus() {
         assert!(!findings.risks_other_monitoring());
 
         let mut answer = serde_json::to_value(findings).unwrap();
-        answer.as_object_mut().unwrap().remove("has_checked_monitoring");
+        answer.as_object_mut().unwrap().remove("is_current");
         serde_json::from_value::<crate::compare::Findings>(answer).unwrap()
     };
     assert!(!of_older_host(&host).risks_other_monitoring());

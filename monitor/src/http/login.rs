@@ -3,25 +3,31 @@
 use crate::access::{guard, session_of};
 use crate::pages;
 use crate::shared::Shared;
+use api::access::Login;
 use api::{ErrorCode, Problem};
 use askama::Template;
-use axum::Router;
+use axum::extract::rejection::JsonRejection;
 use axum::extract::{Form, Query, Request, State};
 use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
+use axum::{Json, Router};
 use listener::answer::refuse;
 use listener::connections::RemoteAddress;
+use listener::passwords::LoginError;
 use serde::Deserialize;
 use std::sync::Arc;
 
 /// The largest form, bytes.
 const MAX_FORM_BYTES: usize = 16 * 1024;
+/// Where `holdfast login` sends a password. The nodes have the same path.
+const COMMAND_LOGIN: &str = "/api/auth/login";
 
 pub(super) fn routes() -> Router<Arc<Shared>> {
     Router::new()
         .route("/login", get(show).post(log_in))
+        .route(COMMAND_LOGIN, post(log_in_command))
         .route("/logout", post(log_out))
         .layer(axum::middleware::from_fn_with_state(MAX_FORM_BYTES, listener::body::whole))
 }
@@ -56,7 +62,7 @@ pub(super) async fn check(State(shared): State<Arc<Shared>>, request: Request, n
         }
         Ok(()) => {}
     }
-    if path == "/login" || listener::probe::is_probe(path) {
+    if path == "/login" || path == COMMAND_LOGIN || listener::probe::is_probe(path) {
         return next.run(request).await;
     }
     let session = text_of(headers, header::COOKIE).and_then(session_of);
@@ -109,6 +115,31 @@ async fn log_in(
         Err(why) => {
             program::passing!(warn, username = triage::evidence::report::shorten(&form.username, 60), %from, why, "a login failed");
             page(StatusCode::UNAUTHORIZED, &pages::login_page(shared.interval, next, Some(why)))
+        }
+    }
+}
+
+async fn log_in_command(
+    State(shared): State<Arc<Shared>>,
+    RemoteAddress(from): RemoteAddress,
+    login: Result<Json<Login>, JsonRejection>,
+) -> Response {
+    let Ok(Json(Login { username, password })) = login else {
+        return refuse(&Problem::new(ErrorCode::MalformedJson, "send JSON with `username` and `password`"));
+    };
+
+    match shared.gate.log_in_command(&username, password, from).await {
+        Ok(logged_in) => Json(logged_in).into_response(),
+        Err(error) => {
+            let username = triage::evidence::report::shorten(&username, 60);
+            program::passing!(warn, username, %from, why = %error, "a login failed");
+
+            let code = match error {
+                LoginError::Wrong => ErrorCode::Unauthorized,
+                LoginError::Paused { .. } => ErrorCode::RateLimited,
+                LoginError::Busy => ErrorCode::Overloaded,
+            };
+            refuse(&Problem::new(code, error.to_string()))
         }
     }
 }

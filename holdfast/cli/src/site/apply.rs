@@ -2,8 +2,9 @@
 //!
 //! Invariant: nothing is saved or changed until every host has accepted its bundle.
 
-use super::ssh::{self, HostError};
-use super::{install, rotate, summary, wait};
+use super::ssh::{HostError, Remote};
+use super::survey::survey;
+use super::{check, install, rotate, summary, wait, word};
 use crate::members::of_leader;
 use crate::rolling_restart::has_caught_up;
 use crate::{CliError, print};
@@ -26,7 +27,7 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 /// For a request that needs a leader. An election may follow a node's restart.
 const LEADER_LIMIT: Duration = Duration::from_secs(30);
 /// A jump host's sshd begins to refuse connections at ten.
-const HOSTS_AT_ONCE: usize = 8;
+pub const HOSTS_AT_ONCE: usize = 8;
 
 #[derive(Debug, Default, clap::Args)]
 pub struct ApplyCommand {
@@ -50,6 +51,9 @@ pub struct ApplyCommand {
     /// Apply this folder although a newer copy was applied, if no key has been rotated since.
     #[arg(long)]
     pub accept_stale: bool,
+    /// Don't try the names and ports that new hosts need.
+    #[arg(long)]
+    pub no_network_check: bool,
     /// How long each wait may take. A worker's tasks and a backup have their own limits.
     #[arg(long, value_name = "N", default_value_t = 300)]
     pub timeout_seconds: u64,
@@ -74,6 +78,8 @@ pub struct Run {
     pub options: ApplyCommand,
     pub folder: Folder,
     pub site: Site,
+    /// The hosts that have answered with the package of 0.2.0.
+    pub outdated_hosts: BTreeSet<String>,
 }
 
 impl Run {
@@ -84,10 +90,18 @@ impl Run {
         if let Some(host) = options.skip.iter().find(|host| !is_known(host)) {
             return Err(CliError::Usage(format!("--skip: {host:?} is not a host of this site")));
         }
+
+        // What can't be checked on this machine is checked by the hosts, before they change anything.
+        check::check(&folder, &site)?;
+
         if options.new_cluster {
             site.state.cluster_id = None;
         }
-        Ok(Run { options, folder, site })
+        Ok(Run { options, folder, site, outdated_hosts: BTreeSet::new() })
+    }
+
+    pub fn remote<'a>(&'a self, host: &'a str) -> Remote<'a> {
+        Remote { user: self.site.description.ssh_user.as_deref(), host }
     }
 
     pub fn limit(&self) -> Duration {
@@ -123,21 +137,7 @@ impl Run {
     /// Brings every host to the site's present revision. Returns whether that took any step.
     pub async fn converge(&mut self) -> Result<bool, CliError> {
         let members = self.ask_cluster().await?;
-        // A host that was down when it was removed may be back. A member that was added by hand may have any id.
-        let removed = self.options.remove.iter().filter(|host| site::description::check_host(host).is_ok());
-        let all = BTreeSet::from_iter(
-            self.site.description.hosts().into_iter().chain(&self.site.state.hosts).chain(removed),
-        );
-        let hosts =
-            self.ask(all.into_iter().filter(|host| !self.options.skip.contains(host)), "--dry-run").await?;
-        if self.options.overwrite
-            && let Some((host, _)) = hosts.iter().find(|(_, found)| found.risks_other_monitoring())
-        {
-            return Err(refused(&[format!(
-                "{host}: its holdfast is too old to check whether others use its Prometheus, whose metrics --overwrite \
-                 could delete. Install this version's package on that host first"
-            )]));
-        }
+        let hosts = survey(self, !members.is_empty()).await?;
 
         let steps = plan(&self.site, &hosts, &members, &self.options.remove, self.options.new_cluster)
             .map_err(|why| refused(&[why.to_string()]))?;
@@ -152,16 +152,20 @@ impl Run {
         if !lines.is_empty() {
             print::out(&format!("Plan for {}:\n  {}", self.site.description.name, lines.join("\n  ")));
         }
+        if self.folder.has_outdated_monitor_authority(&self.site) {
+            print::out(&format!(
+                "The monitor gets another authority. Afterwards, hand out {} again, to colleagues and browsers.",
+                word(&self.options.folder.join("client/monitor-ca.pem"))
+            ));
+        }
         if self.options.dry_run {
             return Ok(!steps.is_empty());
         }
         self.site.state.hosts.extend(hosts.keys().cloned());
         self.site.state.cluster_id = hosts.values().find_map(|found| found.cluster_id.clone());
         self.folder.save(&self.site)?;
-        // Of two copies of the folder that are applied at once, the first host admits only one.
-        let mut behind = hosts.iter().filter(|(_, found)| !found.has_revision).map(|(host, _)| host);
-        self.ask(behind.next().into_iter(), "--only").await?;
-        self.ask(behind, "--only").await?;
+        self.record_revision(&hosts).await?;
+
         for (index, ((host, step), line)) in steps.iter().zip(&lines).enumerate() {
             print::say(&format!("[{}/{}] {line}", index + 1, steps.len()));
             self.take(host, step).await.map_err(|error| {
@@ -173,6 +177,21 @@ impl Run {
         self.site.state.hosts = self.site.description.hosts().into_iter().cloned().collect();
         self.folder.save(&self.site)?;
         Ok(!steps.is_empty())
+    }
+
+    /// Has every host note the site's revision, and its corrected name if it has one.
+    pub async fn record_revision(&self, hosts: &BTreeMap<String, Findings>) -> Result<(), CliError> {
+        for (host, found) in hosts {
+            if let Some(earlier) = &found.earlier_name {
+                let flags = format!("--renamed-from {} --only", program::shell_word(earlier));
+                self.ask([host].into_iter(), &flags).await?;
+            }
+        }
+
+        // Of two copies of the folder that are applied at once, the first host admits only one.
+        let mut behind = hosts.iter().filter(|(_, found)| !found.has_revision).map(|(host, _)| host);
+        self.ask(behind.next().into_iter(), "--only").await?;
+        self.ask(behind, "--only").await.map(drop)
     }
 
     /// Revokes the retired tokens, and takes a backup if there is no evidence of one.
@@ -231,15 +250,21 @@ impl Run {
                 .any(|it| it.id == "restore" && !matches!(it.answer, Answer::Yes | Answer::No)))
     }
 
-    async fn install(&self, host: &str, flags: &str) -> Result<Result<Findings, HostError>, CliError> {
+    /// Sends a host its bundle. Returns what the host found before it made any change.
+    pub async fn install(&self, host: &str, flags: &str) -> Result<Result<Findings, HostError>, CliError> {
         let overwrite = if self.options.overwrite { "--overwrite" } else { "" };
         let stale = if self.options.accept_stale { "--accept-stale" } else { "" };
         let flags = format!("--timeout-seconds {} {overwrite} {stale} {flags}", self.options.timeout_seconds);
-        Ok(ssh::install(self.site.description.ssh_user.as_deref(), &self.site.bundle(host)?, &flags).await)
+
+        let bundle = site::json_text(&self.site.bundle(host)?);
+        Ok(self
+            .remote(host)
+            .json(&format!("holdfast site install - --json {flags}"), bundle.as_bytes())
+            .await)
     }
 
     /// Sends several hosts their bundles at once, with flags that change no service. The error names every failure.
-    async fn ask(
+    pub async fn ask(
         &self,
         hosts: impl Iterator<Item = &String>,
         flags: &str,
@@ -254,7 +279,7 @@ impl Run {
                     print::say(&format!("warning: {host}: {error}\n    If it comes back, apply with `--remove {host}` again, which stops its services."));
                 }
                 Err(error @ HostError::Unreachable(_)) => faults.push(format!(
-                    "{host}: {error}\n    Check the name, and that `ssh {host}` asks no question. If the host is down, `holdfast site apply` takes `--skip {host}`."
+                    "{host}: {error}\n    Check the name, and that `ssh {host}` asks no question. If the host is down, repeat this command with `--skip {host}`; only a rotation needs every host."
                 )),
                 Err(error) => faults.push(format!("{host}: {error}")),
             }
@@ -303,7 +328,7 @@ impl Run {
     }
 }
 
-fn refused(faults: &[String]) -> CliError {
+pub fn refused(faults: &[String]) -> CliError {
     CliError::NotSo(format!("no service was changed:\n  {}", faults.join("\n  ")))
 }
 
@@ -346,7 +371,7 @@ async fn await_vote(client: &Client, host: &str, limit: Duration) -> Result<Stat
         match status.role {
             Role::Leader | Role::Follower => has_caught_up(client, &status).await.map(|()| status),
             Role::Removed | Role::Failed => Ok(status),
-            Role::Joining if members(client).await.is_err() => Err("there is no leader to admit it. Bring the other nodes back; if most have lost their data, see Restore in docs/site.md".into()),
+            Role::Joining if members(client).await.is_err() => Err("there is no leader to admit it. Bring the other nodes back; if most have lost their data, use `holdfast site restore`".into()),
             role => Err(format!("its role is {role}. {}", status.role_detail.unwrap_or_default())),
         }
     })

@@ -3,6 +3,7 @@
 //! The checks before a node's restart and a worker's drain run here. So they also protect a site without `apply`, and
 //! a step goes on to its end if the operator's connection breaks.
 
+use super::configs::{self, Place};
 use super::{system, wait};
 use crate::members::of_leader;
 use crate::profile::Profile;
@@ -14,7 +15,7 @@ use serde_json::{Value, json};
 use site::bundle::{Action, Bundle, File, Service};
 use site::compare::{Change, Host, Record};
 use site::render::variable;
-use site::{Error, HOST_PROFILE, RECORD};
+use site::{DATA_DIR, Error, HOST_PROFILE, RECORD, accounts};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -37,9 +38,15 @@ pub struct InstallCommand {
     /// Install it even if the host has a newer revision.
     #[arg(long)]
     accept_stale: bool,
+    /// Confirm that the bundle corrects this host's name. That works only until the cluster has formed.
+    #[arg(long, value_name = "OLD-NAME")]
+    renamed_from: Option<String>,
     /// Write only the files that a running program rereads by itself.
     #[arg(long, hide = true)]
     credentials: bool,
+    /// Write the files, and leave the start to a later install.
+    #[arg(long, hide = true)]
+    no_start: bool,
     /// Take a backup even if none of its files has changed.
     #[arg(long, hide = true)]
     back_up: bool,
@@ -64,6 +71,12 @@ impl InstallCommand {
         let lock = std::fs::File::create(LOCK).map_err(Error::file("create", LOCK))?;
         let take = async || lock.try_lock().map_err(|_| "it is still running".to_owned());
         wait("an earlier `holdfast site install` has ended", limit, take).await?;
+
+        // An archive that was unpacked by hand has not created these groups.
+        if accounts::groups().iter().all(|group| system::group_id(group).is_some()) {
+            accounts::separate(&mut bundle);
+        }
+
         let mut host = system::observe(&bundle)?;
         host.units.entry(Service::Backup).and_modify(|unit| unit.is_outdated = self.back_up);
         if let Some(record) = host.record.as_ref().filter(|_| self.accept_stale) {
@@ -71,6 +84,27 @@ impl InstallCommand {
         }
         let findings =
             host.compare(&bundle, self.overwrite).map_err(|why| CliError::NotSo(why.to_string()))?;
+
+        // Another host's bundle looks just like a corrected name. `apply` tells them apart by the answer to its dry run.
+        if let Some(earlier) = &findings.earlier_name
+            && !(self.dry_run && self.json)
+            && self.renamed_from.as_ref() != Some(earlier)
+        {
+            return Err(CliError::NotSo(format!(
+                "this machine is {earlier}, but the bundle is for {}. Check the bundle. If the name {earlier} was a \
+                 mistake, add --renamed-from {earlier}",
+                bundle.host
+            )));
+        }
+
+        let is_wanted = |service: &Service| self.only.as_ref().is_none_or(|only| only.contains(service));
+        for (&service, change) in findings.changes.iter().filter(|(service, _)| is_wanted(service)) {
+            if change.files.iter().any(|path| path == service.config()) {
+                let checked = configs::check(&bundle, service, Place::Host, Path::new("/run"));
+                checked.map_err(|fault| CliError::NotSo(fault.to_string()))?;
+            }
+        }
+
         let record = Record {
             site_id: bundle.site_id.clone(),
             host: bundle.host.clone(),
@@ -86,13 +120,12 @@ impl InstallCommand {
         if !self.dry_run && !findings.has_revision {
             installer.save()?;
         }
-        let is_wanted = |service| self.only.as_ref().is_none_or(|only| only.contains(service));
         for (&service, change) in findings.changes.iter().filter(|(service, _)| is_wanted(service)) {
             if !self.json {
                 print::out(&describe(service, change));
             }
             if !self.dry_run {
-                installer.make(service, change, self.credentials).await?;
+                installer.make(service, change, self.extent()).await?;
             }
         }
         if self.json {
@@ -101,6 +134,16 @@ impl InstallCommand {
             print::out("Nothing to change.");
         }
         Ok(0)
+    }
+
+    fn extent(&self) -> Extent {
+        if self.credentials {
+            Extent::Credentials
+        } else if self.no_start {
+            Extent::Files
+        } else {
+            Extent::Whole
+        }
     }
 
     fn read(&self) -> Result<Bundle, Error> {
@@ -127,6 +170,14 @@ pub fn describe(service: Service, change: &Change) -> String {
     format!("{} {service}{files}", format!("{:?}", change.action).to_lowercase())
 }
 
+/// How much of a change is made.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Extent {
+    Credentials,
+    Files,
+    Whole,
+}
+
 struct Installer {
     bundle: Bundle,
     /// As it was before the first change.
@@ -143,34 +194,59 @@ impl Installer {
             .map_err(Error::file("write", RECORD))
     }
 
-    async fn make(
-        &mut self,
-        service: Service,
-        change: &Change,
-        only_credentials: bool,
-    ) -> Result<(), CliError> {
+    async fn make(&mut self, service: Service, change: &Change, extent: Extent) -> Result<(), CliError> {
         let mut files = self.bundle.services.get(&service).cloned().unwrap_or_default();
-        files.retain(|file| !only_credentials || file.needs == Action::Update);
+        files.retain(|file| extent != Extent::Credentials || file.needs == Action::Update);
+
         if change.action == Action::Stop {
             self.stop(service).await?;
         } else {
-            for file in files.iter().filter(|file| change.files.contains(&file.path)) {
-                system::write(file, |draft| {
-                    check(service, file, draft)?;
-                    self.keep_copy(file)?;
-                    self.record.begin(service, change.action, std::slice::from_ref(file));
-                    Ok(self.save()?)
-                })?;
+            if service == Service::Node {
+                self.set_aside_misnamed_node()?;
             }
-            if only_credentials {
+            for file in files.iter().filter(|file| change.files.contains(&file.path)) {
+                self.keep_copy(file)?;
+                self.record.begin(service, change.action, std::slice::from_ref(file));
+                self.save()?;
+                system::write(file)?;
+            }
+            if extent != Extent::Whole {
                 return Ok(());
             }
+
             self.record.begin(service, change.action, &files);
             self.save()?;
+            if change.action >= Action::Restart && files.iter().any(|file| accounts::is_drop_in(&file.path)) {
+                reload_units()?;
+            }
             self.act(service, change.action).await?;
         }
+
         self.record.finish(service, &files);
         Ok(self.save()?)
+    }
+
+    /// A node that has waited for its peers under a wrong name has no data yet, but its folder is bound to that name.
+    fn set_aside_misnamed_node(&self) -> Result<(), CliError> {
+        let name = self.host.identity.as_ref().and_then(|identity| identity.node_id.as_ref());
+        if name.is_none_or(|name| *name == self.bundle.host) {
+            return Ok(());
+        }
+
+        self.systemctl("stop", Service::Node.unit())?;
+        if system::identity()?.is_some_and(|identity| identity.cluster_id.is_some()) {
+            self.systemctl("start", Service::Node.unit())?;
+            return Err(CliError::NotSo(
+                "the node has just joined a cluster under its earlier name. Put that name back into site.json".into(),
+            ));
+        }
+
+        let saved = system::set_node_files_aside().map_err(Error::file("move the files in", DATA_DIR))?;
+        print::say(&format!(
+            "kept the files that the node had under its earlier name in {}",
+            saved.display()
+        ));
+        Ok(())
     }
 
     fn keep_copy(&mut self, file: &File) -> Result<(), Error> {
@@ -312,6 +388,9 @@ impl Installer {
                     std::fs::remove_file(path)
                 };
                 removed.map_err(Error::file("remove", path))?;
+                if accounts::is_drop_in(path) {
+                    reload_units()?;
+                }
             }
         }
         Ok(())
@@ -324,27 +403,11 @@ fn host_client() -> Result<Client, CliError> {
     Ok(Client::with_access(profile.coordinators, access.map_err(ClientError::from)?.without_proxy())?)
 }
 
-/// Has the service's own program check the draft of its config.
-fn check(service: Service, file: &File, draft: &str) -> Result<(), CliError> {
-    let checked = match service {
-        _ if file.path != service.config() => return Ok(()),
-        Service::Worker => {
-            let arguments = variable(&file.content, "WORKER_ARGUMENTS").unwrap_or_default();
-            // xargs splits words as systemd does. The help is printed only if the options before it are valid.
-            let script = "printf '%s --help' \"$0\" | xargs holdfast worker --drain-seconds 240";
-            system::run(&["sh", "-c", script, &arguments])
-        }
-        _ if service.checker().is_empty() => return Ok(()),
-        _ => system::run(&[service.checker(), &[draft]].concat()),
-    };
-    checked.map(drop).map_err(|said| {
-        let urls = file.content.split('"').filter(|text| text.contains("://"));
-        let said = urls.fold(said.replace(draft, &file.path), |said, url| said.replace(url, "***"));
-        let source = if service == Service::Alertmanager { "receivers.json" } else { "site.json" };
-        CliError::NotSo(format!(
-            "the new {service} config is invalid, and was not installed. Correct {source}:\n{said}"
-        ))
-    })
+fn reload_units() -> Result<(), CliError> {
+    let reloaded = system::run(&["systemctl", "daemon-reload"]);
+    reloaded
+        .map(drop)
+        .map_err(|said| CliError::NotSo(format!("`systemctl daemon-reload` has failed: {said}")))
 }
 
 fn failure(unit: &str, what: &str) -> CliError {

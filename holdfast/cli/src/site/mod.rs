@@ -4,11 +4,17 @@
 //! through [`system`].
 
 mod apply;
+mod check;
+mod configs;
 mod install;
+mod network;
+mod restore;
 mod rotate;
 mod ssh;
 mod summary;
+mod survey;
 mod system;
+mod users;
 mod workers;
 
 use crate::{CliError, print};
@@ -26,6 +32,11 @@ pub enum SiteCommand {
     ///
     /// Alerts go to the webhook in the variable HOLDFAST_PAGER_URL, in Alertmanager's format; change that later in receivers.json.
     Init(InitCommand),
+    /// Find mistakes in a site's files. No host is contacted.
+    ///
+    /// `apply` and `bundle` begin with the same check. Exit code 0: the files are valid. 2: they are not, or a program
+    /// that checks them is not installed.
+    Check(check::CheckCommand),
     /// Make the hosts match the description, one at a time, over ssh.
     ///
     /// It also renews certificates and tokens, and restarts programs whose package was upgraded. After an interruption,
@@ -36,10 +47,20 @@ pub enum SiteCommand {
     ///
     /// After an interruption, run it again.
     Rotate(rotate::RotateCommand),
+    /// Add, remove or list the people who may log in to the nodes and the monitor.
+    #[command(subcommand)]
+    User(users::UserCommand),
+    /// Bring back a site that has lost most of its nodes, from a backup or from a node that has survived.
+    ///
+    /// First install the package on the rebuilt hosts. The command verifies the backup and asks before it stops a node.
+    Restore(restore::RestoreCommand),
     /// Write one host's files as a bundle, for a tool such as Ansible or cloud-init.
     Bundle(BundleCommand),
     /// Install a bundle on this host and start its services, as root.
     Install(install::InstallCommand),
+    /// Try to connect to these addresses. `apply` runs this on the hosts.
+    #[command(hide = true)]
+    Probe(network::ProbeCommand),
 }
 
 #[derive(Debug, clap::Args)]
@@ -87,6 +108,10 @@ impl SiteCommand {
     pub async fn run(self) -> Result<u8, CliError> {
         match self {
             SiteCommand::Init(command) => command.run(),
+            SiteCommand::Check(command) => command.run(),
+            SiteCommand::User(command) => command.run().await,
+            SiteCommand::Restore(command) => command.run().await,
+            SiteCommand::Probe(command) => command.run().await,
             SiteCommand::Apply(command) => command.run().await,
             SiteCommand::Rotate(command) => command.run().await,
             SiteCommand::Bundle(command) => command.run().await,

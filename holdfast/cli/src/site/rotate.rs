@@ -51,6 +51,15 @@ impl RotateCommand {
         if let Some((other, _)) = run.site.state.rotation.filter(|(kind, _)| *kind != self.kind) {
             return Err(CliError::NotSo(unfinished(&self.folder, other)));
         }
+
+        let has_own_certificate = run.site.description.monitor_certificate.is_some();
+        if has_own_certificate && matches!(self.kind, Kind::Ca | Kind::MonitorCa) {
+            print::out(
+                "warning: this does not replace your certificate in `monitor_certificate`. If its key has leaked, have \
+                 it revoked, replace its files, and apply.",
+            );
+        }
+
         if self.no_ssh {
             return self.step_in_folder(&mut run).await;
         }
@@ -61,7 +70,7 @@ impl RotateCommand {
                 run.site.state.rotation = None;
                 run.folder.save(&run.site)?;
                 print::out(
-                    "The rotation is complete: the old credentials are refused on every new connection.",
+                    "The rotation is complete: the site's old credentials are refused on every new connection.",
                 );
                 break;
             }
@@ -78,6 +87,14 @@ impl RotateCommand {
                 "Update any copies that you made of the files in {}, and back the folder up.",
                 word(&self.folder)
             ));
+        }
+        if matches!(self.kind, Kind::Ca | Kind::MonitorCa)
+            && run.site.state.rotation.is_none()
+            && !has_own_certificate
+        {
+            print::out(
+                "In every browser that trusted the monitor's old authority, delete that and add the new one.",
+            );
         }
         summary::show(&run).await
     }

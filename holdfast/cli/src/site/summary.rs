@@ -1,7 +1,7 @@
 //! The end of an apply: the operator's profile, the five questions, and a task on each worker.
 
 use super::apply::Run;
-use super::{wait, word, workers};
+use super::{check, wait, word, workers};
 use crate::profile::{self, Profile};
 use crate::verdict::ask_monitor;
 use crate::{CliError, EXIT_NOT_SO, print};
@@ -18,6 +18,7 @@ pub async fn show(run: &Run) -> Result<u8, CliError> {
     let profile = log_in(run)?;
     let code = show_protection(run, profile).await?;
     workers::check(run).await?;
+    check::print_advice(&run.options.folder, &run.site);
     Ok(code)
 }
 

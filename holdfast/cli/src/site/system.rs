@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::fs::Permissions;
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 /// Where Debian's Prometheus and Alertmanager store their data.
@@ -85,7 +85,7 @@ fn is_customized(service: Service, shown: &str) -> bool {
     })
 }
 
-fn identity() -> Result<Option<Identity>, Error> {
+pub fn identity() -> Result<Option<Identity>, Error> {
     let Some(bytes) = read(&format!("{DATA_DIR}/identity.json"))? else {
         let has_data =
             ["raft", "coordinator.duckdb"].iter().any(|name| Path::new(DATA_DIR).join(name).exists());
@@ -97,6 +97,25 @@ fn identity() -> Result<Option<Identity>, Error> {
         node_id: text("/node_id"),
         cluster_id: text("/founding/cluster_id").or(text("/rejoins")),
     }))
+}
+
+/// Moves the node's files into a new folder beside them, and returns that. The data directory may be a mount point.
+pub fn set_node_files_aside() -> std::io::Result<PathBuf> {
+    let data_dir = Path::new(DATA_DIR);
+    let saved = data_dir.join(format!("{}.saved", jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ")));
+
+    let mut names = std::fs::read_dir(data_dir)?
+        .map(|entry| Ok(entry?.file_name()))
+        .collect::<std::io::Result<Vec<_>>>()?;
+    names.retain(|name| name != "lost+found" && !name.to_string_lossy().ends_with(".saved"));
+    // While the identity is there, the next install takes up an interrupted move.
+    names.sort_by_key(|name| name == "identity.json");
+
+    std::fs::create_dir(&saved)?;
+    for name in names {
+        std::fs::rename(data_dir.join(&name), saved.join(&name))?;
+    }
+    Ok(saved)
 }
 
 /// The state of a service's unit, if that is installed.
@@ -123,7 +142,7 @@ pub fn unit(service: Service) -> Result<Option<Unit>, String> {
     }))
 }
 
-fn group_id(name: &str) -> Option<u32> {
+pub fn group_id(name: &str) -> Option<u32> {
     run(&["getent", "group", name]).ok()?.split(':').nth(2)?.parse().ok()
 }
 
@@ -133,16 +152,16 @@ fn has_access(file: &File) -> bool {
         .is_ok_and(|it| it.uid() == 0 && it.mode() & 0o7777 == mode && Some(it.gid()) == group_id(group))
 }
 
-/// Replaces a file in one step, if `check` accepts the draft at the path that it is given.
-pub fn write(file: &File, check: impl FnOnce(&str) -> Result<(), CliError>) -> Result<(), CliError> {
-    let (draft, failed) = (format!("{}.part", file.path), Error::file("write", &file.path));
+/// Replaces a file in one step.
+pub fn write(file: &File) -> Result<(), Error> {
+    let draft = format!("{}.part", file.path);
     let folder = Path::new(&file.path).parent().unwrap_or(Path::new("/"));
-    let checked =
-        write_draft(file, folder, &draft).map_err(|e| failed(e).into()).and_then(|()| check(&draft));
-    checked.inspect_err(|_| drop(std::fs::remove_file(&draft)))?;
-    Ok(std::fs::rename(&draft, &file.path)
+
+    write_draft(file, folder, &draft)
+        .inspect_err(|_| drop(std::fs::remove_file(&draft)))
+        .and_then(|()| std::fs::rename(&draft, &file.path))
         .and_then(|()| std::fs::File::open(folder)?.sync_all())
-        .map_err(failed)?)
+        .map_err(Error::file("write", &file.path))
 }
 
 fn write_draft(file: &File, folder: &Path, path: &str) -> std::io::Result<()> {

@@ -1,0 +1,102 @@
+//! `holdfast site check`: finds mistakes in a site's folder without contacting a host.
+
+use super::configs::{self, ConfigFault, Place};
+use super::word;
+use crate::{CliError, print};
+use site::bundle::Service;
+use site::folder::{Folder, Site};
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+pub const EXPIRED_CERTIFICATE: &str = "the certificate in `monitor_certificate` has expired. Replace its files and apply, \
+    or remove that key from site.json, and the site issues a certificate itself";
+
+#[derive(Debug, clap::Args)]
+pub struct CheckCommand {
+    /// The site's folder.
+    folder: PathBuf,
+}
+
+impl CheckCommand {
+    pub fn run(self) -> Result<u8, CliError> {
+        let (folder, site) = Folder::open(&self.folder, tokens::now_s())?;
+        let unchecked = check(&folder, &site)?;
+        if site.has_expired_monitor_certificate() {
+            return Err(CliError::Usage(EXPIRED_CERTIFICATE.into()));
+        }
+        if !unchecked.is_empty() {
+            let reasons = Vec::from_iter(unchecked).join("\n  ");
+            return Err(CliError::CouldNotTell(format!(
+                "the check is incomplete:\n  {reasons}\nInstall the whole package here, or let the hosts check with \
+                 `holdfast site apply {} --dry-run`",
+                word(&self.folder)
+            )));
+        }
+
+        print::out(&format!(
+            "The files in {0} are valid. To check the hosts and the network too: holdfast site apply {0} --dry-run",
+            word(&self.folder)
+        ));
+        print_advice(&self.folder, &site);
+        Ok(0)
+    }
+}
+
+/// Fails with every invalid config. Otherwise says why any of them could not be checked on this machine.
+pub fn check(folder: &Folder, site: &Site) -> Result<BTreeSet<String>, CliError> {
+    let mut invalid = BTreeSet::new();
+    let mut unchecked = BTreeSet::new();
+    let mut seen = BTreeSet::new();
+
+    for host in site.description.hosts() {
+        let bundle = site.bundle(host)?;
+        for &service in bundle.services.keys() {
+            // Hosts differ only in these settings. An `amtool` on this machine may not be the host's release.
+            let own_settings = match service {
+                Service::Node => site.description.zones.get(host),
+                Service::Worker => site.description.worker_arguments.get(host),
+                Service::Alertmanager => continue,
+                _ => None,
+            };
+            if !seen.insert((service, own_settings)) {
+                continue;
+            }
+
+            let place = if service == Service::Worker { format!("{host}: ") } else { String::new() };
+            match configs::check(&bundle, service, Place::OperatorsMachine, &folder.path) {
+                Ok(()) => {}
+                Err(fault @ ConfigFault::Invalid(..)) => drop(invalid.insert(format!("{place}{fault}"))),
+                Err(other) => drop(unchecked.insert(other.to_string())),
+            }
+        }
+    }
+
+    if invalid.is_empty() { Ok(unchecked) } else { Err(CliError::Usage(Vec::from_iter(invalid).join("\n"))) }
+}
+
+/// Warns of what is unsafe in the site's folder, but does not keep it from being applied.
+pub fn print_advice(folder: &Path, site: &Site) {
+    if site.has_expired_monitor_certificate() {
+        print::out(&format!("warning: {EXPIRED_CERTIFICATE}."));
+    }
+
+    if site.has_unlimited_monitor_authority() && site.state.rotation.is_none() {
+        print::out(&format!(
+            "warning: a browser that trusts {} would accept this site's key for any web site. Replace that authority \
+             with `holdfast site rotate {} monitor-ca`, and delete the old one from every browser.",
+            word(&folder.join("client/monitor-ca.pem")),
+            word(folder)
+        ));
+    }
+
+    let names =
+        BTreeSet::from_iter(site.users_in_description().into_iter().map(|(name, _)| print::name(name)));
+    if !names.is_empty() {
+        print::out(&format!(
+            "warning: site.json is meant for git, but has the password hashes of {}. Delete `auth_users` there, and add \
+             each user with `holdfast site user add {} NAME --role ROLE`.",
+            Vec::from_iter(names).join(", "),
+            word(folder)
+        ));
+    }
+}

@@ -1,0 +1,275 @@
+//! `holdfast site restore`: gives every node of a site the same backup, and starts them as a new cluster.
+//!
+//! Invariants:
+//! - No node is stopped before the backup has been verified, and every host has accepted its bundle.
+//! - Nothing is deleted: what a node had goes into its quarantine folder.
+
+mod backup;
+
+use super::apply::{ApplyCommand, Run, refused};
+use super::ssh::HostError;
+use super::survey::survey;
+use super::{summary, word};
+use crate::{CliError, print};
+use api::cluster::SwitchMaintenance;
+use backup::{Backup, Source};
+use client::Repeat;
+use serde_json::Value;
+use site::bundle::Service;
+use site::compare::Findings;
+use site::plan::plan;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+#[derive(Debug, clap::Args)]
+pub struct RestoreCommand {
+    /// The site's folder.
+    folder: PathBuf,
+    #[command(flatten)]
+    source: Source,
+    /// Restore although most nodes still have their data. All that happened after the backup is undone.
+    #[arg(long)]
+    roll_back: bool,
+    /// Don't ask for confirmation.
+    #[arg(long)]
+    yes: bool,
+    /// Leave the new cluster in maintenance mode, so that you can cancel tasks that must not run again.
+    #[arg(long)]
+    keep_maintenance: bool,
+    /// Confirm that these hosts, which site.json no longer lists, are to leave. Their data stays.
+    #[arg(long, value_delimiter = ',', value_name = "HOST,…")]
+    remove: Vec<String>,
+    /// Leave these hosts as they are, for example while they are down. No node can be skipped.
+    #[arg(long, value_delimiter = ',', value_name = "HOST,…")]
+    skip: Vec<String>,
+    /// Don't try the names and ports that rebuilt hosts need.
+    #[arg(long)]
+    no_network_check: bool,
+    /// How long each wait may take. Copying and restoring the backup have no limit.
+    #[arg(long, value_name = "N", default_value_t = 300)]
+    timeout_seconds: u64,
+}
+
+/// What is left of the site's cluster.
+struct Remains {
+    cluster_id: Option<String>,
+    /// The nodes that have its data.
+    survivors: Vec<String>,
+    /// The hosts that have left site.json, and still have a node.
+    leaving: Vec<String>,
+    has_leader: bool,
+}
+
+impl RestoreCommand {
+    pub async fn run(self) -> Result<u8, CliError> {
+        let mut run = Run::open(ApplyCommand {
+            folder: self.folder.clone(),
+            remove: self.remove.clone(),
+            skip: self.skip.clone(),
+            no_network_check: self.no_network_check,
+            timeout_seconds: self.timeout_seconds,
+            ..ApplyCommand::default()
+        })?;
+        let (remains, hosts) = self.check_site(&mut run).await?;
+
+        let backup = self.source.fetch(&run, &remains).await?;
+        backup.verify(&run).await?;
+        self.confirm(&run, &remains, &backup)?;
+
+        // Until the restore is over, the folder keeps the old cluster's id, so that a plain apply founds no empty one.
+        run.site.state.hosts.extend(hosts.keys().cloned());
+        let mut saved = run.site.clone();
+        saved.state.cluster_id.clone_from(&remains.cluster_id);
+        run.folder.save(&saved)?;
+        run.record_revision(&hosts).await?;
+
+        replace_data(&run, &remains, &backup).await.map_err(|error| {
+            let roll_back = if self.roll_back { " --roll-back" } else { "" };
+            CliError::NotSo(format!(
+                "{error}\nThe restore is unfinished, and nodes may be stopped. Fix the cause, and run:\n  \
+                 holdfast site restore {} --backup {}{roll_back}",
+                self.site_arguments(),
+                word(&backup.path)
+            ))
+        })?;
+
+        print::out(&format!(
+            "Every node has the backup. If this command stops before its end, don't restore again, but run:\n  \
+             holdfast site apply {} --new-cluster{}",
+            self.site_arguments(),
+            if self.keep_maintenance { "" } else { " && holdfast maintenance disable" }
+        ));
+        run.converge().await?;
+
+        print::out(
+            "The site runs on the restored data. Revoke again any token of your own that you revoked after the backup.",
+        );
+        if self.keep_maintenance {
+            print::out("No task is assigned until you run: holdfast maintenance disable");
+            return Ok(0);
+        }
+        switch_maintenance(&run, "disable", run.limit()).await.map_err(|error| {
+            CliError::CouldNotTell(format!(
+                "maintenance mode may still be on: {error}\nRun: holdfast maintenance disable"
+            ))
+        })?;
+        summary::show(&run).await
+    }
+
+    /// The folder, and the options that a later command for this site needs too.
+    fn site_arguments(&self) -> String {
+        let mut words = vec![word(&self.folder)];
+        for (flag, hosts) in [("--remove", &self.remove), ("--skip", &self.skip)] {
+            words.extend(hosts.iter().map(|host| format!("{flag} {}", program::shell_word(host))));
+        }
+        if self.no_network_check {
+            words.push("--no-network-check".into());
+        }
+        words.join(" ")
+    }
+
+    /// Fails unless the site needs a restore, and would come up after it.
+    async fn check_site(&self, run: &mut Run) -> Result<(Remains, BTreeMap<String, Findings>), CliError> {
+        if let Some(node) = self.skip.iter().find(|host| run.site.description.nodes.contains(host)) {
+            return Err(CliError::Usage(format!(
+                "--skip {node}: every node must get the backup. If that host is gone for good, replace it in site.json"
+            )));
+        }
+
+        // Each node may hold the old cluster, nothing, or what an interrupted restore has written.
+        let has_leader = !run.ask_cluster().await?.is_empty();
+        let known_id = run.site.state.cluster_id.take();
+        run.options.new_cluster = true;
+        let mut hosts = survey(run, has_leader).await?;
+        let remains = Remains::of(run, &hosts, known_id, has_leader);
+
+        let nodes = &run.site.description.nodes;
+        if let Some(node) = nodes.iter().find(|node| !hosts[*node].is_current) {
+            return Err(refused(&[format!(
+                "{node}: its holdfast is too old for `holdfast site restore`. Install this version's package on that host"
+            )]));
+        }
+        if !self.roll_back && (has_leader || 2 * remains.survivors.len() > nodes.len()) {
+            let sign =
+                if has_leader { "the cluster has a leader" } else { "most nodes still have their data" };
+            return Err(refused(&[format!(
+                "{sign}, so a restore would lose work that it still has. `holdfast site apply {}` starts stopped nodes, \
+                 and lets empty ones rejoin. If their data is damaged, or to go back to the backup all the same, add --roll-back",
+                word(&self.folder)
+            )]));
+        }
+
+        if !self.roll_back && !remains.leaving.is_empty() {
+            return Err(refused(&[format!(
+                "site.json no longer lists the nodes on {}, which may have newer data than the backup. To keep that, \
+                 list them again until the new nodes have joined. To give it up, add --roll-back",
+                remains.leaving.join(", ")
+            )]));
+        }
+
+        hosts.values_mut().for_each(|found| found.cluster_id = None);
+        plan(&run.site, &hosts, &[], &self.remove, true).map_err(|why| refused(&[why.to_string()]))?;
+        Ok((remains, hosts))
+    }
+
+    fn confirm(&self, run: &Run, remains: &Remains, backup: &Backup) -> Result<(), CliError> {
+        let site = &run.site.description;
+        print::out(&backup.describe(remains));
+        print::out(&format!(
+            "This stops the nodes on {}, and replaces their data with the backup. What they had goes into their \
+             quarantine folders. Tasks that were unfinished in the backup run again.",
+            site.nodes.join(", ")
+        ));
+        if !self.source.survivor && !remains.has_leader && !remains.survivors.is_empty() {
+            print::out(&format!(
+                "warning: the copy on {} is probably newer. To restore that instead, use --survivor.",
+                remains.survivors.join(", ")
+            ));
+        }
+        for host in self.remove.iter().filter(|host| self.skip.contains(host)) {
+            print::out(&format!("warning: {host} is skipped. If a node still runs there, stop it yourself."));
+        }
+        if self.yes {
+            return Ok(());
+        }
+
+        print::say(&format!("Type the site's name, {}, to continue:", site.name));
+        let mut answer = String::new();
+        let is_read = std::io::stdin().read_line(&mut answer).is_ok();
+        if is_read && answer.trim() == site.name {
+            return Ok(());
+        }
+        Err(refused(&["the restore was not confirmed; in a script, add --yes".into()]))
+    }
+}
+
+impl Remains {
+    fn of(
+        run: &Run,
+        hosts: &BTreeMap<String, Findings>,
+        known_id: Option<String>,
+        has_leader: bool,
+    ) -> Remains {
+        let nodes = &run.site.description.nodes;
+
+        // A restore from another copy of the folder has given the nodes a cluster that this copy does not know.
+        let installed =
+            nodes.iter().map(|node| &hosts[node]).filter(|it| it.cluster_id == it.recorded_cluster_id);
+        let recorded = hosts.values().find_map(|found| found.recorded_cluster_id.clone());
+        let cluster_id =
+            installed.filter_map(|found| found.cluster_id.clone()).next().or(known_id).or(recorded);
+
+        let has_data = |node: &&String| cluster_id.is_some() && hosts[*node].cluster_id == cluster_id;
+        let survivors = nodes.iter().filter(has_data).cloned().collect();
+        let is_leaving =
+            |host: &&String| !nodes.contains(host) && hosts[*host].changes.contains_key(&Service::Node);
+        let leaving = hosts.keys().filter(is_leaving).cloned().collect();
+
+        Remains { cluster_id, survivors, leaving, has_leader }
+    }
+}
+
+/// Stops every node, and gives it the backup.
+async fn replace_data(run: &Run, remains: &Remains, backup: &Backup) -> Result<(), CliError> {
+    let nodes = &run.site.description.nodes;
+    let failed = |host: &str, error: HostError| CliError::NotSo(format!("{host}: {error}"));
+
+    for host in nodes {
+        print::say(&format!("{host}: write the node's config"));
+        run.install(host, "--no-start --only node").await?.map_err(|error| failed(host, error))?;
+    }
+
+    // In maintenance mode, the stop pages nobody.
+    if remains.has_leader
+        && let Err(error) = switch_maintenance(run, "enable", Duration::from_secs(10)).await
+    {
+        print::say(&format!(
+            "warning: can't turn maintenance mode on, so the stop may page someone: {error}"
+        ));
+    }
+    let stop = format!("systemctl stop {} {}", Service::Recovery.unit(), Service::Node.unit());
+    for host in nodes.iter().chain(&remains.leaving) {
+        print::say(&format!("{host}: stop the node and its recovery daemon"));
+        run.remote(host).text(&stop, tokio::io::empty()).await.map_err(|error| failed(host, error))?;
+    }
+
+    // The nodes derive their new cluster's id from the backup and from this id.
+    let restore = format!(
+        "coordinator restore --backup - --config {} --quarantine-existing --restore-id site-{}",
+        Service::Node.config(),
+        ulid::Ulid::generate()
+    );
+    for host in nodes {
+        print::say(&format!("{host}: restore the backup"));
+        run.remote(host).text(&restore, backup.open().await?).await.map_err(|error| failed(host, error))?;
+    }
+    Ok(())
+}
+
+async fn switch_maintenance(run: &Run, to: &str, limit: Duration) -> Result<(), CliError> {
+    let client = run.client()?.with_deadline(limit);
+    let body = SwitchMaintenance { by: Some(crate::maintenance::author()) };
+    client.post::<_, Value>(&format!("/api/maintenance/{to}"), &body, Repeat::Idempotent).await?;
+    Ok(())
+}

@@ -1,0 +1,208 @@
+//! Finds the backup for a restore, copies it to the operator's machine, and has a node's host verify it.
+
+use super::Remains;
+use crate::site::apply::{Run, refused};
+use crate::site::word;
+use crate::{CliError, print};
+use program::shell_word;
+use serde::Deserialize;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+/// Where the package's timer stores the backups.
+const NIGHTLY_FOLDER: &str = "/var/backups/holdfast";
+/// Prints a line for each backup in the current folder: its name, a tab, and its manifest.
+const LIST_SCRIPT: &str = r#"for file in *.tar; do
+    printf '%s\t' "$file"; tar -xOf "./$file" --occurrence=1 manifest.json 2>/dev/null | tr -d '\n'; echo
+done"#;
+/// `/tmp` is often in memory, and too small for a backup.
+const WITH_ROOM: &str = "env TMPDIR=/var/tmp";
+const MAX_MANIFEST_BYTES: u64 = 64 << 20;
+
+#[derive(Debug, clap::Args)]
+#[group(required = true, multiple = false)]
+pub struct Source {
+    /// Restore the data of the nodes that have survived. They must be running. This loses the least.
+    #[arg(long)]
+    pub survivor: bool,
+    /// Restore a nightly backup from the monitor's host: the cluster's newest, or the one with this file name.
+    #[arg(long, value_name = "NAME", num_args = 0..=1, require_equals = true)]
+    nightly: Option<Option<String>>,
+    /// Restore this file from your machine.
+    #[arg(long, value_name = "FILE")]
+    backup: Option<PathBuf>,
+}
+
+/// What a backup says of itself.
+#[derive(Deserialize)]
+struct Manifest {
+    created_at: jiff::Timestamp,
+    #[serde(default)]
+    cluster_id: String,
+    /// The log index at which it was taken.
+    index: u64,
+    /// What it lacks, unless its history is complete.
+    partial: Option<String>,
+}
+
+/// A backup on the operator's machine.
+pub struct Backup {
+    pub path: PathBuf,
+    manifest: Manifest,
+}
+
+impl Source {
+    pub async fn fetch(&self, run: &Run, remains: &Remains) -> Result<Backup, CliError> {
+        if let Some(path) = &self.backup {
+            return Backup::read(path.clone());
+        }
+
+        if let Some(name) = &self.nightly {
+            let host = &run.site.description.monitor;
+            let name = match name {
+                Some(name) => name.clone(),
+                None => newest_nightly(run, remains).await?,
+            };
+            let path = Path::new(NIGHTLY_FOLDER).join(name);
+            print::say(&format!("{host}: copy {}", word(&path)));
+            return download(run, host, &format!("cat {}", word(&path))).await;
+        }
+
+        let Some(host) = remains.survivors.first() else {
+            return Err(refused(&[
+                "no node has the cluster's data any more. Use --nightly or --backup FILE".into(),
+            ]));
+        };
+        print::say(&format!("{host}: take a backup of the surviving data"));
+        download(run, host, &format!("{WITH_ROOM} coordinator backup --allow-stale --out -")).await
+    }
+}
+
+async fn newest_nightly(run: &Run, remains: &Remains) -> Result<String, CliError> {
+    let host = &run.site.description.monitor;
+    let command = format!("sh -c {}", shell_word(&format!("cd {NIGHTLY_FOLDER} || exit 1; {LIST_SCRIPT}")));
+    let listing = run.remote(host).text(&command, tokio::io::empty()).await;
+    let listing = listing.map_err(|error| refused(&[format!("{host}: {error}")]))?;
+
+    choose(&listing, remains.cluster_id.as_deref()).map_err(|others| {
+        let mut lines =
+            vec![format!("{host}: {NIGHTLY_FOLDER} has no backup of this site's present cluster.")];
+        if !others.is_empty() {
+            lines.push("To restore one of these, name it as --nightly=NAME:".into());
+        }
+        refused(&[lines, others].concat())
+    })
+}
+
+/// The name of the cluster's newest backup in the output of [`LIST_SCRIPT`], or else a line for each other backup.
+fn choose(listing: &str, cluster_id: Option<&str>) -> Result<String, Vec<String>> {
+    let backups = Vec::from_iter(listing.lines().filter_map(|line| {
+        let (name, manifest) = line.split_once('\t')?;
+        Some((name, serde_json::from_str::<Manifest>(manifest).ok()?))
+    }));
+
+    // The log index says which is newest, because names and times come from clocks that may have been wrong.
+    let own = backups.iter().filter(|(_, manifest)| Some(manifest.cluster_id.as_str()) == cluster_id);
+    if let Some((name, _)) = own.max_by_key(|(_, manifest)| manifest.index) {
+        return Ok((*name).to_owned());
+    }
+    let line =
+        |(name, it): &(&str, Manifest)| print::visible(&format!("{name}, of cluster {}", it.cluster_id));
+    Err(backups.iter().map(line).collect())
+}
+
+/// Stores a command's output in the site's folder, where it stays: a survivor can give its data only once.
+async fn download(run: &Run, host: &str, command: &str) -> Result<Backup, CliError> {
+    let folder = run.options.folder.join("backups");
+    let unwritable = |source| CliError::Io { what: format!("writing into {}", word(&folder)), source };
+    program::private::folder(&folder).map_err(unwritable)?;
+
+    let time = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ-").to_string();
+    let draft =
+        tempfile::Builder::new().prefix(&time).suffix(".tar").tempfile_in(&folder).map_err(unwritable)?;
+    let mut file = tokio::fs::File::from_std(draft.reopen().map_err(unwritable)?);
+    let ended = run.remote(host).run(command, tokio::io::empty(), &mut file, u64::MAX).await;
+    file.sync_all().await.map_err(unwritable)?;
+
+    // `coordinator backup` also fails if it has written a backup that lacks history, which may be all there is.
+    let is_partial = Backup::read(draft.path().to_owned()).is_ok_and(|it| it.manifest.partial.is_some());
+    if !is_partial {
+        ended.map_err(|error| refused(&[format!("{host}: {error}")]))?;
+    }
+
+    let (_, path) = draft.keep().map_err(|error| unwritable(error.error))?;
+    Backup::read(path)
+}
+
+impl Backup {
+    fn read(path: PathBuf) -> Result<Backup, CliError> {
+        let unreadable = |source| CliError::Io { what: format!("reading {}", word(&path)), source };
+        let mut archive = tar::Archive::new(std::fs::File::open(&path).map_err(unreadable)?);
+
+        let mut entries = archive.entries_with_seek().map_err(unreadable)?.map_while(Result::ok);
+        let entry = entries.find(|entry| entry.path_bytes().as_ref() == b"manifest.json");
+        let manifest = entry.and_then(|entry| serde_json::from_reader(entry.take(MAX_MANIFEST_BYTES)).ok());
+
+        match manifest {
+            Some(manifest) => Ok(Backup { path, manifest }),
+            None => Err(refused(&[format!(
+                "{} is no backup from `coordinator backup`. If it is compressed, decompress it first",
+                word(&path)
+            )])),
+        }
+    }
+
+    pub async fn open(&self) -> Result<tokio::fs::File, CliError> {
+        let file = tokio::fs::File::open(&self.path).await;
+        file.map_err(|source| CliError::Io { what: format!("reading {}", word(&self.path)), source })
+    }
+
+    /// Has a throw-away node serve from the backup. The operator's machine may lack the program for that.
+    pub async fn verify(&self, run: &Run) -> Result<(), CliError> {
+        let host = &run.site.description.nodes[0];
+        print::say(&format!("{host}: verify {}", word(&self.path)));
+
+        let command = format!("{WITH_ROOM} sh -c 'coordinator backup verify - >&2'");
+        let verified = run.remote(host).text(&command, self.open().await?).await;
+        verified
+            .map(drop)
+            .map_err(|error| refused(&[format!("{host}: the check of the backup has failed: {error}")]))
+    }
+
+    pub fn describe(&self, remains: &Remains) -> String {
+        let Manifest { created_at, cluster_id, partial, .. } = &self.manifest;
+        let mut lines = vec![format!(
+            "The backup is sound. It was taken at {}.",
+            created_at.strftime("%Y-%m-%d %H:%M UTC")
+        )];
+
+        if remains.cluster_id.as_ref().is_some_and(|own| own != cluster_id) {
+            lines.push(format!(
+                "warning: it is of cluster {cluster_id}, which is not this site's present one. If that cluster still \
+                 runs, its unfinished tasks will run in both."
+            ));
+        }
+        lines.extend(partial.iter().map(|lack| format!("warning: it lacks history: {lack}")));
+        Vec::from_iter(lines.iter().map(|line| print::visible(line))).join("\n")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_newest_nightly_backup_is_this_clusters_with_the_highest_index() {
+        let line = |name: &str, cluster: &str, index: u64| {
+            let manifest = serde_json::json!({"created_at": "2026-01-01T00:00:00Z", "cluster_id": cluster, "index": index});
+            format!("{name}\t{manifest}\n")
+        };
+        let listing =
+            [line("2025.tar", "ours", 9), line("2026.tar", "theirs", 99), line("2099.tar", "ours", 5)];
+        let listing = listing.concat() + "broken.tar\t\n";
+
+        assert_eq!(choose(&listing, Some("ours")).unwrap(), "2025.tar");
+        assert_eq!(choose(&listing, Some("new")).unwrap_err().len(), 3);
+        assert_eq!(choose("*.tar\t\n", None), Err(Vec::new()));
+    }
+}

@@ -1,0 +1,115 @@
+//! PURE. The connections that a site needs, and which of them are tried before it is changed.
+//!
+//! Only connections from or to a service that is about to be installed are tried. A fault between running services is
+//! the monitor's to report, and must not keep an operator from applying its remedy.
+
+use crate::bundle::{ALERTMANAGER_PORT, DAEMON_PORT, METRICS_PORT, MONITOR_PORT, NODE_PORT, Service};
+use crate::compare::Findings;
+use crate::description::Description;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A caller, the service that it calls, and the port.
+const CALLS: [(Service, Service, u16); 10] = [
+    (Service::Node, Service::Node, NODE_PORT),
+    (Service::Recovery, Service::Recovery, DAEMON_PORT),
+    (Service::Recovery, Service::Monitor, MONITOR_PORT),
+    (Service::Recovery, Service::Alertmanager, ALERTMANAGER_PORT),
+    (Service::Monitor, Service::Node, NODE_PORT),
+    (Service::Monitor, Service::Recovery, DAEMON_PORT),
+    (Service::Prometheus, Service::Node, METRICS_PORT),
+    (Service::Prometheus, Service::Monitor, MONITOR_PORT),
+    (Service::Alertmanager, Service::Recovery, DAEMON_PORT),
+    (Service::Worker, Service::Node, NODE_PORT),
+];
+
+/// Where a connection leads.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Target {
+    /// As the description lists it.
+    pub host: String,
+    /// The name that callers use for it.
+    pub name: String,
+    pub port: u16,
+}
+
+/// What an attempt to connect has shown.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Reach {
+    /// The host has answered. A refusal counts, because nothing listens yet.
+    Answered,
+    /// The name has no IPv4 address.
+    UnknownName,
+    /// The name leads to the caller's own machine.
+    Loopback,
+    /// No answer came, for this reason.
+    Blocked(String),
+}
+
+impl Target {
+    pub fn address(&self) -> String {
+        format!("{}:{}", self.name, self.port)
+    }
+}
+
+/// The hosts that run a service.
+fn hosts_of(site: &Description, service: Service) -> &[String] {
+    match service {
+        Service::Node | Service::Recovery => &site.nodes,
+        Service::Worker => &site.workers,
+        Service::Prometheus | Service::Alertmanager if !site.prometheus => &[],
+        Service::Monitor | Service::Backup | Service::Prometheus | Service::Alertmanager => {
+            std::slice::from_ref(&site.monitor)
+        }
+    }
+}
+
+fn target(site: &Description, host: &String, service: Service, port: u16) -> Target {
+    let is_on_node = matches!(service, Service::Node | Service::Recovery);
+    let name = if is_on_node { host } else { site.monitor_name() };
+    Target { host: host.clone(), name: name.clone(), port }
+}
+
+/// Whether the service is yet to be installed, or is part of a site whose cluster has never formed.
+fn is_new(hosts: &BTreeMap<String, Findings>, host: &str, service: Service) -> bool {
+    let has_formed =
+        hosts.values().any(|found| found.cluster_id.is_some() || found.recorded_cluster_id.is_some());
+    !has_formed || hosts[host].new_services.contains(&service)
+}
+
+/// For each host, the connections that it is to try. `hosts` lacks those that are skipped.
+pub fn between_hosts(
+    site: &Description,
+    hosts: &BTreeMap<String, Findings>,
+) -> BTreeMap<String, BTreeSet<Target>> {
+    let asked = |service| hosts_of(site, service).iter().filter(|host| hosts.contains_key(*host));
+
+    let mut connections = BTreeMap::<_, BTreeSet<_>>::new();
+    for (caller, callee, port) in CALLS {
+        for from in asked(caller) {
+            for to in asked(callee).filter(|to| is_new(hosts, from, caller) || is_new(hosts, to, callee)) {
+                connections.entry(from.clone()).or_default().insert(target(site, to, callee, port));
+            }
+        }
+    }
+    connections
+}
+
+/// The connections that the operator's machine is to try: the new ones and, unless the cluster has answered, all nodes.
+pub fn from_operator(
+    site: &Description,
+    hosts: &BTreeMap<String, Findings>,
+    has_cluster_answered: bool,
+) -> Vec<Target> {
+    let mut targets = Vec::new();
+    for (service, port) in [(Service::Node, NODE_PORT), (Service::Monitor, MONITOR_PORT)] {
+        let is_in_doubt = service == Service::Node && !has_cluster_answered;
+        for host in hosts_of(site, service).iter().filter(|host| hosts.contains_key(*host)) {
+            if is_in_doubt || is_new(hosts, host, service) {
+                targets.push(target(site, host, service, port));
+            }
+        }
+    }
+    targets
+}

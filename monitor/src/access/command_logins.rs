@@ -1,0 +1,63 @@
+//! Tokens for people's commands, such as `holdfast incidents`. `holdfast login` gets one for a user's password.
+//!
+//! Invariants:
+//! - A token ends when its user is removed or gets another password: its id is a digest of the password's hash.
+//! - It outlives a restart if the monitor has an `access_token_file`, from which the signing key is derived.
+
+use super::{AuthUser, digest};
+use api::AccessRole;
+use api::access::LoggedIn;
+use std::collections::HashMap;
+use tokens::{Caller, LOGIN_LIFE, Tokens};
+
+pub struct CommandLogins {
+    tokens: Tokens,
+    /// The id of each user's tokens.
+    ids: HashMap<String, String>,
+}
+
+impl CommandLogins {
+    pub fn new(secret: &str, users: &[AuthUser]) -> CommandLogins {
+        let id_of = |user: &AuthUser| tokens::key_id(format!("{secret}\0{}", user.password_hash).as_bytes());
+        CommandLogins {
+            tokens: Tokens::new(&digest(&format!("logins at the monitor\0{secret}"))),
+            ids: users.iter().map(|user| (user.username.clone(), id_of(user))).collect(),
+        }
+    }
+
+    /// A token for a user whose password has been checked.
+    pub fn issue(&self, username: &str) -> Option<LoggedIn> {
+        let caller = Caller { subject: username.to_owned(), role: AccessRole::Viewer, worker_id: None };
+        let id = self.ids.get(username)?.clone();
+
+        let (token, end_s) = self.tokens.issue(&caller, LOGIN_LIFE, tokens::now_s(), id).ok()?;
+        let expires_at = jiff::Timestamp::from_second(end_s.cast_signed()).ok()?;
+        Some(LoggedIn { token, role: caller.role, expires_at })
+    }
+
+    pub fn admits(&self, token: &str) -> bool {
+        let is_current =
+            self.tokens.identify(token).is_ok_and(|it| self.ids.get(&it.subject) == Some(&it.id));
+        is_current && self.tokens.read(token).is_ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn user(name: &str, hash: &str) -> AuthUser {
+        AuthUser { username: name.into(), password_hash: hash.into(), role: None }
+    }
+
+    #[test]
+    fn a_login_outlives_a_restart_but_not_its_user_or_password() {
+        let token = CommandLogins::new("secret", &[user("ann", "first")]).issue("ann").unwrap().token;
+        let admits = |secret, users: &[AuthUser]| CommandLogins::new(secret, users).admits(&token);
+
+        assert!(admits("secret", &[user("ann", "first"), user("bob", "his")]));
+        assert!(!admits("secret", &[user("bob", "first")]));
+        assert!(!admits("secret", &[user("ann", "second")]));
+        assert!(!admits("another monitor's", &[user("ann", "first")]));
+    }
+}
