@@ -1,14 +1,16 @@
 //! Machines with systemd, sshd and the package, and an operator without root at another one.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use testbed::containers::{self, Container, DEBIAN_WITH_SSH, Podman};
 use testbed::wait;
 
+pub const FIRST_INSTALL: &str = "dpkg --force-unsafe-io --install /first.deb";
 const MANUAL: &str = include_str!("../../../docs/site.md");
 pub const APPLY: &str = "holdfast site apply prod";
+pub const ROLL_BACK: &str = "holdfast site restore prod --backup backup.tar --roll-back --yes";
 pub const INSTALL: &str = "dpkg --force-unsafe-io --install /holdfast.deb";
 pub const PAGER_SECRET: &str = "secret-path";
 pub const SUDO: &str = "echo 'oncall ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/oncall";
@@ -26,6 +28,8 @@ done"#;
 pub struct Lab {
     podman: Arc<Podman>,
     package: PathBuf,
+    /// The package with which a machine begins.
+    first_package: PathBuf,
     began: Instant,
     pub hosts: BTreeMap<String, Container>,
 }
@@ -33,14 +37,25 @@ pub struct Lab {
 impl Lab {
     /// The manual's hosts, ready for its first command. None if this machine can't run them.
     pub async fn start() -> Option<Lab> {
+        Lab::start_with(Path::to_owned).await
+    }
+
+    /// The same, with another package that is made of this build's. [`INSTALL`] then upgrades a machine.
+    pub async fn start_with(first_package: impl FnOnce(&Path) -> PathBuf) -> Option<Lab> {
         let package = containers::lacking().map_or_else(containers::package, Err);
         let package = package.inspect_err(|why| println!("SKIPPED: {why}")).ok()?;
-        let mut lab =
-            Lab { podman: Podman::new().unwrap(), package, began: Instant::now(), hosts: BTreeMap::new() };
+        let mut lab = Lab {
+            podman: Podman::new().unwrap(),
+            first_package: first_package(&package),
+            package,
+            began: Instant::now(),
+            hosts: BTreeMap::new(),
+        };
+
         lab.boot("desk").await;
         lab.hosts["desk"].write("/pager.py", include_str!("pager.py")).unwrap();
         lab.hosts["desk"].write("/load.sh", LOAD).unwrap();
-        lab.root("desk", &format!("{INSTALL}; touch /var/log/pages; systemd-run python3 /pager.py"));
+        lab.root("desk", &format!("{FIRST_INSTALL}; touch /var/log/pages; systemd-run python3 /pager.py"));
         lab.ok("ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519; echo StrictHostKeyChecking accept-new >.ssh/config");
         for host in ["a", "b", "c", "ops", "w1"] {
             lab.add(host).await;
@@ -51,7 +66,7 @@ impl Lab {
 
     async fn boot(&mut self, host: &str) {
         self.hosts.remove(host);
-        let files = [(self.package.clone(), "/holdfast.deb")];
+        let files = [(self.package.clone(), "/holdfast.deb"), (self.first_package.clone(), "/first.deb")];
         let machine = self.podman.boot_from(DEBIAN_WITH_SSH, &format!("{host}.example"), &files).await;
         self.hosts.insert(host.into(), machine.unwrap());
         self.root(host, "useradd -m -s /bin/bash oncall; install -d -o oncall ~oncall/.ssh");
@@ -64,7 +79,7 @@ impl Lab {
             .write("/etc/systemd/system/holdfast-coordinator@.service.d/timers.conf", TIMERS)
             .unwrap();
         let key = self.root("desk", "cat ~oncall/.ssh/id_ed25519.pub");
-        self.root(host, &format!("echo '{key}' >~oncall/.ssh/authorized_keys; {SUDO}; {INSTALL}"));
+        self.root(host, &format!("echo '{key}' >~oncall/.ssh/authorized_keys; {SUDO}; {FIRST_INSTALL}"));
     }
 
     pub fn root(&self, host: &str, script: &str) -> String {

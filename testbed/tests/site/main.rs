@@ -8,7 +8,10 @@ mod offline;
 mod slow {
     mod bad_input;
     mod changes;
+    mod first_apply;
     mod first_run;
     mod life;
+    mod lost_nodes;
+    mod upgrade;
     mod usage;
 }

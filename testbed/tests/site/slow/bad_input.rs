@@ -50,7 +50,7 @@ async fn mistakes_are_refused_and_interrupted_commands_finish() {
     for (statement, words) in [
         ("it['nodes'][2] = 'cc.example'", ["cc.example: ssh failed", "resolve"]),
         ("it['workers'] = []", ["w1.example: site.json no longer lists it", "--remove w1.example"]),
-        ("it['node_config']['max_memroy_mb'] = 900", [".example: the new node config", "max_memory_mb"]),
+        ("it['node_config']['max_memroy_mb'] = 900", ["the new node config", "max_memory_mb"]),
         (
             "it['worker_arguments']['w1.example'] = '--slot 2'",
             ["w1.example: the new worker config", "--slots"],

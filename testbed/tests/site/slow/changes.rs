@@ -1,6 +1,6 @@
 //! A site is created, and then grows, is rebuilt, rotates its keys, is upgraded, shrinks and is restored.
 
-use crate::lab::{APPLY, INSTALL, Lab, manual};
+use crate::lab::{APPLY, INSTALL, Lab, ROLL_BACK, manual};
 
 /// When each file was written, and each unit started.
 fn stamps(lab: &Lab) -> Vec<String> {
@@ -82,7 +82,7 @@ async fn a_site_changes_under_load_without_a_failed_command_or_a_page() {
     );
     lab.ok("echo true | holdfast submit --wait --cwd / --id-prefix later");
     lab.ok(&format!("cp prod/client/admin.token leaked; holdfast token revoke leaked; {APPLY}"));
-    lab.ok(manual("Restore"));
+    lab.ok(ROLL_BACK);
     lab.refused("holdfast members --token-file leaked", &["revoked"]);
     lab.ok("holdfast tasks show kept; echo true | timeout 120 holdfast submit --wait --cwd /");
     lab.refused("holdfast tasks show later", &["later"]);

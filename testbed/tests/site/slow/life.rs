@@ -3,7 +3,7 @@
 //! `HOLDFAST_SEED` repeats a life.
 
 use super::usage::{Usage, fill_snapshots};
-use crate::lab::{APPLY, INSTALL, Lab, manual};
+use crate::lab::{APPLY, INSTALL, Lab, ROLL_BACK, manual};
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{SeedableRng, rngs::StdRng};
 use serde_json::Value;
@@ -195,7 +195,7 @@ impl Life {
             Event::Restore => {
                 lab.end_load();
                 lab.ok("coordinator backup --out backup.tar");
-                lab.ok(&manual("Restore").replace("a.example b.example c.example", &self.host_names()));
+                lab.ok(ROLL_BACK);
                 lab.start_load();
             }
         }
