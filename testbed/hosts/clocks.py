@@ -89,6 +89,16 @@ def measured_share(cluster: Cluster, start: float, end: float, clock_error: int 
     return max((len(series["points"]) for series in answer.get("series", [])), default=0) / (last - first)
 
 
+def await_measured_period(cluster: Cluster) -> tuple[float, float]:
+    """Five recent seconds that are all measured, so that whatever they lack later was deleted."""
+    for _ in range(60):
+        end = time.monotonic() - 1
+        if measured_share(cluster, end - 5, end) >= 1:
+            return end - 5, end
+        time.sleep(0.5)
+    raise RuntimeError("the monitor does not measure every second before the fault")
+
+
 CHANGES: dict[str, Change] = {
     "host clock": shift_hosts,
     "monitor clock": shift_monitor,

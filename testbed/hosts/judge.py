@@ -51,6 +51,8 @@ class Evidence:
     # Counted after a wrong clock: the finished tasks that each node lacks, and how much of each period is measured.
     unstored: dict[str, int] = field(default_factory=dict)
     measured: dict[str, float] = field(default_factory=dict)
+    # Some seconds before the fault, each of which had a measurement then.
+    measured_period: tuple[float, float] = (0, 0)
 
     def place(self, fault: Fault) -> set[str]:
         return {self.nodes[place] for place in fault.places}

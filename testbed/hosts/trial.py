@@ -70,12 +70,12 @@ def outlast_retention(cluster: Cluster, evidence: Evidence) -> None:
 
 def count_what_is_kept(cluster: Cluster, evidence: Evidence) -> None:
     """Waits until every program has deleted by the corrected clock too, and counts history and measurements."""
-    began_at, removed_at = evidence.began_at, evidence.removed_at
+    removed_at = evidence.removed_at
     time.sleep(max(0, removed_at + clocks.RETENTION_SECONDS - time.monotonic()))
 
     finished = {task for task, at in list(evidence.users.accepted.items()) if at < removed_at}
     evidence.unstored = {host.name: len(finished - clocks.stored_tasks(cluster, host)) for host in cluster.hosts}
-    evidence.measured["before the fault"] = clocks.measured_share(cluster, began_at - 6, began_at - 1)
+    evidence.measured["before the fault"] = clocks.measured_share(cluster, *evidence.measured_period)
     evidence.measured["after the fault"] = clocks.measured_share(cluster, removed_at + 2, removed_at + 30)
 
 
@@ -121,6 +121,8 @@ def watch(cluster: Cluster, users: Users, draw: Draw) -> Evidence:
     hosts = sorted(cluster.hosts, key=lambda host: host is not leader)
     evidence = Evidence(draw, [host.name for host in hosts], users)
     pids = {host.name: host.pids("coordinator") for host in hosts}
+    if draw.family == "clocks":
+        evidence.measured_period = clocks.await_measured_period(cluster)
     users.pages.clear()
     users.alerts.clear()
     earlier = {record["id"] for record in records(cluster)}
